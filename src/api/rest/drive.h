@@ -105,8 +105,8 @@ static inline void drive_take_message(void *context, struct span text)
 
 static inline void drive_batch(struct drive *d, const struct watch_batch *batch)
 {
-    rest_watch_events(d->m.kv, batch, REST_SSE, &d->arena, drive_take_event, d);
-    rest_watch_events(d->m.kv, batch, REST_WEBSOCKET, &d->arena, drive_take_message, d);
+    rest_watch_encode_events(d->m.kv, batch, REST_SSE, &d->arena, drive_take_event, d);
+    rest_watch_encode_events(d->m.kv, batch, REST_WEBSOCKET, &d->arena, drive_take_message, d);
 }
 
 static inline void drive_watch(struct drive *d)
@@ -124,7 +124,7 @@ static inline void drive_watch(struct drive *d)
         return;
     watch_catch_up(d->hub, d->m.kv, w, &d->arena, &batch, &compacted);
     if (compacted)
-        drive_event(rest_watch_compacted(kv_compact_revision(d->m.kv), REST_SSE, &d->arena));
+        drive_event(rest_watch_encode_compacted(kv_compact_revision(d->m.kv), REST_SSE, &d->arena));
     else if (batch.n)
         drive_batch(d, &batch);
 }
@@ -175,7 +175,7 @@ static inline void drive_change(struct drive *d)
     struct rest_call *c = &d->call;
     struct reply reply;
     bool writes;
-    rest_change(c, d->m.kv, &d->arena, &d->answer, &writes);
+    rest_prepare_change(c, d->m.kv, &d->arena, &d->answer, &writes);
     if (c->change->large) /* the node takes its time for it */
         http_build_error(ERR_CHANGES, NULL, &d->arena, &d->answer);
     if (!writes || !rest_check(c, d->m.kv, &d->arena, &d->answer))
@@ -183,7 +183,7 @@ static inline void drive_change(struct drive *d)
     CHECK(request_check(&c->request, &d->arena) == ERR_OK);
     drive_apply(d, &c->request, &reply);
     CHECK(reply.err == ERR_OK && reply.txn.succeeded); /* nobody else writes here */
-    rest_changed(c, d->m.kv, &reply, &d->arena, &d->answer);
+    rest_respond_change_applied(c, d->m.kv, &reply, &d->arena, &d->answer);
 }
 
 /* True if the handler of the parsed request's route is in the list. */

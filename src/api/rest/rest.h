@@ -45,19 +45,19 @@ struct rest_filter {
  * arena. */
 struct rest_call {
     /* The parsed request of a route that has a struct of its own. The others are NULL. */
-    struct access_ask *access;
-    struct change_set *change; /* a change of several keys; see rest_change */
+    struct access_request *access;
+    struct change_set *change; /* a change of several keys; see rest_prepare_change */
     struct flag_call *flag;
     struct mesh_rest_request *mesh;
     struct push_message *push; /* the query of ROUTE_SUBSCRIBE, or the message of ROUTE_SAY */
     struct rollout_rest_request *rollout;
     struct secret_ask *secret;
-    struct service_ask *service;
+    struct service_request *service;
     struct trial *trial; /* a schema and a value to test against it */
     /* These are read only by their own routes' functions, and must not be tested for NULL. */
     union {
-        struct audit_ask *audit;
-        struct batch_ask *batch;
+        struct audit_query *audit;
+        struct batch_request *batch;
         struct can_i_query *can_i;
         struct delivery_query *deliveries;
         struct diff_call *diff;

@@ -167,8 +167,8 @@ bool flag_result_defer(const struct rest_call *call, struct span name, const str
 /* ---- account.c ---- */
 
 /* The body of a PUT or POST; ERR_BAD_REQUEST. */
-enum err account_body(const json_t *body, struct access_ask *a, const char **detail) MUST_CHECK;
-void account_request(const struct access_ask *a, struct arena *arena, struct request *out);
+enum err account_body(const json_t *body, struct access_request *a, const char **detail) MUST_CHECK;
+void account_request(const struct access_request *a, struct arena *arena, struct request *out);
 
 /* ---- service_answer.c ---- */
 

@@ -690,12 +690,12 @@ TEST(rest_watch_tells_events)
     EXPECT(kv_history(d.m.kv, &cursor, changes, 2) == 2);
     struct watch_batch batch = { NULL, two + 1, 1 };
     struct heard h = { .arena = &d.arena };
-    rest_watch_events(d.m.kv, &batch, REST_WEBSOCKET, &d.arena, hear, &h);
+    rest_watch_encode_events(d.m.kv, &batch, REST_WEBSOCKET, &d.arena, hear, &h);
     EXPECT(span_is(h.text, "{\"type\":\"delete\",\"revision\":4,"
                            "\"item\":{\"key\":\"a b\",\"environment\":\"default\","
                            "\"revision\":4}}"));
     batch.changes = two;
-    rest_watch_events(d.m.kv, &batch, REST_WEBSOCKET, &d.arena, hear, &h);
+    rest_watch_encode_events(d.m.kv, &batch, REST_WEBSOCKET, &d.arena, hear, &h);
     EXPECT(contains(h.text, "{\"type\":\"put\",\"revision\":3,\"item\":{\"key\":\"a b\""));
     EXPECT(drive_close(&d));
 }
@@ -706,11 +706,11 @@ TEST(rest_watch_other_texts)
         struct span (*text)(int64_t revision, enum rest_watch_form form, struct arena *arena);
         const char *sse, *websocket;
     } table[] = {
-        { rest_watch_ready, "id: 5\nevent: ready\ndata: {\"revision\":5}\n\n",
+        { rest_watch_encode_ready, "id: 5\nevent: ready\ndata: {\"revision\":5}\n\n",
           "{\"type\":\"ready\",\"revision\":5}" },
-        { rest_watch_progress, "id: 5\nevent: progress\ndata: {\"revision\":5}\n\n",
+        { rest_watch_encode_progress, "id: 5\nevent: progress\ndata: {\"revision\":5}\n\n",
           "{\"type\":\"progress\",\"revision\":5}" },
-        { rest_watch_compacted, "id: 5\nevent: compacted\ndata: {\"revision\":5}\n\n",
+        { rest_watch_encode_compacted, "id: 5\nevent: compacted\ndata: {\"revision\":5}\n\n",
           "{\"type\":\"compacted\",\"revision\":5}" },
     };
     struct drive d;

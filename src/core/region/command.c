@@ -167,7 +167,7 @@ static enum err do_stable(struct execution *x)
         region_is_catching_up(s, x->c->group) || !region_vector_covers(&g->applied, &v))
         return ERR_REGION_PENDING;
     state_advance_stable_vector(s, x->c->group, &v);
-    extras_drop_tombstones(s, x->c->group);
+    state_drop_stable_tombstones(s, x->c->group);
     state_forget_requests(s, x->now_ms - REGION_REQUEST_MS);
     return ERR_OK;
 }
@@ -263,6 +263,6 @@ struct region_done region_execute_command(struct region_state *s, const struct r
         return (struct region_done){ .err = regions_current_table(s->table) ? ERR_REGION_ABSENT
                                                                             : ERR_REGION_NONE };
     enum err err = kinds[c->kind].run(&x);
-    typed_flush_merged_value(s, SPAN_NONE);
+    crdt_recompute_previous_key(s, SPAN_NONE);
     return (struct region_done){ err, x.outcome, s->began };
 }

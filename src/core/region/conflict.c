@@ -56,7 +56,7 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
     struct entry write = *lost;
     uint64_t hash = siphash((struct siphash_key){ lost->space, 0 }, lost->key, SPAN_NONE);
     if (nothing_lost(lost, won) ||
-        (lost->space == REGION_PART && !typed_part_to_conflict(s, &write, won)))
+        (lost->space == REGION_PART && !crdt_part_to_conflict(s, &write, won)))
         return;
     lost = &write;
     if (!why)

@@ -80,7 +80,7 @@ struct entry entry_from_version(const struct region_state *s, const struct kv_ve
     return e;
 }
 
-struct entry entry_from_extra(const struct region_state *s, const struct extra *x)
+struct entry entry_from_non_kv_item(const struct region_state *s, const struct non_kv_item *x)
 {
     struct entry e = { .key = span_of(x->bytes, x->key_len),
                        .space = x->space,
@@ -99,8 +99,8 @@ struct entry entry_find(const struct region_state *s, uint8_t space, struct span
     const struct kv_version *v = space == REGION_KEY ? kv_get(s->kv, key, 0) : NULL;
     if (v)
         return entry_from_version(s, v);
-    const struct extra *x = extra_find(s, space, key);
-    return x ? entry_from_extra(s, x) : (struct entry){ .key = key, .space = space };
+    const struct non_kv_item *x = non_kv_item_find(s, space, key);
+    return x ? entry_from_non_kv_item(s, x) : (struct entry){ .key = key, .space = space };
 }
 
 struct region_entry region_entry(const struct region_state *s, struct span key)
@@ -145,8 +145,8 @@ int entry_compare(const struct region_state *s, const struct entry *a, const str
  * roles. */
 static void reimport_users_of_role(struct region_state *s, struct span role)
 {
-    for (const struct extra *x = s->groups[AUTH_LIST].first; x; x = x->next) {
-        struct entry user = entry_from_extra(s, x);
+    for (const struct non_kv_item *x = s->groups[AUTH_LIST].first; x; x = x->next) {
+        struct entry user = entry_from_non_kv_item(s, x);
         if (!x->until && x->space == REGION_USER &&
             memmem(user.value.data, user.value.len, role.data, role.len))
             auth_user_import(s->auth, user.key, user.value);
@@ -178,7 +178,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct entry
 static void store_part(struct region_state *s, const struct entry *e)
 {
     state_begin_txn(s, e->time_ms, e->author);
-    typed_flush_merged_value(s, region_crdt_part_key(e->key));
+    crdt_recompute_previous_key(s, region_crdt_part_key(e->key));
 }
 
 void entry_store(struct region_state *s, uint32_t group, const struct entry *e)
@@ -190,9 +190,9 @@ void entry_store(struct region_state *s, uint32_t group, const struct entry *e)
     else
         store_auth(s, e);
     if (e->there == THERE_NOTHING || (e->there == THERE_VALUE && e->space == REGION_KEY))
-        extra_remove(s, extra_find(s, e->space, e->key));
+        non_kv_item_remove(s, non_kv_item_find(s, e->space, e->key));
     else
-        extra_add(s, group, e, entry_make_stamp(s, group, e));
+        non_kv_item_add(s, group, e, entry_make_stamp(s, group, e));
     if (e->there == THERE_DELETED && entry_is_in_vector(e, &s->groups[group].stable))
         s->groups[group].unswept = true;
 }

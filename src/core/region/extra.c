@@ -13,7 +13,7 @@ struct extra_name {
 static int compare(const void *key, const struct tree_node *node)
 {
     const struct extra_name *name = key;
-    const struct extra *x = (const struct extra *)(const void *)node;
+    const struct non_kv_item *x = (const struct non_kv_item *)(const void *)node;
     return name->space != x->space ? name->space - x->space
                                    : span_compare(name->key, span_of(x->bytes, x->key_len));
 }
@@ -21,38 +21,38 @@ static int compare(const void *key, const struct tree_node *node)
 static int compare_parts(const void *key, const struct tree_node *node)
 {
     const struct extra_name *name = key;
-    const struct extra *x = (const struct extra *)(const void *)node;
+    const struct non_kv_item *x = (const struct non_kv_item *)(const void *)node;
     int order = span_compare(region_crdt_part_key(name->key),
                              region_crdt_part_key(span_of(x->bytes, x->key_len)));
     return order ? order : compare(key, node);
 }
 
-static struct tree *tree_of(struct region_state *s, const struct extra *x)
+static struct tree *tree_of(struct region_state *s, const struct non_kv_item *x)
 {
     return x->space == REGION_PART && x->value_len ? &s->parts : &s->extras;
 }
 
-void extras_open(struct region_state *s)
+void non_kv_items_open(struct region_state *s)
 {
     static const struct tree_type type = { compare, NULL }, parts = { compare_parts, NULL };
     s->parts.type = &parts;
     s->extras.type = &type;
 }
 
-static void unlink_extra(struct region_state *s, struct extra *x)
+static void unlink_extra(struct region_state *s, struct non_kv_item *x)
 {
     struct group *g = &s->groups[x->list];
     *(x->prev ? &x->prev->next : &g->first) = x->next;
     *(x->next ? &x->next->prev : &g->last) = x->prev;
 }
 
-static void free_extra(struct region_state *s, struct extra *x)
+static void free_extra(struct region_state *s, struct non_kv_item *x)
 {
     unlink_extra(s, x);
     mem_free(s->alloc, x, sizeof(*x) + x->key_len + x->author_len + x->value_len);
 }
 
-void extras_close(struct region_state *s)
+void non_kv_items_close(struct region_state *s)
 {
     for (size_t i = 0; i <= REGION_GROUPS_MAX; i++)
         while (s->groups[i].first)
@@ -60,7 +60,7 @@ void extras_close(struct region_state *s)
     VEC_CLOSE(&s->ended, s->alloc);
 }
 
-void extras_free_removed(struct region_state *s)
+void non_kv_items_free_removed(struct region_state *s)
 {
     if (s->pins.n)
         return;
@@ -69,7 +69,7 @@ void extras_free_removed(struct region_state *s)
     VEC_CLOSE(&s->ended, s->alloc);
 }
 
-struct extra *extra_find(const struct region_state *s, uint8_t space, struct span key)
+struct non_kv_item *non_kv_item_find(const struct region_state *s, uint8_t space, struct span key)
 {
     struct extra_name name = { space, key };
     void *x = space == REGION_PART ? tree_find(&s->parts, &name) : NULL;
@@ -77,7 +77,7 @@ struct extra *extra_find(const struct region_state *s, uint8_t space, struct spa
 }
 
 /* Removes the entry. Its bytes stay valid until the next command. */
-void extra_remove(struct region_state *s, struct extra *x)
+void non_kv_item_remove(struct region_state *s, struct non_kv_item *x)
 {
     if (!x)
         return;
@@ -88,7 +88,7 @@ void extra_remove(struct region_state *s, struct extra *x)
 }
 
 /* Fills in x and appends it to its list as the newest entry. */
-static void append(struct region_state *s, struct extra *x, const struct entry *e,
+static void append(struct region_state *s, struct non_kv_item *x, const struct entry *e,
                    struct kv_stamp stamp)
 {
     const struct span parts[] = { e->key, e->author, e->value };
@@ -105,8 +105,8 @@ static void append(struct region_state *s, struct extra *x, const struct entry *
     g->last = x;
 }
 
-bool extra_update(struct region_state *s, struct extra *x, const struct entry *e,
-                  struct kv_stamp stamp)
+bool non_kv_item_update(struct region_state *s, struct non_kv_item *x, const struct entry *e,
+                        struct kv_stamp stamp)
 {
     if (!x || x->until || s->pins.n || x->key_len != e->key.len || x->author_len != e->author.len ||
         x->value_len != e->value.len)
@@ -116,35 +116,37 @@ bool extra_update(struct region_state *s, struct extra *x, const struct entry *e
     return true;
 }
 
-void extra_add(struct region_state *s, uint32_t group, const struct entry *e, struct kv_stamp stamp)
+void non_kv_item_add(struct region_state *s, uint32_t group, const struct entry *e,
+                     struct kv_stamp stamp)
 {
-    extra_remove(s, extra_find(s, e->space, e->key));
-    struct extra *x = mem_alloc(s->alloc, sizeof(*x) + e->key.len + e->author.len + e->value.len);
-    *x = (struct extra){ .key_len = (uint32_t)e->key.len,
-                         .author_len = (uint32_t)e->author.len,
-                         .value_len = (uint32_t)e->value.len,
-                         .space = e->space,
-                         .list = entry_is_user_or_role(e) ? AUTH_LIST : (uint8_t)group };
+    non_kv_item_remove(s, non_kv_item_find(s, e->space, e->key));
+    struct non_kv_item *x =
+        mem_alloc(s->alloc, sizeof(*x) + e->key.len + e->author.len + e->value.len);
+    *x = (struct non_kv_item){ .key_len = (uint32_t)e->key.len,
+                               .author_len = (uint32_t)e->author.len,
+                               .value_len = (uint32_t)e->value.len,
+                               .space = e->space,
+                               .list = entry_is_user_or_role(e) ? AUTH_LIST : (uint8_t)group };
     append(s, x, e, stamp);
     tree_insert(tree_of(s, x), &(struct extra_name){ e->space, e->key }, &x->node);
     s->tombstones += !x->value_len;
 }
 
-static void collect_tombstones(struct region_state *s, struct extra *x,
+static void collect_tombstones(struct region_state *s, struct non_kv_item *x,
                                const struct region_vector *stable, size_t *budget)
 {
     for (; x && *budget; x = x->next) {
         if (x->until || x->value_len)
             continue;
-        struct entry e = entry_from_extra(s, x);
+        struct entry e = entry_from_non_kv_item(s, x);
         if (!e.fate && entry_is_in_vector(&e, stable)) {
-            extra_remove(s, x);
+            non_kv_item_remove(s, x);
             --*budget;
         }
     }
 }
 
-void extras_drop_tombstones(struct region_state *s, uint32_t group)
+void state_drop_stable_tombstones(struct region_state *s, uint32_t group)
 {
     struct group *g = &s->groups[group];
     size_t budget = COLLECT_MAX;

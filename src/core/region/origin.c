@@ -261,8 +261,8 @@ void origin_purge_shared_keys(struct region_state *s, int64_t now_ms, struct are
         return;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         struct group *g = &s->groups[group];
-        for (struct extra *x = g->first; x; x = x->next)
-            extra_remove(s, x->until ? NULL : x);
+        for (struct non_kv_item *x = g->first; x; x = x->next)
+            non_kv_item_remove(s, x->until ? NULL : x);
         while (g->applied.n)
             rewind_to(s, group, g->applied.items[0].origin, (struct tail){ 0 }, FATE_DROP);
     }

@@ -50,12 +50,12 @@ void pin_restart(struct region_pin *p)
     buf_reset(&p->at);
 }
 
-const struct extra *pin_next_extra(struct region_pin *p)
+const struct non_kv_item *pin_next_non_kv_item(struct region_pin *p)
 {
     for (; p->list <= REGION_GROUPS_MAX; p->list++, p->extra = NULL) {
         if (p->group && p->group != (p->list == AUTH_LIST ? AUTH_GROUP : p->list))
             continue;
-        const struct extra *x = p->extra ? p->extra->next : p->state->groups[p->list].first;
+        const struct non_kv_item *x = p->extra ? p->extra->next : p->state->groups[p->list].first;
         for (; x && x->since <= p->tick; x = x->next)
             if (!x->until || x->until > p->tick)
                 return p->extra = x;
@@ -113,10 +113,10 @@ bool pin_step(struct region_pin *p, pin_visit *visit, void *context)
             return true;
     }
     while (w.budget) {
-        const struct extra *x = pin_next_extra(p);
+        const struct non_kv_item *x = pin_next_non_kv_item(p);
         if (!x)
             return false;
-        struct entry e = entry_from_extra(p->state, x);
+        struct entry e = entry_from_non_kv_item(p->state, x);
         w.budget--;
         visit_and_charge(&w, &e);
     }

@@ -51,7 +51,7 @@ static void reissue_users_and_roles(struct region_sync *y)
     for (uint8_t space = REGION_ROLE; space >= REGION_USER; space--) {
         (space == REGION_ROLE ? auth_roles : auth_users)(s->auth, &arena, &names);
         for (size_t i = 0; i < names.n && y->pending < REGION_SYNC_WINDOW / 2; i++)
-            if (!extra_find(s, space, names.items[i]))
+            if (!non_kv_item_find(s, space, names.items[i]))
                 reissue(y, space, names.items[i]);
     }
     arena_close(&arena);

@@ -42,10 +42,10 @@ struct region_pin *region_state_save(struct region_state *s, struct buf *out)
 bool region_save_entries(struct region_pin *p, size_t budget_bytes, struct buf *out)
 {
     for (size_t start = out->len; out->len - start < budget_bytes;) {
-        const struct extra *x = pin_next_extra(p);
+        const struct non_kv_item *x = pin_next_non_kv_item(p);
         if (!x)
             return false;
-        struct entry e = entry_from_extra(p->state, x);
+        struct entry e = entry_from_non_kv_item(p->state, x);
         buf_varint(out, x->stamp.dot % ROWS_MAX);
         entry_encode(&e, out);
     }
@@ -117,10 +117,11 @@ enum err region_load_entries(struct region_state *s, struct span *bytes)
         uint64_t row = take_number(&in);
         region_entry_read(&in, &e);
         if (in.bad || row >= s->rows.n || s->rows.items[row].origin != e.origin ||
-            (e.space == REGION_KEY && e.there != THERE_DELETED) || extra_find(s, e.space, e.key))
+            (e.space == REGION_KEY && e.there != THERE_DELETED) ||
+            non_kv_item_find(s, e.space, e.key))
             return ERR_CORRUPT;
-        extra_add(s, s->rows.items[row].group, &e,
-                  (struct kv_stamp){ e.hlc, e.number << ROW_BITS | row });
+        non_kv_item_add(s, s->rows.items[row].group, &e,
+                        (struct kv_stamp){ e.hlc, e.number << ROW_BITS | row });
     }
     *bytes = in.rest;
     return ERR_OK;

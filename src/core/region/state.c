@@ -13,7 +13,7 @@ struct region_state *region_state_open(struct alloc *alloc, struct kv *kv, struc
     *table = s->table = regions_open(alloc);
     for (size_t i = 0; i <= REGION_GROUPS_MAX; i++)
         buf_open(&s->groups[i].heads, alloc);
-    extras_open(s);
+    non_kv_items_open(s);
     map_open(&s->memos, alloc);
     arena_open(&s->out, alloc);
     buf_open(&s->scratch, alloc);
@@ -28,7 +28,7 @@ void region_state_close(struct region_state *s)
         s->pins.items[i]->state = NULL;
         kv_unpin(s->kv);
     }
-    extras_close(s);
+    non_kv_items_close(s);
     for (size_t i = 0; i < s->rows.n; i++)
         region_vector_close(&s->rows.items[i].seen, s->alloc);
     for (struct group *g = s->groups; g <= s->groups + REGION_GROUPS_MAX; g++) {
@@ -61,7 +61,7 @@ void region_command_begin(struct region_state *s)
     s->plans = NULL;
     s->began = false;
     if (s->ended.n)
-        extras_free_removed(s);
+        non_kv_items_free_removed(s);
 }
 
 void state_begin_txn(struct region_state *s, int64_t time_ms, struct span author)

@@ -46,9 +46,9 @@ struct row {
  * A replicated item that is kept outside the key-value store: a tombstone, a user, a role, or a
  * part of a CRDT value (typed.h).
  */
-struct extra {
+struct non_kv_item {
     struct tree_node node;
-    struct extra *prev, *next; /* the group's list, oldest first */
+    struct non_kv_item *prev, *next; /* the group's list, oldest first */
     struct kv_stamp stamp;
     uint64_t since; /* the value of region_state.tick when the item was added */
     uint64_t until; /* the value of region_state.tick when the item was removed; 0 while live */
@@ -63,7 +63,7 @@ struct extra {
 struct group {
     struct region_vector applied, stable;
     VEC(uint32_t) rows; /* indexes of the rows that are not abandoned */
-    struct extra *first, *last;
+    struct non_kv_item *first, *last;
     bool unswept; /* some tombstones may have reached all regions, and can be dropped */
     /* Some entries may come from discarded records, so this region must not serve as an
      * anti-entropy source. */
@@ -98,7 +98,7 @@ struct region_state {
     /* The following fields are local to this member, and not replicated. */
     uint64_t tick;
     VEC(struct region_pin *) pins;
-    VEC(struct extra *) ended; /* removed entries that an open snapshot may still visit */
+    VEC(struct non_kv_item *) ended; /* removed entries that an open snapshot may still visit */
     struct region_counts counts;
     /* The store's revision before the unfinished anti-entropy comparisons began; 0 if unknown. */
     int64_t settled_revision;
@@ -110,7 +110,7 @@ struct region_state {
     VEC(struct span) logged_out;
     uint32_t writing; /* the group being written to */
     struct kv_stamp stamp;
-    struct typed *plans;
+    struct crdt *plans;
     struct span stale; /* a CRDT key whose stored value must be recomputed from its parts */
     bool began;
 };
@@ -186,7 +186,7 @@ void entry_encode(const struct entry *e, struct buf *out);
 void region_entry_read(struct take *in, struct entry *out);
 struct entry entry_from_version(const struct region_state *s, const struct kv_version *v);
 /* Converts a stored tombstone, user, role or CRDT part to an entry. */
-struct entry entry_from_extra(const struct region_state *s, const struct extra *x);
+struct entry entry_from_non_kv_item(const struct region_state *s, const struct non_kv_item *x);
 struct entry entry_find(const struct region_state *s, uint8_t space, struct span key);
 /* Returns the id of the entry's replication group, or 0 if its key is local to this region. */
 uint32_t entry_group(const struct region_state *s, const struct entry *e);
@@ -198,21 +198,21 @@ void entry_store(struct region_state *s, uint32_t group, const struct entry *e);
 
 /* ---- extra.c: replicated items outside the key-value store ---- */
 
-void extras_open(struct region_state *s);
-void extras_close(struct region_state *s);
-struct extra *extra_find(const struct region_state *s, uint8_t space, struct span key);
-void extra_add(struct region_state *s, uint32_t group, const struct entry *e,
-               struct kv_stamp stamp);
+void non_kv_items_open(struct region_state *s);
+void non_kv_items_close(struct region_state *s);
+struct non_kv_item *non_kv_item_find(const struct region_state *s, uint8_t space, struct span key);
+void non_kv_item_add(struct region_state *s, uint32_t group, const struct entry *e,
+                     struct kv_stamp stamp);
 /*
  * Overwrites the stored tombstone, user, role or CRDT part x with e in place, which saves the three
- * tree searches of extra_add. Returns false if x cannot be reused.
+ * tree searches of non_kv_item_add. Returns false if x cannot be reused.
  */
-bool extra_update(struct region_state *s, struct extra *x, const struct entry *e,
-                  struct kv_stamp stamp);
-void extra_remove(struct region_state *s, struct extra *x); /* x may be NULL */
-void extras_free_removed(struct region_state *s); /* does nothing while a snapshot is open */
+bool non_kv_item_update(struct region_state *s, struct non_kv_item *x, const struct entry *e,
+                        struct kv_stamp stamp);
+void non_kv_item_remove(struct region_state *s, struct non_kv_item *x); /* x may be NULL */
+void non_kv_items_free_removed(struct region_state *s); /* does nothing while a snapshot is open */
 /* Drops a batch of the tombstones that every region of the group has. */
-void extras_drop_tombstones(struct region_state *s, uint32_t group);
+void state_drop_stable_tombstones(struct region_state *s, uint32_t group);
 
 /* ---- pin.c: a snapshot of one group, unaffected by later writes ---- */
 
@@ -226,7 +226,7 @@ struct region_pin {
      * tombstones, users, roles and CRDT parts. */
     size_t rule, list;
     struct buf at;
-    const struct extra *extra; /* the last list entry visited */
+    const struct non_kv_item *extra; /* the last list entry visited */
 };
 /* Opens a snapshot of a replication group. For group 0, the snapshot has the tombstones, users,
  * roles and CRDT parts of all groups, and no keys. */
@@ -234,7 +234,7 @@ struct region_pin *pin_open(struct region_state *s, uint32_t group);
 /* False once the region table has changed or records were discarded. */
 bool pin_is_valid(const struct region_pin *p);
 void pin_restart(struct region_pin *p);
-const struct extra *pin_next_extra(struct region_pin *p);
+const struct non_kv_item *pin_next_non_kv_item(struct region_pin *p);
 /* pin_step passes the snapshot's entries (including discarded ones) and conflicts to this callback,
  * until it returns false or the step's budget is used up. pin_step returns true if more remain. */
 typedef bool pin_visit(void *context, const struct entry *e);

@@ -117,10 +117,10 @@ static enum err read_gossip(struct span s, struct arena *arena, struct gossip *w
 
 enum step {
     STEP_NOTHING,
-    STEP_ADOPT,     /* the sender has a newer table in force */
-    STEP_COUNT,     /* the sender has confirmed this region's proposal */
-    STEP_REFUSED,   /* the sender refused our proposal, so it is withdrawn */
-    STEP_CONFIRM,   /* confirm the sender's proposal, replacing any pending one */
+    STEP_ADOPT,          /* the sender has a newer table in force */
+    STEP_PEER_CONFIRMED, /* the sender has confirmed this region's proposal */
+    STEP_REFUSED,        /* the sender refused our proposal, so it is withdrawn */
+    STEP_CONFIRM,        /* confirm the sender's proposal, replacing any pending one */
     STEP_FORGOTTEN, /* the sender holds a proposal that we made before our disk was rolled back */
     STEP_WITHDRAWN  /* the pending proposal was withdrawn by its proposer */
 };
@@ -214,7 +214,7 @@ static enum step evaluate_as_proposer(const struct regions *r, const struct goss
                        (origin ? origin == w->origin
                                : region_find_origin(&r->next.table, w->origin) < 0) &&
                        !(r->confirmed >> at & 1)
-                   ? STEP_COUNT
+                   ? STEP_PEER_CONFIRMED
                    : STEP_NOTHING;
     }
     if (w->refused == r->origin && w->refused_serial == r->serial)
@@ -468,7 +468,7 @@ static void apply_step(struct regions *r, const struct gossip *w, enum step step
     case STEP_FORGOTTEN:
         r->version = w->serial + FORGOTTEN_VERSIONS;
         break;
-    case STEP_COUNT:
+    case STEP_PEER_CONFIRMED:
         count_confirmation(r, w, arena, around->now_ms);
         break;
     case STEP_REFUSED:

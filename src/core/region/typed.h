@@ -12,7 +12,7 @@
 enum { OP_OVERHEAD_BYTES = 40, PART_OVERHEAD_BYTES = REGION_ELEMENT_MAX + 256 };
 
 /* The kinds of part that a CRDT value consists of. Stored in the parts' names. */
-enum typed_tag {
+enum crdt_tag {
     TAG_EXISTS = 'e', /* marks that a set exists, even if it is empty */
     /* A transfer of a bounded counter's share. `text` names the giving and the receiving region;
      * `amount` is the total transferred so far. */
@@ -29,7 +29,7 @@ enum typed_tag {
  * One part of a CRDT value. The entry's name holds the key, tag, text, id and writer id; the
  * entry's value holds the rest.
  */
-struct typed_part {
+struct crdt_part {
     uint8_t tag;
     struct span text;
     uint64_t id;     /* the write's timestamp, for parts that are written only once */
@@ -37,56 +37,54 @@ struct typed_part {
     uint64_t serial;
     int64_t amount;
     struct span region, value;
-    struct extra *stored; /* NULL if the part is new */
-    bool gone;            /* true if the current command deletes the part */
-    bool changed;         /* true if the current command modifies the part */
+    struct non_kv_item *stored; /* NULL if the part is new */
+    bool gone;                  /* true if the current command deletes the part */
+    bool changed;               /* true if the current command modifies the part */
 };
 
 /* A CRDT key with the parts from which its value is merged. */
-struct typed {
+struct crdt {
     struct span key;
     uint8_t type; /* enum region_type */
-    struct typed_part *parts;
+    struct crdt_part *parts;
     size_t n, cap;
     struct arena *arena;
-    struct typed *next; /* the next CRDT key that the current command writes */
+    struct crdt *next; /* the next CRDT key that the current command writes */
 };
 
 /* ---- typed_part.c ---- */
 
-bool typed_part_read(const struct entry *e, struct span *key, struct typed_part *out);
+bool crdt_part_from_entry(const struct entry *e, struct span *key, struct crdt_part *out);
 /* Encodes a part as an entry. The entry's name and value point into s->scratch. */
-struct entry typed_part_to_entry(struct region_state *s, struct span key,
-                                 const struct typed_part *p);
-struct typed *typed_load_crdt_parts(const struct region_state *s, struct span key,
-                                    struct arena *arena);
+struct entry crdt_part_to_entry(struct region_state *s, struct span key, const struct crdt_part *p);
+struct crdt *crdt_load_parts(const struct region_state *s, struct span key, struct arena *arena);
 /* Finds or adds the CRDT part with this name, and marks it as changed. The pointer is valid until
  * another part is added. */
-struct typed_part *typed_part_upsert(struct typed *t, struct typed_part name);
+struct crdt_part *crdt_part_upsert(struct crdt *t, struct crdt_part name);
 
 /* ---- typed_view.c ---- */
 
-bool typed_parse_integer(struct span text, int64_t *out);
+bool crdt_parse_integer(struct span text, int64_t *out);
 /* Returns the region's share of a bounded counter. */
-int64_t typed_get_counter_share(const struct typed *t, struct span region);
+int64_t crdt_get_counter_share(const struct crdt *t, struct span region);
 /* Returns the winning part of a first-writer, max or min value, or NULL. */
-const struct typed_part *typed_find_winning_part(const struct typed *t);
-struct span typed_format_sibling_id(const struct typed *t, const struct typed_part *p);
+const struct crdt_part *crdt_find_winning_part(const struct crdt *t);
+struct span crdt_format_sibling_id(const struct crdt *t, const struct crdt_part *p);
 /* Merges the parts of a CRDT key, and stores the resulting value and type in `out`. Returns false
  * if the key does not exist. */
-bool typed_compute_merged_value(struct region_state *s, const struct typed *t, struct kv_put *out);
+bool crdt_compute_merged_value(struct region_state *s, const struct crdt *t, struct kv_put *out);
 /*
  * Defers recomputing a CRDT key's value until all its changed parts are stored. Call before storing
  * a part of the key `next`, or with an empty span at the end of a command. If the previous call
  * named a different key, that key's merged value is now written to the store.
  */
-void typed_flush_merged_value(struct region_state *s, struct span next);
+void crdt_recompute_previous_key(struct region_state *s, struct span next);
 /* Converts a losing part into the client write that would repeat it, for the conflict list. Returns
  * false if there is nothing to keep. */
-bool typed_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won);
+bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won);
 
 /* ---- typed_write.c ---- */
 
 /* Returns the changed parts that correspond to this new version of a CRDT key. */
-const struct typed *typed_get_changed_parts(struct region_state *s, const struct kv_version *v,
-                                            struct arena *arena);
+const struct crdt *crdt_get_changed_parts(struct region_state *s, const struct kv_version *v,
+                                          struct arena *arena);

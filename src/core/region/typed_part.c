@@ -8,12 +8,12 @@ struct span region_crdt_part_key(struct span name)
 }
 
 /* Numbers in names are big-endian, so that parts sort in the order in which they were written. */
-bool typed_part_read(const struct entry *e, struct span *key, struct typed_part *out)
+bool crdt_part_from_entry(const struct entry *e, struct span *key, struct crdt_part *out)
 {
     enum { IDS = 1 + 2 * sizeof(uint64_t) };
     struct take name = { .rest = e->key }, value = { .rest = e->value };
     *key = take_bytes(&name, INT32_MAX);
-    *out = (struct typed_part){ .tag = take_byte(&name, UINT8_MAX) };
+    *out = (struct crdt_part){ .tag = take_byte(&name, UINT8_MAX) };
     if (name.rest.len < IDS || !span_take(&name.rest, name.rest.len - IDS, &out->text))
         return false;
     take_byte(&name, 0);
@@ -27,8 +27,7 @@ bool typed_part_read(const struct entry *e, struct span *key, struct typed_part 
     return !name.bad && (out->gone || !value.bad);
 }
 
-struct entry typed_part_to_entry(struct region_state *s, struct span key,
-                                 const struct typed_part *p)
+struct entry crdt_part_to_entry(struct region_state *s, struct span key, const struct crdt_part *p)
 {
     struct buf *b = &s->scratch;
     buf_reset(b);
@@ -51,10 +50,10 @@ struct entry typed_part_to_entry(struct region_state *s, struct span key,
                            .value = span_from(buf_all(b), len) };
 }
 
-static struct typed_part *insert(struct typed *t, size_t at)
+static struct crdt_part *insert(struct crdt *t, size_t at)
 {
     if (t->n == t->cap) {
-        const struct typed_part *old = t->parts;
+        const struct crdt_part *old = t->parts;
         t->cap = t->cap ? 2 * t->cap : 4;
         t->parts = arena_alloc(t->arena, t->cap * sizeof(*old));
         if (t->n)
@@ -65,7 +64,7 @@ static struct typed_part *insert(struct typed *t, size_t at)
 }
 
 /* Orders parts like their encoded names. The two orders agree because texts contain no NUL. */
-static int compare(const struct typed_part *a, const struct typed_part *b)
+static int compare(const struct crdt_part *a, const struct crdt_part *b)
 {
     int order = a->tag != b->tag ? a->tag - b->tag : span_compare(a->text, b->text);
     if (order || a->id != b->id)
@@ -73,7 +72,7 @@ static int compare(const struct typed_part *a, const struct typed_part *b)
     return (a->origin > b->origin) - (a->origin < b->origin);
 }
 
-struct typed_part *typed_part_upsert(struct typed *t, struct typed_part name)
+struct crdt_part *crdt_part_upsert(struct crdt *t, struct crdt_part name)
 {
     size_t at = 0;
     while (at < t->n && compare(&t->parts[at], &name) < 0)
@@ -89,21 +88,21 @@ struct typed_part *typed_part_upsert(struct typed *t, struct typed_part name)
  * lies between two parts of the key holds no other key, so keys are compared only along two paths
  * of the tree. */
 static size_t collect(struct tree_node *node, struct span key, bool before, bool after,
-                      struct typed *t)
+                      struct crdt *t)
 {
     size_t n = 0;
     while (node) {
-        struct extra *x = (struct extra *)(void *)node;
+        struct non_kv_item *x = (struct non_kv_item *)(void *)node;
         struct span name = span_of(x->bytes, x->key_len), its_key;
         int order = before && after ? 0 : span_compare(key, region_crdt_part_key(name));
-        struct typed_part part;
+        struct crdt_part part;
         if (order == 0) {
             struct entry e = { .key = name,
                                .value =
                                    span_of(x->bytes + x->key_len + x->author_len, x->value_len) };
             n += collect(node->child[0], key, before, true, t) + 1;
             before = true;
-            if (t && typed_part_read(&e, &its_key, &part)) {
+            if (t && crdt_part_from_entry(&e, &its_key, &part)) {
                 part.stored = x;
                 *insert(t, t->n) = part;
             }
@@ -113,11 +112,10 @@ static size_t collect(struct tree_node *node, struct span key, bool before, bool
     return n;
 }
 
-struct typed *typed_load_crdt_parts(const struct region_state *s, struct span key,
-                                    struct arena *arena)
+struct crdt *crdt_load_parts(const struct region_state *s, struct span key, struct arena *arena)
 {
-    struct typed *t = ARENA_NEW(arena, struct typed);
-    *t = (struct typed){ .key = key, .type = table_key_crdt_type(s->table, key), .arena = arena };
+    struct crdt *t = ARENA_NEW(arena, struct crdt);
+    *t = (struct crdt){ .key = key, .type = table_key_crdt_type(s->table, key), .arena = arena };
     collect(s->parts.root, key, false, false, t);
     return t;
 }

@@ -5,7 +5,7 @@
 #include "core/region/typed.h"
 #include "wire/json/json.h"
 
-bool typed_parse_integer(struct span text, int64_t *out)
+bool crdt_parse_integer(struct span text, int64_t *out)
 {
     bool negative = span_starts(text, SPAN("-"));
     if (!number_read(span_from(text, negative), out))
@@ -18,15 +18,15 @@ bool typed_parse_integer(struct span text, int64_t *out)
 
 /* Sums a counter's per-writer totals. A reset subtracts the total that it saw of each writer, and
  * only once, even if several regions reset that total. */
-static bool sum_counter(const struct typed *t, int64_t *out)
+static bool sum_counter(const struct crdt *t, int64_t *out)
 {
     uint64_t sum = 0;
     bool exists = false;
     for (size_t i = 0; i < t->n; i++) {
-        const struct typed_part *total = &t->parts[i], *reset = &(struct typed_part){ 0 };
+        const struct crdt_part *total = &t->parts[i], *reset = &(struct crdt_part){ 0 };
         if (total->tag != TAG_TOTAL)
             continue;
-        for (const struct typed_part *p = total; p < t->parts + t->n; p++)
+        for (const struct crdt_part *p = total; p < t->parts + t->n; p++)
             if (p->tag == TAG_RESET && p->id == total->origin && p->serial > reset->serial)
                 reset = p;
         if (reset->serial >= total->serial)
@@ -40,18 +40,18 @@ static bool sum_counter(const struct typed *t, int64_t *out)
 
 /* Returns a region's share of a bounded counter: its own additions, plus the transfers that it
  * received, minus the transfers that it gave. */
-int64_t typed_get_counter_share(const struct typed *t, struct span region)
+int64_t crdt_get_counter_share(const struct crdt *t, struct span region)
 {
     uint64_t sum = 0;
     for (size_t i = 0; i < t->n; i++) {
-        const struct typed_part *p = &t->parts[i];
+        const struct crdt_part *p = &t->parts[i];
         sum += span_equal(p->region, region) ? (uint64_t)p->amount : 0;
         sum -= span_equal(p->value, region) ? (uint64_t)p->amount : 0;
     }
     return (int64_t)sum;
 }
 
-static bool write_bounded(const struct typed *t, struct jsonw *w)
+static bool write_bounded(const struct crdt *t, struct jsonw *w)
 {
     int64_t value;
     bool exists = sum_counter(t, &value);
@@ -65,7 +65,7 @@ static bool write_bounded(const struct typed *t, struct jsonw *w)
         if (first < i)
             continue;
         jsonw_key(w, t->parts[i].region);
-        jsonw_number(w, typed_get_counter_share(t, t->parts[i].region));
+        jsonw_number(w, crdt_get_counter_share(t, t->parts[i].region));
     }
     jsonw_object_end(w);
     jsonw_object_end(w);
@@ -74,28 +74,28 @@ static bool write_bounded(const struct typed *t, struct jsonw *w)
 
 /* ---- sets, siblings, first writer, max and min ---- */
 
-struct span typed_format_sibling_id(const struct typed *t, const struct typed_part *p)
+struct span crdt_format_sibling_id(const struct crdt *t, const struct crdt_part *p)
 {
     char text[40];
     snprintf(text, sizeof(text), "%" PRIx64 "-%" PRIx64, p->id, p->origin);
     return arena_copy(t->arena, span_text(text));
 }
 
-static void write_sibling(const struct typed *t, const struct typed_part *p, struct jsonw *w)
+static void write_sibling(const struct crdt *t, const struct crdt_part *p, struct jsonw *w)
 {
     jsonw_object(w);
-    jsonw_put_text(w, "id", typed_format_sibling_id(t, p));
+    jsonw_put_text(w, "id", crdt_format_sibling_id(t, p));
     jsonw_put_text(w, "region", p->region);
     jsonw_put_raw(w, "value", p->value);
     jsonw_object_end(w);
 }
 
-static bool write_list(const struct typed *t, struct jsonw *w)
+static bool write_list(const struct crdt *t, struct jsonw *w)
 {
-    const struct typed_part *last = NULL;
+    const struct crdt_part *last = NULL;
     jsonw_array(w);
     for (size_t i = 0; i < t->n; i++) {
-        const struct typed_part *p = &t->parts[i];
+        const struct crdt_part *p = &t->parts[i];
         if (p->gone)
             continue;
         if (p->tag == TAG_VALUE)
@@ -108,11 +108,11 @@ static bool write_list(const struct typed *t, struct jsonw *w)
     return last != NULL;
 }
 
-const struct typed_part *typed_find_winning_part(const struct typed *t)
+const struct crdt_part *crdt_find_winning_part(const struct crdt *t)
 {
-    const struct typed_part *best = NULL;
+    const struct crdt_part *best = NULL;
     for (size_t i = 0; i < t->n; i++) {
-        const struct typed_part *p = &t->parts[i];
+        const struct crdt_part *p = &t->parts[i];
         if (!p->gone && (!best || (t->type == REGION_TYPE_MAX && p->amount > best->amount) ||
                          (t->type == REGION_TYPE_MIN && p->amount < best->amount)))
             best = p;
@@ -120,9 +120,9 @@ const struct typed_part *typed_find_winning_part(const struct typed *t)
     return best;
 }
 
-bool typed_compute_merged_value(struct region_state *s, const struct typed *t, struct kv_put *out)
+bool crdt_compute_merged_value(struct region_state *s, const struct crdt *t, struct kv_put *out)
 {
-    const struct typed_part *best = typed_find_winning_part(t);
+    const struct crdt_part *best = crdt_find_winning_part(t);
     int64_t number = best ? best->amount : 0;
     bool exists = t->type == REGION_TYPE_COUNTER ? sum_counter(t, &number) : best != NULL;
     struct jsonw w;
@@ -146,10 +146,10 @@ bool typed_compute_merged_value(struct region_state *s, const struct typed *t, s
 
 /* ---- keeping the merged values in the store up to date ---- */
 
-static struct entry value_entry(struct region_state *s, const struct typed *t,
-                                const struct typed_part *p)
+static struct entry value_entry(struct region_state *s, const struct crdt *t,
+                                const struct crdt_part *p)
 {
-    struct entry e = entry_find(s, REGION_PART, typed_part_to_entry(s, t->key, p).key);
+    struct entry e = entry_find(s, REGION_PART, crdt_part_to_entry(s, t->key, p).key);
     e.space = REGION_KEY;
     e.key = t->key;
     e.value = p->value;
@@ -158,7 +158,7 @@ static struct entry value_entry(struct region_state *s, const struct typed *t,
 
 /* On a first-writer-wins key, the losing puts were acknowledged to their clients, so they are kept
  * as conflicts. */
-static void record_losing_writers(struct region_state *s, const struct typed *t)
+static void record_losing_writers(struct region_state *s, const struct crdt *t)
 {
     for (size_t i = 1; i < t->n; i++) {
         struct entry won = value_entry(s, t, t->parts), lost = value_entry(s, t, &t->parts[i]);
@@ -166,7 +166,7 @@ static void record_losing_writers(struct region_state *s, const struct typed *t)
     }
 }
 
-void typed_flush_merged_value(struct region_state *s, struct span next)
+void crdt_recompute_previous_key(struct region_state *s, struct span next)
 {
     struct kv_put put = { .key = s->stale };
     struct kv_delete_result gone;
@@ -175,9 +175,9 @@ void typed_flush_merged_value(struct region_state *s, struct span next)
     s->stale = next;
     if (!put.key.len || span_equal(put.key, next))
         return;
-    const struct typed *t = typed_load_crdt_parts(s, put.key, &s->out);
+    const struct crdt *t = crdt_load_parts(s, put.key, &s->out);
     const struct kv_version *was = kv_get(s->kv, put.key, 0);
-    if (!typed_compute_merged_value(s, t, &put))
+    if (!crdt_compute_merged_value(s, t, &put))
         err = kv_delete(s->kv, &(struct kv_delete){ .key = put.key }, &s->out, &gone);
     else if (!was || !span_equal(kv_value(was), put.value))
         err = kv_put(s->kv, &put, &result);
@@ -188,7 +188,7 @@ void typed_flush_merged_value(struct region_state *s, struct span next)
 
 /* ---- conflicts ---- */
 
-static void write_lost_operation(const struct typed_part *p, int64_t kept, bool exact,
+static void write_lost_operation(const struct crdt_part *p, int64_t kept, bool exact,
                                  struct jsonw *w)
 {
     jsonw_object(w);
@@ -209,10 +209,10 @@ static void write_lost_operation(const struct typed_part *p, int64_t kept, bool 
 
 /* True if the CRDT part was deleted because a newer write replaced it. Offering that deletion as a
  * removal in the conflict list would undo the write. */
-static bool was_replaced(struct region_state *s, struct span key, const struct typed_part *gone,
+static bool was_replaced(struct region_state *s, struct span key, const struct crdt_part *gone,
                          const struct entry *lost)
 {
-    const struct typed *t = typed_load_crdt_parts(s, key, &s->out);
+    const struct crdt *t = crdt_load_parts(s, key, &s->out);
     for (size_t i = 0; i < t->n; i++)
         if (t->parts[i].origin == lost->origin && t->parts[i].id >= lost->hlc &&
             span_equal(t->parts[i].text, gone->text))
@@ -220,12 +220,12 @@ static bool was_replaced(struct region_state *s, struct span key, const struct t
     return false;
 }
 
-bool typed_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won)
+bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won)
 {
-    struct typed_part p, kept;
+    struct crdt_part p, kept;
     struct span key;
     struct jsonw w;
-    if (!typed_part_read(won, &key, &kept) || !typed_part_read(lost, &key, &p) ||
+    if (!crdt_part_from_entry(won, &key, &kept) || !crdt_part_from_entry(lost, &key, &p) ||
         p.tag == TAG_TRANSFER || (p.tag == TAG_EXISTS && !p.gone))
         return false;
     if (p.gone && (kept.gone || was_replaced(s, key, &p, lost)))

@@ -9,22 +9,22 @@
 
 struct operation {
     struct region_state *s;
-    struct typed *t;
+    struct crdt *t;
     const struct jdoc *body;
-    struct typed_part fresh; /* template for the part that this operation adds */
+    struct crdt_part fresh; /* template for the part that this operation adds */
 };
 
 static bool amount_of(const struct jdoc *v, int64_t *out)
 {
-    return jdoc_is(v, JDOC_NUMBER) && typed_parse_integer(v->text, out);
+    return jdoc_is(v, JDOC_NUMBER) && crdt_parse_integer(v->text, out);
 }
 
-static void drop(struct typed_part *p)
+static void drop(struct crdt_part *p)
 {
     p->gone = p->changed = true;
 }
 
-static enum err add_to_part(struct typed_part *p, int64_t amount)
+static enum err add_to_part(struct crdt_part *p, int64_t amount)
 {
     p->serial++;
     return __builtin_add_overflow(p->amount, amount, &p->amount) || p->amount > TOTAL_MAX ||
@@ -41,29 +41,29 @@ static enum err plan_count(struct operation *o)
     if (o->body->n != 1 || !amount_of(jdoc_get(o->body, "add"), &amount))
         return ERR_REGION_TYPE;
     if (o->t->type == REGION_TYPE_BOUNDED && amount < 0 &&
-        typed_get_counter_share(o->t, o->fresh.region) < -amount)
+        crdt_get_counter_share(o->t, o->fresh.region) < -amount)
         return ERR_REGION_BOUND;
-    struct typed_part total = { .tag = TAG_TOTAL,
-                                .origin = o->fresh.origin,
-                                .region = o->fresh.region };
-    return add_to_part(typed_part_upsert(o->t, total), amount);
+    struct crdt_part total = { .tag = TAG_TOTAL,
+                               .origin = o->fresh.origin,
+                               .region = o->fresh.region };
+    return add_to_part(crdt_part_upsert(o->t, total), amount);
 }
 
 static enum err transfer_share(struct operation *o, struct span from, struct span to,
                                int64_t amount)
 {
     struct buf *text = &o->s->scratch;
-    if (typed_get_counter_share(o->t, from) < amount)
+    if (crdt_get_counter_share(o->t, from) < amount)
         return ERR_REGION_BOUND;
     buf_reset(text);
     buf_sized(text, from);
     buf_span(text, to);
-    struct typed_part gift = { .tag = TAG_TRANSFER,
-                               .text = arena_copy(o->t->arena, buf_all(text)),
-                               .origin = o->fresh.origin,
-                               .region = to,
-                               .value = from };
-    return add_to_part(typed_part_upsert(o->t, gift), amount);
+    struct crdt_part gift = { .tag = TAG_TRANSFER,
+                              .text = arena_copy(o->t->arena, buf_all(text)),
+                              .origin = o->fresh.origin,
+                              .region = to,
+                              .value = from };
+    return add_to_part(crdt_part_upsert(o->t, gift), amount);
 }
 
 /* True if this region may reclaim a removed region's share of a bounded counter. Only the group's
@@ -123,7 +123,7 @@ static bool list_contains(const struct jdoc *list, struct span text)
     return false;
 }
 
-static size_t count_elements(const struct typed *t)
+static size_t count_elements(const struct crdt *t)
 {
     struct span last = SPAN_NONE;
     size_t n = 0;
@@ -138,7 +138,7 @@ static size_t count_elements(const struct typed *t)
 static enum err plan_set(struct operation *o)
 {
     const struct jdoc *add = jdoc_get(o->body, "add"), *remove = jdoc_get(o->body, "remove");
-    struct typed *t = o->t;
+    struct crdt *t = o->t;
     enum err err = check_texts(add) ? check_texts(add) : check_texts(remove);
     if (err || !o->body->n || o->body->n != (uint32_t)((add != NULL) + (remove != NULL)))
         return err ? err : ERR_REGION_TYPE;
@@ -147,11 +147,11 @@ static enum err plan_set(struct operation *o)
             drop(&t->parts[i]);
     o->fresh.tag = TAG_EXISTS;
     if (!t->n || t->parts[0].tag != TAG_EXISTS)
-        typed_part_upsert(t, o->fresh);
+        crdt_part_upsert(t, o->fresh);
     o->fresh.tag = TAG_MEMBER;
     for (uint32_t i = 0; add && i < add->n; i++) {
         o->fresh.text = add->items[i].text;
-        typed_part_upsert(t, o->fresh);
+        crdt_part_upsert(t, o->fresh);
     }
     return add && count_elements(t) > REGION_SET_MAX ? ERR_REGION_VALUE_LIMIT : ERR_OK;
 }
@@ -165,8 +165,8 @@ static enum err plan_siblings(struct operation *o)
     if (!value || check_texts(replaces) || o->body->n != 1U + (replaces != NULL))
         return ERR_REGION_TYPE;
     for (size_t i = 0; i < o->t->n; i++) {
-        struct typed_part *p = &o->t->parts[i];
-        if (list_contains(replaces, typed_format_sibling_id(o->t, p)))
+        struct crdt_part *p = &o->t->parts[i];
+        if (list_contains(replaces, crdt_format_sibling_id(o->t, p)))
             drop(p);
         else if (span_equal(p->region, o->fresh.region))
             return ERR_REGION_SIBLING;
@@ -174,7 +174,7 @@ static enum err plan_siblings(struct operation *o)
     buf_reset(&o->s->scratch);
     jdoc_write(value, &o->s->scratch);
     o->fresh.value = arena_copy(o->t->arena, buf_all(&o->s->scratch));
-    typed_part_upsert(o->t, o->fresh);
+    crdt_part_upsert(o->t, o->fresh);
     return o->fresh.value.len > REGION_SIBLING_MAX ? ERR_REGION_VALUE_LIMIT : ERR_OK;
 }
 
@@ -182,15 +182,15 @@ static enum err plan_max_or_min(struct operation *o)
 {
     if (!amount_of(o->body, &o->fresh.amount))
         return ERR_REGION_TYPE;
-    typed_part_upsert(o->t, o->fresh);
-    int64_t best = typed_find_winning_part(o->t)->amount;
+    crdt_part_upsert(o->t, o->fresh);
+    int64_t best = crdt_find_winning_part(o->t)->amount;
     for (size_t i = 0; i < o->t->n; i++)
         drop(&o->t->parts[i]);
-    typed_part_upsert(o->t, o->fresh)->amount = best;
+    crdt_part_upsert(o->t, o->fresh)->amount = best;
     return ERR_OK;
 }
 
-static enum err plan_parts(struct region_state *s, struct typed *t, struct span text)
+static enum err plan_parts(struct region_state *s, struct crdt *t, struct span text)
 {
     static enum err (*const plans[REGION_TYPES])(struct operation *) = {
         [REGION_TYPE_COUNTER] = plan_count,  [REGION_TYPE_BOUNDED] = plan_bounded,
@@ -206,7 +206,7 @@ static enum err plan_parts(struct region_state *s, struct typed *t, struct span 
     struct jdoc_fault fault;
     struct jdoc *body;
     if (t->type == REGION_TYPE_FIRST) {
-        typed_part_upsert(t, o.fresh)->value = text;
+        crdt_part_upsert(t, o.fresh)->value = text;
         return t->n > 1 ? ERR_REGION_TAKEN : ERR_OK;
     }
     if (jdoc_read(text, t->arena, &body, &fault) != ERR_OK ||
@@ -223,11 +223,11 @@ enum err region_resolve_crdt_put(struct region_state *s, struct kv_put *put,
 {
     if (!table_key_crdt_type(s->table, put->key))
         return ERR_OK;
-    struct typed *t = typed_load_crdt_parts(s, put->key, arena);
+    struct crdt *t = crdt_load_parts(s, put->key, arena);
     enum err err = put->ignore_value ? ERR_REGION_TYPE : plan_parts(s, t, put->value);
     if (err)
         return err;
-    for (const struct typed_part *p = t->parts; p < t->parts + t->n; p++) {
+    for (const struct crdt_part *p = t->parts; p < t->parts + t->n; p++) {
         if (!p->changed)
             continue;
         v->ops++;
@@ -235,7 +235,7 @@ enum err region_resolve_crdt_put(struct region_state *s, struct kv_put *put,
     }
     t->next = s->plans;
     s->plans = t;
-    typed_compute_merged_value(s, t, put);
+    crdt_compute_merged_value(s, t, put);
     return v->ops > REGION_OPS_MAX ? ERR_REGION_MANY : ERR_OK;
 }
 
@@ -264,22 +264,22 @@ enum err region_resolve_crdt_txn(struct region_state *s, struct kv_txn *txn,
 
 /* Returns the CRDT parts that a write changes. Deleting the key resets a counter; for other types
  * it deletes all parts that this region has. */
-const struct typed *typed_get_changed_parts(struct region_state *s, const struct kv_version *v,
-                                            struct arena *arena)
+const struct crdt *crdt_get_changed_parts(struct region_state *s, const struct kv_version *v,
+                                          struct arena *arena)
 {
-    for (const struct typed *t = s->plans; t && !v->tombstone; t = t->next)
+    for (const struct crdt *t = s->plans; t && !v->tombstone; t = t->next)
         if (span_equal(t->key, kv_key(v)))
             return t;
     CHECK(v->tombstone);
-    struct typed *t = typed_load_crdt_parts(s, kv_key(v), arena);
+    struct crdt *t = crdt_load_parts(s, kv_key(v), arena);
     for (size_t i = 0; i < t->n; i++) {
-        struct typed_part p = t->parts[i];
+        struct crdt_part p = t->parts[i];
         if (t->type != REGION_TYPE_COUNTER)
             drop(&t->parts[i]);
         if (t->type != REGION_TYPE_COUNTER || p.tag != TAG_TOTAL)
             continue;
-        struct typed_part *reset = typed_part_upsert(
-            t, (struct typed_part){ .tag = TAG_RESET, .id = p.origin, .origin = s->table->origin });
+        struct crdt_part *reset = crdt_part_upsert(
+            t, (struct crdt_part){ .tag = TAG_RESET, .id = p.origin, .origin = s->table->origin });
         reset->serial = p.serial;
         reset->amount = p.amount;
     }

@@ -104,18 +104,18 @@ struct ops {
     VEC(struct region_op) list;
 };
 
-static void store_changed_parts(struct region_state *s, const struct typed *t,
+static void store_changed_parts(struct region_state *s, const struct crdt *t,
                                 const struct region_write_info *about, struct ops *ops)
 {
     for (size_t i = 0; i < t->n; i++) {
         if (!t->parts[i].changed)
             continue;
-        struct entry e = typed_part_to_entry(s, t->key, &t->parts[i]);
+        struct entry e = crdt_part_to_entry(s, t->key, &t->parts[i]);
         e.time_ms = about->time_ms;
         e.author = about->author;
-        if (!extra_update(s, t->parts[i].stored, &e, s->stamp))
-            extra_add(s, s->writing, &e, s->stamp);
-        e = entry_from_extra(s, s->groups[s->writing].last);
+        if (!non_kv_item_update(s, t->parts[i].stored, &e, s->stamp))
+            non_kv_item_add(s, s->writing, &e, s->stamp);
+        e = entry_from_non_kv_item(s, s->groups[s->writing].last);
         VEC_PUSH(&ops->list, s->alloc, op_of(&e));
     }
 }
@@ -128,15 +128,15 @@ void region_write_end(struct region_state *s, const struct kv_change *changes, s
         const struct kv_version *v = changes[i].now;
         bool last = i + 1 == n || kv_get(s->kv, kv_key(v), 0) == (v->tombstone ? NULL : v);
         if (last && !v->stamped && table_key_crdt_type(s->table, kv_key(v)))
-            store_changed_parts(s, typed_get_changed_parts(s, v, arena), about, &ops);
+            store_changed_parts(s, crdt_get_changed_parts(s, v, arena), about, &ops);
         if (!last || !table_key_group_id(s->table, kv_key(v)))
             continue;
         struct entry e = entry_from_version(s, v);
         VEC_PUSH(&ops.list, s->alloc, op_of(&e));
         if (v->tombstone)
-            extra_add(s, s->writing, &e, s->stamp);
+            non_kv_item_add(s, s->writing, &e, s->stamp);
         else if (!changes[i].prev)
-            extra_remove(s, extra_find(s, REGION_KEY, e.key));
+            non_kv_item_remove(s, non_kv_item_find(s, REGION_KEY, e.key));
     }
     if (ops.list.n)
         write_record(s, s->writing, s->stamp.hlc, ops.list.items, ops.list.n, about);
@@ -156,7 +156,7 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
         e.author = about->author;
         stamp_next(s, AUTH_GROUP, write_next_timestamp(s), &e);
         struct region_op op = op_of(&e);
-        extra_add(s, AUTH_GROUP, &e, entry_make_stamp(s, AUTH_GROUP, &e));
+        non_kv_item_add(s, AUTH_GROUP, &e, entry_make_stamp(s, AUTH_GROUP, &e));
         write_record(s, AUTH_GROUP, e.hlc, &op, 1, about);
     }
     buf_close(&all);

@@ -341,7 +341,7 @@ void call_dispatch_rest(struct call *call)
     call->rest->flags = config_get_flag_cache(call->node);
     struct span environment;
     const struct fval *unused;
-    if (e == ERR_OK && rest_values_asked(call->rest, &environment, &unused))
+    if (e == ERR_OK && rest_is_bulk_flag_request(call->rest, &environment, &unused))
         call->rest->ticket = ticket_create_for_flag_events(call, environment);
     call_prepare_rest(call);
     if (e != ERR_OK)

@@ -32,7 +32,7 @@ static bool is_bulk_request(const struct call *call, struct span *environment,
                             const struct fval **context)
 {
     if (!call_flagd(call))
-        return call->rest && rest_values_asked(call->rest, environment, context);
+        return call->rest && rest_is_bulk_flag_request(call->rest, environment, context);
     *environment = call_flagd(call)->environment;
     *context = &call_flagd(call)->context;
     return call_flagd(call)->ask == FLAGD_ALL;
@@ -157,13 +157,13 @@ static void restart_evaluation(struct evaluation *e, uint64_t generation)
     e->now_ms = loop_wall_ms(e->node->loop);
     buf_reset(&e->body);
     if (!e->flagd)
-        rest_values_head(&e->body);
+        rest_bulk_flags_begin(&e->body);
 }
 
 static void finish_evaluation(struct evaluation *e, const struct flagset *set)
 {
     if (!e->flagd)
-        rest_values_tail(e->environment, &e->body);
+        rest_bulk_flags_end(e->environment, &e->body);
     size_t most = e->flagd ? (size_t)FLAGD_ANSWER_MAX : (size_t)REST_VALUES_MAX;
     e->over = flagset_over(set) || e->body.len > most;
     e->done = true;
@@ -185,7 +185,7 @@ static void work(struct evaluation *e)
         if (e->flagd)
             flagd_value(set, e->at, &c, &n->apply, &e->body);
         else
-            rest_value(set, e->at, &c, &e->body);
+            rest_bulk_flags_add_result(set, e->at, &c, &e->body);
     }
     if (e->at == count || e->body.len > (size_t)REST_VALUES_MAX)
         finish_evaluation(e, set);
@@ -218,7 +218,8 @@ static void answer_next(struct evaluation *e)
     } else if (e->flagd) {
         answer_flagd(call, e);
     } else {
-        rest_values_answer(call->rest, e->over ? SPAN_NONE : buf_all(&e->body), &call->arena, &a);
+        rest_respond_bulk_flags(call->rest, e->over ? SPAN_NONE : buf_all(&e->body), &call->arena,
+                                &a);
         call_answer_http(call, &a);
     }
     if (!e->callers.n)

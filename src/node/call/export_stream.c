@@ -25,7 +25,7 @@ static const struct work_ops export_work = { .gone = on_call_ended };
 bool export_stream_begin(struct call *call, const struct reply *reply)
 {
     struct node *n = call->node;
-    if (!call->rest || !rest_export_long(call->rest, reply, &call->arena))
+    if (!call->rest || !rest_export_needs_streaming(call->rest, reply, &call->arena))
         return false;
     if (call->conn->relay) {
         call_refuse_http(call, ERR_ANSWER_TOO_LARGE, "ask the home itself for so large an export");
@@ -35,7 +35,8 @@ bool export_stream_begin(struct call *call, const struct reply *reply)
         call_refuse_http10_stream(call);
     } else if (call->head_only) {
         struct http_answer a = { .status = 200, .header_count = 1 };
-        a.headers[0] = (struct http_header){ SPAN("content-type"), rest_export_type(call->rest) };
+        a.headers[0] =
+            (struct http_header){ SPAN("content-type"), rest_export_content_type(call->rest) };
         call_answer_http(call, &a);
     } else if (n->state.serve->exports.n == EXPORT_STREAMS_MAX) {
         call_refuse_http(call, ERR_TOO_MANY_REQUESTS, NULL);
@@ -59,7 +60,7 @@ static void fail_export(struct export_stream *x, enum err e)
     if (call->begun)
         call_abort_response(call);
     else
-        call_refuse_http(call, e, rest_export_detail(x->text));
+        call_refuse_http(call, e, rest_export_error_message(x->text));
 }
 
 static void send_next_page(struct export_stream *x)
@@ -69,9 +70,10 @@ static void send_next_page(struct export_stream *x)
     struct buf b;
     bool over;
     buf_open(&b, &n->alloc);
-    enum err e = rest_export_step(x->text, n->machine.kv, &n->apply, &b, &over);
+    enum err e = rest_export_write_page(x->text, n->machine.kv, &n->apply, &b, &over);
     if (e == ERR_OK && b.len && !call->begun) {
-        const struct http_header type = { SPAN("content-type"), rest_export_type(call->rest) };
+        const struct http_header type = { SPAN("content-type"),
+                                          rest_export_content_type(call->rest) };
         call_begin_text_stream(call, &type, 1);
     }
     if (e == ERR_OK && b.len)

@@ -363,7 +363,7 @@ void audit_log_if_export(struct call *call, enum err e)
 {
     static const char *const names[] = { "environment", "prefix" };
     struct span of[2];
-    if (rest_exports(call->rest, &of[0], &of[1]))
+    if (rest_is_export_request(call->rest, &of[0], &of[1]))
         audit_log_sensitive_read(call, "export", names, of, 2, e);
 }
 

@@ -16,7 +16,7 @@ struct audit_search {
     audit_done *done;
     void *context;
     struct node *node;
-    const struct audit_ask *ask;
+    const struct audit_query *ask;
     const char *path;
     int files;
     struct alloc heap;
@@ -39,7 +39,7 @@ static bool any_starts(const struct jdoc *list, struct span prefix)
     return any;
 }
 
-static bool matches(const struct audit_ask *q, const struct jdoc *line)
+static bool matches(const struct audit_query *q, const struct jdoc *line)
 {
     if (q->has_user && !span_equal(jdoc_get_text(line, "user"), q->user))
         return false;
@@ -73,7 +73,7 @@ static void stop_at(struct audit_search *s, const char *time)
  * misses nothing. */
 static void examine_line(struct audit_search *s, struct span line)
 {
-    const struct audit_ask *q = s->ask;
+    const struct audit_query *q = s->ask;
     const struct jdoc *v = read_line(s, line);
     struct span time = v ? jdoc_get_text(v, "time") : SPAN_NONE;
     if (!time.len || (q->until.len && span_compare(time, q->until) >= 0))
@@ -212,7 +212,7 @@ static void done(struct job *job)
     search_free(s);
 }
 
-enum err audit_start_search(struct node *n, const struct audit_ask *ask, audit_done *found,
+enum err audit_start_search(struct node *n, const struct audit_query *ask, audit_done *found,
                             void *context)
 {
     struct audit *a = n->state.config->audit;

@@ -94,8 +94,8 @@ struct audit_found {
 typedef void audit_done(void *context, const struct audit_found *f);
 /* audit_start_search searches the audit log on the thread that writes it. The query must stay valid
  * until the done callback is called. Fails with ERR_AUDIT_OFF or ERR_OVERLOADED. */
-struct audit_ask;
-enum err audit_start_search(struct node *n, const struct audit_ask *query, audit_done *done,
+struct audit_query;
+enum err audit_start_search(struct node *n, const struct audit_query *query, audit_done *done,
                             void *context) MUST_CHECK;
 /* Logs a write that was rejected before it was proposed. */
 void audit_log_rejected_request(struct call *call, const struct request *r, enum err e);

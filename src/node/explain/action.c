@@ -109,7 +109,7 @@ static void build_secret(struct explanation *x)
                               .name_space = q->scope,
                               .path = q->resource };
     struct request *read = add_request(x, (struct request){ 0 });
-    rest_secret_request(&ask, x->arena, read);
+    rest_build_secret_request(&ask, x->arena, read);
     if (!span_is(q->verb, "reveal"))
         add_resource(x, call_key(CALL_PUT, read->range.key));
 }

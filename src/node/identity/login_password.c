@@ -384,10 +384,10 @@ static void propose_hash(struct login *l)
 {
     struct call *call = l->call;
     struct request r = { .type = l->type };
-    const struct access_ask *access = call->rest ? call->rest->access : NULL;
+    const struct access_request *access = call->rest ? call->rest->access : NULL;
     enum err e = ERR_OK;
     /* The user was authenticated by the old password. */
-    if (access && access->verb == ACCESS_USER_OWN)
+    if (access && access->verb == ACCESS_USER_OWN_PASSWORD)
         r.author = arena_copy(&call->arena, user_of(l)), r.auth_revision = REQUEST_BY_NODE;
     else
         e = login_set_request_author(call, &r);

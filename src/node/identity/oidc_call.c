@@ -121,7 +121,7 @@ static bool wait_for_discovery(struct call *call, bool known)
 void oidc_handle_code_login(struct call *call)
 {
     const struct oidc *o = call->node->state.identity->oidc;
-    const struct access_ask *a = call->rest->access;
+    const struct access_request *a = call->rest->access;
     if (wait_for_discovery(call, o && o->discovery.token_url.len))
         return;
     struct oidc_authorization back = { a->code, a->verifier, a->nonce, a->back };

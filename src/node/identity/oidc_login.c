@@ -268,6 +268,6 @@ void oidc_finish_browser_login(struct call *call, struct span token)
     oidc_add_logout_hint_cookie(call, is_secure(call), &a);
     if (find_login(call, words))
         cookie_header(call, cookie_name(call, words[0]), SPAN_NONE, &a);
-    rest_cookies(token, is_secure(call), &call->arena, &a);
+    rest_set_session_cookies(token, is_secure(call), &call->arena, &a);
     redirect(call, SPAN("/ui/"), &a);
 }

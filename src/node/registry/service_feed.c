@@ -31,7 +31,7 @@ struct feed {
     struct service_topic topic;
     /* `memory` holds the copy of the service that was last sent to subscribers. */
     struct arena names, memory;
-    struct service_told told;
+    struct service_sent_state told;
     struct push_feed *first;
     size_t n;
     bool due, retell;
@@ -57,7 +57,7 @@ static void send_update(struct push_feed *u, struct span tail)
     u->behind = !push_has_queue_space(s);
     if (u->behind)
         return;
-    rest_push_head(PUSH_SERVICES, u->id, b);
+    push_begin_message(PUSH_SERVICES, u->id, b);
     push_send_message(s, PUSH_SERVICES, 0, buf_all(b), tail);
 }
 
@@ -76,25 +76,25 @@ static void encode_mesh_settings(struct node *n, struct push_feed *u, struct buf
  * others. */
 static void send_full_state(struct node *n, struct push_feed *u)
 {
-    struct service_told now;
+    struct service_sent_state now;
     struct buf b;
     buf_open(&b, &n->alloc);
     encode_mesh_settings(n, u, &b);
-    rest_push_service(registry_catalog(n), topic_of(n, u->of), kv_revision(n->machine.kv), NULL,
-                      &n->turn, &n->turn, &now, &b);
+    push_encode_service_update(registry_catalog(n), topic_of(n, u->of), kv_revision(n->machine.kv),
+                               NULL, &n->turn, &n->turn, &now, &b);
     send_update(u, buf_all(&b));
     buf_close(&b);
 }
 
 static void refresh_feed(struct node *n, struct feed *f)
 {
-    struct service_told now;
+    struct service_sent_state now;
     struct arena memory;
     struct buf b;
     buf_open(&b, &n->alloc);
     arena_open_small(&memory, &n->alloc);
-    if (rest_push_service(registry_catalog(n), topic_of(n, f), kv_revision(n->machine.kv), &f->told,
-                          &n->turn, &memory, &now, &b))
+    if (push_encode_service_update(registry_catalog(n), topic_of(n, f), kv_revision(n->machine.kv),
+                                   &f->told, &n->turn, &memory, &now, &b))
         for (struct push_feed *u = f->first; u; u = u->next)
             if (!u->behind)
                 send_update(u, buf_all(&b));
@@ -217,8 +217,8 @@ static struct feed *feed_of(struct node *n, const struct push_message *m)
     f->alike = map_get(all, f->hash);
     map_set(all, f->hash, f);
     buf_open(&b, &n->alloc); /* the current state is the baseline for later differences */
-    rest_push_service(registry_catalog(n), topic_of(n, f), 0, NULL, &n->turn, &f->memory, &f->told,
-                      &b);
+    push_encode_service_update(registry_catalog(n), topic_of(n, f), 0, NULL, &n->turn, &f->memory,
+                               &f->told, &b);
     buf_close(&b);
     return f;
 }

@@ -36,7 +36,7 @@ static size_t host_bytes(const struct catalog_list *list)
  * checks for each of its instances, so it can be far larger than the stored data. */
 static enum err charge_explanation(struct call *call, const struct catalog *c)
 {
-    const struct service_ask *a = call->rest->service;
+    const struct service_request *a = call->rest->service;
     const struct catalog_service *s =
         a->verb == SERVICE_EXPLAIN ? catalog_service(c, a->ns, a->name) : NULL;
     return s ? call_charge(call, host_bytes(&s->instances) + host_bytes(&s->hidden)) : ERR_OK;
@@ -59,7 +59,7 @@ static void respond_from_catalog(struct call_request *request)
         call_refuse_http(call, e, NULL);
         return;
     }
-    rest_services(call->rest->service, &view, &call->arena, &a);
+    rest_respond_services(call->rest->service, &view, &call->arena, &a);
     call->tells_age = request->consistency != CALL_STRICT;
     call_answer_http(call, &a);
 }
@@ -87,13 +87,13 @@ static void on_written(struct call *call, enum err e)
 
 static void on_registered(struct call *call, enum err e)
 {
-    const struct service_ask *s = call->rest->service;
+    const struct service_request *s = call->rest->service;
     struct http_answer a;
     if (e != ERR_OK && (e != ERR_CHECK_NOT_FOUND || s->check.ttl_ms)) {
         refuse_write(call, e);
         return;
     }
-    rest_service_registered(s, &call->arena, &a);
+    rest_respond_registration(s, &call->arena, &a);
     call_answer_http(call, &a);
 }
 
@@ -101,7 +101,7 @@ static void on_registered(struct call *call, enum err e)
  * therefore sets the TTL check to passing, or removes it if the new registration has no TTL. */
 static void reset_ttl_check(struct call *call, enum err e)
 {
-    const struct service_ask *s = call->rest->service;
+    const struct service_request *s = call->rest->service;
     struct catalog_write ask = { .op =
                                      s->check.ttl_ms ? CATALOG_CHECK_UPDATE : CATALOG_CHECK_REMOVE,
                                  .ns = s->ns,
@@ -117,7 +117,7 @@ static void reset_ttl_check(struct call *call, enum err e)
 /* Returns the ID of the instance's TTL check. Consul clients choose their own check IDs. */
 static struct span heartbeat_of(struct call *call)
 {
-    const struct service_ask *s = call->rest->service;
+    const struct service_request *s = call->rest->service;
     const struct catalog *c = registry_catalog(call->node);
     const struct catalog_agent *agent = c ? catalog_agent(c, s->ns, s->agent) : NULL;
     const struct catalog_instance *i = agent ? catalog_instance(agent, s->id) : NULL;
@@ -139,7 +139,7 @@ static struct span heartbeat_of(struct call *call)
  * maintenance mode, because it would end the maintenance. */
 static bool may_replace_checks(struct call *call)
 {
-    const struct service_ask *s = call->rest->service;
+    const struct service_request *s = call->rest->service;
     const struct catalog *c = registry_catalog(call->node);
     const struct catalog_agent *agent = c ? catalog_agent(c, s->ns, s->agent) : NULL;
     const struct catalog_instance *i = agent ? catalog_instance(agent, s->id) : NULL;
@@ -154,7 +154,7 @@ static void write_begin(struct call_request *request)
                                            [SERVICE_HEARTBEAT] = CATALOG_CHECK_UPDATE,
                                            [SERVICE_DEREGISTER] = CATALOG_DEREGISTER,
                                            [SERVICE_MAINTAIN] = CATALOG_MAINTAIN };
-    const struct service_ask *s = call->rest->service;
+    const struct service_request *s = call->rest->service;
     struct catalog_write ask = { .op = ops[s->verb],
                                  .ns = s->ns,
                                  .agent = s->agent,
@@ -182,9 +182,10 @@ static const struct call_ops read_ops = { .run = respond_from_catalog, .refused 
 static const struct call_ops write_ops = { .run = write_begin, .refused = refused };
 
 /* Completes a registration with the caller's address. Returns why it is invalid, or NULL. */
-static const char *complete_registration(struct call *call, struct service_ask *s)
+static const char *complete_registration(struct call *call, struct service_request *s)
 {
-    const char *why = rest_service_from(s, registry_caller_host(call, &call->http), &call->arena);
+    const char *why =
+        rest_complete_registration(s, registry_caller_host(call, &call->http), &call->arena);
     return why ? why : registry_validate_checks(call->node, &s->record);
 }
 
@@ -193,7 +194,7 @@ static const char *complete_registration(struct call *call, struct service_ask *
  * limits and, for a heartbeat, waits for the read index. */
 void services_handle_rest(struct call *call)
 {
-    struct service_ask *s = call->rest->service;
+    struct service_request *s = call->rest->service;
     struct services_request *x = ARENA_NEW(&call->arena, struct services_request);
     const char *why = s->verb == SERVICE_REGISTER ? complete_registration(call, s) : NULL;
     if (why) {

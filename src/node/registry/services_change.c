@@ -13,11 +13,11 @@ static void set_error(struct service_change *x, enum err e, const char *detail)
 
 /* Completes a registration with the caller's host and validates it. Returns the error text, or
  * NULL. */
-static const char *complete_registration(struct call *call, struct service_ask *s)
+static const char *complete_registration(struct call *call, struct service_request *s)
 {
     const char *why = NULL;
     if (s->verb == SERVICE_REGISTER && !s->agent.len) {
-        why = rest_service_from(s, registry_caller_host(call, &call->http), &call->arena);
+        why = rest_complete_registration(s, registry_caller_host(call, &call->http), &call->arena);
         why = why ? why : registry_validate_checks(call->node, &s->record);
     }
     return why;
@@ -25,7 +25,7 @@ static const char *complete_registration(struct call *call, struct service_ask *
 
 /* Checked even when there is nothing to write, so that a caller without permission cannot learn
  * whether the instance exists. */
-static enum err permitted(struct call *call, const struct service_ask *s)
+static enum err permitted(struct call *call, const struct service_request *s)
 {
     struct arena *turn = &call->node->turn;
     return call_authorize(call, registry_instance_resource(s->ns, s->name, s->agent, s->id, turn));
@@ -39,7 +39,7 @@ static const struct catalog_instance *find(const struct catalog_scope *x, struct
 
 /* Registering counts as a heartbeat. The results of active checks are kept. */
 static enum err plan_register(struct node *n, const struct catalog_scope *x,
-                              const struct service_ask *s, bool dry_run, struct txn *out)
+                              const struct service_request *s, bool dry_run, struct txn *out)
 {
     const struct catalog_instance *before = find(x, s->id);
     struct catalog_record r = s->record, was = { .n_checks = 0 };
@@ -62,7 +62,7 @@ static enum err plan_register(struct node *n, const struct catalog_scope *x,
     return catalog_register_overwrite(x, s->id, &r, out);
 }
 
-static enum err plan_one(struct call *call, const struct service_ask *s, struct txn *out)
+static enum err plan_one(struct call *call, const struct service_request *s, struct txn *out)
 {
     struct node *n = call->node;
     struct catalog_scope x = { .catalog = registry_catalog(n),
@@ -81,9 +81,9 @@ static enum err plan_one(struct call *call, const struct service_ask *s, struct 
 
 static bool is_duplicate(const struct service_changes *c, size_t at)
 {
-    const struct service_ask *s = c->items[at].ask;
+    const struct service_request *s = c->items[at].ask;
     for (size_t i = 0; i < at; i++) {
-        const struct service_ask *o = c->items[i].ask;
+        const struct service_request *o = c->items[i].ask;
         if (span_equal(o->id, s->id) && span_equal(o->agent, s->agent) && span_equal(o->ns, s->ns))
             return true;
     }

@@ -19,7 +19,7 @@ static void respond(struct call *call, struct access_facts *f)
     f->scopes = o.scopes;
     f->login_url = o.login_url;
     f->device = o.device;
-    rest_access(call->rest, f, &call->arena, &out);
+    rest_respond_access(call->rest, f, &call->arena, &out);
     call_answer_http(call, &out);
 }
 
@@ -40,7 +40,7 @@ static void finish_oidc_login(struct call *call)
 static void log_out(struct call *call)
 {
     struct access_facts f = { .token = SPAN_NONE };
-    struct access_ask *a = call->rest->access;
+    struct access_request *a = call->rest->access;
     bool his = span_starts(principal_name(call->caller.who), SPAN("oidc:"));
     if (his)
         oidc_logout_url(call->node, SPAN_NONE, &call->arena, &a->back);
@@ -55,12 +55,12 @@ static void handle_public(struct call *call)
     static void (*const ways[])(struct call *) = {
         [ACCESS_LOGOUT] = log_out,
         [ACCESS_OIDC_START] = oidc_start_browser_login,
-        [ACCESS_OIDC_BACK] = oidc_handle_login_callback,
+        [ACCESS_OIDC_CALLBACK] = oidc_handle_login_callback,
         [ACCESS_OIDC_CODE] = oidc_handle_code_login,
         [ACCESS_OIDC_DEVICE] = oidc_start_device_login,
         [ACCESS_OIDC_POLL] = oidc_poll_device_login,
-        [ACCESS_OIDC_OUT] = oidc_redirect_to_logout,
-        [ACCESS_OIDC_ENDS] = oidc_handle_backchannel_logout,
+        [ACCESS_OIDC_LOGOUT] = oidc_redirect_to_logout,
+        [ACCESS_OIDC_BACKCHANNEL] = oidc_handle_backchannel_logout,
     };
     struct access_facts f = { .token = SPAN_NONE };
     enum access_verb verb = call->rest->access->verb;
@@ -98,7 +98,7 @@ static void answer_me(struct call *call)
 /* The old password has been verified, so the change is made with the node's permissions. */
 static void change_own_password(struct call *call)
 {
-    const struct access_ask *a = call->rest->access;
+    const struct access_request *a = call->rest->access;
     struct request r = { .type = REQUEST_USER_PASSWORD };
     r.auth.user = a->name;
     r.auth.password = a->password;
@@ -107,9 +107,9 @@ static void change_own_password(struct call *call)
 
 static void respond_to_oidc_login(struct call *call)
 {
-    struct access_ask *a = call->rest->access;
+    struct access_request *a = call->rest->access;
     struct access_facts f = { .token = a->token };
-    if (a->verb == ACCESS_OIDC_BACK) {
+    if (a->verb == ACCESS_OIDC_CALLBACK) {
         oidc_finish_browser_login(call, a->token);
         return;
     }
@@ -123,7 +123,7 @@ static void respond_to_oidc_login(struct call *call)
 static void on_oidc_reply(struct call *call, const struct reply *reply)
 {
     struct node *n = call->node;
-    struct access_ask *a = call->rest->access;
+    struct access_request *a = call->rest->access;
     int64_t ends = call->caller.session_ms;
     if (reply->type != REQUEST_AUTHENTICATE) {
         respond_to_oidc_login(call);
@@ -202,7 +202,7 @@ static bool changes_user_or_role(enum access_verb verb)
 
 void access_on_rest_reply(struct call *call, const struct reply *reply)
 {
-    const struct access_ask *a = call->rest->access;
+    const struct access_request *a = call->rest->access;
     struct access_facts f = { .token = SPAN_NONE };
     if (reply->err != ERR_OK) {
         call_answer_rest(call, reply);
@@ -213,7 +213,7 @@ void access_on_rest_reply(struct call *call, const struct reply *reply)
         answer_me(call);
         return;
     }
-    if (a->verb == ACCESS_USER_OWN && reply->type == REQUEST_AUTHENTICATE) {
+    if (a->verb == ACCESS_USER_OWN_PASSWORD && reply->type == REQUEST_AUTHENTICATE) {
         change_own_password(call);
         return;
     }
@@ -223,7 +223,8 @@ void access_on_rest_reply(struct call *call, const struct reply *reply)
     bool of_accounts = a->verb >= ACCESS_ACCOUNTS && a->verb <= ACCESS_ACCOUNT_DELETE;
     if (of_accounts && reply->type == REQUEST_RANGE) {
         struct http_answer out;
-        rest_accounts(call->rest, &reply->range, call->node->machine.auth, &call->arena, &out);
+        rest_respond_accounts(call->rest, &reply->range, call->node->machine.auth, &call->arena,
+                              &out);
         call_answer_http(call, &out);
         return;
     }
@@ -236,9 +237,9 @@ void access_on_rest_reply(struct call *call, const struct reply *reply)
         call_end(call, e);
         return;
     }
-    if (a->verb >= ACCESS_OIDC_START && a->verb <= ACCESS_OIDC_ENDS) {
-        (a->verb == ACCESS_OIDC_ENDS ? oidc_continue_backchannel_logout(call)
-                                     : on_oidc_reply(call, reply));
+    if (a->verb >= ACCESS_OIDC_START && a->verb <= ACCESS_OIDC_BACKCHANNEL) {
+        (a->verb == ACCESS_OIDC_BACKCHANNEL ? oidc_continue_backchannel_logout(call)
+                                            : on_oidc_reply(call, reply));
         return;
     }
     if (a->verb == ACCESS_LOGIN)

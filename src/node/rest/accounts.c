@@ -10,7 +10,7 @@
 
 /* Enabling an account writes its revocation marker, so that the Vault tokens from before stay
  * revoked. Returns false if the change does not concern the marker. */
-static bool plan_marker(struct node *n, const struct access_ask *ask, struct kv_op *op)
+static bool plan_marker(struct node *n, const struct access_request *ask, struct kv_op *op)
 {
     struct account before;
     int64_t revision;
@@ -33,7 +33,7 @@ static void commit(struct call_request *request, const struct account *a, int64_
 {
     struct call *call = request->call;
     struct node *n = call->node;
-    struct access_ask *ask = call->rest->access;
+    struct access_request *ask = call->rest->access;
     struct kv_compare *compare = ARENA_NEW(&n->turn, struct kv_compare);
     struct kv_op *write = ARENA_ARRAY(&n->turn, struct kv_op, 2);
     struct span place = account_place(ask->name, &n->turn);
@@ -56,7 +56,7 @@ static void commit(struct call_request *request, const struct account *a, int64_
 }
 
 /* Appends a new key and removes the expired ones. */
-static enum err add_key(struct node *n, struct access_ask *ask, struct account *a)
+static enum err add_key(struct node *n, struct access_request *ask, struct account *a)
 {
     uint8_t id[ACCOUNT_ID / 2], secret[32];
     int64_t now = loop_wall_ms(n->loop);
@@ -105,7 +105,7 @@ static enum err drop_key(struct account *a, struct span id)
 static void change_account(struct call_request *request)
 {
     struct call *call = request->call;
-    struct access_ask *ask = call->rest->access;
+    struct access_request *ask = call->rest->access;
     struct account a;
     int64_t revision;
     enum err e = account_load(call->node, ask->name, &a, &revision);
@@ -133,7 +133,7 @@ static void on_goal_reached(struct call *call, enum err e)
  * pending. */
 static bool sync_account_user(struct call *call, enum err *e)
 {
-    struct access_ask *ask = call->rest->access;
+    struct access_request *ask = call->rest->access;
     struct node *n = call->node;
     struct span hash;
     bool no_password;

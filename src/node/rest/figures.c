@@ -81,16 +81,16 @@ static void handle_request(struct call_request *request)
     const struct figures *f = n->state.figures;
     struct http_answer a;
     double values[SAMPLES_KEPT];
-    struct rest_figures *out = rest_figures_begin(
+    struct rest_figures *out = rest_time_series_begin(
         n->header.member_id, STEP_MS,
         loop_wall_ms(n->loop) - (loop_now_ms(n->loop) - (f->next_ms - STEP_MS)), &call->arena);
     size_t kept = f->n < SAMPLES_KEPT ? f->n : SAMPLES_KEPT;
     for (int i = 0; i < SERIES; i++) {
         for (size_t k = 0; k < kept; k++)
             values[k] = f->values[(f->n - kept + k) % SAMPLES_KEPT][i];
-        rest_figures_add(out, names[i], values, kept);
+        rest_time_series_add(out, names[i], values, kept);
     }
-    rest_figures_end(out, &a);
+    rest_time_series_respond(out, &a);
     call_answer_http(call, &a);
 }
 

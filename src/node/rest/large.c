@@ -95,7 +95,7 @@ static void respond_with_outcome(struct large *x, struct outcome *o)
     o->version = -1;
     for (size_t i = 0; i < c->n && i < LARGE_LISTED_MAX; i++)
         c->items[i].before = kv_get(kv, c->items[i].key, 0);
-    rest_outcome(o, kv, &x->call->arena, &a);
+    rest_respond_unwritten_change(o, kv, &x->call->arena, &a);
     answer(x, &a);
 }
 
@@ -104,7 +104,7 @@ static void respond_with_outcome(struct large *x, struct outcome *o)
 static void read_run(struct job *job)
 {
     struct large *x = (struct large *)((char *)job - offsetof(struct large, job));
-    x->err = rest_import_read(x->call->rest, buf_all(&x->file), &x->arena, &x->detail);
+    x->err = rest_parse_import_file(x->call->rest, buf_all(&x->file), &x->arena, &x->detail);
 }
 
 static void arrange_run(struct job *job)
@@ -340,7 +340,7 @@ static void respond_with_batch(struct large *x, int status)
         refuse(x, ERR_BATCH_NOT_FOUND, NULL);
         return;
     }
-    rest_batches(&b, 1, false, n->machine.kv, &x->call->arena, &a);
+    rest_respond_batches(&b, 1, false, n->machine.kv, &x->call->arena, &a);
     a.status = status;
     answer(x, &a);
 }
@@ -402,7 +402,7 @@ static void check_batch_finished(struct large *x)
         struct reply reply = { .type = REQUEST_TXN, .revision = b.head->mod_revision };
         struct http_answer a;
         x->call->rest->change->batch = b.id;
-        rest_changed(x->call->rest, n->machine.kv, &reply, &x->call->arena, &a);
+        rest_respond_change_applied(x->call->rest, n->machine.kv, &reply, &x->call->arena, &a);
         answer(x, &a);
     }
 }
@@ -572,7 +572,7 @@ static void run_batches(struct call_request *request)
 {
     struct call *call = request->call;
     struct node *n = call->node;
-    const struct batch_ask *a = call->rest->batch;
+    const struct batch_request *a = call->rest->batch;
     struct batch *all = ARENA_ARRAY(&call->arena, struct batch, BATCHES_KEPT);
     struct http_answer answer;
     size_t found = 0, kept = 0;
@@ -588,7 +588,8 @@ static void run_batches(struct call_request *request)
     } else if (a->verb == BATCHES_RESUME && all[0].state == BATCH_STOPPED) {
         resume(request, &all[0]);
     } else {
-        rest_batches(all, kept, a->verb == BATCHES_LIST, n->machine.kv, &call->arena, &answer);
+        rest_respond_batches(all, kept, a->verb == BATCHES_LIST, n->machine.kv, &call->arena,
+                             &answer);
         call_answer_http(call, &answer);
     }
 }

@@ -43,7 +43,7 @@ static void respond(struct timeline_scan *x)
     struct http_answer a;
     if (may_read_key(x, keys_prefix(KEYS_AUDIT)))
         timeline_add_journal(x->timeline, call->node->machine.journal);
-    rest_timeline(call->rest->timeline, x->timeline, &call->arena, &a);
+    rest_respond_timeline(call->rest->timeline, x->timeline, &call->arena, &a);
     call->tells_age = true;
     call_leave(&x->request);
     call_answer_http(call, &a);

@@ -31,7 +31,7 @@ static void plan(struct call_request *request)
     n->metrics.changes_repeated += request->conflicts > 0;
     if (rest->change->services)
         n->subsystems.hooks->plan_service_changes(call);
-    rest_change(rest, n->machine.kv, &call->arena, &a, &writes);
+    rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (rest->change->large) {
         large_change_begin(call);
         return;
@@ -61,7 +61,7 @@ static void committed(struct call_request *request, const struct reply *reply)
     struct call *call = request->call;
     struct http_answer a;
     call->node->metrics.changes_written++;
-    rest_changed(call->rest, call->node->machine.kv, reply, &call->arena, &a);
+    rest_respond_change_applied(call->rest, call->node->machine.kv, reply, &call->arena, &a);
     call_answer_http(call, &a);
 }
 

@@ -141,7 +141,7 @@ static bool validate_start(struct request_state *a)
     s->set->world = call->rest->world;
     rollout_validate_start_request(s, call->node->machine.kv, &call->arena, &o);
     if (o.kind != OUTCOME_WRITES) {
-        rest_outcome(&o, call->node->machine.kv, &call->arena, &out);
+        rest_respond_unwritten_change(&o, call->node->machine.kv, &call->arena, &out);
         respond(a, &out);
         return false;
     }

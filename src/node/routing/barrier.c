@@ -11,7 +11,7 @@ struct barrier {
     void (*resume)(struct call *call);
 };
 
-void read_barrier_update_caught_up(struct node *n)
+void read_barrier_note_if_caught_up(struct node *n)
 {
     struct federation *f = n->state.federation;
     f->caught_up = f->caught_up || (!transfer_is_loading_snapshot(n) && replica_is_caught_up(n));
@@ -66,7 +66,7 @@ static bool barrier_needed(const struct regional *probe)
      * group may have gained regions. */
     if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
-    read_barrier_update_caught_up(n);
+    read_barrier_note_if_caught_up(n);
     bool starting = !n->state.federation->caught_up;
     /* For a shared key, an outdated region table is mostly harmless: a global quorum is confirmed
      * after the request has run, using the table at that time. */

@@ -140,4 +140,4 @@ const struct subsystem federation_subsystem = { .name = "federation",
                                                 .end = forward_abort_all_incoming,
                                                 .close = close,
                                                 .dropped = read_barrier_on_state_dropped,
-                                                .tick = read_barrier_update_caught_up };
+                                                .tick = read_barrier_note_if_caught_up };

@@ -106,7 +106,7 @@ bool read_barrier_may_be_needed(
  * `resume` will route it again once this member has applied the read index. */
 bool read_barrier_wait_if_needed(const struct regional *routing, void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
-void read_barrier_update_caught_up(struct node *n);
+void read_barrier_note_if_caught_up(struct node *n);
 void read_barrier_on_state_dropped(struct node *n);
 
 /* ---- session.c ---- */

@@ -48,7 +48,7 @@ static void respond(struct call *call, struct secret_answer *a)
     if (call->secret_responder)
         call->secret_responder->result(call, a);
     else
-        rest_secret(a, &call->node->turn, &out);
+        rest_respond_secret(a, &call->node->turn, &out);
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
     if (call->secret_responder)
         return;
@@ -330,7 +330,7 @@ static bool removes_newest(const struct secret *s, const struct secret_ask *a)
 static bool check_references(struct call *call, const struct secret *s, const struct secret_ask *a)
 {
     struct http_answer out;
-    if (!removes_newest(s, a) || rest_secret_free(call->rest, &call->arena, &out))
+    if (!removes_newest(s, a) || rest_secret_can_be_deleted(call->rest, &call->arena, &out))
         return true;
     call->node->metrics.secrets_refused++;
     call_answer_http(call, &out);

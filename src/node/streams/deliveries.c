@@ -32,7 +32,7 @@ static void respond(struct gathering *g)
         if (g->members[i].answered)
             answered[count++] = g->pages[i];
     delivery_merge(answered, count, call->rest->deliveries->limit, &call->arena, &page);
-    rest_deliveries(&page, g->members, g->n, kv_revision(n->machine.kv), &call->arena, &a);
+    rest_respond_deliveries(&page, g->members, g->n, kv_revision(n->machine.kv), &call->arena, &a);
     call_leave(&g->request);
     call_answer_http(call, &a);
 }

@@ -88,10 +88,10 @@ enum err subscription_check_stream_rate(struct call *call)
 
 /* Lists the other reachable members, starting at a random one, and picks a random reconnect delay
  * so that clients do not all return at once. */
-static struct push_place reconnect_hint(struct node *n, struct arena *arena)
+static struct push_reconnect reconnect_hint(struct node *n, struct arena *arena)
 {
     struct span *urls = ARENA_ARRAY(arena, struct span, PUSH_ENDPOINTS_MAX);
-    struct push_place place = { .endpoints = urls };
+    struct push_reconnect place = { .endpoints = urls };
     size_t from = replica_cluster(n)->n
                       ? (size_t)prng_below(&n->state.streams->prng, replica_cluster(n)->n)
                       : 0;
@@ -120,7 +120,7 @@ bool push_has_queue_space(const struct push_stream *s)
     return call_queued_bytes(s->call) < admit_stream_queue_limit(s->call->node);
 }
 
-void push_send_message(struct push_stream *s, enum push_tell what, int64_t moves_on,
+void push_send_message(struct push_stream *s, enum push_server_type what, int64_t moves_on,
                        struct span head, struct span tail)
 {
     if (call_is_websocket(s->call)) {
@@ -131,7 +131,7 @@ void push_send_message(struct push_stream *s, enum push_tell what, int64_t moves
     buf_open(&b, &s->call->node->alloc);
     if (moves_on)
         buf_format(&b, "id: %lld\n", (long long)moves_on);
-    buf_format(&b, "event: %s\ndata: ", rest_push_name(what));
+    buf_format(&b, "event: %s\ndata: ", push_message_type_name(what));
     buf_span(&b, head);
     buf_span(&b, tail);
     buf_text(&b, "\n\n");
@@ -153,16 +153,16 @@ static int64_t resume_revision(const int64_t *id, int64_t revision)
     return id && *id ? 0 : revision;
 }
 
-void push_send_notice(struct push_stream *s, enum push_tell what, const int64_t *id,
+void push_send_notice(struct push_stream *s, enum push_server_type what, const int64_t *id,
                       int64_t revision)
 {
     struct buf *b = push_get_message_buffer(s);
-    rest_push_tell(what, id, revision ? &revision : NULL, b);
+    push_encode_message(what, id, revision ? &revision : NULL, b);
     push_send_message(s, what, resume_revision(id, revision), buf_all(b), SPAN_NONE);
 }
 
-void push_send_error(struct push_stream *s, enum push_tell what, const int64_t *id, enum err e,
-                     const char *detail)
+void push_send_error(struct push_stream *s, enum push_server_type what, const int64_t *id,
+                     enum err e, const char *detail)
 {
     struct said *said = s->call->node->state.streams->subscriptions->said;
     struct buf *b = push_get_message_buffer(s);
@@ -171,7 +171,7 @@ void push_send_error(struct push_stream *s, enum push_tell what, const int64_t *
         *said = (struct said){ s, e, detail };
         return;
     }
-    rest_push_refused(what, id, e, detail, b);
+    push_encode_error(what, id, e, detail, b);
     push_send_message(s, what, 0, buf_all(b), SPAN_NONE);
 }
 
@@ -190,11 +190,11 @@ void subscription_add_view_watchers(struct node *n, struct view *v)
     struct push_range ranges[PUSH_RANGES_MAX];
     struct arena scratch;
     arena_open(&scratch, &n->alloc);
-    size_t count = rest_push_ranges(v->scope, &scratch, ranges);
+    size_t count = push_list_key_ranges(v->scope, &scratch, ranges);
     for (size_t i = 0; i < count; i++)
         add_view_watcher(n, v, ranges[i]);
     if (!v->scope->own)
-        add_view_watcher(n, v, rest_push_environments());
+        add_view_watcher(n, v, push_get_environments_range());
     arena_close(&scratch);
 }
 
@@ -209,7 +209,7 @@ static void resolve_inheritance(struct node *n, struct delivery_scope *s)
     struct span levels[DELIVERY_LEVELS_MAX];
     struct arena scratch;
     arena_open(&scratch, &n->alloc);
-    size_t count = rest_push_levels(n->machine.kv, s, 0, &scratch, levels);
+    size_t count = push_list_environments(n->machine.kv, s, 0, &scratch, levels);
     delivery_scope_levels(n->state.streams->subscriptions->table, s, levels, count);
     arena_close(&scratch);
 }
@@ -298,7 +298,8 @@ enum err subscription_check_permission(struct push_stream *s, const struct deliv
     struct push_range ranges[PUSH_RANGES_MAX];
     struct arena scratch;
     arena_open(&scratch, &s->call->node->alloc);
-    enum err e = push_check_read_permission(s, ranges, rest_push_ranges(scope, &scratch, ranges));
+    enum err e =
+        push_check_read_permission(s, ranges, push_list_key_ranges(scope, &scratch, ranges));
     arena_close(&scratch);
     return e;
 }
@@ -506,8 +507,9 @@ static void on_websocket_message(struct call *call, struct span text)
     if (!s)
         return; /* the stream has ended */
     arena_open(&scratch, &call->node->mem.pool.alloc);
-    enum err e = cluster_can_serve_reads(call->node) ? rest_push_read(text, &scratch, &m, &detail)
-                                                     : ERR_UNHEALTHY;
+    enum err e = cluster_can_serve_reads(call->node)
+                     ? push_parse_message(text, &scratch, &m, &detail)
+                     : ERR_UNHEALTHY;
     if (e == ERR_OK)
         push_handle_message(s, &m);
     else
@@ -550,7 +552,7 @@ static void start_stream(struct call *call)
         s->next->prev = s;
     p->streams = s;
     p->n_streams++;
-    struct push_place place = reconnect_hint(n, &n->turn);
+    struct push_reconnect place = reconnect_hint(n, &n->turn);
     struct buf *b = push_get_message_buffer(s);
     char name[PUSH_STREAM_NAME];
     if (!call_is_websocket(call)) { /* SSE: also sends EventSource's reconnect delay */
@@ -560,8 +562,8 @@ static void start_stream(struct call *call)
         b = push_get_message_buffer(s);
     }
     struct span missing = s->labels.len ? labels_from_registry(s) : SPAN_NONE;
-    rest_push_welcome(kv_revision(n->machine.kv), n->header.member_id, s->number ? name : NULL,
-                      n->params.websocket_ping_interval_ms, missing, &place, b);
+    push_encode_welcome(kv_revision(n->machine.kv), n->header.member_id, s->number ? name : NULL,
+                        n->params.websocket_ping_interval_ms, missing, &place, b);
     push_send_message(s, PUSH_WELCOME, 0, buf_all(b), SPAN_NONE);
     /* In a subscription to the deliveries topic, `client` is a filter and not the caller's name. */
     if (asked->client.len && asked->topic != PUSH_OF_DELIVERIES)
@@ -633,9 +635,9 @@ void subscription_stop_all(struct node *n)
 {
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *next; s; s = next) {
         next = s->next;
-        struct push_place place = reconnect_hint(n, &n->turn);
+        struct push_reconnect place = reconnect_hint(n, &n->turn);
         struct buf *b = push_get_message_buffer(s);
-        rest_push_goodbye(&place, b);
+        push_encode_goodbye(&place, b);
         push_send_message(s, PUSH_GOODBYE, 0, buf_all(b), SPAN_NONE);
         call_end(s->call, ERR_STOPPED);
     }

@@ -71,13 +71,13 @@ struct said {
 bool push_has_queue_space(const struct push_stream *s);
 /* Sends the concatenation of head and tail as one message. resume_revision is the revision after
  * which a reconnecting client resumes, or 0 if this message does not advance it. */
-void push_send_message(struct push_stream *s, enum push_tell message_type, int64_t resume_revision,
-                       struct span head, struct span tail);
+void push_send_message(struct push_stream *s, enum push_server_type message_type,
+                       int64_t resume_revision, struct span head, struct span tail);
 /* Returns the shared message buffer, emptied. It is valid until the next call. */
 struct buf *push_get_message_buffer(struct push_stream *s);
-void push_send_notice(struct push_stream *s, enum push_tell message_type, const int64_t *id,
+void push_send_notice(struct push_stream *s, enum push_server_type message_type, const int64_t *id,
                       int64_t revision);
-void push_send_error(struct push_stream *s, enum push_tell message_type, const int64_t *id,
+void push_send_error(struct push_stream *s, enum push_server_type message_type, const int64_t *id,
                      enum err e, const char *detail);
 /* Checks that the stream's user may read all the ranges. */
 enum err push_check_read_permission(struct push_stream *s, const struct push_range *ranges,

@@ -7,7 +7,7 @@
 static void send_changes(struct subscription *u, int64_t revision, struct span tail)
 {
     struct buf *b = push_get_message_buffer(u->stream);
-    rest_push_head(PUSH_CHANGES, u->id, b);
+    push_begin_message(PUSH_CHANGES, u->id, b);
     push_send_message(u->stream, PUSH_CHANGES, u->id ? 0 : revision, buf_all(b), tail);
     u->seen = revision;
     u->stream->call->node->metrics.push_changes++;
@@ -29,8 +29,8 @@ static void resend_rollout_values(struct subscription *u)
     struct node *n = u->stream->call->node;
     const struct delivery_scope *s = u->view->scope;
     if (u->relabeled && u->relabeled >= kv_compact_revision(n->machine.kv) &&
-        waves_may_affect_scope_since(n, s, u->relabeled)) {
-        struct waves_step w = waves_make_revision_diff(n, u->relabeled, u->seen, &n->turn);
+        rollouts_may_affect_since(n, s, u->relabeled)) {
+        struct rollout_transition w = rollout_transition_make(n, u->relabeled, u->seen, &n->turn);
         w.anew = true;
         struct span text = waves_encoded_changes(n, &w, s, u->stream->labels, &n->turn);
         if (text.len)
@@ -45,9 +45,9 @@ static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;
     if (!u->known || runs >= u->seen || runs < kv_compact_revision(n->machine.kv) ||
-        !waves_may_affect_scope_since(n, u->view->scope, runs))
+        !rollouts_may_affect_since(n, u->view->scope, runs))
         return;
-    struct waves_step w = waves_make_revision_diff(n, runs, u->seen, &n->turn);
+    struct rollout_transition w = rollout_transition_make(n, runs, u->seen, &n->turn);
     if (waves_encoded_changes(n, &w, u->view->scope, u->stream->labels, &n->turn).len)
         delivery_due(u->known, runs + 1);
 }
@@ -60,10 +60,10 @@ static void fall_behind(struct subscription *u, int64_t revision)
     struct push_range ranges[PUSH_RANGES_MAX];
     struct arena scratch;
     arena_open(&scratch, &n->alloc);
-    size_t count = rest_push_ranges(u->view->scope, &scratch, ranges);
+    size_t count = push_list_key_ranges(u->view->scope, &scratch, ranges);
     if (count > 1)
-        ranges[0] = rest_push_whole(u->view->scope);
-    u->waves = waves_may_affect_scope_since(n, u->view->scope, revision - 1);
+        ranges[0] = push_get_enclosing_range(u->view->scope);
+    u->waves = rollouts_may_affect_since(n, u->view->scope, revision - 1);
     if (u->waves)
         ranges[0] = (struct push_range){ keys_prefix(KEYS_CONFIG), keys_prefix_end(KEYS_ROLLOUT) };
     struct watch_spec spec = { .key = ranges[0].key,
@@ -103,7 +103,7 @@ void subscription_resume(struct subscription *u, const struct push_message *m)
         push_send_notice(u->stream, PUSH_COMPACTED, &u->id, now);
         return;
     }
-    size_t count = rest_push_levels(kv, s, revision, &n->turn, levels);
+    size_t count = push_list_environments(kv, s, revision, &n->turn, levels);
     bool same = count == s->n_levels;
     for (size_t i = 0; i < count && same; i++)
         same = span_equal(levels[i], s->levels[i]);
@@ -159,7 +159,7 @@ static struct view_changes collect_changes(const struct watch_batch *batches, si
         for (size_t k = 0; k < batches[i].n; k++) {
             const struct kv_change *c = batches[i].changes[k];
             size_t at = h.n;
-            if (rest_push_of_environments(kv_key(c->now))) {
+            if (push_is_environment_key(kv_key(c->now))) {
                 h.environments = true;
                 continue;
             }
@@ -178,7 +178,7 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
 {
     struct span levels[DELIVERY_LEVELS_MAX];
     struct delivery_scope *s = v->scope;
-    size_t count = rest_push_levels(n->machine.kv, s, 0, &n->apply, levels);
+    size_t count = push_list_environments(n->machine.kv, s, 0, &n->apply, levels);
     bool same = count == s->n_levels;
     for (size_t i = 0; i < count && same; i++)
         same = span_equal(levels[i], s->levels[i]);
@@ -206,13 +206,13 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
     return true;
 }
 
-static struct waves_step newest_step(const struct node *n)
+static struct rollout_transition newest_step(const struct node *n)
 {
     int64_t revision = kv_revision(n->machine.kv);
-    return (struct waves_step){ .before = rollout_previous_set(config_get_rollout_index(n)),
-                                .after = rollout_active_set(config_get_rollout_index(n)),
-                                .from = revision - 1,
-                                .revision = revision };
+    return (struct rollout_transition){ .before = rollout_previous_set(config_get_rollout_index(n)),
+                                        .after = rollout_active_set(config_get_rollout_index(n)),
+                                        .from = revision - 1,
+                                        .revision = revision };
 }
 
 /* Restarts a lagging subscription's history read from its current position so that it includes
@@ -228,9 +228,9 @@ static void read_waves_too(struct subscription *u, int64_t revision)
  * nothing, if no rollout affects the view. */
 static bool send_per_subscriber(struct node *n, struct view *v, struct view_changes h)
 {
-    struct waves_step w = newest_step(n);
+    struct rollout_transition w = newest_step(n);
     v->told = w.revision;
-    if (!waves_diff_affects_scope(&w, v->scope))
+    if (!rollout_transition_affects(&w, v->scope))
         return false;
     w.changes = h.changes;
     w.n = h.n;
@@ -260,7 +260,7 @@ static void send_to_view(struct node *n, struct view *v, const struct watch_batc
         !h.n)
         return;
     buf_shrink(tail, KEEP_BYTES);
-    if (!rest_push_changes(n->machine.kv, v->scope, h.changes, h.n, &n->apply, tail))
+    if (!push_encode_changes(n->machine.kv, v->scope, h.changes, h.n, &n->apply, tail))
         return;
     v->scope->due = revision;
     for (struct subscription *u = v->first; u; u = u->next) {
@@ -287,7 +287,7 @@ void subscription_deliver_changes(struct node *n, const struct kv_change *change
             ;
         send_to_view(n, v, &batches[i], end - i);
     }
-    struct waves_step w = newest_step(n);
+    struct rollout_transition w = newest_step(n);
     if (w.before == w.after)
         return;
     /* Advancing a rollout changes no key that a view watches, so the views that were not matched
@@ -324,7 +324,7 @@ static const struct view_history *encode_history(struct node *n, struct view *v,
         end = revision_end(b, i);
         buf_shrink(tail, KEEP_BYTES);
         past->texts[i] = SPAN_NONE;
-        if (rest_push_changes(n->machine.kv, v->scope, b->changes + i, end - i, &n->apply, tail))
+        if (push_encode_changes(n->machine.kv, v->scope, b->changes + i, end - i, &n->apply, tail))
             past->texts[i] = arena_copy(&n->apply, buf_all(tail));
     }
     v->past = past;
@@ -346,10 +346,10 @@ static void send_rollout_history(struct node *n, struct subscription *u,
         i = revision_end(batch, 0);
     }
     arena_open(&scratch, &n->alloc);
-    struct waves_step w = waves_make_revision_diff(n, from, from, &scratch);
+    struct rollout_transition w = rollout_transition_make(n, from, from, &scratch);
     for (size_t end; i < batch->n; i = end) {
         end = revision_end(batch, i);
-        waves_advance_revision_diff(n, &w, batch->changes + i, end - i, &scratch);
+        rollout_transition_advance(n, &w, batch->changes + i, end - i, &scratch);
         struct span text =
             waves_encoded_changes(n, &w, u->view->scope, u->stream->labels, &scratch);
         if (text.len && !push_has_queue_space(u->stream)) {
@@ -386,7 +386,7 @@ static void send_history(struct node *n, const struct watch_batch *batch)
     }
 }
 
-static void caught_up(struct node *n, struct subscription *u, enum push_tell what)
+static void caught_up(struct node *n, struct subscription *u, enum push_server_type what)
 {
     subscription_stop_history_replay(u);
     push_send_notice(u->stream, what, &u->id, kv_revision(n->machine.kv));

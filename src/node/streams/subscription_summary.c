@@ -46,7 +46,7 @@ static void send_summary(struct summary_sub *u)
     u->outdated = !push_has_queue_space(s);
     if (u->outdated)
         return; /* the next polling round tries again */
-    rest_push_head(PUSH_DELIVERIES, u->id, b);
+    push_begin_message(PUSH_DELIVERIES, u->id, b);
     push_send_message(s, PUSH_DELIVERIES, 0, buf_all(b), buf_all(&u->of->tail));
     s->spoke = true;
 }
@@ -78,7 +78,7 @@ static void merge_and_send(struct node *n, struct summary *y)
     if (changed) {
         delivery_merge(answered, count, 1, &y->arena, &page);
         buf_reset(&y->tail);
-        rest_push_deliveries(&page, y->members, y->n, kv_revision(n->machine.kv), &y->tail);
+        push_encode_deliveries(&page, y->members, y->n, kv_revision(n->machine.kv), &y->tail);
         y->known = true;
         y->mark = mark;
     }
@@ -158,7 +158,7 @@ static struct summary *summary_of(struct node *n, const struct push_message *m)
     struct subscriptions *p = n->state.streams->subscriptions;
     struct delivery_query q;
     struct buf bytes;
-    rest_push_query(m, &q);
+    push_build_deliveries_query(m, &q);
     buf_open(&bytes, &n->alloc);
     delivery_query_write(&q, &bytes);
     struct summary *y = p->summaries;
@@ -214,7 +214,7 @@ static enum err permitted(struct push_stream *s, const struct delivery_query *q)
 {
     struct arena scratch;
     arena_open(&scratch, &s->call->node->alloc);
-    struct push_range range = rest_push_delivered(q, &scratch);
+    struct push_range range = deliveries_get_key_range(q, &scratch);
     enum err e = push_check_read_permission(s, &range, 1);
     arena_close(&scratch);
     return e;
@@ -224,7 +224,7 @@ void push_subscribe_to_delivery_stats(struct push_stream *s, const struct push_m
 {
     struct node *n = s->call->node;
     struct delivery_query q;
-    rest_push_query(m, &q);
+    push_build_deliveries_query(m, &q);
     enum err e = permitted(s, &q);
     if (e != ERR_OK) {
         n->metrics.watch_denied++;

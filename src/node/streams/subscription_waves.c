@@ -11,13 +11,14 @@ struct waves_encoded_changes {
     struct span text;
 };
 
-bool waves_diff_affects_scope(const struct waves_step *w, const struct delivery_scope *scope)
+bool rollout_transition_affects(const struct rollout_transition *w,
+                                const struct delivery_scope *scope)
 {
     return rest_subscription_in_rollout(scope, w->after) ||
            (w->before != w->after && rest_subscription_in_rollout(scope, w->before));
 }
 
-struct span waves_encoded_changes(struct node *n, struct waves_step *w,
+struct span waves_encoded_changes(struct node *n, struct rollout_transition *w,
                                   const struct delivery_scope *scope, struct span labels,
                                   struct arena *arena)
 {
@@ -40,8 +41,8 @@ struct span waves_encoded_changes(struct node *n, struct waves_step *w,
     return t->text;
 }
 
-bool waves_may_affect_scope_since(const struct node *n, const struct delivery_scope *scope,
-                                  int64_t revision)
+bool rollouts_may_affect_since(const struct node *n, const struct delivery_scope *scope,
+                               int64_t revision)
 {
     const struct rollout_index *x = config_get_rollout_index(n);
     return scope->kind != DELIVERY_DRAFTS &&
@@ -49,30 +50,30 @@ bool waves_may_affect_scope_since(const struct node *n, const struct delivery_sc
             rest_subscription_in_rollout(scope, rollout_active_set(x)));
 }
 
-struct waves_step waves_make_revision_diff(const struct node *n, int64_t from, int64_t revision,
-                                           struct arena *arena)
+struct rollout_transition rollout_transition_make(const struct node *n, int64_t from,
+                                                  int64_t revision, struct arena *arena)
 {
     const struct rollout_index *x = config_get_rollout_index(n);
-    struct waves_step w = { .from = from > 1 ? from : 1, .revision = revision > 1 ? revision : 1 };
+    struct rollout_transition w = { .from = from > 1 ? from : 1,
+                                    .revision = revision > 1 ? revision : 1 };
     w.before = rollout_load_set_at_revision(x, n->machine.kv, w.from, arena);
     w.after = from == revision ? w.before
                                : rollout_load_set_at_revision(x, n->machine.kv, w.revision, arena);
     return w;
 }
 
-void waves_advance_revision_diff(const struct node *n, struct waves_step *w,
-                                 const struct kv_change **changes, size_t count,
-                                 struct arena *arena)
+void rollout_transition_advance(const struct node *n, struct rollout_transition *w,
+                                const struct kv_change **changes, size_t count, struct arena *arena)
 {
     int64_t revision = changes[0]->now->mod_revision;
     bool touched = false;
     CHECK(revision > w->revision);
-    *w = (struct waves_step){ .before = w->after,
-                              .after = w->after,
-                              .from = revision - 1,
-                              .revision = revision,
-                              .changes = changes,
-                              .n = count };
+    *w = (struct rollout_transition){ .before = w->after,
+                                      .after = w->after,
+                                      .from = revision - 1,
+                                      .revision = revision,
+                                      .changes = changes,
+                                      .n = count };
     for (size_t i = 0; i < count && !touched; i++)
         touched = rollout_set_depends_on(w->before, kv_key(changes[i]->now));
     if (touched)

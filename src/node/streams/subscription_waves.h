@@ -4,7 +4,7 @@
 #include "node/streams/subscription_int.h"
 
 /* A transition from one revision to another, for the subscribers of one scope. */
-struct waves_step {
+struct rollout_transition {
     const struct rollout_set *before, *after;
     int64_t from, revision;
     const struct kv_change **changes; /* the changes made by `revision` */
@@ -14,25 +14,28 @@ struct waves_step {
 };
 
 /* Returns the transition between two revisions, with the rollouts that were active at each. */
-struct waves_step waves_make_revision_diff(const struct node *n, int64_t from, int64_t revision,
-                                           struct arena *arena);
+struct rollout_transition rollout_transition_make(const struct node *n, int64_t from,
+                                                  int64_t revision, struct arena *arena);
 /*
  * Moves the transition on to the revision of `changes`, which is the next revision that changed
  * configs, flags or rollouts.
  */
-void waves_advance_revision_diff(const struct node *n, struct waves_step *w,
-                                 const struct kv_change **changes, size_t count,
-                                 struct arena *arena);
+void rollout_transition_advance(const struct node *n, struct rollout_transition *w,
+                                const struct kv_change **changes, size_t count,
+                                struct arena *arena);
 /*
  * True if a rollout affects the subscription's keys during this transition. Otherwise all
  * subscribers of those keys get the same changes.
  */
-bool waves_diff_affects_scope(const struct waves_step *w, const struct delivery_scope *scope);
+bool rollout_transition_affects(const struct rollout_transition *w,
+                                const struct delivery_scope *scope);
 /* True if rollouts may have affected the subscription's keys at any time after `revision`. */
-bool waves_may_affect_scope_since(const struct node *n, const struct delivery_scope *scope,
-                                  int64_t revision);
-/* Returns the message body that follows rest_push_head for a subscriber with these labels, or an
- * empty span if there is nothing to send. */
-struct span waves_encoded_changes(struct node *n, struct waves_step *w,
+bool rollouts_may_affect_since(const struct node *n, const struct delivery_scope *scope,
+                               int64_t revision);
+/*
+ * Returns the message body that follows push_begin_message for a subscriber with these labels, or
+ * an empty span if there is nothing to send.
+ */
+struct span waves_encoded_changes(struct node *n, struct rollout_transition *w,
                                   const struct delivery_scope *scope, struct span labels,
                                   struct arena *arena);

@@ -161,7 +161,7 @@ static void send_message(struct watch_stream *s, const struct watch_batch *batch
         return;
     }
     if (!s->etcd) {
-        rest_watch_events(n->machine.kv, batch, form_of(s), &n->apply, emit_text, s->call);
+        rest_watch_encode_events(n->machine.kv, batch, form_of(s), &n->apply, emit_text, s->call);
         return;
     }
     if (send_deferred(s, batch, revision))
@@ -296,7 +296,7 @@ static void end_compacted(struct node *n, struct watcher *w)
     }
     remove_watcher(s, w);
     if (!s->ends && !call_flagd(s->call))
-        call_send_text(s->call, rest_watch_compacted(compacted, form_of(s), &n->apply));
+        call_send_text(s->call, rest_watch_encode_compacted(compacted, form_of(s), &n->apply));
     if (!s->ends)
         end_later(s, call_flagd(s->call) ? ERR_COMPACTED : ERR_OK); /* the client reconnects */
 }
@@ -360,7 +360,7 @@ static void send_created(struct watch_stream *s, int64_t id)
     } else if (call_flagd(s->call)) {
         call_flagd_send_ready(s->call);
     } else if (!s->first) { /* only for the stream's first watcher */
-        call_send_text(s->call, rest_watch_ready(revision, form_of(s), &n->turn));
+        call_send_text(s->call, rest_watch_encode_ready(revision, form_of(s), &n->turn));
     }
 }
 
@@ -421,8 +421,8 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
      * again. */
     if (is_ofrep(s) && !s->first && r->start_revision > 0 &&
         r->start_revision <= rollout_unchanged_since(config_get_rollout_index(n)))
-        call_send_text(s->call,
-                       rest_watch_compacted(kv_revision(n->machine.kv), REST_REFETCH, &n->turn));
+        call_send_text(s->call, rest_watch_encode_compacted(kv_revision(n->machine.kv),
+                                                            REST_REFETCH, &n->turn));
     if (!s->etcd && r->start_revision > kv_revision(n->machine.kv) + 1) {
         s->ahead = r->start_revision - 1;
         s->ahead_ms = loop_now_ms(n->loop);
@@ -495,7 +495,7 @@ static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
     }
     if (!s->etcd) {
         call_send_text(s->call,
-                       rest_watch_denied(kv_revision(n->machine.kv), form_of(s), &n->apply));
+                       rest_watch_encode_denied(kv_revision(n->machine.kv), form_of(s), &n->apply));
         call_end(s->call, ERR_OK);
         return;
     }
@@ -552,7 +552,7 @@ static void send_periodic_progress(struct watch_stream *s)
     }
     answer_progress(s);
     if (!s->etcd && !call_flagd(s->call) && !spoke && room && all_caught_up(s))
-        call_send_text(s->call, rest_watch_progress(revision, form_of(s), &n->apply));
+        call_send_text(s->call, rest_watch_encode_progress(revision, form_of(s), &n->apply));
 }
 
 void watch_stream_notify_progress(struct node *n)
@@ -583,9 +583,9 @@ void watch_stream_on_env_change(struct node *n, const struct kv_change *changes,
 {
     for (size_t i = 0; i < count; i++) {
         struct span key = kv_key(changes[i].now);
-        if (!rest_push_of_environments(key))
+        if (!push_is_environment_key(key))
             continue;
-        struct span environment = span_from(key, rest_push_environments().key.len);
+        struct span environment = span_from(key, push_get_environments_range().key.len);
         for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
             next = s->next;
             if (!s->call->ended && inherits_from(s, environment))
@@ -610,7 +610,7 @@ void watch_stream_end_if_ahead_of_store(struct node *n)
             s->ahead = 0;
         } else if (stream_member_was_current_after(n, s->ahead_ms)) {
             n->metrics.watch_compacted++;
-            call_send_text(s->call, rest_watch_compacted(revision, form_of(s), &n->apply));
+            call_send_text(s->call, rest_watch_encode_compacted(revision, form_of(s), &n->apply));
             call_end(s->call, ERR_OK); /* the client reconnects */
         }
     }
@@ -643,7 +643,8 @@ void watch_handle_rest(struct call *call)
     if (call_is_other_region(call, call->rest->token_region)) {
         enum rest_watch_form form =
             call_is_websocket(call) ? REST_WEBSOCKET : (enum rest_watch_form)call->rest->form;
-        call_send_text(call, rest_watch_compacted(kv_revision(n->machine.kv), form, &n->turn));
+        call_send_text(call,
+                       rest_watch_encode_compacted(kv_revision(n->machine.kv), form, &n->turn));
         call_end(call, ERR_OK);
         return;
     }

@@ -89,7 +89,7 @@ bool vault_forward_to_secrets(struct vault_work *w, struct secret_ask *ask)
     static const struct secrets_responder responder = { on_result, on_error };
     w->call->secret_responder = &responder;
     w->rest.secret = ask;
-    rest_secret_request(ask, w->arena, &w->rest.request);
+    rest_build_secret_request(ask, w->arena, &w->rest.request);
     w->delegated = true;
     return false;
 }

@@ -8,7 +8,7 @@
 struct reading {
     const struct http_request *http;
     struct arena *arena;
-    struct access_ask *ask;
+    struct access_request *ask;
     const char **detail;
     struct span action;
     int route;
@@ -175,7 +175,7 @@ static enum err read_role(struct reading *r, const json_t *body, struct grants *
  * redirect_uri is refused. */
 static enum err read_code(struct reading *r, const json_t *body)
 {
-    struct access_ask *a = r->ask;
+    struct access_request *a = r->ask;
     const struct {
         const char *name;
         struct span *out;
@@ -236,13 +236,13 @@ static enum err read_password(struct reading *r, const json_t *body)
     if (!json_is_string(old))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "old_password must be a text");
     r->ask->old = copy(r, old);
-    r->ask->verb = ACCESS_USER_OWN;
+    r->ask->verb = ACCESS_USER_OWN_PASSWORD;
     return ERR_OK;
 }
 
 static enum err read_grants(struct reading *r, const json_t *body)
 {
-    struct access_ask *a = r->ask;
+    struct access_request *a = r->ask;
     struct grants *list = ARENA_NEW(r->arena, struct grants);
     bool one = a->verb == ACCESS_ROLE_GRANT || a->verb == ACCESS_ROLE_REVOKE;
     enum err e = one ? read_grant(r, body, list) : read_role(r, body, list);
@@ -314,10 +314,10 @@ static const struct {
     { ROUTE_LOGIN, "GET", "", ACCESS_LOGINS, false, REQUEST_NONE },
     { ROUTE_LOGIN, "POST", "", ACCESS_LOGIN, true, REQUEST_AUTHENTICATE },
     { ROUTE_LOGIN_OIDC, "GET", "", ACCESS_OIDC_START, false, REQUEST_NONE },
-    { ROUTE_LOGIN_BACK, "GET", "", ACCESS_OIDC_BACK, false, REQUEST_NONE },
+    { ROUTE_LOGIN_BACK, "GET", "", ACCESS_OIDC_CALLBACK, false, REQUEST_NONE },
     { ROUTE_LOGOUT, "POST", "", ACCESS_LOGOUT, false, REQUEST_NONE },
-    { ROUTE_LOGOUT_OIDC, "GET", "", ACCESS_OIDC_OUT, false, REQUEST_NONE },
-    { ROUTE_LOGOUT_OIDC, "POST", "", ACCESS_OIDC_ENDS, false, REQUEST_NONE },
+    { ROUTE_LOGOUT_OIDC, "GET", "", ACCESS_OIDC_LOGOUT, false, REQUEST_NONE },
+    { ROUTE_LOGOUT_OIDC, "POST", "", ACCESS_OIDC_BACKCHANNEL, false, REQUEST_NONE },
     { ROUTE_ACCOUNTS, "GET", "", ACCESS_ACCOUNTS, false, REQUEST_RANGE },
     { ROUTE_ACCOUNT, "GET", "", ACCESS_ACCOUNT, false, REQUEST_RANGE },
     { ROUTE_ACCOUNT, "PUT", "", ACCESS_ACCOUNT_SET, true, REQUEST_USER_LIST },
@@ -340,7 +340,7 @@ enum { VERBS = sizeof(verbs) / sizeof(verbs[0]) };
 
 static enum err read_name(struct reading *r, const struct rest_call *c)
 {
-    struct access_ask *a = r->ask;
+    struct access_request *a = r->ask;
     int route = c->route;
     if (route != ROUTE_USER && route != ROUTE_ROLE && route != ROUTE_ACCOUNT)
         return ERR_OK;
@@ -360,13 +360,13 @@ static enum err read_name(struct reading *r, const struct rest_call *c)
     return ERR_OK;
 }
 
-static void make_request(const struct access_ask *a, struct request *out)
+static void make_request(const struct access_request *a, struct request *out)
 {
-    if (a->verb >= ACCESS_OIDC_START && a->verb <= ACCESS_OIDC_ENDS) {
+    if (a->verb >= ACCESS_OIDC_START && a->verb <= ACCESS_OIDC_BACKCHANNEL) {
         out->type = REQUEST_NONE;
         return;
     }
-    if (a->verb == ACCESS_USER_OWN) { /* first, whether he is that user */
+    if (a->verb == ACCESS_USER_OWN_PASSWORD) { /* first, whether he is that user */
         out->type = REQUEST_AUTHENTICATE;
         out->auth.user = a->name;
         out->auth.password = a->old;
@@ -383,7 +383,7 @@ static void make_request(const struct access_ask *a, struct request *out)
 enum err rest_read_access(const struct http_request *http, struct arena *arena, struct rest_call *c,
                           const char **detail)
 {
-    struct access_ask *a = ARENA_NEW(arena, struct access_ask);
+    struct access_request *a = ARENA_NEW(arena, struct access_request);
     struct reading r = {
         .http = http, .arena = arena, .ask = a, .detail = detail, .route = c->route
     };
@@ -568,7 +568,8 @@ static void logins_write(struct jsonw *w, const struct access_facts *f)
  * tell ports of one host apart for everything but cookies (RFC 6265 8.5), so it is for the paths
  * where it is looked at, and a server on another port is told it only there. Releases of level 4
  * set it for all paths: such a one ends with the session, too. */
-void rest_cookies(struct span token, bool secure, struct arena *arena, struct http_answer *out)
+void rest_set_session_cookies(struct span token, bool secure, struct arena *arena,
+                              struct http_answer *out)
 {
     static const char *const paths[] = { "/v1", "/ofrep", "/" };
     for (size_t i = 0; i < (token.len ? 2 : 3); i++) {
@@ -582,7 +583,8 @@ void rest_cookies(struct span token, bool secure, struct arena *arena, struct ht
     }
 }
 
-static void session_write(struct jsonw *w, const struct access_ask *a, const struct access_facts *f)
+static void session_write(struct jsonw *w, const struct access_request *a,
+                          const struct access_facts *f)
 {
     jsonw_object(w);
     jsonw_put_text(w, "user", a->name);
@@ -609,10 +611,10 @@ static void logout_write(struct jsonw *w, const struct access_facts *f)
     jsonw_object_end(w);
 }
 
-void rest_access(const struct rest_call *call, const struct access_facts *f, struct arena *arena,
-                 struct http_answer *out)
+void rest_respond_access(const struct rest_call *call, const struct access_facts *f,
+                         struct arena *arena, struct http_answer *out)
 {
-    const struct access_ask *a = call->access;
+    const struct access_request *a = call->access;
     struct buf b;
     struct jsonw w;
     buf_open(&b, arena->alloc);
@@ -630,10 +632,10 @@ void rest_access(const struct rest_call *call, const struct access_facts *f, str
         session_write(&w, a, f);
         break;
     case ACCESS_OIDC_START: /* those are sent elsewhere, or answered by the node */
-    case ACCESS_OIDC_BACK:
+    case ACCESS_OIDC_CALLBACK:
     case ACCESS_OIDC_DEVICE:
-    case ACCESS_OIDC_OUT:
-    case ACCESS_OIDC_ENDS:
+    case ACCESS_OIDC_LOGOUT:
+    case ACCESS_OIDC_BACKCHANNEL:
         UNREACHABLE("a login by an issuer has no body");
     case ACCESS_LOGOUT:
         logout_write(&w, f);
@@ -647,10 +649,10 @@ void rest_access(const struct rest_call *call, const struct access_facts *f, str
         user_write(&w, f->auth, a->name, arena);
         break;
     case ACCESS_USER_PASSWORD:
-    case ACCESS_USER_OWN:
+    case ACCESS_USER_OWN_PASSWORD:
         done_write(&w, "changed");
         break;
-    case ACCESS_ACCOUNTS: /* see rest_accounts */
+    case ACCESS_ACCOUNTS: /* see rest_respond_accounts */
     case ACCESS_ACCOUNT:
         UNREACHABLE("service accounts are answered from their records");
     case ACCESS_ACCOUNT_KEY:
@@ -676,5 +678,5 @@ void rest_access(const struct rest_call *call, const struct access_facts *f, str
     http_answer_set_body(out, 200, "application/json", &b, arena);
     http_answer_add_header(out, "cache-control", SPAN("no-store"));
     if (a->verb == ACCESS_LOGOUT || (a->verb == ACCESS_LOGIN && a->cookie))
-        rest_cookies(f->token, f->secure, arena, out);
+        rest_set_session_cookies(f->token, f->secure, arena, out);
 }

@@ -17,18 +17,18 @@ enum access_verb {
     ACCESS_LOGINS, /* lists the available login methods */
     ACCESS_LOGIN,
     ACCESS_LOGOUT,
-    ACCESS_OIDC_START,  /* redirects a browser to the OpenID Connect (OIDC) provider */
-    ACCESS_OIDC_BACK,   /* handles the provider's redirect back to this server */
-    ACCESS_OIDC_CODE,   /* exchanges a client's authorization code for a login token */
-    ACCESS_OIDC_DEVICE, /* starts the device flow, for a client without a browser */
-    ACCESS_OIDC_POLL,   /* polls whether the user has approved the device flow login */
-    ACCESS_OIDC_OUT,    /* logs a browser out at the OIDC provider */
-    ACCESS_OIDC_ENDS,   /* back-channel logout: the OIDC provider reports that a user logged out */
+    ACCESS_OIDC_START,       /* redirects a browser to the OpenID Connect (OIDC) provider */
+    ACCESS_OIDC_CALLBACK,    /* handles the provider's redirect back to this server */
+    ACCESS_OIDC_CODE,        /* exchanges a client's authorization code for a login token */
+    ACCESS_OIDC_DEVICE,      /* starts the device flow, for a client without a browser */
+    ACCESS_OIDC_POLL,        /* polls whether the user has approved the device flow login */
+    ACCESS_OIDC_LOGOUT,      /* logs a browser out at the OIDC provider */
+    ACCESS_OIDC_BACKCHANNEL, /* the OIDC provider reports that a user logged out */
     ACCESS_USERS,
     ACCESS_USER,
     ACCESS_USER_SET,
     ACCESS_USER_PASSWORD,
-    ACCESS_USER_OWN, /* changes a password, authorized by the user's current password */
+    ACCESS_USER_OWN_PASSWORD, /* changes a password, authorized by the user's current password */
     ACCESS_DELETE,
     ACCESS_ACCOUNTS,
     ACCESS_ACCOUNT,
@@ -44,10 +44,10 @@ enum access_verb {
 };
 
 /* A parsed request about logins, users, service accounts or roles. */
-struct access_ask {
+struct access_request {
     enum access_verb verb;
     struct span name, password;
-    struct span old;      /* the user's current password, for ACCESS_USER_OWN */
+    struct span old;      /* the user's current password, for ACCESS_USER_OWN_PASSWORD */
     struct span code;     /* OAuth authorization code, for ACCESS_OIDC_CODE */
     struct span verifier; /* PKCE code verifier, for ACCESS_OIDC_CODE */
     struct span back;     /* the redirect URI of an OIDC login, or the provider's logout URL */
@@ -60,7 +60,6 @@ struct access_ask {
     int64_t ttl_s;   /* lifetime of the new API key; 0 if it never expires */
     int64_t grace_s; /* how long the old API keys stay valid after a rotation */
     struct span key_id;
-    unsigned tries; /* number of attempts so far, counted by the node */
     /* the API key that the node generated; it is returned only once */
     char key[ACCOUNT_TOKEN_MAX + 1];
     struct span token; /* the login token that the node generated for an OIDC login */
@@ -89,11 +88,12 @@ struct access_facts {
  * Adds the Set-Cookie headers that store a login token in the browser. An empty token deletes the
  * cookies.
  */
-void rest_cookies(struct span token, bool secure, struct arena *arena, struct http_answer *out);
+void rest_set_session_cookies(struct span token, bool secure, struct arena *arena,
+                              struct http_answer *out);
 
 /* Builds the response to a successful request about logins, users or roles (call->access). */
-void rest_access(const struct rest_call *call, const struct access_facts *f, struct arena *arena,
-                 struct http_answer *out);
+void rest_respond_access(const struct rest_call *call, const struct access_facts *f,
+                         struct arena *arena, struct http_answer *out);
 /* Builds the response to a GET of one service account or of the list of service accounts. */
-void rest_accounts(const struct rest_call *call, const struct kv_range_result *found,
-                   const struct auth *auth, struct arena *arena, struct http_answer *out);
+void rest_respond_accounts(const struct rest_call *call, const struct kv_range_result *found,
+                           const struct auth *auth, struct arena *arena, struct http_answer *out);

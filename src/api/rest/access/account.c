@@ -27,7 +27,7 @@ static enum err check_fields(const json_t *body, enum access_verb verb, const ch
                            : "unknown field; the body of an account has roles and disabled");
 }
 
-enum err account_body(const json_t *body, struct access_ask *a, const char **detail)
+enum err account_body(const json_t *body, struct access_request *a, const char **detail)
 {
     const json_t *disabled = json_object_get(body, "disabled");
     a->disabled = json_is_true(disabled);
@@ -39,7 +39,7 @@ enum err account_body(const json_t *body, struct access_ask *a, const char **det
     return check_fields(body, a->verb, detail);
 }
 
-void account_request(const struct access_ask *a, struct arena *arena, struct request *out)
+void account_request(const struct access_request *a, struct arena *arena, struct request *out)
 {
     bool all = a->verb == ACCESS_ACCOUNTS;
     struct span key = all ? SPAN(ACCOUNT_ROOT) : account_place(a->name, arena);
@@ -77,8 +77,8 @@ static void write_account(struct jsonw *w, const struct kv_version *v, const str
     jsonw_object_end(w);
 }
 
-void rest_accounts(const struct rest_call *call, const struct kv_range_result *found,
-                   const struct auth *auth, struct arena *arena, struct http_answer *out)
+void rest_respond_accounts(const struct rest_call *call, const struct kv_range_result *found,
+                           const struct auth *auth, struct arena *arena, struct http_answer *out)
 {
     bool one = call->access->verb == ACCESS_ACCOUNT;
     struct buf b;

@@ -5,7 +5,7 @@
 #include "base/time.h"
 
 struct asking {
-    struct audit_ask *ask;
+    struct audit_query *ask;
     struct arena *arena;
     const char **detail;
 };
@@ -27,7 +27,7 @@ static enum err take_time(struct asking *a, struct span value, struct span *out)
 static enum err take_pair(void *context, struct span name, struct span value)
 {
     struct asking *a = context;
-    struct audit_ask *q = a->ask;
+    struct audit_query *q = a->ask;
     value = arena_copy(a->arena, value); /* another thread looks at it */
     if (span_is(name, "since"))
         return take_time(a, value, &q->since);
@@ -56,7 +56,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
 enum err rest_read_audit(const struct http_request *http, struct arena *arena, struct rest_call *c,
                          const char **detail)
 {
-    struct audit_ask *q = c->audit = ARENA_NEW(arena, struct audit_ask);
+    struct audit_query *q = c->audit = ARENA_NEW(arena, struct audit_query);
     struct asking a = { q, arena, detail };
     struct kv_range *r = &c->request.range;
     q->limit = REST_PAGE_DEFAULT;
@@ -81,8 +81,9 @@ static void write_lines(struct jsonw *w, struct span lines)
     jsonw_array_end(w);
 }
 
-void rest_audit(const struct audit_ask *ask, struct span lines, bool more, struct span last,
-                struct span member, struct arena *arena, struct http_answer *out)
+void rest_respond_audit(const struct audit_query *ask, struct span lines, bool more,
+                        struct span last, struct span member, struct arena *arena,
+                        struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;

@@ -3,7 +3,7 @@
 #include "api/rest/rest.h"
 
 /* The filters of an audit log search. */
-struct audit_ask {
+struct audit_query {
     struct span prefix; /* matches entries that wrote a key with this prefix */
     struct span user;   /* matches entries of this user, if has_user is set */
     struct span since;  /* start of the time range, in the log's time format; empty for no limit */
@@ -17,5 +17,6 @@ struct audit_ask {
  * `more` is set, older matches exist, and `last` (the time of the last line) is returned as the
  * cursor for the next page.
  */
-void rest_audit(const struct audit_ask *ask, struct span lines, bool more, struct span last,
-                struct span member, struct arena *arena, struct http_answer *out);
+void rest_respond_audit(const struct audit_query *ask, struct span lines, bool more,
+                        struct span last, struct span member, struct arena *arena,
+                        struct http_answer *out);

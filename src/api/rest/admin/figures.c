@@ -18,8 +18,8 @@ enum err rest_read_figures(const struct http_request *http, struct arena *arena,
     return http->query.len ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-struct rest_figures *rest_figures_begin(uint64_t member, int64_t step_ms, int64_t until_ms,
-                                        struct arena *arena)
+struct rest_figures *rest_time_series_begin(uint64_t member, int64_t step_ms, int64_t until_ms,
+                                            struct arena *arena)
 {
     struct rest_figures *f = ARENA_NEW(arena, struct rest_figures);
     char id[20];
@@ -35,7 +35,7 @@ struct rest_figures *rest_figures_begin(uint64_t member, int64_t step_ms, int64_
     return f;
 }
 
-void rest_figures_add(struct rest_figures *f, const char *name, const double *values, size_t n)
+void rest_time_series_add(struct rest_figures *f, const char *name, const double *values, size_t n)
 {
     char text[40];
     jsonw_put_array(&f->w, name);
@@ -46,7 +46,7 @@ void rest_figures_add(struct rest_figures *f, const char *name, const double *va
     jsonw_array_end(&f->w);
 }
 
-void rest_figures_end(struct rest_figures *f, struct http_answer *out)
+void rest_time_series_respond(struct rest_figures *f, struct http_answer *out)
 {
     jsonw_object_end(&f->w);
     jsonw_object_end(&f->w);

@@ -7,7 +7,7 @@
  * sample.
  */
 struct rest_figures;
-struct rest_figures *rest_figures_begin(uint64_t member, int64_t step_ms, int64_t until_ms,
-                                        struct arena *arena);
-void rest_figures_add(struct rest_figures *f, const char *name, const double *values, size_t n);
-void rest_figures_end(struct rest_figures *f, struct http_answer *out);
+struct rest_figures *rest_time_series_begin(uint64_t member, int64_t step_ms, int64_t until_ms,
+                                            struct arena *arena);
+void rest_time_series_add(struct rest_figures *f, const char *name, const double *values, size_t n);
+void rest_time_series_respond(struct rest_figures *f, struct http_answer *out);

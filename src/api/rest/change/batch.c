@@ -5,7 +5,7 @@
 
 static enum err parse_query_param(void *context, struct span name, struct span value)
 {
-    struct batch_ask *a = context;
+    struct batch_request *a = context;
     if (span_is(name, "limit"))
         return query_number(value, 1, BATCHES_KEPT, &a->limit);
     return span_is(name, "before") ? query_number(value, 1, INT64_MAX, &a->before)
@@ -15,7 +15,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
 enum err rest_read_batches(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, const char **detail)
 {
-    struct batch_ask *a = c->batch = ARENA_NEW(arena, struct batch_ask);
+    struct batch_request *a = c->batch = ARENA_NEW(arena, struct batch_request);
     a->limit = BATCHES_KEPT;
     *detail = "known are limit, from 1 to 100, and before, the number of a batch";
     return http_query_each(http->query, arena, parse_query_param, a);
@@ -24,7 +24,7 @@ enum err rest_read_batches(const struct http_request *http, struct arena *arena,
 enum err rest_read_batch(const struct http_request *http, struct arena *arena, struct rest_call *c,
                          const char **detail)
 {
-    struct batch_ask *a = c->batch = ARENA_NEW(arena, struct batch_ask);
+    struct batch_request *a = c->batch = ARENA_NEW(arena, struct batch_request);
     const struct span resume = SPAN(":resume");
     bool posts = span_is(http->method, "POST");
     struct span id;
@@ -71,8 +71,8 @@ static void write_batch(struct jsonw *w, const struct batch *b, const struct kv 
     jsonw_object_end(w);
 }
 
-void rest_batches(const struct batch *items, size_t n, bool list, const struct kv *kv,
-                  struct arena *arena, struct http_answer *out)
+void rest_respond_batches(const struct batch *items, size_t n, bool list, const struct kv *kv,
+                          struct arena *arena, struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
@@ -101,5 +101,5 @@ void rest_answer_batch(const struct rest_call *call, const struct kv *kv, const 
     else if (!batch_find(kv, call->batch->id, arena, &b))
         http_build_error(ERR_BATCH_NOT_FOUND, NULL, arena, out);
     else
-        rest_batches(&b, 1, false, kv, arena, out);
+        rest_respond_batches(&b, 1, false, kv, arena, out);
 }

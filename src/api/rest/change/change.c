@@ -149,8 +149,8 @@ static bool wide(const struct change_set *c, const struct kv *kv, struct arena *
     return keys > BATCH_INLINE_KEYS;
 }
 
-void rest_change(struct rest_call *call, const struct kv *kv, struct arena *arena,
-                 struct http_answer *out, bool *writes)
+void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct arena *arena,
+                         struct http_answer *out, bool *writes)
 {
     struct change_set *c = call->change;
     struct outcome o;
@@ -171,15 +171,16 @@ void rest_change(struct rest_call *call, const struct kv *kv, struct arena *aren
         return;
     *writes = o.kind == OUTCOME_WRITES;
     if (!*writes) {
-        rest_outcome(&o, kv, arena, out);
+        rest_respond_unwritten_change(&o, kv, arena, out);
         return;
     }
     call->request.type = REQUEST_TXN;
     call->request.txn = c->txn;
 }
 
-void rest_changed(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                  struct arena *arena, struct http_answer *out)
+void rest_respond_change_applied(const struct rest_call *call, const struct kv *kv,
+                                 const struct reply *reply, struct arena *arena,
+                                 struct http_answer *out)
 {
     if (call->change->draft)
         draft_changed(call, kv, arena, out);

@@ -1,8 +1,10 @@
 /* change: what the routes that write more than one key share: what is asked, and the answers.
  *
  * First the keys are read (struct rest_call's request), so that the state is new enough and who
- * asks may read them; then rest_change makes of that state either an answer or a transaction
- * (core/config). When that finds another version it is made anew (node/rest/transaction.c). */
+ * asks may read them; then rest_prepare_change makes of that state either an answer or a
+ * transaction (core/config). When that finds another version it is made anew
+ * (node/rest/transaction.c).
+ */
 #pragma once
 #include "api/rest/service/service.h"
 #include "api/rest/rest_int.h"
@@ -40,8 +42,8 @@ void service_changes_read(struct change_set *c, struct arena *arena);
 /* "services": [...] of an object that is open, when there are some. */
 void service_changes_write(struct jsonw *w, const struct change_set *c, struct arena *arena);
 /* service.c: one of them; its member "kind" is passed over. */
-struct service_ask *service_change_read(const struct jdoc *item, enum service_verb verb,
-                                        struct arena *arena, struct config_faults *faults);
+struct service_request *service_change_read(const struct jdoc *item, enum service_verb verb,
+                                            struct arena *arena, struct config_faults *faults);
 
 /* ---- difference.c ---- */
 

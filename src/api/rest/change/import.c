@@ -240,8 +240,8 @@ enum err rest_read_import(const struct http_request *http, struct arena *arena, 
     return ERR_OK;
 }
 
-enum err rest_import_read(const struct rest_call *call, struct span file, struct arena *arena,
-                          const char **detail)
+enum err rest_parse_import_file(const struct rest_call *call, struct span file, struct arena *arena,
+                                const char **detail)
 {
     struct change_set *c = call->change;
     struct jdoc *document;

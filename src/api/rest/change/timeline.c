@@ -177,8 +177,8 @@ static size_t event_size(const struct timeline_change *c, size_t left)
     return n;
 }
 
-void rest_timeline(const struct timeline_query *ask, struct timeline *t, struct arena *arena,
-                   struct http_answer *out)
+void rest_respond_timeline(const struct timeline_query *ask, struct timeline *t,
+                           struct arena *arena, struct http_answer *out)
 {
     size_t n, at = 0, told = 0;
     bool cut;

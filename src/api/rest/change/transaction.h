@@ -10,27 +10,28 @@
  * - change->large is set: the change must run in steps (node/rest/large.c).
  * - Otherwise *out is the response.
  */
-void rest_change(struct rest_call *call, const struct kv *kv, struct arena *arena,
-                 struct http_answer *out, bool *writes);
+void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct arena *arena,
+                         struct http_answer *out, bool *writes);
 /*
  * Parses a large import file into the items of call->change, allocated in the arena. This is slow
  * but reads no state, so it runs on another thread. Errors: ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE,
  * ERR_BAD_REQUEST. Invalid names and values are recorded as validation errors in the change set.
  */
-enum err rest_import_read(const struct rest_call *call, struct span file, struct arena *arena,
-                          const char **detail) MUST_CHECK;
+enum err rest_parse_import_file(const struct rest_call *call, struct span file, struct arena *arena,
+                                const char **detail) MUST_CHECK;
 /* Responds to a change that writes nothing: a dry run, a no-op, or a rejected change. */
-void rest_outcome(const struct outcome *o, const struct kv *kv, struct arena *arena,
-                  struct http_answer *out);
+void rest_respond_unwritten_change(const struct outcome *o, const struct kv *kv,
+                                   struct arena *arena, struct http_answer *out);
 
-struct batch_ask {
+struct batch_request {
     enum { BATCHES_LIST, BATCHES_GET, BATCHES_RESUME } verb;
     int64_t id, before, limit;
 };
 /* Responds with a list of batches, or with a single batch if `list` is false. */
-void rest_batches(const struct batch *items, size_t n, bool list, const struct kv *kv,
-                  struct arena *arena, struct http_answer *out);
+void rest_respond_batches(const struct batch *items, size_t n, bool list, const struct kv *kv,
+                          struct arena *arena, struct http_answer *out);
 
 /* Responds to a multi-key change or a draft operation after its transaction was applied. */
-void rest_changed(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                  struct arena *arena, struct http_answer *out);
+void rest_respond_change_applied(const struct rest_call *call, const struct kv *kv,
+                                 const struct reply *reply, struct arena *arena,
+                                 struct http_answer *out);

@@ -72,8 +72,8 @@ void rest_refusal(const struct rest_call *call, enum err e, const char *detail, 
         http_build_error(e, detail, arena, out);
 }
 
-void rest_outcome(const struct outcome *o, const struct kv *kv, struct arena *arena,
-                  struct http_answer *out)
+void rest_respond_unwritten_change(const struct outcome *o, const struct kv *kv,
+                                   struct arena *arena, struct http_answer *out)
 {
     CHECK(o->kind != OUTCOME_WRITES);
     if (o->kind == OUTCOME_PLANNED)
@@ -107,7 +107,7 @@ bool rest_check(struct rest_call *call, const struct kv *kv, struct arena *arena
     if (o.kind == OUTCOME_PLANNED && !call->change)
         dry_answer(call, kv, arena, refusal);
     else if (o.kind != OUTCOME_WRITES)
-        rest_outcome(&o, kv, arena, refusal);
+        rest_respond_unwritten_change(&o, kv, arena, refusal);
     return o.kind == OUTCOME_WRITES;
 }
 

@@ -285,7 +285,8 @@ static enum err check_env(struct rest_export *x, struct span key, struct span va
     return ERR_CONFLICT;
 }
 
-bool rest_exports(const struct rest_call *call, struct span *environment, struct span *prefix)
+bool rest_is_export_request(const struct rest_call *call, struct span *environment,
+                            struct span *prefix)
 {
     *environment = call->environment;
     *prefix = call->prefix;
@@ -395,8 +396,8 @@ static enum err export_page(struct rest_export *x, const struct kv *kv,
     return e;
 }
 
-enum err rest_export_step(struct rest_export *x, const struct kv *kv, struct arena *arena,
-                          struct buf *out, bool *over)
+enum err rest_export_write_page(struct rest_export *x, const struct kv *kv, struct arena *arena,
+                                struct buf *out, bool *over)
 {
     struct reply reply;
     struct span environment, last;
@@ -425,12 +426,12 @@ enum err rest_export_step(struct rest_export *x, const struct kv *kv, struct are
     return e;
 }
 
-const char *rest_export_detail(const struct rest_export *x)
+const char *rest_export_error_message(const struct rest_export *x)
 {
     return x->detail;
 }
 
-struct span rest_export_type(const struct rest_call *call)
+struct span rest_export_content_type(const struct rest_call *call)
 {
     static const char *const types[FORMAT_COUNT] = { [FORMAT_JSON] = "application/json",
                                                      [FORMAT_YAML] = "application/yaml",
@@ -438,7 +439,8 @@ struct span rest_export_type(const struct rest_call *call)
     return span_text(types[call->format]);
 }
 
-bool rest_export_long(const struct rest_call *call, const struct reply *reply, struct arena *arena)
+bool rest_export_needs_streaming(const struct rest_call *call, const struct reply *reply,
+                                 struct arena *arena)
 {
     if (call->route != ROUTE_EXPORT)
         return false;
@@ -460,7 +462,7 @@ void rest_answer_export(const struct rest_call *call, const struct kv *kv,
     enum err e = ERR_OK;
     buf_open(&b, arena->alloc);
     while (e == ERR_OK && !over) {
-        e = rest_export_step(x, kv, arena, &b, &over);
+        e = rest_export_write_page(x, kv, arena, &b, &over);
         if (e == ERR_OK && (x->work > WHOLE_BYTES_MAX || b.len > call->answer_bytes_max)) {
             e = ERR_ANSWER_TOO_LARGE;
             x->detail = "these configs expand beyond 64 MiB or --answer-bytes-max: export a longer "
@@ -468,7 +470,8 @@ void rest_answer_export(const struct rest_call *call, const struct kv *kv,
         }
     }
     if (e == ERR_OK)
-        http_answer_set_body(out, 200, (const char *)rest_export_type(call).data, &b, arena);
+        http_answer_set_body(out, 200, (const char *)rest_export_content_type(call).data, &b,
+                             arena);
     else
         http_build_error(e, x->detail, arena, out);
     if (e != ERR_OK)

@@ -4,9 +4,10 @@
 
 struct rest_export;
 /* True if the call is an export that is too large for one page, so it must be streamed. */
-bool rest_export_long(const struct rest_call *call, const struct reply *reply, struct arena *arena);
+bool rest_export_needs_streaming(const struct rest_call *call, const struct reply *reply,
+                                 struct arena *arena);
 /* Returns the Content-Type of the export's file format. */
-struct span rest_export_type(const struct rest_call *call);
+struct span rest_export_content_type(const struct rest_call *call);
 /*
  * Starts a streamed export of the configs at `revision`, unless the call names its own revision.
  * The export is allocated in the arena, and updates the call's revision and page cursor.
@@ -18,10 +19,11 @@ void rest_export_close(struct rest_export *x);
  * the file format cannot represent cause ERR_CONFLICT before any output is written. May also return
  * ERR_COMPACTED.
  */
-enum err rest_export_step(struct rest_export *x, const struct kv *kv, struct arena *arena,
-                          struct buf *out, bool *over) MUST_CHECK;
+enum err rest_export_write_page(struct rest_export *x, const struct kv *kv, struct arena *arena,
+                                struct buf *out, bool *over) MUST_CHECK;
 /* Returns the message for the export's last error, or NULL. */
-const char *rest_export_detail(const struct rest_export *x);
+const char *rest_export_error_message(const struct rest_export *x);
 
 /* True if the call exports configs as a file. Sets the exported environment and key prefix. */
-bool rest_exports(const struct rest_call *call, struct span *environment, struct span *prefix);
+bool rest_is_export_request(const struct rest_call *call, struct span *environment,
+                            struct span *prefix);

@@ -512,12 +512,13 @@ static void unsaved_answer(struct answering *a, struct http_answer *out)
     http_json_end(w, 200, a->arena, out);
 }
 
-void rest_values_head(struct buf *out)
+void rest_bulk_flags_begin(struct buf *out)
 {
     buf_text(out, "{\"flags\":[");
 }
 
-void rest_value(struct flagset *set, size_t i, struct flag_context *context, struct buf *out)
+void rest_bulk_flags_add_result(struct flagset *set, size_t i, struct flag_context *context,
+                                struct buf *out)
 {
     struct flag_result result;
     struct jsonw w = { out, out->data[out->len - 1] != '[' };
@@ -527,7 +528,7 @@ void rest_value(struct flagset *set, size_t i, struct flag_context *context, str
     jsonw_object_end(&w);
 }
 
-void rest_values_tail(struct span environment, struct buf *out)
+void rest_bulk_flags_end(struct span environment, struct buf *out)
 {
     struct buf b;
     struct jsonw w = { out, false };
@@ -540,8 +541,8 @@ void rest_values_tail(struct span environment, struct buf *out)
     buf_close(&b);
 }
 
-bool rest_values_asked(const struct rest_call *call, struct span *environment,
-                       const struct fval **context)
+bool rest_is_bulk_flag_request(const struct rest_call *call, struct span *environment,
+                               const struct fval **context)
 {
     if (!call->flag || call->flag->ask != OFREP_ALL || call->filter)
         return false;
@@ -560,8 +561,8 @@ static struct span with_ticket(struct span body, struct span ticket, struct aren
 }
 
 /* The tag is of what was answered, so times and other flags that took part count too. */
-void rest_values_answer(const struct rest_call *call, struct span body, struct arena *arena,
-                        struct http_answer *out)
+void rest_respond_bulk_flags(const struct rest_call *call, struct span body, struct arena *arena,
+                             struct http_answer *out)
 {
     if (!body.len) {
         http_build_error(ERR_ANSWER_TOO_LARGE, NULL, arena, out);
@@ -593,18 +594,18 @@ static void all_answer(struct answering *a, struct http_answer *out)
     open_answering(a);
     a->context.steps = &steps;
     buf_open(&b, a->arena->alloc);
-    rest_values_head(&b);
+    rest_bulk_flags_begin(&b);
     size_t count = flagset_over(a->set) ? 0 : flagset_count(a->set);
     for (size_t i = 0; i < count && b.len <= REST_VALUES_MAX; i++)
         if (is_listed(a, flagset_name(a->set, i)))
-            rest_value(a->set, i, &a->context, &b);
+            rest_bulk_flags_add_result(a->set, i, &a->context, &b);
     if (a->call->filter)
         buf_text(&b, "],\"metadata\":{\"filtered\":true}}");
     else
-        rest_values_tail(a->flag->environment, &b);
+        rest_bulk_flags_end(a->flag->environment, &b);
     bool over = flagset_over(a->set) || b.len > REST_VALUES_MAX;
-    rest_values_answer(a->call, over ? SPAN_NONE : arena_copy(a->arena, buf_all(&b)), a->arena,
-                       out);
+    rest_respond_bulk_flags(a->call, over ? SPAN_NONE : arena_copy(a->arena, buf_all(&b)), a->arena,
+                            out);
     buf_close(&b);
 }
 

@@ -7,19 +7,20 @@ enum { REST_VALUES_MAX = 16 << 20 }; /* maximum size in bytes of a bulk evaluati
  * True if the call is an unfiltered OFREP request to evaluate all flags. Then also sets the
  * request's environment and evaluation context.
  */
-bool rest_values_asked(const struct rest_call *call, struct span *environment,
-                       const struct fval **context);
+bool rest_is_bulk_flag_request(const struct rest_call *call, struct span *environment,
+                               const struct fval **context);
 /*
- * Begins the body of a bulk flag evaluation. Follow it with rest_value for each flag in order, and
- * then with rest_values_tail.
+ * Begins the body of a bulk flag evaluation. Follow it with rest_bulk_flags_add_result for each
+ * flag in order, and then with rest_bulk_flags_end.
  */
-void rest_values_head(struct buf *out);
+void rest_bulk_flags_begin(struct buf *out);
 /* Evaluates flag i of the set, and appends the result to the response body. */
-void rest_value(struct flagset *set, size_t i, struct flag_context *context, struct buf *out);
-void rest_values_tail(struct span environment, struct buf *out);
+void rest_bulk_flags_add_result(struct flagset *set, size_t i, struct flag_context *context,
+                                struct buf *out);
+void rest_bulk_flags_end(struct span environment, struct buf *out);
 /*
  * Responds with a finished bulk evaluation, or with 304 if the client's ETag matches. Pass an empty
  * body if the size limit was exceeded. The response points into `body`.
  */
-void rest_values_answer(const struct rest_call *call, struct span body, struct arena *arena,
-                        struct http_answer *out);
+void rest_respond_bulk_flags(const struct rest_call *call, struct span body, struct arena *arena,
+                             struct http_answer *out);

@@ -135,7 +135,7 @@ static enum err say_call(struct asking *a)
         return ERR_MEDIA_TYPE;
     if (a->http->body.len > PUSH_SAY_MAX)
         return ERR_BODY_TOO_LARGE;
-    return rest_push_read(a->http->body, a->arena, a->push, a->detail);
+    return push_parse_message(a->http->body, a->arena, a->push, a->detail);
 }
 
 /* ---- /v1/deliveries ---- */
@@ -232,13 +232,13 @@ static enum err deliveries_call(struct asking *a)
     q->has_text = a->wants > 0;
     q->has_environment = q->has_text || a->has_environment;
     q->environment = a->push->environment;
-    struct push_range whole = rest_push_delivered(q, a->arena);
+    struct push_range whole = deliveries_get_key_range(q, a->arena);
     range->key = whole.key;
     range->range_end = whole.end;
     return ERR_OK;
 }
 
-struct push_range rest_push_delivered(const struct delivery_query *q, struct arena *arena)
+struct push_range deliveries_get_key_range(const struct delivery_query *q, struct arena *arena)
 {
     struct push_range ranges[PUSH_RANGES_MAX];
     struct delivery_scope s = { .kind = (enum delivery_kind)q->kind,
@@ -248,11 +248,11 @@ struct push_range rest_push_delivered(const struct delivery_query *q, struct are
                                 .n_levels = 1 };
     if (!q->has_text)
         return (struct push_range){ SPAN("confman/"), SPAN("confman0") };
-    rest_push_ranges(&s, arena, ranges);
+    push_list_key_ranges(&s, arena, ranges);
     return ranges[0];
 }
 
-void rest_push_query(const struct push_message *m, struct delivery_query *out)
+void push_build_deliveries_query(const struct push_message *m, struct delivery_query *out)
 {
     *out = (struct delivery_query){ .summary = true,
                                     .limit = 1,
@@ -363,9 +363,9 @@ static void counts_write(struct jsonw *w, const struct delivery_page *page)
     jsonw_object_end(w);
 }
 
-void rest_push_deliveries(const struct delivery_page *page,
-                          const struct rest_delivery_member *members, size_t n, int64_t revision,
-                          struct buf *out)
+void push_encode_deliveries(const struct delivery_page *page,
+                            const struct rest_delivery_member *members, size_t n, int64_t revision,
+                            struct buf *out)
 {
     struct jsonw w;
     jsonw_open(&w, out);
@@ -375,8 +375,9 @@ void rest_push_deliveries(const struct delivery_page *page,
     buf_u8(out, '}');
 }
 
-void rest_deliveries(const struct delivery_page *page, const struct rest_delivery_member *members,
-                     size_t n, int64_t revision, struct arena *arena, struct http_answer *out)
+void rest_respond_deliveries(const struct delivery_page *page,
+                             const struct rest_delivery_member *members, size_t n, int64_t revision,
+                             struct arena *arena, struct http_answer *out)
 {
     struct jsonw *w = http_json_begin(arena);
     jsonw_put_array(w, "clients");

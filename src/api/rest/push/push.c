@@ -246,7 +246,7 @@ static enum err read_ask(struct reading *r)
     struct span name = json_is_string(type) ? text_of(r, type) : SPAN_NONE;
     for (int i = 0; i < PUSH_ASKS; i++)
         if (span_is(name, asks[i].name)) {
-            r->out->ask = (enum push_ask)i;
+            r->out->ask = (enum push_client_type)i;
             return ERR_OK;
         }
     return http_refuse(r->detail, ERR_BAD_REQUEST,
@@ -279,8 +279,8 @@ static enum err read_members(struct reading *r, json_t *json)
     return check(r);
 }
 
-enum err rest_push_read(struct span text, struct arena *arena, struct push_message *out,
-                        const char **detail)
+enum err push_parse_message(struct span text, struct arena *arena, struct push_message *out,
+                            const char **detail)
 {
     char *why = arena_alloc(arena, JSONR_WHY_MAX);
     json_t *json;
@@ -307,14 +307,15 @@ static struct span join(struct arena *arena, enum keys_name keys, struct span en
     return ARENA_JOIN(arena, keys_prefix(keys), environment, span_text(slash), text);
 }
 
-size_t rest_push_levels(const struct kv *kv, const struct delivery_scope *s, int64_t revision,
-                        struct arena *arena, struct span *out)
+size_t push_list_environments(const struct kv *kv, const struct delivery_scope *s, int64_t revision,
+                              struct arena *arena, struct span *out)
 {
     out[0] = s->environment;
     return s->own ? 1 : environment_load_chain(kv, s->environment, revision, arena, out);
 }
 
-size_t rest_push_ranges(const struct delivery_scope *s, struct arena *arena, struct push_range *out)
+size_t push_list_key_ranges(const struct delivery_scope *s, struct arena *arena,
+                            struct push_range *out)
 {
     size_t n = 0;
     bool flags = s->kind == DELIVERY_FLAGS;
@@ -333,7 +334,7 @@ size_t rest_push_ranges(const struct delivery_scope *s, struct arena *arena, str
     return n;
 }
 
-struct push_range rest_push_whole(const struct delivery_scope *s)
+struct push_range push_get_enclosing_range(const struct delivery_scope *s)
 {
     CHECK(s->kind != DELIVERY_DRAFTS); /* that is one range */
     if (s->kind == DELIVERY_FLAGS)
@@ -341,12 +342,12 @@ struct push_range rest_push_whole(const struct delivery_scope *s)
     return (struct push_range){ keys_prefix(KEYS_CONFIG), keys_prefix_end(KEYS_CONFIG) };
 }
 
-bool rest_push_of_environments(struct span key)
+bool push_is_environment_key(struct span key)
 {
     return span_starts(key, keys_prefix(KEYS_ENV));
 }
 
-struct push_range rest_push_environments(void)
+struct push_range push_get_environments_range(void)
 {
     return (struct push_range){ keys_prefix(KEYS_ENV), keys_prefix_end(KEYS_ENV) };
 }
@@ -468,9 +469,9 @@ static bool draft_change(struct jsonw *w, const struct kv_version *now, int64_t 
     return true;
 }
 
-bool rest_push_changes(const struct kv *kv, const struct delivery_scope *s,
-                       const struct kv_change *const *changes, size_t n, struct arena *arena,
-                       struct buf *out)
+bool push_encode_changes(const struct kv *kv, const struct delivery_scope *s,
+                         const struct kv_change *const *changes, size_t n, struct arena *arena,
+                         struct buf *out)
 {
     struct jsonw w;
     int64_t draft = -1;
@@ -596,14 +597,15 @@ bool rest_encode_rollout_update(const struct delivery_scope *s, const struct pus
     return x.any;
 }
 
-void rest_push_head(enum push_tell tell, int64_t id, struct buf *out)
+void push_begin_message(enum push_server_type tell, int64_t id, struct buf *out)
 {
     buf_format(out, "{\"type\":\"%s\",\"id\":%lld,", tells[tell], (long long)id);
 }
 
 /* ---- what else the server says ---- */
 
-static void open_tell(struct jsonw *w, enum push_tell tell, const int64_t *id, struct buf *out)
+static void open_tell(struct jsonw *w, enum push_server_type tell, const int64_t *id,
+                      struct buf *out)
 {
     jsonw_open(w, out);
     jsonw_object(w);
@@ -612,13 +614,13 @@ static void open_tell(struct jsonw *w, enum push_tell tell, const int64_t *id, s
         jsonw_put_number(w, "id", *id);
 }
 
-const char *rest_push_name(enum push_tell tell)
+const char *push_message_type_name(enum push_server_type tell)
 {
     return tells[tell];
 }
 
-void rest_push_tell(enum push_tell tell, const int64_t *id, const int64_t *revision,
-                    struct buf *out)
+void push_encode_message(enum push_server_type tell, const int64_t *id, const int64_t *revision,
+                         struct buf *out)
 {
     struct jsonw w;
     open_tell(&w, tell, id, out);
@@ -627,8 +629,8 @@ void rest_push_tell(enum push_tell tell, const int64_t *id, const int64_t *revis
     jsonw_object_end(&w);
 }
 
-void rest_push_refused(enum push_tell tell, const int64_t *id, enum err e, const char *detail,
-                       struct buf *out)
+void push_encode_error(enum push_server_type tell, const int64_t *id, enum err e,
+                       const char *detail, struct buf *out)
 {
     struct jsonw w;
     open_tell(&w, tell, id, out);
@@ -638,14 +640,14 @@ void rest_push_refused(enum push_tell tell, const int64_t *id, enum err e, const
     jsonw_object_end(&w);
 }
 
-static void places_write(struct jsonw *w, const struct push_place *p)
+static void places_write(struct jsonw *w, const struct push_reconnect *p)
 {
     jsonw_put_number(w, "reconnect_ms", p->reconnect_ms);
     jsonw_put_texts(w, "endpoints", p->endpoints, p->n);
 }
 
-void rest_push_welcome(int64_t revision, uint64_t member, const char *stream, int64_t ping_ms,
-                       struct span labels, const struct push_place *p, struct buf *out)
+void push_encode_welcome(int64_t revision, uint64_t member, const char *stream, int64_t ping_ms,
+                         struct span labels, const struct push_reconnect *p, struct buf *out)
 {
     struct jsonw w;
     open_tell(&w, PUSH_WELCOME, NULL, out);
@@ -659,7 +661,7 @@ void rest_push_welcome(int64_t revision, uint64_t member, const char *stream, in
     jsonw_object_end(&w);
 }
 
-void rest_push_goodbye(const struct push_place *p, struct buf *out)
+void push_encode_goodbye(const struct push_reconnect *p, struct buf *out)
 {
     struct jsonw w;
     open_tell(&w, PUSH_GOODBYE, NULL, out);

@@ -4,7 +4,7 @@
 #include "core/delivery/delivery.h"
 
 /* The types of message that a client sends. */
-enum push_ask {
+enum push_client_type {
 #define ASK(NAME, name, members, text) PUSH_##NAME,
 #define TELL(NAME, name, members, text)
 #include "api/rest/push/push.def"
@@ -14,7 +14,7 @@ enum push_ask {
 };
 
 /* The types of message that the server sends. */
-enum push_tell {
+enum push_server_type {
 #define ASK(NAME, name, members, text)
 #define TELL(NAME, name, members, text) PUSH_##NAME,
 #include "api/rest/push/push.def"
@@ -27,7 +27,7 @@ enum push_topic { PUSH_OF_CONFIGS, PUSH_OF_DRAFTS, PUSH_OF_DELIVERIES, PUSH_OF_S
 
 /* A parsed client message. push.def describes the fields of each message type. */
 struct push_message {
-    enum push_ask ask;
+    enum push_client_type ask;
     bool has_id, has_revision, has_runs, own;
     uint8_t topic; /* enum push_topic */
     uint8_t kind;  /* enum delivery_kind */
@@ -53,8 +53,8 @@ struct push_message {
  * ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_BAD_REQUEST; *detail then describes the error, or is
  * NULL.
  */
-enum err rest_push_read(struct span text, struct arena *arena, struct push_message *out,
-                        const char **detail) MUST_CHECK;
+enum err push_parse_message(struct span text, struct arena *arena, struct push_message *out,
+                            const char **detail) MUST_CHECK;
 
 struct push_range {
     struct span key; /* the first key of the range */
@@ -68,53 +68,53 @@ enum { PUSH_RANGES_MAX = 2 * DELIVERY_LEVELS_MAX + 1 };
  * a revision (0 for the current one). `out` must hold DELIVERY_LEVELS_MAX entries. Returns their
  * number.
  */
-size_t rest_push_levels(const struct kv *kv, const struct delivery_scope *s, int64_t revision,
-                        struct arena *arena, struct span *out);
+size_t push_list_environments(const struct kv *kv, const struct delivery_scope *s, int64_t revision,
+                              struct arena *arena, struct span *out);
 /*
  * Fills `out` with the key ranges that the subscription watches in all its environments. `out` must
  * hold PUSH_RANGES_MAX entries. Returns their number.
  */
-size_t rest_push_ranges(const struct delivery_scope *s, struct arena *arena,
-                        struct push_range *out);
+size_t push_list_key_ranges(const struct delivery_scope *s, struct arena *arena,
+                            struct push_range *out);
 /* Returns a single key range that contains all of the subscription's ranges, and other keys too. */
-struct push_range rest_push_whole(const struct delivery_scope *s);
+struct push_range push_get_enclosing_range(const struct delivery_scope *s);
 /* Returns the key range of the environment records, which name each environment's parent. */
-struct push_range rest_push_environments(void);
-bool rest_push_of_environments(struct span key);
+struct push_range push_get_environments_range(void);
+bool push_is_environment_key(struct span key);
 
 /*
  * Appends the body of a "changes" message for the changes of one revision. Returns false if none of
- * them affects the subscription. Each subscriber prepends its own rest_push_head.
+ * them affects the subscription. Each subscriber prepends its own push_begin_message.
  */
-bool rest_push_changes(const struct kv *kv, const struct delivery_scope *s,
-                       const struct kv_change *const *changes, size_t n, struct arena *arena,
-                       struct buf *out);
+bool push_encode_changes(const struct kv *kv, const struct delivery_scope *s,
+                         const struct kv_change *const *changes, size_t n, struct arena *arena,
+                         struct buf *out);
 /* Appends the start of a message: the opening brace, the type and the subscription's id. */
-void rest_push_head(enum push_tell tell, int64_t id, struct buf *out);
+void push_begin_message(enum push_server_type tell, int64_t id, struct buf *out);
 
 /* Reconnection advice for a client: how long to wait, and which other members to try. */
-struct push_place {
+struct push_reconnect {
     int64_t reconnect_ms;
     const struct span *endpoints;
     size_t n;
 };
 /* Returns the name of a message type on the wire, such as "changes". */
-const char *rest_push_name(enum push_tell tell);
+const char *push_message_type_name(enum push_server_type tell);
 /*
  * Appends a message that has only a type, an id and a revision. A NULL id or revision is omitted.
  */
-void rest_push_tell(enum push_tell tell, const int64_t *id, const int64_t *revision,
-                    struct buf *out);
+void push_encode_message(enum push_server_type tell, const int64_t *id, const int64_t *revision,
+                         struct buf *out);
 /* Appends an "error" or "denied" message. A NULL id is omitted. */
-void rest_push_refused(enum push_tell tell, const int64_t *id, enum err e, const char *detail,
-                       struct buf *out);
+void push_encode_error(enum push_server_type tell, const int64_t *id, enum err e,
+                       const char *detail, struct buf *out);
 /*
  * Appends the "welcome" message. `stream` identifies a server-sent event stream, and is NULL for a
  * WebSocket. `labels` are the client labels that the service registry adds.
  */
-void rest_push_welcome(int64_t revision, uint64_t member, const char *stream, int64_t ping_ms,
-                       struct span labels, const struct push_place *p, struct buf *out);
-void rest_push_goodbye(const struct push_place *p, struct buf *out);
+void push_encode_welcome(int64_t revision, uint64_t member, const char *stream, int64_t ping_ms,
+                         struct span labels, const struct push_reconnect *p, struct buf *out);
+void push_encode_goodbye(const struct push_reconnect *p, struct buf *out);
 
 /* A cluster member that was queried for /v1/deliveries, and whether it responded. */
 struct rest_delivery_member {
@@ -123,13 +123,14 @@ struct rest_delivery_member {
     bool answered;
 };
 /* Responds to /v1/deliveries, which lists the revision that each client runs. */
-void rest_deliveries(const struct delivery_page *page, const struct rest_delivery_member *members,
-                     size_t n, int64_t revision, struct arena *arena, struct http_answer *out);
-/* Appends the body of a "deliveries" message, which follows rest_push_head. */
-void rest_push_deliveries(const struct delivery_page *page,
-                          const struct rest_delivery_member *members, size_t n, int64_t revision,
-                          struct buf *out);
+void rest_respond_deliveries(const struct delivery_page *page,
+                             const struct rest_delivery_member *members, size_t n, int64_t revision,
+                             struct arena *arena, struct http_answer *out);
+/* Appends the body of a "deliveries" message, which follows push_begin_message. */
+void push_encode_deliveries(const struct delivery_page *page,
+                            const struct rest_delivery_member *members, size_t n, int64_t revision,
+                            struct buf *out);
 /* Returns the key range on which the caller of a deliveries query needs read permission. */
-struct push_range rest_push_delivered(const struct delivery_query *q, struct arena *arena);
+struct push_range deliveries_get_key_range(const struct delivery_query *q, struct arena *arena);
 /* Builds the deliveries query for a subscription to the topic "deliveries". */
-void rest_push_query(const struct push_message *m, struct delivery_query *out);
+void push_build_deliveries_query(const struct push_message *m, struct delivery_query *out);

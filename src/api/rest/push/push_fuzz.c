@@ -12,7 +12,7 @@ static void tell_back(enum err e, const char *detail, struct alloc *heap)
     struct buf out;
     json_t *json;
     buf_open(&out, heap);
-    rest_push_refused(PUSH_ERROR, NULL, e, detail, &out);
+    push_encode_error(PUSH_ERROR, NULL, e, detail, &out);
     CHECK(jsonr_read(buf_all(&out), &json, why) == ERR_OK);
     json_decref(json);
     buf_close(&out);
@@ -28,7 +28,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     alloc_heap(&json);
     jsonr_use(&json);
     arena_open(&arena, &heap);
-    enum err e = rest_push_read(span_of(data, size), &arena, &m, &detail);
+    enum err e = push_parse_message(span_of(data, size), &arena, &m, &detail);
     if (e != ERR_OK)
         tell_back(e, detail, &heap);
     else

@@ -79,9 +79,9 @@ static struct span event_text(const char *type, int64_t revision, const struct k
     return arena_take(arena, &b);
 }
 
-void rest_watch_events(const struct kv *kv, const struct watch_batch *batch,
-                       enum rest_watch_form form, struct arena *arena,
-                       void (*emit)(void *, struct span), void *context)
+void rest_watch_encode_events(const struct kv *kv, const struct watch_batch *batch,
+                              enum rest_watch_form form, struct arena *arena,
+                              void (*emit)(void *, struct span), void *context)
 {
     for (size_t i = 0; i < batch->n; i++) {
         const struct kv_version *v = batch->changes[i]->now;
@@ -92,25 +92,28 @@ void rest_watch_events(const struct kv *kv, const struct watch_batch *batch,
     }
 }
 
-struct span rest_watch_ready(int64_t revision, enum rest_watch_form form, struct arena *arena)
+struct span rest_watch_encode_ready(int64_t revision, enum rest_watch_form form,
+                                    struct arena *arena)
 {
     return event_text("ready", revision, NULL, NULL, form, arena);
 }
 
-struct span rest_watch_progress(int64_t revision, enum rest_watch_form form, struct arena *arena)
+struct span rest_watch_encode_progress(int64_t revision, enum rest_watch_form form,
+                                       struct arena *arena)
 {
     return event_text("progress", revision, NULL, NULL, form, arena);
 }
 
-struct span rest_watch_compacted(int64_t compact_revision, enum rest_watch_form form,
-                                 struct arena *arena)
+struct span rest_watch_encode_compacted(int64_t compact_revision, enum rest_watch_form form,
+                                        struct arena *arena)
 {
     if (form == REST_REFETCH)
         return flag_refetch(compact_revision, arena);
     return event_text("compacted", compact_revision, NULL, NULL, form, arena);
 }
 
-struct span rest_watch_denied(int64_t revision, enum rest_watch_form form, struct arena *arena)
+struct span rest_watch_encode_denied(int64_t revision, enum rest_watch_form form,
+                                     struct arena *arena)
 {
     return event_text("denied", revision, NULL, NULL, form, arena);
 }

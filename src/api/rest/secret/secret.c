@@ -310,7 +310,7 @@ static enum err read_verb(struct reading *r, bool of_one)
     return has_body ? read_body(r) : ERR_OK;
 }
 
-void rest_secret_request(const struct secret_ask *a, struct arena *arena, struct request *out)
+void rest_build_secret_request(const struct secret_ask *a, struct arena *arena, struct request *out)
 {
     struct kv_range *range = &out->range;
     out->type = a->verb == SECRET_STATUS   ? REQUEST_STATUS
@@ -360,7 +360,7 @@ static void keep(struct reading *r)
     a->path = arena_copy(r->arena, a->path);
     a->name_space = arena_copy(r->arena, a->name_space);
     a->reason = arena_copy(r->arena, span_of(a->reason.data, reason));
-    rest_secret_request(a, r->arena, &r->call->request);
+    rest_build_secret_request(a, r->arena, &r->call->request);
 }
 
 static struct reading reading_of(const struct http_request *http, struct arena *arena,
@@ -436,7 +436,8 @@ enum err rest_read_seal_action(const struct http_request *http, struct arena *ar
     return e;
 }
 
-bool rest_secret_free(const struct rest_call *call, struct arena *arena, struct http_answer *out)
+bool rest_secret_can_be_deleted(const struct rest_call *call, struct arena *arena,
+                                struct http_answer *out)
 {
     const struct secret_ask *a = call->secret;
     struct config_faults faults;
@@ -573,7 +574,8 @@ static void write_answer(struct jsonw *w, const struct secret_answer *a)
     }
 }
 
-void rest_secret(const struct secret_answer *a, struct arena *arena, struct http_answer *out)
+void rest_respond_secret(const struct secret_answer *a, struct arena *arena,
+                         struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;

@@ -7,7 +7,7 @@
 #include "base/redact.h"
 
 struct response_writer {
-    const struct service_ask *ask;
+    const struct service_request *ask;
     const struct service_view *view;
     struct arena *arena;
     /* The region being listed; its name is empty for the local region. */
@@ -19,7 +19,7 @@ struct response_writer {
 
 /* True if the instance matches the query. The entries for confman's own cluster members have no
  * registration record and appear only in the Consul API. */
-static bool matches_query(const struct service_ask *a, const struct catalog_instance *i)
+static bool matches_query(const struct service_request *a, const struct catalog_instance *i)
 {
     bool yes = i->record && (a->any || a->verb != SERVICE_INSTANCES ||
                              catalog_instance_status(i) <= CATALOG_WARNING);
@@ -391,7 +391,7 @@ static void write_services(struct response_writer *t,
 /* Selects the region to list. Returns false if the requested region does not exist. */
 static bool choose_region(struct response_writer *t)
 {
-    const struct service_ask *a = t->ask;
+    const struct service_request *a = t->ask;
     const struct catalog_regions *all = t->view->regions;
     const struct catalog_region *other = catalog_find_region(all, a->region);
     if (!a->region.len && a->verb == SERVICE_INSTANCES && !a->any)
@@ -402,8 +402,8 @@ static bool choose_region(struct response_writer *t)
            (all && span_equal(a->region, all->self));
 }
 
-void rest_services(const struct service_ask *ask, const struct service_view *view,
-                   struct arena *arena, struct http_answer *out)
+void rest_respond_services(const struct service_request *ask, const struct service_view *view,
+                           struct arena *arena, struct http_answer *out)
 {
     struct response_writer t = { .ask = ask, .view = view, .arena = arena };
     struct buf b;
@@ -426,10 +426,10 @@ void rest_services(const struct service_ask *ask, const struct service_view *vie
     http_answer_set_body(out, 200, "application/json", &b, arena);
 }
 
-void rest_service_registered(const struct service_ask *ask, struct arena *arena,
-                             struct http_answer *out)
+void rest_respond_registration(const struct service_request *ask, struct arena *arena,
+                               struct http_answer *out)
 {
-    struct span id = rest_service_id(ask, arena);
+    struct span id = rest_format_instance_id(ask, arena);
     struct jsonw *w = http_json_begin(arena);
     jsonw_put_text(w, "instance_id", id);
     jsonw_put_text(w, "lease_id", id);

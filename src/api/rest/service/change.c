@@ -79,13 +79,13 @@ void service_changes_write(struct jsonw *w, const struct change_set *c, struct a
         return;
     jsonw_put_array(w, "services");
     for (size_t i = 0; i < s->n; i++) {
-        const struct service_ask *a = s->items[i].ask;
+        const struct service_request *a = s->items[i].ask;
         size_t k = 0;
         while (kinds[k].verb != a->verb)
             k++;
         jsonw_object(w);
         jsonw_put_string(w, "kind", kinds[k].kind);
-        jsonw_put_text(w, "instance_id", rest_service_id(a, arena));
+        jsonw_put_text(w, "instance_id", rest_format_instance_id(a, arena));
         jsonw_put_bool(w, "changed", s->items[i].changes);
         jsonw_object_end(w);
     }

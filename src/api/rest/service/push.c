@@ -13,7 +13,7 @@ struct instance_change {
     enum change_kind news;
 };
 
-static int compare(const struct service_line *a, const struct service_line *b)
+static int compare(const struct sent_instance *a, const struct sent_instance *b)
 {
     int c = span_compare(a->agent, b->agent);
     return c ? c : span_compare(a->id, b->id);
@@ -41,21 +41,22 @@ static uint64_t hash_of(const struct catalog_instance *i, struct arena *scratch)
 
 /* Compares the healthy instances with those sent before, and returns how many are new or changed.
  * Both lists are in catalog order. */
-static size_t diff_instances(const struct catalog_service *s, const struct service_told *before,
-                             struct arena *scratch, struct arena *arena, struct service_told *now,
+static size_t diff_instances(const struct catalog_service *s,
+                             const struct service_sent_state *before, struct arena *scratch,
+                             struct arena *arena, struct service_sent_state *now,
                              struct instance_change *lines)
 {
     size_t n = s ? s->instances.n : 0, at = 0, news = 0;
-    now->items = ARENA_ARRAY(arena, struct service_line, n + 1);
+    now->items = ARENA_ARRAY(arena, struct sent_instance, n + 1);
     now->n = 0;
     for (size_t i = 0; i < n; i++) {
         const struct catalog_instance *one = s->instances.items[i];
         if (!one->record || catalog_instance_status(one) > CATALOG_WARNING)
             continue;
-        struct service_line *l = &now->items[now->n];
-        *l = (struct service_line){ arena_copy(arena, one->agent->text),
-                                    arena_copy(arena, catalog_instance_id(one)),
-                                    hash_of(one, scratch) };
+        struct sent_instance *l = &now->items[now->n];
+        *l = (struct sent_instance){ arena_copy(arena, one->agent->text),
+                                     arena_copy(arena, catalog_instance_id(one)),
+                                     hash_of(one, scratch) };
         while (before && at < before->n && compare(&before->items[at], l) < 0)
             at++;
         bool was = before && at < before->n && compare(&before->items[at], l) == 0;
@@ -127,12 +128,12 @@ static void write_changes(struct jsonw *w, const char *name, enum change_kind ne
 
 /* Writes (unless w is NULL) and counts the instances that were sent before but are now gone. */
 static size_t write_gone(struct jsonw *w, const char *prefix, struct span ns, struct span service,
-                         const struct service_told *before, const struct service_told *now,
-                         struct arena *scratch)
+                         const struct service_sent_state *before,
+                         const struct service_sent_state *now, struct arena *scratch)
 {
     size_t at = 0, gone = 0;
     for (size_t i = 0; before && i < before->n; i++) {
-        const struct service_line *l = &before->items[i];
+        const struct sent_instance *l = &before->items[i];
         while (at < now->n && compare(&now->items[at], l) < 0)
             at++;
         if (at < now->n && compare(&now->items[at], l) == 0)
@@ -144,9 +145,10 @@ static size_t write_gone(struct jsonw *w, const char *prefix, struct span ns, st
     return gone;
 }
 
-bool rest_push_service(const struct catalog *c, const struct service_topic *t, int64_t revision,
-                       const struct service_told *before, struct arena *scratch,
-                       struct arena *arena, struct service_told *now, struct buf *out)
+bool push_encode_service_update(const struct catalog *c, const struct service_topic *t,
+                                int64_t revision, const struct service_sent_state *before,
+                                struct arena *scratch, struct arena *arena,
+                                struct service_sent_state *now, struct buf *out)
 {
     const struct catalog_region *other =
         catalog_find_failover_region(c, t->regions, t->ns, t->service, NULL, 0);

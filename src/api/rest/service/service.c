@@ -1,4 +1,4 @@
-/* Parses REST requests to the service registry into a struct service_ask, which the node
+/* Parses REST requests to the service registry into a struct service_request, which the node
  * executes. */
 #include "api/rest/change/change.h"
 #include "api/rest/service/service.h"
@@ -11,16 +11,16 @@
 struct request_parser {
     struct arena *arena;
     struct rest_call *call;
-    struct service_ask *ask;
+    struct service_request *ask;
     const char **detail;
     const char *why; /* an error message that replaces the field's generic one, or NULL */
     bool in_change;  /* parsing a change of a transaction, which has a "kind" field */
 };
 
-static struct service_ask *new_request(struct request_parser *r, enum service_verb verb)
+static struct service_request *new_request(struct request_parser *r, enum service_verb verb)
 {
-    struct service_ask *a = ARENA_NEW(r->arena, struct service_ask);
-    *a = (struct service_ask){ .verb = verb, .ns = SPAN(CATALOG_NS), .on = true };
+    struct service_request *a = ARENA_NEW(r->arena, struct service_request);
+    *a = (struct service_request){ .verb = verb, .ns = SPAN(CATALOG_NS), .on = true };
     a->record = (struct catalog_record){ .passing = 1, .warning = 1 };
     a->check = (struct catalog_check){ .type = SPAN("ttl"), .ttl_ms = SERVICE_TTL_S * 1000 };
     r->call->service = a;
@@ -142,7 +142,7 @@ static bool parse_ttl(struct request_parser *r, const struct jdoc *v)
 
 static bool parse_checks(struct request_parser *r, const struct jdoc *v)
 {
-    struct service_ask *a = r->ask;
+    struct service_request *a = r->ask;
     if (v->type != JDOC_ARRAY || v->n >= CATALOG_CHECKS_MAX)
         return false;
     a->checks = ARENA_ARRAY(r->arena, struct catalog_check, v->n + 1);
@@ -301,8 +301,8 @@ static enum err read_body(const struct http_request *http, struct arena *arena, 
     return e;
 }
 
-struct service_ask *service_change_read(const struct jdoc *item, enum service_verb verb,
-                                        struct arena *arena, struct config_faults *faults)
+struct service_request *service_change_read(const struct jdoc *item, enum service_verb verb,
+                                            struct arena *arena, struct config_faults *faults)
 {
     struct rest_call *call = ARENA_NEW(arena, struct rest_call);
     const char *detail;
@@ -349,7 +349,7 @@ enum err rest_read_maintenance(const struct http_request *http, struct arena *ar
 
 /* ---- queries ---- */
 
-static struct span *string_param(struct service_ask *a, struct span name)
+static struct span *string_param(struct service_request *a, struct span name)
 {
     return span_is(name, "ns") ? &a->ns : span_is(name, "region") ? &a->region : NULL;
 }
@@ -357,7 +357,7 @@ static struct span *string_param(struct service_ask *a, struct span name)
 static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     struct request_parser *r = context;
-    struct service_ask *a = r->ask;
+    struct service_request *a = r->ask;
     struct span *text = string_param(a, name);
     if (text && value.len) {
         *text = value;
@@ -396,7 +396,7 @@ static enum err read_query(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, enum service_verb verb, const char **detail)
 {
     struct request_parser r = { .arena = arena, .call = c, .detail = detail };
-    struct service_ask *a = new_request(&r, verb);
+    struct service_request *a = new_request(&r, verb);
     *detail = "a percent escape in the query is not valid";
     enum err e = http_query_each(http->query, arena, parse_query_param, &r);
     if (e == ERR_OK && verb != SERVICE_NAMES && verb != SERVICE_TARGETS) {
@@ -444,7 +444,7 @@ static struct span concat(struct arena *arena, const char *before, struct span t
 }
 
 /* Generates an ID that includes host and port, because one caller can register many hosts. */
-static struct span default_id(const struct service_ask *a, struct arena *arena)
+static struct span default_id(const struct service_request *a, struct arena *arena)
 {
     struct span host = a->record.address.len ? a->record.address : a->agent;
     struct buf b;
@@ -456,7 +456,7 @@ static struct span default_id(const struct service_ask *a, struct arena *arena)
     return arena_take(arena, &b);
 }
 
-static void name_checks(struct service_ask *a, struct arena *arena)
+static void name_checks(struct service_request *a, struct arena *arena)
 {
     char behind[24];
     size_t n = a->n_checks;
@@ -473,7 +473,8 @@ static void name_checks(struct service_ask *a, struct arena *arena)
     a->record.n_checks = n;
 }
 
-const char *rest_service_from(struct service_ask *a, struct span agent, struct arena *arena)
+const char *rest_complete_registration(struct service_request *a, struct span agent,
+                                       struct arena *arena)
 {
     CHECK(a->verb == SERVICE_REGISTER);
     a->agent = agent;
@@ -488,7 +489,7 @@ const char *rest_service_from(struct service_ask *a, struct span agent, struct a
     return catalog_validate_record(&a->record, a->id);
 }
 
-struct span rest_service_id(const struct service_ask *a, struct arena *arena)
+struct span rest_format_instance_id(const struct service_request *a, struct arena *arena)
 {
     return catalog_build_key("", catalog_escape_name(a->ns, arena),
                              catalog_escape_name(a->name, arena), a->agent, a->id, arena);

@@ -23,7 +23,7 @@ enum {
 };
 
 /* A parsed request to the service registry. */
-struct service_ask {
+struct service_request {
     enum service_verb verb;
     struct span ns;   /* the namespace, unescaped */
     struct span name; /* the service name, unescaped; empty for all services */
@@ -57,7 +57,7 @@ struct service_ask {
 
 /* A service registry change that is part of a transaction with configs and flags. */
 struct service_change {
-    struct service_ask *ask;
+    struct service_request *ask;
     struct span pointer; /* JSON Pointer to this change in the request body */
     /* The node fills in the following fields when it plans the transaction. */
     bool changes;       /* false if the registry is already in the requested state */
@@ -88,24 +88,25 @@ struct service_view {
  * Completes a registration with the host that it came from (`agent`) and with defaults, then
  * validates it. Returns an error message, or NULL.
  */
-const char *rest_service_from(struct service_ask *ask, struct span agent, struct arena *arena);
+const char *rest_complete_registration(struct service_request *ask, struct span agent,
+                                       struct arena *arena);
 /* Returns the instance's id in the REST API: "NS/SERVICE/AGENT/ID". */
-struct span rest_service_id(const struct service_ask *ask, struct arena *arena);
+struct span rest_format_instance_id(const struct service_request *ask, struct arena *arena);
 /* Responds to a successful registration of a service instance. */
-void rest_service_registered(const struct service_ask *ask, struct arena *arena,
-                             struct http_answer *out);
+void rest_respond_registration(const struct service_request *ask, struct arena *arena,
+                               struct http_answer *out);
 /* Responds to a read-only query of the service catalog. */
-void rest_services(const struct service_ask *ask, const struct service_view *view,
-                   struct arena *arena, struct http_answer *out);
+void rest_respond_services(const struct service_request *ask, const struct service_view *view,
+                           struct arena *arena, struct http_answer *out);
 
 /* An instance as it was last sent to a subscriber. The hash of its JSON detects changes. */
-struct service_line {
+struct sent_instance {
     struct span agent, id;
     uint64_t hash;
 };
 /* The state of a service that was last sent to a subscriber, kept to compute the next update. */
-struct service_told {
-    struct service_line *items;
+struct service_sent_state {
+    struct sent_instance *items;
     size_t n;
     uint64_t region; /* hash of the failover region's name; 0 if the instances are local */
     uint64_t out;    /* hash of the number of unhealthy instances in each zone */
@@ -116,10 +117,11 @@ struct service_topic {
     const struct catalog_regions *regions; /* other regions to fail over to; may be NULL */
 };
 /*
- * Appends the body of a "services" message, which follows rest_push_head. It lists the instances
- * that changed since `before`, or all healthy instances if `before` is NULL. *now is allocated in
- * `arena`; pass it as `before` next time. Returns false if there is nothing to send.
+ * Appends the body of a "services" message, which follows push_begin_message. It lists the
+ * instances that changed since `before`, or all healthy instances if `before` is NULL. *now is
+ * allocated in `arena`; pass it as `before` next time. Returns false if there is nothing to send.
  */
-bool rest_push_service(const struct catalog *c, const struct service_topic *t, int64_t revision,
-                       const struct service_told *before, struct arena *scratch,
-                       struct arena *arena, struct service_told *now, struct buf *out);
+bool push_encode_service_update(const struct catalog *c, const struct service_topic *t,
+                                int64_t revision, const struct service_sent_state *before,
+                                struct arena *scratch, struct arena *arena,
+                                struct service_sent_state *now, struct buf *out);
