@@ -1,6 +1,7 @@
 """python3-etcd3, and bare gRPC where that client has no words for what is to be asked."""
 import queue
 import threading
+import types
 
 import etcd3
 import grpc
@@ -8,8 +9,20 @@ import grpc
 from lib.node import ServerTest, confman_only, wait_until
 
 
+def stop_watching(client):
+    """Parks the client's watch thread once its stream ends. The thread cannot be stopped: without
+    this it reconnects in a busy loop for the rest of the process, which can crash gRPC."""
+    client.watcher._watch_stub = types.SimpleNamespace(
+        Watch=lambda *args, **options: threading.Event().wait())
+
+
 class Python(ServerTest):
-    """One client a class; it is not closed, for its watching thread does not survive that."""
+    """One client a class."""
+
+    @classmethod
+    def tearDownClass(cls):
+        stop_watching(cls.client)
+        super().tearDownClass()
 
     @classmethod
     def setUpClass(cls):
