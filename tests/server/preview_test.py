@@ -63,9 +63,16 @@ class PreviewTest(ServerTest):
             for own, status in (("true", 200), ("false", 403)):
                 path = "diff?prefix=a/&environment=prod&own=" + own
                 self.assertEqual(ask(node, "GET", path, token=reader).status, status)
-            for prefix, status in (("a", 200), ("a&after=0", 200), ("b", 403), ("", 403)):
+            for prefix, status in (("a", 200), ("a&after=0", 200), ("b", 403)):
                 path = "flags?own=true&environment=prod&prefix=" + prefix
                 self.assertEqual(ask(node, "GET", path, token=reader).status, status)
+            root = self.ok("POST", "login", {"user": "root", "password": "pw"}, node)["token"]
+            for name in ("a1", "b1"):
+                made = ask(node, "PUT", "flags/%s?environment=prod" % name, {"enabled": True}, root)
+                self.assertEqual(made.status, 201)
+            listed = ask(node, "GET", "flags?own=true&environment=prod", token=reader).json
+            self.assertTrue(listed["filtered"])
+            self.assertEqual([flag["name"] for flag in listed["flags"]], ["a1"])
             for method, path, body in (
                     ("POST", "flags/a:explain?", {"definition": {"enabled": True}}),
                     ("GET", "flags/b?history=true&", None)):
