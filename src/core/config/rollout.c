@@ -349,8 +349,14 @@ static bool has_gate(const struct rollout_plan *p, const struct rollout_gate *g)
     return false;
 }
 
-/* A new reference or parent can bring a running rollout under guards that it did not reach at its
- * start. Returns an error message if it does not satisfy them, or NULL. */
+/* A started rollout always ends with a wave for everybody, which a guard's plan can leave out. */
+static size_t required_waves(const struct rollout_plan *p)
+{
+    return p->n_waves + (p->n_waves && !rollout_wave_covers_all(&p->waves[p->n_waves - 1]));
+}
+
+/* A running rollout can come under a guard that was set or tightened after its start, or that a new
+ * reference or parent leads to. Returns an error message if it does not satisfy them, or NULL. */
 static const char *check_reached_guards(const struct rollout *r, const struct change_set *c,
                                         const struct kv *kv, struct arena *arena)
 {
@@ -367,7 +373,7 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
                                                        arena) < demands.approvals)
             return "it now reaches a guard whose approvals it lacks: abort it, and propose a draft";
     }
-    if (!guard_find_demands(c, kv, GUARD_ROLLOUT, arena).indirect)
+    if (!guard_find_demands(c, kv, GUARD_ROLLOUT, arena).guarded)
         return NULL;
     struct rollout_plan *wanted = ARENA_NEW(arena, struct rollout_plan);
     bool fixed;
@@ -375,7 +381,7 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
     for (size_t i = 0; i < wanted->n_gates && !why; i++)
         if (!has_gate(&r->plan, &wanted->gates[i]))
             why = "it now reaches a guard whose gates it lacks: abort it, and start it again";
-    if (!why && (r->plan.n_waves < wanted->n_waves || r->plan.bake_s < wanted->bake_s))
+    if (!why && (r->plan.n_waves < required_waves(wanted) || r->plan.bake_s < wanted->bake_s))
         why = "it now reaches a guard that requires more waves or a longer bake time: abort it, "
               "and start it again";
     return why;

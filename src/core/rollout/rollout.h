@@ -146,6 +146,7 @@ void rollout_wave_write(struct jsonw *w, const struct rollout_wave *wave);
 void rollout_gate_write(struct jsonw *w, const struct rollout_gate *g);
 
 const char *rollout_gate_name(enum rollout_gate_kind kind);
+bool rollout_wave_covers_all(const struct rollout_wave *w);
 /* Returns a description of the wave, such as "zone b". */
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena);
 /* True if the plan changes any flag (if flags is true) or any config (if it is false). */

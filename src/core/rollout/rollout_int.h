@@ -31,7 +31,6 @@ bool rollout_hours_valid(struct span hours);
 /* True if a client's label value matches `want`, the string or list of strings that a wave's
  * "where" filter gives for that label. */
 bool rollout_label_matches(const struct jdoc *want, struct span value);
-bool rollout_wave_covers_all(const struct rollout_wave *w);
 /* Returns the wave's share of users or hash buckets, out of ROLLOUT_SHARE_SCALE. */
 int64_t rollout_wave_share(const struct rollout_wave *w);
 
