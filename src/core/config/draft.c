@@ -317,18 +317,26 @@ static void add_error_if_failed(struct change_set *c, enum err e)
         add_error(c, e, err_text(e));
 }
 
+/* Returns a copy of the set without the items that would change nothing. */
+static struct change_set *copy_changed_items(const struct change_set *c, const struct kv *kv,
+                                             struct arena *arena)
+{
+    struct change_set *copy = ARENA_NEW(arena, struct change_set);
+    *copy = *c;
+    copy->items = ARENA_ARRAY(arena, struct change, c->n + 1);
+    memcpy(copy->items, c->items, c->n * sizeof(*c->items));
+    change_drop_unchanged(copy, kv, arena);
+    return copy;
+}
+
 /* Schemas and guards are checked now, so that a draft can be published once it is approved. */
 static bool validate_proposal(const struct change_set *c, const struct kv *kv, struct arena *arena,
                               struct outcome *out)
 {
-    struct change_set *tried = ARENA_NEW(arena, struct change_set);
+    struct change_set *tried = copy_changed_items(c, kv, arena);
     struct config_write_options consent = *c->consent;
     struct kv_txn guards;
-    *tried = *c;
-    tried->items = ARENA_ARRAY(arena, struct change, c->n + 1);
-    memcpy(tried->items, c->items, c->n * sizeof(*c->items));
     consent.as_draft = true;
-    change_drop_unchanged(tried, kv, arena);
     change_build_txn(tried, arena, out);
     if (out->kind == OUTCOME_PLANNED && !tried->n)
         outcome_refuse(out, ERR_BAD_REQUEST, "it would change nothing");
@@ -481,11 +489,30 @@ void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, int64_t
         put_state(c, &d, done ? DRAFT_PUBLISHED : DRAFT_FAILED, 0, why, arena);
 }
 
+/* A scheduled draft is published at once, which a guard that requires a rollout would refuse. Other
+ * obstacles, such as an active rollout or a remaining reference, can be gone when it is due. */
+static bool needs_rollout(const struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    struct change_set *tried = copy_changed_items(c, kv, arena);
+    struct config_callbacks world = *c->world;
+    struct config_write_options consent = { .forced = true, .approvals = c->consent->approvals };
+    struct outcome out;
+    world.rollouts = NULL;
+    change_build_txn(tried, arena, &out);
+    return out.kind == OUTCOME_WRITES &&
+           config_validate_txn(&world, &consent, kv, &tried->txn, arena, NULL, &out.faults) ==
+               ERR_GUARD_ROLLOUT;
+}
+
 static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
                      struct arena *arena)
 {
     struct buf b;
     check_publishable(c, d, kv, arena);
+    if (!c->n_faults && needs_rollout(c, kv, arena))
+        add_error(c, ERR_GUARD_ROLLOUT,
+                  "a guard requires a rollout, so the draft cannot be scheduled: start one with "
+                  "confman rollout start --draft");
     c->n = 0;
     if (c->draft->at_ms <= c->now_ms)
         change_error(c, ERR_BAD_REQUEST, SPAN("/at"), "must be later than now");

@@ -37,6 +37,8 @@ static const char *prepare_publish(struct node *n, struct change_set *c,
     if (e != ERR_OK)
         return err_text(e);
     config_validate_request(c->world, c->consent, c, false, kv, r, &n->turn, &guards, &out);
+    if (out.kind != OUTCOME_WRITES && out.err == ERR_GUARD_ROLLOUT)
+        return "a guard now requires a rollout: start one with confman rollout start --draft";
     if (out.kind != OUTCOME_WRITES)
         return out.err == ERR_ROLLOUT_UNDER_WAY
                    ? "one of its keys is being rolled out"

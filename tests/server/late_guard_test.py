@@ -1,0 +1,64 @@
+"""A guard's rollout plan holds for rollouts that are running and for drafts that are scheduled."""
+import unittest
+
+from lib.fleet import QUICK, SECONDS, ask
+from lib.node import Node, confman_only, wait_until
+
+FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+ON = dict(FLAG, defaultVariant="on")
+PLAN = {"waves": [{"percent": 1}], "bake_s": 0, "gates": [{"person": 1}]}
+
+
+@confman_only
+class LateGuardTest(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.node = Node(args=[*QUICK])
+        cls.node.start()
+        cls.addClassCleanup(cls.node.close)
+
+    def call(self, method, path, body=None, code=None):
+        status, answer, _ = ask(self.node.endpoint, method, "/v1/" + path, body)
+        self.assertEqual(answer["code"] if status >= 400 else None, code, answer)
+        return answer
+
+    def until(self, path, condition):
+        return wait_until(lambda: (lambda r: condition(r) and r)(self.call("GET", path)), SECONDS,
+                          path)
+
+    def change_guard_in_first_wave(self, name, before, after):
+        self.call("PUT", "flags/" + name, FLAG)
+        if before:
+            self.call("PUT", "guards/" + name, {"flags": True, "rollout": before})
+        body = dict({} if before else PLAN, changes=[{"kind": "flag", "key": name, "value": ON}])
+        path = "rollouts/%d" % self.call("POST", "rollouts", body)["id"]
+        wave = self.until(path, lambda r: r["state"] == "held")["wave"]
+        self.call("PUT", "guards/" + name, {"flags": True, "rollout": after})
+        self.call("POST", path + ":approve", {})
+        return path, wave
+
+    def test_a_new_or_stricter_plan_holds_the_next_wave(self):
+        for name, before, change, why in (
+                ("new", None, {"gates": [{"person": 2}]}, "gates it lacks"),
+                ("longer", PLAN, {"bake_s": 600}, "longer bake time"),
+                ("slower", PLAN, {"waves": [{"percent": 1}, {"percent": 5}]}, "more waves")):
+            with self.subTest(name):
+                path, wave = self.change_guard_in_first_wave(name, before, dict(PLAN, **change))
+                held = self.until(path, lambda r, why=why: why in r.get("why", ""))
+                self.assertEqual(held["wave"], wave)
+                self.call("POST", path + ":abort", {})
+
+    def test_a_plan_that_the_rollout_meets_lets_it_continue(self):
+        path, wave = self.change_guard_in_first_wave("met", None, PLAN)
+        self.until(path, lambda r: r["state"] == "done" or r["wave"] > wave)
+
+    def test_a_draft_that_needs_a_rollout_cannot_be_scheduled(self):
+        self.call("PUT", "guards/s-", {"flags": True, "rollout": True})
+        self.call("PUT", "guards/s/", {"rollout": True})
+        for change, code in (
+                ({"key": "s/a", "value": 1}, "guard_rollout"), ({"key": "free", "value": 1}, None),
+                ({"kind": "flag", "key": "s-off", "value": dict(FLAG, state="DISABLED")}, None)):
+            path = "drafts/%d" % self.call("POST", "drafts", {"changes": [change]})["id"]
+            answer = self.call("POST", path + ":schedule", {"at": "2099-01-01T00:00:00Z"}, code)
+            self.assertEqual("rollout start --draft" in str(answer), bool(code), answer)
+            self.assertEqual(self.call("GET", path)["state"], "open" if code else "scheduled")
