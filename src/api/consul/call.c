@@ -2,6 +2,7 @@
  * body. */
 #include <stdio.h>
 #include "api/consul/consul_int.h"
+#include "api/http/dry_run.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/number.h"
@@ -217,6 +218,14 @@ static bool read_query(struct reading *r)
            refuse(r, 400, "Invalid value for ?passing");
 }
 
+/* Some routes of the kind CONSUL_WRITE also accept GET. */
+static bool check_dry_run(struct reading *r)
+{
+    bool reads = r->call->kind != CONSUL_WRITE && http_method_in_list("GET", r->http->method);
+    return reads || !http_wants_dry_run(r->http, r->arena) ||
+           refuse(r, 400, "Consul's API has no dry_run; remove it to make the change");
+}
+
 /* ---- the read functions of route.def ---- */
 
 static bool read_nothing(struct reading *r)
@@ -402,7 +411,7 @@ bool consul_call(const struct http_request *http, struct arena *arena, struct co
 {
     struct reading r = { .http = http, .arena = arena, .call = out, .refusal = refusal };
     *out = (struct consul_call){ .op = 0 };
-    return read_path(&r) && read_query(&r) && rows[out->op].read(&r);
+    return read_path(&r) && read_query(&r) && check_dry_run(&r) && rows[out->op].read(&r);
 }
 
 /* ---- plain text responses ---- */

@@ -1,5 +1,6 @@
 /* Parses an HTTP request into a struct eureka_call: its path, query and response format. */
 #include "api/eureka/eureka_int.h"
+#include "api/http/dry_run.h"
 #include "base/check.h"
 
 enum { SEGMENTS_MAX = 4 };
@@ -185,6 +186,11 @@ enum err eureka_call(const struct http_request *http, struct arena *arena, struc
     enum err e = read_path(http, arena, out, detail);
     if (e == ERR_OK)
         e = read_query(http, arena, out, detail);
+    if (e == ERR_OK && !http_method_in_list("GET", http->method) &&
+        http_wants_dry_run(http, arena)) {
+        *detail = "Eureka's API has no dry_run; remove it to make the change";
+        e = ERR_BAD_REQUEST;
+    }
     if (e == ERR_OK && out->op == EUREKA_REGISTER)
         e = eureka_parse_instance_info(http, arena, &out->info, detail);
     if (e == ERR_OK && out->op == EUREKA_REGISTER &&

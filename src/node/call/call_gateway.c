@@ -4,6 +4,7 @@
  * A request body may hold many messages of a stream; each is dispatched after the previous one is
  * answered. Unary calls and keep-alives get a single response body. Other streams get one line per
  * message as it is produced. Over WebSocket, each text frame is one message. */
+#include "api/http/dry_run.h"
 #include "node/call/call_int.h"
 #include "base/check.h"
 #include "wire/json/json.h"
@@ -248,6 +249,10 @@ void call_start_json_gateway(struct call *call, const struct http_request *r)
     call->method = method;
     if (!buffers_response(call) && !websocket && !call_can_stream(call)) {
         call_refuse_http10_stream(call);
+        return;
+    }
+    if (http_wants_dry_run(r, &call->arena)) {
+        call_finish(call, err_grpc(ERR_BAD_REQUEST), "etcd's API has no dry_run; REST has one");
         return;
     }
     gateway_head(r, method, &call->arena, &head);

@@ -1,0 +1,40 @@
+"""Consul's, Eureka's and etcd's HTTP APIs have no dry run, so they refuse a request for one."""
+import json
+import unittest
+
+from lib.consul import consul_node
+from lib.node import confman_only
+from lib.web import curl
+
+INSTANCE = {"instance": {"instanceId": "i", "app": "APP", "hostName": "h", "ipAddr": "127.0.0.1",
+                         "status": "UP", "port": {"$": 1, "@enabled": "true"},
+                         "dataCenterInfo": {"name": "MyOwn"}}}
+
+
+def send(method, url, body, *more):
+    return curl(url, "-X", method, "-H", "Content-Type: application/json", *more,
+                body=json.dumps(body).encode())
+
+
+@confman_only
+class DryRunTest(unittest.TestCase):
+    def test_writes_are_refused(self):
+        node = self.enterContext(consul_node())
+        for method, url, body, read in (
+                ("PUT", node.consul + "kv/k", 1, node.consul + "kv/k"),
+                ("PUT", node.consul + "agent/service/register", {"Name": "web"},
+                 node.consul + "agent/service/web"),
+                ("POST", node.url + "/eureka/apps/APP", INSTANCE, node.url + "/eureka/apps/APP/i"),
+                ("POST", node.url + "/v3/kv/put", {"key": "aw==", "value": "MQ=="},
+                 node.url + "/v1/keys/k")):
+            with self.subTest(url):
+                for answer in (send(method, url + "?dry_run=true", body),
+                               send(method, url, body, "-H", "Dry-Run: true")):
+                    self.assertEqual(answer.status, 400, answer)
+                    self.assertIn("has no dry_run", str(answer.body))
+                self.assertEqual(curl(read).status, 404)
+                self.assertLess(send(method, url + "?dry_run=false", body).status, 300)
+                self.assertEqual(curl(read).status, 200)
+        for url in (node.consul + "kv/k", node.url + "/eureka/apps/APP/i"):
+            self.assertEqual(send("DELETE", url + "?dry_run=true", {}).status, 400)
+            self.assertEqual(curl(url + "?dry_run=true").status, 200)
