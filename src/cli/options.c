@@ -300,7 +300,8 @@ static const struct option {
     OPTION("environment", environment, TEXT, "NAME", "which one (default)"),
     OPTION("parent", parent, TEXT, "NAME", "set: which one it inherits from"),
     OPTION("verbs", verbs, TEXT, "VERB,...",
-           "grant, revoke: read, write, approve, admin; of a namespace reveal, write, admin; of "
+           "grant, revoke: read, propose, approve, put, delete, publish, write, admin (also the "
+           "schemas of all environments), override; of a namespace reveal, write, admin; of "
            "services read, write"),
     OPTION("own", own, FLAG, "", "without what is inherited from the environment's parents"),
     OPTION("type", type, TEXT, "string|number|boolean|json|bytes",
@@ -334,6 +335,18 @@ bool options_given(const struct options *o, const char *name)
     return option && o->given[option - table];
 }
 
+/* A grant names its scope explicitly, so these options have no default in the command "role". */
+static const char *help_text(int i, const struct command *c)
+{
+    bool role = strcmp(c->name, "role") == 0;
+    if (role && strcmp(table[i].name, "environment") == 0)
+        return "of the configs and flags of this environment; required unless --namespace or "
+               "--services is given";
+    if (role && strcmp(table[i].name, "namespace") == 0)
+        return "of the secrets of this namespace";
+    return table[i].text;
+}
+
 bool options_at(int i, const struct command *c, const char **name, const char **value,
                 const char **text)
 {
@@ -341,7 +354,7 @@ bool options_at(int i, const struct command *c, const char **name, const char **
         return false;
     *name = options_listed(c->options, table[i].listed) ? table[i].name : NULL;
     *value = table[i].value;
-    *text = table[i].text;
+    *text = help_text(i, c);
     return true;
 }
 
