@@ -31,6 +31,15 @@ class PartialUpdates(CommandTest):
         self.assertIn("ci does not exist; creating it disabled", done.stderr)
         self.assertEqual(self.account(), ([], True))
 
+    def test_a_user_with_an_unsupported_field_is_refused(self):
+        before = self.state()
+        for field in ({"password": "pw"}, {"disabled": True}):
+            answer = self.http("PUT", "/v1/users/bo", {"roles": [], **field})
+            self.assertEqual(answer.status, 400)
+            self.assertIn("action=password", answer.json["detail"])
+        self.assertEqual(self.state(), before)
+        self.assertLess(self.http("PUT", "/v1/users/bo", {"name": "bo", "roles": []}).status, 300)
+
     def test_a_missing_role_changes_nothing(self):
         self.cli("role", "add", "a")
         self.cli("service-account", "set", "ci", "--roles", "a")

@@ -11,20 +11,32 @@ static bool seconds(const json_t *body, const char *name, int64_t *out)
     return !v || (json_is_integer(v) && *out >= 0 && *out <= REST_KEY_TTL_MAX_S);
 }
 
-/* Skipping a misspelled field would leave an account enabled, or a key without expiry. */
+/* Skipping a field would leave an account enabled, a key without expiry, or a password unset. */
 static enum err check_fields(const json_t *body, enum access_verb verb, const char **detail)
 {
-    static const char *const of_key[] = { "ttl_s", "grace_s", NULL };
-    static const char *const of_account[] = { "roles", "disabled", "name", "user", "keys", NULL };
-    bool key = verb == ACCESS_ACCOUNT_KEY;
-    size_t known = 0;
-    for (const char *const *name = key ? of_key : of_account; *name; name++)
-        known += json_object_get(body, *name) != NULL;
-    if (known == json_object_size(body) || (!key && verb != ACCESS_ACCOUNT_SET))
-        return ERR_OK;
-    return http_refuse(detail, ERR_BAD_REQUEST,
-                       key ? "unknown field; the body of a key has ttl_s and grace_s"
-                           : "unknown field; the body of an account has roles and disabled");
+    static const struct {
+        enum access_verb verb;
+        const char *names[6], *refusal;
+    } bodies[] = {
+        { ACCESS_ACCOUNT_KEY,
+          { "ttl_s", "grace_s" },
+          "unknown field; the body of a key has ttl_s and grace_s" },
+        { ACCESS_ACCOUNT_SET,
+          { "roles", "disabled", "name", "user", "keys" },
+          "unknown field; the body of an account has roles and disabled" },
+        { ACCESS_USER_SET,
+          { "roles", "name" },
+          "unknown field; the body of a user has roles. Set a password with POST "
+          "/v1/users/NAME?action=password" },
+    };
+    for (size_t i = 0; i < sizeof(bodies) / sizeof(bodies[0]); i++) {
+        size_t known = 0;
+        for (const char *const *name = bodies[i].names; *name; name++)
+            known += json_object_get(body, *name) != NULL;
+        if (bodies[i].verb == verb && known != json_object_size(body))
+            return http_refuse(detail, ERR_BAD_REQUEST, bodies[i].refusal);
+    }
+    return ERR_OK;
 }
 
 enum err account_body(const json_t *body, struct access_request *a, const char **detail)
