@@ -306,6 +306,9 @@ static int follow(struct running *r)
                             "run: %s", e.text);
     cli_complain(EXIT_DONE, "run: with the last known good, of revision %lld: %s",
                  (long long)confman_copy_revision(r->copy), e.text);
+    if (e.code == CONFMAN_DENIED)
+        cli_complain(EXIT_DONE, "run: subscribing to changes needs read on the whole environment "
+                                "and its parents, because references can lead outside --prefix");
     return EXIT_DONE;
 }
 
