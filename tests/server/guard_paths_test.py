@@ -155,6 +155,15 @@ class PathsTest(Base):
         self.put("far", "${%sn}" % self.p, code="guard_raw")
         self.call("POST", "/v3/lease/revoke", {"ID": lease})
 
+    def test_many_references_do_not_hide_a_lease(self):
+        lease = self.call("POST", "/v3/lease/grant", {"TTL": 3600})["ID"]
+        self.put_raw((f"config/default/{self.p}{i}", "1") for i in range(600))
+        self.call("POST", "/v3/kv/put", raw_put(f"config/default/{self.p}n", "1", lease=lease))
+        self.guard("g/", refuse_raw=True)
+        many = "".join("${%s%s}" % (self.p, key) for key in (*range(600), "n"))
+        self.put("g/a", many, "prod", "reference_limit")
+        self.call("POST", "/v3/lease/revoke", {"ID": lease})
+
     def test_guarded_flags_do_not_depend_on_leases(self):
         def put(name, needs=None, code=None):
             more = {"prerequisites": [{"flag": needs, "variant": "on"}]} if needs else {}
@@ -179,6 +188,25 @@ class PathsTest(Base):
         for i, flag in enumerate((dict(FLAG, state="DISABLED"), {"enabled": False},
                                   dict(FLAG, kill=True, defaultVariant="off"))):
             self.call("PUT", "/v1/flags/new-%d" % i, flag)
+
+    def test_a_kill_switch_cannot_fall_back_to_on(self):
+        ruled = dict(FLAG, targeting={"if": [{"var": "beta"}, "on", "off"]})
+        flags = {"fall-on": ruled, "fall-off": dict(ruled, defaultVariant="off"),
+                 "fall-static": FLAG, "ground": dict(ruled, defaultVariant="off"),
+                 "fall-needs": dict(ruled, prerequisites=[{"flag": "ground", "variant": "on"}])}
+
+        def put(name, code=None, **fields):
+            self.call("PUT", "/v1/flags/" + name, dict(flags[name], **fields), code)
+        for name in flags:
+            put(name)
+        self.call("PUT", "/v1/guards/fall-",
+                  {"flags": True, "approvals": 1, "environments": ["prod"]})
+        for name in ("fall-on", "ground"):
+            put(name, "guard_approvals", kill=True)
+            put(name, "guard_approvals", enabled=False)
+            put(name, state="DISABLED")
+        put("fall-off", kill=True)
+        put("fall-static", kill=True)
 
     def test_a_kill_switch_cannot_switch_a_guarded_flag_on(self):
         def put(name, code=None, needs=None, **fields):

@@ -265,6 +265,8 @@ static bool depends_on_lease(struct impact *m, const struct impact_value *v, enu
         (void)impact_resolve(m, side, v->source[side], v->environment->name, &value, arena);
         m->seen = NULL;
     }
+    if (side == IMPACT_AFTER && (s.read.over || names.over))
+        m->over = true; /* a key that was dropped could have a lease */
     for (size_t i = 0; i < s.read.n; i++) {
         const struct kv_version *stored = kv_get(m->kv, s.read.items[i].key, 0);
         if (stored && kv_lease(stored))

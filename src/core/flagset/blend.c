@@ -39,6 +39,29 @@ static bool switches_off(const struct fval_member *m)
     return flagset_is_killed(&alone) || is_disabled(&alone);
 }
 
+/* The shorthands have the default variant "off" unless the definition names another. */
+static struct span default_variant(const struct fval *def)
+{
+    const struct fval *name = fval_find(def, SPAN("defaultVariant"));
+    return name ? fval_span(name) : SPAN("off");
+}
+
+/* True if the flag's rules may now give somebody another variant than a default that means "on". */
+static bool falls_back_to_on(const struct fval *def)
+{
+    const struct fval *targeting = fval_find(def, SPAN("targeting"));
+    const struct fval *value = fval_find(fval_find(def, SPAN("variants")), default_variant(def));
+    bool is_on = span_is(default_variant(def), "on");
+    if (value && (value->type == FVAL_TRUE || value->type == FVAL_FALSE))
+        is_on = value->type == FVAL_TRUE;
+    if (!is_on || is_disabled(def) || flagset_is_killed(def))
+        return false;
+    /* The shorthands choose between "on" and the default variant. */
+    bool shorthand = fval_find(def, SPAN("percentage")) || fval_find(def, SPAN("target_users")) ||
+                     fval_find(def, SPAN("enabled"));
+    return (targeting && targeting->n) || (shorthand && !span_is(default_variant(def), "on"));
+}
+
 bool flagset_only_kills(struct span before, struct span after, struct arena *arena)
 {
     struct fval old, new;
@@ -54,14 +77,7 @@ bool flagset_only_kills(struct span before, struct span after, struct arena *are
         if (!switches_off(&new.members[i]) && !(was && fval_same(was, &new.members[i].value)))
             return false;
     }
-    return true;
-}
-
-/* The shorthands have the default variant "off" unless the definition names another. */
-static struct span default_variant(const struct fval *def)
-{
-    const struct fval *name = fval_find(def, SPAN("defaultVariant"));
-    return name ? fval_span(name) : SPAN("off");
+    return is_disabled(&new) || !falls_back_to_on(&old);
 }
 
 bool flagset_is_inert(struct span definition, struct arena *arena)
@@ -90,9 +106,10 @@ bool flagset_needs_fallback(struct span definition, struct span name, struct spa
         const struct fval *variant = fval_find(&list->items[i], SPAN("variant"));
         if (!flag || !variant || !span_equal(fval_span(flag), name))
             continue;
+        bool matches = span_equal(fval_span(variant), default_variant(&other));
+        bool falls_back = flagset_is_killed(&other) && falls_back_to_on(&def);
         /* The empty name matches a flag that serves no variant. */
-        if (!fval_span(variant).len ||
-            (!is_disabled(&other) && span_equal(fval_span(variant), default_variant(&other))))
+        if (!fval_span(variant).len || (!is_disabled(&other) && (matches || falls_back)))
             return true;
     }
     return false;

@@ -121,12 +121,14 @@ const char *flagset_blend(struct span before, struct span after, struct span con
                           struct arena *arena, struct buf *out);
 /* Whether the definition switches its flag off for everybody. */
 bool flagset_kills(struct span definition, struct arena *arena);
-/* True if `after` switches the flag off and differs from `before` in nothing else. */
+/* True if `after` switches the flag off and differs from `before` in nothing else. A kill that
+ * can switch somebody on, because the default variant is true or "on", does not count. */
 bool flagset_only_kills(struct span before, struct span after, struct arena *arena);
 /* True if the flag is switched off, and then serves false or no value at all. */
 bool flagset_is_inert(struct span definition, struct arena *arena);
 /* True if the flag requires the variant that its prerequisite `name`, which has the definition
- * `prerequisite`, serves when switched off. Switching that one off can then switch this one on. */
+ * `prerequisite`, serves when switched off, or if it falls back to "on" without it. Switching that
+ * one off can then switch this one on. */
 bool flagset_needs_fallback(struct span definition, struct span name, struct span prerequisite,
                             struct arena *arena);
 
