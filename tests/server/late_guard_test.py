@@ -62,3 +62,14 @@ class LateGuardTest(unittest.TestCase):
             answer = self.call("POST", path + ":schedule", {"at": "2099-01-01T00:00:00Z"}, code)
             self.assertEqual("rollout start --draft" in str(answer), bool(code), answer)
             self.assertEqual(self.call("GET", path)["state"], "open" if code else "scheduled")
+
+    def test_a_draft_that_deletes_too_much_cannot_be_scheduled(self):
+        for key in "ab":
+            self.call("PUT", "config/d/" + key, {"value": 1})
+        self.call("PUT", "guards/d/", {"max_deleted_percent": 20})
+        changes = [{"op": "delete", "key": "d/" + key} for key in "ab"]
+        path = "drafts/%d" % self.call("POST", "drafts?confirm=true", {"changes": changes})["id"]
+        answer = self.call("POST", path + ":schedule", {"at": "2099-01-01T00:00:00Z"},
+                           "bad_request")
+        self.assertIn("publish --confirm", str(answer))
+        self.call("POST", path + ":publish?confirm=true", {})

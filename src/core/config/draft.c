@@ -489,9 +489,9 @@ void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, int64_t
         put_state(c, &d, done ? DRAFT_PUBLISHED : DRAFT_FAILED, 0, why, arena);
 }
 
-/* A scheduled draft is published at once, which a guard that requires a rollout would refuse. Other
- * obstacles, such as an active rollout or a remaining reference, can be gone when it is due. */
-static bool needs_rollout(const struct change_set *c, const struct kv *kv, struct arena *arena)
+/* A scheduled draft is published at once, without a rollout or a confirmation of its deletions.
+ * Other obstacles, such as an active rollout or a remaining reference, can be gone by then. */
+static void check_schedulable(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     struct change_set *tried = copy_changed_items(c, kv, arena);
     struct config_callbacks world = *c->world;
@@ -499,9 +499,17 @@ static bool needs_rollout(const struct change_set *c, const struct kv *kv, struc
     struct outcome out;
     world.rollouts = NULL;
     change_build_txn(tried, arena, &out);
-    return out.kind == OUTCOME_WRITES &&
-           config_validate_txn(&world, &consent, kv, &tried->txn, arena, NULL, &out.faults) ==
-               ERR_GUARD_ROLLOUT;
+    if (out.kind != OUTCOME_WRITES)
+        return;
+    enum err e = config_validate_txn(&world, &consent, kv, &tried->txn, arena, NULL, &out.faults);
+    if (e == ERR_GUARD_ROLLOUT)
+        add_error(c, e,
+                  "a guard requires a rollout, so the draft cannot be scheduled: start one with "
+                  "confman rollout start --draft");
+    if (e == ERR_GUARD_DELETES)
+        add_error(c, ERR_BAD_REQUEST,
+                  "the draft exceeds a guard's deletion limit, so it cannot be scheduled: publish "
+                  "it with confman draft publish --confirm");
 }
 
 static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
@@ -509,10 +517,8 @@ static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
 {
     struct buf b;
     check_publishable(c, d, kv, arena);
-    if (!c->n_faults && needs_rollout(c, kv, arena))
-        add_error(c, ERR_GUARD_ROLLOUT,
-                  "a guard requires a rollout, so the draft cannot be scheduled: start one with "
-                  "confman rollout start --draft");
+    if (!c->n_faults)
+        check_schedulable(c, kv, arena);
     c->n = 0;
     if (c->draft->at_ms <= c->now_ms)
         change_error(c, ERR_BAD_REQUEST, SPAN("/at"), "must be later than now");
