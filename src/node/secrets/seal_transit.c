@@ -344,7 +344,7 @@ static void start_job(struct node *n, struct seal_job *j, enum seal_task task)
     j->status = 0;
     j->why[0] = 0;
     n->metrics.seal_transit_attempts++;
-    thread_submit(t->worker, &j->job);
+    thread_submit(n->state.secrets->transit_worker, &j->job);
 }
 
 /* Chooses the next background task. Returns false if none is due. */
@@ -390,7 +390,7 @@ void transit_tick(struct node *n)
     const struct params *p = &n->params;
     const char *file = credentials_file(p);
     seal_of(n)->look = true;
-    if (file[0] && !t->own.busy && t->worker && cipher_file_stamp(file) != t->stamp) {
+    if (file[0] && !t->own.busy && cipher_file_stamp(file) != t->stamp) {
         t->next_ms = 0;
         t->token_ms = renews_token(p) ? 0 : INT64_MAX;
     }
@@ -495,7 +495,8 @@ bool transit_open(struct node *n)
     if (p->seal_transit_address[0] || seal_type_is_configured(p, SECRET_SEAL_KMS)) {
         t = seal_of(n)->transit = cipher_pages(sizeof(*t));
         t->timer = (struct loop_timer){ .callback = on_timer, .context = n };
-        t->worker = thread_pool_open(&n->alloc, n->loop, "confman-seal", THREAD_NORMAL, 1);
+        n->state.secrets->transit_worker =
+            thread_pool_open(&n->alloc, n->loop, "confman-seal", THREAD_NORMAL, 1);
         t->delay_ms = SEAL_RETRY_MIN_MS;
         t->token_ms = renews_token(p) ? 0 : INT64_MAX;
     }
@@ -520,7 +521,7 @@ void transit_close(struct node *n)
     if (!t)
         return;
     atomic_store(&t->stop, true);
-    thread_close(t->worker);
+    thread_close(n->state.secrets->transit_worker);
     loop_timer_clear(n->loop, &t->timer);
     cipher_pages_close(t, sizeof(*t));
     seal_of(n)->transit = NULL;

@@ -42,7 +42,8 @@ struct rewrap {
 struct secrets {
     struct seal *seal;
     struct rewrap rewrap;
-    struct prng prng; /* jitter for retries */
+    struct prng prng;              /* jitter for retries */
+    struct worker *transit_worker; /* exists while the seal has a struct transit */
 };
 
 static inline struct seal *seal_of(const struct node *n)
@@ -135,7 +136,6 @@ struct seal_job {
 
 /* Auto-unseal state. Like struct seal, it lives in dedicated memory pages. */
 struct transit {
-    struct worker *worker;
     atomic_bool stop;
     char token[TRANSIT_TOKEN_MAX + 1]; /* from the environment; empty if a file is used */
     struct seal_job own, asked;        /* the background job, and the job for a client request */
