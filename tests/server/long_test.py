@@ -7,7 +7,7 @@ import socket
 import grpc
 
 from lib.etcd_api import Api, pb
-from lib.node import Node, ServerTest, confman_only
+from lib.node import Node, ServerTest, confman_only, wait_until
 from lib.web import curl
 
 KEYS, VALUE = 9000, b"v" * 100
@@ -145,22 +145,23 @@ class LongTest(ServerTest):
 class BoundTest(ServerTest):
     def test_answers_of_every_door(self):
         """What an answer is made into counts, whichever door makes it."""
-        with Node(args=("--answer-bytes-max", "300000")) as node:
+        # /metrics counts too (270 kB), and its bytes are released after the client has them.
+        with Node(args=("--answer-bytes-max", "900000")) as node:
             api = Api(node.endpoint)
             for i in range(20):
-                api.Put(pb.PutRequest(key=b"confman/config/default/c%02d" % i, value=b'"' * 10000))
+                api.Put(pb.PutRequest(key=b"confman/config/default/c%02d" % i, value=b'"' * 30000))
                 api.Put(pb.PutRequest(key=b"confman/config/few/c%02d" % i, value=b"x" * 4000))
             self.assertEqual(curl(node.url + "/v1/config?environment=few").status, 200)
             self.assertEqual(curl(node.url + "/v1/export?environment=few&format=json").status, 200)
-            # 200 kB of quotes are 400 kB of JSON.
+            # 600 kB of quotes are 1,200 kB of JSON.
             for path in ("/v1/config", "/v1/export?format=json"):
                 refused = curl(node.url + path)
                 self.assertEqual((refused.status, refused.json["code"]),
                                  (413, "answer_too_large"), path)
             self.assertEqual(metric(node, "confman_answers_refused_total"), 2)
-            self.assertEqual(metric(node, "confman_answer_bytes"), 0)
+            wait_until(lambda: metric(node, "confman_answer_bytes") == 0, 60, "all is released")
             # So does the value that a put replaces; the put is made all the same.
-            api.Put(pb.PutRequest(key=b"large", value=bytes(400000)))
+            api.Put(pb.PutRequest(key=b"large", value=bytes(1000000)))
             with self.assertRaises(grpc.RpcError) as refused:
                 api.Put(pb.PutRequest(key=b"large", value=b"small", prev_kv=True))
             self.assertEqual(refused.exception.code(), grpc.StatusCode.RESOURCE_EXHAUSTED)
