@@ -145,9 +145,9 @@ bool push_topic(struct span word, struct push_message *out)
     static const char *const words[] = { [PUSH_OF_DRAFTS] = "drafts",
                                          [PUSH_OF_DELIVERIES] = "deliveries",
                                          [PUSH_OF_SERVICES] = "services" };
-    for (uint8_t i = PUSH_OF_DRAFTS; i <= PUSH_OF_SERVICES; i++)
+    for (unsigned i = PUSH_OF_DRAFTS; i <= PUSH_OF_SERVICES; i++)
         if (span_is(word, words[i])) {
-            out->topic = i;
+            out->topic = (uint8_t)i;
             return true;
         }
     return false;
