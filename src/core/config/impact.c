@@ -41,7 +41,7 @@ static struct impact_environment *environment_of(struct impact *m, struct span n
     m->environments = e;
     map_set(&m->environments_by_name, hash, e);
     struct span key = environment_key(m->arena, name);
-    for (int side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
         struct found record;
         bool written;
         bool there =
@@ -66,7 +66,8 @@ static bool has_level(const struct impact_environment *e, enum impact_side side,
 /* Must build the same chains as environment_chain_after. */
 static struct impact_environment *with_chains(struct impact *m, struct impact_environment *e)
 {
-    for (int side = IMPACT_BEFORE; side <= IMPACT_AFTER && !e->levels[IMPACT_AFTER]; side++) {
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER && !e->levels[IMPACT_AFTER];
+         side++) {
         struct impact_environment *at = e;
         while (at && e->levels[side] < ENVIRONMENT_LEVELS_MAX && !has_level(e, side, at)) {
             e->chain[side][e->levels[side]++] = at;
@@ -167,7 +168,7 @@ static bool config_differs(struct impact *m, struct impact_value *v)
     struct found read[2] = { v->stored[IMPACT_BEFORE], v->stored[IMPACT_AFTER] };
     impact_charge(m, (read[IMPACT_BEFORE].value.len + read[IMPACT_AFTER].value.len) / 16);
     bool edited = !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]);
-    for (int side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
         if (!impact_resolve(m, side, v->source[side], v->environment->name, &read[side],
                             &m->scratch))
             v->unresolved = true;
@@ -340,7 +341,7 @@ static void follow(struct impact *m, const struct impact_value *v)
 static void visit_rules(struct impact *m, struct impact_environment *e,
                         struct impact_environment *level, struct span cause)
 {
-    for (int side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
         const struct fval *rules = rules_of(m, level, side);
         for (uint32_t i = 0; rules && i < rules->n; i++) {
             struct impact_value *v = visit(m, LINK_RULE, e, rules->members[i].name, cause);
@@ -377,7 +378,7 @@ static void visit_new_chain(struct impact *m, struct impact_environment *e, stru
     while (same < e->levels[IMPACT_BEFORE] && same < e->levels[IMPACT_AFTER] &&
            e->chain[IMPACT_BEFORE][same] == e->chain[IMPACT_AFTER][same])
         same++;
-    for (int side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
         for (size_t i = same; i < e->levels[side] && !m->over; i++) {
             m->scanned = true;
             visit_level(m, LINK_CONFIG, e, e->chain[side][i], cause);

@@ -18,9 +18,9 @@ static const struct kind {
     [CAN_I_FLAG] = { "flag", CONFIG_VERBS, "environment", "default" },
     [CAN_I_SECRET] = { "secret", "reveal, write, admin", "namespace", "secret" },
     [CAN_I_SERVICE] = { "service", "read, write", "services", "default" },
-    [CAN_I_CONSUL] = { "consul", KEY_VERBS },
-    [CAN_I_KEY] = { "key", KEY_VERBS },
-    [CAN_I_VAULT] = { "vault", "read, list, write, patch, delete" },
+    [CAN_I_CONSUL] = { "consul", KEY_VERBS, NULL, NULL },
+    [CAN_I_KEY] = { "key", KEY_VERBS, NULL, NULL },
+    [CAN_I_VAULT] = { "vault", "read, list, write, patch, delete", NULL, NULL },
 };
 
 struct parser {
