@@ -89,6 +89,7 @@ module.exports = {
     await page.enter("Name", "shop");
     await page.hit("Create");
     await page.hit("Add rights to shop");
+    await page.locator("dialog[open]").waitFor(); // the page behind it has such a field too
     await page.choose("Environment", "default");
     await page.enter("Prefix", "shop/");
     await page.choose("Rights", "Read and change");
