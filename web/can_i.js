@@ -1,4 +1,4 @@
-// The form that tells whether a user is allowed to do something, and what decides.
+// The form that shows whether a user is allowed to do something, and what decides.
 import { h, field, refill, sentence } from "./dom.js";
 import { get, queryOf, who } from "./http.js";
 import { banner, card, input, select } from "./parts.js";
