@@ -78,8 +78,8 @@ PROTO := $(basename $(notdir $(wildcard proto/*.proto)))
 GEN    = $(PROTO:%=$O/gen/wire/protobuf/%_pb)
 OBJ    = $(SRC:%.c=$O/%.o) $(addsuffix .o,$(if $(findstring wire/protobuf,$(SRC)),$(GEN)))
 # What a decoder may need: fuzz targets link nothing that touches the outside world.
-PURE  = $(filter-out $O/src/io/% $O/src/node/% $O/src/cli/% $O/src/confman/%,$(OBJ)) \
-        $(filter %/confman/decode.o %/confman/cache.o,$(OBJ))
+PURE  = $(filter-out $O/src/io/% $O/src/node/% $O/src/cli/% $O/src/agent/% $O/src/libconfman/%,$(OBJ)) \
+        $(filter %/libconfman/decode.o %/libconfman/cache.o,$(OBJ))
 runner = $(patsubst %.c,$O/%.o,$(wildcard tests/$1/*.c))
 
 all: confman
@@ -121,7 +121,7 @@ $O/sim_region: $(call runner,sim/region)
 FLAGS_lib = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong -fPIC -fvisibility=hidden \
             -ffunction-sections -fdata-sections
 LIB      = $(patsubst %.c,$O/%.o,$(foreach d,$(LIB_OF),$(wildcard src/$d/*.c)))
-LIB_OF   = base confman core/balance core/flag core/mesh io/file io/loop io/monitor io/tcp io/tls wire/grpc wire/http \
+LIB_OF   = base libconfman core/balance core/flag core/mesh io/file io/loop io/monitor io/tcp io/tls wire/grpc wire/http \
            wire/http2 wire/jdoc wire/protobuf
 LIB_SRC  = $(filter-out %_test.o %_fuzz.o,$(LIB)) $(addsuffix .o,$(GEN))
 LIB_USES = -lnghttp2 -lssl -lcrypto -lz -lpthread -lm
@@ -129,7 +129,7 @@ SOVERSION = 0
 VERSION  = $(shell sed -n 's/.*CONFMAN_VERSION "\(.*\)"/\1/p' src/base/version.h)
 LIBRARY  = build/lib/libconfman.so.$(SOVERSION) build/lib/libconfman.a
 # tests/client/driver.c with the library of any mode in it: for sanitizers.
-$O/tests/client/driver.o: CFLAGS += -Isrc/confman -Wno-conversion
+$O/tests/client/driver.o: CFLAGS += -Isrc/libconfman -Wno-conversion
 $O/driver: $(LIB_SRC) $O/tests/client/driver.o ; $(LINK) $(LIB_USES)
 libconfman: ; +@$(MAKE) --no-print-directory $(JOBS) MODE=lib $(LIBRARY)
 build/lib/libconfman.so.$(SOVERSION): $(LIB_SRC)
@@ -142,7 +142,7 @@ build/lib/libconfman.a: $(LIB_SRC)
 # Whole nodes; the outside world is false, and so is the clock of log lines. Of io only TLS is left,
 # which nobody uses there.
 FALSE = $(addprefix $O/src/,io/file/% io/loop/% io/tcp/% io/udp/% io/thread/% io/monitor/% \
-        io/slab/% node/params/slog.o cli/% confman/%)
+        io/slab/% node/params/slog.o cli/% agent/% libconfman/%)
 $O/sim_world: $(filter-out $(FALSE),$(OBJ)) $O/tests/sim/linear.o
 	$(LINK) -Wl,--wrap=alloc_heap $(LIBS)
 $O/sim_world: $(call runner,sim/world)
@@ -297,9 +297,9 @@ install: binary libconfman
 	install -D -m 644 build/lib/libconfman.so.$(SOVERSION) "$(DESTDIR)$(LIBDIR)/libconfman.so.$(SOVERSION)"
 	ln -sf libconfman.so.$(SOVERSION) "$(DESTDIR)$(LIBDIR)/libconfman.so"
 	install -m 644 build/lib/libconfman.a "$(DESTDIR)$(LIBDIR)/libconfman.a"
-	install -D -m 644 src/confman/confman.h "$(ROOT)/include/confman.h"
+	install -D -m 644 src/libconfman/confman.h "$(ROOT)/include/confman.h"
 	sed 's:@PREFIX@:$(PREFIX):; s:@LIBDIR@:$(LIBDIR):; s:@VERSION@:$(VERSION):' \
-		src/confman/libconfman.pc.in | \
+		src/libconfman/libconfman.pc.in | \
 		install -D -m 644 /dev/stdin "$(DESTDIR)$(LIBDIR)/pkgconfig/libconfman.pc"
 	sed 's:/usr/bin/:$(PREFIX)/bin/:' contrib/confman.service | \
 		install -D -m 644 /dev/stdin "$(DESTDIR)$(UNITDIR)/confman.service"

@@ -284,7 +284,7 @@ bool decides_code(const char *variable); /* unsafe_env.c: not to be set by who w
 char **rendered_environment(const struct rendered *r, struct arena *arena);
 int rendered_write(const struct rendered *r); /* the files */
 
-/* run_service.c: whether its options go together. EXIT_USAGE, told. */
+/* service.c: whether its options go together. EXIT_USAGE, told. */
 int served_check(const struct options *o);
 struct loop;
 struct served;

@@ -138,7 +138,7 @@ class Names(unittest.TestCase):
             for name in re.findall(r"`(confman_[a-z0-9_]+)(?:\{[^`]*)?`", text):
                 if name not in metrics and not re.search(
                         r"\b%s\(|\b%s\b" % (name, name),
-                        text_of(os.path.join(ROOT, "src/confman/confman.h"))):
+                        text_of(os.path.join(ROOT, "src/libconfman/confman.h"))):
                     bad.append("%s: the metric %s" % (os.path.relpath(path, ROOT), name))
             for name in re.findall(r"`--([a-z][a-z0-9-]*[a-z0-9])[ =`]", text):
                 if name not in params and "run.md" not in path:

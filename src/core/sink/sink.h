@@ -1,6 +1,6 @@
 /* sink: the store's side of sinks: the pages of changes that they read, and each sink's position.
  *
- * A sink is a client (cli/sink_run.c). It reads pages of changes and keeps its position in a status
+ * A sink is a client (agent/sink). It reads pages of changes and keeps its position in a status
  * key. Pages contain only configs and flags, and references are not resolved, so no secret can
  * reach a sink. Pure. */
 #pragma once

@@ -1,0 +1,380 @@
+/* Configs and secrets as what a program takes: variables and files. */
+#include <ctype.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include "base/check.h"
+#include "base/text.h"
+#include "cli/cli_int.h"
+#include "libconfman/confman.h"
+#include "io/file/file.h"
+#include "io/process/process.h"
+
+enum { NAME_MAX_BYTES = 256, VARIABLE_MAX = 128 << 10 /* execve(2): MAX_ARG_STRLEN */ };
+
+extern char **environ;
+
+void rendered_open(struct rendered *r)
+{
+    buf_open(&r->variables, &cli_heap);
+    buf_open(&r->files, &cli_heap);
+    r->n_variables = 0;
+}
+
+void rendered_close(struct rendered *r)
+{
+    struct buf *bufs[] = { &r->variables, &r->files };
+    for (int i = 0; i < 2; i++) {
+        if (bufs[i]->cap)
+            explicit_bzero(bufs[i]->data, bufs[i]->cap);
+        buf_close(bufs[i]);
+    }
+}
+
+bool rendered_same(const struct rendered *a, const struct rendered *b)
+{
+    return span_equal(buf_all(&a->variables), buf_all(&b->variables)) &&
+           span_equal(buf_all(&a->files), buf_all(&b->files));
+}
+
+/* What stands behind "KEY=", or NULL. */
+static const char *given(const struct option_list *list, const char *key)
+{
+    size_t n = strlen(key);
+    for (int i = 0; i < list->n; i++)
+        if (strncmp(list->items[i], key, n) == 0 && list->items[i][n] == '=')
+            return list->items[i] + n + 1;
+    return NULL;
+}
+
+/* DB_HOST of db-host, as shells have names. */
+static void usual_name(const char *key, char *out)
+{
+    size_t n = 0;
+    if (isdigit((unsigned char)key[0]))
+        out[n++] = '_';
+    for (; *key && n < NAME_MAX_BYTES - 1; key++)
+        out[n++] = isalnum((unsigned char)*key) ? (char)toupper((unsigned char)*key) : '_';
+    out[n] = 0;
+}
+
+static bool is_name(const char *text)
+{
+    bool good = text[0] && !isdigit((unsigned char)text[0]);
+    for (; *text && good; text++)
+        good = isalnum((unsigned char)*text) || *text == '_';
+    return good;
+}
+
+static const char *find_variable(const struct rendered *r, const char *name, size_t len)
+{
+    const char *at = (const char *)r->variables.data;
+    for (size_t i = 0; i < r->n_variables; i++, at += strlen(at) + 1)
+        if (strncmp(at, name, len) == 0 && at[len] == '=')
+            return at;
+    return NULL;
+}
+
+static int add_variable(struct rendered *r, const char *name, const char *what, struct span value)
+{
+    size_t len = strlen(name);
+    if (!is_name(name))
+        return cli_complain(EXIT_USAGE, "run: \"%s\" of %s is no name of a variable", name, what);
+    if ((value.len && memchr(value.data, 0, value.len)) || value.len + len + 2 > VARIABLE_MAX)
+        return cli_complain(EXIT_USAGE, "run: %s cannot be a variable, for it has a zero byte or "
+                                        "is too long: use --file, or leave it out with --map KEY=",
+                            what);
+    buf_text(&r->variables, name);
+    buf_u8(&r->variables, '=');
+    buf_span(&r->variables, value);
+    buf_u8(&r->variables, 0);
+    r->n_variables++;
+    return EXIT_DONE;
+}
+
+static int by_name(const void *a, const void *b)
+{
+    const char *x = *(const char *const *)a, *y = *(const char *const *)b;
+    size_t n = strcspn(x, "="), k = strcspn(y, "=");
+    int order = memcmp(x, y, n < k ? n : k);
+    return order ? order : (n > k) - (n < k);
+}
+
+/* Its length says so: no value is that long. */
+static void add_removal(struct rendered *r, const char *path)
+{
+    buf_put(&r->files, path, strlen(path) + 1);
+    buf_u64(&r->files, UINT64_MAX);
+}
+
+int render_end(const struct rendered *r)
+{
+    const char **all = mem_alloc(&cli_heap, (r->n_variables + 1) * sizeof(*all));
+    const char *at = (const char *)r->variables.data;
+    int status = EXIT_DONE;
+    for (size_t i = 0; i < r->n_variables; i++, at += strlen(at) + 1)
+        all[i] = at;
+    qsort(all, r->n_variables, sizeof(*all), by_name);
+    for (size_t i = 1; i < r->n_variables && status == EXIT_DONE; i++)
+        if (by_name(&all[i - 1], &all[i]) == 0)
+            status = cli_complain(EXIT_USAGE, "run: two would both be the variable %.*s: give one "
+                                              "another name with --map",
+                                  (int)strcspn(all[i], "="), all[i]);
+    mem_free(&cli_heap, all, (r->n_variables + 1) * sizeof(*all));
+    return status;
+}
+
+static void add_file(struct rendered *r, const char *path, struct span value)
+{
+    buf_put(&r->files, path, strlen(path) + 1);
+    buf_u64(&r->files, value.len);
+    buf_span(&r->files, value);
+}
+
+static int refuse_disk(const char *path)
+{
+    return cli_complain(EXIT_USAGE, "run: %s is not on a file system in memory (tmpfs, such as "
+                                    "/run or /dev/shm): a secret would stay on the disk", path);
+}
+
+/* A config that refers to a secret has it in its value, perhaps by way of others. The server says
+ * so of one that it is asked for alone. */
+static int check_file(const struct options *o, struct confman *c, const char *key,
+                      const char *path)
+{
+    struct confman_answer *answer = NULL;
+    struct confman_error e;
+    struct buf url;
+    const char *environment = o->environment ? o->environment : "default";
+    if (!c || process_in_memory(path))
+        return EXIT_DONE;
+    buf_open(&url, &cli_heap);
+    buf_text(&url, "/v1/config/");
+    path_add(&url, key, "/");
+    buf_text(&url, "?resolve=true&environment=");
+    path_add(&url, environment, "/");
+    buf_u8(&url, 0);
+    enum confman_code code =
+        confman_request(c, "GET", (const char *)url.data, NULL, 0, 1, &answer, &e);
+    buf_close(&url);
+    bool secret = code == CONFMAN_OK && answer->no_store;
+    confman_answer_free(answer);
+    /* A config that is gone, or that cannot be resolved, has no secret in its value. */
+    if (code == CONFMAN_UNAVAILABLE || code == CONFMAN_UNKNOWN)
+        return cli_complain(EXIT_UNREACHABLE, "run: %s: %s", key, e.text);
+    return secret ? refuse_disk(path) : EXIT_DONE;
+}
+
+static int by_key(const void *key, const void *config)
+{
+    return strcmp(key, (*(const struct confman_config *const *)config)->key);
+}
+
+/* A file of a config that is gone goes too: else the next start reads the old value. */
+static void miss(const struct option_list *options, const struct confman_list *list,
+                 struct rendered *r, bool files)
+{
+    for (int i = 0; i < options->n; i++) {
+        const char *path = strchr(options->items[i], '=') + 1;
+        char *key = strndup(options->items[i], (size_t)(path - options->items[i]) - 1);
+        CHECK(key);
+        if (!list->count ||
+            !bsearch(key, list->configs, list->count, sizeof(*list->configs), by_key)) {
+            cli_complain(EXIT_DONE, "run: no config is called %s%s", key,
+                         files ? ": its file is not there" : "");
+            if (files)
+                add_removal(r, path);
+        }
+        free(key);
+    }
+}
+
+/* A reference that failed is passed as it was written, with a warning. One to a secret is refused,
+ * because the program would use a text that anybody can guess as its password or key. The reason
+ * names the reference that failed, which may be in another config. */
+static int check_resolved(const struct confman_config *k)
+{
+    static const char *const secrets[] = { "${secret:", "${vault:", "${env:" };
+    if (!k->unresolved)
+        return EXIT_DONE;
+    for (size_t i = 0; i < sizeof(secrets) / sizeof(secrets[0]); i++)
+        if (strstr(k->unresolved, secrets[i]) || strstr(k->value, secrets[i]))
+            return cli_complain(EXIT_REFUSED,
+                                "run: %s refers to a secret and cannot be resolved: %s; correct "
+                                "that, or leave the config out with --map %s=",
+                                k->key, k->unresolved, k->key);
+    return cli_complain(EXIT_DONE, "run: %s cannot be resolved and is passed as it was written: %s",
+                        k->key, k->unresolved);
+}
+
+int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
+                   struct rendered *r)
+{
+    int status = EXIT_DONE;
+    size_t skip = o->below ? strlen(o->below) : 0;
+    miss(&o->file, list, r, true);
+    miss(&o->map, list, r, false);
+    for (size_t i = 0; i < list->count && status == EXIT_DONE; i++) {
+        const struct confman_config *k = list->configs[i];
+        struct span value = span_of(k->value, k->value_size);
+        const char *file = given(&o->file, k->key), *name = given(&o->map, k->key);
+        char usual[NAME_MAX_BYTES];
+        if (file || !name || name[0])
+            status = check_resolved(k);
+        if (file && status == EXIT_DONE) {
+            status = check_file(o, c, k->key, file);
+            add_file(r, file, value);
+        }
+        if (name ? !name[0] : file != NULL)
+            continue;
+        usual_name(k->key + skip, usual);
+        if (!name && decides_code(usual))
+            cli_complain(EXIT_DONE, "run: %s is left out, for %s can decide which code a program "
+                                    "runs; --map %s=%s lets it", k->key, usual, k->key, usual);
+        else if (status == EXIT_DONE && (name || usual[0]))
+            status = add_variable(r, name ? name : usual, k->key, value);
+    }
+    return status;
+}
+
+/* ---- secrets ---- */
+
+static int take_member(const char *body, size_t size, const char *spec, const char *member,
+                       size_t member_len, const char *to, struct rendered *r)
+{
+    char why[JSONR_WHY_MAX], name[NAME_MAX_BYTES];
+    json_t *json = NULL;
+    const json_t *v = NULL;
+    if (member_len < sizeof(name) && jsonr_read_exact(span_of(body, size), &json, why) == ERR_OK) {
+        memcpy(name, member, member_len);
+        name[member_len] = 0;
+        v = json_object_get(json_object_get(json, "data"), name);
+    }
+    struct buf text;
+    buf_open(&text, &cli_heap);
+    if (v)
+        jsonr_plain(v, &text);
+    int status = EXIT_DONE;
+    if (!v)
+        status = cli_complain(EXIT_REFUSED, "run: the secret of \"%s\" has no such member", spec);
+    else if (strchr(to, '/'))
+        add_file(r, to, buf_all(&text));
+    else
+        status = add_variable(r, to, spec, buf_all(&text));
+    if (text.cap)
+        explicit_bzero(text.data, text.cap);
+    buf_close(&text);
+    json_decref(json);
+    return status;
+}
+
+/* PATH#NAME=VARIABLE or PATH#NAME=/FILE */
+static int render_secret(const struct options *o, struct confman *c, const char *spec,
+                         struct rendered *r)
+{
+    const char *hash = strrchr(spec, '#'), *equals = hash ? strchr(hash, '=') : NULL;
+    struct confman_answer *answer = NULL;
+    struct confman_error e;
+    struct buf path;
+    if (!equals || hash == spec || equals == hash + 1 || !equals[1])
+        return cli_complain(EXIT_USAGE, "run: --secret wants PATH#NAME=VARIABLE, not \"%s\"", spec);
+    if (strchr(equals, '/') && !process_in_memory(equals + 1))
+        return refuse_disk(equals + 1);
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/secrets/");
+    percent_encode(span_of(spec, (size_t)(hash - spec)), "/", &path);
+    buf_text(&path, "?reason=confman%20run&namespace=");
+    path_add(&path, o->name_space ? o->name_space : "secret", "/");
+    buf_u8(&path, 0);
+    enum confman_code code =
+        confman_request(c, "GET", (const char *)path.data, NULL, 0, 1, &answer, &e);
+    buf_close(&path);
+    if (code != CONFMAN_OK)
+        return cli_complain(code == CONFMAN_UNAVAILABLE ? EXIT_UNREACHABLE : EXIT_REFUSED,
+                            "run: secret %.*s: %s", (int)(hash - spec), spec, e.text);
+    int status = take_member(answer->body, answer->body_size, spec, hash + 1,
+                             (size_t)(equals - hash) - 1, equals + 1, r);
+    confman_answer_free(answer);
+    return status;
+}
+
+int render_secrets(const struct options *o, struct confman *c, struct rendered *r)
+{
+    int status = EXIT_DONE;
+    for (int i = 0; i < o->secret.n && status == EXIT_DONE; i++)
+        status = render_secret(o, c, o->secret.items[i], r);
+    return status;
+}
+
+/* ---- to the program ---- */
+
+char **rendered_environment(const struct rendered *r, struct arena *arena)
+{
+    size_t n = 0, k = 0;
+    while (environ[n])
+        n++;
+    char **out = ARENA_ARRAY(arena, char *, n + r->n_variables + 1);
+    for (size_t i = 0; i < n; i++)
+        if (!find_variable(r, environ[i], strcspn(environ[i], "=")))
+            out[k++] = environ[i];
+    char *at = (char *)r->variables.data;
+    for (size_t i = 0; i < r->n_variables; i++, at += strlen(at) + 1)
+        out[k++] = at;
+    return out;
+}
+
+/* Whole or not at all, and ours alone to read. */
+static enum err write_one(const char *path, struct span value)
+{
+    struct file *f;
+    struct buf name;
+    buf_open(&name, &cli_heap);
+    buf_format(&name, "%s.confman-new", path);
+    buf_u8(&name, 0);
+    const char *beside = (const char *)name.data;
+    enum err e = file_remove(beside); /* whoever made it has no say in ours */
+    e = file_open(beside, FILE_CREATE, &f);
+    if (e == ERR_OK) {
+        e = file_write(f, 0, value);
+        file_close(f);
+    }
+    if (e == ERR_OK)
+        e = file_rename(beside, path);
+    buf_close(&name);
+    return e;
+}
+
+/* As write_one leaves them. Another's, such as a default that came with the program, stays. */
+static void remove_ours(const char *path)
+{
+    struct stat s;
+    if (lstat(path, &s) != 0)
+        return;
+    if (!S_ISREG(s.st_mode) || s.st_uid != geteuid() || (s.st_mode & 0777) != 0600)
+        cli_complain(EXIT_DONE, "run: %s stays, for confman run has not written it", path);
+    else if (file_remove(path) != ERR_OK)
+        cli_complain(EXIT_DONE, "run: %s", file_why());
+}
+
+int rendered_write(const struct rendered *r)
+{
+    struct span rest = buf_all(&r->files);
+    while (rest.len) {
+        const char *path = (const char *)rest.data;
+        struct span value;
+        uint64_t len;
+        rest = span_from(rest, strlen(path) + 1);
+        if (!span_u64(&rest, &len))
+            break;
+        if (len == UINT64_MAX) {
+            remove_ours(path);
+            continue;
+        }
+        if (!span_take(&rest, len, &value))
+            break;
+        if (write_one(path, value) != ERR_OK)
+            return cli_complain(EXIT_REFUSED, "run: %s", file_why());
+    }
+    return EXIT_DONE;
+}

@@ -1,0 +1,152 @@
+/* `confman run --service`: registers the child process as a service instance and reports its
+ * health. */
+#include <string.h>
+#include "base/check.h"
+#include "agent/run/check.h"
+
+enum {
+    UNHEALTHY_INTERVAL_MS = 200, /* probe interval while the process is unhealthy */
+    HEALTHY_INTERVAL_MS = 2000,  /* probe interval while it is healthy */
+    FAILURES_MAX = 3,            /* consecutive failed probes before it is reported as critical */
+    /* A restarted process counts as failed if it is not healthy after this time plus twice its
+     * slowest earlier startup. */
+    START_TIMEOUT_MS = 30000,
+};
+
+struct served {
+    const struct options *o;
+    struct confman *client;
+    struct loop *loop;
+    struct confman_instance *instance; /* NULL while not registered */
+    struct look look;
+    struct loop_timer timer;
+    int failures;
+    /* begun_ms is when the process was started; it is reset to 0 once the process is healthy or its
+     * startup has timed out. */
+    int64_t begun_ms, slowest_ms;
+    served_ready *ready; /* NULL if no caller is waiting for readiness */
+    void *context;
+};
+
+int served_check(const struct options *o)
+{
+    struct look look = { .fd = -1 };
+    bool port = o->port > 0 && o->port <= 65535;
+    if (!o->service && !o->port && !o->host && !o->run_check)
+        return EXIT_DONE;
+    return o->service && o->service[0] && port
+               ? health_check_parse_option(&look, o->run_check, o->port)
+               : cli_complain(EXIT_USAGE, "run: --service NAME goes with --port N, 1 to 65535");
+}
+
+/* ---- registering ---- */
+
+static void register_instance(struct served *s)
+{
+    struct confman_instance_options what = CONFMAN_INSTANCE_OPTIONS;
+    struct confman_error e;
+    what.service = s->o->service;
+    what.port = (int)s->o->port;
+    what.host = s->o->host;
+    what.ns = s->o->ns;
+    what.tags = s->o->tags;
+    what.zone = s->o->zone;
+    if (confman_instance_open(s->client, &what, &s->instance, &e) != CONFMAN_OK)
+        cli_complain(EXIT_REFUSED, "run: it is not registered: %s", e.text);
+}
+
+static void report_health(struct served *s, enum confman_health health, const char *why)
+{
+    if (confman_instance_health(s->instance, health, why) != CONFMAN_OK)
+        cli_complain(EXIT_REFUSED, "run: its health cannot be told");
+}
+
+/* ---- health probes ---- */
+
+static void look(void *context)
+{
+    health_check_start(&((struct served *)context)->look);
+}
+
+static void evaluate_start(struct served *s, bool well)
+{
+    int64_t took_ms = s->begun_ms ? loop_clock_us() / 1000 - s->begun_ms : 0;
+    if (!well && (!s->ready || took_ms < START_TIMEOUT_MS + 2 * s->slowest_ms))
+        return;
+    if (s->ready)
+        s->ready(s->context, well);
+    s->begun_ms = 0;
+    if (well) {
+        s->ready = NULL;
+        s->slowest_ms = took_ms > s->slowest_ms ? took_ms : s->slowest_ms;
+    }
+}
+
+static void on_probe_done(void *context, enum confman_health health, const char *why)
+{
+    struct served *s = context;
+    bool bad = health == CONFMAN_CRITICAL;
+    s->failures = bad ? s->failures + 1 : 0;
+    if (!bad && !s->instance)
+        register_instance(s);
+    if (s->instance && (!bad || s->failures >= FAILURES_MAX))
+        report_health(s, health, why);
+    evaluate_start(s, !bad);
+    loop_timer_set(s->loop, &s->timer,
+                   loop_clock_us() / 1000 + (bad ? UNHEALTHY_INTERVAL_MS : HEALTHY_INTERVAL_MS));
+}
+
+/* ---- lifecycle ---- */
+
+struct served *served_open(const struct options *o, struct confman *client, struct loop *loop)
+{
+    if (!o->service)
+        return NULL;
+    struct served *s = mem_zero(&cli_heap, sizeof(*s));
+    *s = (struct served){ .o = o, .client = client, .loop = loop };
+    s->timer = (struct loop_timer){ .callback = look, .context = s };
+    s->look = (struct look){ .loop = loop, .done = on_probe_done, .context = s };
+    int status = health_check_parse_option(&s->look, o->run_check, o->port);
+    CHECK(status == EXIT_DONE); /* served_check has validated the option */
+    return s;
+}
+
+void served_begin(struct served *s)
+{
+    if (!s)
+        return;
+    s->begun_ms = loop_clock_us() / 1000;
+    loop_timer_set(s->loop, &s->timer, s->begun_ms + UNHEALTHY_INTERVAL_MS / 4);
+}
+
+void served_when_ready(struct served *s, served_ready *ready, void *context)
+{
+    s->ready = ready;
+    s->context = context;
+}
+
+void served_reaped(struct served *s, int id, int status)
+{
+    if (s)
+        health_check_on_child_exit(&s->look, id, status);
+}
+
+bool served_end(struct served *s)
+{
+    if (!s)
+        return false;
+    loop_timer_clear(s->loop, &s->timer);
+    health_check_cancel(&s->look);
+    bool was = s->instance != NULL;
+    confman_instance_close(s->instance);
+    s->instance = NULL;
+    s->failures = 0;
+    return was;
+}
+
+void served_close(struct served *s)
+{
+    (void)served_end(s);
+    if (s)
+        mem_free(&cli_heap, s, sizeof(*s));
+}

@@ -1,0 +1,79 @@
+/* `confman service certificate`: writes the service's mesh certificate and key to files, for
+ * applications without Envoy. It also runs the local xDS relay, because gRPC's xDS client does not
+ * fail over from a dead cluster member, and cannot log in under Node.js. */
+#include <poll.h>
+#include <unistd.h>
+#include "agent/sidecar/sidecar.h"
+#include "io/process/process.h"
+
+enum { STEP_MS = 500 };
+
+/* Starts the --exec command. Returns its process ID, or 0. */
+static int start_exec_hook(struct keeper *k)
+{
+    char shell[] = "/bin/sh", option[] = "-c";
+    int id;
+    if (!k->options->exec)
+        return 0;
+    char *argv[] = { shell, option, arena_text(&k->scratch, span_text(k->options->exec)), NULL };
+    return process_spawn(argv, environ, &id) == ERR_OK ? id : 0;
+}
+
+static int renew_until_stopped(struct sidecar *s, int *relay)
+{
+    struct keeper *k = &s->keeper;
+    struct pollfd signals = { .fd = process_signals(), .events = POLLIN };
+    int64_t told = 0;
+    int running = 0, id, status, number;
+    for (bool typed, ended;;) {
+        status = renewer_run_due_work(k);
+        if (!k->held.chain.len && status != EXIT_DONE && status != EXIT_UNREACHABLE)
+            return status;
+        if (k->held.chain.len)
+            relay_ensure_running(s, relay);
+        if (renewer_has_valid_cert(k) && told != k->held.generation && !running) {
+            told = k->held.generation;
+            running = start_exec_hook(k);
+            process_notify("READY=1");
+        }
+        poll(&signals, 1, STEP_MS);
+        while (process_signal_next(signals.fd, &number, &typed, &ended))
+            if (!ended)
+                return EXIT_DONE;
+        while (process_reap(&id, &status)) {
+            if (id == running && status)
+                SIDECAR_LOG("--exec ended with status %d", status);
+            *relay = id == *relay ? 0 : *relay;
+            running = id == running ? 0 : running;
+        }
+    }
+}
+
+int run_certificate(const struct options *o, struct arena *arena)
+{
+    struct sidecar s = { .options = o, .arena = arena };
+    struct keeper *k = &s.keeper;
+    int relay = 0, ignored;
+    if (o->upstream.n || o->port || o->mesh_port || o->status)
+        return cli_complain(
+            EXIT_USAGE, "--upstream, --status and ports are options of confman service sidecar");
+    int status = renewer_open(k, o, arena);
+    if (status == EXIT_DONE && !o->once)
+        status = relay_open_listeners(&s, k->dir);
+    if (status == EXIT_DONE && !o->once)
+        status = sidecar_write_grpc_bootstrap(k, arena);
+    if (status == EXIT_DONE && !o->dir)
+        SIDECAR_LOG("the files are in %s", k->dir);
+    if (status == EXIT_DONE)
+        status = o->once ? renewer_renew_cert(k) : renew_until_stopped(&s, &relay);
+    if (status == EXIT_DONE && o->once && start_exec_hook(k))
+        process_wait(&status);
+    /* The relay process must exit too, because it has inherited the lock on the certificate
+     * directory. */
+    if (relay) {
+        process_kill(relay);
+        process_wait(&ignored);
+    }
+    renewer_close(k);
+    return status;
+}

@@ -1,0 +1,155 @@
+/* Maintains the sidecar's instance in the service registry: health checks, registration and
+ * heartbeats. */
+#include <stdlib.h>
+#include "agent/sidecar/sidecar.h"
+#include "io/tcp/tcp.h"
+
+enum {
+    CHECK_MS = 1000,
+    FIRST_CHECK_MS = 100,
+    HEARTBEAT_MS = 5000,
+    TTL_S = 30,
+    HTTP_MS = 3000,
+    READ_BYTES = 65536,
+    ANSWER_MAX = 64 << 20
+};
+
+/* Decodes a chunked response body, as sent by Envoy's admin interface. */
+static void read_chunked_body(const struct buf *answer, struct buf *body)
+{
+    const char *at = strstr((const char *)answer->data, "\r\n\r\n");
+    const char *end = (const char *)answer->data + answer->len;
+    for (char *data; at;) {
+        long size = strtol(at, &data, 16);
+        if (size <= 0 || size > end - data - 2)
+            return;
+        buf_put(body, data + 2, (size_t)size);
+        at = data + 2 + size;
+    }
+}
+
+int sidecar_send_http(const char *address, const char *method, const char *path, struct buf *body)
+{
+    struct tcp_address a;
+    struct buf b;
+    char why[TCP_WHY_MAX];
+    int fd, status = method ? 0 : 200;
+    size_t code_at = strlen("HTTP/1.1 "), enough = body ? ANSWER_MAX : code_at + 3;
+    if (tcp_parse(address, &a, NULL) != ERR_OK || tcp_connect(&a, HTTP_MS, &fd, why) != ERR_OK)
+        return 0;
+    buf_open(&b, &cli_heap);
+    if (method)
+        buf_format(
+            &b,
+            "%s %s HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
+            method, path);
+    long n = method ? tcp_write(fd, buf_all(&b)) : 0;
+    buf_reset(&b);
+    while (n > 0 && b.len < enough && (n = tcp_read(fd, buf_room(&b, READ_BYTES), READ_BYTES)) > 0)
+        b.len += (size_t)n;
+    *buf_room(&b, 1) = 0;
+    if (b.len > code_at && span_starts(buf_all(&b), SPAN("HTTP/1.")))
+        status = atoi((const char *)b.data + code_at);
+    if (body && status == 200)
+        read_chunked_body(&b, body);
+    buf_close(&b);
+    tcp_close(fd);
+    return status;
+}
+
+static json_t *registration(struct sidecar *s, int64_t epoch)
+{
+    const struct options *o = s->options;
+    struct arena *arena = &s->keeper.scratch;
+    json_t *metadata = json_object(), *tags = json_array();
+    for (int i = 0; i < o->metadata.n; i++) {
+        struct span value = span_text(o->metadata.items[i]),
+                    name = mesh_split_off_token(&value, '=');
+        json_object_set_new(metadata, arena_text(arena, name),
+                            json_string((const char *)value.data));
+    }
+    json_object_set_new(metadata, MESH_PORT_META, json_sprintf("%d", s->mesh_port));
+    json_object_set_new(metadata, MESH_TRUST_META, json_sprintf("%lld", (long long)epoch));
+    for (struct span rest = span_text(o->tags ? o->tags : ""); rest.len;)
+        json_array_append_new(tags,
+                              json_string(arena_text(arena, mesh_split_off_token(&rest, ','))));
+    return json_pack("{s:s,s:s,s:s,s:s*,s:s*,s:i,s:i,s:o,s:o}", "ns",
+                     arena_text(arena, s->keeper.name.ns), "service",
+                     arena_text(arena, s->keeper.name.service), "id", s->id, "host", o->host,
+                     "zone", o->zone, "port", o->only_mesh ? 0 : (int)o->port, "ttl_s", TTL_S,
+                     "metadata", metadata, "tags", tags);
+}
+
+static int register_instance(struct sidecar *s)
+{
+    int64_t epoch = s->shared->epoch;
+    json_t *answer;
+    int status = renewer_send_request(&s->keeper, "/v1/register", registration(s, epoch), &answer);
+    const char *id = json_string_value(json_object_get(answer, "instance_id"));
+    if (id && !s->instance[0])
+        SIDECAR_LOG("registered as %s, with mutual TLS on port %d", id, s->mesh_port);
+    if (id) {
+        snprintf(s->instance, sizeof(s->instance), "%s", id);
+        s->told_epoch = epoch;
+    } else if (!s->refused) {
+        SIDECAR_LOG("cannot register: %s", s->keeper.why);
+    }
+    s->refused = !id;
+    json_decref(answer);
+    return status;
+}
+
+static int send_heartbeat(struct sidecar *s, const char *fault)
+{
+    json_t *answer, *body = json_pack("{s:s,s:s,s:s*}", "instance_id", s->instance, "status",
+                                      fault ? "critical" : "passing", "output", fault);
+    int status = renewer_send_request(&s->keeper, "/v1/heartbeat", body, &answer);
+    json_decref(answer);
+    if (status == EXIT_REFUSED) /* the instance was deregistered in the meantime */
+        s->instance[0] = 0;
+    return status;
+}
+
+static const char *unhealthy_reason(struct sidecar *s, bool envoy_runs)
+{
+    const char *path = s->options->health;
+    if (!envoy_runs)
+        return "Envoy is not running";
+    if (!renewer_has_valid_cert(&s->keeper))
+        return "its certificate has expired";
+    if (s->app && sidecar_send_http(s->app, path ? "GET" : NULL, path, NULL) / 100 != 2)
+        return path ? "the program does not answer its health check with 2xx"
+                    : "the program takes no connection";
+    return NULL;
+}
+
+void sidecar_report_health(struct sidecar *s, bool envoy_runs)
+{
+    if (loop_lasting_ms() < s->check_ms)
+        return;
+    const char *fault = unhealthy_reason(s, envoy_runs);
+    if (fault && s->healthy)
+        SIDECAR_LOG("not healthy: %s", fault);
+    if (s->healthy != !fault)
+        s->beat_ms = 0;
+    s->healthy = !fault;
+    if (s->app && !fault && (!s->instance[0] || s->told_epoch != s->shared->epoch))
+        s->beat_ms = register_instance(s) == EXIT_DONE ? 0 : s->beat_ms;
+    if (s->instance[0] && loop_lasting_ms() >= s->beat_ms && send_heartbeat(s, fault) == EXIT_DONE)
+        s->beat_ms = loop_lasting_ms() + HEARTBEAT_MS;
+    s->shared->ready = !fault && (!s->app || s->instance[0] || s->keeper.away);
+    s->check_ms = loop_lasting_ms() + (fault && !s->instance[0] ? FIRST_CHECK_MS : CHECK_MS);
+}
+
+bool sidecar_deregister(struct sidecar *s)
+{
+    json_t *answer;
+    s->shared->ready = false;
+    if (!s->instance[0])
+        return false;
+    if (renewer_send_request(&s->keeper, "/v1/deregister",
+                             json_pack("{s:s}", "instance_id", s->instance), &answer) != EXIT_DONE)
+        SIDECAR_LOG("cannot deregister: %s", s->keeper.why);
+    json_decref(answer);
+    return true;
+}

@@ -1,0 +1,348 @@
+/* Obtains and renews a service's certificate, and keeps the roots and revocation lists up to
+ * date. */
+#include <limits.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include "base/format.h"
+#include "agent/sidecar/sidecar.h"
+#include "core/authority/authority.h"
+#include "io/file/file.h"
+#include "io/tcp/tcp.h"
+#include "io/x509/x509.h"
+
+enum {
+    POLL_MS = 3000,
+    POLLS_PER_MEMBER = 20,
+    RETRY_MS = 1000,
+    REFUSED_MS = 10000,
+    WARN_MS = 60000,
+    SKEW_WARN_S = 60
+};
+
+/* ---- requests to members ---- */
+
+bool renewer_has_valid_cert(const struct keeper *k)
+{
+    return k->held.until_s > loop_wall_now_ms() / 1000;
+}
+
+bool renewer_uses_tls(const struct keeper *k, const char *member)
+{
+    struct tcp_address a;
+    bool https = false;
+    return tcp_parse(member, &a, &https) == ERR_OK &&
+           (https || k->options->cacert || k->options->insecure_skip_verify);
+}
+
+void renewer_disconnect(struct keeper *k)
+{
+    if (k->client)
+        client_close(k->client);
+    k->client = NULL;
+}
+
+/* Sends a request to the current member. If as_service is set and the connection uses TLS, the
+ * service's certificate authenticates it; otherwise the credentials in the options do. */
+static int request_member(struct keeper *k, bool as_service, const char *path, struct span body,
+                          json_t **answer)
+{
+    char why[JSONR_WHY_MAX];
+    struct span text = SPAN_NONE;
+    if (k->as_service != as_service)
+        renewer_disconnect(k);
+    k->as_service = as_service;
+    k->asking = *k->options;
+    k->asking.endpoint = k->members[k->member];
+    k->asking.quiet = true;
+    if (as_service && renewer_uses_tls(k, k->asking.endpoint)) {
+        k->asking.cert = k->chain_file;
+        k->asking.key = k->key_file;
+        k->asking.token = "";
+    }
+    /* Hides the error if it was already printed, or if a reused connection is merely stale. */
+    cli_hush(k->away || k->client);
+    if (!k->client)
+        k->client = client_open(&k->asking);
+    int status = k->client ? client_http(k->client, body.len ? "POST" : "GET", path, body, &text)
+                           : EXIT_UNREACHABLE;
+    cli_hush(false);
+    if (!text.len || jsonr_read(text, answer, why) != ERR_OK)
+        *answer = NULL;
+    if (status == EXIT_DONE)
+        return status;
+    struct span detail = jsonr_get_text(*answer, "detail");
+    if (detail.len)
+        snprintf(k->why, sizeof(k->why), "%.*s", SPAN_ARG(detail));
+    if (jsonr_get_integer(*answer, "status") >= 500)
+        status = EXIT_UNREACHABLE;
+    json_decref(*answer);
+    *answer = NULL;
+    renewer_disconnect(k);
+    return status;
+}
+
+static int request_any_member(struct keeper *k, bool as_service, const char *path, json_t *body,
+                              json_t **answer)
+{
+    struct buf text;
+    int status = EXIT_UNREACHABLE;
+    *answer = NULL;
+    buf_open(&text, &k->wiping);
+    if (body)
+        jsonr_write(body, &text);
+    json_decref(body);
+    snprintf(k->why, sizeof(k->why), "no member answers");
+    /* While the whole cluster is unreachable, tries only one member per call, because the caller
+     * must keep supervising its child processes. */
+    for (size_t tries = k->away && renewer_has_valid_cert(k) ? 1
+                                                             : k->n_members + (k->client != NULL);
+         tries && status == EXIT_UNREACHABLE; tries--) {
+        status = request_member(k, as_service, path, buf_all(&text), answer);
+        if (status == EXIT_UNREACHABLE)
+            k->member = (k->member + 1) % k->n_members;
+    }
+    k->away = status == EXIT_UNREACHABLE;
+    buf_close(&text);
+    return status;
+}
+
+int renewer_send_request(struct keeper *k, const char *path, json_t *body, json_t **answer)
+{
+    return request_any_member(k, renewer_has_valid_cert(k), path, body, answer);
+}
+
+/* ---- certificates ---- */
+
+static void check_clock(const json_t *answer)
+{
+    long long ahead_s = loop_wall_now_ms() / 1000 - jsonr_get_integer(answer, "now_s");
+    if (llabs(ahead_s) > SKEW_WARN_S)
+        SIDECAR_LOG("this host's clock is %lld minutes %s the server's%s",
+                    (llabs(ahead_s) + 30) / 60, ahead_s > 0 ? "ahead of" : "behind",
+                    -ahead_s > AUTHORITY_SKEW_S
+                        ? ": it will refuse new certificates as not yet valid"
+                        : "");
+}
+
+/* Writes the certificate, roots and revocation list from a response to a new folder on disk. A
+ * response from a lagging member must not bring back an older revocation list. */
+static bool store_credentials(struct keeper *k, const json_t *answer)
+{
+    struct credentials next = k->held;
+    next.generation++;
+    if (json_object_get(answer, "chain")) {
+        next.chain = jsonr_get_text(answer, "chain");
+        next.key = k->next_key;
+        next.epoch = jsonr_get_integer(answer, "epoch");
+    }
+    if (jsonr_get_integer(answer, "version") >= next.version || next.epoch != k->held.epoch ||
+        !span_equal(next.roots, jsonr_get_text(answer, "roots"))) {
+        next.version = jsonr_get_integer(answer, "version");
+        next.roots = jsonr_get_text(answer, "roots");
+        next.crl = jsonr_get_text(answer, "crl");
+    }
+    snprintf(k->why, sizeof(k->why), "it cannot be stored");
+    if (!next.roots.len || !credentials_store(k->dir, &next, &k->scratch))
+        return false;
+    renewer_disconnect(k);
+    arena_reset(&k->memory);
+    k->next_key = k->request = SPAN_NONE;
+    return credentials_load(k->dir, &k->memory, &k->held);
+}
+
+static int request_certificate(struct keeper *k, bool as_service, const char *proof, json_t *value,
+                               json_t **answer)
+{
+    json_t *body =
+        json_pack("{s:s,s:s%}", "service", mesh_format_name("", k->name, &k->scratch).data, "csr",
+                  k->request.data, k->request.len);
+    if (value)
+        json_object_set(body, proof, value);
+    return request_any_member(k, as_service, "/v1/mesh/certificate", body, answer);
+}
+
+/* Renews the certificate, signing the request with the old key as proof of identity. A server may
+ * require a TLS client certificate, or reject the old one as revoked, so the request is tried both
+ * with and without presenting it. */
+static int renew_with_old_cert(struct keeper *k, json_t **answer)
+{
+    struct buf signature;
+    buf_open(&signature, &cli_heap);
+    base64_encode(x509_sign(k->held.key, k->request, &k->scratch), false, &signature);
+    json_t *old = json_pack("{s:s%,s:s%}", "chain", k->held.chain.data, k->held.chain.len,
+                            "signature", signature.data, signature.len);
+    int status = request_certificate(k, renewer_has_valid_cert(k), "old", old, answer);
+    if (status == EXIT_UNREACHABLE && renewer_has_valid_cert(k))
+        status = request_certificate(k, false, "old", old, answer);
+    json_decref(old);
+    buf_close(&signature);
+    return status;
+}
+
+static int request_with_join_token(struct keeper *k, json_t **answer)
+{
+    const char *variable = getenv("CONFMAN_MESH_JOIN");
+    struct span text = span_text(variable ? variable : "");
+    snprintf(k->why, sizeof(k->why), "there is no join token");
+    if (k->options->join_file &&
+        sidecar_read_trimmed_file(k->options->join_file, &k->scratch, &text) != EXIT_DONE)
+        return EXIT_USAGE;
+    json_t *token = text.len ? json_stringn((const char *)text.data, text.len) : NULL;
+    int status = request_certificate(k, false, "token", token, answer);
+    json_decref(token);
+    return status;
+}
+
+static void log_renewal_failure(struct keeper *k, const char *before)
+{
+    int64_t left_s = k->held.until_s - loop_wall_now_ms() / 1000;
+    if (k->away && loop_lasting_ms() < k->warn_ms)
+        return;
+    k->warn_ms = loop_lasting_ms() + WARN_MS;
+    if (left_s > 0)
+        SIDECAR_LOG("cannot renew the certificate, which expires in %lld s: %s%s",
+                    (long long)left_s, before, k->why);
+    else
+        SIDECAR_LOG("cannot get a certificate: %s%s", before, k->why);
+}
+
+int renewer_renew_cert(struct keeper *k)
+{
+    json_t *answer = NULL;
+    const char *before = "";
+    if (!k->next_key.len) {
+        k->next_key = x509_generate_key(&k->memory);
+        k->request = x509_create_csr(k->next_key, &k->memory);
+    }
+    int status = k->held.chain.len ? renew_with_old_cert(k, &answer) : EXIT_REFUSED;
+    if (status == EXIT_REFUSED && k->held.chain.len)
+        before = arena_format(&k->scratch, "%s; and ", k->why);
+    if (status == EXIT_REFUSED)
+        status = request_with_join_token(k, &answer);
+    if (status == EXIT_DONE && !store_credentials(k, answer))
+        status = EXIT_REFUSED;
+    if (status == EXIT_DONE) {
+        check_clock(answer);
+        k->renew_ms = loop_lasting_ms() + 1000 * jsonr_get_integer(answer, "renew_after_s");
+    } else {
+        log_renewal_failure(k, before);
+        k->renew_ms = loop_lasting_ms() + (k->away ? RETRY_MS : REFUSED_MS) +
+                      (int64_t)(loop_random() % RETRY_MS);
+    }
+    json_decref(answer);
+    return status;
+}
+
+/* Polls for new roots and revocation lists. Each step of a CA rotation triggers a renewal. */
+static void poll_trust(struct keeper *k)
+{
+    json_t *answer;
+    const char *path =
+        arena_format(&k->scratch, "/v1/mesh/trust?after=%lld", (long long)k->held.version);
+    /* Switches members now and then, since a partitioned member has no updates. */
+    if (loop_random() % POLLS_PER_MEMBER == 0) {
+        renewer_disconnect(k);
+        k->member = (k->member + 1) % k->n_members;
+    }
+    int status = renewer_send_request(k, path, NULL, &answer);
+    if (status == EXIT_UNREACHABLE && renewer_has_valid_cert(k)) {
+        status = request_any_member(k, false, path, NULL, &answer);
+        if (status == EXIT_DONE && json_object_get(answer, "roots"))
+            k->renew_ms = 0; /* the certificate may have been revoked */
+    }
+    if (status == EXIT_DONE && json_object_get(answer, "roots")) {
+        if (jsonr_get_integer(answer, "epoch") > k->held.epoch)
+            k->renew_ms = 0;
+        store_credentials(k, answer);
+    }
+    json_decref(answer);
+    k->poll_ms = loop_lasting_ms() + POLL_MS;
+}
+
+int renewer_run_due_work(struct keeper *k)
+{
+    arena_reset(&k->scratch);
+    if (k->held.chain.len && loop_lasting_ms() >= k->poll_ms)
+        poll_trust(k);
+    return loop_lasting_ms() >= k->renew_ms ? renewer_renew_cert(k) : EXIT_DONE;
+}
+
+/* ---- opening ---- */
+
+static const char *default_dir(const struct keeper *k, struct arena *arena)
+{
+    const char *state = getenv("XDG_STATE_HOME"), *home = getenv("HOME");
+    if (!state || !state[0])
+        state = arena_format(arena, "%s/.local/state", home ? home : ".");
+    return arena_format(arena, "%s/confman/mesh/%s.%lld", state,
+                        mesh_format_name("", k->name, arena).data, (long long)k->options->port);
+}
+
+static int open_dir(struct keeper *k, struct arena *arena)
+{
+    const char *dir = k->options->dir ? k->options->dir : default_dir(k, arena);
+    char *absolute = arena_alloc(arena, PATH_MAX);
+    struct stat s;
+    if (file_make_dir(dir) != ERR_OK || !realpath(dir, absolute))
+        return cli_complain(EXIT_USAGE, "--dir: %s", file_why());
+    /* The directory must be private, because any process that can reach the xDS socket in it can
+     * get the private key. */
+    if (stat(absolute, &s) != 0 || s.st_uid != geteuid() || (s.st_mode & (S_IWGRP | S_IWOTH)))
+        return cli_complain(
+            EXIT_USAGE,
+            "--dir: %s must be yours, and not writable by others; name a new folder inside it",
+            dir);
+    k->dir = absolute;
+    k->chain_file = arena_format(arena, "%s/now/identity.pem", absolute);
+    k->key_file = arena_format(arena, "%s/now/identity.key", absolute);
+    enum err e = file_open(arena_format(arena, "%s/lock", absolute), FILE_LOCK, &k->lock);
+    if (e == ERR_OK)
+        return EXIT_DONE;
+    k->lock = NULL;
+    return cli_complain(EXIT_USAGE, "--dir %s: %s", dir,
+                        e == ERR_LOCKED ? "another process uses it" : file_why());
+}
+
+int renewer_open(struct keeper *k, const struct options *o, struct arena *arena)
+{
+    struct mesh_name held;
+    struct span domain;
+    *k = (struct keeper){ .options = o, .poll_ms = loop_lasting_ms() + POLL_MS };
+    alloc_heap(&k->wiping);
+    k->wiping.wipes = true;
+    arena_open(&k->memory, &k->wiping);
+    arena_open(&k->scratch, &k->wiping);
+    if (!o->service ||
+        !mesh_name_read(span_text(o->service), span_text(o->ns ? o->ns : ""), arena, &k->name))
+        return cli_complain(EXIT_USAGE,
+                            "--service must name the service, in letters, digits and . _ -");
+    struct span rest = span_text(o->endpoint);
+    do {
+        struct tcp_address a;
+        const char *one = arena_text(arena, mesh_split_off_token(&rest, ','));
+        if (k->n_members == RENEWER_MEMBERS_MAX || tcp_parse(one, &a, NULL) != ERR_OK)
+            return cli_complain(EXIT_USAGE, "--endpoint takes up to %d of HOST:PORT or unix:PATH",
+                                RENEWER_MEMBERS_MAX);
+        k->members[k->n_members++] = one;
+    } while (rest.len);
+    k->member = loop_random() % k->n_members;
+    int status = open_dir(k, arena);
+    if (status != EXIT_DONE || !credentials_load(k->dir, &k->memory, &k->held))
+        return status;
+    if (!mesh_parse_spiffe_id(k->held.uri, &domain, &held) || !mesh_name_equal(held, k->name))
+        return cli_complain(EXIT_USAGE, "--dir %s holds the certificate of %.*s", k->dir,
+                            SPAN_ARG(k->held.uri));
+    /* With a valid certificate, startup does not wait for the members, but renews soon after. */
+    k->renew_ms = renewer_has_valid_cert(k) ? k->poll_ms : 0;
+    return EXIT_DONE;
+}
+
+void renewer_close(struct keeper *k)
+{
+    renewer_disconnect(k);
+    if (k->lock)
+        file_close(k->lock);
+    arena_close(&k->memory);
+    arena_close(&k->scratch);
+}

@@ -1,0 +1,177 @@
+/* sidecar: `confman service sidecar` and `confman service certificate`.
+ *
+ * The first process is the supervisor. It does the work that may block: certificates, registration
+ * and health checks. Its children are Envoy, the application and the relay. The relay is a local
+ * xDS proxy between Envoy and the cluster members, so that Envoy needs only one unix socket and no
+ * private key passes through a member. */
+#pragma once
+#include "base/format.h"
+#include "api/xds/message.h"
+#include "cli/cli_int.h"
+#include "core/mesh/mesh.h"
+#include "io/loop/loop.h"
+
+#define SIDECAR_LOG(...) cli_complain(EXIT_DONE, "mesh: " __VA_ARGS__)
+
+/* ---- files.c ---- */
+
+/* Returns the content of the file dir/name, or an empty span if the file is missing. */
+struct span sidecar_read_file(const char *dir, const char *name, struct arena *arena);
+/* Writes a file atomically and syncs it; only the owner can access it. On failure, prints the
+ * reason and returns false. */
+bool sidecar_write_file(const char *dir, const char *name, struct span data);
+/* Reads a user-supplied text file and trims the surrounding white space. */
+int sidecar_read_trimmed_file(const char *path, struct arena *arena, struct span *out);
+
+/* A service's certificate chain, private key, root certificates and revocation list, as stored in
+ * the folder "now" of the sidecar's directory. */
+struct credentials {
+    struct span chain, key, roots, crl;
+    /* Incremented at each update; the symlink "now" points to the folder "now.GENERATION". */
+    int64_t generation;
+    /* version: the CA's version when the root certificates were fetched. epoch: the CA's rotation
+     * step when the certificate was issued. */
+    int64_t version, epoch;
+    int64_t from_s, until_s;
+    struct span uri;
+};
+bool credentials_load(const char *dir, struct arena *arena, struct credentials *out);
+bool credentials_store(const char *dir, const struct credentials *c, struct arena *arena);
+
+/* ---- the certificate renewer, which also sends the sidecar's other requests to the cluster
+ * ---- */
+
+enum { RENEWER_MEMBERS_MAX = 32 };
+
+/* The certificate renewer. It holds the service's credentials and a connection to one cluster
+ * member. */
+struct keeper {
+    const struct options *options;
+    struct mesh_name name;
+    const char *dir, *chain_file, *key_file; /* absolute paths */
+    const char *members[RENEWER_MEMBERS_MAX];
+    size_t n_members, member;
+    struct file *lock;
+    struct options asking;
+    struct client *client;
+    /* True if the connection in `client` authenticates with the service's certificate. */
+    bool as_service;
+    bool away;     /* no member responded to the last request */
+    char why[400]; /* the last error message */
+    struct alloc wiping;
+    /* The memory arena holds the current credentials; scratch is reset by each
+     * renewer_run_due_work. */
+    struct arena memory, scratch;
+    struct credentials held;
+    /* The new private key and its signing request (CSR). They are kept until a certificate arrives,
+     * so that retries are identical. */
+    struct span next_key, request;
+    int64_t renew_ms, poll_ms, warn_ms;
+};
+
+int renewer_open(struct keeper *renewer, const struct options *o, struct arena *arena);
+void renewer_close(struct keeper *renewer);
+/* True if a certificate is held and has not expired. */
+bool renewer_has_valid_cert(const struct keeper *renewer);
+/* Fetches new root certificates and revocation lists, and renews the certificate, each when it is
+ * due. Returns the exit status of a failed renewal, else EXIT_DONE. */
+int renewer_run_due_work(struct keeper *renewer);
+int renewer_renew_cert(struct keeper *renewer);
+/* Sends an HTTP request to the cluster, trying one member after another. It is a POST of body,
+ * which this function releases, or a GET if body is NULL. The caller must json_decref *answer. */
+int renewer_send_request(struct keeper *renewer, const char *path, json_t *body, json_t **answer);
+void renewer_disconnect(struct keeper *renewer);
+bool renewer_uses_tls(const struct keeper *renewer, const char *member);
+
+/* ---- the sidecar ---- */
+
+/* State in memory that is shared between the supervisor process and its xDS relay process. */
+struct sidecar_shared {
+    _Atomic int64_t generation; /* generation number of the certificate files on disk */
+    /* The CA rotation step (epoch) and the expiry time of the certificate that Envoy has
+     * acknowledged. */
+    _Atomic int64_t epoch, until_s;
+    _Atomic int64_t restarts;
+    _Atomic bool ready;
+};
+
+struct sidecar {
+    const struct options *options;
+    struct arena *arena;
+    struct keeper keeper;
+    struct sidecar_shared *shared;
+    /* id names the instance; the other strings are socket addresses. */
+    const char *id, *app, *inbound, *proxy, *admin;
+    int mesh_port;
+    uint64_t bootstrap_hash;
+    struct rendered variables;
+    /* The supervisor opens these descriptors, so that they stay open when the relay process
+     * restarts. */
+    int xds_fd, status_fd, callers_fd;
+
+    char instance[2048]; /* registered instance ID; "" if not registered */
+    bool healthy, refused;
+    int64_t told_epoch, check_ms, beat_ms;
+};
+
+/* Chooses the ports, writes Envoy's bootstrap file and sets the application's environment variables
+ * (bootstrap.c). */
+int sidecar_prepare_envoy(struct sidecar *s);
+int sidecar_write_grpc_bootstrap(const struct keeper *renewer, struct arena *arena);
+
+/* ---- instance.c ---- */
+/* Makes a blocking HTTP request and returns the status code, or 0 on failure. If method is NULL,
+ * only connects. If body is not NULL, the response body is appended to it. */
+int sidecar_send_http(const char *address, const char *method, const char *path, struct buf *body);
+/* Checks the application's health, registers the instance and sends a heartbeat, each when it is
+ * due. */
+void sidecar_report_health(struct sidecar *s, bool envoy_running);
+bool sidecar_deregister(struct sidecar *s); /* deregisters; true if the instance was registered */
+
+/* ---- the relay process ---- */
+
+struct caller_count {
+    /* The calling service, HTTP method and path, separated by spaces. */
+    char what[XDS_NAME_MAX - 64];
+    const char *result;
+    int64_t count, seen_ms;
+};
+
+struct relay {
+    struct sidecar *sidecar;
+    struct loop *loop;
+    /* The arena `turn` is reset at each event loop iteration; `memory` holds the credentials. */
+    struct arena turn, memory;
+    struct credentials credentials;
+    struct link *links;
+    struct guest *guests;
+    struct loop_timer tick;
+    struct buf token, out;
+    /* Unix time at which Envoy's configuration was last known to be up to date. */
+    int64_t current_s;
+    int64_t rejected;
+    /* For each xDS resource type, one response with all resources that Envoy has acknowledged. */
+    struct buf cache[XDS_SERVED];
+    int64_t save_ms; /* when to save the cache; 0 if the file is up to date */
+    struct buf log;  /* The incomplete last line read from Envoy's access log. */
+    struct caller_count callers[XDS_CALLERS_MAX];
+    size_t n_callers;
+    /* When to send the caller counts to the cluster; 0 if they have not changed. */
+    int64_t report_ms;
+    size_t n_visitors;
+};
+
+/* Creates the shared memory and listens on the unix socket dir/xds.sock. */
+int relay_open_listeners(struct sidecar *s, const char *dir);
+/* Forks the relay process if *pid is 0, and stores its process ID there. */
+void relay_ensure_running(struct sidecar *s, int *pid);
+void relay_load_xds_cache(struct relay *r);
+void relay_save_xds_cache(struct relay *r);
+/* Merges an xDS response that Envoy has acknowledged into the cache. `names` lists the resources
+ * that Envoy subscribes to. */
+void relay_merge_into_cache(struct relay *r, const struct xds_response *response,
+                            const struct xds_list *names);
+struct span relay_get_cached_response(struct relay *r, const struct xds_request *request);
+void relay_read_access_log(void *relay, int fd, int events);
+struct span relay_encode_caller_counts(struct relay *r);
+void relay_accept_status_conn(void *relay, int fd, int events);

@@ -1,0 +1,159 @@
+/* The Kafka sink target. Each batch is one transaction, which also writes the change feed position
+ * to the topic TOPIC.position. The broker rejects earlier producers with the same transactional ID,
+ * so the stored position need not be compared before a write. */
+#include "agent/sink/sink.h"
+
+enum {
+    TAIL_OFFSETS = 1000,
+    /* A topic with more offsets than this is not checked for lost records, because reading it at
+     * each connect would cost too much. */
+    GAP_CHECK_OFFSETS_MAX = 100000,
+};
+
+struct position_search {
+    struct target *target;
+    struct span barrier;
+    bool reached, foreign;
+};
+
+/* Handles a record of the position topic. A record that holds a feed position has the key
+ * "position:" followed by the sink's name. */
+static void on_position_record(void *context, struct span key, struct span value)
+{
+    const struct span prefix = SPAN("position:");
+    struct position_search *s = context;
+    if (span_starts(key, prefix)) {
+        sink_set_position(s->target->position, value);
+        s->foreign = !span_is(span_from(key, prefix.len), s->target->name);
+    }
+    s->reached = s->reached || span_equal(value, s->barrier);
+}
+
+static bool may_use_topic(struct target *t, const struct position_search *s)
+{
+    return !s->foreign || t->settings->overwrite ||
+           sink_set_error(&t->fault, true,
+                          "the topic belongs to another sink; overwrite takes it over");
+}
+
+/* Checks that no other sink or cluster owns the topic. This comes before Kafka transactions are
+ * initialized, because that would lock out the current owner's producer. The feed position read
+ * here may be stale. */
+static bool check_owner(struct target *t)
+{
+    struct position_search s = { .target = t };
+    return kafka_read_topic(t->connection, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s) &&
+           may_use_topic(t, &s) && target_check_same_cluster(t, t->position);
+}
+
+/* Reads the stored feed position. A broker may report a partition end that lies before the last
+ * commit, so this function commits a marker record (the barrier), and trusts the position only
+ * after reading up to that record. */
+static bool read_position(struct target *t)
+{
+    const char *barrier = arena_format(&t->scratch, "%llx", (unsigned long long)loop_random());
+    struct position_search s = { .target = t, .barrier = span_text(barrier) };
+    struct kafka *k = t->connection;
+    if (!kafka_begin_transaction(k) ||
+        !kafka_produce(k, KAFKA_POSITION, SPAN("barrier"), s.barrier, SPAN_NONE) ||
+        !kafka_commit_transaction(k))
+        return false;
+    for (int64_t end_ms = loop_lasting_ms() + t->settings->timeout_s * 1000; !s.reached;) {
+        if (loop_lasting_ms() > end_ms)
+            return sink_set_error(&t->fault, false, "an open transaction hides the position");
+        t->position[0] = 0;
+        if (!kafka_read_topic(k, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s))
+            return false;
+    }
+    if (!t->position[0] && !kafka_read_topic(k, KAFKA_POSITION, 0, on_position_record, &s))
+        return false;
+    return may_use_topic(t, &s);
+}
+
+static bool open_kafka(struct target *t)
+{
+    const struct sink_settings *s = t->settings;
+    const struct kafka_options o = {
+        .brokers = s->url.hosts,
+        .topics = { s->url.path, arena_format(&t->arena, "%s.position", s->url.path) },
+        .transactional_id = arena_format(&t->arena, "confman-%s", s->url.path),
+        .password = t->password,
+        .properties = s->properties,
+        .partitions = s->partitions,
+        .timeout_s = s->timeout_s,
+    };
+    int64_t first = 0, end = 0;
+    t->connection = kafka_open(&o, &t->heap, &t->fault);
+    if (!t->connection || !check_owner(t) || !kafka_init_transactions(t->connection) ||
+        !read_position(t))
+        return false;
+    if (t->position[0] && !kafka_get_offset_range(t->connection, &first, &end))
+        return false;
+    /* The topic may have been deleted and recreated. Records removed by retention are not a gap. */
+    t->may_have_gaps = first == 0 && end <= GAP_CHECK_OFFSETS_MAX;
+    return true;
+}
+
+static bool write_kafka(struct target *t)
+{
+    struct kafka *k = t->connection;
+    struct buf key, value;
+    bool good = kafka_begin_transaction(k) &&
+                kafka_produce(k, KAFKA_POSITION,
+                              span_text(arena_format(&t->scratch, "position:%s", t->name)),
+                              span_text(t->batch.position), SPAN_NONE);
+    buf_open(&key, &t->heap);
+    buf_open(&value, &t->heap);
+    for (size_t i = 0; good && i < t->batch.n; i++) {
+        const struct feed_change *c = &t->batch.changes[i];
+        buf_reset(&key);
+        buf_reset(&value);
+        sink_id_write(c, &key);
+        if (c->deleted) {
+            buf_format(&value, "%lld", (long long)c->revision);
+            good = kafka_produce(k, KAFKA_DATA, buf_all(&key), SPAN_NONE, buf_all(&value));
+        } else {
+            sink_message_write(c, &value);
+            good = kafka_produce(k, KAFKA_DATA, buf_all(&key), buf_all(&value), SPAN_NONE);
+        }
+    }
+    buf_close(&key);
+    buf_close(&value);
+    return good && kafka_commit_transaction(k);
+}
+
+static void on_data_record(void *context, struct span key, struct span value)
+{
+    struct feed_change c;
+    if (!sink_id_read(key, &c))
+        return;
+    c.deleted = !value.len;
+    sink_message_read(value, &c);
+    (void)sink_set_put_change(context, &c);
+}
+
+/* Reads all records of the data topic. It calls read_position first, whose own transaction can
+ * begin only once the previous transaction is visible in all partitions. */
+static bool list_kafka(struct target *t)
+{
+    return read_position(t) &&
+           kafka_read_topic(t->connection, KAFKA_DATA, 0, on_data_record, &t->content);
+}
+
+static bool check_kafka(struct target *t)
+{
+    return kafka_is_reachable(t->connection);
+}
+
+static bool close_kafka(struct target *t)
+{
+    kafka_close(t->connection);
+    return true;
+}
+
+const struct target_ops kafka_target = { .open = open_kafka,
+                                         .write = write_kafka,
+                                         .list = list_kafka,
+                                         .check = check_kafka,
+                                         .close = close_kafka,
+                                         .large_batches = true };

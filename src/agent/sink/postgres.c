@@ -1,0 +1,203 @@
+/* The PostgreSQL sink target. Each batch is one transaction, which also updates the stored change
+ * feed position. */
+#include "base/number.h"
+#include "agent/sink/sink.h"
+
+#define CONFIG_COLUMNS                                                                             \
+    "id BIGSERIAL PRIMARY KEY, key VARCHAR(256) NOT NULL, environment VARCHAR(50) NOT NULL, "      \
+    "version INTEGER NOT NULL, value TEXT NOT NULL, value_type VARCHAR(20) DEFAULT 'string', "     \
+    "updated_at TIMESTAMPTZ NOT NULL DEFAULT now(), updated_by VARCHAR(100), change_log TEXT, "
+/* CREATE TABLE IF NOT EXISTS would require the CREATE privilege even if the table exists. */
+#define UNLESS(table, more)                                                                        \
+    "IF to_regclass('" table "') IS NULL THEN CREATE TABLE " table more "; END IF; "
+
+/* clang-format off */
+static const char create_tables[] =
+    "DO $$ BEGIN PERFORM pg_advisory_xact_lock(hashtext('confman_sink')); "
+    UNLESS("configurations", " (" CONFIG_COLUMNS "schema_definition JSONB, "
+           "created_at TIMESTAMPTZ DEFAULT now(), UNIQUE (key, environment, version)); "
+           "CREATE INDEX ON configurations (updated_at)")
+    UNLESS("configuration_history", " (" CONFIG_COLUMNS "UNIQUE (key, environment, version))")
+    UNLESS("feature_flags", " (id BIGSERIAL PRIMARY KEY, flag_name VARCHAR(100) NOT NULL, "
+           "environment VARCHAR(50) NOT NULL, version INTEGER NOT NULL, "
+           "enabled BOOLEAN DEFAULT false, percentage INTEGER DEFAULT 0, target_users TEXT[], "
+           "definition JSON, updated_at TIMESTAMPTZ DEFAULT now(), updated_by VARCHAR(100), "
+           "UNIQUE (flag_name, environment, version))")
+    UNLESS("confman_sink", " (name TEXT PRIMARY KEY, position TEXT NOT NULL)")
+    "END $$";
+/* clang-format on */
+
+/* This query returns a row for each column or database encoding that cannot hold the data. Missing
+ * columns, constraints and privileges are detected by the trial write in try_tables. */
+static const char find_misfits[] =
+    "SELECT format('%s.%s is %s, but must hold %s', attrelid::regclass, attname, "
+    "  format_type(atttypid, atttypmod), CASE WHEN size = 0 THEN 'an integer of 32 bits' "
+    "  WHEN size > 1000 THEN 'text of any length' ELSE size || ' characters' END) "
+    "FROM pg_attribute JOIN (VALUES ('key', 256), ('flag_name', 100), ('environment', 50), "
+    "  ('value', 1000000000), ('value_type', 7), ('updated_by', 100), ('change_log', 1000000000), "
+    "  ('version', 0), ('position', 128)) AS needed(name, size) ON attname = name "
+    "WHERE attrelid = ANY ('{configurations,configuration_history,feature_flags,confman_sink}'"
+    "  ::regclass[]) AND CASE WHEN size = 0 THEN atttypid <> ALL ('{int4,int8}'::regtype[]) "
+    "  ELSE atttypid <> ALL ('{text,varchar}'::regtype[]) OR atttypmod BETWEEN 0 AND size + 3 END "
+    "UNION ALL SELECT 'the encoding of the database is ' || e || ', but must be UTF8' "
+    "FROM current_setting('server_encoding') AS e WHERE e NOT IN ('UTF8', 'SQL_ASCII')";
+
+static bool run_sql(struct target *t, const char *sql)
+{
+    return postgres_run_query(t->connection, &(struct postgres_query){ .sql = sql });
+}
+
+/* Begins a transaction. The planner settings make deletions use the index, even while the
+ * statistics say that a table is empty. The timeouts keep a hung sink process from locking out its
+ * successor. */
+static bool begin_txn(struct target *t)
+{
+    long long ms = (long long)t->settings->timeout_s * 1000;
+    return run_sql(t,
+                   arena_format(&t->scratch,
+                                "BEGIN; SET LOCAL enable_hashjoin = off; SET LOCAL jit = off; "
+                                "SET LOCAL enable_mergejoin = off; SET LOCAL enable_seqscan = off; "
+                                "SET LOCAL statement_timeout = %lld; "
+                                "SET LOCAL idle_in_transaction_session_timeout = %lld",
+                                ms, ms));
+}
+
+static bool apply(struct target *t, const struct feed_change *changes, size_t n)
+{
+    struct sink_statement all[SINK_STATEMENTS];
+    size_t count = sink_postgres_build_statements(changes, n, t->definitions, &t->scratch, all);
+    for (size_t i = 0; i < count; i++) {
+        struct postgres_query q = { .sql = all[i].sql,
+                                    .parameters = all[i].parameters,
+                                    .n = all[i].n };
+        if (!postgres_run_query(t->connection, &q))
+            return false;
+    }
+    return true;
+}
+
+static void on_misfit_row(void *context, const struct span *columns, size_t n)
+{
+    struct target *t = context;
+    (void)n;
+    sink_set_error(&t->fault, true, "%s", arena_text(&t->scratch, columns[0]));
+}
+
+/* Checks the tables by writing a config and a flag, and rolling both back. */
+static bool try_tables(struct target *t)
+{
+    const struct sink_settings *s = t->settings;
+    struct postgres_query misfits = { .sql = find_misfits, .row = on_misfit_row, .context = t };
+    struct postgres_query definition = {
+        .sql = "SELECT FROM pg_attribute WHERE attrelid = 'feature_flags'::regclass "
+               "AND attname = 'definition'"
+    };
+    struct feed_change trial[2];
+    for (size_t i = 0; i < 2; i++)
+        trial[i] = (struct feed_change){ .flag = i == 1,
+                                         .type = FEED_JSON,
+                                         .environment = span_text(
+                                             s->n_environments ? s->environments[0] : "default"),
+                                         .key = SPAN("confman-trial"),
+                                         .value = SPAN("{}"),
+                                         .version = 1 };
+    if (!postgres_run_query(t->connection, &misfits) || misfits.rows ||
+        !postgres_run_query(t->connection, &definition))
+        return false;
+    t->definitions = definition.rows > 0;
+    return run_sql(t, "SAVEPOINT trial") && apply(t, trial, s->flags ? 2 : 1) &&
+           run_sql(t, "ROLLBACK TO trial");
+}
+
+static void on_position_row(void *context, const struct span *columns, size_t n)
+{
+    (void)n;
+    sink_set_position(context, columns[0]);
+}
+
+static bool read_position(struct target *t, const char *sql, char position[POSITION_MAX])
+{
+    struct span name = span_text(t->name);
+    struct postgres_query q = { sql, &name, 1, on_position_row, position, 0 };
+    return postgres_run_query(t->connection, &q);
+}
+
+static bool open_postgres(struct target *t)
+{
+    const struct postgres_options o = { t->settings->to, t->password, t->settings->timeout_s,
+                                        true };
+    t->connection = postgres_open(&o, &t->heap, &t->fault);
+    if (!t->connection || !begin_txn(t) || !run_sql(t, create_tables))
+        return false;
+    if (!try_tables(t))
+        return t->fault.refused &&
+               sink_set_error(&t->fault, true, "the tables cannot hold the data: %s", t->fault.why);
+    t->may_have_gaps = true; /* a table may have been dropped or truncated */
+    /* Reads the feed position with an upsert, which waits for any transaction of a previous sink
+     * process that is still committing. */
+    return read_position(t,
+                         "INSERT INTO confman_sink (name, position) VALUES ($1::text, '') "
+                         "ON CONFLICT (name) DO UPDATE SET name = excluded.name RETURNING position",
+                         t->position) &&
+           run_sql(t, "COMMIT");
+}
+
+static bool write_postgres(struct target *t)
+{
+    const struct span move[] = { span_text(t->name), span_text(t->position),
+                                 span_text(t->batch.position) };
+    struct postgres_query q = { .sql = "UPDATE confman_sink SET position = $3::text "
+                                       "WHERE name = $1::text AND position = $2::text RETURNING 1",
+                                .parameters = move,
+                                .n = 3 };
+    return begin_txn(t) && postgres_run_query(t->connection, &q) &&
+           (q.rows == 1 || target_set_position_error(t)) &&
+           apply(t, t->batch.changes, t->batch.n) && run_sql(t, "COMMIT");
+}
+
+static void on_content_row(void *context, const struct span *columns, size_t n)
+{
+    struct feed_change c = { .flag = span_is(columns[0], "t"),
+                             .environment = columns[1],
+                             .key = columns[2] };
+    (void)n;
+    if (!number_read(columns[3], &c.version) || !number_read(columns[4], &c.updated_ms))
+        c.version = c.updated_ms = 0;
+    (void)sink_set_put_change(context, &c);
+}
+
+static bool list_postgres(struct target *t)
+{
+#define TAG "version, (extract(epoch FROM updated_at::timestamptz) * 1000)::bigint"
+    struct postgres_query q = { .sql = "SELECT false, environment, key, " TAG
+                                       " FROM configurations UNION ALL "
+                                       "SELECT true, environment, flag_name, " TAG
+                                       " FROM feature_flags",
+                                .row = on_content_row,
+                                .context = &t->content };
+    return postgres_run_query(t->connection, &q);
+}
+
+/* Checks that the stored feed position is unchanged. The regclass casts make the query fail if a
+ * table was dropped. */
+static bool check_postgres(struct target *t)
+{
+    char now[POSITION_MAX] = "";
+    return read_position(t,
+                         "SELECT position, 'configurations'::regclass, 'feature_flags'::regclass "
+                         "FROM confman_sink WHERE name = $1::text",
+                         now) &&
+           (strcmp(now, t->position) == 0 || target_set_position_error(t));
+}
+
+static bool close_postgres(struct target *t)
+{
+    postgres_close(t->connection);
+    return true;
+}
+
+const struct target_ops postgres_target = { .open = open_postgres,
+                                            .write = write_postgres,
+                                            .list = list_postgres,
+                                            .check = check_postgres,
+                                            .close = close_postgres };

@@ -1,0 +1,137 @@
+/* The Redis sink target. Each batch is one MULTI transaction, guarded by a WATCH on the key that
+ * stores the change feed position. */
+#include "agent/sink/sink.h"
+
+struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
+                             int64_t timeout_s, struct alloc *alloc, struct sink_fault *fault)
+{
+    const struct redis_options o = { .scheme = url->scheme,
+                                     .hosts = url->hosts,
+                                     .path = url->path,
+                                     .query = url->query,
+                                     .user = url->user,
+                                     .password = password[0] ? password : url->password,
+                                     .ca_file = ca_file,
+                                     .timeout_s = timeout_s };
+    return redis_open(&o, alloc, fault);
+}
+
+static struct span position_key(struct target *t)
+{
+    return span_text(
+        arena_format(&t->scratch, "%sconfman:sink:%s", t->settings->key_prefix, t->name));
+}
+
+static bool watch_position(struct target *t, char position[POSITION_MAX])
+{
+    struct buf *out = redis_get_send_buffer(t->connection);
+    struct resp_item item;
+    RESP_COMMAND(out, SPAN("WATCH"), position_key(t));
+    RESP_COMMAND(out, SPAN("GET"), position_key(t));
+    if (!redis_skip_items(t->connection, 1) || !redis_read_item(t->connection, &item))
+        return false;
+    sink_set_position(position, item.text);
+    return true;
+}
+
+static bool expect_position(struct target *t)
+{
+    char now[POSITION_MAX];
+    return watch_position(t, now) &&
+           (strcmp(now, t->position) == 0 || target_set_position_error(t));
+}
+
+static bool open_redis(struct target *t)
+{
+    const struct sink_settings *s = t->settings;
+    const char *tag = strchr(s->key_prefix, '{');
+    t->connection =
+        redis_open_url(&s->url, t->password, s->ca_file, s->timeout_s, &t->heap, &t->fault);
+    if (!t->connection)
+        return false;
+    if (redis_is_cluster(t->connection) && (!tag || tag[1] == '}' || !strchr(tag, '}')))
+        return sink_set_error(&t->fault, true,
+                              "a transaction of Redis Cluster stays within one slot: "
+                              "set key_prefix to a hash tag, such as \"{confman}\"");
+    return redis_follow_redirect(t->connection, position_key(t)) && watch_position(t, t->position);
+}
+
+/* Asks the sentinels whether the connected server is still the master, because a former master that
+ * is cut off from them still accepts writes. */
+static bool is_master(struct target *t)
+{
+    enum { RECHECK_MS = 1000 };
+    if (loop_lasting_ms() - t->asked_ms < RECHECK_MS)
+        return true;
+    bool still = redis_is_still_master(t->connection);
+    t->asked_ms = loop_lasting_ms();
+    return still;
+}
+
+static bool check_redis(struct target *t)
+{
+    return is_master(t) && expect_position(t);
+}
+
+static bool transact(struct target *t, bool news)
+{
+    struct buf *out = redis_get_send_buffer(t->connection);
+    struct resp_item results;
+    if (!check_redis(t))
+        return false;
+    RESP_COMMAND(out, SPAN("MULTI"));
+    size_t n =
+        sink_redis_write_commands(t->settings, t->batch.changes, t->batch.n, news, out) + news;
+    if (news)
+        RESP_COMMAND(out, SPAN("SET"), position_key(t), span_text(t->batch.position));
+    RESP_COMMAND(out, SPAN("EXEC"));
+    return redis_skip_items(t->connection, 1 + n) && redis_read_item(t->connection, &results) &&
+           (results.type == RESP_ARRAY || target_set_position_error(t)) &&
+           redis_skip_items(t->connection, n);
+}
+
+static bool write_redis(struct target *t)
+{
+    return transact(t, true);
+}
+
+static bool refresh_redis(struct target *t)
+{
+    return transact(t, false);
+}
+
+static void on_key(void *context, struct span key, struct span value)
+{
+    struct target *t = context;
+    struct span prefix = span_text(t->settings->key_prefix);
+    struct feed_change c;
+    if (!span_starts(key, prefix) ||
+        !sink_redis_key_read(span_from(key, prefix.len), &t->scratch, &c))
+        return;
+    sink_message_read(value, &c);
+    (void)sink_set_put_change(&t->content, &c);
+}
+
+static bool list_below(struct target *t, const char *kind)
+{
+    const char *prefix = arena_format(&t->scratch, "%s%s:", t->settings->key_prefix, kind);
+    return redis_scan(t->connection, span_text(prefix), on_key, t);
+}
+
+static bool list_redis(struct target *t)
+{
+    return list_below(t, "config") && (!t->settings->flags || list_below(t, "flag"));
+}
+
+static bool close_redis(struct target *t)
+{
+    redis_close(t->connection);
+    return true;
+}
+
+const struct target_ops redis_target = { .open = open_redis,
+                                         .write = write_redis,
+                                         .list = list_redis,
+                                         .check = check_redis,
+                                         .refresh = refresh_redis,
+                                         .close = close_redis };

@@ -1,0 +1,324 @@
+/* A sink's session with the server: its lease, its status key, and the pages of changes it
+ * reads. */
+#include <inttypes.h>
+#include <unistd.h>
+#include "base/crc.h"
+#include "base/format.h"
+#include "base/text.h"
+#include "agent/sink/sink.h"
+#include "io/fetch/fetch.h"
+#include "io/loop/loop.h"
+
+enum { FIELD_RANGE = 1, FIELD_PUT = 2, FIELD_LEASE = 8 }; /* field numbers in protobuf oneofs */
+
+static const struct {
+    const char *name;
+    size_t offset;
+} numbers[] = { { "revision", offsetof(struct sink_report, revision) },
+                { "changes", offsetof(struct sink_report, changes) },
+                { "retries", offsetof(struct sink_report, retries) },
+                { "snapshots", offsetof(struct sink_report, snapshots) },
+                { "skipped", offsetof(struct sink_report, skipped) } };
+enum { NUMBERS = sizeof(numbers) / sizeof(*numbers) };
+
+static int64_t *number_at(struct sink_report *r, size_t i)
+{
+    return (void *)((char *)r + numbers[i].offset);
+}
+
+/* ---- calls ---- */
+
+static bool ensure_connected(struct session *s)
+{
+    s->options.endpoint = s->endpoints;
+    if (!s->client)
+        s->client = client_open(&s->options);
+    return s->client != NULL;
+}
+
+/* Returns status. After a failure it drops the connection, so that the next call logs in again and
+ * tries another member first. */
+static int finish_call(struct session *s, int status)
+{
+    if (status == EXIT_DONE || status == SESSION_COMPACTED || !s->client)
+        return status;
+    if (strcmp(s->endpoints, CLIENT_PARENT) == 0) {
+        /* This sink is a child process of a cluster member. If that member does not respond, the
+         * sink exits: the member has either exited or will restart it. */
+        if (!client_answered(s->client))
+            _exit(EXIT_UNREACHABLE);
+        return status;
+    }
+    client_close(s->client);
+    s->client = NULL;
+    const char *comma = strchr(s->endpoints, ',');
+    if (comma)
+        memcpy(s->endpoints,
+               arena_format(&s->arena, "%s,%.*s", comma + 1, (int)(comma - s->endpoints),
+                            s->endpoints),
+               strlen(s->endpoints));
+    return status;
+}
+
+/* Makes a gRPC call, and closes the request buffer. */
+static int call(struct session *s, const char *path, struct buf *request, struct span *answer)
+{
+    int status =
+        ensure_connected(s) ? client_call(s->client, path, request, answer) : EXIT_UNREACHABLE;
+    buf_close(request);
+    if (status == EXIT_DONE)
+        *answer = arena_copy(&s->arena, *answer);
+    return finish_call(s, status);
+}
+
+static int malformed(void)
+{
+    return cli_complain(EXIT_UNREACHABLE, "the server's answer is malformed");
+}
+
+static struct span key_of(struct session *s, const char *suffix)
+{
+    return arena_format_span(&s->arena, FEED_SINKS "%s%s", s->name, suffix);
+}
+
+/* Runs op in a transaction, on condition that the sink's lock key (the runner key) is attached to
+ * the given lease. Lease 0 matches if no process holds that key. */
+static int txn_if_lease(struct session *s, int64_t lease, struct pb_request_op *op,
+                        struct pb_txn_response *out)
+{
+    struct pb_compare holder = { .which_target_union = FIELD_LEASE,
+                                 .target = PB_COMPARE_LEASE,
+                                 .key = key_of(s, FEED_RUNNER),
+                                 .lease = lease };
+    struct pb_txn_request q = {
+        .compare = &holder, .n_compare = 1, .success = op, .n_success = op != NULL
+    };
+    struct buf request;
+    struct span answer;
+    *out = (struct pb_txn_response){ 0 };
+    buf_open(&request, &cli_heap);
+    pb_txn_request_encode(&q, &request);
+    int status = call(s, "/etcdserverpb.KV/Txn", &request, &answer);
+    if (status != EXIT_DONE)
+        return status;
+    if (pb_txn_response_decode(answer, &s->arena, out) != ERR_OK || !out->header)
+        return malformed();
+    s->cluster = out->header->cluster_id;
+    s->revision = out->header->revision;
+    return EXIT_DONE;
+}
+
+/* ---- the lease ---- */
+
+static int grant(struct session *s)
+{
+    struct buf request;
+    struct span answer;
+    s->lease = (int64_t)(loop_random() >> 1 | 1);
+    s->renewed_ms = loop_lasting_ms();
+    buf_open(&request, &cli_heap);
+    pb_lease_grant_request_encode(
+        &(struct pb_lease_grant_request){ .id = s->lease, .ttl = s->settings->lease_s }, &request);
+    return call(s, "/etcdserverpb.Lease/LeaseGrant", &request, &answer);
+}
+
+/* Returns a checksum of a webhook's URL path and query, to distinguish webhooks on the same host.
+ * They may contain a token, so only the checksum is stored. */
+static const char *path_checksum(struct session *s)
+{
+    const struct sink_url *url = &s->settings->url;
+    if (s->settings->type != SINK_WEBHOOK)
+        return "";
+    const char *path = arena_format(&s->arena, "%s?%s", url->path, url->query);
+    return arena_format(&s->arena, "%08" PRIx32, crc32c(0, path, strlen(path)));
+}
+
+/* Loads the stored status report, unless it describes another target. Reports from older versions
+ * have no path_checksum. */
+static void load_report(struct session *s, struct span text)
+{
+    char why[JSONR_WHY_MAX];
+    const char *target, *position, *path = NULL;
+    json_t *report;
+    if (jsonr_read(text, &report, why) != ERR_OK)
+        return;
+    if (json_unpack(report, "{ss ss s?s}", "target", &target, "position", &position,
+                    "path_checksum", &path) == 0 &&
+        strcmp(target, s->shown) == 0 && (!path || strcmp(path, path_checksum(s)) == 0)) {
+        sink_set_position(s->report.position, span_text(position));
+        for (size_t i = 0; i < NUMBERS; i++)
+            *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
+    }
+    json_decref(report);
+}
+
+static int read_report(struct session *s)
+{
+    struct pb_range_request range = { .key = key_of(s, FEED_STATUS) };
+    struct pb_request_op op = { .which_request = FIELD_RANGE, .request_range = &range };
+    struct pb_txn_response r;
+    int status = txn_if_lease(s, s->lease, &op, &r);
+    s->holds = status == EXIT_DONE && r.succeeded;
+    s->report = (struct sink_report){ .state = "starting" };
+    const struct pb_range_response *found = r.n_responses ? r.responses[0].response_range : NULL;
+    if (s->holds && found && found->n_kvs)
+        load_report(s, found->kvs[0].value);
+    return status;
+}
+
+/* Enforces the limit on sinks. The check is skipped if the user is not allowed to list sinks. */
+static int check_sink_limit(struct session *s)
+{
+    char why[JSONR_WHY_MAX];
+    struct span answer;
+    json_t *list;
+    int status = client_http(s->client, "GET", "/v1/sinks", SPAN_NONE, &answer);
+    if (status == EXIT_UNREACHABLE)
+        return finish_call(s, status);
+    if (status != EXIT_DONE || jsonr_read(answer, &list, why) != ERR_OK)
+        return EXIT_DONE;
+    const json_t *items = json_object_get(list, "items");
+    size_t others = 0;
+    for (size_t i = 0; i < json_array_size(items); i++) {
+        const char *name = json_string_value(json_object_get(json_array_get(items, i), "name"));
+        others += name && strcmp(name, s->name) != 0;
+    }
+    json_decref(list);
+    return others < SINKS_MAX ? EXIT_DONE
+                              : cli_complain(EXIT_REFUSED, "a cluster may have 64 sinks; "
+                                                           "confman sink delete forgets one");
+}
+
+int session_acquire_lease(struct session *s)
+{
+    struct pb_txn_response r;
+    arena_reset(&s->arena);
+    /* First checks with a read-only transaction that no other process runs the sink, so that a
+     * standby causes no writes. */
+    int status = txn_if_lease(s, 0, NULL, &r);
+    if (status != EXIT_DONE || !r.succeeded)
+        return status;
+    status = check_sink_limit(s);
+    if (status == EXIT_DONE)
+        status = grant(s);
+    struct pb_put_request put = { .key = key_of(s, FEED_RUNNER),
+                                  .value = span_text(s->runner),
+                                  .lease = s->lease };
+    struct pb_request_op op = { .which_request = FIELD_PUT, .request_put = &put };
+    if (status == EXIT_DONE)
+        status = txn_if_lease(s, 0, &op, &r);
+    return status == EXIT_DONE && r.succeeded ? read_report(s) : status;
+}
+
+int session_renew_lease(struct session *s)
+{
+    struct pb_lease_keep_alive_response r;
+    struct buf request;
+    struct span answer;
+    int64_t now_ms = loop_lasting_ms();
+    if (!s->holds || now_ms - s->renewed_ms < s->settings->lease_s * 1000 / 4)
+        return EXIT_DONE;
+    arena_reset(&s->arena);
+    buf_open(&request, &cli_heap);
+    pb_lease_keep_alive_request_encode(&(struct pb_lease_keep_alive_request){ .id = s->lease },
+                                       &request);
+    int status = call(s, "/etcdserverpb.Lease/LeaseKeepAlive", &request, &answer);
+    if (status != EXIT_DONE)
+        return status;
+    if (pb_lease_keep_alive_response_decode(answer, &s->arena, &r) != ERR_OK)
+        return malformed();
+    s->renewed_ms = now_ms;
+    s->holds = r.ttl > 0;
+    return EXIT_DONE;
+}
+
+void session_release_lease(struct session *s)
+{
+    struct buf request;
+    struct span answer;
+    if (!s->holds)
+        return;
+    s->holds = false;
+    buf_open(&request, &cli_heap);
+    pb_lease_revoke_request_encode(&(struct pb_lease_revoke_request){ .id = s->lease }, &request);
+    /* The result is ignored: if the revocation fails, the lease expires by itself. */
+    (void)call(s, "/etcdserverpb.Lease/LeaseRevoke", &request, &answer);
+}
+
+int session_write_status(struct session *s)
+{
+    arena_reset(&s->arena);
+    const char *const texts[][2] = { { "type", sink_type_name(s->settings->type) },
+                                     { "target", s->shown },
+                                     { "path_checksum", path_checksum(s) },
+                                     { "state", s->report.state },
+                                     { "position", s->report.position },
+                                     { "error", s->report.error } };
+    struct pb_txn_response r;
+    struct jsonw w;
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++)
+        jsonw_put_string(&w, texts[i][0], texts[i][1]);
+    for (size_t i = 0; i < NUMBERS; i++)
+        jsonw_put_number(&w, numbers[i].name, *number_at(&s->report, i));
+    jsonw_object_end(&w);
+    struct pb_put_request put = { .key = key_of(s, FEED_STATUS), .value = buf_all(&b) };
+    struct pb_request_op op = { .which_request = FIELD_PUT, .request_put = &put };
+    int status = txn_if_lease(s, s->lease, &op, &r);
+    buf_close(&b);
+    s->holds = s->holds && (status != EXIT_DONE || r.succeeded);
+    return status;
+}
+
+/* ---- reading pages of the change feed ---- */
+
+static int page_error_status(struct span answer)
+{
+    char why[JSONR_WHY_MAX];
+    const char *detail = "the answer is malformed";
+    int http = 500;
+    json_t *problem = NULL;
+    if (jsonr_read(answer, &problem, why) == ERR_OK)
+        (void)json_unpack(problem, "{si ss}", "status", &http, "detail", &detail);
+    int status = http == 410 ? SESSION_COMPACTED
+                             : cli_complain(http < 429 ? EXIT_REFUSED : EXIT_UNREACHABLE,
+                                            "reading changes: %s", detail);
+    json_decref(problem);
+    return status;
+}
+
+int session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
+                           const struct span *from, struct arena *arena, struct feed_page *out)
+{
+    struct buf path;
+    struct span answer = SPAN_NONE;
+    if (!ensure_connected(s))
+        return EXIT_UNREACHABLE;
+    buf_open(&path, &cli_heap);
+    buf_format(&path, "/v1/changes?flags=%s", s->settings->flags ? "true" : "false");
+    path_query(&path, "created", s->settings->type == SINK_POSTGRES ? "true" : NULL);
+    path_query(&path, "prefix", s->settings->prefix);
+    for (size_t i = 0; i < s->settings->n_environments; i++)
+        path_query(&path, "environment", s->settings->environments[i]);
+    if (cursor->revision) {
+        buf_text(&path, from ? "&at=" : "&after=");
+        feed_cursor_write(cursor, &path);
+    }
+    if (from) {
+        buf_text(&path, "&from=");
+        percent_encode(*from, "~", &path);
+    }
+    buf_u8(&path, 0);
+    int status = client_http(s->client, "GET", (const char *)path.data, SPAN_NONE, &answer);
+    buf_close(&path);
+    if (status == EXIT_REFUSED && answer.len)
+        status = page_error_status(answer);
+    if (status == EXIT_DONE && !feed_decode_page(arena_copy(arena, answer), arena, out))
+        status = malformed();
+    for (size_t i = 0; status == EXIT_DONE && i < out->n; i++)
+        sink_infer_type(&out->changes[i], arena);
+    return finish_call(s, status);
+}

@@ -1,0 +1,264 @@
+/* `confman mesh`: manages the certificate authority, admits services, and explains why a call is
+ * allowed or denied. */
+#include <errno.h>
+#include <fcntl.h>
+#include <unistd.h>
+#include "agent/sidecar/sidecar.h"
+
+/* Prints a template in which {name} stands for a field of the object. Some of the values come from
+ * clients, so they are sanitized for the terminal. */
+static void show(const char *template, const json_t *object)
+{
+    for (struct span rest = span_text(template); rest.len;) {
+        write_bytes(mesh_split_off_token(&rest, '{'));
+        struct span name = mesh_split_off_token(&rest, '}');
+        const json_t *v = json_object_getn(object, (const char *)name.data, name.len);
+        if (json_is_integer(v))
+            printf("%lld", json_integer_value(v));
+        else if (json_string_length(v))
+            write_name(jsonr_span(v));
+    }
+}
+
+static void show_each(const char *template, const json_t *object, const char *list)
+{
+    const json_t *all = json_object_get(object, list);
+    for (size_t i = 0; i < json_array_size(all); i++)
+        show(template, json_array_get(all, i));
+}
+
+static void show_config(const json_t *config)
+{
+    const json_t *routes = json_object_get(config, "routes");
+    if (json_object_get(config, "invalid"))
+        show("INVALID   {config} version {version} is not in force: {invalid}\n", config);
+    for (size_t i = 0; i < json_array_size(routes); i++) {
+        const json_t *route = json_array_get(routes, i), *to = json_object_get(route, "to");
+        show("route     {service} ", config);
+        show(json_object_size(json_object_get(route, "headers")) ? "{path} by headers:" : "{path}:",
+             route);
+        for (size_t k = 0; k < json_array_size(to); k++) {
+            const json_t *share = json_array_get(to, k);
+            show(json_string_length(json_object_get(share, "subset")) ? " {subset}" : " {service}",
+                 share);
+            show(json_object_get(share, "healthy") ? " {percent}% ({healthy} healthy)"
+                                                   : " {percent}%",
+                 share);
+        }
+        putchar('\n');
+    }
+}
+
+static void show_region(const json_t *region)
+{
+    static const char *const issuers[][2] = {
+        { "own", "signs with its own issuer" },
+        { "announced", "signs with the shared issuer until all sidecars know its own" },
+        { "shared", "signs with the shared issuer" },
+        { "needs_root_key",
+          "needs an issuer: run confman mesh renew --local --root-key FILE there" },
+    };
+    const char *issuer = json_string_value(json_object_get(region, "issuer"));
+    show("region    {region} ", region);
+    for (size_t i = 0; issuer && i < sizeof(issuers) / sizeof(*issuers); i++)
+        if (strcmp(issuer, issuers[i][0]) == 0)
+            fputs(issuers[i][1], stdout);
+    if (jsonr_get_integer(region, "revoked_locally"))
+        show("; {revoked_locally} revoked there that the home lacks", region);
+    puts(jsonr_get_bool(region, "behind") ? "; the rotation waits for it" : "");
+}
+
+static int show_status(const struct options *o, struct buf *path, json_t **answer)
+{
+    int result = door_ask(o, "GET", path, SPAN_NONE, answer);
+    const json_t *a = json_object_get(*answer, "authority"),
+                 *configs = json_object_get(*answer, "configs");
+    const json_t *waiting = json_object_get(a, "waiting_for"),
+                 *regions = json_object_get(a, "regions");
+    if (!*answer)
+        return result;
+    show(a ? "domain    {domain}; certificates last {ttl_s} s; {revoked} revoked\n"
+             "root      expires {root_expires_at}; its key is {root_key}\n"
+             "issuer    expires {issuer_expires_at}\n"
+           : "There is no certificate authority; confman mesh init creates one.\n",
+         a);
+    for (size_t i = 0; i < json_array_size(regions); i++)
+        show_region(json_array_get(regions, i));
+    if (json_object_get(a, "next_step_at"))
+        show("rotation  {step}; the next step is not before {next_step_at}\n", a);
+    for (size_t i = 0; i < json_array_size(waiting); i++) {
+        const json_t *id = json_array_get(waiting, i);
+        fputs("waits for ", stdout);
+        print_name(jsonr_span(id));
+    }
+    show_each("calls     {from} -> {service}\n", *answer, "dependencies");
+    for (size_t i = 0; i < json_array_size(configs); i++)
+        show_config(json_array_get(configs, i));
+    show_each("DENIED    {from} has no right to read the service {service}\n", *answer, "denied");
+    show_each("REJECTED  {config} version {version} by {client}: {reason}\n", *answer,
+              "rejections");
+    return result;
+}
+
+static int show_callers(const struct options *o, struct buf *path, struct arena *arena,
+                        json_t **answer)
+{
+    struct mesh_name name;
+    if (!mesh_name_read(span_text(o->args[1]), span_text(o->ns ? o->ns : ""), arena, &name))
+        return cli_complain(EXIT_USAGE, "\"%s\" is not [NAMESPACE/]SERVICE", o->args[1]);
+    int result = door_read(o, "GET", path, SPAN_NONE, answer);
+    json_t *all = json_object_get(*answer, "callers"), *own = json_array();
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        json_t *one = json_array_get(all, i);
+        const char *service = json_string_value(json_object_get(one, "service"));
+        if (!service || !span_is(mesh_format_name("", name, arena), service))
+            continue;
+        json_array_append(own, one);
+        if (!o->json)
+            show(json_object_get(one, "count") ? "{from}  {result}  {count} x {method} {path}\n"
+                                               : "{from}  {result}\n",
+                 one);
+    }
+    if (result == EXIT_DONE && o->json)
+        door_print(own, false);
+    else if (result == EXIT_DONE && !json_array_size(own))
+        puts("No running sidecar of this service has seen a call.");
+    json_decref(own);
+    return result;
+}
+
+static void show_verdict(const json_t *v)
+{
+    if (!json_object_get(v, "config"))
+        puts("allowed: no config has rules for this service, so every service of the mesh may call "
+             "it");
+    else if (json_object_get(v, "rule"))
+        show("allowed by rule {rule} of {config}, version {version}\n", v);
+    else
+        show("refused: no rule of {config}, version {version}, matches\n", v);
+}
+
+static int explain(const struct options *o, struct buf *path, json_t **answer)
+{
+    static const char *const names[] = { "from", "service", "method", "path" };
+    buf_text(path, "/explain");
+    path_query(path, "ns", o->ns);
+    for (int i = 0; i < 4; i++)
+        path_query(path, names[i], o->args[i + 1]);
+    int result = door_read(o, "GET", path, SPAN_NONE, answer);
+    const json_t *allow = json_object_get(*answer, "allow"),
+                 *trial = json_object_get(*answer, "try");
+    if (result != EXIT_DONE)
+        return result;
+    if (o->json)
+        door_print(*answer, false);
+    else
+        show_verdict(allow);
+    if (!o->json && json_object_get(trial, "config")) {
+        fputs("try: ", stdout);
+        show_verdict(trial);
+    }
+    return jsonr_get_bool(allow, "allowed") ? EXIT_DONE : EXIT_REFUSED;
+}
+
+/* ---- subcommands that change the mesh ---- */
+
+/* Builds the request body. Every given option is sent; the server rejects those that the verb does
+ * not accept. */
+static int write_body(const struct options *o, struct arena *arena, struct buf *out)
+{
+    struct span key = SPAN_NONE;
+    if (o->root_key && sidecar_read_trimmed_file(o->root_key, arena, &key) != EXIT_DONE)
+        return EXIT_USAGE;
+    json_t *body = json_pack(
+        "{s:s*,s:s*,s:s*,s:s*,s:s*,s:s*,s:s*,s:o*,s:o*,s:o*,s:o*,s:o*}",
+        strcmp(o->args[0], "revoke") ? "service" : "serial", o->args[1], "ns", o->ns, "domain",
+        o->domain, "environment", o->environment, "configs", o->configs, "secrets", o->secrets,
+        "root_key", key.data, "ttl_s", o->ttl ? json_integer(o->ttl) : NULL, "uses",
+        o->uses ? json_integer(o->uses) : NULL, "export_root", o->root_key_out ? json_true() : NULL,
+        "force", o->force ? json_true() : NULL, "local", o->mesh_local ? json_true() : NULL);
+    if (!body)
+        return cli_complain(EXIT_USAGE, "names must be UTF-8");
+    jsonr_write(body, out);
+    json_decref(body);
+    return EXIT_DONE;
+}
+
+static int save_root_key(const char *name, int fd, json_t *answer, int result)
+{
+    const char *key = json_string_value(json_object_get(answer, "root_key"));
+    if (!key)
+        unlink(name);
+    else if (write(fd, key, strlen(key)) != (ssize_t)strlen(key))
+        result = cli_complain(
+            EXIT_REFUSED,
+            "%s: %s; the root's key is lost, so make another root with confman mesh rotate", name,
+            strerror(errno));
+    close(fd);
+    json_object_del(answer, "root_key");
+    return result;
+}
+
+static int send_change(const struct options *o, const char *done, struct buf *path,
+                       struct arena *arena, json_t **answer)
+{
+    struct buf body;
+    int fd = o->root_key_out
+                 ? open(o->root_key_out, O_WRONLY | O_CREAT | O_EXCL | O_SYNC | O_CLOEXEC, 0600)
+                 : 0;
+    if (fd < 0)
+        return cli_complain(EXIT_USAGE, "--root-key-out %s: %s", o->root_key_out, strerror(errno));
+    buf_open(&body, arena->alloc);
+    buf_format(path, "/%s", o->args[0]);
+    int result = write_body(o, arena, &body);
+    if (result == EXIT_DONE)
+        result = door_read(o, "POST", path, buf_all(&body), answer);
+    if (o->root_key_out)
+        result = save_root_key(o->root_key_out, fd, *answer, result);
+    if (result == EXIT_DONE && o->json)
+        door_print(*answer, false);
+    else if (result == EXIT_DONE)
+        show(o->mesh_local ? "Done in {region}; the other regions follow when they hear of it.\n"
+                           : done,
+             *answer);
+    buf_close(&body);
+    return result;
+}
+
+int run_mesh(const struct options *o, struct arena *arena)
+{
+    static const struct {
+        const char *verb, *done;
+        int words;
+    } changes[] = {
+        { "init", "The mesh's domain is {domain}. Next: confman mesh admit SERVICE\n", 1 },
+        { "admit", "{token}\n", 2 },
+        { "remove", "OK\n", 2 },
+        { "revoke", "OK\n", 2 },
+        { "rotate", "Rotation: {step}. confman mesh status shows how it goes on.\n", 1 },
+        { "renew", "Rotation: {step}. confman mesh status shows how it goes on.\n", 1 },
+    };
+    struct span verb = span_text(o->args[0]);
+    const char *done = NULL;
+    json_t *answer = NULL;
+    struct buf path;
+    int result;
+    for (size_t i = 0; i < sizeof(changes) / sizeof(*changes); i++)
+        if (span_is(verb, changes[i].verb) && o->n_args == changes[i].words)
+            done = changes[i].done;
+    buf_open(&path, arena->alloc);
+    buf_text(&path, "/v1/mesh");
+    if (done)
+        result = send_change(o, done, &path, arena, &answer);
+    else if (span_is(verb, "status") && o->n_args == 1)
+        result = show_status(o, &path, &answer);
+    else if (span_is(verb, "callers") && o->n_args == 2)
+        result = show_callers(o, &path, arena, &answer);
+    else if (span_is(verb, "explain") && o->n_args >= 3)
+        result = explain(o, &path, &answer);
+    else
+        result = cli_usage(o);
+    json_decref(answer);
+    buf_close(&path);
+    return result;
+}

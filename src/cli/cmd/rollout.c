@@ -1,0 +1,309 @@
+/* `confman rollout`: starts, shows and controls rollouts through the REST API. */
+#include "cli/cmd/rollout.h"
+#include <string.h>
+#include <unistd.h>
+#include "base/text.h"
+
+enum {
+    VALUE_SHOWN_MAX = 40, /* longer values are truncated to this many bytes when printed */
+    BAR_WIDTH = 10,       /* width of a progress bar, in characters */
+    POLL_US = 250000,
+    /* Consecutive failed polls that are tolerated, for example during a leader election. */
+    POLL_FAILURES_MAX = 120,
+    PAGE = 1000,
+};
+
+static const char *cell(const json_t *o, const char *name)
+{
+    return terminal_escape(jsonr_get_string(o, name));
+}
+
+static bool has_state(const json_t *r, const char *state)
+{
+    return strcmp(cell(r, "state"), state) == 0;
+}
+
+/* ---- printing ---- */
+
+static void print_value(const json_t *value, const char *otherwise)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    if (value)
+        jsonr_write_exact(value, &b);
+    else
+        buf_text(&b, otherwise);
+    if (b.len > VALUE_SHOWN_MAX) {
+        b.len = utf8_truncate(buf_all(&b), VALUE_SHOWN_MAX).len;
+        buf_text(&b, "...");
+    }
+    write_name(buf_all(&b));
+    buf_close(&b);
+}
+
+static void print_changed_values(const json_t *r)
+{
+    const json_t *changes = json_object_get(r, "changes");
+    for (size_t i = 0; i < json_array_size(changes); i++) {
+        const json_t *c = json_array_get(changes, i);
+        if (json_object_get(r, "dry_run"))
+            fputs("dry run: ", stdout);
+        else
+            printf("%lld: ", jsonr_get_integer(r, "id"));
+        printf("%s ", cell(c, "key"));
+        print_value(json_object_get(c, "from"), jsonr_get_integer(c, "version") ? "..." : "(none)");
+        fputs(" -> ", stdout);
+        print_value(json_object_get(c, "to"), strcmp(cell(c, "op"), "set") == 0 ? "..." : "(none)");
+        printf(", in %s\n", cell(c, "environment"));
+    }
+}
+
+static void print_waves(const json_t *r)
+{
+    const json_t *waves = json_object_get(r, "waves"), *clients = json_object_get(r, "clients");
+    for (size_t i = 0; i < json_array_size(waves); i++) {
+        const json_t *w = json_array_get(waves, i);
+        long long units = jsonr_get_integer(w, "units"),
+                  ahead = (long long)i + 1 - jsonr_get_integer(r, "wave");
+        int full = units        ? (int)(jsonr_get_integer(w, "running") * BAR_WIDTH / units)
+                   : ahead <= 0 ? BAR_WIDTH
+                                : 0;
+        printf("%c %2zu  [%.*s%.*s]  ", ahead ? ' ' : '>', i + 1, full, "##########",
+               BAR_WIDTH - full, "..........");
+        if (json_object_get(w, "units"))
+            printf("%-20s %lld of %lld\n", cell(w, "name"), jsonr_get_integer(w, "running"), units);
+        else
+            puts(cell(w, "name"));
+    }
+    for (size_t i = 0; i < json_array_size(json_object_get(r, "regions")); i++) {
+        const json_t *g = json_array_get(json_object_get(r, "regions"), i);
+        printf("in region %s, %lld of %lld units have it, %lld run it\n", cell(g, "name"),
+               jsonr_get_integer(g, "in"), jsonr_get_integer(g, "units"),
+               jsonr_get_integer(g, "running"));
+    }
+    if (json_object_get(r, "stopped_here"))
+        puts("this region has gone back to the old values");
+    if (jsonr_get_integer(clients, "units") && jsonr_get_integer(clients, "others"))
+        printf("clients without labels, which come last: %lld\n",
+               jsonr_get_integer(clients, "others"));
+    if (*cell(clients, "silent_member"))
+        printf("member %s does not answer: its clients are not counted\n",
+               cell(clients, "silent_member"));
+}
+
+static void print_state(const json_t *r)
+{
+    const json_t *clients = json_object_get(r, "clients");
+    long long left_s = (jsonr_get_integer(r, "bake_left_ms") + 999) / 1000;
+    fputs(has_state(r, "undone") ? "rolled back" : cell(r, "state"), stdout);
+    if (jsonr_get_integer(r, "wave") && !has_state(r, "done"))
+        printf(" in wave %lld of %lld", jsonr_get_integer(r, "wave"),
+               jsonr_get_integer(r, "wave_count"));
+    if (*cell(r, "why"))
+        printf(": %s", cell(r, "why"));
+    if (jsonr_get_integer(clients, "units"))
+        printf("; %lld of %lld units have it, %lld run it", jsonr_get_integer(clients, "in"),
+               jsonr_get_integer(clients, "units"), jsonr_get_integer(clients, "running"));
+    if (left_s)
+        printf("; baking, %lld:%02lld left", left_s / 60, left_s % 60);
+    putchar('\n');
+}
+
+static void print_event(const json_t *e)
+{
+    printf("%s  %s", cell(e, "time"), cell(e, "what"));
+    if (strcmp(cell(e, "what"), "wave") == 0)
+        printf(" %lld", jsonr_get_integer(e, "wave"));
+    if (*cell(e, "by"))
+        printf(" by %s", cell(e, "by"));
+    printf("%s%s\n", *cell(e, "why") ? ": " : "", cell(e, "why"));
+}
+
+static void print_status(const json_t *r)
+{
+    const json_t *gates = json_object_get(r, "gates"), *log = json_object_get(r, "log");
+    print_changed_values(r);
+    print_state(r);
+    if (has_state(r, "done") || has_state(r, "undone")) {
+        for (size_t i = 0; i < json_array_size(log); i++)
+            print_event(json_array_get(log, i));
+        return;
+    }
+    print_waves(r);
+    for (size_t i = 0; i < json_array_size(gates); i++) {
+        const json_t *g = json_array_get(gates, i);
+        printf("  %-8s %-8s ", cell(g, "gate"),
+               *cell(g, "verdict") ? cell(g, "verdict") : "unknown");
+        printf("%s%s%s\n", cell(g, "hook"), *cell(g, "hook") ? ": " : "", cell(g, "why"));
+    }
+}
+
+static void print_list(const json_t *answer)
+{
+    const json_t *items = json_object_get(answer, "items");
+    for (size_t i = 0; i < json_array_size(items); i++) {
+        const json_t *r = json_array_get(items, i), *changes = json_object_get(r, "changes");
+        const json_t *first = json_array_get(changes, 0);
+        printf("%lld\t%s\twave %lld of %lld\t", jsonr_get_integer(r, "id"), cell(r, "state"),
+               jsonr_get_integer(r, "wave"), jsonr_get_integer(r, "wave_count"));
+        printf("%s/%s", cell(first, "environment"), cell(first, "key"));
+        if (json_array_size(changes) > 1)
+            printf(" and %zu more", json_array_size(changes) - 1);
+        printf("\t%s\t%s\n", cell(r, "started_by"), cell(r, "why"));
+    }
+}
+
+static void print_clients(const json_t *answer)
+{
+    static const char *const columns[] = { "client", "instance", "zone", "has", "state" };
+    const json_t *items = json_object_get(answer, "items");
+    for (size_t i = 0; i < json_array_size(items); i++) {
+        for (size_t k = 0; k < sizeof(columns) / sizeof(*columns); k++)
+            printf("%s\t", cell(json_array_get(items, i), columns[k]));
+        puts(cell(json_array_get(items, i), "error"));
+    }
+    if (jsonr_get_integer(answer, "total") > (long long)json_array_size(items))
+        printf("and %lld more\n",
+               jsonr_get_integer(answer, "total") - (long long)json_array_size(items));
+}
+
+/* ---- requests ---- */
+
+/* Prints the rollout's log events that are newer than the event *last, and sets *last to the newest
+ * event. */
+static void print_new_events(const json_t *r, json_t **last)
+{
+    const json_t *log = json_object_get(r, "log");
+    size_t from = json_array_size(log);
+    while (from && !json_equal(json_array_get(log, from - 1), *last))
+        from--;
+    if (!from && *last && json_array_size(log) &&
+        strcmp(cell(json_array_get(log, json_array_size(log) - 1), "time"), cell(*last, "time")) <=
+            0)
+        return; /* the response came from a lagging member */
+    for (; from < json_array_size(log); from++) {
+        json_decref(*last);
+        print_event(*last = json_incref(json_array_get(log, from)));
+    }
+    fflush(stdout);
+}
+
+/* Polls a rollout until it ends. Returns EXIT_REFUSED if it was rolled back. */
+static int wait_for_rollout(const struct options *o, long long id, struct buf *path)
+{
+    json_t *r = NULL, *last = NULL;
+    int status = EXIT_DONE, failures = POLL_FAILURES_MAX;
+    while (failures <= POLL_FAILURES_MAX && !has_state(r, "done") && !has_state(r, "undone")) {
+        if (r || status != EXIT_DONE)
+            usleep(POLL_US);
+        json_decref(r);
+        buf_reset(path);
+        buf_format(path, "/v1/rollouts/%lld", id);
+        cli_hush(failures < POLL_FAILURES_MAX);
+        status = door_read(o, "GET", path, SPAN_NONE, &r);
+        failures = status == EXIT_DONE ? 0 : failures + 1;
+        if (r && !o->json)
+            print_new_events(r, &last);
+    }
+    cli_hush(false);
+    if (r && o->json) {
+        door_print(r, false);
+        putchar('\n');
+    }
+    status = has_state(r, "undone") ? EXIT_REFUSED : status;
+    json_decref(last);
+    json_decref(r);
+    return status;
+}
+
+static int start(const struct options *o, struct buf *path, struct buf *body, struct arena *arena)
+{
+    /* Uses a long timeout, because the server counts clients and evaluates the gates before it
+     * starts a rollout. */
+    struct options patient = *o;
+    bool waits = o->rollout.wait && !o->dry_run;
+    json_t *r = NULL;
+    patient.patient = true;
+    path_query(path, "environment", o->environment);
+    path_query(path, "dry_run", o->dry_run ? "true" : NULL);
+    path_query(path, "confirm", o->confirm ? "true" : NULL);
+    path_query(path, "force", o->force ? "true" : NULL);
+    int status = rollout_write_start_body(o, arena, body);
+    if (status == EXIT_DONE)
+        status = (waits ? door_read : door_ask)(&patient, "POST", path, buf_all(body), &r);
+    if (r && !o->json) {
+        print_changed_values(r);
+        print_waves(r);
+    }
+    if (r && waits)
+        status = wait_for_rollout(o, jsonr_get_integer(r, "id"), path);
+    json_decref(r);
+    return status;
+}
+
+static int request_and_print(const struct options *o, struct buf *path, struct span body,
+                             void (*print)(const json_t *answer))
+{
+    json_t *answer;
+    int status = door_ask(o, body.len ? "POST" : "GET", path, body, &answer);
+    if (answer)
+        print(answer);
+    json_decref(answer);
+    return status;
+}
+
+static void print_step(const json_t *r)
+{
+    const json_t *log = json_object_get(r, "log");
+    if (json_array_size(log))
+        print_event(json_array_get(log, json_array_size(log) - 1));
+    else
+        print_state(r);
+}
+
+static int run_verb_on_id(const struct options *o, struct buf *path, struct buf *body)
+{
+    const char *verb = o->args[0];
+    struct jsonw w = { body, false };
+    int64_t id;
+    if (!options_number(o->args[1], &id) || id < 1)
+        return cli_complain(EXIT_USAGE, "rollout %s: \"%s\" is not the number of a rollout", verb,
+                            o->args[1]);
+    buf_format(path, "/%lld", (long long)id);
+    if (strcmp(verb, "status") == 0)
+        return o->rollout.wait ? wait_for_rollout(o, id, path)
+                               : request_and_print(o, path, SPAN_NONE, print_status);
+    if (strcmp(verb, "clients") == 0) {
+        buf_format(path, "/clients?limit=%lld", o->limit ? (long long)o->limit : PAGE);
+        return request_and_print(o, path, SPAN_NONE, print_clients);
+    }
+    buf_format(path, ":%s", verb);
+    jsonw_object(&w);
+    jsonw_put_text(&w, "why", o->n_args > 2 ? span_text(o->args[2]) : SPAN_NONE);
+    jsonw_object_end(&w);
+    return request_and_print(o, path, buf_all(body), print_step);
+}
+
+int run_rollout(const struct options *o, struct arena *arena)
+{
+    const char *verb = o->args[0];
+    bool lists = strcmp(verb, "list") == 0, shows = strcmp(verb, "status") == 0;
+    struct buf path, body;
+    int status;
+    buf_open(&path, arena->alloc);
+    buf_open(&body, arena->alloc);
+    buf_text(&path, "/v1/rollouts");
+    if (strcmp(verb, "start") == 0) {
+        status = start(o, &path, &body, arena);
+    } else if ((lists || shows) && o->n_args == 1 && !o->rollout.wait) {
+        path_query(&path, "state", shows ? "active" : o->state);
+        path_number(&path, "limit", o->limit);
+        status = request_and_print(o, &path, SPAN_NONE, print_list);
+    } else {
+        bool known = !lists && o->n_args > 1 && help_has("rollout", verb);
+        status = known ? run_verb_on_id(o, &path, &body) : cli_usage(o);
+    }
+    buf_close(&path);
+    buf_close(&body);
+    return status;
+}

@@ -1,0 +1,103 @@
+/* `confman sink`: implements the verbs, and reads a sink's settings from its file and the
+ * options. */
+#include "agent/sink/sink.h"
+#include "wire/text/text.h"
+#include "wire/yaml/yaml.h"
+
+#define SINKS_FOLDER "/etc/confman/sinks"
+
+static int read_file(const char *path, struct sink_settings *s, struct arena *arena)
+{
+    char why[YAML_WHY_MAX] = "the file is too large";
+    const char *fault = NULL;
+    struct buf file, room, json;
+    struct span text;
+    size_t line;
+    buf_open(&file, &cli_heap);
+    buf_open(&room, &cli_heap);
+    buf_open(&json, &cli_heap);
+    int status = door_file(path, &file);
+    if (status == EXIT_DONE) {
+        if (text_normalize_file(buf_all(&file), &room, &text, &fault, &line) != ERR_OK)
+            fault = arena_format(arena, "line %zu: %s", line, fault);
+        else if (yaml_json(text, &json, why) != ERR_OK)
+            fault = why;
+        else
+            fault = sink_settings_read(s, buf_all(&json), arena);
+    }
+    buf_close(&file);
+    buf_close(&room);
+    buf_close(&json);
+    return fault ? cli_complain(EXIT_USAGE, "%s: %s", path, fault) : status;
+}
+
+static int run(const struct options *o, struct arena *arena)
+{
+    struct sink_settings s;
+    const char *fault = NULL, *file = o->sink_file;
+    sink_settings_init(&s);
+    if (!file && !o->sink_to)
+        file = arena_format(arena, SINKS_FOLDER "/%s.yaml", o->args[1]);
+    if (file && read_file(file, &s, arena) != EXIT_DONE)
+        return EXIT_USAGE;
+    s.to = o->sink_to ? o->sink_to : s.to;
+    s.overwrite = s.overwrite || o->overwrite;
+    for (int i = 0; i < o->map.n && !fault; i++) {
+        const char *pair = o->map.items[i], *equals = strchr(pair, '=');
+        fault = equals ? sink_settings_set(&s, span_of(pair, (size_t)(equals - pair)),
+                                           span_text(equals + 1), arena)
+                       : "--set wants NAME=VALUE";
+    }
+    if (!fault)
+        fault = sink_settings_finish(&s, arena);
+    return fault ? cli_complain(EXIT_USAGE, "sink %s: %s", o->args[1], fault)
+                 : sink_run(o, &s, arena);
+}
+
+static void print_sink(const json_t *sink)
+{
+    static const struct {
+        const char *name;
+        int width;
+    } columns[] = { { "name", 16 },    { "state", 9 },   { "revision", 10 }, { "lag_revisions", 8 },
+                    { "changes", 10 }, { "runner", 20 }, { "target", 0 } };
+    const char *error = json_string_value(json_object_get(sink, "error"));
+    for (size_t i = 0; i < sizeof(columns) / sizeof(*columns); i++) {
+        const json_t *v = json_object_get(sink, columns[i].name);
+        if (json_is_integer(v))
+            printf("%-*lld", columns[i].width, (long long)json_integer_value(v));
+        else
+            printf("%-*s", columns[i].width,
+                   json_string_length(v) ? terminal_escape(json_string_value(v)) : "-");
+        putchar(columns[i].width ? ' ' : '\n');
+    }
+    if (error && error[0])
+        printf("  %s\n", terminal_escape(error));
+}
+
+int run_sink(const struct options *o, struct arena *arena)
+{
+    bool lists = strcmp(o->args[0], "list") == 0, runs = strcmp(o->args[0], "run") == 0;
+    struct buf path;
+    json_t *answer;
+    if (o->n_args != (lists ? 1 : 2) || (!lists && !runs && strcmp(o->args[0], "delete") != 0))
+        return cli_usage(o);
+    if (!lists && !feed_sink_name_is_valid(span_text(o->args[1])))
+        return cli_complain(EXIT_USAGE, FEED_NAME_RULE);
+    if (runs)
+        return run(o, arena);
+    buf_open(&path, &cli_heap);
+    buf_format(&path, "/v1/sinks%s%s", lists ? "" : "/", lists ? "" : o->args[1]);
+    int status = door_ask(o, lists ? "GET" : "DELETE", &path, SPAN_NONE, &answer);
+    const json_t *items = json_object_get(answer, "items");
+    if (items)
+        puts("NAME             STATE     REVISION   BEHIND   CHANGES    RUNNER               "
+             "TARGET");
+    else if (answer)
+        puts("deleted; its data and its position stay at the target");
+    for (size_t i = 0; i < json_array_size(items); i++)
+        print_sink(json_array_get(items, i));
+    json_decref(answer);
+    buf_close(&path);
+    return status;
+}

@@ -1,0 +1,178 @@
+/* Collects the values that an import reader finds, grouped into the bodies of import requests. */
+#include <ctype.h>
+#include "base/format.h"
+#include "cli/import/import_int.h"
+#include "wire/protobuf/protobuf.h"
+
+bool collector_set_error(struct import_collector *h, struct span name, const char *why)
+{
+    if (!h->fault.why[0])
+        sink_set_error(&h->fault, true, "%.200s: %s", arena_text(&h->arena, name), why);
+    return false;
+}
+
+void collector_print_note(struct import_collector *h, struct span name, const char *text)
+{
+    if (!h->quiet)
+        fprintf(stderr, "%s: %s\n", terminal_escape(arena_text(&h->arena, name)), text);
+}
+
+static struct span prefix_of(const struct import_collector *h)
+{
+    return span_text(h->o->source_prefix ? h->o->source_prefix : "");
+}
+
+static bool is_wanted(const struct import_collector *h, struct span *environment, struct span name)
+{
+    const char *chosen = h->o->environment;
+    if (!environment->data)
+        *environment = span_text(chosen ? chosen : "default");
+    return !h->fault.why[0] && span_starts(name, prefix_of(h)) &&
+           (!chosen || span_is(*environment, chosen));
+}
+
+/* Adds a value to the import request for its format and environment, and closes the value buffer. A
+ * Redis SCAN may return a key twice, so a duplicate with the same value is accepted. */
+static void add_value(struct import_collector *h, const char *format, struct span environment,
+                      struct span name, struct buf *value)
+{
+    if (is_wanted(h, &environment, name)) {
+        const char *id =
+            arena_format(&h->scratch, "%s/%s", format, arena_text(&h->scratch, environment));
+        const char *key = arena_text(&h->scratch, span_from(name, prefix_of(h).len));
+        json_t *text = json_stringn_nocheck((const char *)value->data, value->len);
+        if (!json_object_get(h->units, id))
+            json_object_set_new_nocheck(h->units, id, json_object());
+        json_t *unit = json_object_get(h->units, id), *before = json_object_get(unit, key);
+        h->bytes += name.len + value->len;
+        if (before && !json_equal(before, text))
+            collector_set_error(h, name, "the source has two values for this name");
+        else if (strlen(key) + prefix_of(h).len != name.len || json_object_set(unit, key, text))
+            collector_set_error(h, name, "a name must be UTF-8 without zero bytes");
+        else if (h->bytes > IMPORT_BYTES_MAX)
+            collector_set_error(h, SPAN("the source"),
+                                "it has more than 256 MiB; see --source-prefix");
+        json_decref(text);
+    }
+    buf_close(value);
+    arena_reset(&h->scratch);
+}
+
+static void write_value(const struct jdoc *v, struct buf *out)
+{
+    if (v->type == JDOC_STRING) {
+        struct buf escaped;
+        buf_open(&escaped, &cli_heap);
+        for (size_t i = 0; i < v->text.len; i++) {
+            if (span_starts(span_from(v->text, i), SPAN("${")))
+                buf_u8(&escaped, '$');
+            buf_u8(&escaped, v->text.data[i]);
+        }
+        jdoc_write_text(buf_all(&escaped), out);
+        buf_close(&escaped);
+    } else if (v->type == JDOC_ARRAY || v->type == JDOC_OBJECT) {
+        buf_u8(out, v->type == JDOC_ARRAY ? '[' : '{');
+        for (uint32_t i = 0; i < v->n; i++) {
+            buf_text(out, i ? "," : "");
+            if (v->type == JDOC_OBJECT) {
+                jdoc_write_text(v->items[i].name, out);
+                buf_u8(out, ':');
+            }
+            write_value(&v->items[i], out);
+        }
+        buf_u8(out, v->type == JDOC_ARRAY ? ']' : '}');
+    } else {
+        jdoc_write(v, out);
+    }
+}
+
+void collector_add_jdoc(struct import_collector *h, struct span environment, struct span name,
+                        const struct jdoc *value)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    write_value(value, &b);
+    add_value(h, "json", environment, name, &b);
+}
+
+void collector_add_json(struct import_collector *h, struct span environment, struct span name,
+                        struct span json)
+{
+    struct jdoc *value;
+    struct jdoc_fault fault;
+    if (!is_wanted(h, &environment, name))
+        return;
+    if (jdoc_read(json, &h->scratch, &value, &fault) == ERR_OK)
+        collector_add_jdoc(h, environment, name, value);
+    else
+        collector_set_error(h, name, "its value is not JSON, though its type says so");
+}
+
+void collector_add_bytes(struct import_collector *h, struct span environment, struct span name,
+                         struct span base64)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, "{\"$bytes\":");
+    jdoc_write_text(base64, &b);
+    buf_u8(&b, '}');
+    add_value(h, "json", environment, name, &b);
+}
+
+void collector_add_text(struct import_collector *h, struct span environment, struct span name,
+                        struct span value)
+{
+    struct buf base64;
+    if (utf8_valid(value)) {
+        collector_add_jdoc(h, environment, name,
+                           &(struct jdoc){ .type = JDOC_STRING, .text = value });
+        return;
+    }
+    buf_open(&base64, &cli_heap);
+    base64_encode(value, false, &base64);
+    collector_add_bytes(h, environment, name, buf_all(&base64));
+    buf_close(&base64);
+}
+
+void collector_add_secret(struct import_collector *h, struct span environment, struct span name)
+{
+    struct buf b;
+    if (!is_wanted(h, &environment, name))
+        return;
+    char *path = arena_format(&h->scratch, "%s/%s", arena_text(&h->scratch, environment),
+                              arena_text(&h->scratch, name));
+    for (char *at = path; *at; at++)
+        if (!isalnum((unsigned char)*at) && !strchr("./-", *at))
+            *at = '_';
+    collector_print_note(h, name,
+                         arena_format(&h->scratch,
+                                      "is encrypted; give it with: confman secret put %s value=-",
+                                      path));
+    buf_open(&b, &cli_heap);
+    buf_format(&b, "\"${secret:secret/%s#value}\"", path);
+    add_value(h, "json", environment, name, &b);
+}
+
+void collector_add_flag(struct import_collector *h, struct span environment, struct span name,
+                        struct span json)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_span(&b, json);
+    add_value(h, "flags", environment, name, &b);
+}
+
+void collector_encode_values(json_t *unit, struct buf *out)
+{
+    const char *name;
+    json_t *value;
+    struct jsonw w;
+    jsonw_open(&w, out);
+    jsonw_object(&w);
+    json_object_foreach(unit, name, value)
+    {
+        jsonw_key(&w, span_text(name));
+        jsonw_raw(&w, jsonr_span(value));
+    }
+    jsonw_object_end(&w);
+}

@@ -1,0 +1,287 @@
+/* Import readers for systems that serve JSON over HTTP: Consul's KV store, the Open API of the
+ * Apollo portal, and Nacos (ConfigController for versions 1 and 2, ConfigControllerV3 for 3). */
+#include <ctype.h>
+#include "base/format.h"
+#include "base/number.h"
+#include "cli/import/import_int.h"
+#include "io/fetch/fetch.h"
+
+enum { NACOS_PAGE = 200, NACOS_CONFIGS_MAX = 500000 };
+
+struct http_source {
+    struct import_collector *h;
+    const char *header; /* HTTP header with the credentials, or NULL */
+    int status;         /* HTTP status of the last response */
+};
+
+static const struct jdoc null_value = { .type = JDOC_NULL };
+
+static const struct jdoc *field(const struct jdoc *v, const char *name)
+{
+    const struct jdoc *found = jdoc_get(v, name);
+    return found ? found : &null_value;
+}
+
+/* Checks the type of a JSON value. A missing value is an error, never an empty list: otherwise
+ * `import --follow` would delete the imported configs. */
+static bool expect(struct http_source *s, const struct jdoc *v, enum jdoc_type type)
+{
+    return !s->h->fault.why[0] &&
+           (v->type == type ||
+            collector_set_error(s->h, SPAN("the source"),
+                                "its answer has another form; is the URL right?"));
+}
+
+static const char *text_of(struct http_source *s, const struct jdoc *v)
+{
+    return expect(s, v, JDOC_STRING) ? arena_text(&s->h->arena, v->text) : "";
+}
+
+static const char *escaped(struct http_source *s, const char *text)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    path_add(&b, text ? text : "", "/");
+    return arena_take_text(&s->h->arena, &b);
+}
+
+/* Sends a request and parses the response. Returns JSON null for an empty response or a failure. */
+static const struct jdoc *request(struct http_source *s, const char *path, const char *form)
+{
+    struct import_collector *h = s->h;
+    size_t len = strlen(h->address);
+    struct jdoc *doc = NULL;
+    struct jdoc_fault fault;
+    struct buf body;
+    struct fetch f = { .url =
+                           arena_format(&h->arena, "%.*s%s",
+                                        (int)len - (h->address[len - 1] == '/'), h->address, path),
+                       .form = form,
+                       .headers = { s->header },
+                       .n_headers = s->header != NULL,
+                       .ca_file = h->o->source_cacert,
+                       .plain_anywhere = true,
+                       .timeout_ms = IMPORT_TIMEOUT_S * 1000L,
+                       .bytes_max = JDOC_LARGE_BYTES_MAX,
+                       .body = &body };
+    s->status = 0;
+    if (s->header && strpbrk(s->header, "\r\n"))
+        collector_set_error(h, SPAN("the token"), "it has a line break");
+    if (h->fault.why[0])
+        return &null_value;
+    buf_open(&body, &cli_heap);
+    if (fetch_do(&f) != ERR_OK)
+        sink_set_error(&h->fault, false, "%s", f.why);
+    else if ((s->status = f.status) != 200)
+        sink_set_error(&h->fault, f.status < 500, "%.*s: HTTP %d%s", (int)strcspn(path, "?"), path,
+                       f.status,
+                       f.status == 401 || f.status == 403 ? "; check the credentials" : "");
+    else if (body.len && jdoc_read_large(arena_copy(&h->arena, buf_all(&body)), &h->arena, &doc,
+                                         &fault) != ERR_OK)
+        collector_set_error(h, SPAN("the source"), "its answer is not JSON, or is too large");
+    buf_close(&body);
+    return doc && !h->fault.why[0] ? doc : &null_value;
+}
+
+#define GET(s, ...) request(s, arena_format(&(s)->h->arena, __VA_ARGS__), NULL)
+
+/* True if the last request returned 404 or 410. In that case the recorded error is cleared. */
+static bool was_missing(struct http_source *s)
+{
+    bool missing = s->status == 404 || s->status == 410;
+    if (missing)
+        s->h->fault.why[0] = 0;
+    return missing;
+}
+
+/* ---- Consul ---- */
+
+void import_read_consul(struct import_collector *h)
+{
+    struct http_source s = { h, arena_format(&h->arena, "X-Consul-Token: %s", h->password), 0 };
+    const struct jdoc *all =
+        GET(&s, "/v1/kv/%s?recurse&consistent", escaped(&s, h->o->source_prefix));
+    struct buf value;
+    if (was_missing(&s))
+        return;
+    buf_open(&value, &cli_heap);
+    for (uint32_t i = 0; expect(&s, all, JDOC_ARRAY) && i < all->n; i++) {
+        struct span key = span_text(text_of(&s, field(&all->items[i], "Key")));
+        const struct jdoc *base64 = field(&all->items[i], "Value");
+        const struct jdoc *session = field(&all->items[i], "Session");
+        buf_reset(&value);
+        if (session->type == JDOC_STRING && session->text.len)
+            collector_print_note(h, key, "is left out, because it is a lock");
+        else if (base64->type == JDOC_STRING && !base64_decode_any(base64->text, &value))
+            collector_set_error(h, key, "its value is not base64");
+        /* Skips Consul's folder entries. */
+        else if (value.len || (key.len && key.data[key.len - 1] != '/'))
+            collector_add_text(h, SPAN_NONE, key, buf_all(&value));
+    }
+    buf_close(&value);
+}
+
+/* ---- Apollo ---- */
+
+struct apollo_cluster {
+    const char *app, *env, *cluster;
+    struct span environment; /* the confman environment to import into */
+};
+
+static const char *namespaces_path(struct http_source *s, const struct apollo_cluster *p,
+                                   const char *cluster)
+{
+    return arena_format(&s->h->arena, "/openapi/v1/envs/%s/apps/%s/clusters/%s/namespaces",
+                        escaped(s, p->env), escaped(s, p->app), escaped(s, cluster));
+}
+
+/* Imports what Apollo's clients get: the latest release, without unpublished edits. A cluster that
+ * has no release uses the release of the default cluster. */
+static void import_namespace(struct http_source *s, const struct apollo_cluster *p,
+                             const struct jdoc *about)
+{
+    struct import_collector *h = s->h;
+    const char *name = text_of(s, field(about, "namespaceName"));
+    bool is_file = strcmp(text_of(s, field(about, "format")), "properties") != 0;
+    const char *clusters[] = { p->cluster, "default" };
+    const struct jdoc *release = &null_value;
+    for (size_t i = strcmp(p->cluster, "default") == 0; i < 2 && release->type == JDOC_NULL; i++)
+        release =
+            GET(s, "%s/%s/releases/latest", namespaces_path(s, p, clusters[i]), escaped(s, name));
+    if (release->type == JDOC_NULL)
+        return;
+    const struct jdoc *values = field(release, "configurations");
+    const char *base =
+        strcmp(name, "application") == 0 ? p->app : arena_format(&h->arena, "%s/%s", p->app, name);
+    for (uint32_t i = 0; expect(s, values, JDOC_OBJECT) && i < values->n; i++) {
+        const char *key = arena_text(&h->arena, values->items[i].name);
+        collector_add_jdoc(h, p->environment,
+                           span_text(is_file ? base : arena_format(&h->arena, "%s/%s", base, key)),
+                           &values->items[i]);
+    }
+}
+
+static void import_cluster(struct http_source *s, struct apollo_cluster *p)
+{
+    const char *chosen = s->h->o->environment;
+    char *environment = arena_format(&s->h->arena, "%s.%s", p->env, p->cluster);
+    if (strcmp(p->cluster, "default") == 0)
+        environment[strlen(p->env)] = 0;
+    for (char *at = environment; *at; at++)
+        *at = (char)tolower((unsigned char)*at);
+    if (chosen && strcmp(chosen, environment) != 0)
+        return;
+    p->environment = span_text(environment);
+    const struct jdoc *all = request(s, namespaces_path(s, p, p->cluster), NULL);
+    for (uint32_t i = 0; expect(s, all, JDOC_ARRAY) && i < all->n; i++)
+        import_namespace(s, p, &all->items[i]);
+}
+
+static void import_app(struct http_source *s, const char *app)
+{
+    struct span own = arena_format_span(&s->h->arena, "%s/", app);
+    struct span prefix = span_text(s->h->o->source_prefix ? s->h->o->source_prefix : "");
+    if (!span_starts(own, prefix) && !span_starts(prefix, own))
+        return;
+    const struct jdoc *envs = GET(s, "/openapi/v1/apps/%s/envclusters", escaped(s, app));
+    for (uint32_t i = 0; expect(s, envs, JDOC_ARRAY) && i < envs->n; i++) {
+        const struct jdoc *clusters = field(&envs->items[i], "clusters");
+        struct apollo_cluster p = { .app = app, .env = text_of(s, field(&envs->items[i], "env")) };
+        for (uint32_t k = 0; expect(s, clusters, JDOC_ARRAY) && k < clusters->n; k++) {
+            p.cluster = text_of(s, &clusters->items[k]);
+            import_cluster(s, &p);
+        }
+    }
+}
+
+void import_read_apollo(struct import_collector *h)
+{
+    const char *scheme = span_starts(span_text(h->password), SPAN("apollo_pat_")) ? "Bearer " : "";
+    struct http_source s = { h, arena_format(&h->arena, "Authorization: %s%s", scheme, h->password),
+                             0 };
+    const struct jdoc *apps = request(&s, "/openapi/v1/apps", NULL);
+    for (uint32_t i = 0; expect(&s, apps, JDOC_ARRAY) && i < apps->n; i++)
+        import_app(&s, text_of(&s, field(&apps->items[i], "appId")));
+}
+
+/* ---- Nacos ---- */
+
+static void nacos_log_in(struct http_source *s)
+{
+    struct import_collector *h = s->h;
+    const char *form = arena_format(&h->arena, "username=%s&password=%s", escaped(s, h->user),
+                                    escaped(s, h->password));
+    const struct jdoc *answer = request(s, "/v1/auth/users/login", form);
+    if (was_missing(s))
+        answer = request(s, "/v3/auth/user/login", form);
+    s->header = arena_format(&h->arena, "Authorization: Bearer %s",
+                             text_of(s, field(answer, "accessToken")));
+}
+
+static const struct jdoc *nacos_page(struct http_source *s, const char *tenant, int page, bool *v3)
+{
+    if (!*v3) {
+        const struct jdoc *answer =
+            GET(s, "/v1/cs/configs?search=accurate&dataId=&group=&tenant=%s&pageNo=%d&pageSize=%d",
+                tenant, page, NACOS_PAGE);
+        *v3 = was_missing(s);
+        if (!*v3)
+            return answer;
+    }
+    return field(GET(s,
+                     "/v3/admin/cs/config/list?dataId=&groupName=&namespaceId=%s&pageNo=%d"
+                     "&pageSize=%d",
+                     tenant, page, NACOS_PAGE),
+                 "data");
+}
+
+/* Imports one config and returns its name. Nacos encrypts the content of a data id that starts with
+ * "cipher-". */
+static const char *nacos_import_config(struct http_source *s, const char *tenant,
+                                       const struct jdoc *item, bool v3)
+{
+    const char *id = text_of(s, field(item, "dataId"));
+    const char *group = text_of(s, field(item, v3 ? "groupName" : "group"));
+    const char *name = arena_format(&s->h->arena, "%s/%s", group, id);
+    if (span_starts(span_text(id), SPAN("cipher-"))) {
+        collector_add_secret(s->h, SPAN_NONE, span_text(name));
+        return name;
+    }
+    if (v3)
+        item = field(GET(s, "/v3/admin/cs/config?dataId=%s&groupName=%s&namespaceId=%s",
+                         escaped(s, id), escaped(s, group), tenant),
+                     "data");
+    if (expect(s, field(item, "content"), JDOC_STRING))
+        collector_add_jdoc(s->h, SPAN_NONE, span_text(name), field(item, "content"));
+    return name;
+}
+
+/* Pages shift if Nacos is written to during the read, so the distinct names received are counted
+ * and compared with the total. */
+void import_read_nacos(struct import_collector *h)
+{
+    struct http_source s = { .h = h };
+    const char *tenant = escaped(&s, h->o->name_space);
+    json_t *names = json_object();
+    int64_t total = 1, now;
+    bool v3 = false;
+    tenant = strcmp(tenant, "public") == 0 ? "" : tenant;
+    if (h->user[0])
+        nacos_log_in(&s);
+    for (int i = 0; (int64_t)i * NACOS_PAGE < total && total <= NACOS_CONFIGS_MAX; i++) {
+        const struct jdoc *page = nacos_page(&s, tenant, i + 1, &v3);
+        const struct jdoc *items = field(page, "pageItems"), *count = field(page, "totalCount");
+        if (!expect(&s, count, JDOC_NUMBER) || !number_read(count->text, &now) ||
+            (i && now != total))
+            break;
+        total = now;
+        for (uint32_t k = 0; expect(&s, items, JDOC_ARRAY) && k < items->n; k++)
+            json_object_set_new(names, nacos_import_config(&s, tenant, &items->items[k], v3),
+                                json_true());
+    }
+    if (total > NACOS_CONFIGS_MAX)
+        collector_set_error(h, SPAN("the source"), "it has more than 500,000 configs");
+    if (!h->fault.why[0] && (int64_t)json_object_size(names) != total)
+        sink_set_error(&h->fault, false, "the list changed while it was read; try again");
+    json_decref(names);
+}

@@ -1,0 +1,55 @@
+/* import_int: the interface between `confman import KIND SOURCE` and its per-system readers. */
+#pragma once
+#include "agent/sink/sink.h"
+
+enum { IMPORT_TIMEOUT_S = 60, IMPORT_BYTES_MAX = 256 << 20 };
+
+/* Collects everything that one pass over a source reads. */
+struct import_collector {
+    const struct options *o;
+    const char *address; /* the SOURCE argument, verbatim */
+    struct sink_url url;
+    const char *user, *password; /* "" if not given */
+    /* arena is reset for each pass over the source, scratch for each value. */
+    struct arena arena, scratch;
+    /* The collected data, grouped by the key "json/ENVIRONMENT" or "flags/ENVIRONMENT". Each group
+     * (a "unit") becomes one import request, and maps names to strings that contain JSON. */
+    json_t *units;
+    size_t bytes;
+    /* Suppresses notes on stderr, because an earlier pass over the source has printed them. */
+    bool quiet;
+    struct sink_fault fault; /* once an error is recorded, no more values are added */
+};
+
+/* Each collector_add_* function adds one config. If environment is SPAN_NONE, the source has no
+ * environments and --environment names the target; otherwise --environment is a filter. "${" in
+ * text is escaped, because it is the application's placeholder and not a confman reference. */
+void collector_add_text(struct import_collector *h, struct span environment, struct span name,
+                        struct span value);
+void collector_add_json(struct import_collector *h, struct span environment, struct span name,
+                        struct span json);
+void collector_add_jdoc(struct import_collector *h, struct span environment, struct span name,
+                        const struct jdoc *value);
+void collector_add_bytes(struct import_collector *h, struct span environment, struct span name,
+                         struct span base64);
+/* Stands in for a value that is encrypted at the source: adds a config that refers to a confman
+ * secret, which the user must write separately. */
+void collector_add_secret(struct import_collector *h, struct span environment, struct span name);
+void collector_add_flag(struct import_collector *h, struct span environment, struct span name,
+                        struct span json);
+/* Prints a note about the named config to stderr, but only during the first pass over the
+ * source. */
+void collector_print_note(struct import_collector *h, struct span name, const char *text);
+/* Records the error; returns false. */
+bool collector_set_error(struct import_collector *h, struct span name, const char *why);
+/* Encodes one environment's collected values as a JSON object. */
+void collector_encode_values(json_t *values, struct buf *out);
+
+/* One reader for each kind of source system. A reader that cannot read the whole source records the
+ * reason in h->fault. */
+void import_read_postgres(struct import_collector *h);
+void import_read_redis(struct import_collector *h);
+void import_read_consul(struct import_collector *h);
+void import_read_apollo(struct import_collector *h);
+void import_read_nacos(struct import_collector *h);
+void import_read_spring(struct import_collector *h);

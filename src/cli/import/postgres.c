@@ -1,0 +1,70 @@
+/* Import reader for PostgreSQL. It reads the tables described in docs/configs/sinks.md, or the rows
+ * of a user's query, in one snapshot. */
+#include "cli/import/import_int.h"
+#include "wire/http/http.h"
+
+static const char newest_configs[] =
+    "SELECT DISTINCT ON (key, environment) key, value, environment, value_type "
+    "FROM configurations ORDER BY key, environment, version DESC";
+
+/* The column "definition" is read through to_json, because the table may not have it. */
+static const char newest_flags[] =
+    "SELECT DISTINCT ON (flag_name, environment) flag_name, "
+    "coalesce((to_json(f) ->> 'definition')::json, json_strip_nulls(json_build_object("
+    "  'enabled', enabled IS TRUE, 'percentage', percentage, "
+    "  'target_users', nullif(target_users, '{}')))), environment "
+    "FROM feature_flags f ORDER BY flag_name, environment, version DESC";
+
+static void on_config_row(void *context, const struct span *columns, size_t n)
+{
+    struct import_collector *h = context;
+    if (n < 2 || n > 4) {
+        collector_set_error(h, SPAN("--source-query"),
+                            "it must give key, value[, environment[, type]]");
+        return;
+    }
+    struct span name = columns[0], value = columns[1];
+    struct span environment = n > 2 ? columns[2] : SPAN_NONE, type = n > 3 ? columns[3] : SPAN_NONE;
+    if (!value.data)
+        collector_add_json(h, environment, name, SPAN("null"));
+    else if (!type.len || http_is_word(type, "string"))
+        collector_add_text(h, environment, name, value);
+    else if (http_is_word(type, "bytes"))
+        collector_add_bytes(h, environment, name, value);
+    else if (http_is_word(type, "json") || http_is_word(type, "number") ||
+             http_is_word(type, "boolean"))
+        collector_add_json(h, environment, name, value);
+    else
+        collector_set_error(h, name, "its type is none of string, number, boolean, json and bytes");
+}
+
+static void on_flag_row(void *context, const struct span *columns, size_t n)
+{
+    (void)n;
+    collector_add_flag(context, columns[2], columns[0], columns[1]);
+}
+
+void import_read_postgres(struct import_collector *h)
+{
+    const struct options *o = h->o;
+    const struct postgres_options options = { h->address, h->password, IMPORT_TIMEOUT_S, false };
+    struct postgres *p = postgres_open(&options, &cli_heap, &h->fault);
+    struct postgres_query begin = { .sql =
+                                        "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; "
+                                        "SELECT WHERE to_regclass('feature_flags') IS NOT NULL" };
+    struct postgres_query q = { .sql = o->source_query ? o->source_query : newest_configs,
+                                .row = on_config_row,
+                                .context = h };
+    if (!p)
+        return;
+    if (postgres_run_query(p, &begin) && postgres_run_query(p, &q) && begin.rows &&
+        !o->source_query) {
+        q = (struct postgres_query){ .sql = newest_flags, .row = on_flag_row, .context = h };
+        if (o->source_prefix || o->below)
+            collector_print_note(h, SPAN("feature_flags"),
+                                 "is left out, because flags have no prefix");
+        else
+            (void)postgres_run_query(p, &q);
+    }
+    postgres_close(p);
+}

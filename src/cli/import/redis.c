@@ -1,0 +1,95 @@
+/* Import reader for Redis. It reads strings and hashes or, with --format cache, the keys described
+ * in docs/configs/sinks.md. */
+#include "base/vec.h"
+#include "cli/import/import_int.h"
+
+struct scan {
+    struct import_collector *h;
+    struct redis *redis;
+    VEC(struct span) others; /* keys whose values are not strings */
+};
+
+static void on_plain_key(void *context, struct span key, struct span value)
+{
+    struct scan *s = context;
+    if (value.data)
+        collector_add_text(s->h, SPAN_NONE, key, value);
+    else
+        VEC_PUSH(&s->others, &cli_heap, arena_copy(&s->h->arena, key));
+}
+
+static void on_cache_key(void *context, struct span key, struct span text)
+{
+    struct import_collector *h = context;
+    struct feed_change c;
+    struct jdoc *doc;
+    struct jdoc_fault fault;
+    const struct jdoc *value = NULL, *type = NULL;
+    if (!text.data || !sink_redis_key_read(key, &h->arena, &c))
+        return;
+    if (jdoc_read(text, &h->scratch, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT) {
+        value = jdoc_member(doc, SPAN("value"));
+        type = jdoc_member(doc, SPAN("type"));
+    }
+    if (!value)
+        collector_set_error(h, key, "it is not a JSON object with the member \"value\"");
+    else if (type && type->type == JDOC_STRING && span_is(type->text, "bytes") &&
+             value->type == JDOC_STRING)
+        collector_add_bytes(h, c.environment, c.key, value->text);
+    else
+        collector_add_jdoc(h, c.environment, c.key, value);
+}
+
+/* Imports each field of a hash as the config KEY/FIELD. A key deleted since the scan has no
+ * fields. */
+static bool import_hash(struct scan *s, struct span key)
+{
+    struct import_collector *h = s->h;
+    struct resp_item head = { 0 }, item;
+    struct buf name;
+    RESP_COMMAND(redis_get_send_buffer(s->redis), SPAN("HGETALL"), key);
+    bool good = redis_read_item(s->redis, &head);
+    if (head.type == RESP_ERROR && span_starts(head.text, SPAN("WRONGTYPE"))) {
+        h->fault.why[0] = 0;
+        return collector_set_error(h, key,
+                                   "only strings and hashes are imported; see --source-prefix");
+    }
+    buf_open(&name, &cli_heap);
+    buf_span(&name, key);
+    buf_u8(&name, '/');
+    for (int64_t i = 0; good && i < head.n && (good = redis_read_item(s->redis, &item)); i++) {
+        if (i % 2) {
+            collector_add_text(h, SPAN_NONE, buf_all(&name), item.text);
+            name.len = key.len + 1;
+        } else {
+            buf_span(&name, item.text);
+        }
+    }
+    buf_close(&name);
+    return good;
+}
+
+void import_read_redis(struct import_collector *h)
+{
+    const struct options *o = h->o;
+    struct scan s = { .h = h };
+    if (o->format && strcmp(o->format, "cache") != 0)
+        collector_set_error(h, SPAN("--format"), "the only one for Redis is cache");
+    else
+        s.redis = redis_open_url(&h->url, h->password, o->source_cacert, IMPORT_TIMEOUT_S,
+                                 &cli_heap, &h->fault);
+    if (!s.redis)
+        return;
+    h->fault.why[0] = 0; /* clears the error from a host that was tried earlier */
+    if (redis_is_cluster(s.redis))
+        collector_set_error(h, SPAN("the source"), "importing from Redis Cluster is not supported");
+    else if (o->format)
+        (void)redis_scan(s.redis, SPAN("config:"), on_cache_key, h);
+    else
+        (void)redis_scan(s.redis, span_text(o->source_prefix ? o->source_prefix : ""), on_plain_key,
+                         &s);
+    for (size_t i = 0; i < s.others.n && !h->fault.why[0]; i++)
+        (void)import_hash(&s, s.others.items[i]);
+    VEC_CLOSE(&s.others, &cli_heap);
+    redis_close(s.redis);
+}

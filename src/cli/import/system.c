@@ -1,0 +1,386 @@
+/* `confman import KIND SOURCE`: imports configs from another system, once or continuously until
+ * cut-over.
+ *
+ * The whole source is read, and each environment becomes one /v1/import request (a "unit"), which
+ * writes only the differences. All requests pass a dry run before the first real one is sent.
+ * --follow repeats this, and also applies deletions. A marker key on the server records which
+ * environments the import has taken over. */
+#include <signal.h>
+#include <unistd.h>
+#include "base/crc.h"
+#include "base/format.h"
+#include "cli/import/import_int.h"
+#include "io/fetch/fetch.h"
+
+enum { PAUSE_MIN_MS = 1000, PAUSE_FACTOR = 4, CATCH_UP_PASSES_MAX = 10 };
+enum { DRY = 1, REPLACE = 2, SHOW = 4 };
+
+static const struct kind {
+    /* `options` lists the command-line options that only this kind of source accepts. */
+    const char *name, *scheme, *example, *options;
+    void (*read)(struct import_collector *h);
+} kinds[] = {
+    { "postgres", "postgres", "postgres://USER@HOST/DATABASE",
+      "--source-query --source-password-file", import_read_postgres },
+    { "redis", "redis", "redis://HOST:PORT", "--format --source-cacert --source-password-file",
+      import_read_redis },
+    { "consul", "http", "http://HOST:8500", "--source-cacert --source-token --source-password-file",
+      import_read_consul },
+    { "apollo", "http", "http://PORTAL:8070",
+      "--source-cacert --source-token --source-password-file", import_read_apollo },
+    { "nacos", "http", "http://HOST:8848/nacos",
+      "--source-cacert --source-user --source-password-file --source-namespace",
+      import_read_nacos },
+    { "spring", NULL, NULL, "--source-profiles", import_read_spring },
+};
+
+struct import_state {
+    const struct options *o;
+    const struct kind *kind;
+    struct import_collector h;
+    const char *below, *mark, *reason;
+    bool mirrors;
+    /* The sets of configs or flags ("FORMAT/ENVIRONMENT") that this import keeps identical to the
+     * source, as recorded in its marker key on the server. */
+    json_t *owned;
+    /* The data of the last successful pass, by format and environment; NULL if there is none. */
+    json_t *written;
+};
+
+/* ---- the marker key, which records the environments that this import mirrors ---- */
+
+static int read_marker(struct import_state *m)
+{
+    char why[JSONR_WHY_MAX];
+    struct pb_range_response r;
+    struct buf request;
+    struct span answer;
+    buf_open(&request, &cli_heap);
+    pb_range_request_encode(&(struct pb_range_request){ .key = span_text(m->mark) }, &request);
+    int status = grpc_once(m->o, "/etcdserverpb.KV/Range", &request, &m->h.arena, &answer);
+    buf_close(&request);
+    if (status != EXIT_DONE)
+        return status;
+    bool good = pb_range_response_decode(answer, &m->h.arena, &r) == ERR_OK &&
+                jsonr_read(r.n_kvs ? r.kvs[0].value : SPAN("{}"), &m->owned, why) == ERR_OK &&
+                json_is_object(m->owned);
+    for (void *at = json_object_iter(m->owned); at; at = json_object_iter_next(m->owned, at))
+        good = good && strchr(json_object_iter_key(at), '/');
+    return good ? EXIT_DONE : cli_complain(EXIT_REFUSED, "%s is not an import's mark", m->mark);
+}
+
+static int write_marker(struct import_state *m, const char *id)
+{
+    struct buf value, request;
+    struct span answer;
+    buf_open(&value, &cli_heap);
+    buf_open(&request, &cli_heap);
+    json_object_set_new(m->owned, id, json_true());
+    jsonr_write(m->owned, &value);
+    pb_put_request_encode(
+        &(struct pb_put_request){ .key = span_text(m->mark), .value = buf_all(&value) }, &request);
+    int status = grpc_once(m->o, "/etcdserverpb.KV/Put", &request, &m->h.arena, &answer);
+    if (status != EXIT_DONE)
+        json_object_del(m->owned, id);
+    buf_close(&value);
+    buf_close(&request);
+    return status;
+}
+
+/* ---- importing the configs or flags of one environment ---- */
+
+static const char *environment_of(const char *id)
+{
+    return strchr(id, '/') + 1;
+}
+
+static bool has_flags(const char *id)
+{
+    return span_starts(span_text(id), SPAN("flags/"));
+}
+
+/* Sends one environment's configs or flags to /v1/import. Adds the number of changes to *changed,
+ * unless the SHOW bit in `how` asks to print them instead. */
+static int send_unit(struct import_state *m, const char *id, unsigned how, int64_t *changed)
+{
+    struct buf path, body;
+    json_t *answer = NULL;
+    bool flags = has_flags(id);
+    buf_open(&path, &cli_heap);
+    buf_open(&body, &cli_heap);
+    buf_text(&path, flags ? "/v1/import?format=flags" : "/v1/import?format=json");
+    path_query(&path, "environment", environment_of(id));
+    path_query(&path, "prefix", flags ? NULL : m->below);
+    path_query(&path, "change_log", m->reason);
+    path_query(&path, "replace", how & REPLACE ? "true" : NULL);
+    path_query(&path, "dry_run", how & DRY ? "true" : NULL);
+    path_query(&path, "confirm", m->o->confirm ? "true" : NULL);
+    path_query(&path, "force", m->o->force ? "true" : NULL);
+    buf_text(&body, flags ? "{\"flags\":" : "");
+    collector_encode_values(json_object_get(m->h.units, id), &body);
+    buf_text(&body, flags ? "}" : "");
+    int status = how & SHOW ? change_many(m->o, &path, buf_all(&body))
+                            : change_request(m->o, &path, buf_all(&body), false, &answer);
+    *changed += jsonr_get_integer(answer, "changed");
+    json_decref(answer);
+    buf_close(&path);
+    buf_close(&body);
+    fflush(stdout);
+    return status;
+}
+
+static unsigned replace_mode(const struct import_state *m)
+{
+    return m->mirrors || m->o->replace ? REPLACE : 0;
+}
+
+static int dry_run_unit(struct import_state *m, const char *id, int64_t *changed)
+{
+    int64_t all = 0, puts = 0;
+    bool guarded = m->mirrors && !m->o->overwrite && !json_object_get(m->owned, id);
+    int status = send_unit(m, id, DRY | replace_mode(m), &all);
+    *changed += all;
+    if (status == EXIT_REFUSED)
+        cli_complain(status, "that is about the environment %s",
+                     terminal_escape(environment_of(id)));
+    if (status != EXIT_DONE || !guarded || !all)
+        return status;
+    status = send_unit(m, id, DRY, &puts);
+    if (status != EXIT_DONE || all <= puts)
+        return status;
+    return cli_complain(EXIT_REFUSED,
+                        "%s has %lld %s that the source does not have; --overwrite deletes them, "
+                        "and --below imports beside them",
+                        environment_of(id), (long long)(all - puts),
+                        has_flags(id) ? "flags" : "configs");
+}
+
+/* Makes "default" the parent of an environment, because a Spring profile adds to the properties
+ * that have no profile. */
+static int set_default_parent(struct import_state *m, const char *environment)
+{
+    struct options quiet = *m->o, plain = *m->o;
+    struct buf path;
+    json_t *record, *answer = NULL;
+    quiet.quiet = true;
+    plain.now = false;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/environments/");
+    path_add(&path, environment, "");
+    int status = door_read(&quiet, "GET", &path, SPAN_NONE, &record);
+    const char *parent = json_string_value(json_object_get(record, "parent"));
+    if (status == EXIT_DONE || jsonr_get_integer(record, "status") == 404) {
+        status = EXIT_DONE;
+        if (!parent && !m->o->dry_run)
+            status = door_read(&plain, "PUT", &path, SPAN("{\"parent\":\"default\"}"), &answer);
+        if (!parent || strcmp(parent, "default") != 0)
+            collector_print_note(&m->h, span_text(environment),
+                                 parent
+                                     ? "keeps its parent; make sure that it inherits from default"
+                                     : "inherits from default, as a profile does");
+    } else {
+        cli_complain(status, "the parent of the environment %s cannot be read", environment);
+    }
+    json_decref(record);
+    json_decref(answer);
+    buf_close(&path);
+    return status;
+}
+
+static int import_unit(struct import_state *m, const char *id, int64_t *changed)
+{
+    const char *environment = environment_of(id);
+    int status = EXIT_DONE;
+    if (m->mirrors && !m->o->dry_run && !json_object_get(m->owned, id))
+        status = write_marker(m, id);
+    if (status == EXIT_DONE && m->kind->read == import_read_spring &&
+        strcmp(environment, "default") != 0)
+        status = set_default_parent(m, environment);
+    if (status != EXIT_DONE)
+        return status;
+    if (!m->o->json)
+        printf("%s of %s:\n", has_flags(id) ? "flags" : "configs", terminal_escape(environment));
+    return send_unit(m, id, SHOW | replace_mode(m) | (m->o->dry_run ? DRY : 0), changed);
+}
+
+/* ---- importing all environments ---- */
+
+/* Calls act for each environment's set of configs or flags. With --follow, sets that have not
+ * changed at the source are skipped. */
+static int each_unit(struct import_state *m,
+                     int (*act)(struct import_state *, const char *, int64_t *), int64_t *changed)
+{
+    const char *id;
+    json_t *unit;
+    int status = EXIT_DONE;
+    json_object_foreach(m->h.units, id, unit)
+    {
+        if (status == EXIT_DONE && !json_equal(unit, json_object_get(m->written, id)))
+            status = act(m, id, changed);
+    }
+    return status;
+}
+
+/* Reads the whole source. An empty source is an error: lost data or lost permissions are more
+ * likely than a deliberate deletion of everything. */
+static int read_source(struct import_state *m)
+{
+    struct import_collector *h = &m->h;
+    json_decref(h->units);
+    h->units = json_object();
+    h->bytes = 0;
+    h->fault.why[0] = 0;
+    arena_reset(&h->arena);
+    m->kind->read(h);
+    if (!json_object_size(h->units))
+        collector_set_error(h, SPAN("the source"), "it has nothing to import; nothing was changed");
+    if (h->fault.why[0])
+        return cli_complain(h->fault.refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import %s: %s",
+                            m->kind->name, terminal_escape(h->fault.why));
+    for (void *at = json_object_iter(m->owned); at; at = json_object_iter_next(m->owned, at))
+        if (!json_object_get(h->units, json_object_iter_key(at)))
+            json_object_set_new(h->units, json_object_iter_key(at), json_object());
+    return EXIT_DONE;
+}
+
+static int run_pass(struct import_state *m, int64_t *changed)
+{
+    *changed = 0;
+    int status = read_source(m);
+    if (status == EXIT_DONE && !m->o->dry_run)
+        status = each_unit(m, dry_run_unit, changed);
+    if (status == EXIT_DONE && (*changed || !m->h.quiet))
+        status = each_unit(m, import_unit, changed);
+    m->h.quiet = true;
+    json_decref(m->written);
+    m->written = status == EXIT_DONE && !m->o->until_caught_up ? json_incref(m->h.units) : NULL;
+    return status;
+}
+
+static void on_interrupt(int number)
+{
+    (void)number;
+    _exit(EXIT_DONE); /* the server finishes an import that it has accepted */
+}
+
+/* Runs the import. Once the first pass has succeeded, --follow reports failures and retries. */
+static int run(struct import_state *m)
+{
+    int64_t changed;
+    int status = run_pass(m, &changed);
+    if (status != EXIT_DONE || !m->mirrors || m->o->dry_run)
+        return status;
+    if (!m->o->until_caught_up) {
+        signal(SIGINT, on_interrupt);
+        signal(SIGTERM, on_interrupt);
+        fputs("following the source until interrupted\n", stderr);
+        for (int64_t pause_ms = 0;; pause_ms = PAUSE_FACTOR * (loop_lasting_ms() - pause_ms)) {
+            sleep((unsigned)((pause_ms + PAUSE_MIN_MS) / 1000));
+            pause_ms = loop_lasting_ms();
+            (void)run_pass(m, &changed);
+        }
+    }
+    for (int i = 0; i < CATCH_UP_PASSES_MAX && status == EXIT_DONE && changed; i++)
+        status = run_pass(m, &changed);
+    if (status == EXIT_DONE && changed)
+        return cli_complain(EXIT_REFUSED, "%lld values differed again; somebody is still writing",
+                            (long long)changed);
+    if (status == EXIT_DONE && !m->o->json)
+        puts("caught up: every value is the same");
+    return status;
+}
+
+/* ---- options ---- */
+
+static const char *unsupported_option(const struct options *o, const char *allowed)
+{
+    const struct {
+        const char *name;
+        bool given;
+    } all[] = { { "--source-query", o->source_query },
+                { "--source-namespace", o->name_space },
+                { "--source-profiles", o->tags },
+                { "--source-cacert", o->source_cacert },
+                { "--source-cert", o->source_cert || o->source_key },
+                { "--source-insecure-skip-tls-verify", o->source_insecure_skip_verify },
+                { "--source-user", o->source_user },
+                { "--source-password-file", o->source_password_file },
+                { "--source-token", o->source_token },
+                { "--format", o->format },
+                { "--nested", o->nested } };
+    for (size_t i = 0; i < sizeof(all) / sizeof(*all); i++)
+        if (all[i].given && !strstr(allowed, all[i].name))
+            return all[i].name;
+    return NULL;
+}
+
+static int read_credentials(struct import_collector *h, struct arena *arena)
+{
+    const struct options *o = h->o;
+    char *password = arena_text(arena, span_text(o->source_user ? o->source_user : ""));
+    struct buf b;
+    h->user = strsep(&password, ":");
+    h->password = password ? password : o->source_token ? o->source_token : "";
+    if (!o->source_password_file && (!h->user[0] || password))
+        return EXIT_DONE;
+    buf_open(&b, &cli_heap);
+    int status = credentials_password(o->source_password_file, "the source's password", false, &b);
+    h->password = arena_take_text(arena, &b);
+    return status;
+}
+
+static int prepare(struct import_state *m, struct arena *arena)
+{
+    const struct options *o = m->o;
+    for (size_t i = 0; i < sizeof(kinds) / sizeof(*kinds); i++)
+        if (strcmp(kinds[i].name, o->args[0]) == 0 && o->n_args == 2)
+            m->kind = &kinds[i];
+    if (!m->kind)
+        return cli_complain(EXIT_USAGE,
+                            "import: wants one FILE; or, for --follow and its like, postgres, "
+                            "redis, consul, apollo, nacos or spring, and where that is");
+    const char *scheme = m->kind->scheme, *foreign = unsupported_option(o, m->kind->options);
+    if (foreign)
+        return cli_complain(EXIT_USAGE, "import %s does not take %s", m->kind->name, foreign);
+    if (scheme && (!sink_url_read(o->args[1], arena, &m->h.url) ||
+                   strncmp(m->h.url.scheme, scheme, strlen(scheme)) != 0))
+        return cli_complain(EXIT_USAGE, "import %s: wants a URL such as %s", m->kind->name,
+                            m->kind->example);
+    const char *shown = scheme ? sink_url_format_redacted(&m->h.url, arena) : o->args[1];
+    m->below = o->below ? o->below : o->source_prefix;
+    const char *const scope[] = { shown,         m->below,        o->environment, o->source_prefix,
+                                  o->name_space, o->source_query, o->tags };
+    uint32_t sum = 0;
+    for (size_t i = 0; i < sizeof(scope) / sizeof(*scope); i++)
+        sum = scope[i] ? crc32c(sum, scope[i], strlen(scope[i]) + 1) : crc32c(sum, "", 1);
+    m->mark = arena_format(arena, "confman/mirror-%s/%08x", m->kind->name, sum);
+    m->reason = o->change_log ? o->change_log : arena_format(arena, "import %s", m->kind->name);
+    m->mirrors = o->follow || o->until_caught_up;
+    return read_credentials(&m->h, arena);
+}
+
+bool import_is_system(const struct options *o)
+{
+    return o->n_args == 2 || o->follow || o->until_caught_up || o->overwrite || o->source_prefix ||
+           o->source_query || o->name_space || o->tags;
+}
+
+int import_system(const struct options *o, struct arena *arena)
+{
+    struct import_state m = { .o = o, .h = { .o = o, .address = o->args[1] } };
+    int status = prepare(&m, arena);
+    if (status != EXIT_DONE)
+        return status;
+    fetch_prepare();
+    arena_open(&m.h.arena, &cli_heap);
+    arena_open(&m.h.scratch, &cli_heap);
+    status = m.mirrors ? read_marker(&m) : EXIT_DONE;
+    if (status == EXIT_DONE)
+        status = run(&m);
+    json_decref(m.owned);
+    json_decref(m.written);
+    json_decref(m.h.units);
+    arena_close(&m.h.arena);
+    arena_close(&m.h.scratch);
+    return status;
+}

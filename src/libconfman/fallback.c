@@ -1,0 +1,65 @@
+/* Fallback endpoints. The endpoints after a semicolon in the list are used only while all preferred
+ * endpoints, those before it, are down. Meanwhile a second connection, the scout, probes the
+ * preferred endpoints to detect when one is ready again. */
+#include "libconfman/confman_int.h"
+
+bool fallback_allows(const struct confman *c, int endpoint)
+{
+    for (int i = 0; i < c->n_preferred && endpoint >= c->n_preferred; i++)
+        if (!c->endpoints[i].down)
+            return false;
+    return true;
+}
+
+/* True if the client can switch back to a preferred endpoint now. Leases and locks are bound to
+ * their region, and a write in flight would lose its response. */
+static bool can_switch_back(const struct confman *c)
+{
+    for (const struct rpc *call = c->flying; call; call = call->next)
+        if (call->writes)
+            return false;
+    return !c->tenures;
+}
+
+static void on_probe_done(struct confman *c, struct rpc *call)
+{
+    if (c->scout && call->error.code == CONFMAN_OK) {
+        c->endpoints[c->scout->endpoint].down = false;
+        c->endpoints[c->scout->endpoint].not_before_ms = 0;
+        c->next_endpoint = c->scout->endpoint;
+    }
+    if (c->scout)
+        c->scout->broken = true;
+    rpc_free(call);
+}
+
+static void send_ready_probe(struct confman *c)
+{
+    struct rpc *call = rpc_new("GET");
+    CHECK(call != NULL);
+    buf_text(&call->path, "/health/ready");
+    call->on_done = on_probe_done;
+    c->scout->probed_ms = client_now(c);
+    if (!channel_send(c->scout, call)) {
+        rpc_free(call);
+        return;
+    }
+    call->next = c->flying;
+    c->flying = call;
+}
+
+void fallback_turn(struct confman *c)
+{
+    bool away = c->home && c->home->endpoint >= c->n_preferred;
+    if (away && !fallback_allows(c, c->home->endpoint)) {
+        c->home->broken = c->home->broken || can_switch_back(c);
+    } else if (away && !c->scout && client_now(c) >= c->scout_ms) {
+        c->scouted = (c->scouted + 1) % c->n_preferred;
+        c->scout_ms = client_now(c) + PROBE_MS;
+        c->scout = channel_open(c, c->scouted, c->endpoints[c->scouted].address);
+    }
+    if (c->scout && client_now(c) >= c->scout_ms)
+        c->scout->broken = true;
+    else if (c->scout && c->scout->state == CHANNEL_READY && !c->scout->probed_ms)
+        send_ready_probe(c);
+}

@@ -1,0 +1,72 @@
+/* Builds the X-Confman-Client header, whose labels let the server decide in which wave of a rollout
+ * this client gets a change. It is sent with every request. */
+#include <stdlib.h>
+#include "libconfman/confman_int.h"
+#include "wire/protobuf/protobuf.h"
+
+static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./~";
+
+static bool add_label(struct buf *header, struct span name, struct span value)
+{
+    char text[NAME_MAX_BYTES + 1] = "";
+    if (!name.len || name.len > NAME_MAX_BYTES || value.len > NAME_MAX_BYTES ||
+        !utf8_valid(value) || strspn((const char *)name.data, plain) < name.len)
+        return false;
+    memcpy(text, value.data, value.len);
+    buf_format(header, "; %.*s=", SPAN_ARG(name));
+    path_escape(header, text);
+    return true;
+}
+
+/* Adds a list such as "zone=a,tier=canary". Newlines separate labels just as commas do. */
+static bool add_list(struct buf *header, const char *list)
+{
+    for (size_t len; list && *list; list += len + (list[len] != 0)) {
+        size_t equals = strcspn(list, "=,\r\n");
+        len = strcspn(list, ",\r\n");
+        if (!http_trim(span_of(list, len)).len)
+            continue;
+        if (equals == len || !add_label(header, http_trim(span_of(list, equals)),
+                                        http_trim(span_of(list + equals + 1, len - equals - 1))))
+            return false;
+    }
+    return true;
+}
+
+static bool fits(struct span header)
+{
+    size_t labels = 1;
+    for (size_t i = 0; i < header.len; i++)
+        labels += header.data[i] == ';';
+    return labels <= LABELS_MAX && header.len <= LABELS_BYTES_MAX;
+}
+
+/* Builds the header's labels; returns NULL or an error message. The order matters: if two labels
+ * have the same name, the server uses the first. */
+const char *labels_make(struct confman *c, const char *given, const char *host)
+{
+    path_escape(&c->labels, c->name[0] ? c->name : "program");
+    add_label(&c->labels, SPAN("instance"), span_text(c->instance));
+    if (!add_list(&c->labels, given))
+        return "labels must be NAME=VALUE,...; a name has letters, digits and ._~/-, a value at "
+               "most 128 bytes of UTF-8";
+    if (!add_list(&c->labels, secure_getenv("CONFMAN_LABELS")))
+        return "CONFMAN_LABELS must be NAME=VALUE,...; a name has letters, digits and ._~/-, a "
+               "value at most 128 bytes of UTF-8";
+    add_label(&c->labels, SPAN("host"), span_text(host));
+    return fits(buf_all(&c->labels)) ? NULL
+                                     : "there are more than 29 labels, or 2048 bytes of them";
+}
+
+bool labels_adopt(struct confman *c, struct span more)
+{
+    size_t before = c->labels.len;
+    for (size_t i = 0; i < more.len; i++)
+        if (more.data[i] < ' ' || more.data[i] > '~')
+            return false;
+    if (span_starts(more, SPAN("; ")))
+        buf_span(&c->labels, more);
+    if (!fits(buf_all(&c->labels)))
+        c->labels.len = before;
+    return c->labels.len > before;
+}

@@ -1,0 +1,139 @@
+/* service_int: the live copy of one service, from the server's messages to the load-balancing
+ * table. */
+#pragma once
+#include "base/map.h"
+#include "libconfman/confman_int.h"
+#include "core/balance/balance.h"
+#include "core/mesh/mesh.h"
+
+enum {
+    /* Threads are spread over this many counter sets; at most 64, to fit a bit mask. */
+    STRIPES = 64,
+    ADDRESS_BYTES = 60,
+    INSTANCES_MAX = 1 << 17, /* per service */
+    /* Interval between checks of whether a replaced load-balancing table can be freed. */
+    TARGET_GRACE_MS = 10,
+};
+
+/* The address of one instance, as the load balancer picks it. It lives as long as a load-balancing
+ * table or an unfinished call refers to it. */
+struct target {
+    /* Must be the first field, because the load balancer returns pointers to it. */
+    struct balance_target load;
+    const char *identity; /* expected TLS identity; NULL for plaintext */
+    int port;
+    char address[ADDRESS_BYTES];
+    struct target *next; /* link in the list of removed targets */
+};
+_Static_assert(offsetof(struct target, address) <= BALANCE_CACHE_LINE,
+               "a pick reads one cache line");
+_Static_assert(sizeof(struct target) % BALANCE_CACHE_LINE == 0, "as aligned_alloc demands");
+
+/* A service instance as reported by the server. Only the library's background thread uses it. */
+struct seat {
+    uint64_t key; /* hash of the ID */
+    struct span id, host, json;
+    int port;
+    uint32_t weight;
+    uint32_t subsets; /* Bit mask of the traffic policy's subsets that this instance belongs to. */
+    const char *identity;
+    bool home, seen;
+    struct target *target; /* NULL until the host name is resolved */
+    int64_t resolve_ms;    /* when to resolve the host again; 0 if it is an IP address */
+};
+
+/* Counters that application threads update while they pick an instance. To avoid contention, each
+ * set (stripe) has its own cache line and is usually used by one thread. */
+struct stripe {
+    /* Number of this stripe's threads that are reading a load-balancing table now. */
+    _Alignas(BALANCE_CACHE_LINE) _Atomic int32_t inside;
+    /* This stripe's share of the number of calls and of retries in flight. */
+    _Atomic int32_t calls, again;
+    _Atomic uint32_t turn;
+    _Atomic uint64_t random;
+};
+
+struct retired {
+    struct retired *next;
+    struct balance_table *table;
+    /* Bit mask of the stripes whose threads may still be reading this replaced table. */
+    uint64_t left;
+};
+
+/* The service's mesh settings. They are replaced under the client's lock. */
+struct policy {
+    struct arena memory;
+    struct span json, domain; /* json: the settings as received; empty if there are none */
+    struct mesh_name name;
+    struct mesh_traffic traffic;
+    struct mesh_callers callers;
+    bool has_traffic, has_callers;
+};
+
+struct confman_service {
+    struct stripe stripes[STRIPES];
+    struct balance_table *_Atomic table; /* NULL until the instances are known */
+    /* Calls in flight, excluding those that are still counted in the per-thread stripes. */
+    _Atomic int32_t calls;
+    /* Set when an instance has failed often enough to be ejected from load balancing. */
+    _Atomic bool alarm;
+    struct confman *client;
+    struct confman_service *next;
+    /* This field and the next four are the effective settings, combined from the application's
+     * options and the mesh policy. */
+    _Atomic enum balance_policy way;
+    _Atomic int32_t calls_max, again_percent;
+    _Atomic uint32_t eject_failures, tries_max;
+    /* The balancing policy that the application gave in its options. */
+    enum balance_policy own_way;
+    int32_t own_calls_max;
+    bool mesh;
+    struct policy *policy;
+    struct arena identities; /* holds the identity strings that targets point to */
+    const char *identity;    /* expected TLS identity; NULL for plaintext */
+    char *service, *ns, *tag, *zone, *cache_file;
+    /* Protected by the client's lock: */
+    bool closing, closed, live;
+    struct confman_error error;
+    /* The following fields are used only by the library's background thread. */
+    struct alloc alloc;
+    int64_t wait_ms; /* Time until the background thread must next work on this service. */
+    /* look_ms is the time at which to check again which failing instances are ejected from load
+     * balancing. */
+    int64_t id, not_before_ms, look_ms, forget_ms, save_ms;
+    int failures;
+    /* changed: the load-balancing table must be rebuilt. known: the list of instances has been
+     * received. */
+    bool watching, changed, known;
+    size_t home_out; /* number of unavailable instances in the client's zone */
+    struct map by_id;
+    VEC(struct seat *) seats;
+    struct retired *retired;
+    struct target *gone;
+};
+
+/* Applies a server message to the instances. Returns false if the message is malformed. */
+bool service_apply_message(struct confman_service *s, const struct jdoc *message,
+                           struct arena *arena);
+void service_remove_instances(struct confman_service *s); /* removes all instances */
+/* Looks up at most one instance's host name that is due. Returns max_wait_ms, or the time until the
+ * next lookup if that is shorter. */
+int64_t service_resolve_hosts(struct confman_service *s, int64_t max_wait_ms);
+
+/* Replaces the service's mesh policy. `message` is the "mesh" field of a server update that lists
+ * all instances, or NULL. */
+void service_set_policy(struct confman_service *s, const struct jdoc *message);
+void service_policy_close(struct policy *p);
+
+/* Ejects failing instances or readmits them, and rebuilds the load-balancing table if anything has
+ * changed. */
+void service_update_balancer(struct confman_service *s);
+/* Frees the replaced load-balancing tables and removed targets that no thread uses any more.
+ * Returns true if some tables must still wait. */
+bool service_free_unused_tables(struct confman_service *s);
+void service_free_balancer(
+    struct confman_service *s); /* Call this only when no thread can pick an instance any more. */
+
+/* These functions write and read the file that caches the service's instances (service_file.c). */
+void service_save_cache(struct confman_service *s);
+bool service_load_cache(struct confman_service *s, struct confman_error *error);

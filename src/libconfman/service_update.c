@@ -1,0 +1,266 @@
+/* Applies the server's messages about a service to its list of instances (struct seat), each with
+ * an address, a weight and a zone. */
+#include <stdio.h>
+#include <stdlib.h>
+#include <strings.h>
+#include "base/hash.h"
+#include "libconfman/service_int.h"
+
+enum {
+    RESOLVE_MS = 30000,      /* interval between lookups of a host name */
+    RESOLVE_RETRY_MS = 5000, /* interval after a failed lookup */
+};
+
+/* Reads the clock directly, because the caller may be an application thread that is opening a
+ * service. */
+static int64_t clock_ms(void)
+{
+    return loop_clock_us() / 1000;
+}
+
+/* ---- targets ---- */
+
+static void retire_target(struct confman_service *s, struct seat *seat)
+{
+    if (seat->target) {
+        seat->target->next = s->gone;
+        s->gone = seat->target;
+    }
+    seat->target = NULL;
+    s->changed = true;
+}
+
+/* Gives an instance a new load-balancing target if its address has changed. Calls in flight keep
+ * the old target. */
+static void set_target(struct confman_service *s, struct seat *seat, const char *address)
+{
+    struct target *t = seat->target;
+    if (t && t->port == seat->port && t->identity == seat->identity &&
+        strcmp(t->address, address) == 0)
+        return;
+    retire_target(s, seat);
+    t = aligned_alloc(BALANCE_CACHE_LINE, (sizeof(*t) + BALANCE_CACHE_LINE - 1) /
+                                              BALANCE_CACHE_LINE * BALANCE_CACHE_LINE);
+    CHECK(t != NULL);
+    *t = (struct target){ .port = seat->port, .identity = seat->identity };
+    t->load.name = hash_bytes(seat->id, 0);
+    t->load.turn_ms = clock_ms();
+    snprintf(t->address, sizeof(t->address), "%s", address);
+    seat->target = t;
+}
+
+/* ---- resolving host names ---- */
+
+static bool is_address(struct span host)
+{
+    static const char digits[] = "0123456789.";
+    if (memchr(host.data, ':', host.len))
+        return host.len < ADDRESS_BYTES;
+    for (size_t i = 0; i < host.len; i++)
+        if (!strchr(digits, host.data[i]))
+            return false;
+    return host.len < ADDRESS_BYTES;
+}
+
+static void resolve(struct confman_service *s, struct seat *seat)
+{
+    struct tcp_address name, found;
+    char why[TCP_WHY_MAX];
+    snprintf(name.host, sizeof(name.host), "%.*s", SPAN_ARG(seat->host));
+    snprintf(name.port, sizeof(name.port), "%d", seat->port);
+    bool ok = tcp_resolve(&name, &found, 1, why) && strlen(found.host) < ADDRESS_BYTES;
+    if (ok)
+        set_target(s, seat, found.host);
+    seat->resolve_ms = clock_ms() + (ok ? RESOLVE_MS : RESOLVE_RETRY_MS);
+}
+
+int64_t service_resolve_hosts(struct confman_service *s, int64_t ms)
+{
+    int64_t now_ms = clock_ms();
+    bool done = false;
+    for (size_t i = 0; i < s->seats.n; i++) {
+        struct seat *seat = s->seats.items[i];
+        if (!seat->resolve_ms)
+            continue;
+        if (seat->resolve_ms <= now_ms && !done) {
+            resolve(s, seat);
+            done = true;
+        }
+        int64_t left = seat->resolve_ms - now_ms;
+        ms = left < ms ? (left > 1 ? left : 1) : ms;
+    }
+    return ms;
+}
+
+/* ---- instances ---- */
+
+static void free_seat(struct confman_service *s, struct seat *seat)
+{
+    struct span texts[] = { seat->id, seat->host, seat->json };
+    retire_target(s, seat);
+    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
+        mem_free(&s->alloc, (void *)(uintptr_t)texts[i].data, texts[i].len + 1);
+    mem_free(&s->alloc, seat, sizeof(*seat));
+}
+
+static struct span copy_text(struct confman_service *s, struct span text)
+{
+    uint8_t *p = mem_alloc(&s->alloc, text.len + 1);
+    if (text.len)
+        memcpy(p, text.data, text.len);
+    p[text.len] = 0;
+    return span_of(p, text.len);
+}
+
+static void replace_text(struct confman_service *s, struct span *text, struct span to)
+{
+    if (span_equal(*text, to) && text->data)
+        return;
+    if (text->data)
+        mem_free(&s->alloc, (void *)(uintptr_t)text->data, text->len + 1);
+    *text = copy_text(s, to);
+}
+
+static void remove_seat(struct confman_service *s, uint64_t key)
+{
+    struct seat *seat = map_remove(&s->by_id, key);
+    for (size_t i = 0; seat && i < s->seats.n; i++)
+        if (s->seats.items[i] == seat)
+            s->seats.items[i--] = s->seats.items[--s->seats.n];
+    if (seat)
+        free_seat(s, seat);
+}
+
+static bool has_tag(const struct jdoc *tags, struct span tag)
+{
+    for (uint32_t i = 0; i < tags->n; i++)
+        if (tags->items[i].text.len == tag.len &&
+            strncasecmp((const char *)tags->items[i].text.data, (const char *)tag.data, tag.len) ==
+                0)
+            return true;
+    return false;
+}
+
+static void update_subsets(struct confman_service *s, struct seat *seat, const struct jdoc *tags)
+{
+    const struct mesh_traffic *t = &s->policy->traffic;
+    uint32_t subsets = 0;
+    for (size_t i = 0; i < t->n_subsets; i++)
+        subsets |= (uint32_t)has_tag(tags, t->subsets[i].value) << i;
+    s->changed = s->changed || seat->subsets != subsets;
+    seat->subsets = subsets;
+}
+
+static void update_instance(struct confman_service *s, const struct told_instance *told)
+{
+    uint64_t key = hash_bytes(told->id, 0);
+    const char *identity = told->mesh_port ? s->identity : NULL;
+    int port = identity ? told->mesh_port : told->port;
+    if ((s->tag && !has_tag(told->tags, span_text(s->tag))) || (told->mesh_port && !port) ||
+        (s->policy->traffic.tls_only && !identity)) {
+        remove_seat(s, key);
+        return;
+    }
+    struct seat *seat = map_get(&s->by_id, key);
+    if (!seat) {
+        seat = mem_zero(&s->alloc, sizeof(*seat));
+        seat->key = key;
+        seat->id = copy_text(s, told->id);
+        map_set(&s->by_id, key, seat);
+        VEC_PUSH(&s->seats, &s->alloc, seat);
+    }
+    bool home = s->zone && span_is(told->zone, s->zone);
+    bool moved =
+        !span_equal(seat->host, told->host) || seat->port != port || seat->identity != identity;
+    s->changed = s->changed || seat->weight != told->weight || seat->home != home || moved;
+    seat->weight = told->weight;
+    seat->home = home;
+    seat->port = port;
+    seat->identity = identity;
+    update_subsets(s, seat, told->tags);
+    seat->seen = true;
+    replace_text(s, &seat->host, told->host);
+    replace_text(s, &seat->json, told->json);
+    if (!moved)
+        return;
+    char *address = (char *)(uintptr_t)seat->host.data;
+    seat->resolve_ms = is_address(seat->host) ? 0 : clock_ms();
+    if (!seat->resolve_ms)
+        set_target(s, seat, address);
+}
+
+void service_remove_instances(struct confman_service *s)
+{
+    while (s->seats.n) {
+        struct seat *seat = s->seats.items[--s->seats.n];
+        (void)map_remove(&s->by_id, seat->key);
+        free_seat(s, seat);
+    }
+}
+
+/* ---- messages ---- */
+
+static bool update_instances(struct confman_service *s, const struct jdoc *list,
+                             struct arena *arena)
+{
+    struct told_instance one;
+    if (!jdoc_is(list, JDOC_ARRAY) || list->n + s->seats.n > 2 * (size_t)INSTANCES_MAX)
+        return false;
+    for (uint32_t i = 0; i < list->n; i++) {
+        if (!decode_instance(&list->items[i], arena, &one))
+            return false;
+        update_instance(s, &one);
+    }
+    return true;
+}
+
+static void drop_unseen(struct confman_service *s)
+{
+    for (size_t i = 0; i < s->seats.n; i++) {
+        struct seat *seat = s->seats.items[i];
+        if (seat->seen)
+            continue;
+        s->seats.items[i--] = s->seats.items[--s->seats.n];
+        (void)map_remove(&s->by_id, seat->key);
+        free_seat(s, seat);
+    }
+}
+
+/* Reads how many instances in the client's zone are unavailable. Older servers do not send this
+ * number (the field "out"), and it then counts as 0. */
+static void update_unavailable(struct confman_service *s, const struct jdoc *out)
+{
+    const struct jdoc *home =
+        s->zone && jdoc_is(out, JDOC_OBJECT) ? jdoc_member(out, span_text(s->zone)) : NULL;
+    int64_t n = 0;
+    if (jdoc_is(home, JDOC_NUMBER) && !jdoc_decimal_count(jdoc_decimal(home->text), &n))
+        n = 0;
+    n = n < INSTANCES_MAX ? n : INSTANCES_MAX;
+    s->changed = s->changed || s->home_out != (size_t)n;
+    s->home_out = (size_t)n;
+}
+
+bool service_apply_message(struct confman_service *s, const struct jdoc *told, struct arena *arena)
+{
+    const struct jdoc *full = jdoc_member(told, SPAN("full"));
+    const struct jdoc *down = jdoc_member(told, SPAN("down"));
+    bool all = jdoc_is(full, JDOC_BOOL) && full->truth;
+    if (!jdoc_is(down, JDOC_ARRAY))
+        return false;
+    if (all)
+        service_set_policy(s, jdoc_member(told, SPAN("mesh")));
+    for (size_t i = 0; all && i < s->seats.n; i++)
+        s->seats.items[i]->seen = false;
+    for (uint32_t i = 0; i < down->n; i++)
+        if (jdoc_is(&down->items[i], JDOC_STRING))
+            remove_seat(s, hash_bytes(down->items[i].text, 0));
+    if (!update_instances(s, jdoc_member(told, SPAN("up")), arena) ||
+        !update_instances(s, jdoc_member(told, SPAN("changed")), arena))
+        return false;
+    if (all)
+        drop_unseen(s);
+    update_unavailable(s, jdoc_member(told, SPAN("out")));
+    s->changed = s->changed || !s->known;
+    s->known = true;
+    return true;
+}

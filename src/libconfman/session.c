@@ -1,0 +1,94 @@
+/* Tracks the client's cross-region session token, and which region the client is connected to.
+ *
+ * Tokens are opaque. The token in a response covers all tokens that its request carried, so it
+ * replaces them. Tokens from concurrent requests are all sent together, until a response covers
+ * them. */
+#include <stdio.h>
+#include "libconfman/confman_int.h"
+
+/* Drops the session tokens before `position`, which counts all token bytes ever stored. The caller
+ * must hold the client's mutex. */
+static void drop_tokens_before(struct confman *c, uint64_t position)
+{
+    if (position <= c->session_start)
+        return;
+    size_t n = (size_t)(position - c->session_start);
+    memmove(c->session, c->session + n, strlen(c->session + n) + 1);
+    c->session_start = position;
+}
+
+/* Appends a session token and a comma, dropping the oldest tokens if the buffer is full. The caller
+ * must hold the client's mutex. */
+static void append_token(struct confman *c, struct span token)
+{
+    while (strlen(c->session) + token.len + 2 > sizeof(c->session))
+        drop_tokens_before(c, c->session_start + strcspn(c->session, ",") + 1);
+    size_t used = strlen(c->session);
+    snprintf(c->session + used, sizeof(c->session) - used, "%.*s,", SPAN_ARG(token));
+}
+
+static bool is_token(struct span s)
+{
+    for (size_t i = 0; i < s.len; i++)
+        if (s.data[i] <= ' ' || s.data[i] > '~')
+            return false;
+    return s.len + 2 <= CONFMAN_SESSION_MAX;
+}
+
+struct span session_for(struct confman *c, struct rpc *call, char out[CONFMAN_SESSION_MAX])
+{
+    monitor_enter(c->monitor);
+    size_t len = strlen(c->session);
+    memcpy(out, c->session, len);
+    call->session_end = c->session_start + len;
+    monitor_leave(c->monitor);
+    return span_of(out, len);
+}
+
+void session_hear(struct channel *k, const struct rpc *call, const struct http_header *h)
+{
+    struct confman *c = k->client;
+    if (span_is(h->name, "x-confman-session") && h->value.len && is_token(h->value)) {
+        monitor_enter(c->monitor);
+        drop_tokens_before(c, call->session_end);
+        /* Ignores the token if the request was sent before confman_session_set, because it would
+         * bring back the replaced session. */
+        if (call->session_end >= c->session_set)
+            append_token(c, h->value);
+        monitor_leave(c->monitor);
+    } else if (span_is(h->name, "x-confman-region") && k == c->home && !call->writes &&
+               h->value.len < sizeof(c->region) && !span_is(h->value, c->region)) {
+        c->moved = c->region[0] != 0;
+        snprintf(c->region, sizeof(c->region), "%.*s", SPAN_ARG(h->value));
+    }
+}
+
+enum confman_code confman_session_get(struct confman *c, char out[CONFMAN_SESSION_MAX],
+                                      struct confman_error *error)
+{
+    struct rpc unused;
+    if (!client_enter(c, error))
+        return CONFMAN_MISUSE;
+    if (!out)
+        return error_set(error, CONFMAN_MISUSE, "there is no room for the session token");
+    size_t len = session_for(c, &unused, out).len;
+    out[len ? len - 1 : 0] = 0;
+    return CONFMAN_OK;
+}
+
+enum confman_code confman_session_set(struct confman *c, const char *token,
+                                      struct confman_error *error)
+{
+    struct span text = span_text(token ? token : "");
+    if (!client_enter(c, error))
+        return CONFMAN_MISUSE;
+    if (!is_token(text))
+        return error_set(error, CONFMAN_INVALID, "this is not a session token");
+    monitor_enter(c->monitor);
+    drop_tokens_before(c, c->session_start + strlen(c->session));
+    c->session_set = ++c->session_start;
+    if (text.len)
+        append_token(c, text);
+    monitor_leave(c->monitor);
+    return CONFMAN_OK;
+}
