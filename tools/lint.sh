@@ -15,10 +15,17 @@ if ! git cat-file -e "$released^{commit}" 2>/dev/null; then
     echo "lint: no history here that tells new files from old ones: nothing is checked"
     exit 0
 fi
+# Renames are followed commit by commit: a file that was moved and also edited over time may no
+# longer resemble its released text.
+{
+    git ls-tree -r --name-only "$released"
+    git log --reverse --format= --name-status -M --diff-filter=R "$released..HEAD"
+} | awk -F '\t' 'NF == 1 { old[$1] = 1 } NF == 3 && $2 in old { old[$3] = 1; print $3 }' \
+    >"$work/moved"
 {
     git diff --name-status -M "$released" | awk '$1 == "A" { print $2 }'
     git ls-files --others --exclude-standard
-} | sort -u >"$work/new"
+} | sort -u | grep -vxFf "$work/moved" >"$work/new"
 
 # files NAME PATTERN: new files whose path fits, and scripts whose first line does.
 files() {
