@@ -64,6 +64,8 @@ static void print_status(const json_t *a)
     printf("\nepoch %lld%s, conflicts: %lld\n", jsonr_get_integer(a, "epoch"),
            json_is_true(pending) ? " (a change waits for other regions)" : "",
            jsonr_get_integer(a, "conflicts"));
+    if (json_is_false(json_object_get(a, "upgraded")))
+        puts("Some features are off until all regions are reachable and have cluster version 12.");
     print_each(a, "alarms", print_alarm);
 }
 

@@ -61,6 +61,8 @@ enum {
     MACHINE_LEVEL_RECORD_BYTES = 10, /* a write whose region record is too large is refused */
     MACHINE_LEVEL_TOKEN_BOUNDS = 11, /* a Vault token records its creators and unknown names */
     MACHINE_LEVEL_TOKEN_ORIGIN = 10, /* a Vault token records the credential that created it */
+
+    MACHINE_LEVEL_REGIONS = 12, /* the region table can be upgraded: see regions_upgraded */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 
@@ -288,6 +290,9 @@ enum err machine_would(const struct machine *m, const struct request *r,
 struct region_verdict;
 enum err machine_region_verdict(const struct machine *m, const struct request *r,
                                 struct region_verdict *out);
+/* True if the formats and rules of cluster version 12 may be used for shared keys: this cluster has
+ * that version, and either it belongs to no federation or regions_upgraded holds. */
+bool machine_regions_upgraded(const struct machine *m);
 
 /* Whether it is of the form that publishes a draft: guarded by the draft's record, it puts its
  * state. Only the door knows that it writes what the draft says, so what the verb publish lends is

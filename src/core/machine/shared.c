@@ -1,10 +1,17 @@
 /* Checks and replicates commands that write keys, users or roles shared between regions. */
 #include "core/machine/shared.h"
+#include "core/region/table.h"
 
 void shared_keys_open_state(struct machine *m)
 {
     if (!m->region)
         m->region = region_state_open(m->alloc, m->kv, m->auth, &m->regions);
+}
+
+bool machine_regions_upgraded(const struct machine *m)
+{
+    bool alone = !regions_current_table(m->regions) && !regions_proposed_table(m->regions);
+    return m->level >= MACHINE_LEVEL_REGIONS && (alone || regions_upgraded(m->regions));
 }
 
 static bool changes_user(const struct request *r)

@@ -3,11 +3,12 @@
 #include "core/region/table_int.h"
 #include "base/crc.h"
 
-enum { TABLE_FORMAT = 1 };
+/* A table keeps the format that older releases read until all regions are upgraded. */
+enum { TABLE_FORMAT_FIRST = 1, TABLE_FORMAT = 2 };
 
 void region_table_encode(const struct region_table *t, struct buf *out)
 {
-    buf_u8(out, TABLE_FORMAT);
+    buf_u8(out, t->upgraded ? TABLE_FORMAT : TABLE_FORMAT_FIRST);
     buf_u64(out, t->federation);
     buf_varint(out, t->epoch);
     buf_varint(out, t->n_regions);
@@ -187,6 +188,7 @@ enum err region_table_decode(struct span bytes, struct arena *arena, struct regi
         return ERR_CORRUPT;
     if (format > TABLE_FORMAT)
         return ERR_FORMAT;
+    out->upgraded = format > TABLE_FORMAT_FIRST;
     bool good = span_u64(&bytes, &out->federation) && span_varint(&bytes, &out->epoch) &&
                 read_regions(&bytes, arena, out) && read_groups(&bytes, arena, out) &&
                 read_rules(&bytes, arena, out) && read_ended(&bytes, arena, out) &&

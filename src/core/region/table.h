@@ -127,6 +127,7 @@ struct region_table {
     const struct region_ended *ended;
     size_t n_regions, n_groups, n_rules, n_ended;
     int64_t accepted_ms; /* records stamped up to this time are never held back for clock skew */
+    bool upgraded;       /* see regions_upgraded */
 };
 
 void region_table_encode(const struct region_table *t, struct buf *out);
@@ -169,6 +170,13 @@ enum region_end regions_renewal_reason(const struct regions *r);
  * that must run in only one region. */
 bool regions_is_first_in_group(const struct regions *r, uint32_t group);
 bool regions_is_drained(const struct regions *r);
+/* True once every region of the table has confirmed that all its members run cluster version 12.
+ * Only then may a region write something that an older one would misread. It never becomes false
+ * again, and older regions are refused from then on. False without a table.
+ *
+ * Regions learn of it at different times, but each one before it applies a record that was written
+ * afterwards, because a record waits for the table of its epoch. */
+bool regions_upgraded(const struct regions *r);
 /* Returns the regions that have not confirmed this region's proposed table, as a bit mask of
  * indexes into that table. */
 uint32_t regions_unconfirmed_mask(const struct regions *r);
@@ -297,6 +305,7 @@ enum region_change_kind {
     /* Determines the final record of a retired writer id again, because no remaining region has the
      * records up to the recorded end. Proposed automatically. */
     REGION_CHANGE_RECOUNT,
+    REGION_CHANGE_UPGRADE, /* sets regions_upgraded; proposed automatically */
     REGION_CHANGE_KINDS
 };
 
@@ -312,6 +321,7 @@ struct region_change {
     struct span webhook; /* for an existing siblings prefix: replaces its merge webhook */
     const struct span *names;
     size_t n_names;
+    bool upgraded; /* for a new federation: it starts with regions_upgraded */
 };
 void region_change_encode(const struct region_change *c, struct buf *out);
 enum err region_change_decode(struct span bytes, struct arena *arena,

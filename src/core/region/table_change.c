@@ -36,6 +36,8 @@ void region_change_encode(const struct region_change *c, struct buf *out)
     buf_u8(out, c->rule_type);
     buf_sized(out, c->webhook);
     write_list(out, c->names, c->n_names);
+    if (c->upgraded) /* older releases do not read this byte */
+        buf_u8(out, 1);
 }
 
 enum err region_change_decode(struct span bytes, struct arena *arena, struct region_change *out)
@@ -49,9 +51,10 @@ enum err region_change_decode(struct span bytes, struct arena *arena, struct reg
         span_u8(&bytes, &force) && force <= 1 && span_sized(&bytes, SIZE_MAX, &out->prefix) &&
         span_u8(&bytes, &out->rule_kind) && span_u8(&bytes, &out->rule_type) &&
         out->rule_type < REGION_TYPES && span_sized(&bytes, REGION_URL_MAX, &out->webhook) &&
-        read_list(&bytes, arena, REGIONS_MAX, REGION_NAME_MAX, &out->names, &out->n_names) &&
-        !bytes.len;
+        read_list(&bytes, arena, REGIONS_MAX, REGION_NAME_MAX, &out->names, &out->n_names);
     out->force = good && force;
+    out->upgraded = span_equal(bytes, SPAN("\1"));
+    good = good && (out->upgraded || !bytes.len);
     return good && out->kind && out->kind < REGION_CHANGE_KINDS ? ERR_OK : ERR_CORRUPT;
 }
 
@@ -101,6 +104,7 @@ static enum err found_federation(struct regions *r, const struct region_change *
     r->origin = r->origin ? r->origin : around->cluster_id;
     region_name_set(&r->self, c->name);
     d->table.federation = c->id;
+    d->table.upgraded = c->upgraded;
     d->regions[d->table.n_regions++] =
         (struct region_info){ c->name, r->origin, c->urls, c->n_urls };
     d->groups[d->table.n_groups++] = (struct region_group){ 1, 1 };
@@ -263,6 +267,14 @@ static enum err accept_clock(const struct region_change *c, struct draft *d)
     return ERR_OK;
 }
 
+static enum err upgrade(struct draft *d)
+{
+    if (d->table.upgraded)
+        return ERR_REGION_THERE;
+    d->table.upgraded = true;
+    return ERR_OK;
+}
+
 /* Finds the group of exactly the named regions, creating it if necessary. */
 static enum err find_or_add_group(const struct regions *r, const struct region_change *c,
                                   struct draft *d, uint32_t *id)
@@ -357,6 +369,8 @@ static enum err build_draft(struct regions *r, const struct region_change *c, st
         return add_rule(r, c, d);
     case REGION_CHANGE_URLS:
         return urls(c, d);
+    case REGION_CHANGE_UPGRADE:
+        return upgrade(d);
     case REGION_CHANGE_WITHDRAW:
     case REGION_CHANGE_KINDS:
     default:

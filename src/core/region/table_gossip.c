@@ -243,8 +243,16 @@ static enum step evaluate_as_confirmer(const struct regions *r, const struct gos
                : STEP_NOTHING;
 }
 
+/* A part that split off before the upgrade is followed only once it has upgraded too. */
+static bool would_downgrade(const struct regions *r, const struct gossip *w)
+{
+    return regions_upgraded(r) && !w->now.upgraded;
+}
+
 static bool should_adopt(const struct regions *r, const struct gossip *w)
 {
+    if (would_downgrade(r, w))
+        return false;
     /* A region without a table adopts only a table that it confirmed earlier and that includes
      * it. */
     if (!r->now.table.epoch)
@@ -494,7 +502,7 @@ enum err regions_gossip_apply(struct regions *r, struct span word, struct arena 
     enum step step;
     enum err err = read_and_evaluate(r, word, arena, &w, &step);
     if (err == ERR_REGION_SPLIT && around->yields) {
-        err = ERR_OK;
+        err = would_downgrade(r, &w) ? ERR_LEVEL : ERR_OK;
         step = STEP_ADOPT;
     }
     for (int i = 0; i < 3 && err == ERR_OK && step != STEP_NOTHING; i++) {

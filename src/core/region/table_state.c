@@ -114,6 +114,11 @@ bool regions_is_drained(const struct regions *r)
     return r && r->drained;
 }
 
+bool regions_upgraded(const struct regions *r)
+{
+    return r && r->now.table.upgraded;
+}
+
 uint32_t regions_unconfirmed_mask(const struct regions *r)
 {
     uint32_t needed = 0;

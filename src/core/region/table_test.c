@@ -375,3 +375,28 @@ TEST(region_rules)
     EXPECT(region_place(clusters[0].regions, SPAN("data/1")).may == REGION_WRITABLE);
     EXPECT(teardown());
 }
+
+TEST(region_table_upgrade_needs_all_regions_and_stays)
+{
+    const struct region_change upgrade = { .kind = REGION_CHANGE_UPGRADE };
+    struct buf b;
+    setup();
+    EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
+    exchange_gossip(2);
+    buf_open(&b, &heap);
+    region_table_encode(regions_current_table(clusters[0].regions), &b);
+    EXPECT(b.data[0] == 1); /* the format that older releases read */
+    buf_close(&b);
+    EXPECT(apply_change(0, upgrade) == ERR_OK && !regions_upgraded(clusters[0].regions));
+    EXPECT(!send_gossip(0, 1, "us") && !regions_upgraded(clusters[1].regions));
+    EXPECT(!send_gossip(1, 0, "eu") && regions_upgraded(clusters[0].regions));
+    EXPECT(apply_change(0, upgrade) == ERR_REGION_THERE);
+    /* us removes eu before it has heard of the upgrade. */
+    struct region_change remove = { .kind = REGION_CHANGE_REMOVE, .name = SPAN("eu") };
+    remove.force = true;
+    EXPECT(apply_change(1, remove) == ERR_OK && !send_gossip(1, 0, "eu"));
+    EXPECT(regions_upgraded(clusters[0].regions) && !regions_removal_reason(clusters[0].regions));
+    EXPECT(apply_change(1, upgrade) == ERR_OK && !send_gossip(1, 0, "eu"));
+    EXPECT(regions_upgraded(clusters[0].regions) && regions_removal_reason(clusters[0].regions));
+    EXPECT(teardown());
+}

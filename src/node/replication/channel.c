@@ -54,8 +54,30 @@ static void send_on(struct region *r, struct line *l, const struct feed_frame *f
     buf_shrink(&r->frame, KEEP_BYTES);
 }
 
+static uint8_t newest_version(const struct region *r)
+{
+    return r->n->machine.level >= MACHINE_LEVEL_REGIONS ? FEED_VERSION : FEED_VERSION_MIN;
+}
+
+/* An older region cannot read an upgraded table, not even a proposed one. */
+static uint8_t oldest_version(const struct region *r)
+{
+    const struct region_table *next = regions_proposed_table(r->n->machine.regions);
+    return regions_upgraded(r->n->machine.regions) || (next && next->upgraded)
+               ? FEED_VERSION_UPGRADED
+               : FEED_VERSION_MIN;
+}
+
+void channel_check_version(const struct region *r, struct channel *c)
+{
+    if (c->version < oldest_version(r) || c->offered < newest_version(r))
+        region_conn_disconnect(c->line, "reconnecting with a newer protocol version");
+}
+
 void channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f)
 {
+    if (c->version < oldest_version(r))
+        return; /* channel_check_version is about to disconnect it */
     if (region_conn_queued_bytes(c->line) > PEER_FRAME_MAX + PEER_QUEUE_BYTES_MAX)
         region_conn_disconnect(c->line, "it does not read what it is sent");
     send_on(r, c->line, f);
@@ -88,8 +110,9 @@ static void on_up(struct node *n, struct line *l)
     if (!c)
         return;
     c->federation = region_federation_id(r);
-    struct feed_hello h = { .version_min = FEED_VERSION_MIN,
-                            .version_max = FEED_VERSION,
+    c->offered = newest_version(r);
+    struct feed_hello h = { .version_min = oldest_version(r),
+                            .version_max = c->offered,
                             .federation = c->federation,
                             .region = region_own_name(r),
                             .wanted = span_text(c->name),
@@ -101,12 +124,12 @@ static void on_up(struct node *n, struct line *l)
 static enum feed_refusal validate_hello(const struct region *r, const struct feed_hello *h)
 {
     const struct node *n = r->n;
-    if (h->version_min > FEED_VERSION || h->version_max < FEED_VERSION_MIN)
-        return FEED_REFUSED_VERSION;
     if (transfer_is_loading_snapshot(n) || n->state.stopping)
         return FEED_REFUSED_NOT_READY;
     if (n->machine.level < request_since(&(struct request){ .type = REQUEST_REGION }))
         return FEED_REFUSED_LEVEL;
+    if (h->version_min > newest_version(r) || h->version_max < oldest_version(r))
+        return FEED_REFUSED_VERSION;
     if (!h->federation || (region_federation_id(r) && h->federation != region_federation_id(r)))
         return FEED_REFUSED_FEDERATION;
     if (!region_name_is_valid(h->region) ||
@@ -131,8 +154,9 @@ static void on_hello(struct region *r, struct line *l, const struct feed_hello *
     c->federation = h->federation;
     c->member = span_equal(h->region, h->wanted) ? h->member : 0;
     channel_add(r, c, h->region);
-    uint8_t version = h->version_max < FEED_VERSION ? h->version_max : FEED_VERSION;
-    send_on(r, l, &(struct feed_frame){ FEED_WELCOME, .welcome = { version } });
+    c->offered = newest_version(r);
+    c->version = h->version_max < c->offered ? h->version_max : c->offered;
+    send_on(r, l, &(struct feed_frame){ FEED_WELCOME, .welcome = { c->version } });
     channel_up(r, c);
 }
 
@@ -144,8 +168,9 @@ static bool on_hello_reply(struct region *r, struct remote *x, const struct feed
         return true;
     }
     if (f->type != FEED_WELCOME || f->welcome.version < FEED_VERSION_MIN ||
-        f->welcome.version > FEED_VERSION)
+        f->welcome.version > x->channel.offered)
         return false;
+    x->channel.version = f->welcome.version;
     if (!x->channel.member)
         slog(SLOG_INFO, "connected to a region", "region=%s url=%s", x->channel.name,
              slog_quote(x->url));

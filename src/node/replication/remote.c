@@ -164,6 +164,7 @@ static void check_connection(struct region *r, struct channel *c)
 {
     const struct region_info *info = c->remote && !c->member ? info_of(r, c->remote->name) : NULL;
     bool listed = !info;
+    channel_check_version(r, c);
     for (size_t i = 0; info && i < info->n_urls; i++)
         listed |= span_is(info->urls[i], c->remote->url);
     if (!listed)

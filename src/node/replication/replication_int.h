@@ -42,6 +42,8 @@ struct channel {
     uint64_t member; /* the peer's member id if it is in this cluster, else 0 */
     char name[REGION_NAME_MAX + 1];
     bool up;
+    uint8_t version; /* the protocol version that both ends agreed on */
+    uint8_t offered; /* the newest version that this end offered */
     /*
      * True if, at its last heartbeat, the peer's state was fresh and its writer id was not retired.
      */
@@ -210,6 +212,8 @@ void channel_add(struct region *r, struct channel *c, struct span name);
 void channel_remove(struct region *r, struct channel *c); /* also frees an inbound channel */
 struct channel *channel_find_by_id(const struct region *r, uint64_t id); /* NULL if it has closed */
 void channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f);
+/* Disconnects if the protocol version has to be negotiated again after an upgrade. */
+void channel_check_version(const struct region *r, struct channel *c);
 /* True if the peer is a member of this cluster, or its region is in the region table and its writer
  * id is not retired. */
 bool channel_is_trusted(const struct region *r, const struct channel *c);
@@ -269,6 +273,8 @@ void forwarded_requests_on_disconnect(struct region *r, const struct channel *c)
 void forwarded_requests_close(struct region *r);
 void forwarded_on_request(struct region *r, struct channel *c, const struct feed_request *q);
 void forwarded_on_response(struct region *r, uint64_t channel, const struct feed_answer *a);
+/* On the leader: proposes to set regions_upgraded once all regions have cluster version 12. */
+void region_try_upgrade(struct region *r);
 void operator_tasks_advance(struct region *r);
 void operator_tasks_close(struct region *r);
 void unreplicated_queries_advance(struct region *r);

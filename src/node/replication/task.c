@@ -91,6 +91,33 @@ static enum err propose_change(struct region *r, const struct region_change *c, 
         r, command, region_active_table(r) ? region_federation_id(r) : c->id, t);
 }
 
+/* True if every other region is heard, on a connection that shows its cluster version to be 12. */
+static bool others_can_upgrade(const struct region *r, const struct region_table *table)
+{
+    for (size_t i = 0; i < table->n_regions; i++) {
+        const struct remote *x = remote_find(r, table->regions[i].name);
+        if (!span_equal(table->regions[i].name, region_own_name(r)) &&
+            !(remote_is_alive(r, x) && x->channel.up &&
+              x->channel.version >= FEED_VERSION_UPGRADED))
+            return false;
+    }
+    return true;
+}
+
+void region_try_upgrade(struct region *r)
+{
+    const struct regions *regions = r->n->machine.regions;
+    const struct region_table *next = regions_proposed_table(regions);
+    if (regions_upgraded(regions) || r->n->machine.level < MACHINE_LEVEL_REGIONS ||
+        !regions_is_first_in_group(regions, 1))
+        return;
+    bool ready = others_can_upgrade(r, region_active_table(r));
+    if (ready && !next)
+        propose_change(r, &(struct region_change){ .kind = REGION_CHANGE_UPGRADE }, NULL);
+    else if (!ready && next && next->upgraded) /* it would block other changes */
+        propose_change(r, &(struct region_change){ .kind = REGION_CHANGE_WITHDRAW }, NULL);
+}
+
 static const struct region_rule *rule_of(const struct region_table *table, struct span prefix)
 {
     for (size_t i = 0; i < table->n_rules; i++)
@@ -135,8 +162,18 @@ static void change_withdrawn(struct region *r, struct region_task_run *t)
     end_task(t, ERR_REGION_FOREIGN);
 }
 
-/* Reports which region the change is waiting for. A new region that belongs to another federation
- * or has another name will never confirm, so that proposal is withdrawn. */
+static void change_too_old(struct region *r, struct region_task_run *t)
+{
+    (void)r;
+    EXPLAIN(t,
+            "%.*s was not added: these regions need cluster version %d. Upgrade all its members, "
+            "then add it again",
+            SPAN_ARG(t->task.change.name), MACHINE_LEVEL_REGIONS);
+    end_task(t, ERR_LEVEL);
+}
+
+/* Reports which region the change is waiting for. A new region that belongs to another federation,
+ * has another name or is too old will never confirm, so that proposal is withdrawn. */
 static void explain_awaited_region(struct region *r, struct region_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
@@ -148,10 +185,11 @@ static void explain_awaited_region(struct region *r, struct region_task_run *t)
         EXPLAIN(t, "the change waits for %s%s%s", x->channel.name, x->error[0] ? ": " : "",
                 x->error);
         if (span_equal(x->name, t->task.change.name) && !x->listed_ms &&
-            (x->refusal == FEED_REFUSED_FEDERATION || x->refusal == FEED_REFUSED_REGION)) {
+            (x->refusal == FEED_REFUSED_FEDERATION || x->refusal == FEED_REFUSED_REGION ||
+             x->refusal == FEED_REFUSED_VERSION)) {
             struct region_change withdraw = { .kind = REGION_CHANGE_WITHDRAW };
             t->proposed = propose_change(r, &withdraw, &t->proposer.waiter);
-            set_step(r, t, change_withdrawn);
+            set_step(r, t, x->refusal == FEED_REFUSED_VERSION ? change_too_old : change_withdrawn);
         }
     }
 }
@@ -237,6 +275,8 @@ static void change_logged(struct region *r, struct region_task_run *t)
 static void change_begin(struct region *r, struct region_task_run *t)
 {
     t->epoch = epoch_of(r);
+    t->task.change.upgraded =
+        t->task.change.kind == REGION_CHANGE_FOUND && r->n->machine.level >= MACHINE_LEVEL_REGIONS;
     t->proposed = propose_change(r, &t->task.change, &t->proposer.waiter);
     set_step(r, t, change_logged);
 }

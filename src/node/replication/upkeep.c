@@ -115,6 +115,7 @@ static void leader_upkeep(struct region *r, const struct region_table *t)
         r->proof = proof;
     if (r->state == FEED_UP || r->state == FEED_JOINING)
         take_over_lost_homes(r, t);
+    region_try_upgrade(r);
     trim_conflicts(r);
 }
 

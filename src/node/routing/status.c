@@ -106,6 +106,7 @@ void regions_respond_status(struct call *call)
     json_add_text(w, "self", regions_own_name(m->regions));
     json_add_number(w, "epoch", (int64_t)t->epoch);
     json_add_bool(w, "pending", regions_proposed_table(m->regions) != NULL);
+    json_add_bool(w, "upgraded", regions_upgraded(m->regions));
     json_add_number(w, "conflicts",
                     kv_count(m->kv, conflicts, kv_prefix_end(conflicts, &call->arena)));
     json_add_number(w, "tombstones", (int64_t)s.tombstones);

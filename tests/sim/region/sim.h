@@ -126,9 +126,10 @@ struct world {
     const uint8_t *request; /* the id of the next transaction */
     const char *hubs;       /* NULL: every region sends every other one all that it has */
     int64_t now_ms;
-    bool typed;    /* federate shares a prefix of each type */
-    bool jitter;   /* logs and streams move at a random pace */
-    bool branched; /* records were lost or given up: the step-by-step oracle no longer applies */
+    bool old_table; /* federate leaves regions_upgraded false */
+    bool typed;     /* federate shares a prefix of each type */
+    bool jitter;    /* logs and streams move at a random pace */
+    bool branched;  /* records were lost or given up: the step-by-step oracle no longer applies */
     /* What P10 does not hold against: */
     bool forgetful;   /* a disk has gone back, and with it its votes */
     bool restamped;   /* writes have got other stamps */

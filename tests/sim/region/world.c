@@ -334,8 +334,10 @@ enum err move_home(int at, const char *prefix, int to)
 void federate(int n)
 {
     const struct span pair[] = { site_name(A), site_name(B) };
-    CHECK(!change(A,
-                  (struct region_change){ .kind = REGION_CHANGE_FOUND, .id = 7, .name = pair[0] }));
+    CHECK(!change(A, (struct region_change){ .kind = REGION_CHANGE_FOUND,
+                                             .id = 7,
+                                             .name = pair[0],
+                                             .upgraded = !world.old_table }));
     CHECK(!share(A, "r/", REGION_REPLICATED) && !share(A, "h/", REGION_HOME));
     if (world.typed)
         types_share();
