@@ -29,6 +29,12 @@ int main(int argc, char **argv)
 {
     if (argc > 0 && is_called(argv[0], "etcd"))
         return node_run_etcd(argc - 1, argv + 1);
+    if (argc > 2 && strcmp(argv[1], "help") == 0 &&
+        (strcmp(argv[2], "server") == 0 || strcmp(argv[2], "etcd") == 0)) {
+        static char help[] = "--help";
+        argv[1] = argv[2];
+        argv[2] = help;
+    }
     if (argc > 1 && strcmp(argv[1], "etcd") == 0)
         return node_run_etcd(argc - 2, argv + 2);
     if (argc > 1 && strcmp(argv[1], "server") == 0)

@@ -1,23 +1,15 @@
-/* Reads the parameters from the YAML file, the environment and the command line, and prints their
- * documentation. */
-#include "node/params/param.h"
-#include <errno.h>
+/* Reads the parameters from the settings file, the environment and the command line. */
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <yaml.h>
+#include <unistd.h>
 #include "base/check.h"
 #include "base/nearest.h"
 #include "core/raft/raft.h"
+#include "node/params/param_int.h"
 
-enum type { TEXT, NUMBER, FLAG };
-
-static const struct param {
-    const char *name, *unit, *section, *text, *value_text;
-    enum type type;
-    size_t offset;
-    int64_t value, low, high;
-} table[] = {
+const struct param param_table[PARAM_COUNT] = {
 #define TEXT_OF_TEXT(v) v
 #define TEXT_OF_NUMBER(v) NULL
 #define TEXT_OF_FLAG(v) NULL
@@ -30,7 +22,7 @@ static const struct param {
       section,                                                                                     \
       text,                                                                                        \
       TEXT_OF_##type(value),                                                                       \
-      type,                                                                                        \
+      PARAM_##type,                                                                                \
       offsetof(struct params, field),                                                              \
       NUMBER_OF_##type(value),                                                                     \
       low,                                                                                         \
@@ -38,151 +30,68 @@ static const struct param {
 #include "node/params/param.def"
 #undef PARAM
 };
-enum { COUNT = sizeof(table) / sizeof(table[0]) };
 
 static const char COMMAND_LINE[] = "command line";
 
-static void *field_of(struct params *p, const struct param *row)
+enum err param_refuse(char *why, const char *format, ...)
 {
-    return (char *)p + row->offset;
+    va_list args;
+    va_start(args, format);
+    vsnprintf(why, PARAM_WHY_MAX, format, args);
+    va_end(args);
+    return ERR_BAD_REQUEST;
+}
+
+void param_warn(struct params *p, const char *format, ...)
+{
+    if (p->n_warnings == PARAM_WARNINGS_MAX)
+        return;
+    va_list args;
+    va_start(args, format);
+    vsnprintf(p->warnings[p->n_warnings++], PARAM_WHY_MAX, format, args);
+    va_end(args);
 }
 
 static const struct param *find_param(const char *name, size_t len)
 {
-    for (size_t i = 0; i < COUNT; i++)
-        if (strlen(table[i].name) == len && strncmp(table[i].name, name, len) == 0)
-            return &table[i];
+    for (size_t i = 0; i < PARAM_COUNT; i++)
+        if (strlen(param_table[i].name) == len && strncmp(param_table[i].name, name, len) == 0)
+            return &param_table[i];
     return NULL;
 }
 
-static enum err unknown_param_error(const char *where, const char *name, size_t len, char *why)
+const struct param *param_find(const char *name, size_t len, const char *where, char *why)
 {
-    const char *names[COUNT];
+    const struct param *row = find_param(name, len);
+    if (row)
+        return row;
+    const char *names[PARAM_COUNT];
     char given[128];
-    for (size_t i = 0; i < COUNT; i++)
-        names[i] = table[i].name;
+    for (size_t i = 0; i < PARAM_COUNT; i++)
+        names[i] = param_table[i].name;
     snprintf(given, sizeof(given), "%.*s", (int)(len < 120 ? len : 120), name);
-    const char *near = nearest_word(given, names, COUNT);
+    const char *near = nearest_word(given, names, PARAM_COUNT);
     const char *dashes = strcmp(where, COMMAND_LINE) == 0 ? "--" : "";
     if (near)
         snprintf(why, PARAM_WHY_MAX, "%s: unknown parameter %s%s; did you mean %s%s?", where,
                  dashes, given, dashes, near);
     else
-        snprintf(why, PARAM_WHY_MAX, "%s: unknown parameter %s%s; see confman server --help", where,
-                 dashes, given);
-    return ERR_BAD_REQUEST;
-}
-
-static enum err set_number(int64_t *field, const struct param *row, const char *value,
-                           const char *where, char *why)
-{
-    char *end;
-    errno = 0;
-    long long number = strtoll(value, &end, 10);
-    if (errno || *value == 0 || *end != 0 || number < row->low || number > row->high) {
-        snprintf(why, PARAM_WHY_MAX, "%s: %s must be a number from %lld to %lld, not \"%.100s\"",
-                 where, row->name, (long long)row->low, (long long)row->high, value);
-        return ERR_BAD_REQUEST;
-    }
-    *field = number;
-    return ERR_OK;
-}
-
-static enum err set_value(struct params *p, const struct param *row, const char *value,
-                          const char *where, char *why)
-{
-    bool yes = strcmp(value, "true") == 0 || strcmp(value, "1") == 0;
-    bool no = strcmp(value, "false") == 0 || strcmp(value, "0") == 0;
-    switch (row->type) {
-    case TEXT:
-        if (strlen(value) >= PARAM_TEXT_MAX) {
-            snprintf(why, PARAM_WHY_MAX, "%s: %s is longer than %d bytes", where, row->name,
-                     PARAM_TEXT_MAX - 1);
-            return ERR_BAD_REQUEST;
-        }
-        strcpy(field_of(p, row), value);
-        return ERR_OK;
-    case FLAG:
-        if (!yes && !no) {
-            snprintf(why, PARAM_WHY_MAX, "%s: %s must be true or false, not \"%.100s\"", where,
-                     row->name, value);
-            return ERR_BAD_REQUEST;
-        }
-        *(bool *)field_of(p, row) = yes;
-        return ERR_OK;
-    case NUMBER:
-        return set_number(field_of(p, row), row, value, where, why);
-    }
-    UNREACHABLE("a known type");
+        snprintf(why, PARAM_WHY_MAX, "%s: unknown parameter %s%s; see confman server --help-all",
+                 where, dashes, given);
+    return NULL;
 }
 
 static void set_defaults(struct params *p)
 {
-    char why[PARAM_WHY_MAX];
-    for (size_t i = 0; i < COUNT; i++) {
-        char number[32];
-        snprintf(number, sizeof(number), "%lld", (long long)table[i].value);
-        const char *value = table[i].type == TEXT ? table[i].value_text : number;
-        CHECK(set_value(p, &table[i], value, "param.def", why) == ERR_OK);
-    }
-}
-
-/* Reads scalars as alternating keys and values. Nested structures are rejected. */
-static enum err read_yaml_events(struct params *p, yaml_parser_t *parser, const char *path,
-                                 char *why)
-{
-    const struct param *row = NULL;
-    char where[PARAM_TEXT_MAX + 32];
-    for (int depth = 0;;) {
-        yaml_event_t event;
-        if (!yaml_parser_parse(parser, &event)) {
-            snprintf(why, PARAM_WHY_MAX, "%.500s:%zu: not valid YAML: %.200s", path,
-                     parser->problem_mark.line + 1, parser->problem ? parser->problem : "?");
-            return ERR_BAD_REQUEST;
-        }
-        yaml_event_type_t type = event.type;
-        enum err e = ERR_OK;
-        snprintf(where, sizeof(where), "%.500s:%zu", path, event.start_mark.line + 1);
-        depth += (type == YAML_MAPPING_START_EVENT) - (type == YAML_MAPPING_END_EVENT);
-        bool alone = type == YAML_SCALAR_EVENT && depth == 0;
-        if (type == YAML_SEQUENCE_START_EVENT || type == YAML_ALIAS_EVENT || depth > 1 || alone) {
-            snprintf(why, PARAM_WHY_MAX, "%.600s: only \"name: value\" lines are taken", where);
-            e = ERR_BAD_REQUEST;
-        } else if (type == YAML_SCALAR_EVENT) {
-            const char *text = (const char *)event.data.scalar.value;
-            if (row) {
-                e = set_value(p, row, text, where, why);
-                row = NULL;
-            } else if (!(row = find_param(text, strlen(text)))) {
-                e = unknown_param_error(where, text, strlen(text), why);
-            }
-        }
-        yaml_event_delete(&event);
-        if (e != ERR_OK || type == YAML_STREAM_END_EVENT)
-            return e;
-    }
-}
-
-static enum err read_file(struct params *p, const char *path, char *why)
-{
-    FILE *file = fopen(path, "rb");
-    if (!file) {
-        snprintf(why, PARAM_WHY_MAX, "config-file %.500s: %s", path, strerror(errno));
-        return ERR_BAD_REQUEST;
-    }
-    yaml_parser_t parser;
-    CHECK(yaml_parser_initialize(&parser));
-    yaml_parser_set_input_file(&parser, file);
-    enum err e = read_yaml_events(p, &parser, path, why);
-    yaml_parser_delete(&parser);
-    fclose(file);
-    return e;
+    p->n_warnings = 0;
+    for (size_t i = 0; i < PARAM_COUNT; i++)
+        param_set_default(p, &param_table[i]);
 }
 
 /* "data-dir" -> "CONFMAN_DATA_DIR" */
-static void variable_name(const struct param *row, char out[64])
+void param_variable_name(const struct param *row, char out[PARAM_VARIABLE_MAX])
 {
-    size_t n = (size_t)snprintf(out, 64, "CONFMAN_%s", row->name);
+    size_t n = (size_t)snprintf(out, PARAM_VARIABLE_MAX, "CONFMAN_%s", row->name);
     for (size_t i = 0; i < n; i++)
         out[i] = out[i] == '-'                    ? '_'
                  : out[i] >= 'a' && out[i] <= 'z' ? (char)(out[i] - 32)
@@ -191,41 +100,96 @@ static void variable_name(const struct param *row, char out[64])
 
 static enum err read_environment(struct params *p, char *why)
 {
-    for (size_t i = 0; i < COUNT; i++) {
-        char name[64];
-        variable_name(&table[i], name);
+    for (size_t i = 0; i < PARAM_COUNT; i++) {
+        char name[PARAM_VARIABLE_MAX];
+        param_variable_name(&param_table[i], name);
         const char *value = getenv(name);
-        enum err e = value ? set_value(p, &table[i], value, name, why) : ERR_OK;
+        enum err e = value ? param_set_value(p, &param_table[i], value, name, why) : ERR_OK;
         if (e != ERR_OK)
             return e;
     }
     return ERR_OK;
 }
 
+/* Variables that the command line or a subsystem reads, or that Kubernetes sets for a Service named
+ * confman. */
+static bool has_other_use(const char *suffix)
+{
+    static const char *const names[] = { "ENDPOINT",
+                                         "USER",
+                                         "TOKEN",
+                                         "PASSWORD_FILE",
+                                         "CACERT",
+                                         "CERT",
+                                         "KEY",
+                                         "INSECURE_SKIP_VERIFY",
+                                         "TIMEOUT",
+                                         "CONTEXT",
+                                         "CONTEXTS",
+                                         "SESSIONS",
+                                         "LABELS",
+                                         "MESH_JOIN",
+                                         "SEAL_TRANSIT_TOKEN" };
+    for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++)
+        if (strcmp(suffix, names[i]) == 0)
+            return true;
+    return strstr(suffix, "SERVICE_HOST") || strstr(suffix, "SERVICE_PORT") ||
+           strncmp(suffix, "PORT", 4) == 0 || strstr(suffix, "_PORT");
+}
+
+static void warn_of_unknown_variables(struct params *p)
+{
+    static const char prefix[] = "CONFMAN_";
+    char variables[PARAM_COUNT][PARAM_VARIABLE_MAX], given[128];
+    const char *names[PARAM_COUNT];
+    for (size_t i = 0; i < PARAM_COUNT; i++) {
+        param_variable_name(&param_table[i], variables[i]);
+        names[i] = variables[i] + strlen(prefix);
+    }
+    for (char **entry = environ; *entry; entry++) {
+        if (strncmp(*entry, prefix, strlen(prefix)) != 0)
+            continue;
+        const char *suffix = *entry + strlen(prefix);
+        snprintf(given, sizeof(given), "%.*s", (int)strcspn(suffix, "="), suffix);
+        bool known = has_other_use(given);
+        for (size_t i = 0; i < PARAM_COUNT; i++)
+            known |= strcmp(given, names[i]) == 0;
+        const char *near = known ? NULL : nearest_word(given, names, PARAM_COUNT);
+        if (near)
+            param_warn(p, "the variable %s%s is unknown and has no effect; did you mean %s%s?",
+                       prefix, given, prefix, near);
+        else if (!known)
+            param_warn(
+                p, "the variable %s%s is unknown and has no effect; see confman server --help-all",
+                prefix, given);
+    }
+}
+
 /* Accepts --name value and --name=value, and --name alone for a boolean. */
 static enum err read_flags(struct params *p, int argc, char **argv, char *why)
 {
+    const char *earlier[PARAM_COUNT] = { 0 };
     for (int i = 0; i < argc; i++) {
         const char *word = argv[i];
-        if (strncmp(word, "--", 2) != 0 || word[2] == 0) {
-            snprintf(why, PARAM_WHY_MAX, "\"%.200s\" is not a parameter: they begin with --", word);
-            return ERR_BAD_REQUEST;
-        }
+        if (strncmp(word, "--", 2) != 0 || word[2] == 0)
+            return param_refuse(why, "\"%.200s\" is not a parameter: they begin with --", word);
         const char *name = word + 2, *equals = strchr(name, '=');
         size_t len = equals ? (size_t)(equals - name) : strlen(name);
-        const struct param *row = find_param(name, len);
+        const struct param *row = param_find(name, len, COMMAND_LINE, why);
         if (!row)
-            return unknown_param_error(COMMAND_LINE, name, len, why);
+            return ERR_BAD_REQUEST;
         const char *value = equals ? equals + 1 : NULL;
-        if (!value && row->type == FLAG)
+        if (!value && row->type == PARAM_FLAG)
             value = "true";
         if (!value && i + 1 < argc)
             value = argv[++i];
-        if (!value) {
-            snprintf(why, PARAM_WHY_MAX, "--%s needs a value (%s)", row->name, row->unit);
-            return ERR_BAD_REQUEST;
-        }
-        enum err e = set_value(p, row, value, COMMAND_LINE, why);
+        if (!value)
+            return param_refuse(why, "--%s needs a value (%s)", row->name, row->unit);
+        if (earlier[row - param_table] && strcmp(earlier[row - param_table], value) != 0)
+            param_warn(p, "--%s is given twice; the last value is used%s", row->name,
+                       param_is_list(row) ? ". Separate several values with commas" : "");
+        earlier[row - param_table] = value;
+        enum err e = param_set_value(p, row, value, COMMAND_LINE, why);
         if (e != ERR_OK)
             return e;
     }
@@ -244,12 +208,13 @@ enum err param_read(struct params *p, int argc, char **argv, char *why)
         char path[PARAM_TEXT_MAX];
         strcpy(path, p->config_file);
         set_defaults(p);
-        e = read_file(p, path, why);
+        e = param_read_file(p, path, why);
         if (e == ERR_OK)
             e = read_environment(p, why);
         if (e == ERR_OK)
             e = read_flags(p, argc, argv, why);
     }
+    warn_of_unknown_variables(p);
     return e == ERR_OK ? param_check(p, why) : e;
 }
 
@@ -281,67 +246,10 @@ enum err param_set(struct params *p, const char *name, const char *value, const 
 {
     const struct param *row = find_param(name, strlen(name));
     CHECK(row);
-    return set_value(p, row, value, where, why);
+    return param_set_value(p, row, value, where, why);
 }
 
 bool param_exists(const char *name)
 {
     return find_param(name, strlen(name)) != NULL;
-}
-
-static void default_text(const struct param *row, char out[64])
-{
-    if (row->type == TEXT)
-        snprintf(out, 64, "%s", row->value_text[0] ? row->value_text : "none");
-    else if (row->type == FLAG)
-        snprintf(out, 64, "%s", row->value ? "true" : "false");
-    else
-        snprintf(out, 64, "%lld", (long long)row->value);
-}
-
-void param_print_help(void)
-{
-    const char *section = "";
-    printf(
-        "confman server: run a node\n\n"
-        "  confman server --data-dir /var/lib/confman --listen 127.0.0.1:2379\n\n"
-        "Every parameter may also stand in the YAML file (data-dir: ...) or in the environment\n"
-        "(CONFMAN_DATA_DIR=...); flags are stronger than the environment, that than the file.\n");
-    for (size_t i = 0; i < COUNT; i++) {
-        char value[64];
-        if (strcmp(section, table[i].section) != 0)
-            printf("\n%s:\n", section = table[i].section);
-        default_text(&table[i], value);
-        printf("  --%s%s%s\n      %s (default: %s)\n", table[i].name, table[i].unit[0] ? " " : "",
-               table[i].unit, table[i].text, value);
-    }
-}
-
-void param_print_markdown(void)
-{
-    printf("# Parameters\n\nMade from `src/node/params/param.def` by `make docs`.\n\n"
-           "| flag and YAML name | variable | default | range | unit | meaning |\n"
-           "|---|---|---|---|---|---|\n");
-    for (size_t i = 0; i < COUNT; i++) {
-        char value[64], name[64], range[64] = "";
-        default_text(&table[i], value);
-        variable_name(&table[i], name);
-        if (table[i].type == NUMBER)
-            snprintf(range, sizeof(range), "%lld to %lld", (long long)table[i].low,
-                     (long long)table[i].high);
-        printf("| `--%s` | `%s` | %s | %s | ", table[i].name, name, value, range);
-        for (const char *c = table[i].unit; *c; c++)
-            printf(*c == '|' ? "\\|" : "%c", *c);
-        printf(" | %s |\n", table[i].text);
-    }
-}
-
-void param_print_man_options(void)
-{
-    for (size_t i = 0; i < COUNT; i++) {
-        char value[64];
-        default_text(&table[i], value);
-        printf(".TP\n\\fB--%s\\fR%s%s\n%s (default: %s).\n", table[i].name,
-               table[i].unit[0] ? " " : "", table[i].unit, table[i].text, value);
-    }
 }

@@ -5,7 +5,7 @@
 #include <stdint.h>
 #include "base/err.h"
 
-enum { PARAM_TEXT_MAX = 4096 };
+enum { PARAM_TEXT_MAX = 4096, PARAM_WHY_MAX = 1024, PARAM_WARNINGS_MAX = 32 };
 
 struct params {
 #define PARAM(field, name, type, value, low, high, unit, section, text) PARAM_FIELD_##type(field)
@@ -17,12 +17,13 @@ struct params {
 #undef PARAM_FIELD_TEXT
 #undef PARAM_FIELD_NUMBER
 #undef PARAM_FIELD_FLAG
+    /* Settings that were accepted but are probably mistakes. The caller reports them. */
+    char warnings[PARAM_WARNINGS_MAX][PARAM_WHY_MAX];
+    int n_warnings;
 };
 
-/* Size of the buffer for the error messages of these functions. On ERR_BAD_REQUEST, `why` gets one
- * line with the problem, the file or flag, and the closest known name. The argv of param_read
+/* On ERR_BAD_REQUEST, these functions write one line of at most PARAM_WHY_MAX bytes to `why`, with the problem, the file or flag, and the closest known name. The argv of param_read
  * excludes the program name and "server". */
-enum { PARAM_WHY_MAX = 1024 };
 enum err param_read(struct params *p, int argc, char **argv, char *why) MUST_CHECK;
 
 /* These two functions serve other sources of parameters, such as etcd's flags. param_init applies
@@ -36,5 +37,6 @@ enum err param_check(const struct params *p, char *why) MUST_CHECK;
 bool param_exists(const char *name);
 
 void param_print_help(void);        /* prints `confman server --help` to standard output */
+void param_print_help_all(void);    /* prints `confman server --help-all` */
 void param_print_markdown(void);    /* prints docs/reference/parameters.md */
 void param_print_man_options(void); /* prints the OPTIONS section of the man page */

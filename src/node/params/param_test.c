@@ -75,7 +75,10 @@ TEST(param_flags_that_are_refused)
         { "--request-bytes-max 67108865", "must be a number" },
         { "--request-bytes-max 2k", "must be a number" },
         { "--request-bytes-max 99999999999999999999", "must be a number" },
-        { "--allow-insecure-listen=yes", "must be true or false, not \"yes\"" },
+        { "--allow-insecure-listen=si", "must be true or false, not \"si\"" },
+        { "--backup-interval-s 1500ms", "it counts whole seconds" },
+        { "--backup-interval-s 1GiB", "must be a number" },
+        { "--backup-keep 7d", "must be a number" },
     };
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++)
         EXPECT(refused(parse_args(table[i].line), table[i].why));
@@ -120,12 +123,17 @@ TEST(param_files)
         { "name: \"\"\n", NULL },
         { "nmae: a\n", ":1: unknown parameter nmae; did you mean name?" },
         { "name: a\n\nrequest-bytes-max: x\n", ":3: request-bytes-max must be a number" },
-        { "allow-insecure-listen: yes\n", ":1: allow-insecure-listen must be true or false" },
-        { "name: [a, b]\n", "only \"name: value\" lines" },
-        { "name: {a: b}\n", "only \"name: value\" lines" },
-        { "- name\n", "only \"name: value\" lines" },
-        { "name\n", "only \"name: value\" lines" },
-        { "name: &x a\nlisten: *x\n", "only \"name: value\" lines" },
+        { "allow-insecure-listen: si\n", ":1: allow-insecure-listen must be true or false" },
+        { "name: [a, b]\n", ":1: name takes one value" },
+        { "name: {a: b}\n", ":1: name takes one value" },
+        { "name: \"a\\0b\"\n", ":1: name takes one value" },
+        { "listen: [[a]]\n", ":1: each item of listen must be one value" },
+        { "listen: [a, null]\n", ":1: each item of listen must be one value" },
+        { "listen: ['a,b']\n", ":1: each item of listen must be one value" },
+        { "listen: &x [*x]\n", ":1: each item of listen must be one value" },
+        { "- name\n", "must consist of \"name: value\" lines" },
+        { "name\n", "must consist of \"name: value\" lines" },
+        { "name: &x a\nlisten: *x\n---\n", NULL },
         { "name: a\n\tlisten: b\n", "not valid YAML" },
         { "name: 'a\n", "not valid YAML" },
     };
@@ -143,4 +151,46 @@ TEST(param_timings_fit_one_another)
     EXPECT(refused(parse_args("--heartbeat-interval-ms 201"), "at least 5 times"));
     EXPECT(refused(parse_args("--leader-lease-ms 901"), "nine tenths"));
     EXPECT(parse_args("--leader-lease-ms 1800 --election-timeout-ms 2000") == ERR_OK);
+}
+
+TEST(param_values_as_people_write_them)
+{
+    EXPECT(read_with_file("listen:\n  - a:1\n  - b:2\ncors: 'x , y'\ndns-domains: []\n"
+                          "auto-tls: True\npeer-auto-tls: yes\nclient-cert-auth: OFF\n"
+                          "backup-interval-s: 6h\nhistory-keep-days: 7d\nstore-bytes-max: 2GiB\n",
+                          "--stop-timeout-ms 1m30s") == ERR_OK);
+    EXPECT(strcmp(p.listen, "a:1,b:2") == 0 && strcmp(p.cors, "x,y") == 0 && !p.dns_domains[0]);
+    EXPECT(p.auto_tls && p.peer_auto_tls && !p.client_cert_auth);
+    EXPECT(p.backup_interval_s == 21600 && p.history_keep_days == 7);
+    EXPECT(p.store_bytes_max == INT64_C(2) << 30 && p.stop_timeout_ms == 90000);
+    EXPECT(read_with_file("backup-dir: null\naudit-log: none\ndata-dir: ~\nbackup-keep:\n"
+                          "name: 'null'\ndns-allow:\n",
+                          "") == ERR_OK);
+    EXPECT(!p.backup_dir[0] && !p.audit_log[0] && strcmp(p.data_dir, "data") == 0);
+    EXPECT(p.backup_keep == 28 && strcmp(p.name, "null") == 0 && !p.dns_allow[0]);
+}
+
+static bool warned(const char *text)
+{
+    for (int i = 0; i < p.n_warnings; i++)
+        if (strstr(p.warnings[i], text))
+            return true;
+    return false;
+}
+
+TEST(param_probable_mistakes_get_warnings)
+{
+    EXPECT(read_with_file("name: a\nname: b\n", "--cors x --cors y") == ERR_OK);
+    EXPECT(warned(":2: name is also set in line 1") && strcmp(p.name, "b") == 0);
+    EXPECT(warned("--cors is given twice") && strcmp(p.cors, "y") == 0);
+    setenv("CONFMAN_DATADIR", "x", 1);
+    setenv("CONFMAN_SERVICE_PORT", "1", 1);
+    setenv("CONFMAN_ENDPOINT", "x", 1);
+    enum err e = parse_args("");
+    unsetenv("CONFMAN_DATADIR");
+    unsetenv("CONFMAN_SERVICE_PORT");
+    unsetenv("CONFMAN_ENDPOINT");
+    EXPECT(e == ERR_OK && warned("CONFMAN_DATADIR is unknown and has no effect; did you mean "
+                                 "CONFMAN_DATA_DIR?"));
+    EXPECT(!warned("CONFMAN_SERVICE_PORT") && !warned("CONFMAN_ENDPOINT") && !warned("twice"));
 }

@@ -5,6 +5,7 @@
  * restarted process has no samples, so history may be kept too long but never too short. */
 #include <stdio.h>
 #include <stdlib.h>
+#include "base/quantity.h"
 #include "base/check.h"
 #include "core/sink/sink.h"
 #include "node/offline/offline.h"
@@ -35,8 +36,9 @@ bool compactor_open(struct node *n)
         c->keep_revisions = number;
     else if (whole && number < INT32_MAX)
         c->keep_ms = number * HOUR_MS;
-    else if (whole || !etcdflag_parse_duration(keep, &c->keep_ms))
-        why = "auto-compaction-retention must be a time like 30m or 12h, or a number of hours";
+    else if (whole || !(quantity_duration(span_text(keep), QUANTITY_MS, &c->keep_ms) ||
+                        etcdflag_parse_duration(keep, &c->keep_ms)))
+        why = "auto-compaction-retention must be a time like 30m, 12h or 7d, or a number of hours";
     if (why[0]) {
         slog(SLOG_ERROR, "auto-compaction", "error=%s", slog_quote(why));
         return false;

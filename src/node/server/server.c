@@ -288,16 +288,29 @@ static int run(const struct params *p)
     return status;
 }
 
+/* Prints help and returns true if an argument asks for it. */
+static bool print_help(int argc, char **argv)
+{
+    for (int i = 0; i < argc; i++) {
+        bool all = strcmp(argv[i], "--help-all") == 0;
+        if (all || strcmp(argv[i], "--help") == 0 || strcmp(argv[i], "-h") == 0) {
+            (all ? param_print_help_all : param_print_help)();
+            return true;
+        }
+    }
+    return false;
+}
+
 int node_run(int argc, char **argv)
 {
     static struct params params;
     char why[PARAM_WHY_MAX];
     process_hold_signals();
-    if (argc > 0 && (strcmp(argv[0], "--help") == 0 || strcmp(argv[0], "-h") == 0)) {
-        param_print_help();
+    if (print_help(argc, argv))
         return 0;
-    }
     bool good = param_read(&params, argc, argv, why) == ERR_OK && open_log(&params, why);
+    for (int i = 0; good && i < params.n_warnings; i++)
+        slog(SLOG_WARN, "check the settings", "problem=%s", slog_quote(params.warnings[i]));
     if (good && metric_is_valid_detail_level(params.metrics))
         return run(&params);
     if (good)

@@ -1,0 +1,45 @@
+/* param_int: the table of parameters, shared by the files that read and print them. */
+#pragma once
+#include <stddef.h>
+#include "node/params/param.h"
+
+enum param_type { PARAM_TEXT, PARAM_NUMBER, PARAM_FLAG };
+
+struct param { /* a row of param.def */
+    const char *name, *unit, *section, *text, *value_text;
+    enum param_type type;
+    size_t offset;
+    int64_t value, low, high;
+};
+
+enum {
+#define PARAM(field, ...) PARAM_ROW_##field,
+#include "node/params/param.def"
+#undef PARAM
+    PARAM_COUNT
+};
+extern const struct param param_table[PARAM_COUNT];
+
+/* ---- param.c ---- */
+
+/* Returns NULL for an unknown name, and writes the error with the closest known name to `why`. */
+const struct param *param_find(const char *name, size_t len, const char *where, char *why);
+enum { PARAM_VARIABLE_MAX = 64 };
+void param_variable_name(const struct param *row, char out[PARAM_VARIABLE_MAX]);
+void param_warn(struct params *p, const char *format, ...) __attribute__((format(printf, 2, 3)));
+/* Writes the message to `why` and returns ERR_BAD_REQUEST. */
+enum err param_refuse(char *why, const char *format, ...) __attribute__((format(printf, 2, 3)));
+
+/* ---- param_value.c ---- */
+
+bool param_is_list(const struct param *row); /* its value is separated by commas */
+/* Parses and stores a value. `where` names the source in messages. */
+enum err param_set_value(struct params *p, const struct param *row, const char *value,
+                         const char *where, char *why) MUST_CHECK;
+void param_set_default(struct params *p, const struct param *row);
+/* Applies a word that means "not set", such as YAML's null. */
+void param_unset(struct params *p, const struct param *row, const char *word, const char *where);
+
+/* ---- param_file.c ---- */
+
+enum err param_read_file(struct params *p, const char *path, char *why) MUST_CHECK;

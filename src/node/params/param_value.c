@@ -1,0 +1,174 @@
+/* Parses the value of one parameter. The row's unit decides which forms are accepted. */
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <strings.h>
+#include <unistd.h>
+#include "base/check.h"
+#include "base/quantity.h"
+#include "node/params/param_int.h"
+
+static void *field_of(struct params *p, const struct param *row)
+{
+    return (char *)p + row->offset;
+}
+
+static bool is_one_of(const char *word, const char *const *words)
+{
+    for (; *words; words++)
+        if (strcasecmp(word, *words) == 0)
+            return true;
+    return false;
+}
+
+bool param_is_list(const struct param *row)
+{
+    return strstr(row->unit, ",...") != NULL;
+}
+
+static bool is_path(const struct param *row)
+{
+    return is_one_of(row->unit, (const char *const[]){ "file", "directory", NULL });
+}
+
+/* ---- numbers and booleans ---- */
+
+/* Returns the row's unit in nanoseconds, or 0 if it is not a duration. */
+static int64_t duration_unit(const struct param *row)
+{
+    static const struct {
+        const char *name;
+        int64_t ns;
+    } units[] = { { "us", QUANTITY_US },
+                  { "ms", QUANTITY_MS },
+                  { "seconds", QUANTITY_SECOND },
+                  { "hours", QUANTITY_HOUR },
+                  { "days", QUANTITY_DAY } };
+    for (size_t i = 0; i < sizeof(units) / sizeof(units[0]); i++)
+        if (strcmp(row->unit, units[i].name) == 0)
+            return units[i].ns;
+    return 0;
+}
+
+static enum err set_number(int64_t *field, const struct param *row, const char *value,
+                           const char *where, char *why)
+{
+    int64_t unit = duration_unit(row);
+    bool size = strncmp(row->unit, "bytes", 5) == 0;
+    char *end, hint[96] = "";
+    errno = 0;
+    int64_t number = strtoll(value, &end, 10);
+    bool parsed = (!errno && *value && !*end) ||
+                  (unit && quantity_duration(span_text(value), unit, &number)) ||
+                  (size && quantity_size(span_text(value), &number));
+    if (parsed && number >= row->low && number <= row->high) {
+        *field = number;
+        return ERR_OK;
+    }
+    if (unit)
+        snprintf(hint, sizeof(hint), "; it counts whole %s, or takes a unit as in 1h30m or 7d",
+                 row->unit);
+    else if (size)
+        snprintf(hint, sizeof(hint), "; it counts bytes, or takes a unit as in 500MB or 2GiB");
+    return param_refuse(why, "%s: %s must be a number from %lld to %lld, not \"%.100s\"%s", where,
+                        row->name, (long long)row->low, (long long)row->high, value, hint);
+}
+
+static enum err set_flag(bool *field, const struct param *row, const char *value, const char *where,
+                         char *why)
+{
+    bool yes = is_one_of(value, (const char *const[]){ "true", "yes", "on", "1", NULL });
+    if (!yes && !is_one_of(value, (const char *const[]){ "false", "no", "off", "0", NULL }))
+        return param_refuse(why, "%s: %s must be true or false, not \"%.100s\"", where, row->name,
+                            value);
+    *field = yes;
+    return ERR_OK;
+}
+
+/* ---- text ---- */
+
+/* Removes the blanks around the items of a list. */
+static void trim_items(char *list)
+{
+    char *to = list;
+    for (const char *item = list;; item++) {
+        item += strspn(item, " \t");
+        size_t len = strcspn(item, ","), kept = len;
+        while (kept && strchr(" \t", item[kept - 1]))
+            kept--;
+        memmove(to, item, kept);
+        to += kept;
+        item += len;
+        if (!(*to++ = *item))
+            return;
+    }
+}
+
+/* Earlier releases took "null", "none" and "~/x" as relative paths. If such a path exists, it holds
+ * this member's files, so it stays in use. */
+static bool keep_literal_path(struct params *p, const struct param *row, const char *value,
+                              const char *where)
+{
+    if (!is_path(row) || access(value, F_OK) != 0)
+        return false;
+    snprintf(field_of(p, row), PARAM_TEXT_MAX, "%s", value);
+    param_warn(p,
+               "%s: %s is the relative path ./%.200s, because that exists; write it so, or move "
+               "it away",
+               where, row->name, value);
+    return true;
+}
+
+static enum err set_text(struct params *p, const struct param *row, const char *value,
+                         const char *where, char *why)
+{
+    const char *home = "";
+    if (is_path(row) && !row->value_text[0] && strcmp(value, "none") == 0) {
+        param_unset(p, row, value, where);
+        return ERR_OK;
+    }
+    if (is_path(row) && strncmp(value, "~/", 2) == 0) {
+        if (keep_literal_path(p, row, value, where))
+            return ERR_OK;
+        home = getenv("HOME");
+        if (!home || !home[0])
+            return param_refuse(why, "%s: %s starts with ~, but HOME is not set; give a full path",
+                                where, row->name);
+        value++;
+    }
+    if (strlen(home) + strlen(value) >= PARAM_TEXT_MAX)
+        return param_refuse(why, "%s: %s is longer than %d bytes", where, row->name,
+                            PARAM_TEXT_MAX - 1);
+    stpcpy(stpcpy(field_of(p, row), home), value);
+    if (param_is_list(row))
+        trim_items(field_of(p, row));
+    return ERR_OK;
+}
+
+enum err param_set_value(struct params *p, const struct param *row, const char *value,
+                         const char *where, char *why)
+{
+    switch (row->type) {
+    case PARAM_TEXT:
+        return set_text(p, row, value, where, why);
+    case PARAM_FLAG:
+        return set_flag(field_of(p, row), row, value, where, why);
+    case PARAM_NUMBER:
+        return set_number(field_of(p, row), row, value, where, why);
+    }
+    UNREACHABLE("a known type");
+}
+
+void param_set_default(struct params *p, const struct param *row)
+{
+    char why[PARAM_WHY_MAX], number[32];
+    snprintf(number, sizeof(number), "%lld", (long long)row->value);
+    const char *value = row->type == PARAM_TEXT ? row->value_text : number;
+    CHECK(param_set_value(p, row, value, "param.def", why) == ERR_OK);
+}
+
+void param_unset(struct params *p, const struct param *row, const char *word, const char *where)
+{
+    if (!keep_literal_path(p, row, word, where))
+        param_set_default(p, row);
+}
