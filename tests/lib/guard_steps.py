@@ -243,7 +243,10 @@ class Steps:
         if len(present) > 3:
             self.http(Intent(self.root), "DELETE", "/v1/guards/" + self.pick(present))
         user = self.root if self.chance(0.85) else self.user()
-        self.http(Intent(user), "PUT", "/v1/guards/" + self.pick(GUARDS), self.guard())
+        name, guard = self.pick(GUARDS), self.guard()
+        if "/" in name:
+            guard.pop("flags", None)
+        self.http(Intent(user), "PUT", "/v1/guards/" + name, guard)
 
     @operation(1)
     def change_schema(self):

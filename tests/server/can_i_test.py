@@ -68,7 +68,8 @@ class CanI(unittest.TestCase):
             cls.tokens["service:" + name] = cls.must("POST", path + "?action=key", {})["key"]
             cls.must("PUT", path, dict(roles=["write"], disabled=name == "off"))
         for name, guard in GUARDS.items():
-            cls.must("PUT", "/v1/guards/" + name, dict(guard, environments=["prod"], flags=True))
+            cls.must("PUT", "/v1/guards/" + name,
+                     dict(guard, environments=["prod"], flags="/" not in name))
         for name, text in POLICIES.items():
             cls.must("POST", "/v1/sys/policies/acl/" + name, dict(policy=text), cls.node.vault_port)
 

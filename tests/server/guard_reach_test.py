@@ -86,6 +86,8 @@ class ReachTest(CommandTest):
                     dict(FLAG, prerequisites=[{"flag": "base", "variant": "on"}]))
         self.guard("", approvals=1)
         self.expect(200, "PUT", "/v1/flags/pay-old", FLAG)
+        useless = self.expect(422, "PUT", "/v1/guards/pay/", {"approvals": 1, "flags": True})
+        self.assertIn("would cover no flag", json.dumps(useless))
         self.guard("pay-", approvals=1, flags=True)
         self.expect(409, "DELETE", "/v1/flags/pay-old")
         refusal = self.expect(409, "PUT", "/v1/flags/base", dict(FLAG, defaultVariant="off"))

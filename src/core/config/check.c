@@ -273,6 +273,7 @@ static void check_leases(struct validator *c, const struct guard *g, struct span
 static void check_guard(struct validator *c, const struct kv_put *put)
 {
     struct guard any;
+    struct span name = span_from(put->key, keys_prefix(KEYS_GUARD).len);
     check_count(c, KEYS_GUARD, put->key);
     if (!guard_read(put->value, c->arena, &any, on_guard_error, c))
         CHECK(c->err != ERR_OK);
@@ -281,6 +282,10 @@ static void check_guard(struct validator *c, const struct kv_put *put)
              (!c->world->guards_11 && any.needs_version_11))
         add_error(c, ERR_LEVEL,
                   &(struct config_fault){ .message = span_text(err_text(ERR_LEVEL)) });
+    else if (any.flags && name.len && memchr(name.data, '/', name.len))
+        on_guard_error(c, SPAN("/flags"),
+                       "flag names have no slash, so this guard would cover no flag: give the "
+                       "flags a guard of their own, such as \"pay\" beside \"pay/\"");
     else if (any.refuse_raw)
         check_leases(c, &any, put->key);
 }

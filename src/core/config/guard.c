@@ -132,8 +132,13 @@ bool guard_read(struct span text, struct arena *arena, struct guard *out,
     struct jdoc_fault fault;
     struct jdoc *doc;
     *out = guard_none;
-    if (text.len > GUARD_BYTES_MAX || jdoc_read(text, arena, &doc, &fault) != ERR_OK) {
+    if (text.len > GUARD_BYTES_MAX) {
         on_error(context, SPAN_NONE, "must be JSON of 4096 bytes at most");
+        return false;
+    }
+    if (jdoc_read(text, arena, &doc, &fault) != ERR_OK) {
+        on_error(context, SPAN_NONE,
+                 arena_format(arena, "is not valid JSON at byte %zu: %s", fault.place, fault.why));
         return false;
     }
     if (doc->type != JDOC_OBJECT)
