@@ -155,6 +155,10 @@ $O/sim_partition: $(filter-out %/main.o,$(call runner,sim/world)) $(call runner,
 $O/sim_rollout: $(filter-out $(FALSE),$(OBJ)) $O/tests/sim/linear.o
 	$(LINK) -Wl,--wrap=alloc_heap,--wrap=fetch_do $(LIBS)
 $O/sim_rollout: $(filter-out %/main.o,$(call runner,sim/world)) $(call runner,sim/rollout)
+# Three regions of whole nodes, in the same world. The seal key and all random bytes come from the seed.
+$O/sim_federation: $(filter-out $(FALSE),$(OBJ)) $O/tests/sim/linear.o
+	$(LINK) -Wl,--wrap=alloc_heap,--wrap=RAND_bytes,--wrap=cipher_key_file $(LIBS)
+$O/sim_federation: $(filter-out %/main.o,$(call runner,sim/world)) $(call runner,sim/federation)
 $O/story: $(call runner,story)
 $O/crash: $(call runner,crash)
 $O/perf: $(call runner,perf)

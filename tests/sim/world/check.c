@@ -36,7 +36,7 @@ struct lease {
 };
 
 static struct arena arena;
-static struct map applied; /* by index */
+static struct map applied; /* by index and cluster */
 static VEC(struct key_change *) changes;
 static struct map by_revision;
 static VEC(struct read) reads;
@@ -64,13 +64,14 @@ void check_close(void)
 static void check_digest(const struct host *h)
 {
     const struct machine *m = &h->node->machine;
-    struct applied *a = m->applied_index ? map_get(&applied, m->applied_index) : NULL;
+    uint64_t key = m->applied_index * NODES_MAX + (uint64_t)h->cluster;
+    struct applied *a = m->applied_index ? map_get(&applied, key) : NULL;
     if (!m->applied_index)
         return;
     if (!a) {
         a = ARENA_NEW(&arena, struct applied);
         *a = (struct applied){ m->applied_index, m->applied_term, m->digest, h->number };
-        map_set(&applied, a->index, a);
+        map_set(&applied, key, a);
         return;
     }
     counts[COUNT_DIGESTS] += a->host != h->number;

@@ -59,7 +59,7 @@ struct disk {
     uint64_t bound;    /* bytes of all files */
     uint64_t calls, fail_at, die_at;
     bool dead, locked, failed;
-    bool hit; /* failed, or was full, in the process before */
+    bool hit;        /* failed, or was full, in the process before */
     uint8_t *rotten; /* the byte that was changed, what it was and is */
     uint8_t rotten_was, rotten_is;
 };
@@ -270,6 +270,16 @@ void disk_wipe(struct disk *d)
         inode_free(d->inodes.items[i]);
     d->inodes.n = d->now.list.n = d->synced.list.n = d->changes.n = 0;
     d->rotten = NULL;
+}
+
+void disk_remove_matching(struct disk *d, const char *part_of_name)
+{
+    CHECK(d->files.next == &d->files);
+    for (size_t i = d->now.list.n; i-- > 0;)
+        if (strstr(d->now.list.items[i].text, part_of_name))
+            d->now.list.items[i] = d->now.list.items[--d->now.list.n];
+    names_copy(&d->synced, &d->now);
+    d->changes.n = 0;
 }
 
 void disk_close(struct disk *d)

@@ -1,6 +1,6 @@
 """Puts each bug of the table `mutants` into a copy of its source file, and runs the simulator until
 it finds it: mutants.py [--service] [--seeds N] [--markdown] [NAME...]. Prints how many seeds that
-took. --service, --partition, --region, --rollout: that simulator, and its table."""
+took. --service, --partition, --region, --rollout, --federation: that simulator, and its table."""
 import concurrent.futures
 import os
 import pathlib
@@ -14,8 +14,8 @@ from sim.mutant_table import Mismatch, mutate, read_table
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 OUT = pathlib.Path(os.environ.get('O', 'build/release'))
-WHICH = next((w for w in ('service', 'partition', 'rollout', 'region') if '--' + w in sys.argv),
-             'world')
+OTHERS = ('service', 'partition', 'rollout', 'region', 'federation')
+WHICH = next((w for w in OTHERS if '--' + w in sys.argv), 'world')
 SIM = 'sim_' + WHICH
 
 

@@ -17,6 +17,7 @@ enum {
 
 struct net_link net_links[HOSTS_MAX][HOSTS_MAX];
 static VEC(struct sock *) socks; /* by fd - FIRST_FD; NULL: closed */
+static struct sock *first_of_host[HOSTS_MAX];
 static uint16_t client_port;
 
 /* ---- sockets ---- */
@@ -25,6 +26,15 @@ struct sock *sock_of(int fd)
 {
     CHECK(fd >= FIRST_FD && (size_t)(fd - FIRST_FD) < socks.n);
     return socks.items[fd - FIRST_FD];
+}
+
+/* Returns the pointer to s in the list of the host, or the end of the list if s is NULL. */
+static struct sock **link_to(const struct host *h, const struct sock *s)
+{
+    struct sock **link = &first_of_host[h->number];
+    while (*link != s)
+        link = &(*link)->next;
+    return link;
 }
 
 struct sock *sock_open(struct host *h, struct host *far)
@@ -36,6 +46,7 @@ struct sock *sock_open(struct host *h, struct host *far)
     s->window = (size_t)world_between(WINDOW_MIN, WINDOW_MAX);
     buf_open(&s->in, &world_heap);
     VEC_PUSH(&socks, &world_heap, s);
+    *link_to(h, NULL) = s;
     return s;
 }
 
@@ -55,6 +66,7 @@ static void sock_free(struct sock *s)
     buf_close(&s->in);
     VEC_CLOSE(&s->backlog, &world_heap);
     socks.items[s->fd - FIRST_FD] = NULL;
+    *link_to(s->host, s) = s->next;
     mem_free(&world_heap, s, sizeof(*s));
 }
 
@@ -173,11 +185,9 @@ static void ask_the_dead(struct sock *s)
 
 static struct sock *listener_of(const struct host *h, int port)
 {
-    for (size_t i = 0; i < socks.n; i++) {
-        struct sock *s = socks.items[i];
-        if (s && s->host == h && s->state == LISTENING && s->port == port)
+    for (struct sock *s = first_of_host[h->number]; s; s = s->next)
+        if (s->state == LISTENING && s->port == port)
             return s;
-    }
     return NULL;
 }
 
@@ -283,17 +293,28 @@ void net_host_ended(struct host *h, bool power)
     }
 }
 
+static void reset_both_ends(struct sock *s)
+{
+    struct sock *peer = s->peer;
+    s->peer = peer->peer = NULL;
+    post(s, RESET, SPAN_NONE, world_between(0, SECOND));
+    post(peer, RESET, SPAN_NONE, world_between(0, SECOND));
+}
+
 void net_break_some(int percent)
 {
     for (size_t i = 0; i < socks.n; i++) {
         struct sock *s = socks.items[i];
-        if (!s || !s->peer || s->state != OPEN || !world_chance(percent))
-            continue;
-        struct sock *peer = s->peer;
-        s->peer = peer->peer = NULL;
-        post(s, RESET, SPAN_NONE, world_between(0, SECOND));
-        post(peer, RESET, SPAN_NONE, world_between(0, SECOND));
+        if (s && s->peer && s->state == OPEN && world_chance(percent))
+            reset_both_ends(s);
     }
+}
+
+void net_break_between(const struct host *a, const struct host *b)
+{
+    for (struct sock *s = first_of_host[a->number]; s; s = s->next)
+        if (s->peer && s->state == OPEN && s->far == b)
+            reset_both_ends(s);
 }
 
 void network_open(void)
@@ -330,10 +351,10 @@ bool net_is_open(int fd)
 
 struct sock *net_next(struct host *h, const struct sock *after)
 {
-    for (size_t i = after ? (size_t)(after->fd - FIRST_FD) + 1 : 0; i < socks.n; i++)
-        if (socks.items[i] && socks.items[i]->host == h && socks.items[i]->callback)
-            return socks.items[i];
-    return NULL;
+    struct sock *s = after ? after->next : first_of_host[h->number];
+    while (s && !s->callback)
+        s = s->next;
+    return s;
 }
 
 int net_fd(const struct sock *s)

@@ -17,6 +17,7 @@ struct segment {
 struct sock {
     int fd;
     struct host *host, *far;
+    struct sock *next; /* the next open socket of the host, by fd */
     struct sock *peer; /* NULL: it is closed, or knows nothing of us any more */
     enum { LISTENING, DIALING, OPEN, BROKEN, DATAGRAMS } state;
     int port;

@@ -22,9 +22,10 @@ void world_params(const struct host *h, struct params *out, char *why)
     snprintf(by_dns, sizeof(by_dns), "--listen-dns=%s:%d", h->address, DNS_PORT);
     args[n++] = by_dns;
     for (int i = 0; i < n_nodes && n_nodes > 1; i++)
-        len += (size_t)snprintf(all + len, sizeof(all) - len, "%s%s=%s:%d",
-                                i ? "," : "--initial-cluster=", hosts[i].name, hosts[i].address,
-                                PEER_PORT);
+        if (hosts[i].cluster == h->cluster)
+            len += (size_t)snprintf(all + len, sizeof(all) - len, "%s%s=%s:%d",
+                                    len ? "," : "--initial-cluster=", hosts[i].name,
+                                    hosts[i].address, PEER_PORT);
     for (int i = 0; i < n_nodes && h->joins; i++)
         if (i != h->number)
             join_len += (size_t)snprintf(join + join_len, sizeof(join) - join_len, "%s%s:%d",
@@ -48,4 +49,6 @@ void world_params(const struct host *h, struct params *out, char *why)
     out->watch_queue_bytes = setup.watch_queue_bytes;
     out->network_threads = (int64_t)world_below(3); /* anew at each start */
     out->leader_lease_ms = setup.leader_lease_ms;
+    if (setup.adjust)
+        setup.adjust(h, out);
 }

@@ -15,6 +15,7 @@ struct call {
 
 int64_t world_us;
 bool world_tracing;
+const char *world_program = "sim_world";
 struct alloc world_heap;
 uint64_t counts[COUNTS];
 static uint64_t world_seed, order;
@@ -98,9 +99,9 @@ void world_run(int64_t until_us)
 static void tell_seed(void)
 {
     fflush(stdout);
-    fprintf(stderr, "at %lld.%06lld s of seed %llu: sim_world --seed %llu --trace\n",
+    fprintf(stderr, "at %lld.%06lld s of seed %llu: %s --seed %llu --trace\n",
             (long long)(world_us / SECOND), (long long)(world_us % SECOND),
-            (unsigned long long)world_seed, (unsigned long long)world_seed);
+            (unsigned long long)world_seed, world_program, (unsigned long long)world_seed);
 }
 
 #ifndef __SANITIZE_ADDRESS__ /* which tells more */

@@ -15,7 +15,7 @@
 
 enum {
     HOSTS_MAX = 24, /* nodes and clients */
-    NODES_MAX = 8,
+    NODES_MAX = 9,
     HOST_TEXT_MAX = 32,
     WHY_MAX = 1024,
 };
@@ -39,6 +39,7 @@ void world_close(void);
 void world_run(int64_t until_us);
 
 extern bool world_tracing;
+extern const char *world_program; /* named in the command that replays a seed */
 __attribute__((format(printf, 1, 2))) void trace(const char *format, ...);
 /* A property does not hold: tells which, and the seed, and ends the process. */
 __attribute__((format(printf, 1, 2), noreturn)) void violated(const char *format, ...);
@@ -68,6 +69,7 @@ struct host {
     char name[HOST_TEXT_MAX], address[HOST_TEXT_MAX];
     struct disk *disk;
     bool is_node;
+    int cluster; /* nodes with the same number form one cluster */
 
     /* clocks */
     int64_t rate_ppm;         /* of the monotonic one */
@@ -77,7 +79,7 @@ struct host {
     /* the process */
     bool up;
     bool gave_up; /* it ended before it had become a member */
-    bool dark; /* without power: it does not even refuse */
+    bool dark;    /* without power: it does not even refuse */
     struct node *node;
     struct loop *loop;
     struct runner *runners;
@@ -88,9 +90,9 @@ struct host {
     bool leaves;         /* it is being removed: when it hears of it, it stops */
     bool wiped;          /* its disk was lost, and it does as if it were new: nobody may trust it */
     uint64_t wiped_id;
-    int64_t turn_us;     /* when the next turn is to come; INT64_MAX: not asked for */
+    int64_t turn_us;            /* when the next turn is to come; INT64_MAX: not asked for */
     int64_t busy_us, frozen_us; /* until then */
-    int64_t lag_us; /* it froze in a turn, whose clock is as old as that; of the next turn */
+    int64_t lag_us;   /* it froze in a turn, whose clock is as old as that; of the next turn */
     int64_t froze_us; /* its clock at the last freeze */
     jmp_buf death;
     struct block blocks; /* all its memory */
@@ -111,20 +113,20 @@ void host_kill(struct host *h, bool power); /* of the process, or the machine */
 void host_stop(struct host *h);             /* SIGTERM; it takes a while */
 void host_freeze(struct host *h, int64_t for_us);
 void host_skew(struct host *h, int64_t rate_ppm);
-int64_t host_clock_us(const struct host *h); /* monotonic */
+int64_t host_clock_us(const struct host *h);   /* monotonic */
 void host_kick(struct host *h, int64_t at_us); /* its loop has something to do then */
 /* Runs call in the process of h. False: that was its end. */
 bool host_inside(struct host *h, void (*call)(struct host *h, void *context), void *context);
 
 /* ---- loop.c: loop and threads of a process ---- */
 
-void loop_ended(struct host *h);       /* the process is no more; jobs end in their middle */
+void loop_ended(struct host *h); /* the process is no more; jobs end in their middle */
 bool loop_is_stopped(struct host *h);
-void loop_signal(struct host *h);      /* SIGTERM, within a turn */
+void loop_signal(struct host *h);     /* SIGTERM, within a turn */
 void runners_deliver(struct host *h); /* their letters, to the core */
 bool runners_turn(struct host *h);    /* true: there is more to do at once */
-int64_t loop_next_us(struct host *h);  /* when the next turn should be; INT64_MAX: on an event */
-bool loop_idle(const struct host *h);  /* no job is under way */
+int64_t loop_next_us(struct host *h); /* when the next turn should be; INT64_MAX: on an event */
+bool loop_idle(const struct host *h); /* no job is under way */
 
 /* ---- net.c ---- */
 
@@ -140,6 +142,7 @@ void network_close(void);
 void net_host_ended(struct host *h, bool power);
 void net_block(const struct host *from, const struct host *to, bool on);
 void net_break_some(int percent); /* of all connections */
+void net_break_between(const struct host *a, const struct host *b);
 /* For clients, who have no loop: notify is called when something may be done with the socket. */
 int net_dial(struct host *from, const char *host, int port, void (*notify)(void *context),
              void *context);
@@ -173,13 +176,14 @@ struct disk *disk_open(void);
 void disk_close(struct disk *d);
 /* The process has ended: files are closed, locks are free; power: what was not synced is lost. */
 void disk_ended(struct disk *d, bool power);
-void disk_die_soon(struct disk *d, uint64_t calls); /* that many calls still work */
+void disk_die_soon(struct disk *d, uint64_t calls);  /* that many calls still work */
 void disk_fail_soon(struct disk *d, uint64_t calls); /* one call fails then, with ERR_IO */
 bool disk_failed(const struct disk *d);
 void disk_bound(struct disk *d, uint64_t more_bytes); /* room left; UINT64_MAX: plenty */
-void disk_calm(struct disk *d);           /* nothing more fails */
-bool disk_was_hit(const struct disk *d);  /* by a fault, since the process before began, or full */
+void disk_calm(struct disk *d);                       /* nothing more fails */
+bool disk_was_hit(const struct disk *d); /* by a fault, since the process before began, or full */
 void disk_wipe(struct disk *d);
+void disk_remove_matching(struct disk *d, const char *part_of_name); /* while the host is down */
 /* Flips a bit of something that was on disk before the newest write. False: nothing there. */
 bool disk_rot(struct disk *d, char what[WHY_MAX]);
 void disk_heal(struct disk *d);
@@ -210,5 +214,6 @@ extern struct world_setup {
     uint32_t segment_bytes;
     size_t long_keys, long_step; /* of entries that are applied in steps */
     bool gates;                  /* of rollouts have addresses */
+    void (*adjust)(const struct host *h, struct params *p); /* sets further parameters, or NULL */
 } setup;
 void world_params(const struct host *h, struct params *out, char *why);
