@@ -1,5 +1,5 @@
-/* After healing, every region applies the new writes of all others, all members hold the same shared
- * keys, and no alarm remains. */
+/* After healing, every region applies the new writes of all others, all members hold the same
+ * shared keys, and no alarm remains. */
 #include "federation.h"
 #include "node/host/host.h"
 
