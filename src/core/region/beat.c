@@ -213,15 +213,13 @@ enum err region_sync_on_beat(struct region_sync *y, struct span from, struct spa
     return in.bad ? ERR_CORRUPT : ERR_OK;
 }
 
-void region_sync_set_beat_time(struct region_sync *y, struct span from, int64_t state_ms,
-                               int64_t clock_base_ms)
+void region_sync_set_beat_time(struct region_sync *y, struct span from, int64_t state_ms)
 {
     struct peer *p = sync_peer_find(y, from);
     if (!p)
         return;
     p->timed = true;
     p->state_ms = state_ms;
-    p->clock_base_ms = clock_base_ms;
 }
 
 /* ---- streams ---- */

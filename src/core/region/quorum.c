@@ -5,8 +5,6 @@
 
 enum {
     SILENT_MS = 3000,      /* a region that is silent for longer is not expected to vote */
-    CLOCK_LAG_MAX_MS = 10, /* allowed lag of a writer's clock behind the majority's */
-    CLOCK_MARGIN_MS = 2 * CLOCK_LAG_MAX_MS, /* includes a margin for clock measurement error */
     LINGER_MAX_MS = REGION_FRESH_MS + 100,  /* includes a margin for clock drift */
 };
 
@@ -27,16 +25,11 @@ struct region_quorum {
     uint8_t request[REGION_REQUEST_BYTES];
     enum phase phase;
     bool has_request, has_run, early; /* early: the request runs before this member has caught up */
-    bool keeps_answer; /* this member catches up after the request ran, and keeps its response */
     uint64_t id, epoch, turns;
     int64_t deadline_ms;
-    /* Lowest acceptable timestamp for an unconditional write that runs before this member has
-     * caught up. */
-    int64_t least_stamp_ms;
-    /* The stream positions that a majority of regions must reach, the newest timestamp in those
-     * records, and when a majority reached them. */
+    /* The stream positions that a majority of regions must reach, and when it reached them. */
     struct span heads;
-    int64_t newest_ms, reached_ms;
+    int64_t reached_ms;
     struct ballot ballots[REGIONS_MAX]; /* indexed by position in this epoch's table */
 };
 
@@ -167,9 +160,8 @@ static const struct peer *voter_at(const struct region_quorum *q, size_t place)
 /* True if the response may depend on a key that has a home region. */
 static bool depends_on_home(const struct region_quorum *q)
 {
-    if (q->need.kind == REGION_NEEDS_KEY)
-        return region_place((*q->y->state)->table, q->need.key).kind == REGION_HOME;
-    return q->need.kind != REGION_NEEDS_NOTHING;
+    return q->need.kind != REGION_NEEDS_KEY ||
+           region_place((*q->y->state)->table, q->need.key).kind == REGION_HOME;
 }
 
 /* Returns the sum of the generations of the group's home regions, which increases whenever a home
@@ -201,13 +193,12 @@ static bool counts(struct region_quorum *q, struct ballot *b, struct span name)
 /* Counts of regions, including this region. */
 struct tally {
     size_t all, heard, votes;
-    size_t passed; /* votes from regions whose clocks have passed the newest timestamp */
 };
 
 static struct tally tally(struct region_quorum *q, int64_t now_ms)
 {
     const struct region_table *t = state_table(*q->y->state);
-    struct tally n = { 1, 1, 1, 1 };
+    struct tally n = { 1, 1, 1 };
     if (q->epoch != t->epoch) {
         q->epoch = t->epoch;
         q->id = ++*q->voters.last_id;
@@ -222,8 +213,6 @@ static struct tally tally(struct region_quorum *q, int64_t now_ms)
         n.all++;
         n.heard += now_ms - p->heard_ms <= SILENT_MS;
         n.votes += votes;
-        n.passed +=
-            votes && p->timed && now_ms + p->clock_base_ms >= q->newest_ms + CLOCK_MARGIN_MS;
     }
     return n;
 }
@@ -242,28 +231,19 @@ static bool has_new_home(const struct region_state *s, uint32_t group)
     return false;
 }
 
-static bool may_run_early(struct region_quorum *q, struct region_moment at)
+static bool may_run_early(const struct region_quorum *q, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     const struct region_table *t = state_table(s);
-    bool blind = q->need.kind == REGION_NEEDS_NOTHING;
-    int64_t stamp_ms = at.leader_wall_ms < at.wall_ms ? at.leader_wall_ms : at.wall_ms;
     size_t all = 1, good = 1;
-    if (q->need.kind < REGION_NEEDS_HOME || !q->has_request ||
-        region_find_request_revision(s, q->request) || (!blind && has_new_home(s, q->group)))
+    if (q->need.kind != REGION_NEEDS_HOME || !q->has_request ||
+        region_find_request_revision(s, q->request) || has_new_home(s, q->group))
         return false;
     for (size_t i = 0; i < t->n_regions; i++) {
         const struct peer *p = voter_at(q, i);
         all += p != NULL;
-        if (!p || !q->voters.line(q->voters.context, t->regions[i].name) ||
-            !sync_caught_up_with_peer(q->y, p, q->group, at.now_ms - REGION_FRESH_MS))
-            continue;
-        int64_t least_ms = at.now_ms + p->clock_base_ms - CLOCK_LAG_MAX_MS;
-        if (blind && stamp_ms < least_ms)
-            continue;
-        good++;
-        if (blind && least_ms > q->least_stamp_ms)
-            q->least_stamp_ms = least_ms;
+        good += p && q->voters.line(q->voters.context, t->regions[i].name) &&
+                sync_caught_up_with_peer(q->y, p, q->group, now_ms - REGION_FRESH_MS);
     }
     return good > all / 2;
 }
@@ -298,7 +278,6 @@ static bool write_single_key_head(struct region_quorum *q, struct buf *heads)
         return false;
     if (e.there)
         head_write(heads, e.origin, tail);
-    q->newest_ms = region_hlc_ms(e.hlc);
     return true;
 }
 
@@ -307,7 +286,6 @@ static void begin_confirm_round(struct region_quorum *q, int64_t now_ms)
     const struct region_state *s = *q->y->state;
     struct buf heads;
     buf_open(&heads, q->y->alloc);
-    q->newest_ms = region_hlc_ms(region_last_hlc(s));
     if (!write_single_key_head(q, &heads))
         write_own_heads(s, q->group, &heads);
     q->heads = arena_take(&q->arena, &heads);
@@ -322,18 +300,13 @@ static void begin_confirm_round(struct region_quorum *q, int64_t now_ms)
 void region_quorum_on_executed(struct region_quorum *q, bool whole, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
-    bool blind = q->need.kind == REGION_NEEDS_NOTHING;
-    if (!whole || !may_vote(s, q->group)) { /* the stream positions do not match the local data */
+    CHECK(q->phase == RUNS);
+    if (!whole || !may_vote(s, q->group)) /* the stream positions do not match the local data */
         q->phase = FAILED;
-    } else if (q->early && !region_find_request_revision(s, q->request)) {
-        q->keeps_answer = !blind;
+    else if (q->early && !region_find_request_revision(s, q->request))
         begin_round(q, CATCHES_UP, now_ms);
-    } else if (q->early && s->clock_ms < q->least_stamp_ms) {
-        /* The leader's clock went backwards. */
-        q->phase = FAILED;
-    } else {
+    else
         begin_confirm_round(q, now_ms);
-    }
 }
 
 static enum region_quorum_step fail_request(struct region_quorum *q)
@@ -342,41 +315,41 @@ static enum region_quorum_step fail_request(struct region_quorum *q)
     return q->has_run ? REGION_QUORUM_UNKNOWN : REGION_QUORUM_UNREACHABLE;
 }
 
-static enum region_quorum_step step_confirm_round(struct region_quorum *q, struct region_moment at)
+static enum region_quorum_step step_confirm_round(struct region_quorum *q, int64_t now_ms)
 {
-    struct tally n = tally(q, at.now_ms);
+    struct tally n = tally(q, now_ms);
     if (n.votes <= n.all / 2 || !has_heads(q->y, q->group, q->heads))
         return REGION_QUORUM_WAIT;
     if (depends_on_home(q) && q->turns != sum_home_generations(*q->y->state, q->group))
         return fail_request(q);
     if (!q->reached_ms)
-        q->reached_ms = at.now_ms;
-    bool passed = n.passed > n.all / 2 && at.wall_ms >= q->newest_ms + CLOCK_MARGIN_MS;
-    return passed || n.votes == n.all || at.now_ms - q->reached_ms > LINGER_MAX_MS
+        q->reached_ms = now_ms;
+    bool upgraded = regions_upgraded((*q->y->state)->table);
+    return upgraded || n.votes == n.all || now_ms - q->reached_ms > LINGER_MAX_MS
                ? REGION_QUORUM_DONE
                : REGION_QUORUM_LINGER;
 }
 
-enum region_quorum_step region_quorum_step(struct region_quorum *q, struct region_moment at)
+enum region_quorum_step region_quorum_step(struct region_quorum *q, int64_t now_ms)
 {
     if (q->phase == RUNS)
         return REGION_QUORUM_WAIT;
-    if (q->phase == FAILED || at.now_ms >= q->deadline_ms)
+    if (q->phase == FAILED || now_ms >= q->deadline_ms)
         return fail_request(q);
     if (!may_vote(*q->y->state, q->group))
         return REGION_QUORUM_WAIT;
-    q->y->now_ms = at.now_ms;
+    q->y->now_ms = now_ms;
     sync_add_peers_from_table(q->y);
-    if (q->phase == BEGINS && may_run_early(q, at))
+    if (q->phase == BEGINS && may_run_early(q, now_ms))
         return begin_run(q, true);
     if (q->phase == CONFIRMS)
-        return step_confirm_round(q, at);
+        return step_confirm_round(q, now_ms);
     q->phase = CATCHES_UP;
-    struct tally n = tally(q, at.now_ms);
+    struct tally n = tally(q, now_ms);
     if (n.votes <= n.all / 2)
         return n.heard > n.all / 2 ? REGION_QUORUM_WAIT : fail_request(q);
-    if (!q->keeps_answer)
+    if (!q->has_run)
         return begin_run(q, false);
-    begin_confirm_round(q, at.now_ms);
-    return step_confirm_round(q, at);
+    begin_confirm_round(q, now_ms);
+    return step_confirm_round(q, now_ms);
 }

@@ -1,18 +1,17 @@
 /* quorum: the state machine of a GLOBAL_QUORUM request, which any member can run. Pure.
  *
- * In general a request uses the two rounds of the Attiya, Bar-Noy and Dolev (ABD) register: this
- * member catches up with a majority of regions, runs the request, and waits until a majority has
- * every record that the response depends on. Two kinds of write skip the first round while a
- * majority is reachable:
+ * A request uses the two rounds of the Attiya, Bar-Noy and Dolev (ABD) register: this member
+ * catches up with a majority of regions, runs the request, and waits until a majority has every
+ * record that the response depends on. Catching up moves the hybrid logical clock past the
+ * timestamps of all completed requests, so the order does not depend on any wall clock.
  *
- * - A write in the home region of its keys. No other region writes them unless the home has moved,
- *   which the second round detects.
- * - A blind write, whose effect does not depend on the state. It only needs a timestamp above those
- *   of all completed requests. So its clock must not lag behind a majority's clocks, and every
- *   request completes only after a majority's clocks have passed the timestamps that it depends on.
- *   The two majorities share a clock. If the clocks are unusable, a request completes once all
- *   regions have voted, or after REGION_FRESH_MS: by then any blind write has applied the request's
- *   records first. */
+ * A write in the home region of its keys skips the first round while a majority is reachable. No
+ * other region writes those keys unless the home has moved, which the second round detects.
+ *
+ * Before cluster version 12, unconditional puts also skipped the first round, if they had applied a
+ * majority's state of at most REGION_FRESH_MS ago. While such a region may exist, a request
+ * completes only when all regions have voted, or REGION_FRESH_MS after a majority has. Either way,
+ * any later put has applied the request's records first. */
 #pragma once
 #include "core/kv/kv.h"
 #include "core/region/sync.h"
@@ -26,7 +25,7 @@ enum {
 /* How current a member must be before it runs a GLOBAL_QUORUM request. The zero value is the safe
  * default: the member first catches up on all keys of the replication group. */
 struct region_need {
-    enum { REGION_NEEDS_ALL, REGION_NEEDS_KEY, REGION_NEEDS_HOME, REGION_NEEDS_NOTHING } kind;
+    enum { REGION_NEEDS_ALL, REGION_NEEDS_KEY, REGION_NEEDS_HOME } kind;
     struct span key; /* REGION_NEEDS_KEY: the only key that the request reads */
 };
 struct region_need region_quorum_classify_op(const struct region_state *s, const struct kv_op *op);
@@ -51,17 +50,11 @@ struct region_voters {
     uint64_t *last_id; /* counter for poll ids */
 };
 
-struct region_moment {
-    int64_t now_ms, wall_ms;
-    int64_t leader_wall_ms; /* the leader's wall clock, which timestamps writes; 0 if unknown */
-};
-
 enum region_quorum_step {
     REGION_QUORUM_WAIT,   /* waiting for votes, records, or the request itself */
     REGION_QUORUM_LINGER, /* waiting for time to pass: step again within a few ms */
-    /* Run the request, then call region_quorum_on_executed. This step may be returned twice. */
-    REGION_QUORUM_RUN,
-    REGION_QUORUM_DONE,        /* return the response of the last run */
+    REGION_QUORUM_RUN, /* run the request, then call region_quorum_on_executed */
+    REGION_QUORUM_DONE,        /* return the response of the request */
     REGION_QUORUM_UNREACHABLE, /* failed, and the request has not run */
     REGION_QUORUM_UNKNOWN,     /* failed after the request ran; do not return its response */
 };
@@ -73,11 +66,11 @@ struct region_quorum *region_quorum_open(struct region_sync *y, const struct reg
                                          uint32_t group, struct region_need need,
                                          const uint8_t *request_id, int64_t now_ms);
 void region_quorum_close(struct region_quorum *q); /* call before region_sync_close */
-enum region_quorum_step region_quorum_step(struct region_quorum *q, struct region_moment at);
+enum region_quorum_step region_quorum_step(struct region_quorum *q, int64_t now_ms);
 /* Reports that the request has run. `state_is_loaded` is false while a checkpoint is replacing the
  * state. */
 void region_quorum_on_executed(struct region_quorum *q, bool state_is_loaded, int64_t now_ms);
-/* True if the request last ran without first catching up with a majority of regions. */
+/* True if the request ran without first catching up with a majority of regions. */
 bool region_quorum_skipped_catch_up(const struct region_quorum *q);
 void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
                            struct span heads);

@@ -65,10 +65,8 @@ void region_beat_encode(const struct region_state *s, struct span to, struct buf
 enum err region_sync_on_beat(struct region_sync *y, struct span from, struct span beat,
                              int64_t now_ms) MUST_CHECK; /* may return ERR_CORRUPT */
 /* Call right after region_sync_on_beat if the heartbeat's delay is known. The heartbeat describes
- * the sender's state at state_ms or later, and the sender's wall clock equals our now_ms plus
- * clock_base_ms. */
-void region_sync_set_beat_time(struct region_sync *y, struct span from, int64_t state_ms,
-                               int64_t clock_base_ms);
+ * the sender's state at state_ms or later. */
+void region_sync_set_beat_time(struct region_sync *y, struct span from, int64_t state_ms);
 void region_sync_set_rtt(struct region_sync *y, struct span region, int64_t rtt_ms);
 /* Call when the connection that carries our requests to the region has closed. */
 void region_sync_on_disconnect(struct region_sync *y, struct span region);

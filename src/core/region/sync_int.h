@@ -59,10 +59,9 @@ struct peer {
     bool auth, drained, trusted, clock_ahead;
     uint64_t origin, proof;
     int64_t heard_ms, rtt_ms, ask_from_ms;
-    /* True if region_sync_set_beat_time has set state_ms and clock_base_ms for the peer's last
-     * heartbeat. */
+    /* True if region_sync_set_beat_time has set state_ms for the peer's last heartbeat. */
     bool timed;
-    int64_t state_ms, clock_base_ms;
+    int64_t state_ms;
     struct peer_group groups[REGION_GROUPS_MAX + 1];
 };
 

@@ -229,8 +229,7 @@ void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_h
         on_region_heartbeat(r, c, x, h);
         if (timed && c->current && h->beat.len)
             region_sync_set_beat_time(r->sync, x->name,
-                                      region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms,
-                                      c->clock_base_ms);
+                                      region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
     }
 }
 

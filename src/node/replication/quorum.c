@@ -71,20 +71,9 @@ void quorum_on_vote(struct region *r, const struct remote *x, const struct feed_
         region_quorum_on_vote(r->quorums.items[i]->quorum, x->name, v->id, v->heads);
 }
 
-static struct region_moment current_clocks(const struct region *r)
-{
-    struct region_moment at = { region_now_ms(r), loop_wall_ms(r->n->loop), 0 };
-    const struct channel *c = r->leader ? &r->leader->channel : NULL;
-    if (replica_is_leader(r->n))
-        at.leader_wall_ms = at.wall_ms;
-    else if (c && c->up && c->clock_ms && at.now_ms - c->clock_ms <= REGION_FRESH_MS)
-        at.leader_wall_ms = at.now_ms + c->clock_base_ms;
-    return at;
-}
-
 static void step_request(struct region *r, struct region_rounds *q)
 {
-    enum region_quorum_step next = region_quorum_step(q->quorum, current_clocks(r));
+    enum region_quorum_step next = region_quorum_step(q->quorum, region_now_ms(r));
     bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
     r->n->metrics.region_quorums_failed += failed;
     r->n->metrics.region_quorums_early +=

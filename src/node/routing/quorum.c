@@ -75,18 +75,16 @@ static void conclude(struct regional *x, enum region_quorum_step step)
         routing_reject_call(x->call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
 }
 
-static bool response_is(const struct regional *x, enum err e)
-{
-    return x->answer->status == (x->call->rest ? err_http(e) : RELAY_GRPC_OK + err_grpc(e));
-}
-
-/* True if an unconditional put timed out, so that its proposal may still commit. Such a put must
- * not be run again, because a rejection of the second run would wrongly claim that nothing was
- * written. */
+/* True if a write timed out, so that its proposal may still commit. */
 static bool may_yet_be_written(const struct regional *x)
 {
-    return x->need.kind == REGION_NEEDS_NOTHING &&
-           (response_is(x, ERR_TIMEOUT) || response_is(x, ERR_LEADER_FAILED));
+    if (x->reads)
+        return false;
+    if (x->call->rest)
+        return x->answer->status == err_http(ERR_TIMEOUT);
+    return x->answer->status != RELAY_GRPC_OK &&
+           (span_is(x->answer->body, err_text(ERR_TIMEOUT)) ||
+            span_is(x->answer->body, err_text(ERR_LEADER_FAILED)));
 }
 
 /* Error responses also wait for the majority, because "not found" and "already done" reveal
@@ -121,10 +119,6 @@ void quorum_begin_request(struct regional *x)
         call_end(call, ERR_TOO_MANY_REQUESTS);
         return;
     }
-    /* A request with a client-supplied idempotency key may be a retry of one that another region
-     * accepted, so this member must catch up first. */
-    if (x->need.kind == REGION_NEEDS_NOTHING && !x->id_is_new)
-        x->need.kind = REGION_NEEDS_ALL;
     n->state.federation->n_forwarded++;
     x->quorum = ARENA_NEW(&call->arena, struct quorum_call);
     x->quorum->rounds =

@@ -136,7 +136,6 @@ static void assign_request_id(struct regional *x, const struct http_request *r)
         snprintf(key, sizeof(key), "%016llx%016llx", (unsigned long long)loop_random(),
                  (unsigned long long)loop_random());
         x->id_key = arena_copy(&x->call->arena, span_text(key));
-        x->id_is_new = true;
     }
     if (!x->has_id && x->id_key.len)
         derive_request_id(x, r, x->id_key);

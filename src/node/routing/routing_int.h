@@ -48,7 +48,6 @@ struct regional {
     bool reads;
     int64_t confirm_deletions, hops;
     bool has_id, proposed;
-    bool id_is_new; /* id_key was generated here, so no region has seen the request */
     uint8_t id[REGION_REQUEST_BYTES];
     struct span id_key;   /* the idempotency key that id was derived from */
     bool from_here;       /* forwarded by a member of this region */

@@ -33,7 +33,7 @@ static void hold_records_for(int i)
         world.links[from][i].slow = true;
 }
 
-static void quorum_one_round_trip(void)
+static void quorum_round_trips(void)
 {
     enum { ONE_WAY_MS = 300, ROUND_TRIP_MS = 2 * ONE_WAY_MS };
     federate(3);
@@ -42,21 +42,21 @@ static void quorum_one_round_trip(void)
     run(2000);
     int64_t began_ms = world.now_ms;
     written(A, "r/q");
-    HOLDS(world.now_ms - began_ms == ROUND_TRIP_MS);
+    HOLDS(world.now_ms - began_ms == 2 * ROUND_TRIP_MS);
     written(A, "h/q");
     written(A, "-h/q");
-    HOLDS(world.now_ms - began_ms == 3 * ROUND_TRIP_MS);
+    HOLDS(world.now_ms - began_ms == 4 * ROUND_TRIP_MS);
     hold_records_for(B);
     put(A, "r/other");
     read_at(A, "r/q");
-    HOLDS(world.now_ms - began_ms == 4 * ROUND_TRIP_MS);
+    HOLDS(world.now_ms - began_ms == 5 * ROUND_TRIP_MS);
 }
 
 static void quorum_three_outcomes(void)
 {
     federate(3);
     isolate(A);
-    struct client *soon = await(begin_write(A, "r/q")), *late = await(begin_write(A, "r/u"));
+    struct client *soon = await(begin_write(A, "h/q")), *late = await(begin_write(A, "r/u"));
     HOLDS(soon->outcome == REGION_QUORUM_UNKNOWN && late->outcome == REGION_QUORUM_UNREACHABLE);
     settle();
     HOLDS(region_find_request_revision(site_state(B), soon->id) && shown(A, "r/u") < 0);
@@ -78,7 +78,9 @@ static void quorum_read_writes_back(void)
     federate(5);
     for (int i = B; i <= E; i++)
         hold_records_for(i);
-    int w = begin_write(A, "r/q")->write;
+    struct client *c = begin_write(A, "r/q");
+    UNTIL(c->write >= 0);
+    int w = c->write;
     struct client *r = quorum_request(A, "r/q", (struct client){ .reads = true });
     run(2000);
     HOLDS(r->saw == w && r->quorum);
@@ -135,6 +137,16 @@ static void quorum_voter_ahead(void)
     write_after_unseen();
 }
 
+/* A has not noticed that the clocks of both other regions jumped. */
+static void quorum_two_clocks_jump(void)
+{
+    federate(3);
+    run(1000);
+    world.links[B][A].delay_ms = world.links[C][A].delay_ms = 600;
+    world.sites[B].skew_ms = world.sites[C].skew_ms = 1900;
+    write_after_unseen();
+}
+
 /* Stamps are an hour ahead, so no clock passes them. */
 static void quorum_clock_accepted(void)
 {
@@ -153,7 +165,7 @@ static void quorum_clock_steps_back(void)
     written(B, "r/q");
     struct client *c = quorum_request(A, "r/q", (struct client){ .step_ms = -900 });
     heal();
-    HOLDS(await(c)->outcome == REGION_QUORUM_UNKNOWN);
+    HOLDS(await(c)->outcome == REGION_QUORUM_DONE && read_at(C, "r/q") == c->write);
 }
 
 static void quorum_home_moved_unseen(void)
@@ -363,7 +375,7 @@ static void hub_cut_from_a_spoke(void)
 }
 
 const struct directed directed_quorum[] = {
-    CASE(quorum_one_round_trip),
+    CASE(quorum_round_trips),
     CASE(quorum_three_outcomes),
     CASE(quorum_outlives_its_region),
     CASE(quorum_read_writes_back),
@@ -371,6 +383,7 @@ const struct directed directed_quorum[] = {
     CASE(quorum_writer_behind),
     CASE(quorum_other_ahead),
     CASE(quorum_voter_ahead),
+    CASE(quorum_two_clocks_jump),
     CASE(quorum_clock_accepted),
     CASE(quorum_clock_steps_back),
     CASE(quorum_home_moved_unseen),

@@ -88,7 +88,7 @@ static void check_answer(const struct client *c)
         check_majority(c->site, w);
     if (w < 0 && c->floor >= 0)
         w = deletion_since(key, c->floor);
-    if (!world.forgetful && !world.wild_clocks)
+    if (!world.forgetful && !world.restamped)
         MUST(!behind(w, c->floor), "P10");
     if (w >= 0 && !behind(w, world.floors[key] - 1))
         world.floors[key] = w + 1;
@@ -135,15 +135,9 @@ static void run_request(struct client *c)
     region_quorum_on_executed(c->quorum, true, world.now_ms);
 }
 
-static enum region_quorum_step next_step(struct client *c)
-{
-    int64_t wall_ms = site_wall_ms(c->site);
-    return region_quorum_step(c->quorum, (struct region_moment){ world.now_ms, wall_ms, wall_ms });
-}
-
 static void step(struct client *c)
 {
-    enum region_quorum_step next = next_step(c);
+    enum region_quorum_step next = region_quorum_step(c->quorum, world.now_ms);
     if (next == REGION_QUORUM_RUN)
         c->run_at_ms = world.now_ms + c->pause_ms;
     if (c->run_at_ms == world.now_ms) {

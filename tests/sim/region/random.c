@@ -21,7 +21,6 @@ static unsigned jumping; /* the sites whose clocks jump, as bits */
 
 static void set_clocks(enum clocks clocks, int n)
 {
-    world.wild_clocks = clocks == ALL_JUMP;
     jumping = clocks == ALL_JUMP ? ~0U : clocks == ONE_JUMPS ? 1U << pick(n) : 0;
     for (int i = 0; clocks == ALL_ARE_OFF && i < world.n_sites; i++)
         world.sites[i].skew_ms = pick(2) ? pick(30) : pick(1800) - 900;
@@ -109,7 +108,7 @@ static void strike(enum disaster disaster, int victim)
         site_command(victim, (struct region_command){ .kind = REGION_DO_DRAIN, .flag = true });
     if (disaster != RESTAMP)
         return;
-    world.branched = world.restamped = world.wild_clocks = true;
+    world.branched = world.restamped = true;
     world.sites[victim].skew_ms = 3600000;
     for (int i = 0; i < 5; i++)
         write_something(victim);

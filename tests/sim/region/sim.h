@@ -52,7 +52,7 @@ struct message {
     enum { WORD, BEAT, QUESTION, ANSWER, COMMAND, SYNC_COMMAND, POLL, VOTE } kind;
     int64_t due_ms;
     struct span bytes;
-    int64_t sent_ms, clock_base_ms;
+    int64_t sent_ms;
     struct region_poll poll;
 };
 
@@ -133,7 +133,6 @@ struct world {
     /* What P10 does not hold against: */
     bool forgetful;   /* a disk has gone back, and with it its votes */
     bool restamped;   /* writes have got other stamps */
-    bool wild_clocks; /* several clocks jump */
 };
 extern struct world world;
 extern bool tracing;

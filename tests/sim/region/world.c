@@ -74,7 +74,6 @@ void send_message(int from, int to, struct message m)
     if (l->cut)
         return;
     m.sent_ms = world.now_ms;
-    m.clock_base_ms = site_wall_ms(from) - world.now_ms;
     m.due_ms = world.now_ms + l->delay_ms;
     m.bytes = arena_copy(&world.arena, m.bytes);
     queue_push(&l->queue, m);
@@ -171,7 +170,7 @@ static void deliver(int from, int to, struct message m)
             site_queue(to, (struct region_command){ .kind = REGION_DO_GOSSIP, .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_on_beat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
-        region_sync_set_beat_time(s->sync, site_name(from), m.sent_ms, m.clock_base_ms);
+        region_sync_set_beat_time(s->sync, site_name(from), m.sent_ms);
         world.links[from][to].greeted = true;
         world.links[from][to].heard_ms = world.now_ms;
     } else if (m.kind == POLL) {
