@@ -157,19 +157,20 @@ struct rpc {
     struct rpc *next;
     struct alloc alloc; /* of the bufs */
     struct buf method, path, body, in, text;
-    struct buf id;  /* Idempotency-Key; empty: none */
-    int64_t about;  /* of what is said on the stream: a subscription's id, or 0 */
-    bool grpc, stream;     /* stream: a call that goes on, never repeated */
-    bool writes, repeats;  /* may be sent again though its fate is not known */
-    bool present;           /* If-Match: * */
-    bool doubt;            /* was sent, and its answer never came */
-    bool relogged, ended;  /* ended: the answer is whole */
+    struct buf id;              /* Idempotency-Key; empty: none */
+    int64_t about;              /* of what is said on the stream: a subscription's id, or 0 */
+    bool grpc, stream;          /* stream: a call that goes on, never repeated */
+    bool writes, repeats;       /* may be sent again though its fate is not known */
+    bool present;               /* If-Match: * */
+    bool doubt;                 /* was sent, and its answer never came */
+    bool relogged, ended;       /* ended: the answer is whole */
     int64_t deadline_ms, at_ms; /* at: not to be sent before */
     int tries;
-    int http, status;           /* status: gRPC's; -1 none */
+    int http, status; /* status: gRPC's; -1 none */
     int64_t retry_after_ms;
-    uint64_t session_end;       /* the tokens that it carried end here: see session.c */
-    bool no_store;              /* there is a secret in it */
+    uint64_t session_end; /* the tokens that it carried end here: see session.c */
+    uint64_t n_pushed;    /* the number of the pushed token that it carried, or 0 */
+    bool no_store;        /* there is a secret in it */
     struct channel *channel;
     struct h2_stream *h2;
     struct confman_error error; /* CONFMAN_OK: in is the answer */
@@ -241,13 +242,13 @@ struct confman {
     struct channel *home, *leader, *scout;
     char leader_address[TCP_ADDRESS_MAX];
     int64_t leader_not_before_ms;
-    struct rpc *waiting; /* for a connection or for their time */
-    struct rpc *flying;  /* sent */
-    struct rpc *watch;   /* the stream that all live copies hang on */
-    size_t looked_at;    /* bytes of it that have no end of a line */
-    struct buf stream;   /* how it is called at the server, once that has said so; else empty */
+    struct rpc *waiting;  /* for a connection or for their time */
+    struct rpc *flying;   /* sent */
+    struct rpc *watch;    /* the stream that all live copies hang on */
+    size_t looked_at;     /* bytes of it that have no end of a line */
+    struct buf stream;    /* how it is called at the server, once that has said so; else empty */
     VEC(int64_t) leaving; /* subscriptions that are to be ended there */
-    int64_t stream_at;   /* the revision that the server was at then */
+    int64_t stream_at;    /* the revision that the server was at then */
     int64_t reconnect_ms; /* that it has us wait before the next one */
     char name[NAME_MAX_BYTES + 1], instance[NAME_MAX_BYTES + 1];
     struct buf labels; /* X-Confman-Client */
@@ -261,8 +262,8 @@ struct confman {
     struct loop_timer timer; /* for the next turn */
     bool inside;             /* without a thread: a turn is being done */
     uint64_t random;
-    char region[64]; /* that home belongs to; "": none */
-    bool moved;      /* it was another one: live copies have to be read again */
+    char region[64];       /* that home belongs to; "": none */
+    bool moved;            /* it was another one: live copies have to be read again */
     char why[TCP_WHY_MAX]; /* the last thing that went wrong with a connection */
     /* under the lock: */
     struct rpc *incoming, **incoming_end;
@@ -271,8 +272,10 @@ struct confman {
     struct confman_service *serving;
     struct tenure *taking_part;
     char session[CONFMAN_SESSION_MAX];
-    uint64_t session_start; /* bytes of tokens that were dropped before these */
-    uint64_t session_set;   /* where confman_session_set began a new session */
+    uint64_t session_start;           /* bytes of tokens that were dropped before these */
+    char pushed[CONFMAN_SESSION_MAX]; /* the token of the last change from the stream, or "" */
+    uint64_t n_pushed;
+    uint64_t session_set;    /* where confman_session_set began a new session */
     char typed[TYPED_BYTES]; /* merging.c: a digit for the type, the prefix, a NUL; and so on */
     size_t typed_len;
     char *next_token; /* NULL: none */
@@ -305,9 +308,8 @@ void client_start(struct confman *c);
 bool client_inside(const struct confman *c); /* whether it is the client that asks */
 /* That will not change by itself, so nobody waits for it. */
 bool error_refuses(enum confman_code code);
-enum confman_code error_set(struct confman_error *error, enum confman_code code,
-                            const char *format, ...)
-    __attribute__((format(printf, 3, 4)));
+enum confman_code error_set(struct confman_error *error, enum confman_code code, const char *format,
+                            ...) __attribute__((format(printf, 3, 4)));
 
 /* ---- fallback.c ---- */
 
@@ -317,6 +319,7 @@ void fallback_turn(struct confman *c);
 /* ---- session.c ---- */
 
 struct span session_for(struct confman *c, struct rpc *call, char out[CONFMAN_SESSION_MAX]);
+void session_on_pushed(struct confman *c, struct span token);
 void session_hear(struct channel *k, const struct rpc *call, const struct http_header *h);
 
 /* ---- live copies ---- */
@@ -342,8 +345,7 @@ void part_close(struct part *p);
 struct part *part_configs(const struct item *items, size_t n, int64_t revision);
 void part_put(struct part *p, const struct item *item); /* room was made before */
 struct item item_copy(const struct item *item, struct arena *arena);
-struct part *part_flags(const struct known *known, size_t n, struct span shared,
-                        int64_t revision);
+struct part *part_flags(const struct known *known, size_t n, struct span shared, int64_t revision);
 /* The place of a flag in p, or -1. */
 long part_flag(const struct part *p, struct span name);
 
@@ -383,7 +385,7 @@ struct confman_copy {
     VEC(struct known) known; /* flags as heard; names and texts are of alloc */
     struct span shared;
     bool flags_changed;
-    bool no_store;           /* what was read has a secret in it */
+    bool no_store; /* what was read has a secret in it */
     VEC(struct rpc *) asking;
     int64_t not_before_ms, save_ms; /* save: 0 no need */
     int failures;
@@ -436,7 +438,7 @@ void copy_span_free(struct confman_copy *copy, struct span *s);
 /* copy.c */
 void copy_failed(struct confman_copy *copy, const struct confman_error *error);
 void copy_loaded(struct confman_copy *copy, struct part *configs);
-void copy_save(struct confman_copy *copy);                            /* copy_file.c */
+void copy_save(struct confman_copy *copy);                                 /* copy_file.c */
 bool copy_restore(struct confman_copy *copy, struct confman_error *error); /* false: error */
 /* A file that is whole or not at all (copy_file.c). False: why, of CONFMAN_TEXT_MAX bytes. */
 bool kept_write(const char *path, struct span text, char *why);
@@ -451,11 +453,11 @@ void follow_cancel(struct confman_copy *copy);
 void follow_leave(struct confman *c); /* says what was cancelled */
 /* about: the subscription that there is not if it is refused; or 0. False: not now. */
 bool follow_say(struct confman *c, int64_t about, struct span message);
-void follow_report(struct confman_copy *copy); /* says what was reported */
+void follow_report(struct confman_copy *copy);      /* says what was reported */
 bool follow_level(const struct confman_copy *copy); /* all that it wants is told it */
 
 /* Once a turn. */
 void copy_turn(struct confman *c);
 bool copy_all_calm(const struct confman *c); /* none has anything to do but to listen */
-void copy_all_end(struct confman *c); /* the client is being closed */
-void copy_all_broken(struct confman *c);  /* inside the lock: nobody follows any more */
+void copy_all_end(struct confman *c);        /* the client is being closed */
+void copy_all_broken(struct confman *c);     /* inside the lock: nobody follows any more */

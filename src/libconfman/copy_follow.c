@@ -65,8 +65,8 @@ static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
     struct buf b;
     int64_t revision = copy->seen[kind];
     buf_open(&b, &copy->alloc);
-    buf_format(&b, "{\"type\":\"subscribe\",\"id\":%lld,\"environment\":",
-               (long long)id_of(copy, kind));
+    buf_format(
+        &b, "{\"type\":\"subscribe\",\"id\":%lld,\"environment\":", (long long)id_of(copy, kind));
     jdoc_write_text(span_text(copy->environment), &b);
     buf_text(&b, kind == OF_FLAGS ? ",\"flags\":" : ",\"prefix\":");
     jdoc_write_text(kind == OF_FLAGS || copy->resolves ? SPAN("") : span_text(copy->prefix), &b);
@@ -131,8 +131,7 @@ static bool say_ran(struct confman_copy *copy, int kind, int64_t revision, const
 {
     struct buf b;
     buf_open(&b, &copy->alloc);
-    buf_format(&b, "{\"type\":\"ack\",\"id\":%lld,\"revision\":%lld",
-               (long long)id_of(copy, kind),
+    buf_format(&b, "{\"type\":\"ack\",\"id\":%lld,\"revision\":%lld", (long long)id_of(copy, kind),
                (long long)(revision < copy->shown[kind] ? revision : copy->shown[kind]));
     if (problem) {
         buf_text(&b, ",\"error\":");
@@ -287,6 +286,9 @@ static bool take_line(struct confman *c, struct span line, struct arena *arena)
         return service_overflows(c, line);
     if (t.kind == TOLD_WELCOME || t.kind == TOLD_GOODBYE)
         c->reconnect_ms = t.reconnect_ms < RECONNECT_MAX_MS ? t.reconnect_ms : RECONNECT_MAX_MS;
+    const struct jdoc *session = jdoc_member(t.root, SPAN("session"));
+    if (t.kind == TOLD_CHANGES && jdoc_is(session, JDOC_STRING))
+        session_on_pushed(c, session->text);
     if (t.kind == TOLD_WELCOME)
         welcomed(c, &t);
     if (t.kind == TOLD_GOODBYE && c->home && c->home->endpoint >= 0) /* it will be another one */

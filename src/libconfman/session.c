@@ -2,7 +2,7 @@
  *
  * Tokens are opaque. The token in a response covers all tokens that its request carried, so it
  * replaces them. Tokens from concurrent requests are all sent together, until a response covers
- * them. */
+ * them. The token of a pushed change covers only the earlier pushed ones, so it is kept apart. */
 #include <stdio.h>
 #include "libconfman/confman_int.h"
 
@@ -41,8 +41,24 @@ struct span session_for(struct confman *c, struct rpc *call, char out[CONFMAN_SE
     size_t len = strlen(c->session);
     memcpy(out, c->session, len);
     call->session_end = c->session_start + len;
+    size_t more = strlen(c->pushed);
+    call->n_pushed = more && len + more < CONFMAN_SESSION_MAX ? c->n_pushed : 0;
+    if (call->n_pushed) {
+        memcpy(out + len, c->pushed, more);
+        len += more;
+    }
     monitor_leave(c->monitor);
     return span_of(out, len);
+}
+
+void session_on_pushed(struct confman *c, struct span token)
+{
+    if (!token.len || !is_token(token))
+        return;
+    monitor_enter(c->monitor);
+    snprintf(c->pushed, sizeof(c->pushed), "%.*s,", SPAN_ARG(token));
+    c->n_pushed++;
+    monitor_leave(c->monitor);
 }
 
 void session_hear(struct channel *k, const struct rpc *call, const struct http_header *h)
@@ -51,6 +67,8 @@ void session_hear(struct channel *k, const struct rpc *call, const struct http_h
     if (span_is(h->name, "x-confman-session") && h->value.len && is_token(h->value)) {
         monitor_enter(c->monitor);
         drop_tokens_before(c, call->session_end);
+        if (call->n_pushed == c->n_pushed)
+            c->pushed[0] = 0;
         /* Ignores the token if the request was sent before confman_session_set, because it would
          * bring back the replaced session. */
         if (call->session_end >= c->session_set)
@@ -87,6 +105,7 @@ enum confman_code confman_session_set(struct confman *c, const char *token,
     monitor_enter(c->monitor);
     drop_tokens_before(c, c->session_start + strlen(c->session));
     c->session_set = ++c->session_start;
+    c->pushed[0] = 0;
     if (text.len)
         append_token(c, text);
     monitor_leave(c->monitor);

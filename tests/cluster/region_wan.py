@@ -3,7 +3,8 @@
 Round trips are 80, 150 and 180 ms. It measures how long a write takes to be seen elsewhere, and
 cuts links while all regions write. Then it cuts one region off, asks it what only it has, and kills
 it: the acknowledged writes that are lost must be the ones it named. The region returns from its
-disks, and once more with empty ones. `region_wan.py quorum` only measures GLOBAL_QUORUM.
+disks, and once more with empty ones. `region_wan.py quorum` only measures GLOBAL_QUORUM, and
+`region_wan.py latency` that and the replication lag.
 """
 import contextlib
 import itertools
@@ -159,9 +160,7 @@ class Run:
                             call(request, metadata=level, timeout=PATIENCE)
                             took[kind].append(1000 * (time.monotonic() - began))
             near = 2 * min(ms for pair, ms in ONE_WAY_MS.items() if name in pair)
-            early = sum(h.metrics()["confman_region_quorums_early_total"] for h in self.of(name))
-            print("GLOBAL_QUORUM in %s, %d ms from the median region: %d of %d writes took one "
-                  "round trip" % (name, near, early, len(took["write"])))
+            print("GLOBAL_QUORUM in %s, %d ms from the median region" % (name, near))
             for kind, ms in took.items():
                 print("  %s: median %.0f ms, from %.0f to %.0f" % (
                     kind, statistics.median(ms), min(ms), max(ms)))
@@ -227,10 +226,13 @@ class Run:
         self.settle(*NAMES)
         return self
 
-    def everything(self):
+    def latency(self):
         for pair in ONE_WAY_MS:
             self.lag(*pair)
         self.quorum()
+
+    def everything(self):
+        self.latency()
         self.cuts()
         self.return_from_disk(self.lose_ap(under_load=False))
         self.lose_ap(under_load=True)
@@ -252,4 +254,4 @@ def main(scenario):
 
 
 if __name__ == "__main__":
-    main(Run.quorum if sys.argv[1:] == ["quorum"] else Run.everything)
+    main({"quorum": Run.quorum, "latency": Run.latency, "": Run.everything}["".join(sys.argv[1:])])

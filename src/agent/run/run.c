@@ -1,6 +1,7 @@
 /* `confman run`: a program with its configs, looked after. */
 #include <signal.h>
 #include <string.h>
+#include <strings.h>
 #include <unistd.h>
 #include "base/backoff.h"
 #include "base/check.h"
@@ -376,6 +377,9 @@ int run_run(const struct options *o, struct arena *arena)
     struct span user, password;
     struct buf kept;
     int status = take_action(&r);
+    if (status == EXIT_DONE && o->consistency && strcasecmp(o->consistency, "session") != 0 &&
+        strcasecmp(o->consistency, "serializable") != 0)
+        return cli_complain(EXIT_USAGE, "run: --consistency must be session or serializable");
     if (status == EXIT_DONE)
         status = served_check(o);
     if (status == EXIT_DONE && !o->token)
@@ -403,7 +407,10 @@ int run_run(const struct options *o, struct arena *arena)
     if (r.signals < 0 || confman_open(&options, &r.client, &e) != CONFMAN_OK)
         return cli_complain(EXIT_USAGE, "run: %s", r.signals < 0 ? "no descriptor" : e.text);
     rendered_open(&r.now);
-    status = follow(&r);
+    if (confman_session_set(r.client, region_session(o), &e) == CONFMAN_OK)
+        status = follow(&r);
+    else
+        status = cli_complain(EXIT_USAGE, "run: %s: %s", o->session, e.text);
     if (status == EXIT_DONE)
         status = supervise(&r);
     rendered_close(&r.now);

@@ -106,7 +106,9 @@ static enum err take_query(void *context, struct span name, struct span value)
     if (span_is(name, "list") && yes && r->method == VAULT_GET)
         r->method = VAULT_LIST;
     /* The command line adds its --consistency to every request, also to the native routes. */
-    if (span_is(name, "consistency") && (!r->native || http_is_word(value, "global_quorum")))
+    bool unmet = http_is_word(value, "global_quorum") || http_is_word(value, "bounded") ||
+                 (http_is_word(value, "home") && r->method < VAULT_POST);
+    if (span_is(name, "consistency") && (!r->native || unmet))
         return ERR_CONSISTENCY;
     r->help = r->help || (span_is(name, "help") && yes);
     return ERR_OK;

@@ -4,8 +4,8 @@
 #include "core/region/sync_int.h"
 
 enum {
-    SILENT_MS = 3000,      /* a region that is silent for longer is not expected to vote */
-    LINGER_MAX_MS = REGION_FRESH_MS + 100,  /* includes a margin for clock drift */
+    SILENT_MS = 3000, /* a region that is silent for longer is not expected to vote */
+    LINGER_MAX_MS = REGION_FRESH_MS + 100, /* includes a margin for clock drift */
 };
 
 enum phase { BEGINS, CATCHES_UP, RUNS, CONFIRMS, FAILED };

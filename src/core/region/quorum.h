@@ -51,9 +51,9 @@ struct region_voters {
 };
 
 enum region_quorum_step {
-    REGION_QUORUM_WAIT,   /* waiting for votes, records, or the request itself */
-    REGION_QUORUM_LINGER, /* waiting for time to pass: step again within a few ms */
-    REGION_QUORUM_RUN, /* run the request, then call region_quorum_on_executed */
+    REGION_QUORUM_WAIT,        /* waiting for votes, records, or the request itself */
+    REGION_QUORUM_LINGER,      /* waiting for time to pass: step again within a few ms */
+    REGION_QUORUM_RUN,         /* run the request, then call region_quorum_on_executed */
     REGION_QUORUM_DONE,        /* return the response of the request */
     REGION_QUORUM_UNREACHABLE, /* failed, and the request has not run */
     REGION_QUORUM_UNKNOWN,     /* failed after the request ran; do not return its response */

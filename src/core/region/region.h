@@ -168,6 +168,10 @@ struct region_state;
  * The vector is empty if the group is unknown or s is NULL (the machine has no region table).
  */
 const struct region_vector *region_applied_vector(const struct region_state *s, uint32_t group);
+/* Returns the records whose writes a client may have read. During anti-entropy, these are more than
+ * the applied ones. */
+struct region_vector region_visible_vector(const struct region_state *s, uint32_t group,
+                                           struct arena *arena);
 /* Returns the version vector of the records that every region of the group has. Tombstones from
  * those records can be dropped. */
 const struct region_vector *region_stable_vector(const struct region_state *s, uint32_t group);

@@ -198,6 +198,26 @@ const struct region_vector *region_applied_vector(const struct region_state *s, 
     return s && group <= REGION_GROUPS_MAX ? &s->groups[group].applied : &empty;
 }
 
+struct region_vector region_visible_vector(const struct region_state *s, uint32_t group,
+                                           struct arena *arena)
+{
+    const struct region_vector *applied = region_applied_vector(s, group);
+    if (applied == &empty || !state_is_ahead_of_vector(s, group))
+        return *applied;
+    const struct group *g = &s->groups[group];
+    struct region_vector v = { 0 };
+    vector_copy(&v, s->alloc, applied);
+    for (size_t i = 0; i < g->rows.n; i++) {
+        const struct row *row = &s->rows.items[g->rows.items[i]];
+        if (row->ahead.number > region_vector_get(&v, row->origin))
+            region_vector_set(&v, s->alloc, row->origin, row->ahead.number);
+    }
+    struct region_vector out = { .items = ARENA_ARRAY(arena, struct region_dot, v.n), .n = v.n };
+    memcpy(out.items, v.items, v.n * sizeof(*v.items));
+    region_vector_close(&v, s->alloc);
+    return out;
+}
+
 const struct region_vector *region_stable_vector(const struct region_state *s, uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX ? &s->groups[group].stable : &empty;

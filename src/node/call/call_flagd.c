@@ -31,18 +31,26 @@ static void open_stream(struct call *call)
             hooks->watch_request(call->watch, &f->also[i], ERR_OK);
 }
 
-void call_flagd_on_request(struct call *call, struct span message)
+static void run_request(struct call *call)
 {
     struct flagd_call *f = call_flagd(call);
-    enum err e = flagd_decode(call->method, message, &call->arena, f);
-    if (e == ERR_OK && cluster_can_serve_reads(call->node))
+    if (cluster_can_serve_reads(call->node))
         flagd_look(f, flagset_of_call(call), &call->arena);
-    if (e != ERR_OK)
-        call_end(call, e);
-    else if (call->method->kind == GRPC_FLAGD_STREAM)
+    if (call->method->kind == GRPC_FLAGD_STREAM)
         open_stream(call);
     else
         call_dispatch(call, &f->request, SPAN_NONE);
+}
+
+void call_flagd_on_request(struct call *call, struct span message)
+{
+    /* The decoded request may point into the message, and may have to wait. */
+    enum err e = flagd_decode(call->method, arena_copy(&call->arena, message), &call->arena,
+                              call_flagd(call));
+    if (e != ERR_OK)
+        call_end(call, e);
+    else if (!call->node->subsystems.hooks->regions->local_read(call, run_request))
+        run_request(call);
 }
 
 void call_flagd_respond(struct call *call)

@@ -169,7 +169,9 @@ static void on_body_done(struct call *call)
 {
     if (call->method->kind == GRPC_KEEP_ALIVE)
         call_end(call, ERR_OK);
-    else if (call->watch && !call->node->subsystems.hooks->watch_asked(call->watch))
+    /* A watch is not the topmost work while its first request waits for its session. */
+    else if (call->watch && call->work->ops->endless &&
+             !call->node->subsystems.hooks->watch_asked(call->watch))
         call_finish(call, 3, "no create_request in the body: nothing is watched");
 }
 

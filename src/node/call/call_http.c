@@ -333,8 +333,12 @@ void call_dispatch_rest(struct call *call)
         return;
     }
     e = parse_rest(call, &detail);
-    call->bounded = call->rest->bounded;
-    call->staleness_ms = call->rest->staleness_ms;
+    if (call->method && call->bounded) { /* confman's gRPC API has the limit in its metadata */
+        call->bounded = call->rest->request.serializable || call->rest->service;
+    } else {
+        call->bounded = call->rest->bounded;
+        call->staleness_ms = call->rest->staleness_ms;
+    }
     call->handler.ops = &call_http_ops;
     if (call->rest->secret)
         conn_mark_sensitive(call->conn);

@@ -677,6 +677,8 @@ enum err call_reload_request(struct call *call, struct request *r)
         if (e != ERR_OK)
             return e;
         *r = call->rest->request;
+    } else if (call_flagd(call)) {
+        *r = call_flagd(call)->request;
     } else {
         enum err e = etcd_decode(call->method, buf_all(&call->body), &n->turn, r);
         CHECK(e == ERR_OK); /* The same message was decoded successfully before. */

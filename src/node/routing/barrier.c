@@ -20,22 +20,7 @@ void read_barrier_note_if_caught_up(struct node *n)
 void read_barrier_on_state_dropped(struct node *n)
 {
     n->state.federation->caught_up = false;
-}
-
-static enum consistency consistency_of(const struct call *call)
-{
-    return call->rest && call->rest->consistency > call->consistency ? call->rest->consistency
-                                                                     : call->consistency;
-}
-
-/* True if the session has seen a region table that this member has not applied. */
-static bool session_is_ahead(const struct call *call)
-{
-    const struct region_table *t = regions_current_table(call->node->machine.regions);
-    for (size_t i = 0; call->regional && i < call->regional->session.n; i++)
-        if (!t || call->regional->session.items[i].epoch > t->epoch)
-            return true;
-    return false;
+    n->state.federation->push_token_revision = 0;
 }
 
 /* Without a leader, a bounded-staleness read that is too stale is rejected at once
@@ -49,15 +34,15 @@ bool read_barrier_may_be_needed(const struct call *call)
 {
     if (call->regional && call->regional->past_barrier)
         return false;
-    return !call->node->state.federation->caught_up || consistency_of(call) >= CONSISTENCY_HOME ||
-           call->bounded || session_is_ahead(call);
+    return !call->node->state.federation->caught_up || session_level(call) >= CONSISTENCY_HOME ||
+           call->bounded || session_has_newer_table(call);
 }
 
 static bool barrier_needed(const struct regional *probe)
 {
     struct call *call = probe->call;
     struct node *n = call->node;
-    enum consistency level = consistency_of(call);
+    enum consistency level = session_level(call);
     bool forwarded =
         probe->forwardable && region_place(n->machine.regions, probe->key).may == REGION_ELSEWHERE;
     if (forwarded || (call->regional && call->regional->from_here))
@@ -73,7 +58,7 @@ static bool barrier_needed(const struct regional *probe)
     if (probe->key.len)
         return starting && level == CONSISTENCY_GLOBAL;
     /* The key looks local, but its prefix may be shared by now. */
-    return level >= CONSISTENCY_HOME || session_is_ahead(call) ||
+    return level >= CONSISTENCY_HOME || session_has_newer_table(call) ||
            (starting && (!probe->reads || level == CONSISTENCY_SESSION));
 }
 

@@ -122,6 +122,7 @@ static bool open(struct node *n)
     static const struct region_hooks hooks = { .request = forward_handle_incoming,
                                                .advanced = on_replication_progress };
     n->state.federation = mem_zero(&n->alloc, sizeof(*n->state.federation));
+    buf_open(&n->state.federation->push_token, &n->alloc);
     region_set_hooks(n, &hooks);
     return true;
 }
@@ -131,6 +132,7 @@ static void close(struct node *n)
     struct federation *f = n->state.federation;
     CHECK(!f->waiting.n && !f->incoming && !f->n_forwarded);
     deletion_guard_close(n);
+    buf_close(&f->push_token);
     VEC_CLOSE(&f->waiting, &n->alloc);
     mem_free(&n->alloc, f, sizeof(*f));
 }

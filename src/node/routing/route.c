@@ -100,9 +100,7 @@ static void route(struct regional *x)
         routing_wait_until(x, session_is_caught_up, SESSION_WAIT_MS, run_here);
 }
 
-/* True if the caller is authenticated. Other callers must learn nothing about regions; their API
- * rejects them. */
-static bool is_authenticated(struct call *call)
+bool routing_is_authenticated(struct call *call)
 {
     return call_authorize_store(call, &(struct request){ .type = REQUEST_TXN }) == ERR_OK;
 }
@@ -187,7 +185,7 @@ static bool refuse_arriving(const struct regional *probe)
     struct call *call = probe->call;
     bool strict = wants_home(call) || quorum_is_requested(call) || call->bounded ||
                   (call->regional && call->regional->session.n);
-    if (!probe->arriving || !strict || !is_authenticated(call))
+    if (!probe->arriving || !strict || !routing_is_authenticated(call))
         return false;
     call_end(call, ERR_REGION_JOINING);
     return true;
@@ -210,6 +208,9 @@ static void classify_rest(struct regional *x)
 static bool route_rest(struct call *call, void (*go_on)(struct call *call))
 {
     const struct rest_call *c = call->rest;
+    if (session_is_present(call) && (rest_needs_home_region(c) || rest_accesses_plain_keys(c)) &&
+        session_reject_outside_federation(call))
+        return true;
     if (!call->node->machine.regions)
         return false;
     struct regional *x = routing_get_call_state(call);
@@ -222,7 +223,8 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
     if (refuse_arriving(x))
         return true;
     assign_request_id(x, &call->http);
-    if ((!x->groups && !x->key.len && !quorum_is_requested(call)) || !is_authenticated(call))
+    if ((!x->groups && !x->absent && !x->key.len && !quorum_is_requested(call)) ||
+        !routing_is_authenticated(call))
         return false;
     if (shed(call))
         return true;
@@ -247,6 +249,8 @@ static bool on_rest_request(struct call *call, void (*go_on)(struct call *call))
         call_refuse_http(call, e, NULL);
         return true;
     }
+    if (local_read_of_rest(call, go_on))
+        return true;
     if (read_barrier_may_be_needed(call) &&
         (rest_needs_home_region(call->rest) || rest_accesses_plain_keys(call->rest) ||
          quorum_is_requested(call))) {
@@ -291,10 +295,11 @@ static bool needs_routing(const struct call *call, const struct request *r)
 {
     if (call->regional && call->regional->go_on) /* already routed */
         return false;
-    return can_be_shared(r) && (call->node->machine.regions || read_barrier_may_be_needed(call));
+    return can_be_shared(r) && (call->node->machine.regions || session_is_present(call) ||
+                                read_barrier_may_be_needed(call));
 }
 
-static bool on_message(struct call *call, struct request *r, struct span bytes)
+static bool route_message(struct call *call, struct request *r, struct span bytes)
 {
     if (!needs_routing(call, r))
         return false;
@@ -304,13 +309,17 @@ static bool on_message(struct call *call, struct request *r, struct span bytes)
         routing_get_call_state(call)->message = arena_copy(&call->arena, bytes);
         return true;
     }
-    if (refuse_arriving(&probe))
+    if (session_reject_outside_federation(call) || refuse_arriving(&probe))
         return true;
     bool global = quorum_is_requested(call) && quorum_applies_to(r) && call->node->machine.regions;
-    if ((!probe.groups && !probe.key.len && !global) || !is_authenticated(call))
+    if ((!(probe.groups | probe.absent) && !probe.key.len && !global) ||
+        !routing_is_authenticated(call))
         return false;
     struct regional *x = routing_get_call_state(call);
     x->groups = probe.groups;
+    x->absent = probe.absent;
+    x->unopened = probe.unopened;
+    x->homed_elsewhere = probe.homed_elsewhere;
     x->key = probe.key;
     x->reads = probe.reads;
     x->forwardable = probe.forwardable;
@@ -322,6 +331,11 @@ static bool on_message(struct call *call, struct request *r, struct span bytes)
     x->go_on = decode_again;
     routing_wait_until(x, home_settled, MOVE_WAIT_MS, route);
     return true;
+}
+
+static bool on_message(struct call *call, struct request *r, struct span bytes)
+{
+    return call->watch ? local_read_of_watch(call, r, bytes) : route_message(call, r, bytes);
 }
 
 /* Restarts the call in the key's home region, if the call began here but the home turned out to be
@@ -394,6 +408,10 @@ static bool reject_mass_deletion(struct call *call, size_t count)
 const struct regional_hooks federation_hooks = { .head = on_head,
                                                  .rest = on_rest_request,
                                                  .message = on_message,
+                                                 .local_read = local_read_of_own_keys,
+                                                 .may_subscribe =
+                                                     local_read_check_posted_subscription,
+                                                 .push_token = session_token_for_push,
                                                  .propose = on_propose,
                                                  .moved = on_home_moved,
                                                  .deletes = reject_mass_deletion,

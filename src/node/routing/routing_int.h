@@ -31,6 +31,8 @@ struct federation {
     VEC(struct regional *) waiting;
     struct incoming *incoming;
     size_t n_incoming, n_forwarded, n_at_barrier;
+    struct buf push_token; /* see session_token_for_push */
+    int64_t push_token_revision;
     bool caught_up;           /* has caught up with the leader since the state was loaded */
     struct merging *merging;  /* NULL until a prefix has a webhook */
     struct deleter *deleters; /* NULL until a shared key is deleted */
@@ -43,9 +45,15 @@ struct regional {
     struct session session;
     /* the replication groups that the call accesses, as a bit mask of table indexes */
     uint32_t groups;
-    struct span key; /* a shared key of the request; empty if it has none */
-    bool arriving;   /* touches a prefix that another region is about to share */
+    uint32_t absent;      /* likewise, for the groups that this region is not in */
+    struct span key;      /* a shared key of the request; empty if it has none */
+    bool arriving;        /* touches a prefix that another region is about to share */
+    bool unopened;        /* touches a prefix whose existing keys have not all arrived */
+    bool homed_elsewhere; /* touches a key whose home is another region */
+    bool anonymous;       /* the response must not have a session token */
     bool reads;
+    struct local_read *local_read;
+    size_t held_bytes; /* of a watch stream's messages that had to wait, in total */
     int64_t confirm_deletions, hops;
     bool has_id, proposed;
     uint8_t id[REGION_REQUEST_BYTES];
@@ -96,6 +104,19 @@ void json_add_number(struct jsonw *w, const char *name, int64_t value);
 void json_add_bool(struct jsonw *w, const char *name, bool value);
 void json_add_time(struct jsonw *w, const char *name, int64_t ms);
 
+/* ---- route.c ---- */
+
+/* True if the caller is authenticated. Other callers must learn nothing about regions; their API
+ * rejects them. */
+bool routing_is_authenticated(struct call *call);
+
+/* ---- local_read.c: the functions that take over a call return true if they did ---- */
+
+bool local_read_of_own_keys(struct call *call, void (*go_on)(struct call *call));
+bool local_read_of_rest(struct call *call, void (*go_on)(struct call *call));
+bool local_read_of_watch(struct call *call, const struct request *r, struct span message);
+bool local_read_check_posted_subscription(struct call *call); /* false if it rejected the call */
+
 /* ---- barrier.c ---- */
 
 bool read_barrier_may_be_needed(
@@ -110,11 +131,20 @@ void read_barrier_on_state_dropped(struct node *n);
 
 /* ---- session.c ---- */
 
+enum consistency session_level(const struct call *call);
+bool session_is_present(const struct call *call); /* true if the call has a session token */
+/* True if the session has seen a region table that this member has not applied. */
+bool session_has_newer_table(const struct call *call);
+/* Rejects a call with a session token if this cluster is not a region, and returns true if it did.
+ * The cluster may be a region's empty replacement, and cannot tell which keys are shared. */
+bool session_reject_outside_federation(struct call *call);
+/* Returns a token for this member's configs and flags. It is valid until the state changes. */
+struct span session_token_for_push(struct node *n);
 /* Records that the call accesses the replication groups of this key or range. */
 void session_track_key(struct regional *x, struct span key, struct span range_end);
 void session_track_request_keys(struct regional *x, const struct request *r);
 /* True if this region has applied everything that the client's session has seen in the groups that
- * the call accesses. */
+ * the call accesses, or has left one of them and never will. */
 bool session_is_caught_up(struct regional *x);
 /* Returns false, and rejects the call, if this region cannot satisfy its session or
  * max_staleness_ms. */

@@ -2,6 +2,7 @@
  * is recent enough, and builds the response headers. A call that touches only local keys never
  * waits for another region. */
 #include <stdio.h>
+#include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
 
 static const struct region_table *table_of(const struct regional *x)
@@ -9,41 +10,102 @@ static const struct region_table *table_of(const struct regional *x)
     return regions_current_table(x->call->node->machine.regions);
 }
 
-/* Returns the group's bit, or 0 if this region is not in the group. Groups are never removed, so
- * their indexes are stable. */
+enum consistency session_level(const struct call *call)
+{
+    return call->rest && call->rest->consistency > call->consistency ? call->rest->consistency
+                                                                     : call->consistency;
+}
+
+bool session_is_present(const struct call *call)
+{
+    return call->regional && call->regional->session.n;
+}
+
+bool session_has_newer_table(const struct call *call)
+{
+    const struct region_table *t = regions_current_table(call->node->machine.regions);
+    for (size_t i = 0; call->regional && i < call->regional->session.n; i++)
+        if (!t || call->regional->session.items[i].epoch > t->epoch)
+            return true;
+    return false;
+}
+
+bool session_reject_outside_federation(struct call *call)
+{
+    if (!session_is_present(call) || regions_current_table(call->node->machine.regions) ||
+        !routing_is_authenticated(call))
+        return false;
+    call->node->metrics.region_sessions_refused++;
+    routing_reject_call(call, ERR_SESSION_NOT_READY,
+                        "this cluster is not a region: add it, or drop the session token");
+    return true;
+}
+
+/* ---- the groups that a call touches ---- */
+
+/* Returns the group's bit, or 0 if it is unknown. Groups are never removed, so their indexes are
+ * stable. */
 static uint32_t bit_of(const struct regional *x, uint32_t group)
 {
     const struct region_table *t = table_of(x);
-    if (!t || !region_in_group(t, regions_own_name(x->call->node->machine.regions), group))
-        return 0;
-    return UINT32_C(1) << (region_group_find(t, group) - t->groups);
+    const struct region_group *g = t ? region_group_find(t, group) : NULL;
+    return g ? UINT32_C(1) << (g - t->groups) : 0;
 }
 
-/* True if the call touches the group, even if this region has left the group since the call was
- * routed. */
+/* True if the call touches the group, whether or not this region is in it. */
 static bool touches(const struct regional *x, uint32_t group)
 {
+    return (x->groups | x->absent) & bit_of(x, group);
+}
+
+/* True while the keys that another region had below a prefix before sharing it are on their way. A
+ * token does not cover them, because no record had them yet. */
+static bool awaits_existing_keys(const struct regional *x, struct region_place place)
+{
+    const struct regions *r = x->call->node->machine.regions;
     const struct region_table *t = table_of(x);
-    const struct region_group *g = t ? region_group_find(t, group) : NULL;
-    return g && x->groups >> (g - t->groups) & 1;
+    for (size_t i = 0; place.may == REGION_ELSEWHERE && i < t->n_rules; i++)
+        if (span_equal(t->rules[i].prefix, place.rule))
+            return !regions_get_home(r, &t->rules[i]).open;
+    return place.may == REGION_JOINING;
+}
+
+/* Returns true if the key is shared. */
+static bool track_one_key(struct regional *x, struct span key)
+{
+    const struct machine *m = &x->call->node->machine;
+    struct region_place place = region_place(m->regions, key);
+    if (place.kind == REGION_LOCAL) {
+        x->arriving |= region_key_will_be_shared(m->region, key);
+        return false;
+    }
+    *(place.may == REGION_ABSENT ? &x->absent : &x->groups) |= bit_of(x, place.group);
+    x->unopened |= session_is_present(x->call) && awaits_existing_keys(x, place);
+    x->homed_elsewhere |= place.may == REGION_ELSEWHERE;
+    return true;
+}
+
+static void track_prefix_in_range(struct regional *x, struct span prefix, struct span key,
+                                  struct span range_end)
+{
+    if (span_compare(key, prefix) < 0 &&
+        (span_equal(range_end, SPAN("\0")) || span_compare(prefix, range_end) < 0))
+        track_one_key(x, prefix);
 }
 
 void session_track_key(struct regional *x, struct span key, struct span range_end)
 {
     const struct region_table *t = table_of(x);
-    struct region_place place = region_place(x->call->node->machine.regions, key);
-    if (place.kind != REGION_LOCAL) {
-        x->groups |= bit_of(x, place.group);
-        x->key = x->key.len ? x->key : arena_copy(&x->call->arena, key);
-    } else if (region_key_will_be_shared(x->call->node->machine.region, key)) {
-        x->arriving = true;
-    }
-    for (size_t i = 0; t && range_end.len && i < t->n_rules; i++) {
-        struct span prefix = t->rules[i].prefix;
-        if (span_compare(key, prefix) < 0 &&
-            (span_equal(range_end, SPAN("\0")) || span_compare(prefix, range_end) < 0))
-            x->groups |= bit_of(x, t->rules[i].group);
-    }
+    if (track_one_key(x, key) && !x->key.len)
+        x->key = arena_copy(&x->call->arena, key);
+    if (!t || !range_end.len)
+        return;
+    for (size_t i = 0; i < t->n_rules; i++)
+        track_prefix_in_range(x, t->rules[i].prefix, key, range_end);
+    /* Below confman/, local and shared prefixes alternate. */
+    for (size_t i = 0; span_starts(key, SPAN("confman/")) && i < KEYS_COUNT; i++)
+        if (keys_rows[i].region != KEYS_REGION_LOCAL)
+            track_prefix_in_range(x, keys_rows[i].prefix, key, range_end);
 }
 
 static void touch_txn(struct regional *x, const struct kv_txn *t)
@@ -87,7 +149,10 @@ static enum err coverage(const struct regional *x)
         const struct session_token *t = &x->session.items[i];
         if (!touches(x, t->group))
             continue;
-        if (region_is_catching_up(s, t->group))
+        if (!region_in_group(table_of(x), regions_own_name(x->call->node->machine.regions),
+                             t->group))
+            return ERR_REGION_ABSENT;
+        if (region_is_catching_up(s, t->group) || (x->reads && x->unopened))
             return ERR_REGION_JOINING;
         for (size_t k = 0; k < t->seen.n; k++)
             if (region_vector_get(region_applied_vector(s, t->group), t->seen.items[k].origin) <
@@ -99,7 +164,8 @@ static enum err coverage(const struct regional *x)
 
 bool session_is_caught_up(struct regional *x)
 {
-    return cluster_can_serve_reads(x->call->node) && coverage(x) == ERR_OK;
+    enum err e = cluster_can_serve_reads(x->call->node) ? coverage(x) : ERR_UNHEALTHY;
+    return e == ERR_OK || e == ERR_REGION_ABSENT;
 }
 
 /* Counts the records that the session has seen but that were lost with their region, and removes
@@ -142,6 +208,19 @@ static int64_t staleness_ms(const struct regional *x, struct span only, struct s
     return most;
 }
 
+/* True if a removed region is asked how current its copy is. A region that is merely outside a
+ * prefix's list has no copy. */
+static bool has_abandoned_copy(const struct regional *x, bool bounded)
+{
+    return x->absent && (bounded || session_level(x->call) == CONSISTENCY_HOME) &&
+           regions_removal_reason(x->call->node->machine.regions);
+}
+
+static bool misses_home(const struct regional *x)
+{
+    return x->reads && x->homed_elsewhere && session_level(x->call) == CONSISTENCY_HOME;
+}
+
 bool session_check_freshness(struct regional *x)
 {
     struct call *call = x->call;
@@ -152,6 +231,12 @@ bool session_check_freshness(struct regional *x)
     int64_t age = bounded ? staleness_ms(x, SPAN_NONE, &worst) : 0;
     if (e != ERR_OK)
         call_end(call, e);
+    else if (has_abandoned_copy(x, bounded))
+        call_end(call, ERR_REGION_ABSENT);
+    else if (misses_home(x))
+        routing_reject_call(call, ERR_BAD_REQUEST,
+                            "this request cannot be forwarded to the home of its keys: send it "
+                            "there, or use another consistency level");
     else if (lost)
         routing_reject_call(call, ERR_SESSION_LOST,
                             "transactions lost: %llu; go on with the new token",
@@ -167,18 +252,44 @@ bool session_check_freshness(struct regional *x)
 
 /* ---- headers ---- */
 
+static struct session_token current_token(const struct machine *m, uint32_t group,
+                                          struct arena *arena)
+{
+    return (struct session_token){ regions_own_name(m->regions), (uint64_t)kv_revision(m->kv),
+                                   regions_current_table(m->regions)->epoch, group,
+                                   region_visible_vector(m->region, group, arena) };
+}
+
 static struct span token_of(struct regional *x)
 {
-    const struct machine *m = &x->call->node->machine;
     const struct region_table *t = table_of(x);
+    struct arena *arena = &x->call->arena;
     for (size_t g = 0; t && g < t->n_groups; g++) {
-        struct session_token now = { regions_own_name(m->regions), (uint64_t)kv_revision(m->kv),
-                                     t->epoch, t->groups[g].id,
-                                     *region_applied_vector(m->region, t->groups[g].id) };
-        if (x->groups >> g & 1)
-            session_add_token(&x->session, &now, &x->call->arena);
+        if (!(x->groups >> g & 1))
+            continue;
+        struct session_token now = current_token(&x->call->node->machine, t->groups[g].id, arena);
+        session_add_token(&x->session, &now, arena);
     }
-    return session_encode_tokens(&x->session, &x->call->arena);
+    return session_encode_tokens(&x->session, arena);
+}
+
+struct span session_token_for_push(struct node *n)
+{
+    struct federation *f = n->state.federation;
+    struct region_place place = region_place(n->machine.regions, HOME_KEY);
+    if (place.kind == REGION_LOCAL || place.may == REGION_ABSENT)
+        return SPAN_NONE;
+    if (f->push_token_revision != kv_revision(n->machine.kv)) {
+        struct arena scratch;
+        arena_open_small(&scratch, &n->alloc);
+        struct session_token now = current_token(&n->machine, place.group, &scratch);
+        buf_reset(&f->push_token);
+        buf_span(&f->push_token,
+                 session_encode_tokens(&(struct session){ .items = &now, .n = 1 }, &scratch));
+        f->push_token_revision = kv_revision(n->machine.kv);
+        arena_close(&scratch);
+    }
+    return buf_all(&f->push_token);
 }
 
 size_t session_build_headers(struct call *call, struct http_header *out)
@@ -187,7 +298,7 @@ size_t session_build_headers(struct call *call, struct http_header *out)
     const struct regions *regions = call->node->machine.regions;
     struct span region = x->answerer.len ? x->answerer : regions_own_name(regions),
                 worst = SPAN_NONE;
-    struct span token = x->groups ? token_of(x) : SPAN_NONE;
+    struct span token = x->groups && !x->anonymous ? token_of(x) : SPAN_NONE;
     bool copy = x->reads && x->groups && !x->answerer.len;
     int64_t age = copy ? staleness_ms(x, region_place(regions, x->key).home, &worst) : 0;
     int64_t own = call->tells_age ? replica_staleness_ms(call->node) : 0;

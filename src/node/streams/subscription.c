@@ -587,6 +587,7 @@ static void free_request_memory(struct call *call)
         s->labels = arena_copy(&small, s->labels);
     arena_close(&call->arena);
     call->arena = small;
+    call->regional = NULL;
     call->n_cors = 0; /* the response headers are already sent */
     call->rest = &call->node->state.streams->subscriptions->rest;
 }

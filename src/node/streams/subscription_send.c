@@ -7,10 +7,15 @@
 static void send_changes(struct subscription *u, int64_t revision, struct span tail)
 {
     struct buf *b = push_get_message_buffer(u->stream);
+    struct node *n = u->stream->call->node;
+    struct span token =
+        n->machine.regions ? n->subsystems.hooks->regions->push_token(n) : SPAN_NONE;
     push_begin_message(PUSH_CHANGES, u->id, b);
+    if (token.len)
+        buf_format(b, "\"session\":\"%.*s\",", (int)token.len, (const char *)token.data);
     push_send_message(u->stream, PUSH_CHANGES, u->id ? 0 : revision, buf_all(b), tail);
     u->seen = revision;
-    u->stream->call->node->metrics.push_changes++;
+    n->metrics.push_changes++;
 }
 
 /* Sends a change that is specific to this subscriber and may not apply to others in its view. */

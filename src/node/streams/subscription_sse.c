@@ -84,6 +84,12 @@ void subscription_handle_sse_post(struct call *call)
     if (!call_authorize_rest(call))
         return;
     said.err = find_stream(call, &s, &said.detail);
+    if (said.err == ERR_OK && !n->subsystems.hooks->regions->may_subscribe(call)) {
+        /* libconfman does not repeat a message that fails with a temporary error. This makes it
+         * read and subscribe again. */
+        push_send_notice(s, PUSH_COMPACTED, &call->rest->push->id, kv_revision(n->machine.kv));
+        return;
+    }
     if (said.err == ERR_OK) {
         said.stream = s;
         n->state.streams->subscriptions->said = &said;

@@ -340,6 +340,11 @@ static void submit(struct vault_work *w, bool local)
     call_submit(w->call, &w->pipeline);
 }
 
+static void submit_strict(struct call *call)
+{
+    submit(call_vault(call), false);
+}
+
 static void on_authenticated(struct call *call)
 {
     struct vault_work *w = call_vault(call);
@@ -364,7 +369,7 @@ static void on_authenticated(struct call *call)
     /* A member reports its status before it has applied anything, unless it is joining. */
     if (local && w->route->op != VAULT_UNSEAL && !cluster_is_catching_up_after_join(call->node))
         answer_status(w);
-    else
+    else if (local || !call->node->subsystems.hooks->regions->local_read(call, submit_strict))
         submit(w, local);
 }
 

@@ -52,6 +52,20 @@ static void quorum_round_trips(void)
     HOLDS(world.now_ms - began_ms == 5 * ROUND_TRIP_MS);
 }
 
+/* C may run an older release, whose puts trust its state for REGION_FRESH_MS. */
+static void quorum_waits_for_older_regions(void)
+{
+    world.old_table = true;
+    federate(3);
+    int64_t began_ms = world.now_ms;
+    written(A, "r/q");
+    HOLDS(world.now_ms - began_ms < REGION_FRESH_MS);
+    hold_records_for(C);
+    began_ms = world.now_ms;
+    written(A, "r/q");
+    HOLDS(world.now_ms - began_ms > REGION_FRESH_MS);
+}
+
 static void quorum_three_outcomes(void)
 {
     federate(3);
@@ -376,6 +390,7 @@ static void hub_cut_from_a_spoke(void)
 
 const struct directed directed_quorum[] = {
     CASE(quorum_round_trips),
+    CASE(quorum_waits_for_older_regions),
     CASE(quorum_three_outcomes),
     CASE(quorum_outlives_its_region),
     CASE(quorum_read_writes_back),

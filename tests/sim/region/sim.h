@@ -131,8 +131,8 @@ struct world {
     bool jitter;    /* logs and streams move at a random pace */
     bool branched;  /* records were lost or given up: the step-by-step oracle no longer applies */
     /* What P10 does not hold against: */
-    bool forgetful;   /* a disk has gone back, and with it its votes */
-    bool restamped;   /* writes have got other stamps */
+    bool forgetful; /* a disk has gone back, and with it its votes */
+    bool restamped; /* writes have got other stamps */
 };
 extern struct world world;
 extern bool tracing;

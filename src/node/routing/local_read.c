@@ -1,0 +1,203 @@
+/* Enforces session tokens and consistency levels for reads that are never forwarded: subscriptions,
+ * etcd's watches, flagd's and Vault's APIs, and REST views of this region's copy, such as the
+ * timeline. Such a read waits until this region has what the session has seen, or is rejected. */
+#include "api/rest/push/push.h"
+#include "node/routing/routing_int.h"
+#include "wire/websocket/websocket.h"
+
+/* A message of a watch stream that arrived while the stream was waiting. */
+struct held_message {
+    struct held_message *next;
+    struct span bytes;
+};
+
+struct local_read {
+    struct span key, range_end;
+    void (*go_on)(struct call *call);
+    struct held_message *first, **end;
+};
+
+static bool demands_consistency(const struct call *call)
+{
+    return session_is_present(call) || call->bounded || session_level(call) >= CONSISTENCY_HOME;
+}
+
+/* Notes the groups of a key range. x->key stays empty, because the call must not be forwarded. */
+static void classify(struct regional *x, struct span key, struct span range_end)
+{
+    x->key = HOME_KEY; /* prevents a copy of each key that a long-lived stream watches */
+    x->groups = x->absent = 0;
+    x->arriving = x->unopened = x->homed_elsewhere = false;
+    session_track_key(x, key, range_end);
+    x->key = SPAN_NONE;
+}
+
+/* The keys look local, but a region table that this member has not applied may share them. */
+static bool table_is_outdated(const struct regional *x)
+{
+    return x->arriving || (!x->groups && !x->absent && session_has_newer_table(x->call));
+}
+
+static bool is_ready(struct regional *x)
+{
+    return !table_is_outdated(x) && session_is_caught_up(x);
+}
+
+/* Returns false if the call has been rejected. */
+static bool check(struct regional *x)
+{
+    if (table_is_outdated(x))
+        call_end(x->call, x->arriving ? ERR_REGION_JOINING : ERR_SESSION_NOT_READY);
+    else if (session_level(x->call) == CONSISTENCY_GLOBAL && (x->groups || x->absent))
+        routing_reject_call(x->call, ERR_BAD_REQUEST,
+                            "GLOBAL_QUORUM is not available for watches and flagd's API");
+    else
+        return session_check_freshness(x);
+    return false;
+}
+
+/* The region table may change during the wait. */
+static bool has_become_ready(struct regional *x)
+{
+    classify(x, x->local_read->key, x->local_read->range_end);
+    return is_ready(x);
+}
+
+static void wait_until_ready(struct regional *x, struct span key, struct span range_end,
+                             void (*go_on)(struct call *call), void (*then)(struct regional *x))
+{
+    struct arena *arena = &x->call->arena;
+    struct local_read *r = x->local_read = ARENA_NEW(arena, struct local_read);
+    *r = (struct local_read){ arena_copy(arena, key), arena_copy(arena, range_end), go_on, NULL,
+                              &r->first };
+    routing_wait_until(x, has_become_ready, SESSION_WAIT_MS, then);
+}
+
+static void check_and_resume(struct regional *x)
+{
+    classify(x, x->local_read->key, x->local_read->range_end);
+    if (!check(x))
+        return;
+    x->groups = x->anonymous ? 0 : x->groups;
+    x->anonymous = false;
+    x->local_read->go_on(x->call);
+}
+
+bool local_read_of_own_keys(struct call *call, void (*go_on)(struct call *call))
+{
+    enum err e = call->method ? ERR_OK : federation_hooks.head(call, &call->http);
+    if (e != ERR_OK) {
+        call_end(call, e);
+        return true;
+    }
+    if (!demands_consistency(call) || (!call_vault(call) && !routing_is_authenticated(call)))
+        return false;
+    struct regional *x = routing_get_call_state(call);
+    x->anonymous = !routing_is_authenticated(call); /* Vault's API verifies its tokens later */
+    x->reads = !call_vault(call);
+    wait_until_ready(x, HOME_KEY, SPAN_NONE, go_on, check_and_resume);
+    return true;
+}
+
+/* ---- REST ---- */
+
+/* A stream without a subscription reads nothing: each POST that subscribes has its own token. The
+ * messages of a WebSocket have no headers, so its handshake stands for all of them. */
+static bool subscribes_to_shared_keys(const struct call *call)
+{
+    const struct push_message *m = call->rest->push;
+    if (call->rest->route == ROUTE_SUBSCRIBE && ws_wanted(&call->http))
+        return true;
+    return m->ask == PUSH_SUBSCRIBE && (m->topic == PUSH_OF_CONFIGS || m->topic == PUSH_OF_DRAFTS);
+}
+
+static bool reads_own_keys(const struct call *call)
+{
+    int route = call->rest->route;
+    if (route == ROUTE_SUBSCRIBE || route == ROUTE_SAY)
+        return subscribes_to_shared_keys(call);
+    return route == ROUTE_TIMELINE || route == ROUTE_CAN_I || route == ROUTE_ME ||
+           route == ROUTE_SINK_FEED || route == ROUTE_MESH || route == ROUTE_MESH_TRUST;
+}
+
+static void resume_unchecked(struct regional *x)
+{
+    x->local_read->go_on(x->call);
+}
+
+bool local_read_of_rest(struct call *call, void (*go_on)(struct call *call))
+{
+    int route = call->rest->route;
+    bool streams = rest_streams_events(call->rest) || route == ROUTE_SNAPSHOT;
+    enum consistency level = session_level(call);
+    /* The ordinary routing rejects these. */
+    if (level == CONSISTENCY_GLOBAL ||
+        (streams && (level == CONSISTENCY_HOME || call->from->relayed)))
+        return false;
+    if (!demands_consistency(call) || !(route == ROUTE_SNAPSHOT || reads_own_keys(call)) ||
+        !routing_is_authenticated(call))
+        return false;
+    struct regional *x = routing_get_call_state(call);
+    x->reads = true;
+    if (route == ROUTE_SNAPSHOT)
+        wait_until_ready(x, SPAN("\0"), SPAN("\0"), go_on, check_and_resume);
+    else
+        wait_until_ready(x, HOME_KEY, SPAN_NONE, go_on,
+                         route == ROUTE_SAY ? resume_unchecked : check_and_resume);
+    return true;
+}
+
+bool local_read_check_posted_subscription(struct call *call)
+{
+    struct regional *x = call->regional;
+    if (!x || !x->local_read)
+        return true;
+    classify(x, HOME_KEY, SPAN_NONE);
+    return check(x);
+}
+
+/* ---- etcd's watches ---- */
+
+static void hold_message(struct regional *x, struct span bytes)
+{
+    struct held_message *m = ARENA_NEW(&x->call->arena, struct held_message);
+    m->bytes = arena_copy(&x->call->arena, bytes);
+    *x->local_read->end = m;
+    x->local_read->end = &m->next;
+}
+
+/* A replayed message may begin another wait, which then holds the rest again. */
+static void replay_messages(struct regional *x)
+{
+    const struct local_read *r = x->local_read;
+    x->local_read = NULL;
+    classify(x, r->key, r->range_end);
+    if (!check(x))
+        return;
+    for (const struct held_message *m = r->first; m && !x->call->ended; m = m->next)
+        call_decode_and_dispatch(x->call, m->bytes);
+}
+
+bool local_read_of_watch(struct call *call, const struct request *r, struct span message)
+{
+    if (!demands_consistency(call))
+        return false;
+    struct regional *x = routing_get_call_state(call);
+    if (!x->local_read) {
+        if (r->type != REQUEST_WATCH_ADD || !routing_is_authenticated(call))
+            return false;
+        x->reads = true;
+        classify(x, r->watch.key, r->watch.range_end);
+        /* In the second case the call cannot wait. */
+        if (is_ready(x) || call->node->state.federation->waiting.n >= CALLS_MAX)
+            return !check(x);
+        wait_until_ready(x, r->watch.key, r->watch.range_end, NULL, replay_messages);
+    }
+    /* The held messages stay in the call's arena until the stream ends. */
+    x->held_bytes += sizeof(struct held_message) + message.len;
+    if (x->held_bytes > (size_t)call->node->params.request_bytes_max)
+        call_end(call, ERR_SESSION_NOT_READY);
+    else
+        hold_message(x, message);
+    return true;
+}
