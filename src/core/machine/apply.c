@@ -355,6 +355,7 @@ static enum err apply_tell(struct apply *a)
 static enum err apply_region(struct apply *a)
 {
     shared_keys_open_state(a->machine);
+    region_set_recovery_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_RECOVERY);
     struct region_done done = region_execute_command(a->machine->region, &a->request->region,
                                                      a->command->now_ms, a->arena);
     if (done.began)

@@ -59,6 +59,7 @@ enum {
     MACHINE_LEVEL_PUT_PROPOSES = 11, /* the verbs put and delete allow writing drafts */
     MACHINE_LEVEL_OWNERS = 11,       /* sessions and pages of deliveries name their user */
     MACHINE_LEVEL_RECORD_BYTES = 10, /* a write whose region record is too large is refused */
+    MACHINE_LEVEL_RECOVERY = 12,     /* see region_set_recovery_rules */
     MACHINE_LEVEL_TOKEN_BOUNDS = 11, /* a Vault token records its creators and unknown names */
     MACHINE_LEVEL_TOKEN_ORIGIN = 10, /* a Vault token records the credential that created it */
 

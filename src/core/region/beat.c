@@ -269,8 +269,10 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
                                       .drained = p->drained,
                                       .other_seal = p->proof && s->table->proof &&
                                                     p->proof != s->table->proof };
-    for (size_t group = 1; group <= REGION_GROUPS_MAX; group++)
+    for (size_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         out.forked = out.forked || p->groups[group].forked;
+        out.differs = out.differs || (p->groups[group].differs && p->groups[group].told);
+    }
     for (size_t i = 0; i < state_table(s)->n_ended; i++) {
         const struct region_ended *e = &state_table(s)->ended[i];
         uint64_t wrote = region_vector_get(&p->groups[e->group].wrote, e->origin);
@@ -284,6 +286,16 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
 
 /* ---- the stable vector: records that every region has ---- */
 
+/* True if this member cannot check that the peer's newest record of ours is the one that it wrote. */
+static bool own_position_is_unverified(const struct region_sync *y, uint32_t group,
+                                       const struct heads *h)
+{
+    const struct region_state *s = *y->state;
+    uint64_t own = s->table->origin, number = region_vector_get(&h->applied, own), chain;
+    return number > region_vector_get(&s->groups[group].stable, own) &&
+           !sync_lookup_chain(y, group, own, number, &chain);
+}
+
 /* A heartbeat may overtake the records that it reports, so its positions count only once those
  * records are applied here. One of the records could be an older write to a key whose tombstone the
  * heartbeat would allow us to drop. */
@@ -296,7 +308,7 @@ static void count_pending_heads(struct region_sync *y, struct peer_group *g, uin
     bool good =
         stream_positions_read(buf_all(&g->waiting), &arena, &h) && h.epoch == state_table(s)->epoch;
     bool arrived = good && state_has_applied_vector(s, group, &h.applied);
-    if (arrived && !sync_find_fork(y, group, &h)) {
+    if (arrived && !sync_find_fork(y, group, &h) && !own_position_is_unverified(y, group, &h)) {
         vector_copy(&g->counted, y->alloc, &h.applied);
         g->counted_epoch = h.epoch;
     }

@@ -11,9 +11,24 @@ void region_sync_schedule_repair(struct region_sync *y, struct span region)
     for (size_t i = 0; i < y->peers.n; i++) {
         struct peer *p = y->peers.items[i];
         for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
-            if (!region.len || span_equal(region, name_of(&p->name)))
+            if (!region.len || span_equal(region, name_of(&p->name))) {
                 p->groups[group].repair = p->groups[group].told;
+                p->groups[group].rechecks = 0;
+            }
     }
+}
+
+/* Schedules the repairs that other regions have asked for. The count of rechecks is kept, so that
+ * two regions that cannot agree stop asking each other. */
+static void schedule_asked_repairs(struct region_sync *y, struct region_state *s)
+{
+    const struct region_table *t = state_table(s);
+    for (size_t i = 0; i < t->n_regions; i++) {
+        struct peer *p = s->repairs_asked >> i & 1 ? sync_peer_find(y, t->regions[i].name) : NULL;
+        for (uint32_t group = 1; p && group <= REGION_GROUPS_MAX; group++)
+            p->groups[group].repair = p->groups[group].told;
+    }
+    s->repairs_asked = 0;
 }
 
 void region_sync_trust_source(struct region_sync *y, struct span region)
@@ -115,7 +130,7 @@ static void repair_if_due(struct region_sync *y, uint32_t group)
         struct peer *p = y->peers.items[i];
         if (p->groups[group].repair && is_usable_source(y, p, group) &&
             !p->groups[group].comparing && y->now_ms >= p->ask_from_ms &&
-            !region_is_catching_up(*y->state, group))
+            y->now_ms >= p->groups[group].recheck_ms && !region_is_catching_up(*y->state, group))
             comparison_start(y, p, group, true);
     }
 }
@@ -129,6 +144,7 @@ void catch_up_start_if_needed(struct region_sync *y)
             region_sync_schedule_repair(y, SPAN_NONE);
         y->repair_ms = y->now_ms + y->set.repair_ms;
     }
+    schedule_asked_repairs(y, *y->state);
     y->status.no_source = false;
     for (size_t i = 0;
          i < t->n_groups && !y->pending && (!y->comparison || comparison_group_in_repair(y)); i++) {

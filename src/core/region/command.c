@@ -105,7 +105,7 @@ static enum err do_table(struct execution *x)
                        ? apply_table_change(x, &around)
                        : regions_gossip_apply(s->table, x->c->bytes, x->arena, &around);
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
-        origin_on_table_changed(s);
+        origin_on_table_changed(s, s->recovery_rules ? x->c->number : 0);
     return err;
 }
 

@@ -13,7 +13,7 @@ enum region_command_kind {
      * also use the fields `cluster` and `proof`. */
     REGION_DO_CHANGE = 1, /* Changes the region table. bytes: from region_change_encode. */
     /* Applies another region's gossip about the region table. bytes: the message; flag: adopt the
-     * sender's table after a split brain. */
+     * sender's table after a split brain; number: from region_sync_unverified_groups. */
     REGION_DO_GOSSIP,
     REGION_DO_CLOCK, /* Sets the clock for write stamps to the leader's time in the command. */
     /*
@@ -37,13 +37,14 @@ enum region_command_kind {
      */
     REGION_DO_COMPARE,
     /* Merges an entry of `group` received by anti-entropy. chain: the comparison's id; bytes: the
-     * entry. */
+     * entry; number: 1 if it removes a value that must be kept as a conflict. */
     REGION_DO_ENTRY,
     /* Ends an anti-entropy comparison of `group`. chain: the comparison's id; number: how many
      * entries it merged. */
     REGION_DO_JOINED,
     /* Repairs a damaged entry of `group`. number: the region table's epoch; bytes: the correct
-     * entry. */
+     * entry. With `flag` it changes nothing, and only asks the leader for a repair against the
+     * region named in bytes. */
     REGION_DO_REPAIR,
     /*
      * Reports that a peer region has different records from the writer `origin` in `group`. number:
@@ -52,7 +53,7 @@ enum region_command_kind {
     REGION_DO_FORKED,
     /*
      * Switches this region to a new writer id. number: regions_version; bytes: the last records
-     * written under the old id.
+     * written under the old id; chain: after a restamp, the highest timestamp that remains valid.
      */
     REGION_DO_ORIGIN,
     /* Resumes writes after the switch to a new writer id, which is in `origin`. */

@@ -7,7 +7,8 @@
  *   LACKS    the source returns those of our hashes that it does not have
  *
  * A repair starts with a single bucket, never deletes an entry just because the source lacks it,
- * and does not advance the version vector. */
+ * and does not advance the version vector. If the wrong entries are the source's, it asks the
+ * source to run a repair in the other direction. */
 #include "base/crc.h"
 #include "base/siphash.h"
 #include "core/region/sync_int.h"
@@ -30,10 +31,12 @@ struct comparison {
     enum phase phase;
     uint32_t group;
     bool repair, voids;
+    bool source_is_wrong; /* a repair found an entry that the source should have, but has not */
+    bool asks_for_repair;
     int64_t began_ms;
     uint64_t jumps, entries;
     struct arena arena;
-    struct region_vector theirs;
+    struct region_vector theirs, their_stable;
     struct region_pin *pin;
     VEC(uint64_t) hashes;
     size_t sent; /* number of hashes processed so far */
@@ -117,8 +120,12 @@ void comparison_close(struct region_sync *y)
     struct comparison *c = y->comparison;
     if (!c)
         return;
-    if (y->exchange.peer)
-        send_request(y, MESSAGE_CLOSE, c->phase);
+    if (y->exchange.peer) {
+        struct buf *q = sync_begin_request(y, MESSAGE_CLOSE);
+        if (c->asks_for_repair)
+            buf_u8(q, 1);
+        sync_send_exchange_request(y);
+    }
     sync_begin_exchange(y, NULL);
     /* Tombstone collection was paused for this comparison; run it before the next one starts. */
     y->stable_ms = 0;
@@ -147,6 +154,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
         h.epoch != state_table(s)->epoch || sync_find_fork(y, c->group, &h))
         return FAILED;
     c->theirs = h.applied;
+    c->their_stable = h.stable;
     c->phase = BEGUN;
     /* A source that lacks records which all regions had could resurrect a key whose tombstone we
      * have dropped. */
@@ -253,6 +261,19 @@ static void restore_hidden_winner(struct region_sync *y, const struct entry *the
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
+/* True if the source has applied the record of our entry, and yet has one that loses to it. */
+static bool source_is_outdated(const struct region_state *s, const struct comparison *c,
+                               const struct entry *theirs)
+{
+    struct entry here = entry_find(s, theirs->space, theirs->key);
+    if (!theirs->there || !entry_is_valid(&here) || !entry_is_in_vector(&here, &c->theirs) ||
+        (here.there == THERE_DELETED && theirs->there == THERE_DELETED) ||
+        merge_entry_needs_repair(s, theirs))
+        return false;
+    int order = entry_compare(s, theirs, &here);
+    return order ? order < 0 : compare_hash(0, theirs) != compare_hash(0, &here);
+}
+
 /* Proposes the entries of a reply. The reply's last byte says whether more entries follow. */
 static enum progress step_receive_entries(struct region_sync *y, struct comparison *c)
 {
@@ -266,8 +287,9 @@ static enum progress step_receive_entries(struct region_sync *y, struct comparis
         if (in->bad)
             return FAILED;
         bytes.len -= in->rest.len;
-        if ((c->hashes.n || c->voids) && !c->repair)
+        if (c->hashes.n || c->voids)
             map_set(&c->received, key_hash(y, &e), c);
+        c->source_is_wrong |= c->repair && source_is_outdated(*y->state, c, &e);
         if (!e.there || !needs_command(*y->state, c, &e))
             continue;
         if (c->voids && !c->repair)
@@ -278,10 +300,7 @@ static enum progress step_receive_entries(struct region_sync *y, struct comparis
     }
     if (take_byte(in, 1))
         return send_request(y, MESSAGE_ENTRIES, RECEIVING);
-    if (in->bad)
-        return FAILED;
-    c->phase = JOINING;
-    return c->repair ? CONTINUING : send_request(y, MESSAGE_LACKS, LISTING_LACKS);
+    return in->bad ? FAILED : send_request(y, MESSAGE_LACKS, LISTING_LACKS);
 }
 
 static enum progress step_receive_lacks(struct region_sync *y, struct comparison *c)
@@ -312,27 +331,47 @@ static struct entry replacement_entry(struct region_sync *y, const struct entry 
     return (struct entry){ .key = e->key, .space = e->space, .time_ms = y->wall_ms };
 }
 
+/* True if the source has neither this value nor another entry for its key. */
+static bool source_lacks_key(struct region_sync *y, const struct entry *e)
+{
+    const struct comparison *c = y->comparison;
+    return comparison_uses_hash_for(e) && c->lacked.n &&
+           map_get(&c->lacked, compare_hash(y->exchange.id, e)) &&
+           !map_get(&c->received, key_hash(y, e));
+}
+
+static bool visit_lacked(void *context, const struct entry *e)
+{
+    struct region_sync *y = context;
+    struct comparison *c = y->comparison;
+    c->source_is_wrong |= source_lacks_key(y, e) && entry_is_in_vector(e, &c->theirs);
+    return true;
+}
+
 static bool visit_prune(void *context, const struct entry *e)
 {
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
     struct comparison *c = y->comparison;
-    bool goes = comparison_uses_hash_for(e) && c->lacked.n &&
-                map_get(&c->lacked, compare_hash(y->exchange.id, e)) &&
-                !map_get(&c->received, key_hash(y, e));
+    bool goes = source_lacks_key(y, e);
     if (e->fate && merge_must_discard_entry(s, c->group, e))
         goes = entry_find(s, e->space, e->key).fate != FATE_VALID;
     if (goes) {
         struct entry next = replacement_entry(y, e);
         entry_encode(&next, sync_bytes(y));
         c->entries++;
-        propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
+        /* The source keeps a tombstone until the deletion is stable, and with it the deleted value.
+         * So it never had this value: its history has forked unnoticed. */
+        bool never_had = !e->fate && !entry_is_in_vector(e, &c->their_stable);
+        propose(y, REGION_DO_ENTRY, never_had, buf_all(&y->bytes));
     }
     return window_open(y);
 }
 
 static enum progress step_prune(struct region_sync *y, struct comparison *c)
 {
+    if (c->repair)
+        return c->lacked.n && pin_step(c->pin, visit_lacked, y) ? CONTINUING : DONE;
     if (pin_step(c->pin, visit_prune, y))
         return CONTINUING;
     propose(y, REGION_DO_JOINED, c->entries, SPAN_NONE);
@@ -342,7 +381,7 @@ static enum progress step_prune(struct region_sync *y, struct comparison *c)
 
 static enum progress step_join(struct region_sync *y, struct comparison *c)
 {
-    return c->repair || (*y->state)->jumps != c->jumps ? DONE : FAILED;
+    return (*y->state)->jumps != c->jumps ? DONE : FAILED;
 }
 
 /* ---- stepping ---- */
@@ -371,12 +410,27 @@ static bool still_valid(const struct region_sync *y, const struct comparison *c)
            y->now_ms - c->began_ms < REGION_PIN_MS;
 }
 
-static void finish(struct region_sync *y, const struct comparison *c)
+static void finish_repair(struct region_sync *y, struct comparison *c)
+{
+    struct peer_group *g = &y->exchange.peer->groups[c->group];
+    y->status.repairs++;
+    g->differs = c->source_is_wrong;
+    g->repair = c->asks_for_repair = g->differs && g->rechecks < SYNC_RECHECKS;
+    if (g->repair)
+        g->recheck_ms = y->now_ms + (SYNC_RETRY_MS << g->rechecks++);
+    if (!g->differs)
+        g->rechecks = 0;
+    /* Regions that were compared earlier may have the same wrong entries as this one had. */
+    for (size_t i = 0; c->entries && i < y->peers.n; i++)
+        if (y->peers.items[i] != y->exchange.peer)
+            y->peers.items[i]->groups[c->group].repair = y->peers.items[i]->groups[c->group].told;
+}
+
+static void finish(struct region_sync *y, struct comparison *c)
 {
     y->status.entries += c->entries;
     if (c->repair) {
-        y->status.repairs++;
-        y->exchange.peer->groups[c->group].repair = false;
+        finish_repair(y, c);
         return;
     }
     y->status.comparisons++;

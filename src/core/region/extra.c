@@ -136,10 +136,11 @@ static void collect_tombstones(struct region_state *s, struct non_kv_item *x,
                                const struct region_vector *stable, size_t *budget)
 {
     for (; x && *budget; x = x->next) {
-        if (x->until || x->value_len)
+        bool hidden = x->space & SPACE_HIDDEN;
+        if (x->until || (x->value_len && !hidden))
             continue;
         struct entry e = entry_from_non_kv_item(s, x);
-        if (!e.fate && entry_is_in_vector(&e, stable)) {
+        if (hidden || (!e.fate && entry_is_in_vector(&e, stable))) {
             non_kv_item_remove(s, x);
             --*budget;
         }

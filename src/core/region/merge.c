@@ -193,9 +193,11 @@ bool merge_find_overwritten_value(const struct region_state *s, const struct ent
                                   struct entry *out)
 {
     const struct kv_version *v;
-    if (here->space != REGION_KEY || here->fate != FATE_REVIEW ||
-        table_origins_same_region(here->origin, s->table->origin) ||
-        !kv_versions(s->kv, here->key, 0, &v, 1))
+    if (here->fate != FATE_REVIEW || table_origins_same_region(here->origin, s->table->origin))
+        return false;
+    if (hidden_find(s, here, out))
+        return true;
+    if (here->space != REGION_KEY || !kv_versions(s->kv, here->key, 0, &v, 1))
         return false;
     struct entry newest = entry_from_version(s, v);
     return newest.time_ms == here->time_ms && span_equal(newest.author, here->author) &&
@@ -205,12 +207,14 @@ bool merge_find_overwritten_value(const struct region_state *s, const struct ent
 static void replace(struct region_state *s, uint32_t group, const struct entry *here,
                     const struct entry *theirs, bool conflict)
 {
+    hidden_keep(s, group, here, theirs);
     entry_store(s, group, theirs);
     if (conflict || (here->fate > FATE_DROP && merge_must_discard_entry(s, group, here)))
         conflict_add(s, group, here, theirs, NULL);
 }
 
-static void merge(struct region_state *s, uint32_t group, const struct entry *theirs)
+static void merge(struct region_state *s, uint32_t group, const struct entry *theirs,
+                  bool never_had)
 {
     const struct group *g = &s->groups[group];
     struct entry here = entry_find(s, theirs->space, theirs->key);
@@ -219,7 +223,7 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
     if (!theirs->there) {
         if (here.fate ? merge_must_discard_entry(s, group, &here)
                       : here.there == THERE_VALUE && known_there)
-            replace(s, group, &here, theirs, false);
+            replace(s, group, &here, theirs, never_had);
     } else if (here.fate) {
         replace(s, group, &here, theirs, false);
     } else if (!here.there) {
@@ -259,7 +263,7 @@ enum err merge_entry(struct region_state *s, const struct region_command *c)
     if (entry_is_conflict(&e))
         conflict_store_encoded(s, &e);
     else
-        merge(s, c->group, &e);
+        merge(s, c->group, &e, s->recovery_rules && c->number);
     return ERR_OK;
 }
 
@@ -278,13 +282,20 @@ bool merge_entry_needs_repair(const struct region_state *s, const struct entry *
     if (!entry_is_valid(&here))
         return theirs->there == THERE_VALUE;
     int order = entry_compare(s, theirs, &here);
-    return order ? order > 0 : span_compare(theirs->value, here.value) > 0;
+    if (!order)
+        order = span_compare(theirs->value, here.value);
+    if (order || !s->recovery_rules || theirs->there != THERE_VALUE)
+        return order > 0;
+    return theirs->type != here.type ? theirs->type > here.type : theirs->version > here.version;
 }
 
 enum err merge_apply_repair_command(struct region_state *s, const struct region_command *c)
 {
     struct entry theirs;
-    if (c->number != state_table(s)->epoch || region_is_catching_up(s, c->group))
+    int asker = c->flag ? region_find(state_table(s), c->bytes) : -1;
+    if (asker >= 0)
+        s->repairs_asked |= UINT32_C(1) << asker;
+    if (c->flag || c->number != state_table(s)->epoch || region_is_catching_up(s, c->group))
         return ERR_REGION_PENDING;
     if (!read_entry(s, c, &theirs) || entry_is_conflict(&theirs))
         return ERR_CORRUPT;

@@ -51,7 +51,25 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
         rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
 }
 
-static void reconcile_row_with_table(struct region_state *s, struct row row)
+/* Discards the records after a retired writer's final one. If the earlier ones may belong to
+ * another history, because the writer's disk was rolled back, all that are not stable go too. */
+static void rewind_to_end(struct region_state *s, const struct region_ended *e, bool unverified)
+{
+    struct tail stable = { region_vector_get(&s->groups[e->group].stable, e->origin), 0 };
+    struct tail end = { e->last, e->chain };
+    rewind_to(s, e->group, e->origin, unverified && stable.number < e->last ? stable : end,
+              FATE_REVIEW);
+}
+
+static bool ends_differently(const struct region_state *s, const struct region_ended *e,
+                             struct tail at)
+{
+    return s->recovery_rules && at.number == e->last && at.chain && e->chain &&
+           at.chain != e->chain &&
+           region_vector_get(&s->groups[e->group].stable, e->origin) < e->last;
+}
+
+static void reconcile_row_with_table(struct region_state *s, struct row row, uint64_t unverified)
 {
     const struct region_table *t = state_table(s);
     const struct region_ended *e = region_find_retired_origin(t, row.group, row.origin);
@@ -70,20 +88,22 @@ static void reconcile_row_with_table(struct region_state *s, struct row row)
     if (forked && e->rewinds >> self & 1 && at.number > e->common)
         rewind_to(s, row.group, row.origin, (struct tail){ e->common, e->common_chain }, fate);
     else if (at.number > e->last)
-        rewind_to(s, row.group, row.origin, (struct tail){ e->last, e->chain }, FATE_REVIEW);
+        rewind_to_end(s, e, unverified >> row.group & 1);
+    else if (ends_differently(s, e, at))
+        rewind_to_end(s, e, true);
     else if (ahead && (forked || row.ahead.number > e->last))
         rewind_to(s, row.group, row.origin, at, FATE_REVIEW);
     else
         rewind_own_if_rolled_back(s, e, at.number);
 }
 
-void origin_on_table_changed(struct region_state *s)
+void origin_on_table_changed(struct region_state *s, uint64_t unverified)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
         merge_abort_comparison(s, group);
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
-            reconcile_row_with_table(s, s->rows.items[i]);
+            reconcile_row_with_table(s, s->rows.items[i], unverified);
     /* Discarded entries that this region had not yet replicated again when it lost its writer id
      * become conflicts. */
     for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
@@ -187,11 +207,13 @@ enum err origin_switch_to_new_id(struct region_state *s, const struct region_com
         if (state_in_group(s, group))
             first[group] = first_record(s, group, &endings[group], arena);
     table_activate_new_origin(s->table, endings, arena);
-    origin_on_table_changed(s);
+    origin_on_table_changed(s, 0);
     s->clock_ms = now_ms;
     if (s->table->renewing == REGION_END_RESTAMPED) {
         int64_t accepted_ms = state_table(s)->accepted_ms;
         s->last_hlc = region_hlc((now_ms > accepted_ms ? now_ms : accepted_ms) + REGION_AHEAD_MS);
+        if (s->recovery_rules && c->chain > s->last_hlc)
+            s->last_hlc = c->chain;
     }
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         if (!first[group].n)
@@ -224,6 +246,7 @@ enum { PURGE_MAX = 1000 };
 struct purge {
     struct span prefix, *keys;
     size_t n;
+    bool conflicts;
 };
 
 static bool collect_shared_key(void *context, struct span key, const struct kv_version *v)
@@ -231,7 +254,8 @@ static bool collect_shared_key(void *context, struct span key, const struct kv_v
     struct purge *p = context;
     if (!span_starts(key, p->prefix) || p->n == PURGE_MAX)
         return false;
-    if (v->stamped || !keys_is_reserved(key) || span_starts(key, keys_prefix(KEYS_CONFLICT)))
+    if (v->stamped || !keys_is_reserved(key) ||
+        (p->conflicts && span_starts(key, keys_prefix(KEYS_CONFLICT))))
         p->keys[p->n++] = key;
     return true;
 }
@@ -245,11 +269,12 @@ bool origin_has_replicated_data(const struct region_state *s)
 }
 
 /* Deletes shared keys locally, without writing records. Users and roles are kept so that operators
- * can still log in. */
+ * can still log in, and conflicts because no other region may have them. */
 void origin_purge_shared_keys(struct region_state *s, int64_t now_ms, struct arena *arena)
 {
     const struct region_table *t = state_table(s);
-    struct purge p = { .keys = ARENA_ARRAY(arena, struct span, PURGE_MAX) };
+    struct purge p = { .keys = ARENA_ARRAY(arena, struct span, PURGE_MAX),
+                       .conflicts = !s->recovery_rules };
     for (size_t i = 0; i < t->n_rules; i++) {
         p.prefix = t->rules[i].prefix;
         kv_scan(s->kv, p.prefix, 0, collect_shared_key, &p);

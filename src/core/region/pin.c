@@ -118,7 +118,8 @@ bool pin_step(struct region_pin *p, pin_visit *visit, void *context)
             return false;
         struct entry e = entry_from_non_kv_item(p->state, x);
         w.budget--;
-        visit_and_charge(&w, &e);
+        if (!(x->space & SPACE_HIDDEN))
+            visit_and_charge(&w, &e);
     }
     return true;
 }

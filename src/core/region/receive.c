@@ -91,6 +91,7 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
             conflict_add(s, group, &here, op, NULL);
         return;
     }
+    hidden_keep_loser(s, group, &here, op);
     /* An entry that anti-entropy copied ahead of its stream may have been written after this
      * operation, in which case there is no conflict. */
     bool came_ahead = !entry_is_in_vector(&here, &s->groups[group].applied) &&

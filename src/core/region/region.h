@@ -181,6 +181,8 @@ uint64_t region_last_chain_hash(const struct region_state *s, uint32_t group, ui
 const struct region_vector *region_vector_seen_by(const struct region_state *s, uint32_t group,
                                                   uint64_t origin);
 uint64_t region_last_hlc(const struct region_state *s);
+/* Returns the cluster id that the last command with one carried, or 0. */
+uint64_t region_cluster_id(const struct region_state *s);
 size_t region_tombstones(const struct region_state *s); /* number kept in memory */
 
 /* A record that the last command applied, whether written in this region or another. */

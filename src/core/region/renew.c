@@ -49,6 +49,95 @@ bool renew_detect_fork(struct region_sync *y)
     return false;
 }
 
+static bool end_is_verified(const struct region_sync *y, const struct region_ended *e)
+{
+    const struct region_state *s = *y->state;
+    uint64_t chain;
+    if (e->last <= region_vector_get(region_stable_vector(s, e->group), e->origin))
+        return true;
+    /* This region may write more records before the table takes effect here. */
+    if (e->last > region_vector_get(region_applied_vector(s, e->group), e->origin))
+        return e->origin != s->table->origin;
+    return sync_lookup_chain(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
+}
+
+uint64_t region_sync_unverified_groups(const struct region_sync *y, struct span gossip)
+{
+    struct region_table t, next;
+    struct arena arena;
+    uint64_t groups = 0;
+    arena_open_small(&arena, y->alloc);
+    if (*y->state && regions_gossip_tables(gossip, &arena, &t, &next))
+        for (size_t i = 0; i < t.n_ended; i++)
+            if (!end_is_verified(y, &t.ended[i]))
+                groups |= UINT64_C(1) << t.ended[i].group;
+    arena_close(&arena);
+    return groups;
+}
+
+/* ---- restamping ---- */
+
+/* True if some other region's last heartbeat covers the record, and so its timestamp. */
+static bool is_reported(const struct region_sync *y, uint32_t group, struct region_dot dot)
+{
+    for (size_t i = 0; i < y->peers.n; i++) {
+        const struct peer_group *g = &y->peers.items[i]->groups[group];
+        if (g->told && region_vector_get(&g->heads.applied, dot.origin) >= dot.number)
+            return true;
+    }
+    return false;
+}
+
+uint64_t region_sync_restamp_floor(const struct region_sync *y)
+{
+    const struct region_state *s = *y->state;
+    uint64_t floor = 0;
+    for (size_t i = 0; i < y->peers.n; i++)
+        for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
+            const struct peer *p = y->peers.items[i];
+            if (p->groups[group].told && p->groups[group].heads.last_hlc > floor &&
+                region_in_group(state_table(s), name_of(&p->name), group))
+                floor = p->groups[group].heads.last_hlc;
+        }
+    return floor;
+}
+
+/* True if region_sync_restamp_floor accounts for all records that survive these endings. */
+static bool floor_is_complete(const struct region_sync *y, const struct ending *endings)
+{
+    const struct region_state *s = *y->state;
+    for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
+        const struct region_vector *applied = &s->groups[group].applied;
+        for (size_t i = 0; state_in_group(s, group) && i < applied->n; i++) {
+            struct region_dot dot = applied->items[i];
+            if (dot.origin == s->table->origin)
+                dot.number = endings[group].last.number;
+            if (dot.number && !is_reported(y, group, dot))
+                return false;
+        }
+    }
+    return true;
+}
+
+/* Proposes the switch to the new origin. A restamp first waits for heartbeats that cover the
+ * surviving records. If none come, it does not set the clock back. */
+static void propose_origin(struct region_sync *y, const struct bisection *b)
+{
+    enum { FLOOR_ATTEMPTS = 3 };
+    const struct region_state *s = *y->state;
+    struct region_command c = { .kind = REGION_DO_ORIGIN, .number = b->version };
+    if (s->table->renewing == REGION_END_RESTAMPED) {
+        bool complete = floor_is_complete(y, b->endings);
+        if (!complete && ++y->floor_attempts <= FLOOR_ATTEMPTS)
+            return;
+        c.chain = complete ? region_sync_restamp_floor(y) : s->last_hlc;
+    }
+    y->floor_attempts = 0;
+    origin_encode_end_positions(b->endings, sync_bytes(y));
+    c.bytes = buf_all(&y->bytes);
+    sync_propose(y, c);
+}
+
 /* ---- choosing which of two diverged histories survives ---- */
 
 static struct tail own_tail(const struct region_sync *y, uint32_t group)
@@ -158,11 +247,8 @@ static void bisect(struct region_sync *y, struct bisection *b)
         sync_send_exchange_request(y);
         return;
     }
-    origin_encode_end_positions(b->endings, sync_bytes(y));
     if (b->group > REGION_GROUPS_MAX)
-        sync_propose(y, (struct region_command){ .kind = REGION_DO_ORIGIN,
-                                                 .number = b->version,
-                                                 .bytes = buf_all(&y->bytes) });
+        propose_origin(y, b);
     b->version = 0;
     y->duty_ms = y->now_ms + SYNC_RETRY_MS;
 }

@@ -46,6 +46,8 @@ bool region_save_entries(struct region_pin *p, size_t budget_bytes, struct buf *
         if (!x)
             return false;
         struct entry e = entry_from_non_kv_item(p->state, x);
+        e.past = x->space & SPACE_HIDDEN;
+        e.space &= (uint8_t)~SPACE_HIDDEN;
         buf_varint(out, x->stamp.dot % ROWS_MAX);
         entry_encode(&e, out);
     }
@@ -116,6 +118,8 @@ enum err region_load_entries(struct region_state *s, struct span *bytes)
         struct entry e;
         uint64_t row = take_number(&in);
         region_entry_read(&in, &e);
+        if (e.past && e.value.len)
+            e.space |= SPACE_HIDDEN;
         if (in.bad || row >= s->rows.n || s->rows.items[row].origin != e.origin ||
             (e.space == REGION_KEY && e.there != THERE_DELETED) ||
             non_kv_item_find(s, e.space, e.key))

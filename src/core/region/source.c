@@ -136,6 +136,16 @@ static bool handle_lacks(struct region_source *x)
     return true;
 }
 
+/* The peer has found wrong entries here. Only the leader can repair them, so it is told by a log
+ * command. */
+static void ask_leader_for_repair(struct region_source *x)
+{
+    sync_propose(x->sync, (struct region_command){ .kind = REGION_DO_REPAIR,
+                                                   .flag = true,
+                                                   .group = x->pin->group,
+                                                   .bytes = name_of(&x->region) });
+}
+
 static bool handle_request(struct region_source *x, struct take *in)
 {
     switch (x->kind) {
@@ -151,6 +161,10 @@ static bool handle_request(struct region_source *x, struct take *in)
         return x->digests != NULL;
     case MESSAGE_LACKS:
         return x->digests && handle_lacks(x);
+    case MESSAGE_CLOSE:
+        if (x->pin && x->repair && in->rest.len)
+            ask_leader_for_repair(x);
+        return false;
     default:
         return false;
     }

@@ -64,6 +64,11 @@ void region_command_begin(struct region_state *s)
         non_kv_items_free_removed(s);
 }
 
+void region_set_recovery_rules(struct region_state *s, bool enabled)
+{
+    s->recovery_rules = enabled;
+}
+
 void state_begin_txn(struct region_state *s, int64_t time_ms, struct span author)
 {
     if (!s->began)
@@ -239,6 +244,11 @@ const struct region_vector *region_vector_seen_by(const struct region_state *s, 
 uint64_t region_last_hlc(const struct region_state *s)
 {
     return s ? s->last_hlc : 0;
+}
+
+uint64_t region_cluster_id(const struct region_state *s)
+{
+    return s ? s->cluster : 0;
 }
 
 size_t region_tombstones(const struct region_state *s)

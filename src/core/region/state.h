@@ -14,6 +14,12 @@ void region_state_close(struct region_state *s); /* also closes its table; s may
 /* Releases the output of the previous command. */
 void region_command_begin(struct region_state *s);
 
+/* Enables the rules that members below MACHINE_LEVEL_RECOVERY lack. The entries that a comparison
+ * overwrites are kept, and so are conflicts when the region leaves. A repair also compares types and
+ * versions. REGION_DO_GOSSIP and _ENTRY use `number`, and REGION_DO_ORIGIN uses `chain`. Call before each
+ * region_execute_command. */
+void region_set_recovery_rules(struct region_state *s, bool enabled);
+
 struct region_done {
     enum err err;    /* on error, nothing has changed */
     uint8_t outcome; /* enum region_outcome, if the command was a record */

@@ -15,6 +15,9 @@ enum {
     AUTH_LIST = 0,  /* index in `groups` of the list of users and roles; no real group has id 0 */
 };
 
+/* Added to the space of an item that holds an overwritten entry (hidden.c). */
+enum { SPACE_HIDDEN = 0x80 };
+
 /* What happens to the entries (keys, users, roles) of an abandoned branch, that is, of records that
  * were discarded after a region's history forked. Such entries are called void: clients can still
  * read them, but replication treats them as absent until they are replaced. Stored: append, never
@@ -100,10 +103,12 @@ struct region_state {
     VEC(struct region_pin *) pins;
     VEC(struct non_kv_item *) ended; /* removed entries that an open snapshot may still visit */
     struct region_counts counts;
+    uint32_t repairs_asked; /* table positions of the regions that have asked for a repair */
     /* The store's revision before the unfinished anti-entropy comparisons began; 0 if unknown. */
     int64_t settled_revision;
 
     /* State of the command that is being applied. */
+    bool recovery_rules; /* see region_set_recovery_rules */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;
@@ -211,8 +216,20 @@ bool non_kv_item_update(struct region_state *s, struct non_kv_item *x, const str
                         struct kv_stamp stamp);
 void non_kv_item_remove(struct region_state *s, struct non_kv_item *x); /* x may be NULL */
 void non_kv_items_free_removed(struct region_state *s); /* does nothing while a snapshot is open */
-/* Drops a batch of the tombstones that every region of the group has. */
+/* Drops a batch of the tombstones that every region of the group has, and of the hidden entries.
+ * The group must not be catching up. */
 void state_drop_stable_tombstones(struct region_state *s, uint32_t group);
+
+/* ---- hidden.c: entries that a comparison has overwritten ahead of the version vector ---- */
+
+/* Call before a comparison replaces the local entry `here` with `theirs`. */
+void hidden_keep(struct region_state *s, uint32_t group, const struct entry *here,
+                 const struct entry *theirs);
+/* Call when an applied record's entry loses to the local entry `here`. */
+void hidden_keep_loser(struct region_state *s, uint32_t group, const struct entry *here,
+                       const struct entry *loser);
+/* Finds the entry that a comparison replaced with `here`. */
+bool hidden_find(const struct region_state *s, const struct entry *here, struct entry *out);
 
 /* ---- pin.c: a snapshot of one group, unaffected by later writes ---- */
 
@@ -300,9 +317,8 @@ enum err merge_end_comparison(struct region_state *s, const struct region_comman
                               struct arena *arena);
 void merge_abort_comparison(struct region_state *s, uint32_t group);
 bool merge_entry_needs_repair(const struct region_state *s, const struct entry *theirs);
-/* If `here` is another region's entry that was discarded, finds the valid value that it overwrote,
- * provided that the store still has it. Such entries remain when anti-entropy is aborted because
- * its source region was lost. */
+/* If `here` is another region's entry that was discarded, finds the valid value that it overwrote.
+ * Such entries remain when anti-entropy is aborted because its source region was lost. */
 bool merge_find_overwritten_value(const struct region_state *s, const struct entry *here,
                                   struct entry *out);
 bool merge_must_discard_entry(const struct region_state *s, uint32_t group,
@@ -311,8 +327,9 @@ enum err merge_apply_repair_command(struct region_state *s, const struct region_
 
 /* ---- origin.c ---- */
 
-/* Call when a new version of the region table takes effect. */
-void origin_on_table_changed(struct region_state *s);
+/* Call when a new version of the region table takes effect. `unverified` is the result of
+ * region_sync_unverified_groups for that table. */
+void origin_on_table_changed(struct region_state *s, uint64_t unverified);
 void origin_on_fork_detected(struct region_state *s, const struct region_command *c,
                              int64_t now_ms);
 void origin_encode_end_positions(const struct ending *endings, struct buf *out);

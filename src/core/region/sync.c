@@ -31,6 +31,9 @@ void region_sync_set_leader(struct region_sync *y, bool leads)
     y->bisection.version = 0;
     y->pending = 0;
     y->status.no_source = false;
+    for (size_t i = 0; i < y->peers.n; i++)
+        for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
+            y->peers.items[i]->groups[group].differs = false;
 }
 
 void region_sync_close(struct region_sync *y)

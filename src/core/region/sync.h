@@ -83,8 +83,16 @@ bool region_sync_may_receive(const struct region_sync *y, struct span region, ui
  */
 void region_sync_on_stream_gone(struct region_sync *y, struct span region, uint32_t group);
 
+/* Call before proposing REGION_DO_GOSSIP. If the message's table retires a writer id, the records
+ * applied here may differ from those that the other regions have under the same numbers. Returns a
+ * bit for each group id in which the cumulative hashes do not rule that out. */
+uint64_t region_sync_unverified_groups(const struct region_sync *y, struct span gossip);
+
 /* ---- operator requests ---- */
 
+/* Returns the highest timestamp that REGION_DO_RESTAMP would leave in place, because other regions
+ * have applied it. Later writes must be stamped higher. */
+uint64_t region_sync_restamp_floor(const struct region_sync *y);
 /* Schedules an anti-entropy repair against the named region, or against every region if the name is
  * empty. */
 void region_sync_schedule_repair(struct region_sync *y, struct span region);
@@ -103,6 +111,7 @@ struct region_sync_status region_sync_status(const struct region_sync *y);
 struct region_peer_status {
     bool forked;      /* the peer's history diverged: equal record numbers, other contents */
     bool clock_ahead; /* anti-entropy waits until our clock reaches the peer's timestamps */
+    bool differs;     /* the last repair found that the peer has wrong or missing entries */
     bool auth;        /* true if the peer region has authentication enabled */
     bool drained;     /* true if the peer region refuses writes */
     bool other_seal;  /* the peer has a different seal key */

@@ -13,6 +13,7 @@ enum {
     /* Timeout for the first request, which is quick to answer but may have found no connection. */
     SYNC_OPEN_MS = 3000,
     SYNC_RETURN_S = 60, /* how long a pending rejoin may block other table changes */
+    SYNC_RECHECKS = 4,  /* how often a peer that differs is asked for a repair and compared again */
     BUCKET_KEYS = 16,
     BUCKET_BITS_MAX = 18,
     HASHES_MAX = 1 << 26, /* limit on a peer's entry hashes stored per anti-entropy run */
@@ -28,7 +29,7 @@ enum message_kind {
     MESSAGE_HASHES,
     MESSAGE_ENTRIES,
     MESSAGE_LACKS,
-    MESSAGE_CLOSE, /* has no reply */
+    MESSAGE_CLOSE, /* has no reply; a body asks the source to run a repair itself */
     MESSAGE_REFUSED,
     MESSAGE_FORKED,
     MESSAGE_KINDS
@@ -42,6 +43,9 @@ struct peer_group {
     bool forked_own; /* the peer's history of this region's own records differs from ours */
     bool gone;       /* the peer cannot send the next records, so anti-entropy must catch up */
     bool repair;     /* an anti-entropy repair against the peer is scheduled */
+    bool differs;    /* the last repair found entries that only the peer can correct */
+    int rechecks;    /* repairs since then that checked whether it has done so */
+    int64_t recheck_ms;
     /*
      * Replication positions that the peer reported. They count for tombstone removal once this
      * region has applied those records too.
@@ -105,6 +109,7 @@ struct region_sync {
     struct buf bytes; /* payload of the command being built */
     struct exchange exchange;
     struct bisection bisection;
+    int floor_attempts; /* how often a restamp has waited for heartbeats */
     struct comparison *comparison;
     struct region_pin *reissuing;
     size_t reissued;        /* entries rewritten in this pass */

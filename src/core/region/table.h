@@ -347,6 +347,10 @@ uint64_t regions_version(const struct regions *r); /* increases with each state 
  * the operator must choose a side). */
 enum err regions_gossip_check(const struct regions *r, struct span message, struct arena *arena,
                               bool *changes_state) MUST_CHECK;
+/* Decodes the sender's current and proposed table from a gossip message. A table that the sender
+ * lacks has epoch 0. Returns false if the message cannot be read. */
+bool regions_gossip_tables(struct span message, struct arena *arena, struct region_table *now,
+                           struct region_table *next);
 /* Returns why another region refused this region's last proposed table, or ERR_OK. Sets *by to the
  * refusing region's name. */
 enum err regions_last_refusal(const struct regions *r, struct span *by);

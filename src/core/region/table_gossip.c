@@ -113,6 +113,16 @@ static enum err read_gossip(struct span s, struct arena *arena, struct gossip *w
     return read_tail(&s, arena, w) && !s.len ? ERR_OK : ERR_CORRUPT;
 }
 
+bool regions_gossip_tables(struct span message, struct arena *arena, struct region_table *now,
+                           struct region_table *next)
+{
+    struct gossip w = { 0 };
+    enum err err = read_gossip(message, arena, &w);
+    *now = w.now;
+    *next = w.next;
+    return err == ERR_OK;
+}
+
 /* ---- deciding what a message changes ---- */
 
 enum step {

@@ -56,7 +56,10 @@ enum feed_fault {
     FEED_OVERLOADED,
     FEED_NO_SPACE,
     FEED_WRONG_CLOCK,
-    FEED_FAULTS
+    FEED_FAULTS,
+    /* Sent by a cluster on standby, whose heartbeats do not describe its region. */
+    FEED_STANDBY = 128,
+    FEED_DUPLICATE, /* it knows that another cluster runs as its region */
 };
 
 #define U8(x) uint8_t x;

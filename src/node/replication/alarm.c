@@ -116,6 +116,9 @@ static void check_remote(struct region *r, struct remote *x)
     if (s.forked)
         alarms_raise(r, TROUBLE_FORKED, x->name, "%s has other records under the same numbers",
                      name);
+    if (s.differs)
+        alarms_raise(r, TROUBLE_DIFFERS, x->name,
+                     "%s has applied the same records as this region, but has other data", name);
     if (s.clock_ahead)
         alarms_raise(r, TROUBLE_CLOCK_AHEAD, x->name,
                      "The comparison with %s waits: its stamps are ahead of the clock here", name);
@@ -225,6 +228,7 @@ void alarms_check(struct region *r)
         check_proposal(r);
         check_health(r, region_own_name(r), &r->verdict);
         check_self(r);
+        standby_raise_alarms(r);
         receivers_raise_alarms(r);
     }
     for (size_t i = r->alarms.all.n; i-- > 0;) {

@@ -10,7 +10,8 @@ void channel_add(struct region *r, struct channel *c, struct span name)
 
 static void channel_down(struct region *r, struct channel *c)
 {
-    c->up = c->current = false;
+    c->up = c->current = c->misses_us = false;
+    c->hears_us_ms = 0;
     c->sent_ms = c->word_sent = 0;
     c->word_err = ERR_OK;
     buf_shrink(&c->word, 0);
@@ -88,7 +89,7 @@ bool channel_is_trusted(const struct region *r, const struct channel *c)
     const struct region_table *t = region_active_table(r);
     return c->member ||
            (t && t->federation == c->federation && region_find(t, span_text(c->name)) >= 0 &&
-            c->origin && !region_find_retired_origin(t, 0, c->origin));
+            c->origin && !region_find_retired_origin(t, 0, c->origin) && !standby_is_active(r));
 }
 
 /* ---- the handshake ---- */
@@ -98,7 +99,7 @@ static void channel_up(struct region *r, struct channel *c)
     region_conn_finish_handshake(c->line);
     c->up = true;
     c->id = ++r->last_id;
-    c->heard_ms = c->fresh_ms = region_now_ms(r);
+    c->up_ms = c->heard_ms = c->fresh_ms = region_now_ms(r);
     heartbeat_send(r, c);
     r->tick_ms = 0;
 }

@@ -49,7 +49,7 @@ static enum feed_state own_state(const struct region *r)
         return FEED_JOINING;
     if (regions_removal_reason(m->regions))
         return FEED_OUT;
-    if (regions_renewal_reason(m->regions))
+    if (regions_renewal_reason(m->regions) || standby_is_active(r))
         return FEED_RECOVERING;
     if (regions_is_drained(m->regions))
         return FEED_DRAINED;
@@ -108,6 +108,11 @@ void heartbeat_send(struct region *r, struct channel *c)
         .refused = r->refused,
         .takes_homes = n->params.region_failover_seconds != 0,
     };
+    if (!c->member && standby_is_active(r)) {
+        h.age_ms = REGION_NEVER_MS;
+        h.origin = 0;
+        h.fault = (uint8_t)standby_fault(r);
+    }
     bool speaks = !c->member && !h.drills && !c->drills && h.age_ms <= REGION_AWAY_MS;
     if (speaks)
         send_gossip(r, c);
@@ -215,6 +220,8 @@ void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_h
     bool timed = measure_clock(r, c, h);
     c->origin = h->origin;
     c->fault = h->fault;
+    c->recovering = h->state == FEED_RECOVERING;
+    standby_on_heartbeat(r, c, h);
     c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
     c->current = h->age_ms <= REGION_AWAY_MS && !(t && region_find_retired_origin(t, 0, h->origin));
     if (h->age_ms > REGION_AWAY_MS || is_empty_cluster(r, c, h))
@@ -274,7 +281,8 @@ void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_
 }
 
 /* Proposes received table gossip if it changes anything. The leader is itself connected to every
- * region in the table, so a follower proposes only if the sender is new, removed or unreachable. */
+ * region in the table, so a follower proposes only if the sender is new, removed or unreachable, or
+ * may be a restored cluster at an address that the table lacks. */
 static void evaluate_gossip(struct region *r, struct channel *c)
 {
     const struct remote *x = remote_find(r, span_text(c->name));
@@ -286,9 +294,10 @@ static void evaluate_gossip(struct region *r, struct channel *c)
         regions_gossip_check(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &news);
     if (c->word_err != ERR_OK || !news || !replica_leader_id(r->n))
         return;
+    standby_on_gossip(r, c);
     struct region_command word = { .kind = REGION_DO_GOSSIP, .bytes = buf_all(&c->word) };
     /* A failed proposal is retried every second. */
-    if (replica_is_leader(r->n) || !x || !x->channel.current)
+    if (replica_is_leader(r->n) || !x || !x->channel.current || (!c->remote && c->recovering))
         region_propose_with_cluster_id(r, word, c->federation, NULL);
 }
 

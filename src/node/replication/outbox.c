@@ -166,7 +166,7 @@ static void trim_stream(const struct outbox_stream *s, uint64_t stable,
     while (spool_get_oldest_block(s->chains, &last, &wall_ms) &&
            last < spool_last_number(s->chains) &&
            (spool_bytes(s->chains) > b->group_bytes + SPOOL_BLOCK_BYTES ||
-            b->now_ms - wall_ms > b->keep_ms * OUTBOX_CHAINS_LONGER))
+            (last <= stable && b->now_ms - wall_ms > b->keep_ms * OUTBOX_CHAINS_LONGER)))
         spool_drop_oldest_block(s->chains);
 }
 

@@ -8,7 +8,8 @@
 #include "core/region/region.h"
 #include "node/replication/spool.h"
 
-enum { OUTBOX_CHAINS_LONGER = 10 }; /* hashes are kept this many times longer than their records */
+/* Hashes are kept this many times longer than their records, and until all regions have them. */
+enum { OUTBOX_CHAINS_LONGER = 10 };
 
 struct outbox_stream {
     uint32_t group;

@@ -30,6 +30,10 @@ enum err region_propose_command(struct region *r, const struct region_command *c
 enum err region_propose_with_cluster_id(struct region *r, struct region_command c,
                                         uint64_t federation, struct waiter *t)
 {
+    if (standby_is_active(r))
+        return ERR_REGION_STANDBY;
+    if (c.kind == REGION_DO_GOSSIP)
+        c.number = region_sync_unverified_groups(r->sync, c.bytes);
     c.cluster = r->n->header.cluster_id;
     c.proof = secrets_compute_seal_proof(r->n, federation);
     return region_propose_command(r, &c, t);
@@ -118,7 +122,8 @@ static void step_down(struct region *r)
 static void follow_leadership(struct region *r)
 {
     struct node *n = r->n;
-    bool leads = replica_is_established_leader(n) && !n->state.stopping && region_federation_id(r);
+    bool leads = replica_is_established_leader(n) && !n->state.stopping &&
+                 region_federation_id(r) && !standby_is_active(r);
     if (!leads || r->term != n->header.term)
         step_down(r);
     if (!leads || r->term || r->sync_proposer.waiter.waiting)
@@ -140,6 +145,7 @@ static void tick(struct region *r)
     for (; r->sync_refused; r->sync_refused--)
         region_sync_on_applied(r->sync);
     remotes_tick(r);
+    standby_tick(r);
     forwarded_requests_tick(r);
     clock_skew_check(r);
     region_health_tick(r);
@@ -192,7 +198,8 @@ static bool is_low_on_space(const struct node *n)
 /* Holds back a compaction while anti-entropy needs the history. A leader proposes a comparison's
  * entries only after applying its start. So once it has applied the entries of earlier terms, it
  * knows every comparison that can precede the compaction in the log. History is not held if that
- * would cause writes to be refused for lack of space. */
+ * would cause writes to be refused for lack of space; from MACHINE_LEVEL_RECOVERY on, the
+ * overwritten values are kept apart from the history too. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&
@@ -219,6 +226,8 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
     enum err e = machine_region_verdict(&n->machine, q, &v);
     if (e == ERR_OK && !v.group)
         return ERR_OK;
+    if (standby_is_active(n->state.region))
+        return e == ERR_OK ? ERR_REGION_JOINING : e;
     if (clock_skew_blocks_writes(n->state.region))
         return e == ERR_OK ? ERR_REGION_CLOCK_SKEW : e;
     /* Give the write a replication timestamp even if it would be refused now: the deciding check
@@ -229,10 +238,11 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
 
 static void clock_request(struct node *n, struct request *out)
 {
-    *out = (struct request){ .type = REQUEST_REGION,
-                             .region = { .kind = REGION_DO_CLOCK,
-                                         .cluster = n->header.cluster_id,
-                                         .proof = n->state.region->proof } };
+    uint64_t cluster = standby_is_active(n->state.region) ? 0 : n->header.cluster_id;
+    *out = (struct request){
+        .type = REQUEST_REGION,
+        .region = { .kind = REGION_DO_CLOCK, .cluster = cluster, .proof = n->state.region->proof }
+    };
 }
 
 /* When another region changes a user or role, logins here are invalidated as for a local change. */

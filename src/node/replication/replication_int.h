@@ -52,7 +52,11 @@ struct channel {
     uint64_t refused;
     uint8_t fault; /* enum feed_fault */
     uint64_t origin, sent_ms;
-    int64_t heard_ms, fresh_ms;
+    int64_t up_ms, heard_ms, fresh_ms;
+    /* While this cluster is on standby: what the peer's heartbeats say about this region. */
+    bool misses_us;
+    int64_t hears_us_ms;   /* since when the peer has reported hearing it, or 0 */
+    bool recovering;       /* the peer's last heartbeat had the state FEED_RECOVERING */
     int64_t delay_ms;      /* upper bound on the heartbeat's transit time */
     int64_t clock_base_ms; /* the peer's wall clock minus our monotonic clock */
     int64_t clock_ms;      /* when clock_base_ms was measured */
@@ -127,6 +131,12 @@ struct fence {
     int64_t handed_ms;
 };
 
+struct standby {
+    uint64_t replaced;                 /* our origin, if a newer table gives the region another */
+    char witness[REGION_NAME_MAX + 1]; /* a region that has heard the other cluster, or empty */
+    int64_t retry_ms;
+};
+
 struct alarms_raised {
     VEC(struct raised *) all;
     char outbox_why[DETAIL_BYTES];
@@ -147,6 +157,7 @@ struct region {
     VEC(struct channel *) channels; /* inbound and outbound */
     struct intakes intakes;
     struct fence fence;
+    struct standby standby;
     struct alarms_raised alarms;
     VEC(struct region_forwarding *) forwardings; /* sorted by id */
     VEC(struct region_task_run *) tasks;
@@ -201,7 +212,8 @@ static inline uint64_t region_last_applied(const struct region *r, uint32_t grou
 void region_schedule_work(struct region *r, int64_t in_ms);
 uint64_t region_federation_id(const struct region *r); /* the federation id, or 0 */
 enum err region_propose_command(struct region *r, const struct region_command *c, struct waiter *t);
-/* Proposes a region command with this cluster's id and a fingerprint of its seal key added. */
+/* Proposes a region command with this cluster's id and a fingerprint of its seal key added. On
+ * standby it returns ERR_REGION_STANDBY. */
 enum err region_propose_with_cluster_id(struct region *r, struct region_command c,
                                         uint64_t federation, struct waiter *t);
 
@@ -265,6 +277,19 @@ void clock_skew_check(struct region *r);
 bool clock_skew_blocks_writes(const struct region *r);
 /* Returns the peer's wall clock minus ours. */
 int64_t clock_skew_to_peer_ms(const struct region *r, const struct channel *c);
+
+/* ---- standby.c: a restored or replaced cluster, which must not act as its region yet ---- */
+
+bool standby_is_active(const struct region *r);
+enum feed_fault standby_fault(const struct region *r); /* FEED_NO_FAULT unless on standby */
+/* Call before proposing the connection's gossip. */
+void standby_on_gossip(struct region *r, const struct channel *c);
+void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h);
+void standby_tick(struct region *r);
+/* Returns a region that has not reported this one as silent, or an empty name. */
+struct span standby_awaited_region(struct region *r);
+enum err standby_take_over(struct region *r, struct waiter *t);
+void standby_raise_alarms(struct region *r);
 
 /* ---- request.c, task.c, exposure.c ---- */
 

@@ -379,6 +379,34 @@ static void rejoin_begin(struct region *r, struct region_task_run *t)
     set_step(r, t, rejoin_propose);
 }
 
+static void takeover_wait(struct region *r, struct region_task_run *t)
+{
+    if (r->term && !regions_renewal_reason(r->n->machine.regions))
+        set_step(r, t, rejoin_propose);
+    else
+        explain_awaited_region(r, t);
+}
+
+static task_step begin_task;
+
+/* A cluster on standby runs no task before it has taken over. Removing a region by force implies
+ * the takeover, because it may be waiting for that region. */
+static void begin_on_standby(struct region *r, struct region_task_run *t)
+{
+    bool rejoins = t->task.kind == REGION_TASK_REJOIN && t->task.force;
+    bool removes = t->task.change.kind == REGION_CHANGE_REMOVE && t->task.change.force &&
+                   span_equal(t->task.change.name, standby_awaited_region(r)) &&
+                   !remote_is_alive(r, remote_find(r, t->task.change.name));
+    if (!rejoins && standby_fault(r) == FEED_DUPLICATE) {
+        end_task(t, ERR_REGION_STANDBY);
+    } else if (rejoins || removes) {
+        t->proposed = standby_take_over(r, &t->proposer.waiter);
+        set_step(r, t, rejoins ? takeover_wait : begin_task);
+    } else {
+        EXPLAIN(t, "%s", err_text(ERR_REGION_STANDBY));
+    }
+}
+
 static void accept_begin(struct region *r, struct region_task_run *t)
 {
     int64_t held_ms = receivers_max_skewed_time_ms(r);
@@ -409,6 +437,9 @@ static void restamp_begin(struct region *r, struct region_task_run *t)
     t->origin = regions_own_origin(r->n->machine.regions);
     if (clock_skew_blocks_writes(r))
         end_task(t, ERR_REGION_CLOCK_SKEW);
+    else if (region_skew_wait_ms(r->n->machine.region, region_sync_restamp_floor(r->sync),
+                                 loop_wall_ms(r->n->loop)))
+        end_task(t, ERR_REGION_STAMPS_APPLIED);
     else
         propose(r, t, REGION_DO_RESTAMP, false, restamp_wait);
 }
@@ -453,16 +484,32 @@ static void home_begin(struct region *r, struct region_task_run *t)
 
 /* ---- repairs ---- */
 
+static const struct remote *find_differing_region(const struct region *r, struct span only)
+{
+    for (size_t i = 0; i < r->remotes.n; i++) {
+        const struct remote *x = r->remotes.items[i];
+        if ((!only.len || span_equal(only, x->name)) && remote_is_alive(r, x) &&
+            region_sync_get_peer_status(r->sync, x->name).differs)
+            return x;
+    }
+    return NULL;
+}
+
 static void repair_wait(struct region *r, struct region_task_run *t)
 {
     struct region_sync_status s = region_sync_status(r->sync);
     t->result.compared = s.repairs - t->repairs;
     t->result.mended = region_counts(r->n->machine.region).repaired - t->repaired;
-    if (!r->term)
-        end_task(t, ERR_LEADER_CHANGED);
+    const struct remote *x = find_differing_region(r, t->task.region);
+    if (x)
+        EXPLAIN(t, "%s still has other data; run confman region repair there", x->channel.name);
     else if (s.repairing)
         EXPLAIN(t, "the comparison goes on");
-    else
+    if (!r->term)
+        end_task(t, ERR_LEADER_CHANGED);
+    else if (!s.repairing && x)
+        end_task(t, ERR_REGION_WAITING);
+    else if (!s.repairing)
         end_task(t, t->result.compared || !r->remotes.n ? ERR_OK : ERR_REGION_UNREACHABLE);
 }
 
@@ -590,6 +637,8 @@ static void begin_task(struct region *r, struct region_task_run *t)
         end_task(t, ERR_REGION_NONE);
     else if (!replica_is_leader(r->n))
         end_task(t, ERR_NO_LEADER);
+    else if (standby_is_active(r) && replica_is_established_leader(r->n))
+        begin_on_standby(r, t);
 }
 
 struct region_task_run *region_task_start(struct node *n, const struct region_task *task,

@@ -144,7 +144,7 @@ void oracle_record(int i, const struct region_written *written)
         return;
     struct write *w = &world.writes[index];
     bool own = !w->number;
-    if (own) {
+    if (own || (world.restamped && written->origin > w->origin)) {
         w->hlc = r.hlc;
         w->origin = written->origin;
         w->number = r.number;
@@ -205,6 +205,9 @@ void oracle_step(void)
         if (world.typed)
             types_check(i);
         MUST(!region_counts(site_state(i)).repaired, "a repair found a fault");
+        for (int j = 0; j < world.n_sites; j++)
+            MUST(!region_sync_get_peer_status(world.sites[i].sync, site_name(j)).differs,
+                 "a repair found a fault");
         MUST(!regions_renewal_reason(site_table(i)), "a new origin without a cause");
     }
 }
@@ -250,8 +253,8 @@ void oracle_disk_lost(int i, const struct write_set *left)
                 kept || (j != i && world.sites[j].alive && set_has(&world.sites[j].disk.known, w));
         }
         for (int j = 0; j < write->n; j++)
-            write->lost = write->lost || !kept || (write->deletes[j] && !set_has(left, w)) ||
-                          set_has(&by_key[write->keys[j]], w);
+            write->lost = write->lost || !kept || set_has(&by_key[write->keys[j]], w);
+        write->forgotten = write->forgotten || !set_has(left, w);
     }
 }
 
@@ -374,7 +377,8 @@ static bool accounted_for(int index, int op, const struct write_set *conflicts)
         int at = other == w ? -1 : op_on(other, key);
         bool agrees = at >= 0 && w->deletes[op] && other->deletes[at] &&
                       !set_has(&w->saw, (int)(other - world.writes));
-        if (agrees || (at >= 0 && set_has(&other->saw, index)))
+        bool follows = at >= 0 && w->deletes[op] && w->forgotten && other > w;
+        if (agrees || follows || (at >= 0 && set_has(&other->saw, index)))
             return true;
     }
     if (!anybody || w->lost || set_has(&conflicts[key], index))

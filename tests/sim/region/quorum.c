@@ -97,8 +97,6 @@ static void check_answer(const struct client *c)
 /* What was acknowledged outlives any one region, unless a later write has replaced it. */
 void quorum_check_end(void)
 {
-    if (world.restamped)
-        return;
     for (int i = 0; i < world.n_sites; i++)
         for (int key = 0; key < QUORUM_KEYS && site_in(i, 1); key++) {
             int floor = world.floors[key] - 1, w = shown(i, keys[key]);

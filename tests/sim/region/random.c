@@ -85,7 +85,7 @@ static void site_fault(int i, int j)
     else if (dice == 4)
         site_checkpoint(i);
     else if (dice == 5)
-        site_compact(i, pick(4));
+        site_compact_when_full(i, pick(4));
     else if (dice < 8 && jumping >> i & 1)
         world.sites[i].skew_ms = pick(2) ? 0 : pick(3000) - 2000;
     else if (dice < 8)
@@ -133,8 +133,8 @@ static void respond(enum disaster disaster, int victim, int i)
         change(i, (struct region_change){ .kind = REGION_CHANGE_EXPEL, .name = site_name(victim) });
     if (disaster == KILL)
         remove_region(i, victim, true);
-    if (disaster == LEAVE && i == victim && remove_region(i, i, true) == ERR_OK)
-        oracle_disk_lost(i, &world.sites[i].disk.known); /* its conflicts leave with it */
+    if (disaster == LEAVE && i == victim)
+        remove_region(i, i, true);
 }
 
 static void one_tick(void)

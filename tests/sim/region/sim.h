@@ -22,6 +22,7 @@ struct write_set {
 struct write {
     int n, keys[OPS_MAX];
     bool deletes[OPS_MAX], lost; /* lost: with a disk, and so excused */
+    bool forgotten;              /* a disk that was lost or set back does not have it */
     uint32_t group;
     uint64_t turn, hlc, origin, number;
     int type, amount; /* of an operation on a typed key, which has no other keys */
@@ -162,6 +163,7 @@ void site_queue(int i, struct region_command c);
 struct reply site_request(int i, struct request r); /* behind all that its log has */
 enum err site_command(int i, struct region_command c);
 int64_t site_compact(int i, int keep_versions); /* as far as it may; gives the compact revision */
+void site_compact_when_full(int i, int keep_versions); /* whatever a comparison needs */
 void site_elect(int i); /* another member leads; a part of the log is lost */
 void site_checkpoint(int i);
 void site_restart(int i); /* from a checkpoint of all that it has applied */
@@ -237,7 +239,7 @@ void quorum_tick(int i);
 void quorum_abort(int i);
 void quorum_check_end(void);
 
-/* ---- cases.c, cases_quorum.c, random.c ---- */
+/* ---- cases.c, cases_quorum.c, cases_repair.c, random.c ---- */
 
 struct directed {
     const char *name;
@@ -248,4 +250,5 @@ struct directed {
 #name, name                                                                                \
     }
 extern const struct directed directed[], directed_quorum[]; /* each ends with a NULL name */
+extern const struct directed directed_repair[];
 bool random_run(uint64_t seed); /* true: it took a repair to end equal */

@@ -192,6 +192,14 @@ int64_t site_compact(int i, int keep_versions)
     return kv_compact_revision(world.sites[i].machine.kv);
 }
 
+void site_compact_when_full(int i, int keep_versions)
+{
+    struct request r = { .type = REQUEST_COMPACT };
+    r.compact.revision = kv_revision(world.sites[i].machine.kv);
+    r.compact.keep_versions = keep_versions;
+    site_request(i, r);
+}
+
 /* ---- the leader ---- */
 
 static int index_of(const void *site)

@@ -167,7 +167,10 @@ static void deliver(int from, int to, struct message m)
         if (err)
             trace("%c: word of %c: %s", 'a' + to, 'a' + from, err_code(err));
         if (news)
-            site_queue(to, (struct region_command){ .kind = REGION_DO_GOSSIP, .bytes = m.bytes });
+            site_queue(to, (struct region_command){
+                               .kind = REGION_DO_GOSSIP,
+                               .number = region_sync_unverified_groups(s->sync, m.bytes),
+                               .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_on_beat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
         region_sync_set_beat_time(s->sync, site_name(from), m.sent_ms);

@@ -103,8 +103,8 @@ static enum err parse_query_param(void *context, struct span name, struct span v
 {
     const struct request_parser *r = context;
     struct region_rest_request *a = r->ask;
-    bool forces =
-        a->verb == REGIONS_REMOVE || a->verb == REGIONS_RESTORE || a->verb == REGIONS_HOME;
+    bool forces = a->verb == REGIONS_REMOVE || a->verb == REGIONS_RESTORE ||
+                  a->verb == REGIONS_HOME || a->verb == REGIONS_REJOIN;
     if (a->verb == REGIONS_CONFLICTS)
         return parse_conflicts_param(r, name, value);
     if (a->verb == REGIONS_EXPLAIN && (span_is(name, "address") || span_is(name, "service"))) {

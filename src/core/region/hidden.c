@@ -1,0 +1,69 @@
+/* Keeps the entries that a comparison has overwritten ahead of the version vector.
+ *
+ * If the source region is lost before the comparison ends, its entries are discarded and the
+ * overwritten ones must return. The store's history cannot provide them: it may be compacted, and
+ * users, roles and CRDT parts have none.
+ *
+ * A hidden entry is stored as the value of an item that has the stamp of the entry that hides it.
+ * So the item has no effect once the key is written again, and can be dropped at leisure. */
+#include "core/region/state_int.h"
+
+static struct non_kv_item *find_item(const struct region_state *s, const struct entry *e)
+{
+    return non_kv_item_find(s, e->space | SPACE_HIDDEN, e->key);
+}
+
+/* Returns the encoded entry that `here` hides, or an empty span. */
+static struct span hidden_by(const struct region_state *s, const struct entry *here)
+{
+    const struct non_kv_item *x = find_item(s, here);
+    if (!x)
+        return SPAN_NONE;
+    struct entry item = entry_from_non_kv_item(s, x);
+    bool same = item.hlc == here->hlc && item.origin == here->origin && item.number == here->number;
+    return same ? item.value : SPAN_NONE;
+}
+
+static void store(struct region_state *s, uint32_t group, const struct entry *hider,
+                  struct span encoded)
+{
+    struct entry item = { .space = hider->space | SPACE_HIDDEN,
+                          .key = hider->key,
+                          .value = encoded };
+    if (encoded.len)
+        non_kv_item_add(s, group, &item, entry_make_stamp(s, group, hider));
+}
+
+static struct span encode(struct region_state *s, const struct entry *e)
+{
+    buf_reset(&s->scratch);
+    entry_encode(e, &s->scratch);
+    return buf_all(&s->scratch);
+}
+
+void hidden_keep(struct region_state *s, uint32_t group, const struct entry *here,
+                 const struct entry *theirs)
+{
+    const struct region_vector *applied = &s->groups[group].applied;
+    if (!s->recovery_rules || !theirs->there || entry_is_in_vector(theirs, applied))
+        return;
+    bool certain = entry_is_valid(here) && entry_is_in_vector(here, applied);
+    store(s, group, theirs, certain ? encode(s, here) : hidden_by(s, here));
+}
+
+void hidden_keep_loser(struct region_state *s, uint32_t group, const struct entry *here,
+                       const struct entry *loser)
+{
+    struct entry kept;
+    if (s->recovery_rules && !entry_is_in_vector(here, &s->groups[group].applied) &&
+        (!hidden_find(s, here, &kept) || entry_compare(s, loser, &kept) > 0))
+        store(s, group, here, encode(s, loser));
+}
+
+bool hidden_find(const struct region_state *s, const struct entry *here, struct entry *out)
+{
+    struct take in = { .rest = hidden_by(s, here) };
+    region_entry_read(&in, out);
+    return take_is_complete(&in) &&
+           entry_is_in_vector(out, region_applied_vector(s, entry_group(s, out)));
+}

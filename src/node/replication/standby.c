@@ -1,0 +1,201 @@
+/* Keeps two clusters from acting as the same region.
+ *
+ * A cluster is on standby if it was restored from a backup, or if another cluster has taken its
+ * place in the region table. It then refuses writes to shared keys, applies nothing from other
+ * regions, and sends heartbeats that do not count as the region's. So the silences in the other
+ * regions' heartbeats tell whether the other cluster is alive.
+ *
+ * If no region hears the other cluster, this one takes over. Once one has heard it, only an
+ * operator can start the takeover: a short outage must not hand the region to a forgotten copy. */
+#include "node/replication/replication_int.h"
+
+enum {
+    /* A region that still hears this region's name after so long is hearing another cluster. */
+    RIVAL_MS = REGION_AWAY_MS + 2000,
+};
+
+static bool is_restored(const struct region *r)
+{
+    uint64_t cluster = region_cluster_id(r->n->machine.region);
+    return cluster && cluster != r->n->header.cluster_id;
+}
+
+bool standby_is_active(const struct region *r)
+{
+    return region_active_table(r) &&
+           (is_restored(r) || r->standby.replaced == regions_own_origin(r->n->machine.regions));
+}
+
+static bool read_tables(struct region *r, const struct channel *c, struct region_table *now,
+                        struct region_table *next)
+{
+    return c->word.len && c->word_err == ERR_OK &&
+           regions_gossip_tables(buf_all(&c->word), &r->n->turn, now, next);
+}
+
+static void found_rival(struct region *r, const struct channel *c)
+{
+    snprintf(r->standby.witness, sizeof(r->standby.witness), "%s", c->name);
+}
+
+void standby_on_gossip(struct region *r, const struct channel *c)
+{
+    const struct region_table *own = region_active_table(r);
+    uint64_t origin = regions_own_origin(r->n->machine.regions);
+    struct region_table t, next;
+    if (!own || standby_is_active(r) || !read_tables(r, c, &t, &next) || t.epoch <= own->epoch)
+        return;
+    int place = region_find(&t, region_own_name(r));
+    if (place < 0 || t.regions[place].origin == origin)
+        return;
+    r->standby = (struct standby){ .replaced = origin };
+    /* A disk that was rolled back learns of its newer origin as soon as it connects. */
+    if (region_now_ms(r) - c->up_ms > RIVAL_MS)
+        found_rival(r, c);
+}
+
+/* Returns how long the sender has not heard this region, INT64_MAX if it does not list it, or -1 if
+ * the heartbeat does not say. */
+static int64_t reported_silence_s(struct region *r, const struct channel *c,
+                                  const struct feed_heartbeat *h)
+{
+    struct region_table t, next;
+    struct span silences = h->silences;
+    uint64_t seconds = 0;
+    if (!read_tables(r, c, &t, &next))
+        t = *region_active_table(r);
+    /* A cluster on standby sends no table. If all regions were restored, they must not wait for
+     * each other. */
+    if (t.epoch != h->epoch)
+        return h->fault == FEED_STANDBY ? INT64_MAX : -1;
+    if (h->age_ms > REGION_AWAY_MS && h->fault != FEED_STANDBY)
+        return -1;
+    int place = region_find(&t, region_own_name(r));
+    for (int i = 0; i <= place; i++)
+        if (!span_varint(&silences, &seconds))
+            return -1;
+    return place < 0 || seconds > INT64_MAX ? INT64_MAX : (int64_t)seconds;
+}
+
+void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+{
+    int64_t silence_s = standby_is_active(r) && !c->member ? reported_silence_s(r, c, h) : -1;
+    c->misses_us = silence_s >= REGION_AWAY_MS / 1000;
+    if (silence_s < 0 || c->misses_us)
+        c->hears_us_ms = 0;
+    else if (!c->hears_us_ms)
+        c->hears_us_ms = region_now_ms(r);
+    else if (region_now_ms(r) - c->hears_us_ms > RIVAL_MS)
+        found_rival(r, c);
+}
+
+/* ---- taking over ---- */
+
+/* Returns the connection with the newest region table, or NULL if none is newer than ours. */
+static const struct channel *find_newest_table(struct region *r)
+{
+    const struct channel *newest = NULL;
+    uint64_t epoch = region_active_table(r)->epoch;
+    struct region_table t, next;
+    for (size_t i = 0; i < r->channels.n; i++)
+        if (read_tables(r, r->channels.items[i], &t, &next) && t.epoch > epoch) {
+            newest = r->channels.items[i];
+            epoch = t.epoch;
+        }
+    return newest;
+}
+
+/* True if the region has reported that it does not hear this one, or is being removed. */
+static bool has_no_objection(struct region *r, struct span name)
+{
+    struct region_table t, next;
+    for (size_t i = 0; i < r->channels.n; i++) {
+        const struct channel *c = r->channels.items[i];
+        if (c->up && c->misses_us && span_is(name, c->name))
+            return true;
+        if (read_tables(r, c, &t, &next) && t.epoch >= region_active_table(r)->epoch &&
+            region_find(next.epoch ? &next : &t, name) < 0)
+            return true;
+    }
+    return false;
+}
+
+struct span standby_awaited_region(struct region *r)
+{
+    const struct region_table *t = region_active_table(r);
+    for (size_t i = 0; i < r->channels.n; i++)
+        if (r->channels.items[i]->up && r->channels.items[i]->hears_us_ms)
+            return span_text(r->channels.items[i]->name);
+    for (size_t i = 0; i < t->n_regions; i++)
+        if (!span_equal(t->regions[i].name, region_own_name(r)) &&
+            !has_no_objection(r, t->regions[i].name))
+            return t->regions[i].name;
+    return SPAN_NONE;
+}
+
+/* One command records the new cluster id and adopts the newest table. Either makes the region
+ * switch to a new origin, and ends the standby on every member. */
+enum err standby_take_over(struct region *r, struct waiter *t)
+{
+    const struct channel *c = find_newest_table(r);
+    struct region_command command = { .kind = REGION_DO_CLOCK, .cluster = r->n->header.cluster_id };
+    CHECK(standby_is_active(r));
+    if (!c && !is_restored(r))
+        return ERR_REGION_UNREACHABLE;
+    if (c) {
+        command.kind = REGION_DO_GOSSIP;
+        command.bytes = buf_all(&c->word);
+        command.number = region_sync_unverified_groups(r->sync, command.bytes);
+    }
+    return region_propose_command(r, &command, t);
+}
+
+void standby_tick(struct region *r)
+{
+    struct standby *s = &r->standby;
+    if (!standby_is_active(r)) {
+        *s = (struct standby){ 0 };
+        return;
+    }
+    if (s->witness[0] || region_now_ms(r) < s->retry_ms || !replica_is_established_leader(r->n) ||
+        standby_awaited_region(r).len)
+        return;
+    s->retry_ms = region_now_ms(r) + NODE_TICK_MS;
+    if (standby_take_over(r, NULL) == ERR_OK)
+        slog(SLOG_WARN, "no region hears another cluster under this name; taking over",
+             "region=%.*s", SPAN_ARG(region_own_name(r)));
+}
+
+/* ---- alarms ---- */
+
+void standby_raise_alarms(struct region *r)
+{
+    struct span self = region_own_name(r);
+    for (size_t i = 0; i < r->channels.n; i++) {
+        const struct channel *c = r->channels.items[i];
+        if (c->up && c->fault == FEED_DUPLICATE)
+            alarms_raise(r, TROUBLE_DUPLICATE, span_text(c->name),
+                         "Two clusters run as %s. One is on standby and refuses shared writes",
+                         c->name);
+    }
+    if (!standby_is_active(r) || !replica_is_caught_up(r->n))
+        return;
+    struct span awaited = standby_awaited_region(r);
+    if (r->standby.witness[0])
+        alarms_raise(r, TROUBLE_DUPLICATE, self,
+                     "Two clusters run as %.*s, and %s has heard the other. This one is on standby "
+                     "and refuses shared writes",
+                     SPAN_ARG(self), r->standby.witness);
+    else if (awaited.len)
+        alarms_raise(r, TROUBLE_STANDBY, self,
+                     "This cluster refuses shared writes until %.*s reports that it hears no other "
+                     "%.*s",
+                     SPAN_ARG(awaited), SPAN_ARG(self));
+}
+
+enum feed_fault standby_fault(const struct region *r)
+{
+    return !standby_is_active(r)   ? FEED_NO_FAULT
+           : r->standby.witness[0] ? FEED_DUPLICATE
+                                   : FEED_STANDBY;
+}

@@ -1,0 +1,70 @@
+"""A restored backup does not take the place of a region that is still running."""
+import subprocess
+import unittest
+
+import pytest
+
+from lib.cluster import TOKEN
+from lib.node import confman_bin
+from lib.regions import PATIENCE, Federation, Region, eventually
+
+
+def alarm(region, kind):
+    return eventually(lambda: "".join(a["text"] for a in region.get("regions")["alarms"]
+                                      if a["kind"] == kind), "%s raises %s" % (region.name, kind))
+
+
+@pytest.mark.check
+class Standby(unittest.TestCase):
+    def restore_elsewhere(self, f, backup):
+        copy = Region("eu", [31], f.proxy, ["--seal-key-file", f.folder + "/seal.key"])
+        m = copy.door
+        self.addCleanup(m.close)
+        subprocess.run([confman_bin(), "snapshot", "restore", backup, "--data-dir", m.data,
+                        "--name", m.name, "--initial-cluster", "%s=%s" % (m.name, m.peer),
+                        "--initial-cluster-token", TOKEN], check=True, capture_output=True)
+        m.start().wait_ready(PATIENCE)
+        return copy
+
+    def assert_on_standby(self, region):
+        self.assertIn("Two clusters run as eu", alarm(region, "duplicate"))
+        self.assertEqual(region.ask("PUT", "keys/r/refused", "v").status, 503)
+        self.assertIn("rejoin --force", region.cli("region", "rejoin", status=1))
+        region.do("PUT", "keys/local", "v")
+
+    def test_only_an_operator_moves_a_running_region_to_a_copy_and_back(self):
+        f = self.enterContext(Federation(eu=1, us=1))
+        eu, us = f.join()
+        eu.cli("region", "share", "r/", "replicated")
+        f.settle()
+        eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        epoch = us.get("regions")["epoch"]
+
+        copy = self.restore_elsewhere(f, f.folder + "/backup.snap")
+        self.assert_on_standby(copy)
+        alarm(us, "duplicate")
+        eu.do("PUT", "keys/r/original", "v")
+        us.sees("r/original", "v")
+
+        # An outage of the original does not hand the region to the copy.
+        with f.without(eu):
+            alarm(us, "away")
+            eu.do("PUT", "keys/r/outage", "v")
+            eventually(lambda: "silent for 3 s" not in alarm(us, "away"))
+        us.sees("r/outage", "v")
+        self.assertEqual(us.get("regions")["epoch"], epoch)
+
+        copy.cli("region", "rejoin", "--force")
+        us.cli("region", "add", "eu", "--peer", copy.peers[0])
+        copy.sees("r/outage", "v")
+        eventually(lambda: copy.ask("PUT", "keys/r/copy", "v").status < 300)
+        us.sees("r/copy", "v")
+        self.assert_on_standby(eu)
+        self.assertEqual(us.get("regions")["epoch"], epoch + 2)
+
+        eu.cli("region", "rejoin", "--force")
+        us.cli("region", "add", "eu", "--peer", eu.peers[0])
+        eu.sees("r/copy", "v")
+        self.assert_on_standby(copy)
+        self.assertEqual(us.get("regions")["epoch"], epoch + 4)
+        self.assertEqual([r.get("conflicts")["items"] for r in (eu, us)], [[], []])

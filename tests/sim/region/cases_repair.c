@@ -1,0 +1,276 @@
+/* Directed cases for rolled-back disks, lost comparison sources, restamps and repairs. */
+#include <stdio.h>
+#include "sim.h"
+
+static struct kv_version *stored(int i, const char *key)
+{
+    return (struct kv_version *)(uintptr_t)kv_get(world.sites[i].machine.kv, span_text(key), 0);
+}
+
+static int put_numbered(int i, const char *prefix, int number)
+{
+    char key[32];
+    snprintf(key, sizeof(key), "%s%d", prefix, number);
+    return put(i, key);
+}
+
+/* ---- a removed region whose disk is rolled back ---- */
+
+/* C writes under numbers that the others have from before the rollback. */
+static void removed_and_set_back(int writes, bool keeps_hashes)
+{
+    federate(3);
+    int old = put(C, "r/old");
+    settle();
+    site_backup(C);
+    for (int i = 0; i < 5; i++)
+        put_numbered(C, "r/before", i);
+    settle();
+    isolate(C);
+    HOLDS(!remove_region(A, C, true));
+    put(A, "r/old");
+    site_set_back(C, false);
+    int first = world.n_writes;
+    for (int i = 0; i < writes; i++)
+        put_numbered(C, "r/after", i);
+    if (!keeps_hashes)
+        world.sites[C].disk.n_streams = 0;
+    settle();
+    HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    settle();
+    for (int w = first; w < first + writes; w++)
+        HOLDS(has_conflict(C, w, "expelled"));
+    HOLDS(shown(C, "r/before4") >= 0 && !has_conflict(C, old, NULL));
+}
+
+static void set_back_and_behind(void)
+{
+    removed_and_set_back(3, true);
+}
+
+static void set_back_and_level(void)
+{
+    removed_and_set_back(5, true);
+}
+
+static void set_back_and_ahead(void)
+{
+    removed_and_set_back(8, true);
+}
+
+static void set_back_without_hashes(void)
+{
+    removed_and_set_back(8, false);
+}
+
+/* Without a rollback, a write that the others received and replaced is no conflict. */
+static void removed_with_unstable_writes(void)
+{
+    federate(3);
+    cut_one_way(A, C);
+    int received = put(C, "r/k");
+    UNTIL(shown(A, "r/k") == received || shown(B, "r/k") == received);
+    isolate(C);
+    int late = put(C, "r/late");
+    HOLDS(!remove_region(A, C, true));
+    UNTIL(shown(A, "r/k") == received);
+    put(A, "r/k");
+    settle();
+    HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    settle();
+    HOLDS(has_conflict(C, late, "expelled") && !has_conflict(C, received, NULL));
+}
+
+/* No hash shows the fork, so B takes A's new records for the continuation of those that it has. */
+static void fork_without_hashes(void)
+{
+    federate(2);
+    site_backup(A);
+    int before = put(A, "r/before");
+    UNTIL(shown(B, "r/before") == before);
+    isolate(A);
+    site_set_back(A, false);
+    for (int i = 0; i < 3; i++)
+        put_numbered(A, "r/after", i);
+    world.sites[A].disk.n_streams = 0;
+    settle();
+    HOLDS(has_conflict(B, before, NULL));
+    region_sync_schedule_repair(world.sites[A].sync, SPAN_NONE);
+}
+
+/* ---- the source of a comparison is lost ---- */
+
+static void add(int i, int amount)
+{
+    char text[32];
+    snprintf(text, sizeof(text), "{\"add\":%d}", amount);
+    HOLDS(!typed_put(i, REGION_TYPE_COUNTER, text, amount));
+}
+
+static void compare_until_shown(int i, const char *key, int write)
+{
+    site_empty_outbox(A);
+    mend(A, i);
+    world.links[A][i].delay_ms = 500;
+    UNTIL(shown(i, key) == write);
+    isolate(A);
+}
+
+/* The others have no history: they compact as a nearly full store does, and restart. */
+static void source_lost_without_history(void)
+{
+    world.typed = true;
+    federate(3);
+    int kept = put(A, "r/kept"), undeleted = put(A, "r/deleted");
+    add(A, 5);
+    settle();
+    isolate(A);
+    add(A, 2);
+    put(A, "-r/deleted");
+    int newer = put(A, "r/kept");
+    for (int i = B; i <= C; i++) {
+        compare_until_shown(i, "r/kept", newer);
+        HOLDS(!strcmp(typed_shown(i, REGION_TYPE_COUNTER), "7"));
+        site_compact_when_full(i, 0);
+        site_restart(i);
+    }
+    site_kill(A);
+    HOLDS(!remove_region(B, A, true));
+    settle();
+    HOLDS(shown(B, "r/kept") == kept && shown(B, "r/deleted") == undeleted);
+    HOLDS(!strcmp(typed_shown(B, REGION_TYPE_COUNTER), "5") && has_conflict(B, newer, "expelled"));
+}
+
+/* B gets A's second write by a comparison, and then only the first one as a record. */
+static void source_lost_after_an_older_record(void)
+{
+    federate(2);
+    isolate(A);
+    int older = put(A, "r/k"), newer = put(A, "r/k");
+    const struct stored *first =
+        site_stored(A, 1, world.writes[older].origin, world.writes[older].number, true);
+    compare_until_shown(B, "r/k", newer);
+    run(6000);
+    site_command(B, (struct region_command){ .kind = REGION_DO_RECORD,
+                                             .group = 1,
+                                             .origin = first->record.origin,
+                                             .chain = first->record.chain,
+                                             .bytes = first->record.bytes });
+    site_kill(A);
+    HOLDS(!remove_region(B, A, true));
+    settle();
+    HOLDS(shown(B, "r/k") == older);
+}
+
+/* ---- restamping ---- */
+
+/* All clocks were a day ahead, so all regions have applied a stamp that a restamp cannot undo. */
+static void restamp_after_all_clocks_were_ahead(void)
+{
+    enum { DAY_MS = 24 * 3600 * 1000 };
+    federate(3);
+    for (int i = A; i <= C; i++)
+        world.sites[i].skew_ms = DAY_MS;
+    put(A, "h/k");
+    settle();
+    for (int i = A; i <= C; i++)
+        world.sites[i].skew_ms = 0;
+    int back = put(A, "h/k");
+    HOLDS(region_hlc_ms(region_sync_restamp_floor(world.sites[A].sync)) > site_wall_ms(A) + 60000);
+    world.branched = true;
+    HOLDS(!site_command(A, (struct region_command){ .kind = REGION_DO_RESTAMP }));
+    run(5000);
+    HOLDS(!change(B, (struct region_change){ .kind = REGION_CHANGE_ACCEPT,
+                                             .id = (uint64_t)site_wall_ms(B) + DAY_MS }));
+    settle();
+    HOLDS(shown(A, "h/k") == back && shown(C, "h/k") == back);
+    put(A, "h/k");
+}
+
+/* ---- repairs ---- */
+
+static bool differs(int i, int j)
+{
+    return region_sync_get_peer_status(world.sites[i].sync, site_name(j)).differs;
+}
+
+/* Only A runs a repair, and only B has a wrong entry. */
+static void repair_from_a(void)
+{
+    world.branched = true;
+    region_sync_schedule_repair(world.sites[A].sync, SPAN_NONE);
+    UNTIL(differs(A, B));
+    settle();
+    HOLDS(!differs(A, B) && !differs(A, C) && region_counts(site_state(B)).repaired == 1);
+}
+
+static void repair_reaches_a_wrong_value(void)
+{
+    federate(3);
+    int w = put(A, "r/k");
+    settle();
+    stored(B, "r/k")->value[0] = '?';
+    repair_from_a();
+    HOLDS(shown(B, "r/k") == w);
+}
+
+static void repair_reaches_a_missing_key(void)
+{
+    struct kv *kv = world.sites[B].machine.kv;
+    struct kv_delete_result gone;
+    const struct kv_change *changes;
+    size_t n;
+    federate(3);
+    int w = put(A, "r/k");
+    settle();
+    kv_begin(kv, 0, SPAN_NONE);
+    HOLDS(!kv_delete(kv, &(struct kv_delete){ .key = SPAN("r/k") }, &world.scratch, &gone));
+    kv_end(kv, &changes, &n);
+    repair_from_a();
+    HOLDS(shown(B, "r/k") == w);
+}
+
+static void repair_reaches_a_wrong_type(void)
+{
+    federate(3);
+    put(A, "r/k");
+    settle();
+    stored(A, "r/k")->type = stored(C, "r/k")->type = KV_JSON;
+    repair_from_a();
+    HOLDS(stored(B, "r/k")->type == KV_JSON);
+}
+
+/* ---- leaving ---- */
+
+static void conflicts_stay_in_a_region_that_left(void)
+{
+    federate(2);
+    isolate(A);
+    int late = put(A, "h/k");
+    HOLDS(!move_home(B, "h/", B));
+    put(B, "h/k");
+    settle();
+    HOLDS(!move_home(B, "h/", A));
+    HOLDS(!site_command(B, (struct region_command){ .kind = REGION_DO_DRAIN, .flag = true }));
+    settle();
+    HOLDS(!remove_region(B, B, false));
+    settle();
+    HOLDS(shown(B, "h/k") < 0 && has_conflict(B, late, "moved"));
+}
+
+const struct directed directed_repair[] = {
+    CASE(set_back_and_behind),
+    CASE(set_back_and_level),
+    CASE(set_back_and_ahead),
+    CASE(set_back_without_hashes),
+    CASE(fork_without_hashes),
+    CASE(removed_with_unstable_writes),
+    CASE(source_lost_without_history),
+    CASE(source_lost_after_an_older_record),
+    CASE(restamp_after_all_clocks_were_ahead),
+    CASE(repair_reaches_a_wrong_value),
+    CASE(repair_reaches_a_missing_key),
+    CASE(repair_reaches_a_wrong_type),
+    CASE(conflicts_stay_in_a_region_that_left),
+    { NULL, NULL },
+};
