@@ -3,6 +3,7 @@
  *
  * - An acknowledged secret is readable in every region, or becomes readable when a conflict of its
  *   path is restored. No read ever reports a damaged secret.
+ * - A version of a secret never names two values.
  * - Every ciphertext of the transit engine decrypts in every region. */
 #include "federation.h"
 
@@ -44,9 +45,14 @@ static void on_secret_response(struct client *c, const struct response *r)
 {
     struct secret_write *w = c->operation;
     check_not_damaged(c->region, c->exchange.query.line, r);
-    if (w && succeeded(r))
-        w->version = jdoc_get_count(r->json, "version", 0);
-    CHECK(!w || !succeeded(r) || w->version);
+    if (!w || !succeeded(r))
+        return;
+    w->version = jdoc_get_count(r->json, "version", 0);
+    CHECK(w->version);
+    for (const struct secret_write *other = secrets; other; other = other->next)
+        if (other != w && other->version == w->version && strcmp(other->url, w->url) == 0)
+            report("secret version", "version %lld of %s names both %s and %s",
+                   (long long)w->version, w->url, other->value, w->value);
 }
 
 static struct query write_secret(struct client *c)
