@@ -37,6 +37,12 @@ static int third(int a, int b)
     return 0 + 1 + 2 - a - b;
 }
 
+static void set_region_clock_error(int region, int64_t error_us)
+{
+    for (int i = 0; i < members; i++)
+        set_clock_error(member_of(region, i), error_us);
+}
+
 static void kill_member(struct host *h)
 {
     if (!h->up)
@@ -92,6 +98,39 @@ static int find_home(int region)
     return region;
 }
 
+/* Drops the history that a comparison would need to undo its changes. */
+static void compact(int region)
+{
+    struct response r = ask_once((struct query){ region, .line = "GET /v1/keys?prefix=none/" });
+    long long revision = jdoc_get_count(r.json, "revision", 0);
+    if (revision)
+        (void)ask_once((struct query){ region, .line = "POST /v3/kv/compaction",
+                                       .body = FORMAT("{\"revision\":%lld}", revision) });
+}
+
+/* Makes it harder to merge what the regions have written apart from each other. */
+static void complicate_healing(void)
+{
+    for (int r = 0; r < REGIONS; r++) {
+        if (world_chance(20))
+            compact(r);
+        if (world_chance(15)) {
+            kill_member(any_member(r));
+            start_members(r);
+        }
+    }
+    bool loses_outboxes = world_chance(35);
+    for (int r = 0; r < REGIONS && loses_outboxes; r++)
+        if (world_chance(80))
+            empty_outbox(r);
+    if (world_chance(40)) {
+        int a = (int)world_below(REGIONS);
+        reconnect(a, (a + 1) % REGIONS);
+        run_for(500 * MS, 5 * SECOND);
+    }
+    heal_links();
+}
+
 static void maybe_restore_all(int writer)
 {
     if (world_chance(50) && await_replication(ALL_REGIONS))
@@ -120,6 +159,7 @@ static void cut_region(int a, int b)
     if (world_chance(15))
         cut(b, third(a, b));
     run_for(2 * SECOND, 9 * SECOND);
+    complicate_healing();
 }
 
 static void slow_links(int a, int b)
@@ -152,16 +192,15 @@ static void jump_clocks(int a, int b)
     int64_t error_us = errors_ms[world_below(4)] * (world_chance(50) ? MS : -MS);
     bool both = world_chance(50);
     trace("FAULT: clocks are wrong by %lld ms", (long long)(error_us / MS));
-    for (int i = 0; i < members; i++) {
-        set_clock_error(member_of(a, i), error_us);
-        set_clock_error(member_of(b, i), both ? error_us : 0);
-    }
+    set_region_clock_error(a, error_us);
+    if (both)
+        set_region_clock_error(b, error_us);
+    else if (world_chance(50))
+        set_clock_error(any_member(b), -error_us);
     if (world_chance(50))
         slow_links(a, third(a, b));
     else
         run_for(2 * SECOND, 5 * SECOND);
-    for (int i = 0; i < n_nodes; i++)
-        set_clock_error(&hosts[i], 0);
 }
 
 /* The others lose the records that they kept for a, which must then catch up by comparison. */
@@ -187,12 +226,16 @@ static void interrupt_comparison(int a, int b)
     run_for(0, world_chance(50) ? 20 * MS : 300 * MS);
     cut(a, b);
     reset_link(a, b);
+    if (world_chance(25))
+        compact(a);
     reconnect(a, third(a, b));
     run_for(5 * SECOND, 12 * SECOND);
 }
 
 static void move_home_gently(int a, int b)
 {
+    if (world_chance(30)) /* the handover arrives late, or through the third region */
+        block_link(a, b, true);
     move_home(world_chance(50) ? a : b, b, false);
 }
 
@@ -200,10 +243,19 @@ static void move_home_by_force(int a, int b)
 {
     int old = find_home(a), successor = old == b ? a : b;
     isolate(old);
+    if (world_chance(25)) /* the old home's late writes then have the later timestamps */
+        set_region_clock_error(old, world_between(100 * MS, 3 * SECOND));
     run_for(3 * SECOND, 5 * SECOND);
     move_home(successor, successor, true);
     run_for(2 * SECOND, 6 * SECOND);
-    heal_links();
+    if (world_chance(25)) { /* three homes at once */
+        int last = third(old, successor);
+        cut(successor, last);
+        run_for(0, 4 * SECOND);
+        move_home(last, last, true);
+        run_for(2 * SECOND, 4 * SECOND);
+    }
+    complicate_healing();
     maybe_restore_all(old);
 }
 
@@ -220,7 +272,7 @@ static void expel_and_rejoin(int a, int b)
     }
     (void)await_replication(ALL_REGIONS & ~(1u << a));
     run_for(0, 3 * SECOND);
-    heal_links();
+    complicate_healing();
     rejoin(a);
     maybe_restore_all(a);
 }
@@ -295,8 +347,10 @@ void faults_run(int64_t for_us)
         episodes[i].count++;
         episodes[i].play(a, b);
         heal_links();
-        for (int r = 0; r < REGIONS; r++)
+        for (int r = 0; r < REGIONS; r++) {
+            set_region_clock_error(r, 0);
             start_members(r);
+        }
         run_for(0, 3 * SECOND);
     }
     disturbing = false;
