@@ -48,6 +48,9 @@ void client_send(struct client *c, struct query q,
                  void (*then)(struct client *, const struct response *))
 {
     q.region = c->region;
+    /* Patient clients would sit out most faults in one request. */
+    if (world_chance(70))
+        q.timeout_us = world_between(SECOND, 3 * SECOND);
     c->then = then;
     c->sent_us = world_us;
     exchange_start(&c->exchange, q, on_response);

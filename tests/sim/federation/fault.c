@@ -264,6 +264,9 @@ static void expel_and_rejoin(int a, int b)
 {
     if (!await_replication(ALL_REGIONS))
         return;
+    int home = find_home(a);
+    if (home != b && world_chance(50))
+        a = home;
     isolate(a);
     run_for(4 * SECOND, 6 * SECOND);
     if (!expel(b, a)) {

@@ -46,6 +46,7 @@ struct query {
     const char *headers; /* complete lines, or NULL */
     const char *body;    /* JSON, or NULL */
     bool vault;          /* for Vault's API */
+    int64_t timeout_us;  /* 0 is longer than any timeout of the server */
 };
 
 /* Its contents live as long as the run. */

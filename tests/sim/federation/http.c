@@ -125,7 +125,8 @@ void exchange_start(struct exchange *x, struct query q, void (*done)(struct exch
     buf_format(&x->out, "content-type: application/json\r\ncontent-length: %zu\r\n\r\n%s",
                strlen(body), body);
     x->fd = net_dial(client_host, to->address, q.vault ? VAULT_PORT : REST_PORT, on_socket, x);
-    world_call(world_us + TIMEOUT_S * SECOND, on_timeout, x, (uint64_t)x->fd);
+    world_call(world_us + (q.timeout_us ? q.timeout_us : TIMEOUT_S * SECOND), on_timeout, x,
+               (uint64_t)x->fd);
 }
 
 struct response ask_once(struct query q)
