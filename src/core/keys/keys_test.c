@@ -110,6 +110,8 @@ TEST(keys_of_other_regions)
         { "confman/seal", KEYS_REGION_HOME },
         { "confman/seal/secret", KEYS_REGION_HOME },
         { "confman/seal-config", KEYS_REGION_LOCAL },
+        { "confman/keyring/seal//1", KEYS_REGION_REPLICATED },
+        { "confman/keyring-new/seal//1", KEYS_REGION_LOCAL },
         { "confman/conflict/1", KEYS_REGION_LOCAL },
         { "confman/token/a", KEYS_REGION_LOCAL },
         { "confman/service/default/web/1", KEYS_REGION_LOCAL },

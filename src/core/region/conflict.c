@@ -55,7 +55,7 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
     struct jsonw w;
     struct entry write = *lost;
     uint64_t hash = siphash((struct siphash_key){ lost->space, 0 }, lost->key, SPAN_NONE);
-    if (nothing_lost(lost, won) ||
+    if (nothing_lost(lost, won) || keyring_keep_loser(s, lost, won) ||
         (lost->space == REGION_PART && !crdt_part_to_conflict(s, &write, won)))
         return;
     lost = &write;

@@ -269,6 +269,12 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
 /* Stores a conflict that was received from another region. */
 void conflict_store_encoded(struct region_state *s, const struct entry *e);
 
+/* ---- keyring.c ---- */
+
+/* Keeps the encryption keys of a write that lost. Returns true if nothing else is lost, so that no
+ * conflict needs to be stored. */
+bool keyring_keep_loser(struct region_state *s, const struct entry *lost, const struct entry *won);
+
 /* ---- write.c ---- */
 
 uint64_t write_next_timestamp(const struct region_state *s);

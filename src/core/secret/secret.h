@@ -146,6 +146,7 @@ enum secret_purpose {
     SECRET_OF_ROOT,
     SECRET_OF_TRANSIT,       /* a key of a ring by that name */
     SECRET_OF_CIPHERTEXT,    /* what such a key sealed for others */
+    SECRET_OF_SEAL,          /* a seal key, encrypted by the one that replaced it */
     SECRET_OF_MATERIAL = 16, /* the material of one version of a transit key */
     SECRET_OF_MESH = 40,     /* the key that seals the mesh's private keys, and what it sealed */
 };
@@ -177,6 +178,8 @@ enum secret_verb {
     SECRET_ROTATE_ROOT,
     SECRET_MIGRATE, /* to a key file or a transit; to shares: INIT that renews */
     SECRET_REWRAP,  /* the seal's key, sealed anew by the transit */
+    SECRET_EXPORT,  /* the seal's configuration, for a cluster that will join as a region */
+    SECRET_IMPORT,  /* data: the text that SECRET_EXPORT returned */
 };
 
 struct secret_ask {
@@ -208,7 +211,7 @@ struct secret_answer {
     const struct secret_ask *ask;
     const struct secret *secret;            /* all but STATUS, LIST, ROTATE, REMOVE */
     const struct secret_version *version;   /* GET, PUT */
-    struct span data;                       /* GET, SUBKEYS: clear */
+    struct span data;                       /* GET, SUBKEYS: clear; EXPORT */
     const struct secret_settings *settings; /* SETTINGS_... */
     int64_t now_ms;
     const struct span *names; /* LIST: those with more below them end with "/" */

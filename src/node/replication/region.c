@@ -36,6 +36,10 @@ enum err region_propose_with_cluster_id(struct region *r, struct region_command 
         c.number = region_sync_unverified_groups(r->sync, c.bytes);
     c.cluster = r->n->header.cluster_id;
     c.proof = secrets_compute_seal_proof(r->n, federation);
+    /* A proof of 0 means "unknown" and passes every check. A cluster that is asked to join without
+     * a seal key gives one that matches no key, so regions that have a seal refuse it. */
+    if (!c.proof && c.kind == REGION_DO_GOSSIP && !region_active_table(r))
+        c.proof = 1;
     return region_propose_command(r, &c, t);
 }
 

@@ -146,6 +146,8 @@ static const struct work_ops discarding = { .replied = on_discarded };
 static void discard(struct call *call, struct conflict *c)
 {
     struct txn t = { .arena = &call->arena };
+    if (!conflict_keep_keys(call, &c->of, &t))
+        return;
     txn_delete(&t, c->name, SPAN_NONE);
     c->work.ops = &discarding;
     call_propose_txn(call, &t, true);
@@ -189,6 +191,9 @@ static void restore(struct call *call, const struct region_conflict *c)
     } else if (place.may == REGION_ELSEWHERE) {
         session_track_key(routing_get_call_state(call), c->key, SPAN_NONE);
         forward_call(routing_get_call_state(call), place.home, FORWARD_MS, on_restored_at_home);
+    } else if (conflict_is_of_live_ring(call, c)) {
+        if (conflict_ring_can_merge(call, c))
+            discard(call, (struct conflict *)call->work);
     } else if (!call->rest->regions->force && !winner_is_current(m, c)) {
         refuse_superseded(call);
     } else {

@@ -194,3 +194,14 @@ void regions_respond_what_if_lost(struct call *call);
 void traffic_handle_explain(struct call *call);
 void traffic_handle_health_check(struct call *call);
 void conflicts_handle_request(struct call *call);
+
+/* ---- conflicts_keyring.c ---- */
+
+struct txn;
+/* True if the conflict's key holds a key ring now, which a restore must not overwrite. */
+bool conflict_is_of_live_ring(const struct call *call, const struct region_conflict *c);
+/* True if keeping the loser's keys restores all of it. Otherwise refuses the call. */
+bool conflict_ring_can_merge(struct call *call, const struct region_conflict *c);
+/* Adds to t a write that keeps the encryption keys of a conflict, if it has any. Returns false if
+ * it has refused the call. */
+bool conflict_keep_keys(struct call *call, const struct region_conflict *c, struct txn *t);

@@ -19,27 +19,20 @@ bool lockbox_ensure_key(struct call *call, enum err *e)
     return *e == ERR_OK;
 }
 
-static enum err encrypt_or_decrypt(struct node *n, bool seals, struct span bound, struct span in,
-                                   struct buf *out)
+enum err lockbox_encrypt(struct node *n, struct span bound, struct span plain, struct buf *out)
 {
     struct ring ring = mesh_ring();
     uint8_t key[CIPHER_KEY];
     int64_t number = 1;
     enum err e = ring_get_key(n, &ring, &number, key);
-    if (e == ERR_OK && seals)
-        cipher_seal(key, bound, in, out);
-    else if (e == ERR_NOT_FOUND || (e == ERR_OK && !cipher_open(key, bound, in, out)))
-        e = ERR_CORRUPT;
+    if (e == ERR_OK)
+        cipher_seal(key, bound, plain, out);
     cipher_wipe(key, sizeof(key));
-    return e;
-}
-
-enum err lockbox_encrypt(struct node *n, struct span bound, struct span plain, struct buf *out)
-{
-    return encrypt_or_decrypt(n, true, bound, plain, out);
+    return e == ERR_NOT_FOUND ? ERR_CORRUPT : e;
 }
 
 enum err lockbox_decrypt(struct node *n, struct span bound, struct span box, struct buf *out)
 {
-    return encrypt_or_decrypt(n, false, bound, box, out);
+    struct ring ring = mesh_ring();
+    return ring_decrypt(n, &ring, 1, bound, box, out);
 }

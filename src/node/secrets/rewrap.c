@@ -9,7 +9,8 @@
  *
  * Older keys are deleted after a full pass has found nothing that uses them. No new use can appear
  * behind the pass: a write of a new version is conditional on the namespace's keys (write_record),
- * and any other write keeps the wrapped keys of the record it read. */
+ * and any other write keeps the wrapped keys of the record it read. Another region may still hold
+ * or deliver such a use, so with regions the deleted keys are kept (core/secret/keyring.h). */
 #include "node/secrets/secret_int.h"
 
 enum {
@@ -52,7 +53,9 @@ static void each_ring(struct rewrap_pass *p,
                   { SECRET_MESH, SECRET_OF_MESH } };
     struct node *n = p->n;
     struct secret_keys roots;
-    bool rotated = seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1;
+    /* Another home may deliver a ring that a kept root key encrypts. */
+    bool rotated = (seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1) ||
+                   keyring_read(n, SPAN(SECRET_SEAL)).n;
     for (size_t k = 0; k < (rotated ? 3u : 1u); k++) {
         struct span root = span_text(kinds[k].root);
         struct kv_range range = { .key = root, .range_end = kv_prefix_end(root, &n->turn) };
@@ -129,7 +132,7 @@ static void rewrap_ring(struct rewrap_pass *p, const struct ring *r, const struc
 static enum err rewrap_versions(struct node *n, const struct ring *ring, struct span path,
                                 struct secret *s)
 {
-    uint8_t newest[CIPHER_KEY], older[CIPHER_KEY], inner[CIPHER_KEY];
+    uint8_t newest[CIPHER_KEY], inner[CIPHER_KEY];
     int64_t number = 0;
     bool changed = false;
     enum err e = ring_get_key(n, ring, &number, newest);
@@ -138,16 +141,13 @@ static enum err rewrap_versions(struct node *n, const struct ring *ring, struct 
         if (v->destroyed || v->key == number)
             continue;
         struct span bound = seal_build_aad(n, SECRET_OF_DATA_KEY, ring->name, path, v->number);
-        e = ring_get_key(n, ring, &v->key, older);
-        if (e == ERR_OK)
-            e = seal_unwrap_key(n, older, bound, v->wrapped, inner);
+        e = ring_unwrap_key(n, ring, v->key, bound, v->wrapped, inner);
         if (e == ERR_OK)
             v->wrapped = seal_encrypt(n, newest, bound, span_of(inner, sizeof(inner)));
         v->key = number;
         changed = true;
     }
     cipher_wipe(newest, sizeof(newest));
-    cipher_wipe(older, sizeof(older));
     cipher_wipe(inner, sizeof(inner));
     return e == ERR_OK && !changed ? ERR_NOT_FOUND : e;
 }
@@ -188,6 +188,9 @@ static void drop_older_keys(struct node *n, struct span at, const struct secret_
     struct secret_keys last = { &keys->items[keys->n - 1], 1, keys->deletable, keys->settings };
     struct txn t = { .arena = &n->turn };
     struct buf b;
+    if (keyring_has_regions(n) && !keyring_is_enabled(n))
+        return; /* an older region would not find the kept keys */
+    keyring_keep(n, &t, at, &(struct secret_keys){ .items = keys->items, .n = keys->n - 1 });
     buf_open(&b, n->turn.alloc);
     secret_keys_write(&last, &b);
     txn_if_unchanged(&t, n->machine.kv, at);

@@ -91,7 +91,7 @@ bool seal_is_unsealed(struct node *n)
     return !keys.n;
 }
 
-static bool key_has_id(const uint8_t key[CIPHER_KEY], const uint8_t *by)
+bool key_has_id(const uint8_t key[CIPHER_KEY], const uint8_t *by)
 {
     uint8_t id[CIPHER_ID];
     cipher_id(key, id);
@@ -102,15 +102,16 @@ enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHE
 {
     struct secret_keys keys;
     enum err e = seal_of(n)->n_keys ? seal_read_ring(n, SPAN(SECRET_SEAL), &keys) : ERR_SEALED;
-    if (e != ERR_OK || !keys.n)
-        return e != ERR_OK ? e : ERR_NOT_FOUND;
+    if (e != ERR_OK)
+        return e;
     for (size_t i = keys.n; i-- > 0;) {
         e = decrypt_root(n, &keys.items[i], root);
         if (e != ERR_OK || !by || key_has_id(root, by))
             return e;
     }
-    cipher_wipe(root, CIPHER_KEY);
-    return ERR_CORRUPT;
+    if (by && keyring_find_root_key(n, by, root) == ERR_OK)
+        return ERR_OK;
+    return keys.n ? ERR_CORRUPT : ERR_NOT_FOUND;
 }
 
 struct ring ring_of_namespace(struct node *n, struct span name)
@@ -123,10 +124,21 @@ static struct span ring_aad(struct node *n, const struct ring *r, int64_t number
     return seal_build_aad(n, r->purpose, r->name, SPAN_NONE, number);
 }
 
+/* Decrypts k, a key of the ring. ERR_SEALED takes precedence over ERR_NOT_FOUND for a NULL k. */
+static enum err open_key(struct node *n, const struct ring *r, const struct secret_key *k,
+                         uint8_t key[CIPHER_KEY])
+{
+    uint8_t root[CIPHER_KEY];
+    enum err e = seal_get_root_key(n, k ? k->by : NULL, root);
+    if (e == ERR_OK)
+        e = k ? seal_unwrap_key(n, root, ring_aad(n, r, k->number), k->box, key) : ERR_NOT_FOUND;
+    cipher_wipe(root, sizeof(root));
+    return e;
+}
+
 enum err ring_get_key(struct node *n, const struct ring *r, int64_t *number,
                       uint8_t key[CIPHER_KEY])
 {
-    uint8_t root[CIPHER_KEY];
     struct secret_keys keys;
     enum err e = seal_read_ring(n, r->at, &keys);
     if (e != ERR_OK)
@@ -134,15 +146,40 @@ enum err ring_get_key(struct node *n, const struct ring *r, int64_t *number,
     const struct secret_key *k = *number  ? find_key(&keys, *number)
                                  : keys.n ? &keys.items[keys.n - 1]
                                           : NULL;
-    e = seal_get_root_key(n, k ? k->by : NULL,
-                          root); /* ERR_SEALED takes precedence over ERR_NOT_FOUND */
-    if (e == ERR_OK && !k)
-        e = ERR_NOT_FOUND;
-    if (e == ERR_OK) {
+    e = open_key(n, r, k, key);
+    if (k)
         *number = k->number;
-        e = seal_unwrap_key(n, root, ring_aad(n, r, k->number), k->box, key);
+    return e;
+}
+
+enum err ring_decrypt(struct node *n, const struct ring *r, int64_t number, struct span aad,
+                      struct span box, struct buf *out)
+{
+    uint8_t key[CIPHER_KEY];
+    enum err e = ring_get_key(n, r, &number, key);
+    bool opened = e == ERR_OK && cipher_open(key, aad, box, out);
+    struct kept_rings kept = opened ? (struct kept_rings){ 0 } : keyring_read(n, r->at);
+    for (size_t i = 0; i < kept.n && !opened; i++) {
+        const struct secret_key *k = find_key(&kept.items[i], number);
+        opened = k && open_key(n, r, k, key) == ERR_OK && cipher_open(key, aad, box, out);
     }
-    cipher_wipe(root, sizeof(root));
+    cipher_wipe(key, sizeof(key));
+    if (opened)
+        return ERR_OK;
+    return e == ERR_OK || e == ERR_NOT_FOUND ? ERR_CORRUPT : e;
+}
+
+enum err ring_unwrap_key(struct node *n, const struct ring *r, int64_t number, struct span aad,
+                         struct span box, uint8_t key[CIPHER_KEY])
+{
+    struct buf b;
+    buf_open(&b, n->turn.alloc);
+    enum err e = ring_decrypt(n, r, number, aad, box, &b);
+    if (e == ERR_OK && b.len != CIPHER_KEY)
+        e = ERR_CORRUPT;
+    if (e == ERR_OK)
+        memcpy(key, b.data, CIPHER_KEY);
+    buf_close_wiped(&b);
     return e;
 }
 
@@ -214,6 +251,8 @@ enum err seal_put_root_keys(struct node *n, struct txn *t, const uint8_t by[CIPH
     }
     if (e != ERR_OK)
         return e;
+    if (before.n)
+        keyring_keep_seal_key(n, t, before.items[before.n - 1].by, by);
     txn_if_unchanged(t, n->machine.kv, roots.at);
     keys_put(n, t, roots.at, &keys);
     return ERR_OK;
@@ -223,6 +262,21 @@ void seal_commit_txn(struct call *call, const struct txn *t, bool by_node)
 {
     struct request r = txn_to_request(t, by_node);
     call_commit((struct call_request *)call->work, &r);
+}
+
+/* With regions, the change also writes kept keys, for which the caller needs no permission. */
+void seal_commit_change(struct call *call, const struct txn *t)
+{
+    seal_commit_txn(call, t, keyring_is_enabled(call->node));
+}
+
+/* With regions, a new key file takes effect only with a rotation. Another write could come before
+ * the other regions have the file, and would seal them. */
+static bool may_follow_key_file(const struct call *call)
+{
+    const struct secret_ask *a = call->rest ? call->rest->secret : NULL;
+    return !keyring_has_regions(call->node) ||
+           (replica_in_home_region(call->node) && a && a->verb == SECRET_ROTATE);
 }
 
 /* A seal that is configured in the store changes only on request (seal_init). A file seal follows
@@ -239,14 +293,16 @@ bool seal_ensure_root_key(struct call *call, enum err *e)
     bool missing = *e == ERR_NOT_FOUND;
     if (missing || *e == ERR_OK)
         *e = seal_read_ring(n, roots.at, &keys);
-    if (!missing && !replica_in_home_region(n))
+    if (!missing && !may_follow_key_file(call))
         return false;
-    if (*e != ERR_OK || (!missing && secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG))) ||
+    if (*e != ERR_OK || (!missing && seal_find_config(n)) ||
         (!missing && memcmp(keys.items[keys.n - 1].by, s->ids[0], CIPHER_ID) == 0))
         return false;
     *e = seal_put_root_keys(n, &t, s->keys[0]);
     if (*e != ERR_OK)
         return false;
+    if (!missing)
+        seal_share_config(n, &t, s->ids[0], SPAN_NONE);
     seal_commit_txn(call, &t, true);
     return true;
 }

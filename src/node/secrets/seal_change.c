@@ -4,17 +4,17 @@
 #include "node/secrets/secret_int.h"
 #include "api/rest/secret/secret.h"
 
-/* Checks permissions early, before the external server is contacted. The transaction is authorized
- * again when it is applied. */
-static enum err authorize_seal_change(struct call *call)
+/* The root keys are checked too, because seal_commit_change may write as the node. */
+enum err seal_authorize_change(struct call *call)
 {
-    return call_authorize(call, call_key(CALL_PUT, SPAN(SECRET_SEAL_CONFIG)));
+    enum err e = call_authorize(call, call_key(CALL_PUT, SPAN(SECRET_SEAL_CONFIG)));
+    return e == ERR_OK ? call_authorize(call, call_key(CALL_PUT, SPAN(SECRET_SEAL))) : e;
 }
 
 static enum err migrate_to_file(struct call *call, const char **detail)
 {
     struct node *n = call->node;
-    uint8_t key[CIPHER_KEY];
+    uint8_t key[CIPHER_KEY], id[CIPHER_ID];
     char why[CIPHER_WHY_MAX];
     struct txn t = { .arena = &n->turn };
     *detail = "start the members with seal-key-file first, all with the same";
@@ -26,13 +26,17 @@ static enum err migrate_to_file(struct call *call, const char **detail)
         return ERR_SEAL_KIND;
     }
     *detail = NULL;
-    e = seal_put_root_keys(n, &t, key);
+    e = seal_authorize_change(call);
+    if (e == ERR_OK)
+        e = seal_put_root_keys(n, &t, key);
+    cipher_id(key, id);
     cipher_wipe(key, sizeof(key));
     if (e != ERR_OK)
         return e;
+    seal_share_config(n, &t, id, SPAN_NONE);
     txn_if_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
     txn_delete(&t, SPAN(SECRET_SEAL_CONFIG), SPAN_NONE);
-    seal_commit_txn(call, &t, false);
+    seal_commit_change(call, &t);
     return ERR_OK;
 }
 
@@ -49,7 +53,7 @@ enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t mad
                               "seal-transit-token-file first";
         return ERR_SEAL_KIND;
     }
-    enum err e = authorize_seal_change(call);
+    enum err e = seal_authorize_change(call);
     if (e == ERR_OK && call->node->machine.level < level)
         e = ERR_LEVEL;
     if (e != ERR_OK)
@@ -75,7 +79,7 @@ enum err seal_rewrap(struct call *call, const char **detail)
         return ERR_SEAL_KIND;
     }
     if (e == ERR_OK)
-        e = authorize_seal_change(call);
+        e = seal_authorize_change(call);
     for (size_t i = 0; e == ERR_OK && i < s->n_keys; i++)
         if (memcmp(s->ids[i], config.id, CIPHER_ID) == 0)
             return transit_encrypt_seal_key(call, config.type, s->keys[i]);
@@ -85,12 +89,8 @@ enum err seal_rewrap(struct call *call, const char **detail)
 static void put_config(struct node *n, struct txn *t, const struct seal_job *j)
 {
     struct secret_seal config = { .type = j->type, .sealed = span_text(j->sealed) };
-    struct buf b;
     cipher_id(j->key, config.id);
-    buf_open(&b, &n->alloc);
-    secret_seal_write(&config, &b);
-    txn_if_unchanged(t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
-    txn_put(t, SPAN(SECRET_SEAL_CONFIG), &b);
+    seal_put_config(n, t, &config);
 }
 
 /* Writes the seal configuration. A rewrap keeps the seal key; a migration brings a new key and also
@@ -101,8 +101,13 @@ static enum err put_seal(struct call *call, const struct seal_job *j)
     struct txn t = { .arena = &n->turn };
     struct secret_seal config;
     uint8_t id[CIPHER_ID];
+    enum err e = seal_authorize_change(call); /* again, after the wait for the external server */
+    if (e != ERR_OK)
+        return e;
     if (call->rest->secret->verb == SECRET_MIGRATE) {
-        enum err e = seal_put_root_keys(n, &t, j->key);
+        if (!seal_has_spread(n, SECRET_MIGRATE))
+            return ERR_SEAL_MOVED;
+        e = seal_put_root_keys(n, &t, j->key);
         if (e != ERR_OK)
             return e;
     } else {
@@ -112,7 +117,7 @@ static enum err put_seal(struct call *call, const struct seal_job *j)
             return ERR_SEAL_MOVED;
     }
     put_config(n, &t, j);
-    seal_commit_txn(call, &t, false);
+    seal_commit_change(call, &t);
     return ERR_OK;
 }
 

@@ -15,6 +15,7 @@ struct secret_work {
     int64_t mod_revision; /* revision of the record that was read; 0 if it did not exist */
     struct secret_version added;
     uint8_t made[CIPHER_KEY]; /* INIT, MIGRATE: the new seal key */
+    unsigned polls;           /* waits of seal_admit_change */
 };
 
 /* ---- responses ---- */
@@ -96,17 +97,12 @@ static enum err settings_of(struct node *n, struct span name_space, struct secre
 enum err secrets_decrypt_version(struct node *n, const struct secret_ask *a,
                                  const struct secret_version *v, struct span *data)
 {
-    uint8_t outer[CIPHER_KEY], inner[CIPHER_KEY];
+    uint8_t inner[CIPHER_KEY];
     struct ring ring = ring_of_namespace(n, a->name_space);
-    int64_t number = v->key;
     struct buf b;
-    enum err e = ring_get_key(n, &ring, &number, outer);
-    if (e == ERR_NOT_FOUND)
-        e = ERR_CORRUPT; /* the version refers to a missing key */
-    if (e == ERR_OK)
-        e = seal_unwrap_key(
-            n, outer, seal_build_aad(n, SECRET_OF_DATA_KEY, a->name_space, a->path, v->number),
-            v->wrapped, inner);
+    enum err e = ring_unwrap_key(
+        n, &ring, v->key, seal_build_aad(n, SECRET_OF_DATA_KEY, a->name_space, a->path, v->number),
+        v->wrapped, inner);
     buf_open(&b, n->turn.alloc);
     if (e == ERR_OK &&
         !cipher_open(inner, seal_build_aad(n, SECRET_OF_DATA, a->name_space, a->path, v->number),
@@ -116,7 +112,6 @@ enum err secrets_decrypt_version(struct node *n, const struct secret_ask *a,
         *data = arena_copy(&n->turn, buf_all(&b));
     cipher_wipe(b.data, b.len);
     buf_close(&b);
-    cipher_wipe(outer, sizeof(outer));
     cipher_wipe(inner, sizeof(inner));
     return e;
 }
@@ -428,12 +423,31 @@ static void change_seal(struct call *call, struct secret_work *w)
     const struct secret_ask *a = call->rest->secret;
     const char *detail = NULL;
     w->step = STEP_WRITE;
+    if (!seal_admit_change(call, &w->polls))
+        return;
     enum err e = a->verb == SECRET_INIT      ? seal_init(call, a, w->made)
                  : a->verb == SECRET_MIGRATE ? seal_migrate(call, a, w->made, &detail)
                  : a->verb == SECRET_REWRAP  ? seal_rewrap(call, &detail)
                                              : seal_rotate_root_key(call);
     if (e != ERR_OK)
         secrets_refuse(call, e, detail);
+}
+
+/* Exports or imports the seal's configuration. Neither needs the seal key. */
+static void copy_seal(struct call *call, struct secret_work *w)
+{
+    const struct secret_ask *a = call->rest->secret;
+    struct secret_answer out = { 0 };
+    const char *detail = NULL;
+    enum err e = seal_authorize_change(call);
+    w->step = STEP_WRITE;
+    if (e == ERR_OK)
+        e = a->verb == SECRET_IMPORT ? seal_import(call, a->data, &detail)
+                                     : seal_export(call->node, &out.data, &detail);
+    if (e != ERR_OK)
+        secrets_refuse(call, e, detail);
+    else if (a->verb == SECRET_EXPORT)
+        respond(call, &out);
 }
 
 static void rotate(struct call *call, struct secret_work *w)
@@ -532,10 +546,12 @@ static void on_written(struct call *call, struct secret_work *w)
         a.key = keys.items[keys.n - 1].number;
     if (ask->verb == SECRET_INIT)
         seal_on_initialized(n, ask, w->made, &a);
+    if (ask->verb == SECRET_IMPORT)
+        seal_forget_replaced_keys(n);
     if (ask->verb == SECRET_MIGRATE)
         seal_on_migrated(n, ask, w->made);
     if (ask->verb == SECRET_ROTATE_ROOT || ask->verb == SECRET_MIGRATE ||
-        ask->verb == SECRET_REWRAP)
+        ask->verb == SECRET_REWRAP || ask->verb == SECRET_IMPORT)
         seal_get_status(n, &a);
     bool init = ask->verb == SECRET_INIT;
     respond(call, &a);
@@ -555,6 +571,8 @@ void secrets_execute_request(struct call *call)
         respond_status(call);
     else if (a->verb == SECRET_UNSEAL)
         unseal(call);
+    else if (a->verb == SECRET_EXPORT || a->verb == SECRET_IMPORT)
+        copy_seal(call, call->secret);
     else if (a->verb != SECRET_INIT && !seal_is_unsealed(call->node))
         fail_request(call, ERR_SEALED);
     else /* A read uses the stack, because the call's arena would have to be wiped. */

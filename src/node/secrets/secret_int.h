@@ -3,6 +3,7 @@
 #pragma once
 #include <stdatomic.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "core/txn/txn.h"
 #include "io/cipher/cipher.h"
 #include "link/transit/transit.h"
@@ -42,6 +43,7 @@ struct rewrap {
 struct secrets {
     struct seal *seal;
     struct rewrap rewrap;
+    int64_t publish_ms;            /* when keyring_publish next looks for keys */
     struct prng prng;              /* jitter for retries */
     struct worker *transit_worker; /* exists while the seal has a struct transit */
 };
@@ -58,11 +60,22 @@ static inline struct seal *seal_of(const struct node *n)
 enum err ring_get_key(struct node *n, const struct ring *r, int64_t *number,
                       uint8_t key[CIPHER_KEY]) MUST_CHECK;
 
+/* Appends to out the plaintext of `box`, which version `number` of the ring's key has encrypted.
+ * Also tries the kept keys of that number. Fails with ERR_SEALED or ERR_CORRUPT. */
+enum err ring_decrypt(struct node *n, const struct ring *r, int64_t number, struct span aad,
+                      struct span box, struct buf *out) MUST_CHECK;
+/* Like ring_decrypt, for a box that holds a key. */
+enum err ring_unwrap_key(struct node *n, const struct ring *r, int64_t number, struct span aad,
+                         struct span box, uint8_t key[CIPHER_KEY]) MUST_CHECK;
+bool key_has_id(const uint8_t key[CIPHER_KEY], const uint8_t *id);
+
 int64_t seal_revision_of(const struct kv_version *v); /* v's mod_revision; 0 if v is NULL */
 
 /* Commits a transaction on behalf of the call's current request. With by_node, the caller's
  * permissions are not checked. */
 void seal_commit_txn(struct call *call, const struct txn *t, bool by_node);
+/* Commits a change of the seal, once seal_authorize_change has allowed it. */
+void seal_commit_change(struct call *call, const struct txn *t);
 /* Adds to t a write of all root keys, encrypted with the seal key `by`. Creates the first root key
  * if there is none. */
 enum err seal_put_root_keys(struct node *n, struct txn *t, const uint8_t by[CIPHER_KEY]) MUST_CHECK;
@@ -72,9 +85,42 @@ enum err seal_rotate_root_key(struct call *call) MUST_CHECK;
 enum err ring_rewrap(struct node *n, const struct ring *r, const struct secret_keys *before,
                      struct buf *out) MUST_CHECK;
 
+/* ---- keyring.c ---- */
+
+bool keyring_has_regions(const struct node *n);
+bool keyring_is_enabled(const struct node *n); /* true if there are regions, and all are upgraded */
+/* Decrypts the kept root key with this id. Returns ERR_CORRUPT if there is none. */
+enum err keyring_find_root_key(struct node *n, const uint8_t *id,
+                               uint8_t root[CIPHER_KEY]) MUST_CHECK;
+/* Adds to t a write of the seal key with this id, encrypted with its successor `by`. Kept root keys
+ * need it, and so do those that another home may still deliver. */
+void keyring_keep_seal_key(struct node *n, struct txn *t, const uint8_t *old_id,
+                           const uint8_t by[CIPHER_KEY]);
+void keyring_publish(struct node *n);
+
+/* ---- seal_regions.c: one seal for all regions ---- */
+
+/* Returns the stored configuration of the seal, or NULL for a key file or no seal. */
+const struct kv_version *seal_find_config(struct node *n);
+/* Adds to t a write of the configuration, for this cluster and for the other regions. */
+void seal_put_config(struct node *n, struct txn *t, const struct secret_seal *config);
+/* Adds only the write for the other regions. An empty configuration means a key file. */
+void seal_share_config(struct node *n, struct txn *t, const uint8_t *id, struct span config);
+/* Shares the configuration of a seal that is older than the regions or their upgrade. */
+void seal_share_existing_config(struct node *n);
+/* True if all regions have the earlier changes that this change of the seal relies on. */
+bool seal_has_spread(struct node *n, enum secret_verb verb);
+/* Returns true if the regions allow the call's change of the seal now. Otherwise the call has been
+ * refused, or waits and runs again. *polls counts those waits, and starts at 0. */
+bool seal_admit_change(struct call *call, unsigned *polls);
+enum err seal_export(struct node *n, struct span *out, const char **detail) MUST_CHECK;
+enum err seal_import(struct call *call, struct span text, const char **detail) MUST_CHECK;
+
 /* ---- unseal.c: how this node obtains the seal key ---- */
 
 void seal_wipe_keys(struct node *n);
+/* Seals this node if a seal was imported whose key it does not have. */
+void seal_forget_replaced_keys(struct node *n);
 /* Reads the seal configuration from the store. Returns ERR_NOT_FOUND for a file seal or no seal. */
 enum err seal_read_config(struct node *n, struct secret_seal *out) MUST_CHECK;
 /* Appends a human-readable line on what a sealed node is waiting for. Appends nothing if the node
@@ -169,6 +215,8 @@ bool kms_pin_was_rejected(const struct seal_job *j);
 
 /* ---- seal_change.c: migration between seal types ---- */
 
+/* Checks the caller's permission to change the seal's configuration. */
+enum err seal_authorize_change(struct call *call) MUST_CHECK;
 /* Starts a seal migration. On failure, *detail may name the parameters to set. The caller keeps
  * new_key for seal_on_migrated. */
 enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t new_key[CIPHER_KEY],

@@ -10,7 +10,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/span.h"
-#include "core/secret/secret.h"
+#include "core/secret/keyring.h"
 #include "io/cipher/cipher.h"
 
 struct call;
@@ -21,6 +21,7 @@ struct subsystem;
 struct reply;
 struct secret_answer;
 struct secret_ask;
+struct txn;
 
 extern const struct subsystem secrets_subsystem;
 
@@ -92,6 +93,18 @@ enum err secrets_decrypt_version(struct node *n, const struct secret_ask *a,
                                  const struct secret_version *v, struct span *data) MUST_CHECK;
 enum err secrets_encrypt_version(struct node *n, const struct secret_ask *a, struct span data,
                                  struct secret_version *v) MUST_CHECK;
+
+/* ---- keyring.c: the keys that regions keep after they have left their ring ---- */
+
+struct kept_rings {
+    struct secret_keys *items; /* in the per-iteration arena */
+    size_t n;
+};
+struct kept_rings keyring_read(struct node *n, struct span at);
+/* Adds to t a write that keeps these keys of the ring `at`. Does nothing without regions. */
+void keyring_keep(struct node *n, struct txn *t, struct span at, const struct secret_keys *keys);
+/* Adds to t the deletion of the kept keys in the range, if there are any. */
+void keyring_destroy(struct node *n, struct txn *t, struct span from, struct span end);
 
 /* ---- requests of another protocol than REST ---- */
 

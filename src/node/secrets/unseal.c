@@ -10,7 +10,7 @@ static const char *const type_names[] = {
 
 enum err seal_read_config(struct node *n, struct secret_seal *out)
 {
-    const struct kv_version *v = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
+    const struct kv_version *v = seal_find_config(n);
     *out = (struct secret_seal){ 0 };
     return v ? secret_seal_read(kv_value(v), out) : ERR_NOT_FOUND;
 }
@@ -73,12 +73,21 @@ void seal_wipe_keys(struct node *n)
     s->look = true;
 }
 
+void seal_forget_replaced_keys(struct node *n)
+{
+    const struct seal *s = seal_of(n);
+    struct secret_seal config;
+    if (s->n_keys && !secrets_store_get(n, SPAN(SECRET_SEAL)) &&
+        seal_read_config(n, &config) == ERR_OK && memcmp(s->ids[0], config.id, CIPHER_ID) != 0)
+        seal_wipe_keys(n);
+}
+
 /* ---- automatic unsealing ---- */
 
 static int64_t seal_revision(struct node *n)
 {
     int64_t a = seal_revision_of(secrets_store_get(n, SPAN(SECRET_SEAL)));
-    int64_t b = seal_revision_of(secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG)));
+    int64_t b = seal_revision_of(seal_find_config(n));
     return a > b ? a : b;
 }
 
@@ -103,6 +112,7 @@ static void on_seal_changed(struct node *n)
     enum err e = seal_read_config(n, &config);
     bool of_file = e == ERR_NOT_FOUND;
     bool of_transit = e == ERR_OK && config.type == SECRET_SEAL_TRANSIT;
+    seal_forget_replaced_keys(n);
     if (!s->by_hand && !seal_is_unsealed(n) && of_file && n->params.seal_key_file[0]) {
         seal_wipe_keys(n);
         (void)seal_load_key_file(n);
@@ -134,7 +144,10 @@ static bool on_iteration(struct node *n)
 {
     struct seal *s = seal_of(n);
     int64_t revision = kv_revision(n->machine.kv);
-    if ((revision == s->looked && !s->look) || n->state.stopping || transfer_is_loading_snapshot(n))
+    if (n->state.stopping || transfer_is_loading_snapshot(n))
+        return false;
+    keyring_publish(n);
+    if (revision == s->looked && !s->look)
         return false;
     s->looked = revision;
     int64_t seen = seal_revision(n);
@@ -156,6 +169,8 @@ static void on_tick(struct node *n)
     if (seal_of(n)->transit && !n->state.stopping)
         transit_tick(n);
     rewrap_tick(n);
+    if (!transfer_is_loading_snapshot(n))
+        seal_share_existing_config(n);
 }
 
 /* ---- status ---- */
@@ -388,19 +403,17 @@ enum err seal_init(struct call *call, const struct secret_ask *a, uint8_t made[C
                                   .shares = a->shares,
                                   .threshold = a->threshold };
     struct txn t = { .arena = &n->turn };
-    struct buf b;
     if (secrets_store_get(n, SPAN(SECRET_SEAL)) && !a->renew)
         return ERR_SEAL_THERE;
     cipher_random(made, CIPHER_KEY);
     cipher_id(made, config.id);
-    enum err e = seal_put_root_keys(n, &t, made);
+    enum err e = keyring_is_enabled(n) ? seal_authorize_change(call) : ERR_OK;
+    if (e == ERR_OK)
+        e = seal_put_root_keys(n, &t, made);
     if (e != ERR_OK)
         return e;
-    buf_open(&b, &n->alloc);
-    secret_seal_write(&config, &b);
-    txn_if_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
-    txn_put(&t, SPAN(SECRET_SEAL_CONFIG), &b);
-    seal_commit_txn(call, &t, false);
+    seal_put_config(n, &t, &config);
+    seal_commit_change(call, &t);
     return ERR_OK;
 }
 

@@ -18,6 +18,16 @@ static void update_version_range(struct vault_key *k)
     k->oldest += !k->oldest;
 }
 
+static void read_settings(struct vault_work *w, struct vault_key *k)
+{
+    k->settings = k->versions.settings.len
+                      ? vault_parse_json(w, k->versions.settings)
+                      : vault_autorelease(w, json_pack("{sssb}", "type", "aes256-gcm96",
+                                                       "deletion_allowed", k->versions.deletable));
+    k->type = crypto_key_type(jsonr_get_string(k->settings, "type"), 0);
+    update_version_range(k);
+}
+
 bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *k)
 {
     *k = (struct vault_key){ basename(at), at,
@@ -26,13 +36,22 @@ bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *k)
     if (!vault_check_name(w, k->name) ||
         !vault_check_err(w, seal_read_ring(w->node, k->ring.at, &k->versions)))
         return false;
-    k->settings = k->versions.settings.len
-                      ? vault_parse_json(w, k->versions.settings)
-                      : vault_autorelease(w, json_pack("{sssb}", "type", "aes256-gcm96",
-                                                       "deletion_allowed", k->versions.deletable));
-    k->type = crypto_key_type(jsonr_get_string(k->settings, "type"), 0);
-    update_version_range(k);
+    read_settings(w, k);
     return k->type || vault_check_err(w, ERR_FORMAT);
+}
+
+struct vault_kept vault_key_load_kept(struct vault_work *w, const struct vault_key *k)
+{
+    struct kept_rings rings = keyring_read(w->node, k->ring.at);
+    struct vault_kept out = { rings.n ? ARENA_ARRAY(w->arena, struct vault_key, rings.n) : NULL,
+                              0 };
+    for (size_t i = 0; i < rings.n; i++) {
+        struct vault_key *kept = &out.items[out.n];
+        *kept = (struct vault_key){ k->name, k->at, k->ring, .versions = rings.items[i] };
+        read_settings(w, kept);
+        out.n += kept->type != NULL;
+    }
+    return out;
 }
 
 static bool load_existing(struct vault_work *w, struct vault_key *k)
@@ -46,6 +65,15 @@ static const struct secret_key *version_of(const struct vault_key *k, int64_t nu
         if (k->versions.items[i].number == number)
             return &k->versions.items[i];
     return NULL;
+}
+
+bool vault_key_can_open(struct vault_work *w, const struct vault_key *k, int64_t version)
+{
+    const struct secret_key *v = version_of(k, version);
+    uint8_t root[CIPHER_KEY];
+    bool found = v && seal_get_root_key(w->node, v->by, root) == ERR_OK;
+    cipher_wipe(root, sizeof(root));
+    return found;
 }
 
 static struct span key_aad(struct vault_work *w, const struct vault_key *k,
@@ -355,6 +383,7 @@ static bool delete_key(struct vault_work *w, const struct vault_key *k)
     bool allowed = jsonr_get_bool(k->settings, "deletion_allowed") ||
                    w->node->machine.level < MACHINE_LEVEL_KEYS;
     vault_remove(w, k->at);
+    vault_destroy_kept_keys(w, VAULT_TEXT(w, "%s//", k->at));
     return (k->latest && allowed) || VAULT_BAD(w, "error deleting policy %s: %s", k->name,
                                                k->latest ? "deletion is not allowed for this key"
                                                          : "could not delete key; not found");

@@ -25,12 +25,22 @@ struct vault_key {
     int64_t latest, oldest; /* oldest is the lowest version that may be used */
 };
 
+struct vault_kept {
+    struct vault_key *items;
+    size_t n;
+};
+
 struct vault_material {
     struct span key, hmac, public_key;
     bool bound; /* legacy version from before cluster version 8 */
 };
 
 bool vault_key_load(struct vault_work *w, const char *at, struct vault_key *out);
+/* Returns the keys that other home regions have written under k's name, and that have lost to k.
+ * Each has its own settings and some versions, which only decrypt and verify. */
+struct vault_kept vault_key_load_kept(struct vault_work *w, const struct vault_key *k);
+/* True if the key has this version, and its root key is available. */
+bool vault_key_can_open(struct vault_work *w, const struct vault_key *k, int64_t version);
 /* Decrypts the key material of a version. Returns NULL on success, or an error message. */
 const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_key *k,
                                        int64_t version, struct vault_material *out);

@@ -420,7 +420,12 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
         return vault_check_err(w, ERR_SEALED);
     vault_remove_prefix(w, prefix);
     vault_remove_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", m->store));
+    if (m->engine == VAULT_ENGINE_TRANSIT)
+        vault_destroy_kept_keys(w, prefix);
     if (is_kv(m)) {
+        struct secret_keys keys; /* another home may have written secrets meanwhile */
+        if (seal_read_ring(w->node, span_text(ring), &keys) == ERR_OK)
+            keyring_keep(w->node, w->txn, span_text(ring), &keys);
         vault_remove(w, ring);
         vault_remove(w, VAULT_TEXT(w, SECRET_SETTINGS "%s", m->store));
     }

@@ -159,6 +159,14 @@ void vault_remove_prefix(struct vault_work *w, const char *prefix)
     txn_delete(w->txn, span_text(prefix), end_of(w, prefix));
 }
 
+void vault_destroy_kept_keys(struct vault_work *w, const char *prefix)
+{
+    struct span end = end_of(w, prefix);
+    size_t skip = strlen("confman/");
+    keyring_destroy(w->node, w->txn, span_text(VAULT_TEXT(w, KEYRING_KEPT "%s", prefix + skip)),
+                    span_text(VAULT_TEXT(w, KEYRING_KEPT "%.*s", SPAN_ARG(span_from(end, skip)))));
+}
+
 const char *vault_record_key(struct vault_work *w, const char *kind, const char *name)
 {
     return VAULT_TEXT(w, VAULT_RECORDS "data/%s/%s/%s", w->mount.store, kind, name);

@@ -8,6 +8,8 @@
 /* One version of the key, prepared for one item. */
 struct key_use {
     int64_t version;
+    const struct crypto_key_type *type;
+    struct key_use *next; /* another key with this version, written by another home region */
     struct span key, associated;
     struct span unbound;   /* associated data as used by members before cluster version 8 */
     struct span nonce_key; /* set for convergent encryption */
@@ -27,6 +29,7 @@ struct operation {
     struct crypto_options options;
     struct item *items;
     size_t n;
+    struct vault_kept kept; /* valid only while the items are prepared */
 };
 
 static bool is_cipher(enum vault_op op)
@@ -58,19 +61,41 @@ static const char *encrypt_item(const struct operation *b, const struct key_use 
     return NULL;
 }
 
-static const char *decrypt_item(const struct operation *b, const struct item *it, struct buf *out)
+static const char *decrypt_with(const struct key_use *u, struct span ciphertext, struct buf *out)
 {
-    if (b->type->family == CRYPTO_RSA)
-        return crypto_rsa_oaep(b->type, it->reads.key, false, it->proof, out)
+    if (u->type->family == CRYPTO_RSA)
+        return crypto_rsa_oaep(u->type, u->key, false, ciphertext, out)
                    ? NULL
                    : "failed to RSA decrypt the ciphertext";
-    if (it->proof.len < CRYPTO_NONCE)
+    if (ciphertext.len < CRYPTO_NONCE)
         return "invalid ciphertext length";
-    return crypto_aead_decrypt(b->type, it->reads.key.data, it->reads.associated, it->proof, out) ||
-                   (it->reads.unbound.len && crypto_aead_decrypt(b->type, it->reads.key.data,
-                                                                 it->reads.unbound, it->proof, out))
+    return crypto_aead_decrypt(u->type, u->key.data, u->associated, ciphertext, out) ||
+                   (u->unbound.len &&
+                    crypto_aead_decrypt(u->type, u->key.data, u->unbound, ciphertext, out))
                ? NULL
                : "cipher: message authentication failed";
+}
+
+static const char *decrypt_item(const struct item *it, struct buf *out)
+{
+    const char *error = decrypt_with(&it->reads, it->proof, out);
+    for (const struct key_use *u = it->reads.next; u && error; u = u->next)
+        if (!decrypt_with(u, it->proof, out))
+            error = NULL;
+    return error;
+}
+
+static bool verify_item(const struct operation *b, const struct item *it, struct buf *scratch)
+{
+    bool valid = false;
+    for (const struct key_use *u = &it->reads; u && !valid; u = u->next) {
+        buf_reset(scratch);
+        if (it->by_hmac)
+            crypto_hmac(b->options.digest, u->key, it->input, scratch);
+        valid = it->by_hmac ? crypto_equal(buf_all(scratch), it->proof)
+                            : crypto_verify(u->type, u->key, &b->options, it->input, it->proof);
+    }
+    return valid;
 }
 
 static const char *compute_item(const struct operation *b, const struct item *it,
@@ -78,8 +103,8 @@ static const char *compute_item(const struct operation *b, const struct item *it
 {
     const char *error = NULL;
     if (b->op == VAULT_TRANSIT_DECRYPT)
-        return decrypt_item(b, it, out);
-    if (b->op == VAULT_TRANSIT_REWRAP && (error = decrypt_item(b, it, scratch)))
+        return decrypt_item(it, out);
+    if (b->op == VAULT_TRANSIT_REWRAP && (error = decrypt_item(it, scratch)))
         return error;
     if (is_cipher(b->op))
         return encrypt_item(b, &it->writes, it->reads.version ? buf_all(scratch) : it->input, out);
@@ -87,14 +112,10 @@ static const char *compute_item(const struct operation *b, const struct item *it
         return crypto_sign(b->type, it->writes.key, &b->options, it->input, out)
                    ? NULL
                    : "the input or the salt length does not fit the hash algorithm and the key";
-    if (b->op == VAULT_TRANSIT_HMAC) {
+    if (b->op == VAULT_TRANSIT_HMAC)
         crypto_hmac(b->options.digest, it->writes.key, it->input, out);
-    } else if (it->by_hmac) {
-        crypto_hmac(b->options.digest, it->reads.key, it->input, scratch);
-        buf_u8(out, crypto_equal(buf_all(scratch), it->proof));
-    } else {
-        buf_u8(out, crypto_verify(b->type, it->reads.key, &b->options, it->input, it->proof));
-    }
+    else
+        buf_u8(out, verify_item(b, it, scratch));
     return NULL;
 }
 
@@ -166,19 +187,72 @@ static const char *prepare_use(struct vault_work *w, const struct vault_key *k, 
         return why;
     if (u->associated.len && k->type->family != CRYPTO_AEAD)
         return "associated_data needs an AES or ChaCha20 key";
+    u->type = k->type;
     u->key = by_hmac ? m.hmac : m.key;
     if (m.bound && k->type->family == CRYPTO_AEAD)
         bind_old_version(w, k, u);
     return by_hmac ? NULL : derive(w, k, context, u);
 }
 
+static const char *check_supported(struct vault_work *w, const struct operation *b,
+                                   const struct crypto_key_type *type, json_t *in, bool by_hmac)
+{
+    enum crypto_family family = type->family;
+    if (is_cipher(b->op))
+        return family == CRYPTO_AEAD || family == CRYPTO_RSA
+                   ? NULL
+                   : VAULT_TEXT(w, "message encryption not supported for key type %s", type->name);
+    if (by_hmac && jsonr_get_string(in, "signature")[0])
+        return "provide one of 'signature' or 'hmac'";
+    if (!b->options.digest && (by_hmac || !b->options.prehashed || !b->options.pkcs1))
+        return "hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15";
+    if (!by_hmac && family == CRYPTO_ED25519 && b->options.prehashed)
+        return "prehashed is not offered here for ed25519";
+    return by_hmac || family >= CRYPTO_ED25519
+               ? NULL
+               : VAULT_TEXT(w, "key type %s does not support signing", type->name);
+}
+
+/* Prepares every key that has the item's version: k, and those that other home regions wrote. */
+static const char *prepare_reads(struct vault_work *w, const struct vault_key *k,
+                                 const struct operation *b, json_t *in, struct item *it)
+{
+    int64_t version = it->reads.version;
+    const char *why = prepare_use(w, k, in, it->by_hmac, &it->reads);
+    for (size_t i = 0; i < b->kept.n; i++) {
+        const struct vault_key *kept = &b->kept.items[i];
+        struct key_use u = { .version = version };
+        if (check_supported(w, b, kept->type, in, it->by_hmac) ||
+            !vault_key_can_open(w, kept, version) || prepare_use(w, kept, in, it->by_hmac, &u))
+            continue;
+        if (why) {
+            it->reads = u;
+            why = NULL;
+        } else {
+            u.next = it->reads.next;
+            it->reads.next = ARENA_NEW(w->arena, struct key_use);
+            *it->reads.next = u;
+        }
+    }
+    return why;
+}
+
+static int64_t newest_version(const struct vault_key *k, const struct operation *b)
+{
+    int64_t newest = k->latest;
+    for (size_t i = 0; i < b->kept.n; i++)
+        if (b->kept.items[i].latest > newest)
+            newest = b->kept.items[i].latest;
+    return newest;
+}
+
 /* Parses a ciphertext, signature or HMAC of the form "vault:v3:base64". */
-static const char *prepare_proof(struct vault_work *w, const struct vault_key *k, json_t *in,
-                                 struct item *it)
+static const char *prepare_proof(struct vault_work *w, const struct vault_key *k,
+                                 const struct operation *b, json_t *in, struct item *it)
 {
     const char *field = is_cipher(w->route->op) ? "ciphertext" : it->by_hmac ? "hmac" : "signature";
     struct span text = span_text(jsonr_get_string(in, field));
-    struct buf b;
+    struct buf decoded;
     if (!text.len)
         return is_cipher(w->route->op) ? "missing ciphertext to decrypt"
                                        : "missing 'signature' or 'hmac' to verify";
@@ -187,17 +261,17 @@ static const char *prepare_proof(struct vault_work *w, const struct vault_key *k
     text = span_from(text, strlen("vault:v"));
     if (!number_read(bearer_next(&text, ':'), &it->reads.version))
         return VAULT_TEXT(w, "invalid %s: version number could not be decoded", field);
-    if (it->reads.version > k->latest)
+    if (it->reads.version > newest_version(k, b))
         return VAULT_TEXT(w, "invalid %s: version is too new", field);
     if (it->reads.version < k->oldest)
         return "ciphertext or signature version is disallowed by policy (too old)";
     /* Strip a file's trailing newline. */
     while (text.len && memchr("\r\n", text.data[text.len - 1], 2))
         text.len--;
-    buf_open(&b, w->arena->alloc);
-    bool good = base64_decode_any(text, &b);
-    it->proof = vault_keep(w->arena, &b);
-    return good ? prepare_use(w, k, in, it->by_hmac, &it->reads)
+    buf_open(&decoded, w->arena->alloc);
+    bool good = base64_decode_any(text, &decoded);
+    it->proof = vault_keep(w->arena, &decoded);
+    return good ? prepare_reads(w, k, b, in, it)
                 : VAULT_TEXT(w, "invalid %s: could not decode base64", field);
 }
 
@@ -219,26 +293,6 @@ static const char *prepare_input(struct vault_work *w, json_t *in, struct item *
     return NULL;
 }
 
-static const char *check_supported(struct vault_work *w, const struct operation *b, json_t *in,
-                                   bool by_hmac)
-{
-    enum crypto_family family = b->type->family;
-    if (is_cipher(b->op))
-        return family == CRYPTO_AEAD || family == CRYPTO_RSA
-                   ? NULL
-                   : VAULT_TEXT(w, "message encryption not supported for key type %s",
-                                b->type->name);
-    if (by_hmac && jsonr_get_string(in, "signature")[0])
-        return "provide one of 'signature' or 'hmac'";
-    if (!b->options.digest && (by_hmac || !b->options.prehashed || !b->options.pkcs1))
-        return "hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15";
-    if (!by_hmac && family == CRYPTO_ED25519 && b->options.prehashed)
-        return "prehashed is not offered here for ed25519";
-    return by_hmac || family >= CRYPTO_ED25519
-               ? NULL
-               : VAULT_TEXT(w, "key type %s does not support signing", b->type->name);
-}
-
 static const char *prepare(struct vault_work *w, const struct vault_key *k,
                            const struct operation *b, json_t *in, struct item *it)
 {
@@ -247,10 +301,10 @@ static const char *prepare(struct vault_work *w, const struct vault_key *k,
     it->reference = VAULT_TEXT(w, "%s", jsonr_get_string(in, "reference"));
     it->by_hmac = b->op == VAULT_TRANSIT_HMAC ||
                   (b->op == VAULT_TRANSIT_VERIFY && jsonr_get_string(in, "hmac")[0]);
-    const char *why = check_supported(w, b, in, it->by_hmac);
+    const char *why = check_supported(w, b, b->type, in, it->by_hmac);
     why = why ? why : prepare_input(w, in, it);
     if (!why && (only_reads || b->op == VAULT_TRANSIT_REWRAP))
-        why = prepare_proof(w, k, in, it);
+        why = prepare_proof(w, k, b, in, it);
     if (why || only_reads)
         return why;
     if (version > k->latest)
@@ -446,6 +500,7 @@ bool vault_on_transit(struct vault_work *w)
         return false;
     b->op = w->route->op;
     b->type = k.type;
+    b->kept = vault_key_load_kept(w, &k);
     b->n = json_array_size(items);
     b->items = ARENA_ARRAY(w->arena, struct item, b->n);
     for (size_t i = 0; i < b->n; i++)

@@ -202,6 +202,8 @@ void vault_put(struct vault_work *w, const char *key, struct span value);
 bool vault_save_record(struct vault_work *w, const char *key, json_t *record);
 void vault_remove(struct vault_work *w, const char *key);
 void vault_remove_prefix(struct vault_work *w, const char *prefix);
+/* Deletes the versions that regions have kept of the transit keys below the prefix. */
+void vault_destroy_kept_keys(struct vault_work *w, const char *prefix);
 /* Lists the direct children of a prefix, with a trailing slash on those that have descendants. If
  * deep is set, lists all keys under the prefix. */
 json_t *vault_names(struct vault_work *w, const char *prefix, bool deep);

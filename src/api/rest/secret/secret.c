@@ -219,6 +219,8 @@ static enum err read_body(struct reading *r)
     else if (r->ask->verb == SECRET_INIT || r->ask->verb == SECRET_UNSEAL ||
              r->ask->verb == SECRET_MIGRATE)
         e = take_seal(r, body);
+    else if (r->ask->verb == SECRET_IMPORT)
+        r->ask->data = arena_copy(r->arena, jsonr_get_text(body, "config"));
     else if (r->ask->verb == SECRET_CONFIGURE || r->ask->verb == SECRET_SETTINGS_PUT)
         e = take_settings(r, body);
     json_decref(body);
@@ -242,7 +244,8 @@ static const struct {
     enum secret_verb verb;
 } of_seal[] = { { "init", SECRET_INIT },       { "unseal", SECRET_UNSEAL },
                 { "seal", SECRET_SEAL_UP },    { "rotate", SECRET_ROTATE_ROOT },
-                { "migrate", SECRET_MIGRATE }, { "rewrap", SECRET_REWRAP } };
+                { "migrate", SECRET_MIGRATE }, { "rewrap", SECRET_REWRAP },
+                { "export", SECRET_EXPORT },   { "import", SECRET_IMPORT } };
 
 static enum err read_of_seal(struct reading *r)
 {
@@ -251,10 +254,11 @@ static enum err read_of_seal(struct reading *r)
         i++;
     if (i == n)
         return http_refuse(r->detail, ERR_BAD_REQUEST,
-                           "what is done to the seal is init, unseal, seal, rotate, migrate or "
-                           "rewrap");
+                           "what is done to the seal is init, unseal, seal, rotate, migrate, "
+                           "rewrap, export or import");
     r->ask->verb = of_seal[i].verb;
-    bool wants_body = r->ask->verb == SECRET_INIT || r->ask->verb == SECRET_MIGRATE;
+    bool wants_body = r->ask->verb == SECRET_INIT || r->ask->verb == SECRET_IMPORT ||
+                      r->ask->verb == SECRET_MIGRATE;
     return (r->http->body.len && r->ask->verb != SECRET_REWRAP) || wants_body ? read_body(r)
                                                                               : ERR_OK;
 }
@@ -324,8 +328,7 @@ void rest_build_secret_request(const struct secret_ask *a, struct arena *arena, 
         range->key = secret_seal_key(a->name_space, arena);
     if (a->verb == SECRET_SETTINGS_GET || a->verb == SECRET_SETTINGS_PUT)
         range->key = secret_settings_key(a->name_space, arena);
-    if (a->verb == SECRET_INIT || a->verb == SECRET_SEAL_UP || a->verb == SECRET_ROTATE_ROOT ||
-        a->verb == SECRET_MIGRATE || a->verb == SECRET_REWRAP)
+    if (a->verb >= SECRET_INIT)
         range->key = SPAN(SECRET_SEAL);
     if (a->verb != SECRET_LIST)
         return;
@@ -537,7 +540,11 @@ static void write_answer(struct jsonw *w, const struct secret_answer *a)
     case SECRET_ROTATE_ROOT:
     case SECRET_MIGRATE:
     case SECRET_REWRAP:
+    case SECRET_IMPORT:
         write_status(w, a);
+        break;
+    case SECRET_EXPORT:
+        jsonw_put_text(w, "config", a->data);
         break;
     case SECRET_LIST:
         name_of(w, a->ask);

@@ -1,0 +1,34 @@
+/* Keeps the encryption keys of a write that lost (core/secret/keyring.h). They go to a local key,
+ * because this region may be unable to write records now; the leader replicates them later. */
+#include "core/secret/keyring.h"
+#include "base/format.h"
+#include "core/region/state_int.h"
+
+static void keep(struct region_state *s, struct keyring_entry e, const struct entry *won)
+{
+    struct kv_put_result result;
+    if (!e.name.len || kv_get(s->kv, e.name, 0))
+        return;
+    state_begin_txn(s, won->time_ms, won->author);
+    enum err err = kv_put(s->kv, &(struct kv_put){ .key = e.name, .value = e.value }, &result);
+    CHECK(err == ERR_OK);
+}
+
+bool keyring_keep_loser(struct region_state *s, const struct entry *lost, const struct entry *won)
+{
+    if (lost->space != REGION_KEY || lost->there != THERE_VALUE || !regions_upgraded(s->table))
+        return false;
+    if (span_starts(lost->key, SPAN(KEYRING_KEPT))) {
+        /* Two regions have written the same entry, or its record was discarded. */
+        struct span rest = span_from(lost->key, strlen(KEYRING_KEPT));
+        struct keyring_entry again = { ARENA_JOIN(&s->out, SPAN(KEYRING_NEW), rest), lost->value };
+        if (won->there == THERE_NOTHING)
+            keep(s, again, won);
+        return true;
+    }
+    struct keyring_loss loss =
+        keyring_loss(lost->key, lost->value, won->there == THERE_VALUE ? won->value : SPAN_NONE,
+                     won->there == THERE_DELETED, &s->out);
+    keep(s, loss.keep, won);
+    return loss.only_keys;
+}

@@ -1,0 +1,78 @@
+/* Names the entries that keep encryption keys, and finds the keys that a losing ring alone has. */
+#include "core/secret/keyring.h"
+#include <inttypes.h>
+#include "base/check.h"
+#include "base/format.h"
+#include "base/siphash.h"
+
+#define RESERVED SPAN("confman/")
+
+/* Vault's auth methods store credentials in the form of transit keys. They encrypt nothing. */
+bool keyring_is_ring(struct span key)
+{
+    return span_is(key, SECRET_SEAL) || span_starts(key, SPAN(SECRET_SEAL "/")) ||
+           span_starts(key, SPAN(SECRET_MESH)) ||
+           (span_starts(key, SPAN(SECRET_TRANSIT)) &&
+            !span_starts(key, SPAN(SECRET_TRANSIT "~auth:")));
+}
+
+/* No ring's name has an empty part, so two slashes end it unambiguously. */
+struct span keyring_prefix(const char *root, struct span at, struct arena *arena)
+{
+    CHECK(span_starts(at, RESERVED));
+    return ARENA_JOIN(arena, span_text(root), span_from(at, RESERVED.len), SPAN("//"));
+}
+
+struct keyring_entry keyring_entry(const char *root, struct span at, const struct secret_keys *keys,
+                                   struct arena *arena)
+{
+    struct buf b;
+    if (!keys->n)
+        return (struct keyring_entry){ 0 };
+    buf_open(&b, arena->alloc);
+    secret_keys_write(keys, &b);
+    struct span value = arena_take(arena, &b);
+    struct span id = arena_format_span(arena, "%016" PRIx64 "%016" PRIx64,
+                                       siphash((struct siphash_key){ 0, 0 }, value, SPAN_NONE),
+                                       siphash((struct siphash_key){ 1, 0 }, value, SPAN_NONE));
+    return (struct keyring_entry){ ARENA_JOIN(arena, keyring_prefix(root, at, arena), id), value };
+}
+
+/* A key that was encrypted again with another root key may not be recognized. It is then kept
+ * twice, which does no harm. */
+static bool is_same_key(const struct secret_key *a, const struct secret_key *b)
+{
+    return a->number == b->number && (span_equal(a->box, b->box) ||
+                                      (a->material.len && span_equal(a->material, b->material)));
+}
+
+static bool has_same_settings(struct span at, const struct secret_keys *a,
+                              const struct secret_keys *b)
+{
+    if (span_is(at, SECRET_SEAL))
+        return !memcmp(a->items[a->n - 1].by, b->items[b->n - 1].by, SECRET_ID_BYTES);
+    return a->deletable == b->deletable && span_equal(a->settings, b->settings);
+}
+
+struct keyring_loss keyring_loss(struct span at, struct span lost, struct span won, bool deleted,
+                                 struct arena *arena)
+{
+    struct keyring_loss out = { 0 };
+    struct secret_keys loser, winner;
+    size_t n = 0, next = 0;
+    if (!keyring_is_ring(at) || (deleted && span_starts(at, SPAN(SECRET_TRANSIT))) ||
+        secret_keys_read(lost, arena, &loser) != ERR_OK)
+        return out;
+    if (secret_keys_read(won, arena, &winner) != ERR_OK)
+        winner.n = 0;
+    out.only_keys = winner.n && has_same_settings(at, &loser, &winner);
+    for (size_t i = 0; i < loser.n; i++) { /* both are sorted by number */
+        while (next < winner.n && winner.items[next].number < loser.items[i].number)
+            next++;
+        if (next == winner.n || !is_same_key(&loser.items[i], &winner.items[next]))
+            loser.items[n++] = loser.items[i];
+    }
+    loser.n = n;
+    out.keep = keyring_entry(KEYRING_NEW, at, &loser, arena);
+    return out;
+}

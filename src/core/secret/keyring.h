@@ -1,0 +1,39 @@
+/* keyring: names and selects the encryption keys that regions keep for good.
+ *
+ * A key ring is one value of the store, so the last writer wins. After a forced move, the ring of
+ * one home can replace keys that the other home has used. A key that leaves a ring in this way, or
+ * by a rotation, is therefore copied to an entry of its own below "confman/keyring/". An entry is
+ * named after its ring and a hash of its contents, which include random nonces, so two homes never
+ * use one name for different keys. A ring together with its entries is thus a union that does not
+ * depend on the order in which writes arrive.
+ *
+ * Several keys of a ring can then have the same number. A reader tries each of them, and the
+ * authentication tag shows which is the right one. Pure. */
+#pragma once
+#include "core/secret/secret.h"
+
+#define KEYRING_KEPT "confman/keyring/"      /* replicated to all regions */
+#define KEYRING_NEW "confman/keyring-new/"   /* local, until the leader moves it to KEYRING_KEPT */
+#define KEYRING_SEALS KEYRING_KEPT "config/" /* the configuration of each seal, by its key's id */
+
+/* True if the store key holds a key ring. */
+bool keyring_is_ring(struct span key);
+/* Returns the prefix of the entries of the ring `at`. `root` is KEYRING_KEPT or KEYRING_NEW. */
+struct span keyring_prefix(const char *root, struct span at, struct arena *arena);
+
+struct keyring_entry {
+    struct span name, value; /* both empty if there is nothing to keep */
+};
+/* Encodes keys of the ring `at` as an entry below `root`. */
+struct keyring_entry keyring_entry(const char *root, struct span at, const struct secret_keys *keys,
+                                   struct arena *arena);
+
+/* What is lost when one value of a ring gives way to another. */
+struct keyring_loss {
+    struct keyring_entry keep; /* the keys that only the loser has, below KEYRING_NEW */
+    bool only_keys;            /* nothing else is lost, so there is no conflict to report */
+};
+/* `won` is empty if the ring has no value afterwards, and `deleted` tells whether a deletion is the
+ * reason. The deletion of a transit key destroys it on purpose, so nothing is kept then. */
+struct keyring_loss keyring_loss(struct span at, struct span lost, struct span won, bool deleted,
+                                 struct arena *arena);

@@ -1,0 +1,69 @@
+/* Tests which keys are kept when one value of a key ring loses to another. */
+#include "core/secret/keyring.h"
+#include "base/test.h"
+
+#define NAMESPACE SPAN("confman/seal/team")
+#define TRANSIT SPAN("confman/transit/orders")
+
+/* Encodes a ring with one key for each letter. Its position is the key's number. */
+static struct span ring_of(const char *letters, const char *settings, struct arena *arena)
+{
+    struct secret_keys keys = { .items = ARENA_ARRAY(arena, struct secret_key, strlen(letters)),
+                                .settings = span_text(settings) };
+    struct buf b;
+    for (; letters[keys.n]; keys.n++) {
+        uint8_t *box =
+            memset(arena_alloc(arena, SECRET_WRAPPED_BYTES), letters[keys.n], SECRET_WRAPPED_BYTES);
+        keys.items[keys.n] = (struct secret_key){ .number = (int64_t)keys.n + 1,
+                                                  .box = span_of(box, SECRET_WRAPPED_BYTES) };
+    }
+    buf_open(&b, arena->alloc);
+    secret_keys_write(&keys, &b);
+    return arena_take(arena, &b);
+}
+
+static bool keeps(struct keyring_loss loss, const char *letters, struct arena *arena)
+{
+    struct secret_keys keys;
+    bool same =
+        secret_keys_read(loss.keep.value, arena, &keys) == ERR_OK && keys.n == strlen(letters);
+    for (size_t i = 0; same && i < keys.n; i++)
+        same = keys.items[i].box.data[0] == letters[i];
+    return same;
+}
+
+TEST(keyring_keeps_what_only_the_loser_has)
+{
+    struct alloc heap;
+    struct arena a;
+    alloc_heap(&heap);
+    arena_open(&a, &heap);
+    struct span lost = ring_of("abc", "", &a), won = ring_of("ax", "", &a);
+    struct keyring_loss loss = keyring_loss(NAMESPACE, lost, won, false, &a);
+    struct keyring_loss other = keyring_loss(NAMESPACE, won, lost, false, &a);
+    EXPECT(loss.only_keys && keeps(loss, "bc", &a) && keeps(other, "x", &a));
+    EXPECT(span_starts(loss.keep.name, keyring_prefix(KEYRING_NEW, NAMESPACE, &a)));
+    EXPECT(!span_starts(loss.keep.name, keyring_prefix(KEYRING_NEW, SPAN(SECRET_SEAL), &a)));
+    EXPECT(!span_equal(loss.keep.name, other.keep.name));
+    loss = keyring_loss(NAMESPACE, ring_of("a", "", &a), won, false, &a);
+    EXPECT(loss.only_keys && !loss.keep.name.len);
+    arena_close(&a);
+}
+
+TEST(keyring_reports_lost_settings_and_respects_a_destroyed_transit_key)
+{
+    struct alloc heap;
+    struct arena a;
+    alloc_heap(&heap);
+    arena_open(&a, &heap);
+    struct span lost = ring_of("ab", "{}", &a);
+    struct keyring_loss loss = keyring_loss(TRANSIT, lost, ring_of("a", "[]", &a), false, &a);
+    EXPECT(!loss.only_keys && keeps(loss, "b", &a));
+    loss = keyring_loss(TRANSIT, lost, SPAN_NONE, false, &a);
+    EXPECT(!loss.only_keys && keeps(loss, "ab", &a));
+    EXPECT(!keyring_loss(TRANSIT, lost, SPAN_NONE, true, &a).keep.name.len);
+    EXPECT(keeps(keyring_loss(NAMESPACE, lost, SPAN_NONE, true, &a), "ab", &a));
+    EXPECT(!keyring_loss(SPAN(SECRET_SEAL_CONFIG), lost, SPAN_NONE, false, &a).keep.name.len);
+    EXPECT(!keyring_loss(NAMESPACE, SPAN("damaged"), lost, false, &a).only_keys);
+    arena_close(&a);
+}

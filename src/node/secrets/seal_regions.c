@@ -1,0 +1,197 @@
+/* Makes all regions follow the seal of the home region.
+ *
+ * The root keys are replicated and name the seal key that encrypts them. The configuration of that
+ * seal is replicated under the key's id, so it matches the root keys whichever write of them wins.
+ * A region's own configuration for the same key has priority, because its KMS may be another. */
+#include "base/text.h"
+#include "core/region/region.h"
+#include "core/region/table.h"
+#include "node/secrets/secret_int.h"
+
+enum { SPREAD_POLL_MS = 100, SPREAD_POLLS_MAX = 50 };
+
+static struct span shared_config_key(struct node *n, const uint8_t *id)
+{
+    char hex[2 * CIPHER_ID];
+    hex_encode(span_of(id, CIPHER_ID), hex);
+    return ARENA_JOIN(&n->turn, SPAN(KEYRING_SEALS), span_of(hex, sizeof(hex)));
+}
+
+/* Returns the id of the seal key that encrypts the root keys, or NULL if there are none. */
+static const uint8_t *current_seal_id(struct node *n)
+{
+    struct secret_keys roots;
+    if (seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK || !roots.n)
+        return NULL;
+    return roots.items[roots.n - 1].by;
+}
+
+static bool describes(const struct kv_version *v, const uint8_t *id)
+{
+    struct secret_seal config;
+    return v && secret_seal_read(kv_value(v), &config) == ERR_OK &&
+           memcmp(config.id, id, CIPHER_ID) == 0;
+}
+
+const struct kv_version *seal_find_config(struct node *n)
+{
+    const struct kv_version *own = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
+    const uint8_t *id = n->machine.regions ? current_seal_id(n) : NULL;
+    if (!id || describes(own, id))
+        return own;
+    const struct kv_version *shared = secrets_store_get(n, shared_config_key(n, id));
+    if (!shared)
+        return own;
+    return kv_value(shared).len ? shared : NULL;
+}
+
+void seal_share_config(struct node *n, struct txn *t, const uint8_t *id, struct span config)
+{
+    struct buf b;
+    if (!keyring_is_enabled(n) || !replica_in_home_region(n))
+        return;
+    buf_open(&b, &n->alloc);
+    buf_span(&b, config);
+    txn_put(t, shared_config_key(n, id), &b);
+}
+
+void seal_put_config(struct node *n, struct txn *t, const struct secret_seal *config)
+{
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    secret_seal_write(config, &b);
+    seal_share_config(n, t, config->id, buf_all(&b));
+    txn_if_unchanged(t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
+    txn_put(t, SPAN(SECRET_SEAL_CONFIG), &b);
+}
+
+void seal_share_existing_config(struct node *n)
+{
+    const struct kv_version *own = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
+    if (!own || !keyring_is_enabled(n) || !replica_is_home_region_leader(n))
+        return;
+    const uint8_t *id = current_seal_id(n);
+    struct txn t = { .arena = &n->turn };
+    if (!id || !describes(own, id) || secrets_store_get(n, shared_config_key(n, id)))
+        return;
+    txn_if_revision(&t, shared_config_key(n, id), 0);
+    seal_share_config(n, &t, id, kv_value(own));
+    (void)!replica_propose_txn(n, &t); /* the next tick tries again */
+}
+
+/* ---- when the seal may change ---- */
+
+static bool all_regions_have(const struct node *n, struct span key)
+{
+    struct region_entry e = region_entry(n->machine.region, key);
+    uint32_t group = region_place(n->machine.regions, key).group;
+    return regions_current_table(n->machine.regions)->n_regions == 1 ||
+           e.number <= region_vector_get(region_stable_vector(n->machine.region, group), e.origin);
+}
+
+/* A root key must never exist only under a seal key that another home does not know. So the seal
+ * changes only when all regions have the root keys, and a root key is added only when all regions
+ * have the last change of the seal. */
+bool seal_has_spread(struct node *n, enum secret_verb verb)
+{
+    struct span prefix = keyring_prefix(KEYRING_KEPT, SPAN(SECRET_SEAL_CONFIG), &n->turn);
+    struct kv_range range = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
+    struct kv_range_result changes;
+    if (!keyring_has_regions(n))
+        return true;
+    if (verb != SECRET_ROTATE_ROOT)
+        return all_regions_have(n, SPAN(SECRET_SEAL));
+    enum err e = kv_range(n->machine.kv, &range, &n->turn, &changes);
+    CHECK(e == ERR_OK);
+    for (size_t i = 0; i < changes.n; i++)
+        if (!all_regions_have(n, kv_key(changes.items[i])))
+            return false;
+    return true;
+}
+
+bool seal_admit_change(struct call *call, unsigned *polls)
+{
+    struct node *n = call->node;
+    const struct secret_ask *a = call->rest->secret;
+    bool rotates = a->verb == SECRET_ROTATE_ROOT;
+    if (!keyring_has_regions(n) || a->verb == SECRET_REWRAP)
+        return true;
+    struct region_place place = region_place(n->machine.regions, SPAN(SECRET_SEAL));
+    if (!rotates && place.may == REGION_ELSEWHERE)
+        secrets_refuse(call, ERR_REGION_ELSEWHERE,
+                       arena_format(&call->arena,
+                                    "the seal is changed in the home region: run this command "
+                                    "against a member of %.*s",
+                                    SPAN_ARG(place.home)));
+    else if (!rotates && !keyring_is_enabled(n) && secrets_store_get(n, SPAN(SECRET_SEAL)))
+        secrets_refuse(call, ERR_LEVEL,
+                       "a region below cluster version 12 would be locked out by a new seal: "
+                       "upgrade all regions first");
+    else if (seal_has_spread(n, a->verb))
+        return true;
+    else if ((*polls)++ < SPREAD_POLLS_MAX)
+        call_wait((struct call_request *)call->work, SPREAD_POLL_MS);
+    else
+        secrets_refuse(call, ERR_SEAL_MOVED,
+                       "the last change of the seal or the root key has not reached all regions: "
+                       "see confman region status, and bring back or remove a region that is away");
+    return false;
+}
+
+/* ---- giving a new cluster the seal of the regions that it will join ---- */
+
+enum err seal_export(struct node *n, struct span *out, const char **detail)
+{
+    const struct kv_version *v = seal_find_config(n);
+    struct buf b;
+    if (!v) {
+        *detail = "this cluster has a key file or no seal, so there is nothing to export: start "
+                  "all regions with the same --seal-key-file";
+        return ERR_SEAL_KIND;
+    }
+    buf_open(&b, &n->alloc);
+    base64_encode(kv_value(v), false, &b);
+    *out = arena_take(&n->turn, &b);
+    return ERR_OK;
+}
+
+/* Deletes the root keys that a new cluster has made for itself, on the condition that they encrypt
+ * nothing. Returns false if they do. */
+static bool delete_unused_roots(struct node *n, struct txn *t)
+{
+    const struct span roots[] = { SPAN(SECRET_SEAL "/"), SPAN(SECRET_TRANSIT), SPAN(SECRET_MESH) };
+    for (size_t i = 0; i < sizeof(roots) / sizeof(*roots); i++) {
+        struct span end = kv_prefix_end(roots[i], &n->turn);
+        if (kv_count(n->machine.kv, roots[i], end))
+            return false;
+        txn_if_revision(t, roots[i], 0);
+        t->compares[t->n_compares - 1].range_end = end;
+    }
+    txn_delete(t, SPAN(SECRET_SEAL), SPAN_NONE);
+    return true;
+}
+
+enum err seal_import(struct call *call, struct span text, const char **detail)
+{
+    struct node *n = call->node;
+    struct txn t = { .arena = &n->turn };
+    struct secret_seal config;
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    bool decoded = base64_decode_any(text, &b);
+    if (secret_seal_read(arena_take(&n->turn, &b), &config) != ERR_OK || !decoded) {
+        *detail = "config must be the text that confman seal export prints";
+        return ERR_BAD_REQUEST;
+    }
+    const uint8_t *id = current_seal_id(n);
+    bool same = id && memcmp(id, config.id, CIPHER_ID) == 0;
+    if (!same && (keyring_has_regions(n) || !delete_unused_roots(n, &t))) {
+        *detail = "this cluster has encryption keys under another seal, or is a region already: "
+                  "import the seal into an empty cluster, before confman region add";
+        return ERR_SEAL_THERE;
+    }
+    txn_if_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL));
+    seal_put_config(n, &t, &config);
+    seal_commit_txn(call, &t, true);
+    return ERR_OK;
+}

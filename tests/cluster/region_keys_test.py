@@ -1,0 +1,210 @@
+"""Encryption keys and the seal across regions: two homes that both wrote, and changes of seal."""
+import base64
+import os
+import unittest
+
+import pytest
+
+from lib.regions import Federation, eventually, request
+from lib.seal import make_key
+
+TEXT = base64.b64encode(b"text").decode()
+
+
+def vault(region, path, method="POST", **body):
+    return request(region.vault, method, "/v1/" + path, body or None, {"X-Vault-Token": "any"})
+
+
+def transit(region, path, **body):
+    a = vault(region, "transit/" + path, **body)
+    assert a.status < 300, (region.name, path, a)
+    return a.json["data"] if a.body else None
+
+
+def encrypt(region, key):
+    return key, transit(region, "encrypt/" + key, plaintext=TEXT)["ciphertext"]
+
+
+def decrypts(region, key, ciphertext):
+    a = vault(region, "transit/decrypt/" + key, ciphertext=ciphertext)
+    return a.status == 200 and a.json["data"]["plaintext"] == TEXT
+
+
+def put(region, path):
+    region.do("PUT", "secrets/" + path, dict(data=dict(path=path)))
+    return path
+
+
+def reads(region, path):
+    return region.ask("GET", "secrets/" + path).json.get("data") == dict(path=path)
+
+
+def rotate_all(region):
+    region.cli("secret", "rotate")
+    region.cli("seal", "rotate")
+
+    def done():
+        status = region.get("seal")
+        return status["root_keys"] == 1 and not status["rewrap_waiting"]
+    eventually(done, "the old keys have left their rings")
+
+
+def take_home(region):
+    eventually(lambda: any(a["kind"] == "home_away" for a in region.get("regions")["alarms"]))
+    region.cli("region", "home", "confman/", region.name, "--force")
+
+
+def unseal(region, shares):
+    for share in shares:
+        status = region.do("POST", "seal/unseal", dict(share=share)).json
+    assert not status["sealed"], status
+
+
+def new_shares(region, **more):
+    return region.do("POST", "seal/init", dict(shares=3, threshold=2, **more)).json["keys"][:2]
+
+
+class Readable(unittest.TestCase):
+    def expect_readable(self, regions, secrets, ciphertexts=()):
+        for r in regions:
+            for path in secrets:
+                eventually(lambda: reads(r, path), "%s reads %s" % (r.name, path))
+            for key, text in ciphertexts:
+                eventually(lambda: decrypts(r, key, text), "%s decrypts %s" % (r.name, text))
+
+
+@pytest.mark.check
+class TwoHomes(Readable):
+    def setUp(self):
+        self.all = self.enterContext(Federation(eu=1, us=1))
+        self.eu, self.us = self.all.join()
+
+    def test_all_that_either_home_encrypted_stays_readable(self):
+        eu, us = self.eu, self.us
+        secrets, texts, proofs = [put(eu, "before")], [encrypt(eu, "old")], []
+        transit(eu, "keys/signer", type="ed25519")
+        self.all.settle()
+        with self.all.without(eu):
+            take_home(us)
+            secrets.append(put(us, "under-the-first-key"))
+            for r in eu, us:
+                secrets.append(put(r, r.name + "?namespace=team"))
+                for _ in range(2 if r is eu else 1):
+                    transit(r, "keys/old/rotate")
+                    texts.append(encrypt(r, "old"))
+                transit(r, "keys/new", type="chacha20-poly1305" if r is eu else "aes256-gcm96")
+                texts.append(encrypt(r, "new"))
+                transit(r, "keys/signer/rotate")
+                proofs += [dict(signature=transit(r, "sign/signer", input=TEXT)["signature"]),
+                           dict(hmac=transit(r, "hmac/signer", input=TEXT)["hmac"])]
+                r.cli("mesh", "init")
+            rotate_all(eu)
+            us.cli("seal", "rotate")
+            secrets.append(put(eu, "after-the-rotation"))
+        self.expect_readable((eu, us), secrets, texts)
+        for proof in proofs:
+            self.assertTrue(transit(us, "verify/signer", input=TEXT, **proof)["valid"])
+            self.assertFalse(transit(us, "verify/signer", input="", **proof)["valid"])
+
+        # The other type of "new" is a lost setting, which must not replace the winner's key.
+        self.assertIn("left for review: confman/transit/new",
+                      us.cli("region", "restore-all", "eu", "--force", status=1))
+        us.cli("mesh", "renew")  # needs the root key of the restored CA
+        us.cli("region", "discard-all", "eu")
+        new_shares(us, renew=True)
+        rotate_all(us)
+        self.expect_readable([us], secrets, texts)
+
+        transit(us, "keys/old/config", deletion_allowed=True)
+        self.assertEqual(vault(us, "transit/keys/old", "DELETE").status, 204)
+        for _ in range(3):
+            transit(us, "keys/old/rotate" if vault(us, "transit/keys/old", "GET").status == 200
+                    else "keys/old")
+        self.assertEqual([t for t in texts if t[0] == "old" and decrypts(us, *t)], [])
+
+    def test_an_expelled_home_brings_its_keys_back(self):
+        eu, us = self.eu, self.us
+        secrets, texts = [put(eu, "before")], [encrypt(eu, "old")]
+        self.all.settle()
+        with self.all.without(eu):
+            rotate_all(eu)
+            transit(eu, "keys/old/rotate")
+            texts += [encrypt(eu, "old"), encrypt(eu, "only-eu")]
+            secrets += [put(eu, "late"), put(eu, "late?namespace=only-eu")]
+            take_home(us)
+            us.cli("region", "remove", "eu", "--force")
+            secrets.append(put(us, "since"))
+            shares = new_shares(us, renew=True)
+            self.all.proxy.tell("heal")
+            eventually(lambda: any(a["kind"] == "removed" for a in eu.get("regions")["alarms"]))
+            eu.cli("region", "rejoin")
+        unseal(eu, shares)
+        eu.cli("region", "discard-all", "eu", "confman/seal")
+        self.assertIn("left: 0", eu.cli("region", "restore-all", "eu", "--force"))
+        self.expect_readable((eu, us), secrets, texts)
+
+
+@pytest.mark.check
+class Seal(Readable):
+    def test_regions_follow_shares_and_key_files(self):
+        both = self.enterContext(Federation(sealed=True, eu=1, us=1))
+        eu, us = both.ready()
+        shares = new_shares(eu)
+        secrets = [put(eu, "db")]
+        eu.cli("region", "add", "eu", "--peer", eu.peers[0])
+        add = "region", "add", "us", "--peer", us.peers[0]
+        self.assertIn("confman seal import", eu.cli(*add, status=1))  # no seal
+        new_shares(us)
+        self.assertIn("confman seal import", eu.cli(*add, status=1))  # another seal
+        self.assertEqual(us.ask("POST", "seal/import", dict(config="AAAA")).status, 400)
+        other = us.do("POST", "seal/export").json
+        self.assertEqual(eu.ask("POST", "seal/import", other).status, 409)
+        self.assertTrue(us.do("POST", "seal/import", eu.do("POST", "seal/export").json)
+                        .json["sealed"])
+        unseal(us, shares)
+        both.join()
+        self.expect_readable([us], secrets)
+
+        self.assertIn("against a member of eu", us.cli("seal", "init", "--renew", status=1))
+        shares = new_shares(eu, renew=True)
+        eventually(lambda: us.get("seal")["sealed"])
+        unseal(us, shares)
+        us.cli("seal", "rotate")
+        self.expect_readable([us], secrets)
+
+        first, second = (make_key(both.folder, name) for name in ("first", "second"))
+        self.restart(both, "--seal-key-file", first)
+        unseal(eu, shares)
+        eu.cli("seal", "migrate", "static")
+        self.expect_readable([us], secrets)
+        self.assertEqual(us.get("seal")["type"], "static")
+
+        os.rename(first, first + ".old")
+        os.link(second, first)
+        self.restart(both, "--seal-key-file-previous", first + ".old", only=[eu])
+        secrets.append(put(eu, "before-us-has-the-new-file"))
+        self.expect_readable([us], secrets)
+        self.restart(both, "--seal-key-file-previous", first + ".old", only=[us])
+        us.cli("secret", "rotate")
+        for r in eu, us:
+            del r.door.args[-2:]
+        self.restart(both)
+        self.expect_readable((eu, us), secrets)
+
+    @staticmethod
+    def restart(both, *args, only=None):
+        for r in only or both.regions:
+            r.door.stop()
+            r.door.args += args
+            r.door.start()
+        both.ready()
+        both.settle()
+
+    def test_the_seal_does_not_change_over_a_root_key_that_one_region_lacks(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, _ = both.join()
+        put(eu, "db")
+        with both.without(eu):
+            eu.cli("seal", "rotate")
+            self.assertIn("has not reached all regions",
+                          eu.cli("seal", "init", "--renew", status=1))
