@@ -433,7 +433,7 @@ class Alarms(Regions):
         start(us.door)
         self.assertEqual(shared(us.door), dict(k="a damaged value"))
         self.all.settle()
-        us.cli("region", "repair")
+        eu.cli("region", "repair")
         self.assertIn("1 entries that differed", alarm(us, "repaired"))
         self.assertEqual(self.equal(), dict(k="the right value"))
 
@@ -746,10 +746,10 @@ class Quorum(Regions):
 
 @pytest.mark.check
 class Clocks(Regions):
-    def regions(self, *args, **sizes):
-        """The members of the first region get clocks that set_clock moves."""
+    def regions(self, *args, faked=1, **sizes):
+        """The members of the first `faked` regions get clocks that set_clock moves."""
         library, = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
-        members = self.clusters(*args, **sizes)[0].members
+        members = [m for r in self.clusters(*args, **sizes)[:faked] for m in r.members]
         for m in members:
             m.kill()
             self.set_clock(m, 0)
@@ -786,6 +786,18 @@ class Clocks(Regions):
         us.sees("r/ahead", "v")
         put(us, "ahead", "later")
         self.assertEqual(self.equal(), {"ahead": "later"})
+
+    def test_restamping_is_refused_after_all_clocks_were_ahead(self):
+        eu, us = self.regions(faked=2, eu=1, us=1)
+        for seconds, value in (3600, "ahead"), (0, "back"):
+            self.equal()
+            for r in eu, us:
+                self.set_clock(r.door, seconds)
+            eventually(lambda: eu.ask("PUT", "keys/r/k", value).status < 300)
+        alarm(us, "clock_ahead")
+        self.assertIn("accept-clock", eu.cli("region", "restamp", status=1))
+        us.cli("region", "accept-clock")
+        self.assertEqual(self.equal(), {"k": "back"})
 
     def test_restamping(self):
         eu, us = self.write_ahead(3600)

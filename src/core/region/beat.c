@@ -286,7 +286,7 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
 
 /* ---- the stable vector: records that every region has ---- */
 
-/* True if this member cannot check that the peer's newest record of ours is the one that it wrote. */
+/* True if this member cannot check that the peer's last record of our stream is really ours. */
 static bool own_position_is_unverified(const struct region_sync *y, uint32_t group,
                                        const struct heads *h)
 {

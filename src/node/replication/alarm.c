@@ -226,7 +226,8 @@ void alarms_check(struct region *r)
             check_gossip(r, r->channels.items[i]);
         check_homes(r, region_active_table(r));
         check_proposal(r);
-        check_health(r, region_own_name(r), &r->verdict);
+        if (!standby_is_active(r))
+            check_health(r, region_own_name(r), &r->verdict);
         check_self(r);
         standby_raise_alarms(r);
         receivers_raise_alarms(r);

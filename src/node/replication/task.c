@@ -434,6 +434,10 @@ static void restamp_wait(struct region *r, struct region_task_run *t)
 
 static void restamp_begin(struct region *r, struct region_task_run *t)
 {
+    /* The decision needs to know what the other regions have applied by now. */
+    for (size_t i = 0; i < r->remotes.n; i++)
+        if (remote_is_alive(r, r->remotes.items[i]) && r->remotes.items[i]->heard_ms <= t->step_ms)
+            return;
     t->origin = regions_own_origin(r->n->machine.regions);
     if (clock_skew_blocks_writes(r))
         end_task(t, ERR_REGION_CLOCK_SKEW);
