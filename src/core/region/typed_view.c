@@ -188,15 +188,19 @@ void crdt_recompute_previous_key(struct region_state *s, struct span next)
 
 /* ---- conflicts ---- */
 
-static void write_lost_operation(const struct crdt_part *p, int64_t kept, bool exact,
-                                 struct jsonw *w)
+static void write_lost_operation(const struct crdt_part *p, struct span writer, int64_t kept,
+                                 bool exact, struct jsonw *w)
 {
+    /* After a fork, it is unknown how much of a total the two histories have in common. */
+    int64_t amount = (int64_t)((uint64_t)p->amount - (exact ? (uint64_t)kept : 0));
     jsonw_object(w);
     if (p->tag == TAG_TOTAL) {
-        /* After a fork, it is unknown how much of the counter's total the two histories have in
-         * common. */
-        jsonw_put_number(w, exact ? "add" : "total_of_lost_branch",
-                         (int64_t)((uint64_t)p->amount - (exact ? (uint64_t)kept : 0)));
+        jsonw_put_number(w, exact ? "add" : "total_of_lost_branch", amount);
+    } else if (p->tag == TAG_TRANSFER) {
+        bool gives = span_equal(p->value, writer);
+        const char *verb = gives ? "give" : "reclaim";
+        jsonw_put_number(w, exact ? verb : "total_of_lost_branch", amount);
+        jsonw_put_text(w, gives ? "to" : "from", gives ? p->region : p->value);
     } else if (p->tag == TAG_MEMBER) {
         jsonw_put_array(w, p->gone ? "remove" : "add");
         jsonw_text(w, p->text);
@@ -226,7 +230,7 @@ bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const str
     struct span key;
     struct jsonw w;
     if (!crdt_part_from_entry(won, &key, &kept) || !crdt_part_from_entry(lost, &key, &p) ||
-        p.tag == TAG_TRANSFER || (p.tag == TAG_EXISTS && !p.gone))
+        (p.tag == TAG_TRANSFER && !s->recovery_rules) || (p.tag == TAG_EXISTS && !p.gone))
         return false;
     if (p.gone && (kept.gone || was_replaced(s, key, &p, lost)))
         return false;
@@ -243,7 +247,8 @@ bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const str
     if (type == REGION_TYPE_MAX || type == REGION_TYPE_MIN)
         jsonw_number(&w, p.amount);
     else
-        write_lost_operation(&p, kept.amount, lost->fate != FATE_VALID, &w);
+        write_lost_operation(&p, region_origin_name(state_table(s), p.origin), kept.amount,
+                             lost->fate != FATE_VALID, &w);
     lost->value = arena_copy(&s->out, buf_all(&s->scratch));
     return true;
 }

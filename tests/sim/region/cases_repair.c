@@ -81,6 +81,28 @@ static void removed_with_unstable_writes(void)
     HOLDS(has_conflict(C, late, "expelled") && !has_conflict(C, received, NULL));
 }
 
+static void removed_with_a_transfer(void)
+{
+    struct region_conflict c;
+    struct kv_page page;
+    struct kv *kv = world.sites[C].machine.kv;
+    world.typed = true;
+    federate(3);
+    HOLDS(!typed_put(C, REGION_TYPE_BOUNDED, "{\"add\":9}", 9));
+    HOLDS(!typed_put(C, REGION_TYPE_BOUNDED, "{\"give\":1,\"to\":\"a\"}", 0));
+    settle();
+    isolate(C);
+    HOLDS(!remove_region(A, C, true));
+    HOLDS(!typed_put(C, REGION_TYPE_BOUNDED, "{\"give\":4,\"to\":\"a\"}", 0));
+    settle();
+    HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    settle();
+    HOLDS(!kv_page(kv, SPAN("confman/conflict/"), SPAN("confman/conflict0"), kv_revision(kv), 9,
+                   &world.scratch, &page));
+    HOLDS(page.n == 1 && !region_conflict_decode(kv_value(page.items[0]), &world.scratch, &c));
+    HOLDS(span_is(c.value, "{\"give\":4,\"to\":\"a\"}"));
+}
+
 /* No hash shows the fork, so B takes A's new records for the continuation of those that it has. */
 static void fork_without_hashes(void)
 {
@@ -263,6 +285,7 @@ const struct directed directed_repair[] = {
     CASE(set_back_and_level),
     CASE(set_back_and_ahead),
     CASE(set_back_without_hashes),
+    CASE(removed_with_a_transfer),
     CASE(fork_without_hashes),
     CASE(removed_with_unstable_writes),
     CASE(source_lost_without_history),
