@@ -235,10 +235,10 @@ const review = (c) =>
     ],
     action: "Restore",
     submit: async () => {
-      await call("POST", `/v1/conflicts/${c.id}:restore?force=${c.superseded}`, {});
+      await call("POST", `/v1/conflicts/${c.id}:restore?region=*&force=${c.superseded}`, {});
       note(`${c.key} is restored.`);
     },
-    other: { action: "Discard", submit: () => call("DELETE", `/v1/conflicts/${c.id}`) },
+    other: { action: "Discard", submit: () => call("DELETE", `/v1/conflicts/${c.id}?region=*`) },
   });
 
 /** @type {(c: any) => boolean} */
@@ -251,7 +251,7 @@ async function writesInReview(region) {
   const found = [];
   let page_token = "";
   do {
-    const page = await get(`/v1/conflicts?${queryOf({ page_token })}`);
+    const page = await get(`/v1/conflicts?${queryOf({ region: "*", page_token })}`);
     found.push(
       ...page.items.filter((/** @type {any} */ c) => inReview(c) && c.lost.region === region),
     );
@@ -271,7 +271,7 @@ async function restoreAll(writes) {
     const earlier = restored.get(c.key);
     if (c.kind !== "key" || earlier === false) continue;
     try {
-      await call("POST", `/v1/conflicts/${c.id}:restore?force=${Boolean(earlier)}`, {});
+      await call("POST", `/v1/conflicts/${c.id}:restore?region=*&force=${Boolean(earlier)}`, {});
       restored.set(c.key, true);
       done++;
     } catch (/** @type {any} */ e) {
@@ -296,7 +296,7 @@ const reviewAll = (region) =>
       action: "Discard all",
       submit: async () => {
         const writes = await writesInReview(region);
-        for (const c of writes) await call("DELETE", `/v1/conflicts/${c.id}`);
+        for (const c of writes) await call("DELETE", `/v1/conflicts/${c.id}?region=*`);
         note(`Discarded: ${writes.length}.`);
       },
     },
@@ -409,9 +409,7 @@ const conflictCard = (view, names, page, read) => {
   ]);
   /** @type {Set<string>} */
   const late = new Set(page.items.filter(inReview).map((/** @type {any} */ c) => c.lost.region));
-  return card(
-    "Conflicts",
-    rows.length
+  const list = rows.length
       ? table(
           "Replaced writes",
           ["Key", "Kept", "Replaced", "Time", ...(preview ? ["It would keep"] : []), ">"],
@@ -421,7 +419,11 @@ const conflictCard = (view, names, page, read) => {
           hint(
             "None. When two regions write a key at the same time, the replaced value is kept here.",
           ),
-        ),
+        );
+  const missing = `No answer from ${page.unreachable.join(", ")}: the list may be incomplete.`;
+  return card(
+    "Conflicts",
+    page.unreachable.length ? h("div", {}, padded(banner("warn", missing)), list) : list,
     ...[...late].map((x) => rowButton(`Review all of ${x}`, () => reviewAll(x).then(read))),
     view.get("from") ? rowButton("Oldest", () => view.go({ from: "" })) : null,
     page.next_page_token ? rowButton("Newer", () => view.go({ from: page.next_page_token })) : null,
@@ -507,9 +509,8 @@ export function regions(view) {
           rowButton("Share a prefix", () => sharePrefix(names).then(read)),
         ),
       );
-      const page = await get(
-        `/v1/conflicts?${queryOf({ preview: view.get("preview"), page_token: view.get("from") })}`,
-      );
+      const query = { region: "*", preview: view.get("preview"), page_token: view.get("from") };
+      const page = await get(`/v1/conflicts?${queryOf(query)}`);
       update(conflicts, conflictCard(view, names, page, read));
     } catch (e) {
       update(alarms, card("", failure(e, "the regions")));

@@ -48,7 +48,7 @@ static const struct command commands[] = {
       "status|add NAME|remove NAME|drain NAME|share PREFIX POLICY [REGION...]|home PREFIX REGION|"
       "what-if-lost NAME|conflicts [PREFIX]|restore ID|discard ID|repair [NAME]|withdraw|"
       "accept-clock|restamp|rejoin|explain IP [SERVICE]",
-      "region-peer region-force region-from region-webhook preview limit " COMMON,
+      "region-peer region-force region-from region-webhook region preview limit " COMMON,
       "join clusters as regions that share keys asynchronously; a POLICY is home (written in one "
       "region) or replicated (written in all), or a type that merges: counter, "
       "bounded-counter, set, siblings, first-writer, max, min",

@@ -340,6 +340,8 @@ int run_txn(const struct options *o, struct arena *arena);
 int run_lease(const struct options *o, struct arena *arena);
 int run_member(const struct options *o, struct arena *arena);
 int run_value(const struct options *o, struct arena *arena);
+/* Names the regions that did not answer a request about conflicts. */
+void region_warn_unreachable(const json_t *answer);
 int run_region_review(const struct options *o, bool restore);
 int run_region(const struct options *o, struct arena *arena);
 int run_cluster(const struct options *o, struct arena *arena);

@@ -79,7 +79,7 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
             after = kv_updated_ms(v[k]) < after ? kv_updated_ms(v[k]) : after;
         if (k < n)
             before = kv_updated_ms(v[k]) > before ? kv_updated_ms(v[k]) : before;
-        else if (n && (n == VERSIONS_MAX || kv_version(v[n - 1]) != 1))
+        else if (n && (n == VERSIONS_MAX || !kv_is_creation(v[n - 1])))
             return 0;
     }
     if (before >= after || c->revision > kv_revision(kv))

@@ -172,6 +172,11 @@ static const struct verb {
     { "discard", "DELETE", "/v1/conflicts/", "", 1, 1, { NULL }, print_done },
 };
 
+static bool is_about_conflicts(const struct verb *v)
+{
+    return span_starts(span_text(v->path), SPAN("/v1/conflicts"));
+}
+
 /* Builds the request body. Options that do not apply to the verb are sent too; the server rejects
  * them. */
 static void write_body(const struct options *o, const struct verb *v, struct buf *out)
@@ -192,7 +197,7 @@ static void write_body(const struct options *o, const struct verb *v, struct buf
         cli_words(&w, o->peer);
     }
     jsonw_put_string_if_set(&w, "webhook", o->webhook);
-    jsonw_put_string_if_set(&w, "region", o->region);
+    jsonw_put_string_if_set(&w, "region", is_about_conflicts(v) ? NULL : o->region);
     jsonw_object_end(&w);
     if (span_is(buf_all(out), "{}"))
         buf_reset(out);
@@ -219,6 +224,9 @@ static int send_verb(const struct options *o, const struct verb *v, struct arena
     path_query(&path, "seconds", v->behind && o->n_args > 2 ? o->args[2] : NULL);
     path_query(&path, "force", o->force ? "true" : NULL);
     path_query(&path, "preview", o->preview);
+    const char *scope = strcmp(v->name, "restore") == 0 ? "any" : "*";
+    if (is_about_conflicts(v))
+        path_query(&path, "region", o->region ? o->region : scope);
     path_query(&path, "page_token", *page);
     path_number(&path, "limit", o->limit);
     if (patient.patient)
@@ -230,6 +238,8 @@ static int send_verb(const struct options *o, const struct verb *v, struct arena
     } else if (a) {
         v->print(a);
     }
+    if (is_about_conflicts(v))
+        region_warn_unreachable(a);
     const char *next = json_string_value(json_object_get(a, "next_page_token"));
     *page = next && !o->limit ? arena_text(arena, span_text(next)) : NULL;
     json_decref(a);

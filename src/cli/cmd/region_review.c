@@ -11,6 +11,15 @@ static bool in_review(const json_t *c, const char *region)
             strcmp(jsonr_get_string(c, "why"), "moved") == 0);
 }
 
+void region_warn_unreachable(const json_t *answer)
+{
+    const json_t *names = json_object_get(answer, "unreachable");
+    for (size_t i = 0; i < json_array_size(names); i++)
+        if (json_is_string(json_array_get(names, i)))
+            fprintf(stderr, "warning: no answer from region %s; its conflicts are not included\n",
+                    terminal_escape(json_string_value(json_array_get(names, i))));
+}
+
 /* Appends the named region's writes that await manual review to the array `found`, oldest first and
  * without their values. */
 static int fetch_conflicts(const struct options *o, json_t *found)
@@ -21,11 +30,13 @@ static int fetch_conflicts(const struct options *o, json_t *found)
         struct buf path;
         buf_open(&path, &cli_heap);
         buf_text(&path, "/v1/conflicts");
+        path_query(&path, "region", "*");
         path_query(&path, "prefix", o->n_args > 2 ? o->args[2] : NULL);
         path_query(&path, "page_token", page ? jsonr_get_string(page, "next_page_token") : NULL);
         json_decref(page);
         status = door_read(o, "GET", &path, SPAN_NONE, &page);
         buf_close(&path);
+        region_warn_unreachable(page);
         const json_t *items = json_object_get(page, "items");
         for (size_t i = 0; i < json_array_size(items); i++) {
             json_t *c = json_array_get(items, i);
@@ -47,6 +58,7 @@ static int resolve_conflict(const struct options *o, const json_t *c, bool resto
     buf_text(&path, "/v1/conflicts/");
     path_add(&path, jsonr_get_string(c, "id"), "");
     buf_text(&path, restore ? ":restore" : "");
+    path_query(&path, "region", "*");
     path_query(&path, "force", restore && o->force ? "true" : NULL);
     int status = door_read(o, restore ? "POST" : "DELETE", &path, SPAN_NONE, &answer);
     json_decref(answer);

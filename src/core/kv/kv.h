@@ -328,8 +328,17 @@ struct kv_stamp {
     uint64_t hlc, dot;
 };
 bool kv_stamp_of(const struct kv_version *v, struct kv_stamp *out); /* false: it has none */
-/* Until kv_end, each put asks for the stamp of its key; NULL: it gets none. */
-typedef const struct kv_stamp *kv_stamper(void *context, struct span key);
+/* Until kv_end, each put asks for the stamp of its key; NULL: it gets none. With a stamp, *era may
+ * be set to move the key's versions into the range of that era (core/region/era.h). */
+typedef const struct kv_stamp *kv_stamper(void *context, struct span key, int64_t *era);
+enum { KV_ERA_VERSIONS = 100000000 }; /* the size of each era's range */
+struct kv_counts {
+    int64_t number, version; /* kv_number and kv_version; the version of a deleted key is 0 */
+};
+/* Returns the counts of the put that follows a version with the given ones. */
+struct kv_counts kv_counts_next(struct kv_counts last, int64_t era);
+/* True if the put created its key. Its version is then the first of its era, normally 1. */
+bool kv_is_creation(const struct kv_version *v);
 void kv_stamp_with(struct kv *kv, kv_stamper *stamper, void *context);
 /* A put with the given kv_number, version and stamp. */
 void kv_put_copy(struct kv *kv, const struct kv_put *put, int64_t number, int64_t version,

@@ -128,6 +128,20 @@ void kv_stamp_with(struct kv *kv, kv_stamper *stamper, void *context)
     kv->stamper_context = context;
 }
 
+/* The first version of an era is left to creations, so that every region recognizes them. */
+struct kv_counts kv_counts_next(struct kv_counts last, int64_t era)
+{
+    int64_t least = era * KV_ERA_VERSIONS + (last.version ? 2 : 1);
+    return (struct kv_counts){ last.number < least ? least : last.number + 1,
+                               last.version < least ? least : last.version + 1 };
+}
+
+bool kv_is_creation(const struct kv_version *v)
+{
+    return kv_version(v) == 1 ||
+           (kv_version(v) % KV_ERA_VERSIONS == 1 && kv_create_revision(v) == v->mod_revision);
+}
+
 void kv_put_copy(struct kv *kv, const struct kv_put *put, int64_t number, int64_t version,
                  const struct kv_stamp *stamp)
 {
@@ -153,7 +167,9 @@ void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_resul
     struct span value = put->value;
     if (put->ignore_value)
         value = prev ? kv_value(prev) : SPAN_NONE;
-    const struct kv_stamp *stamp = kv->stamper ? kv->stamper(kv->stamper_context, put->key) : NULL;
+    int64_t era = 0;
+    const struct kv_stamp *stamp =
+        kv->stamper ? kv->stamper(kv->stamper_context, put->key, &era) : NULL;
     struct kv_facts f = {
         .value = value,
         .create_revision = prev ? kv_create_revision(prev) : kv->revision + 1,
@@ -163,6 +179,13 @@ void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_resul
         .stamp = stamp,
         .type = put->ignore_value && prev ? (uint8_t)prev->type : put->type,
     };
+    if (era) {
+        CHECK(stamp);
+        struct kv_counts last = { f.base + f.version - 1, f.version - 1 };
+        struct kv_counts next = kv_counts_next(last, era);
+        f.version = next.version;
+        f.base = next.number - next.version;
+    }
     add_put(kv, key, put->key, &f);
     out->prev = put->prev_kv ? prev : NULL;
 }

@@ -125,10 +125,16 @@ static enum err do_move(struct execution *x)
      * arrived. */
     if (m.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return ERR_REGION_JOINING;
-    struct region_op op = { .kind = home ? REGION_OP_HOME : REGION_OP_HAND,
-                            .body = arena_copy(x->arena, buf_all(&s->scratch)) };
+    struct region_op ops[2] = { { .kind = home ? REGION_OP_HOME : REGION_OP_HAND,
+                                  .body = arena_copy(x->arena, buf_all(&s->scratch)) } };
+    size_t n = 1;
+    if (m.kind == REGION_MOVE_FORCE && regions_upgraded(s->table))
+        ops[n++] = era_mark_forced_move(s->table, m.prefix, x->arena);
     struct region_write_info about = { .time_ms = x->now_ms };
-    receive_apply_home_op(s, &op, write_record(s, group, write_next_timestamp(s), &op, 1, &about));
+    struct region_mark mark = write_record(s, group, write_next_timestamp(s), ops, n, &about);
+    for (size_t i = 0; i < n; i++)
+        receive_apply_home_op(s, &ops[i], mark);
+    revocation_enforce_all(s, NULL);
     return ERR_OK;
 }
 
@@ -180,6 +186,17 @@ static enum err do_reissue(struct execution *x)
     return ERR_OK;
 }
 
+static enum err end_comparison(struct execution *x)
+{
+    struct region_vector before = { 0 };
+    vector_copy(&before, x->s->alloc, &x->s->groups[AUTH_GROUP].applied);
+    enum err err = merge_end_comparison(x->s, x->c, x->arena);
+    if (!err && x->c->group == AUTH_GROUP)
+        revocation_enforce_all(x->s, &before);
+    region_vector_close(&before, x->s->alloc);
+    return err;
+}
+
 static enum err do_merge(struct execution *x)
 {
     switch (x->c->kind) {
@@ -188,7 +205,7 @@ static enum err do_merge(struct execution *x)
     case REGION_DO_ENTRY:
         return merge_entry(x->s, x->c);
     case REGION_DO_JOINED:
-        return merge_end_comparison(x->s, x->c, x->arena);
+        return end_comparison(x);
     default:
         return merge_apply_repair_command(x->s, x->c);
     }

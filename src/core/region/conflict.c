@@ -48,6 +48,19 @@ static bool nothing_lost(const struct entry *lost, const struct entry *won)
            span_equal(lost->value, won->value);
 }
 
+/* True if the lost write has its effect all the same: the winner is equal, or a revocation marker
+ * carries the deletion. Older releases record these conflicts, and members must agree. */
+static bool takes_effect(const struct region_state *s, const struct entry *lost,
+                         const struct entry *won)
+{
+    if (!regions_upgraded(s->table) || lost->space == REGION_PART)
+        return false;
+    if (lost->there != THERE_VALUE)
+        return won->there != THERE_VALUE || entry_is_marker(lost) || revocation_deletes(s, lost);
+    return won->there == THERE_VALUE && lost->type == won->type &&
+           span_equal(lost->value, won->value);
+}
+
 void conflict_add(struct region_state *s, uint32_t group, const struct entry *lost,
                   const struct entry *won, const char *why)
 {
@@ -55,7 +68,7 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
     struct jsonw w;
     struct entry write = *lost;
     uint64_t hash = siphash((struct siphash_key){ lost->space, 0 }, lost->key, SPAN_NONE);
-    if (nothing_lost(lost, won) || keyring_keep_loser(s, lost, won) ||
+    if (nothing_lost(lost, won) || keyring_keep_loser(s, lost, won) || takes_effect(s, lost, won) ||
         (lost->space == REGION_PART && !crdt_part_to_conflict(s, &write, won)))
         return;
     lost = &write;

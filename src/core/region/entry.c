@@ -183,6 +183,9 @@ static void store_part(struct region_state *s, const struct entry *e)
 
 void entry_store(struct region_state *s, uint32_t group, const struct entry *e)
 {
+    /* A revocation outlives its discarded record: revocation_enforce_all replicates it again. */
+    if (!e->there && entry_is_marker(e) && entry_find(s, e->space, e->key).fate == FATE_REVIEW)
+        return;
     if (e->space == REGION_KEY)
         store_key(s, group, e);
     else if (e->space == REGION_PART)

@@ -76,6 +76,29 @@ struct non_kv_item *non_kv_item_find(const struct region_state *s, uint8_t space
     return x ? x : (void *)tree_find(&s->extras, &name);
 }
 
+static void visit_subtree(const struct region_state *s, struct tree_node *node,
+                          const struct extra_name *prefix, non_kv_visit *visit, void *context)
+{
+    if (!node)
+        return;
+    struct non_kv_item *x = (struct non_kv_item *)(void *)node;
+    bool matches =
+        x->space == prefix->space && span_starts(span_of(x->bytes, x->key_len), prefix->key);
+    int order = matches ? 0 : compare(prefix, node);
+    if (order <= 0)
+        visit_subtree(s, node->child[0], prefix, visit, context);
+    if (matches)
+        visit(context, s->alloc, x);
+    if (order >= 0)
+        visit_subtree(s, node->child[1], prefix, visit, context);
+}
+
+void non_kv_items_visit(const struct region_state *s, uint8_t space, struct span prefix,
+                        non_kv_visit *visit, void *context)
+{
+    visit_subtree(s, s->extras.root, &(struct extra_name){ space, prefix }, visit, context);
+}
+
 /* Removes the entry. Its bytes stay valid until the next command. */
 void non_kv_item_remove(struct region_state *s, struct non_kv_item *x)
 {

@@ -162,5 +162,7 @@ enum err receive_record(struct region_state *s, const struct region_command *c, 
     write_advance_stream(s, c->group, c->origin, &r, c->bytes);
     for (size_t i = 0; i < r.n_ops; i++)
         receive_op(s, c, &r, &r.ops[i]);
+    if (c->group == AUTH_GROUP)
+        revocation_on_record(s, c->origin, &r);
     return ERR_OK;
 }

@@ -287,7 +287,7 @@ struct region_conflict {
     struct span key;
     uint8_t space; /* enum region_space; users and roles have no value */
     uint32_t group;
-    struct span why; /* "concurrent", "moved", "expelled", "repair" */
+    struct span why; /* "concurrent", "moved", "expelled", "repair", "revoked" */
     struct region_writer lost, won;
     uint8_t type;      /* enum kv_type */
     struct span value; /* the losing value */
@@ -295,6 +295,14 @@ struct region_conflict {
 /* Decodes the value of a conflict key. Spans point into it or the arena. May return ERR_CORRUPT. */
 enum err region_conflict_decode(struct span bytes, struct arena *arena,
                                 struct region_conflict *out) MUST_CHECK;
+
+/* Returns the value to write when a conflict is restored over the key's current value. It is the
+ * lost value, except that the versions of a secret which were destroyed since stay destroyed. */
+struct span region_restorable_value(struct span key, struct span lost, struct span current,
+                                    struct arena *arena);
+
+/* True for the key of a tombstone that only replicates a revocation, and is no write of a user. */
+bool region_is_revocation_marker(struct span key);
 
 /* ---- where a request may write: machine_region_verdict ---- */
 

@@ -4,6 +4,7 @@
 #include "base/map.h"
 #include "base/tree.h"
 #include "core/keys/keys.h"
+#include "core/region/era.h"
 #include "core/region/state.h"
 #include "core/region/table_int.h"
 
@@ -113,7 +114,8 @@ struct region_state {
     struct buf scratch;
     VEC(struct region_written) written;
     VEC(struct span) logged_out;
-    uint32_t writing; /* the group being written to */
+    VEC(struct span) markers; /* the revocation markers for the next record */
+    uint32_t writing;         /* the group being written to */
     struct kv_stamp stamp;
     struct crdt *plans;
     struct span stale; /* a CRDT key whose stored value must be recomputed from its parts */
@@ -181,6 +183,11 @@ static inline bool entry_is_user_or_role(const struct entry *e)
     return e->space == REGION_USER || e->space == REGION_ROLE;
 }
 
+static inline bool entry_is_marker(const struct entry *e)
+{
+    return e->space == REGION_KEY && region_is_revocation_marker(e->key);
+}
+
 /* True if e is a replicated value or tombstone whose record has not been discarded. */
 static inline bool entry_is_valid(const struct entry *e)
 {
@@ -206,6 +213,10 @@ void entry_store(struct region_state *s, uint32_t group, const struct entry *e);
 void non_kv_items_open(struct region_state *s);
 void non_kv_items_close(struct region_state *s);
 struct non_kv_item *non_kv_item_find(const struct region_state *s, uint8_t space, struct span key);
+/* Visits, in order, the tombstones, users or roles whose key starts with the prefix. */
+typedef void non_kv_visit(void *context, struct alloc *alloc, struct non_kv_item *x);
+void non_kv_items_visit(const struct region_state *s, uint8_t space, struct span prefix,
+                        non_kv_visit *visit, void *context);
 void non_kv_item_add(struct region_state *s, uint32_t group, const struct entry *e,
                      struct kv_stamp stamp);
 /*
@@ -278,6 +289,9 @@ bool keyring_keep_loser(struct region_state *s, const struct entry *lost, const 
 /* ---- write.c ---- */
 
 uint64_t write_next_timestamp(const struct region_state *s);
+/* Gives e the stamp of this region's next record. */
+void write_stamp_next(const struct region_state *s, uint32_t group, uint64_t hlc, struct entry *e);
+struct region_op write_op_of(const struct entry *e);
 struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t hlc,
                                 const struct region_op *ops, size_t n,
                                 const struct region_write_info *info);
@@ -290,6 +304,29 @@ void write_advance_stream(struct region_state *s, uint32_t group, uint64_t origi
 /* Replicates a key, user or role in a new record, if it was written before its prefix was shared or
  * its record was discarded after a fork. */
 void write_reissued_entry(struct region_state *s, uint8_t space, struct span key, int64_t now_ms);
+
+/* ---- era.c ---- */
+
+/* Returns the operation that records a forced move of the prefix to this region. */
+struct region_op era_mark_forced_move(const struct regions *r, struct span prefix,
+                                      struct arena *arena);
+
+/* ---- revocation.c ---- */
+
+/* Prepares markers for the grants that a write of this region has revoked. */
+void revocation_note_change(struct region_state *s, const struct entry *before,
+                            const struct entry *after);
+/* Like write_record for AUTH_GROUP, but adds the prepared markers. */
+void revocation_write_record(struct region_state *s, uint64_t hlc, const struct region_op *ops,
+                             size_t n, const struct region_write_info *about);
+/* True if the deletion e came with a marker, so that it takes effect even if it loses. */
+bool revocation_deletes(const struct region_state *s, const struct entry *e);
+/* Call after applying another region's record. In the home region, removes revoked grants from the
+ * entries that it concerns. */
+void revocation_on_record(struct region_state *s, uint64_t origin, const struct region_record *r);
+/* Does the same for all entries. `before` is the version vector from before the anti-entropy
+ * comparison that has just ended, or NULL. */
+void revocation_enforce_all(struct region_state *s, const struct region_vector *before);
 
 /* ---- receive.c: applying the records of other regions ---- */
 

@@ -7,7 +7,7 @@ uint64_t write_next_timestamp(const struct region_state *s)
     return clock > s->last_hlc ? clock : s->last_hlc + 1;
 }
 
-static void stamp_next(const struct region_state *s, uint32_t group, uint64_t hlc, struct entry *e)
+void write_stamp_next(const struct region_state *s, uint32_t group, uint64_t hlc, struct entry *e)
 {
     e->hlc = hlc;
     e->origin = s->table->origin;
@@ -51,7 +51,7 @@ struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t
                                 const struct region_write_info *about)
 {
     struct entry dot;
-    stamp_next(s, group, hlc, &dot);
+    write_stamp_next(s, group, hlc, &dot);
     struct region_record r = { .number = dot.number,
                                .epoch = state_table(s)->epoch,
                                .hlc = hlc,
@@ -71,7 +71,7 @@ struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t
     return (struct region_mark){ hlc, dot.origin, dot.number };
 }
 
-static struct region_op op_of(const struct entry *e)
+struct region_op write_op_of(const struct entry *e)
 {
     if (e->space == REGION_PART)
         return (struct region_op){ .kind = REGION_OP_PART, .auth = { e->key, e->value } };
@@ -85,16 +85,19 @@ static struct region_op op_of(const struct entry *e)
 
 /* ---- transactions ---- */
 
-static const struct kv_stamp *stamp_key(void *context, struct span key)
+static const struct kv_stamp *stamp_key(void *context, struct span key, int64_t *era)
 {
     const struct region_state *s = context;
-    return table_key_group_id(s->table, key) ? &s->stamp : NULL;
+    if (!table_key_group_id(s->table, key))
+        return NULL;
+    *era = regions_version_era(s->table, key);
+    return &s->stamp;
 }
 
 void region_write_begin(struct region_state *s, uint32_t group)
 {
     struct entry dot;
-    stamp_next(s, group, write_next_timestamp(s), &dot);
+    write_stamp_next(s, group, write_next_timestamp(s), &dot);
     s->writing = group;
     s->stamp = entry_make_stamp(s, group, &dot);
     kv_stamp_with(s->kv, stamp_key, s);
@@ -116,7 +119,7 @@ static void store_changed_parts(struct region_state *s, const struct crdt *t,
         if (!non_kv_item_update(s, t->parts[i].stored, &e, s->stamp))
             non_kv_item_add(s, s->writing, &e, s->stamp);
         e = entry_from_non_kv_item(s, s->groups[s->writing].last);
-        VEC_PUSH(&ops->list, s->alloc, op_of(&e));
+        VEC_PUSH(&ops->list, s->alloc, write_op_of(&e));
     }
 }
 
@@ -132,34 +135,65 @@ void region_write_end(struct region_state *s, const struct kv_change *changes, s
         if (!last || !table_key_group_id(s->table, kv_key(v)))
             continue;
         struct entry e = entry_from_version(s, v);
-        VEC_PUSH(&ops.list, s->alloc, op_of(&e));
+        VEC_PUSH(&ops.list, s->alloc, write_op_of(&e));
+        if (s->writing == AUTH_GROUP) {
+            struct entry before =
+                changes[i].prev ? entry_from_version(s, changes[i].prev) : (struct entry){ 0 };
+            revocation_note_change(s, &before, &e);
+        }
         if (v->tombstone)
             non_kv_item_add(s, s->writing, &e, s->stamp);
         else if (!changes[i].prev)
             non_kv_item_remove(s, non_kv_item_find(s, REGION_KEY, e.key));
     }
-    if (ops.list.n)
+    if (s->markers.n)
+        revocation_write_record(s, s->stamp.hlc, ops.list.items, ops.list.n, about);
+    else if (ops.list.n)
         write_record(s, s->writing, s->stamp.hlc, ops.list.items, ops.list.n, about);
     VEC_CLOSE(&ops.list, s->alloc);
 }
 
-void region_replicate_auth_change(struct region_state *s, enum region_space space, struct span name,
-                                  const struct region_write_info *about)
+static void replicate_auth(struct region_state *s, enum region_space space, struct span name,
+                           const struct region_write_info *about)
 {
-    struct entry e = entry_find(s, (uint8_t)space, name);
+    struct entry e = entry_find(s, (uint8_t)space, name), before = e;
     struct buf all;
     buf_open(&all, s->alloc);
     (space == REGION_USER ? auth_user_export : auth_role_export)(s->auth, name, &all);
     if (!span_equal(buf_all(&all), e.value)) {
         e.value = buf_all(&all);
+        e.there = e.value.len ? THERE_VALUE : THERE_DELETED;
         e.time_ms = about->time_ms;
         e.author = about->author;
-        stamp_next(s, AUTH_GROUP, write_next_timestamp(s), &e);
-        struct region_op op = op_of(&e);
+        write_stamp_next(s, AUTH_GROUP, write_next_timestamp(s), &e);
+        struct region_op op = write_op_of(&e);
         non_kv_item_add(s, AUTH_GROUP, &e, entry_make_stamp(s, AUTH_GROUP, &e));
-        write_record(s, AUTH_GROUP, e.hlc, &op, 1, about);
+        revocation_note_change(s, &before, &e);
+        revocation_write_record(s, e.hlc, &op, 1, about);
     }
     buf_close(&all);
+}
+
+/* A new role has no members. But after a forced move a replicated user may still name a deleted
+ * role of that name, which other regions would grant when the new one arrives. */
+static void drop_former_members(struct region_state *s, struct span role,
+                                const struct region_write_info *about)
+{
+    for (const struct non_kv_item *x = s->groups[AUTH_LIST].first; x; x = x->next) {
+        struct entry user = entry_from_non_kv_item(s, x);
+        if (!x->until && x->space == REGION_USER &&
+            memmem(user.value.data, user.value.len, role.data, role.len))
+            replicate_auth(s, REGION_USER, user.key, about);
+    }
+}
+
+void region_replicate_auth_change(struct region_state *s, enum region_space space, struct span name,
+                                  const struct region_write_info *about)
+{
+    if (space == REGION_ROLE && regions_upgraded(s->table) &&
+        entry_find(s, REGION_ROLE, name).there != THERE_VALUE)
+        drop_former_members(s, name, about);
+    replicate_auth(s, space, name, about);
 }
 
 /* ---- replicating keys written before their prefix was shared, or discarded after a fork ---- */
@@ -185,8 +219,8 @@ void write_reissued_entry(struct region_state *s, uint8_t space, struct span key
         return;
     else if (r->renewing == REGION_END_RESTAMPED)
         e.hlc = write_next_timestamp(s);
-    stamp_next(s, group, e.hlc, &e);
-    struct region_op op = op_of(&e);
+    write_stamp_next(s, group, e.hlc, &e);
+    struct region_op op = write_op_of(&e);
     entry_store(s, group, &e);
     write_record(s, group, e.hlc, &op, 1,
                  &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });

@@ -286,13 +286,21 @@ static size_t sealed_bytes(const struct secret *s)
     return bytes;
 }
 
+/* A restored conflict sets `current` back to an earlier era. Skipping one number for each write
+ * then avoids those that this era has used. */
+int64_t secret_next_number(const struct secret *s, int64_t era, int64_t writes)
+{
+    int64_t first = era * SECRET_ERA_VERSIONS + 1;
+    return era && s->current < first ? first + writes : s->current + 1;
+}
+
 enum err secret_add(struct secret *s, const struct secret_settings *all,
                     const struct secret_version *v)
 {
     int64_t own = s->versions_max ? s->versions_max : all->versions_max;
     size_t keep = (size_t)(own ? own : SECRET_VERSIONS_DEFAULT);
     bool more = s->vault_retention && (size_t)all->versions_max > keep;
-    CHECK(v->number == s->current + 1);
+    CHECK(v->number > s->current);
     drop_oldest(s, (more ? (size_t)all->versions_max : keep) - 1);
     /* Versions beyond the secret's own maximum give way, rather than make the write fail. */
     while (s->n >= keep && sealed_bytes(s) + v->sealed.len > SECRET_RECORD_MAX)

@@ -39,6 +39,7 @@ enum {
     SECRET_DATA_MAX = 65536,      /* bytes of one version's data */
     SECRET_VERSIONS_MAX = 100,    /* kept of one secret */
     SECRET_VERSIONS_DEFAULT = 10, /* kept when nothing is said; as Vault's KV version 2 */
+    SECRET_ERA_VERSIONS = 100000, /* the size of each era's range of version numbers */
     SECRET_RECORD_MAX = 1 << 20,  /* all kept versions of a secret together */
     SECRET_LIST_MAX = 10000,      /* keys that one list looks at */
     SECRET_KEYS_MAX = 1000,       /* of one namespace: it may be rotated so often */
@@ -243,6 +244,9 @@ bool secret_shares_good(const struct secret_ask *a);
 /* Whether a put may be done now. ERR_SECRET_VERSION. */
 enum err secret_check(const struct secret *s, const struct secret_settings *all,
                       const struct secret_ask *a) MUST_CHECK;
+/* Returns the number of the next version. `era` is that of the secret's home (core/region/era.h),
+ * and `writes` how often its record was written in that era. */
+int64_t secret_next_number(const struct secret *s, int64_t era, int64_t writes);
 /* Puts a new version at the end; what is too old goes. ERR_SECRET_FULL: all of it would be larger
  * than SECRET_RECORD_MAX. */
 enum err secret_add(struct secret *s, const struct secret_settings *all,

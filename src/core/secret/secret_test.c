@@ -182,3 +182,14 @@ TEST(secret_settings_of_a_namespace_hold_where_the_secret_says_nothing)
     buf_close(&b);
     EXPECT(heap.used == 0);
 }
+
+TEST(secret_numbers_of_an_era)
+{
+    const int64_t first = 3 * SECRET_ERA_VERSIONS + 1;
+    struct secret s = { .current = 7 };
+    EXPECT(secret_next_number(&s, 0, 9) == 8);
+    EXPECT(secret_next_number(&s, 3, 0) == first);
+    EXPECT(secret_next_number(&s, 3, 2) == first + 2); /* after a conflict was restored */
+    s.current = first;
+    EXPECT(secret_next_number(&s, 3, 5) == first + 1);
+}

@@ -175,9 +175,9 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
     c.sub = kv_sub_revision(v);
     c.newest = w->newest;
     c.by = kv_author(kv, v);
-    c.action = v->tombstone         ? TIMELINE_DELETED
-               : kv_version(v) == 1 ? TIMELINE_CREATED
-                                    : TIMELINE_CHANGED;
+    c.action = v->tombstone        ? TIMELINE_DELETED
+               : kv_is_creation(v) ? TIMELINE_CREATED
+                                   : TIMELINE_CHANGED;
     if (!c.version && !v->tombstone)
         c.version = kv_number(v);
     if (!in_time_range(t->ask, c.place) || (t->ask->has_by && !span_equal(c.by, t->ask->by)) ||

@@ -788,7 +788,7 @@ enum err login_recheck_credential(struct call *call)
 static bool may_revoke(const struct node *n, const struct kv_version *v)
 {
     struct span key = kv_key(v);
-    bool fresh = !v->tombstone && kv_version(v) == 1;
+    bool fresh = !v->tombstone && kv_is_creation(v);
     return (!fresh && span_starts(key, SPAN(ACCOUNT_ROOT))) ||
            (v->tombstone && span_starts(key, SPAN(BEARER_TOKENS))) || revocation_is_in_effect(n, v);
 }

@@ -112,7 +112,8 @@ static bool list_record(struct region *r, struct region_inquiry *q, const struct
     for (size_t i = 0; i < rec->n_ops; i++) {
         const struct region_op *op = &rec->ops[i];
         struct span key = key_of(op);
-        if (!key.len || (i && op->kind == REGION_OP_PART && span_equal(key, key_of(op - 1))))
+        if (!key.len || region_is_revocation_marker(key) ||
+            (i && op->kind == REGION_OP_PART && span_equal(key, key_of(op - 1))))
             continue;
         if (q->writes.n == q->writes_max)
             return false;

@@ -5,10 +5,7 @@
 #include "core/txn/txn.h"
 #include "node/routing/routing_int.h"
 
-enum {
-    SCAN_MAX = 2000,          /* conflicts examined for one page */
-    PAGE_BYTES_MAX = 4 << 20, /* a page ends with the conflict that reaches this size */
-};
+enum { SCAN_MAX = 2000 }; /* conflicts examined for one page */
 
 struct conflict {
     struct work work;
@@ -32,14 +29,30 @@ static enum err authorize(struct call *call, const struct region_conflict *c, bo
     return call_authorize(call, call_key(c->space == REGION_KEY ? verb : CALL_ADMIN, c->key));
 }
 
-/* True if the key still holds the winning write. A winning tombstone may have been dropped
- * since. */
+/* Sends this region's response, or combines it with those of the others. */
+static void respond(struct call *call, struct json_answer *a)
+{
+    if (call->rest->regions->scope == CONFLICTS_HERE) {
+        json_response_send(call, a);
+        return;
+    }
+    jsonw_object_end(&a->w);
+    conflicts_ask_other_regions(call, arena_take(&call->arena, &a->body));
+}
+
+/* True if the key still holds the winning write. A winning tombstone may have been dropped since. A
+ * region whose disk was set back replicates its writes again, under new numbers but with the same
+ * timestamps. */
 static bool winner_is_current(const struct machine *m, const struct region_conflict *c)
 {
     struct region_entry now = region_entry(m->region, c->key);
     if (!now.version)
         return c->won.deleted || !c->won.number;
-    return now.origin == c->won.origin && now.number == c->won.number;
+    if (now.origin == c->won.origin)
+        return now.number == c->won.number;
+    const struct region_table *t = regions_current_table(m->regions);
+    return t && now.hlc == c->won.hlc &&
+           span_equal(region_origin_name(t, now.origin), c->won.region);
 }
 
 /* ---- reading ---- */
@@ -109,7 +122,8 @@ static void list(struct call *call)
     struct jsonw *w = json_response_begin(call, &a);
     jsonw_name(w, "items");
     jsonw_array(w);
-    for (int64_t told = 0; i < page.n && told < ask->limit && a.body.len < PAGE_BYTES_MAX; i++) {
+    for (int64_t told = 0; i < page.n && told < ask->limit && a.body.len < CONFLICTS_PAGE_BYTES_MAX;
+         i++) {
         struct conflict c = { .name = kv_key(page.items[i]) };
         if (region_conflict_decode(kv_value(page.items[i]), &call->arena, &c.of) != ERR_OK ||
             !span_starts(c.of.key, ask->prefix) || authorize(call, &c.of, false) != ERR_OK)
@@ -123,7 +137,7 @@ static void list(struct call *call)
     struct span next = i < page.n ? kv_key(page.items[i]) : page.over ? SPAN_NONE : page.next;
     if (span_starts(next, prefix))
         json_add_text(w, "next_page_token", span_from(next, prefix.len));
-    json_response_send(call, &a);
+    respond(call, &a);
 }
 
 /* ---- restoring and discarding ---- */
@@ -138,7 +152,7 @@ static void on_discarded(struct call *call, const struct reply *reply)
     struct jsonw *w = json_response_begin(call, &a);
     json_add_text(w, "key", ((struct conflict *)call->work)->of.key);
     json_add_number(w, "revision", reply->revision);
-    json_response_send(call, &a);
+    respond(call, &a);
 }
 
 static const struct work_ops discarding = { .replied = on_discarded };
@@ -197,6 +211,9 @@ static void restore(struct call *call, const struct region_conflict *c)
     } else if (!call->rest->regions->force && !winner_is_current(m, c)) {
         refuse_superseded(call);
     } else {
+        const struct kv_version *now = kv_get(m->kv, c->key, 0);
+        struct span value =
+            now ? region_restorable_value(c->key, c->value, kv_value(now), &call->arena) : c->value;
         t->arena = &call->arena;
         txn_if_unchanged(t, m->kv, c->key);
         if (c->lost.deleted)
@@ -204,7 +221,7 @@ static void restore(struct call *call, const struct region_conflict *c)
         else
             t->ops[t->n_ops++] =
                 (struct kv_op){ .type = KV_OP_PUT,
-                                .put = { .key = c->key, .value = c->value, .type = c->type } };
+                                .put = { .key = c->key, .value = value, .type = c->type } };
         call->rest->request =
             txn_to_request(t, false); /* schemas and guards apply as for any write */
         call_dispatch(call, &call->rest->request, SPAN_NONE);
@@ -224,6 +241,10 @@ void conflicts_handle_request(struct call *call)
     const struct kv_version *v = kv_get(call->node->machine.kv, c->name, 0);
     struct span sent = call->regional ? call->regional->conflict : SPAN_NONE;
     struct span bytes = v ? arena_copy(&call->arena, kv_value(v)) : sent;
+    if (!bytes.len && ask->scope != CONFLICTS_HERE) {
+        conflicts_ask_other_regions(call, SPAN_NONE);
+        return;
+    }
     if (!bytes.len || region_conflict_decode(bytes, &call->arena, &c->of) != ERR_OK) {
         call_refuse_http(call, ERR_NOT_FOUND, "this region has no conflict with that id");
         return;
@@ -233,12 +254,15 @@ void conflicts_handle_request(struct call *call)
     if (e != ERR_OK) {
         call_end(call, e);
     } else if (ask->verb == REGIONS_RESTORE) {
+        struct span unused; /* The home only writes the value, and may be an older release. */
+        while (query_remove_param(&call->http.query, "region", &call->arena, &unused))
+            continue;
         routing_get_call_state(call)->conflict = bytes;
         restore(call, &c->of);
     } else if (ask->verb == REGIONS_DISCARD) {
         discard(call, c);
     } else {
         write_conflict(call, json_response_begin(call, &a), c);
-        json_response_send(call, &a);
+        respond(call, &a);
     }
 }

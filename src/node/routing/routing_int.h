@@ -205,3 +205,10 @@ bool conflict_ring_can_merge(struct call *call, const struct region_conflict *c)
 /* Adds to t a write that keeps the encryption keys of a conflict, if it has any. Returns false if
  * it has refused the call. */
 bool conflict_keep_keys(struct call *call, const struct region_conflict *c, struct txn *t);
+
+/* ---- conflicts_all.c ---- */
+
+enum { CONFLICTS_PAGE_BYTES_MAX = 4 << 20 }; /* a page ends with the conflict that reaches this */
+/* Continues a request in the other regions, and responds. `body` is this region's response, or
+ * empty if it does not have the conflict. */
+void conflicts_ask_other_regions(struct call *call, struct span body);

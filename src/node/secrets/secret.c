@@ -2,6 +2,7 @@
  * Vault API. */
 #include "node/secrets/secret_int.h"
 #include "api/rest/secret/secret.h"
+#include "core/region/era.h"
 #include "wire/json/json.h"
 
 /* What the write under way stores: a missing key, or the change that was requested. */
@@ -190,13 +191,22 @@ enum err secrets_encrypt_version(struct node *n, const struct secret_ask *a, str
     return ERR_OK;
 }
 
+static int64_t next_number(struct node *n, const struct secret_ask *a, const struct secret *s)
+{
+    struct span key = secret_store_key(a->name_space, a->path, &n->turn);
+    const struct kv_version *record = kv_get(n->machine.kv, key, 0);
+    int64_t era = regions_version_era(n->machine.regions, key);
+    int64_t writes = record ? kv_version(record) - era * KV_ERA_VERSIONS : 0;
+    return secret_next_number(s, era, writes > 0 ? writes : 0);
+}
+
 static enum err add_version(struct node *n, const struct secret_ask *a, struct span data,
                             struct secret_work *w)
 {
     int64_t now_ms = loop_wall_ms(n->loop);
     if (a->unversioned)
         w->secret.n = 0;
-    struct secret_version v = { .number = w->secret.current + 1,
+    struct secret_version v = { .number = next_number(n, a, &w->secret),
                                 .created_ms = now_ms,
                                 .deleted_ms =
                                     secret_deleted_then(&w->secret, &w->settings, now_ms) };

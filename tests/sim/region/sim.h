@@ -251,4 +251,5 @@ struct directed {
     }
 extern const struct directed directed[], directed_quorum[]; /* each ends with a NULL name */
 extern const struct directed directed_repair[];
+extern const struct directed directed_homes[];
 bool random_run(uint64_t seed); /* true: it took a repair to end equal */

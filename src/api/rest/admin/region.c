@@ -89,7 +89,7 @@ static enum err parse_conflicts_param(const struct request_parser *r, struct spa
     *r->detail = "preview must be first-writer, siblings or home:REGION";
     if (span_is(name, "preview"))
         return read_policy(value, a) ? ERR_OK : ERR_BAD_REQUEST;
-    *r->detail = "unknown query parameter; known are: prefix limit page_token preview";
+    *r->detail = "unknown query parameter; known are: prefix limit page_token preview region";
     if (span_is(name, "prefix"))
         a->prefix = value;
     else if (span_is(name, "page_token"))
@@ -99,12 +99,24 @@ static enum err parse_conflicts_param(const struct request_parser *r, struct spa
     return ERR_OK;
 }
 
+static enum err parse_scope(const struct request_parser *r, struct span value)
+{
+    bool any = span_is(value, "any") && r->ask->verb != REGIONS_CONFLICTS;
+    if (!any && !span_is(value, "*"))
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "region must be * for all regions, or any for a single conflict");
+    r->ask->scope = any ? CONFLICTS_ANY : CONFLICTS_ALL;
+    return ERR_OK;
+}
+
 static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     const struct request_parser *r = context;
     struct region_rest_request *a = r->ask;
     bool forces = a->verb == REGIONS_REMOVE || a->verb == REGIONS_RESTORE ||
                   a->verb == REGIONS_HOME || a->verb == REGIONS_REJOIN;
+    if (span_is(name, "region") && a->verb >= REGIONS_CONFLICTS && a->verb <= REGIONS_DISCARD)
+        return parse_scope(r, value);
     if (a->verb == REGIONS_CONFLICTS)
         return parse_conflicts_param(r, name, value);
     if (a->verb == REGIONS_EXPLAIN && (span_is(name, "address") || span_is(name, "service"))) {

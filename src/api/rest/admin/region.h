@@ -41,6 +41,10 @@ enum {
 
 enum conflict_policy { POLICY_NONE, POLICY_FIRST_WRITER, POLICY_HOME, POLICY_SIBLINGS };
 
+/* Whose lists of conflicts a request concerns: this region's, that of the first region which has
+ * the conflict (?region=any), or all (?region=*). */
+enum conflict_scope { CONFLICTS_HERE, CONFLICTS_ANY, CONFLICTS_ALL };
+
 struct region_rest_request {
     enum region_verb verb;
     struct span name; /* a region name or a conflict id */
@@ -58,6 +62,7 @@ struct region_rest_request {
     /* When listing conflicts, the resolution policy to preview. For POLICY_HOME, the `name` field
      * is the home region. */
     enum conflict_policy preview;
+    enum conflict_scope scope;
 };
 
 /* ---- consistency ---- */

@@ -205,7 +205,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
         CHECK(t->n_ops >= 2 && t->ops[1].range.n == 1);
         const struct kv_version *v = t->ops[1].range.items[0];
         item_answer(call, kv, NULL, v, SPAN_NONE, version_tag(kv_number(v), SPAN_NONE, arena),
-                    kv_version(v) == 1 ? 201 : 200, arena, out);
+                    kv_is_creation(v) ? 201 : 200, arena, out);
         return;
     }
     deletion_answer(call->key, reply->revision, arena, out);

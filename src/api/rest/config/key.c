@@ -161,7 +161,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     if (v->type != KV_BYTES) /* the body was an operation on a typed key; return its result */
         config_write_value_and_type(w, kv_value(v), v->type);
     write_metadata(w, kv, v);
-    http_json_end(w, kv_version(v) == 1 ? 201 : 200, arena, out);
+    http_json_end(w, kv_is_creation(v) ? 201 : 200, arena, out);
     http_answer_add_header(out, "etag", version_tag(kv_version(v), SPAN_NONE, arena));
 }
 

@@ -162,7 +162,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     } else {
         CHECK(t->n_ops == 2 && t->ops[1].range.n == 1);
         const struct kv_version *v = t->ops[1].range.items[0];
-        one_answer(call, kv, v, kv_version(v) == 1 ? 201 : 200, arena, out);
+        one_answer(call, kv, v, kv_is_creation(v) ? 201 : 200, arena, out);
     }
 }
 

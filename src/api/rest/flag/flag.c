@@ -709,7 +709,7 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
     if (a->flag->ask == FLAG_PUT) {
         CHECK(t->n_ops >= 2 && t->ops[1].range.n == 1);
         const struct kv_version *v = t->ops[1].range.items[0];
-        item(a, v, kv_version(v) == 1 ? 201 : 200, out);
+        item(a, v, kv_is_creation(v) ? 201 : 200, out);
         return;
     }
     struct jsonw *w = open_body(a->arena);

@@ -1,0 +1,79 @@
+/* Records forced moves, and computes the era of a prefix (era.h).
+ *
+ * A forced move is recorded as the takeover of a second name, the prefix followed by a NUL byte.
+ * So it is stored, replicated and rewound like any other change of a home. */
+#include "core/region/era.h"
+#include "core/region/state_int.h"
+
+enum {
+    ERA_RANKS = REGIONS_MAX,
+    ERA_MAX = 90000000, /* keeps versions below 2^53, so that they are exact in JavaScript */
+};
+
+/* A prefix of the maximum length is its own marker, so each of its moves counts as forced. */
+static struct span marker_name(struct span prefix, uint8_t bytes[REGION_PREFIX_MAX])
+{
+    if (prefix.len >= REGION_PREFIX_MAX)
+        return prefix;
+    memcpy(bytes, prefix.data, prefix.len);
+    bytes[prefix.len] = 0;
+    return span_of(bytes, prefix.len + 1);
+}
+
+struct region_op era_mark_forced_move(const struct regions *r, struct span prefix,
+                                      struct arena *arena)
+{
+    uint8_t bytes[REGION_PREFIX_MAX];
+    struct buf body;
+    CHECK(regions_upgraded(r));
+    buf_open(&body, arena->alloc);
+    buf_sized(&body, marker_name(prefix, bytes));
+    buf_sized(&body, regions_own_name(r));
+    buf_varint(&body, 1);
+    return (struct region_op){ .kind = REGION_OP_HOME, .body = arena_take(arena, &body) };
+}
+
+static uint64_t count_takeovers(const struct regions *r, struct span name)
+{
+    const struct home *h = table_find_home(r, name);
+    uint64_t n = 0;
+    for (size_t i = 0; h && i < r->turns.n; i++)
+        n += &r->homes.items[r->turns.items[i].home] == h && r->turns.items[i].turn;
+    return n;
+}
+
+/* Returns the position of a name among those of all present and former regions. Unlike a place in
+ * the table, it is the same in two parts of a federation that have removed each other. */
+static uint64_t rank_of(const struct region_table *t, struct span name)
+{
+    uint64_t rank = 0;
+    for (size_t i = 0; i < t->n_regions; i++)
+        rank += span_compare(t->regions[i].name, name) < 0;
+    for (size_t i = 0; i < t->n_ended; i++) {
+        struct span former = t->ended[i].name;
+        bool counts = span_compare(former, name) < 0 && region_find(t, former) < 0;
+        for (size_t j = 0; counts && j < i; j++)
+            counts = !span_equal(t->ended[j].name, former);
+        rank += counts;
+    }
+    return rank % ERA_RANKS;
+}
+
+/* A write arrives after the takeovers and the table that its writer knew. So a home's era is above
+ * that of every other home whose writes it has, and the rank separates homes that do not know of
+ * each other. The epoch keeps the era rising when an expelled region's takeovers are discarded. */
+int64_t regions_version_era(const struct regions *r, struct span key)
+{
+    uint8_t bytes[REGION_PREFIX_MAX];
+    const struct region_rule *rule = table_find_rule(r, key);
+    if (!rule || rule->kind != REGION_HOME || !regions_upgraded(r) ||
+        !count_takeovers(r, marker_name(rule->prefix, bytes)))
+        return 0;
+    int row = keys_find_reserved_prefix(key);
+    if (row >= 0 && keys_rows[row].region != KEYS_REGION_HOME)
+        return 0;
+    const struct region_table *t = &r->now.table;
+    uint64_t era = (t->epoch + count_takeovers(r, rule->prefix)) * ERA_RANKS +
+                   rank_of(t, regions_get_home(r, rule).region);
+    return era < ERA_MAX ? (int64_t)era : ERA_MAX;
+}

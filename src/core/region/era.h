@@ -1,0 +1,14 @@
+/* era: keeps version numbers unique after a forced move, when two homes may write at once.
+ *
+ * Once a prefix has been moved by force, its home takes versions from a range that no other home
+ * uses. The number of that range is the era. A key's first write in an era jumps into the range,
+ * and later writes count on from there. Without a forced move the era is 0, and nothing jumps. */
+#pragma once
+#include <stdint.h>
+#include "base/span.h"
+
+struct regions;
+
+/* Returns the era in which the home of the key writes, as far as this region knows. r may be
+ * NULL. */
+int64_t regions_version_era(const struct regions *r, struct span key);

@@ -1,0 +1,319 @@
+/* Finds and removes the grants in an entry's value (grant.h). One function for each kind of value
+ * does both: it passes every grant to keeps(), and encodes the value without those refused. */
+#include "core/region/grant.h"
+#include "base/siphash.h"
+#include "core/account/account.h"
+#include "core/secret/secret.h"
+#include "wire/json/json.h"
+
+/* Part of the grants' ids: append, never renumber. */
+enum grant_kind { PASSWORD = 1, ROLE, READ, WRITE, ENABLED, ACCOUNT_KEY, POLICY, SECRET_VERSION };
+
+struct grants {
+    VEC(uint64_t) ids;
+    VEC(uint64_t) destroyed; /* the ids that a secret's destroyed versions had */
+    uint64_t password_id;    /* 0 if the entry has no password */
+    struct span password;    /* its hash */
+};
+
+struct walk {
+    struct arena *arena;
+    const struct map *revoked; /* NULL while listing */
+    struct grants *found;      /* NULL while removing */
+    struct buf out;
+    bool changed;
+};
+
+static uint64_t grant_id(enum grant_kind kind, struct span a, struct span b)
+{
+    return siphash((struct siphash_key){ kind, a.len }, a, b);
+}
+
+uint64_t grant_of_role(struct span role)
+{
+    return grant_id(ROLE, role, SPAN_NONE);
+}
+
+static bool keeps(struct walk *w, uint64_t id)
+{
+    if (w->found)
+        VEC_PUSH(&w->found->ids, w->arena->alloc, id);
+    bool revoked = w->revoked && map_get(w->revoked, id);
+    w->changed = w->changed || revoked;
+    return !revoked;
+}
+
+/* Returns the password hash that remains after all changes that replaced this one. */
+static struct span walk_password(struct walk *w, struct span hash)
+{
+    uint64_t id = grant_id(PASSWORD, hash, SPAN_NONE);
+    if (w->found) {
+        w->found->password_id = id;
+        w->found->password = arena_copy(w->arena, hash);
+    }
+    for (size_t changes = 0; !keeps(w, id) && changes < w->revoked->n; changes++) {
+        hash = *(const struct span *)map_get(w->revoked, id);
+        id = grant_id(PASSWORD, hash, SPAN_NONE);
+    }
+    return hash;
+}
+
+/* ---- users and roles, as core/auth exports them ---- */
+
+static void append_list(struct walk *w, size_t n, struct buf *items)
+{
+    buf_varint(&w->out, n);
+    buf_span(&w->out, buf_all(items));
+    buf_close(items);
+}
+
+static void walk_user(struct walk *w, struct span value)
+{
+    struct take in = { .rest = value };
+    struct span name = take_bytes(&in, AUTH_NAME_MAX);
+    struct buf roles;
+    size_t kept = 0;
+    buf_open(&roles, w->arena->alloc);
+    buf_sized(&w->out, name);
+    struct span hash = take_bytes(&in, AUTH_HASH_MAX);
+    bool no_password = take_byte(&in, 1);
+    buf_sized(&w->out, no_password ? hash : walk_password(w, hash));
+    buf_u8(&w->out, no_password);
+    for (size_t n = take_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
+        struct span role = take_bytes(&in, AUTH_NAME_MAX);
+        bool permanent = span_equal(name, AUTH_ROOT) && span_equal(role, AUTH_ROOT);
+        if (permanent || keeps(w, grant_of_role(role))) {
+            buf_sized(&roles, role);
+            kept++;
+        }
+    }
+    append_list(w, kept, &roles);
+}
+
+static void walk_role(struct walk *w, struct span value)
+{
+    struct take in = { .rest = value };
+    struct buf permissions;
+    size_t kept = 0;
+    buf_open(&permissions, w->arena->alloc);
+    buf_sized(&w->out, take_bytes(&in, AUTH_NAME_MAX));
+    for (size_t n = take_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
+        uint8_t right = take_byte(&in, AUTH_READ_WRITE);
+        struct span key = take_bytes(&in, AUTH_KEY_MAX), end = take_bytes(&in, AUTH_KEY_MAX);
+        bool reads = right != AUTH_WRITE && keeps(w, grant_id(READ, key, end));
+        bool writes = right != AUTH_READ && keeps(w, grant_id(WRITE, key, end));
+        if (!reads && !writes)
+            continue;
+        buf_u8(&permissions, !writes ? AUTH_READ : reads ? AUTH_READ_WRITE : AUTH_WRITE);
+        buf_sized(&permissions, key);
+        buf_sized(&permissions, end);
+        kept++;
+    }
+    append_list(w, kept, &permissions);
+}
+
+/* ---- keys; a value that cannot be read has no grants ---- */
+
+static void walk_account(struct walk *w, struct span value)
+{
+    struct account a;
+    size_t kept = 0;
+    if (account_read(value, w->arena, &a) != ERR_OK)
+        return;
+    a.disabled = a.disabled || !keeps(w, grant_id(ENABLED, SPAN_NONE, SPAN_NONE));
+    for (size_t i = 0; i < a.n; i++) {
+        /* The expiry is part of the id, because a rotation revokes a key by shortening it. */
+        const struct account_key *k = &a.keys[i];
+        struct siphash_key kind = { ACCOUNT_KEY, (uint64_t)k->expires_ms };
+        if (keeps(w, siphash(kind, span_of(k->hash, ACCOUNT_HASH), SPAN_NONE)))
+            a.keys[kept++] = *k;
+    }
+    a.n = kept;
+    account_write(&a, &w->out);
+}
+
+/* An AppRole, a secret ID, or a role or user of another Vault auth method. */
+static void walk_vault_record(struct walk *w, struct span value)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *record;
+    if (!span_starts(value, SPAN("{")) || jsonr_read(value, &record, why) != ERR_OK)
+        return;
+    json_t *policies = json_object_get(record, "token_policies");
+    for (size_t i = json_array_size(policies); i-- > 0;) {
+        const json_t *name = json_array_get(policies, i);
+        struct span text = span_of(json_string_value(name), json_string_length(name));
+        if (!keeps(w, grant_id(POLICY, text, SPAN_NONE)))
+            json_array_remove(policies, i);
+    }
+    struct span hash = jsonr_get_text(record, "hash");
+    if (hash.len) {
+        hash = walk_password(w, hash);
+        json_object_set_new(record, "hash", json_stringn((const char *)hash.data, hash.len));
+    }
+    jsonr_write(record, &w->out);
+    json_decref(record);
+}
+
+/* The time tells a version from one with the same number in a secret that was created again. */
+static uint64_t version_id(const struct secret_version *v)
+{
+    uint8_t time[8];
+    for (size_t i = 0; i < sizeof(time); i++)
+        time[i] = (uint8_t)((uint64_t)v->created_ms >> 8 * i);
+    return siphash((struct siphash_key){ SECRET_VERSION, (uint64_t)v->number },
+                   span_of(time, sizeof(time)), SPAN_NONE);
+}
+
+static void walk_secret(struct walk *w, struct span value)
+{
+    struct secret s;
+    if (secret_read(value, &s) != ERR_OK)
+        return;
+    for (struct secret_version *v = s.versions; v < s.versions + s.n; v++) {
+        if (v->destroyed && w->found)
+            VEC_PUSH(&w->found->destroyed, w->arena->alloc, version_id(v));
+        if (!v->destroyed && !keeps(w, version_id(v))) {
+            v->destroyed = true;
+            v->wrapped = v->sealed = SPAN_NONE;
+        }
+    }
+    if (w->changed)
+        secret_write(&s, &w->out);
+}
+
+/* ---- any entry ---- */
+
+static int row_of(uint8_t space, struct span key)
+{
+    return space == REGION_KEY ? keys_find_reserved_prefix(key) : -1;
+}
+
+bool grants_are_tracked(uint8_t space, struct span key)
+{
+    int row = row_of(space, key);
+    return space == REGION_USER || space == REGION_ROLE || row == KEYS_ACCOUNT ||
+           row == KEYS_APPROLE || row == KEYS_POLICY || row == KEYS_VAULT || row == KEYS_SECRET;
+}
+
+/* Returns false if the entry's existence is revoked. That of root never is, as nobody could repair
+ * the damage. Nor is a secret's, whose removal must spare the versions that another home added. */
+static bool walk_entry(struct walk *w, const struct entry *e)
+{
+    int row = row_of(e->space, e->key);
+    bool root = entry_is_user_or_role(e) && span_equal(e->key, AUTH_ROOT);
+    if (e->there != THERE_VALUE || !grants_are_tracked(e->space, e->key))
+        return true;
+    if (!root && row != KEYS_SECRET && !keeps(w, GRANT_EXISTS))
+        return false;
+    if (e->space == REGION_USER)
+        walk_user(w, e->value);
+    else if (e->space == REGION_ROLE)
+        walk_role(w, e->value);
+    else if (row == KEYS_ACCOUNT)
+        walk_account(w, e->value);
+    else if (row == KEYS_SECRET)
+        walk_secret(w, e->value);
+    else if (row != KEYS_POLICY)
+        walk_vault_record(w, e->value);
+    return true;
+}
+
+static void list(const struct entry *e, struct arena *arena, struct grants *out)
+{
+    struct walk w = { .arena = arena, .found = out };
+    *out = (struct grants){ 0 };
+    buf_open(&w.out, arena->alloc);
+    walk_entry(&w, e);
+    buf_close(&w.out);
+}
+
+bool grants_remove(struct entry *e, const struct map *revoked, struct arena *arena)
+{
+    struct walk w = { .arena = arena, .revoked = revoked };
+    buf_open(&w.out, arena->alloc);
+    bool exists = walk_entry(&w, e);
+    if (w.changed) {
+        e->there = exists ? THERE_VALUE : THERE_DELETED;
+        e->value = arena_copy(arena, buf_all(&w.out));
+    }
+    buf_close(&w.out);
+    return w.changed;
+}
+
+/* ---- comparing two values of an entry ---- */
+
+static void grants_close(struct grants *g, struct arena *arena)
+{
+    VEC_CLOSE(&g->ids, arena->alloc);
+    VEC_CLOSE(&g->destroyed, arena->alloc);
+}
+
+static void index_ids(struct map *out, const uint64_t *ids, size_t n, struct arena *arena)
+{
+    struct span *no_replacement = ARENA_NEW(arena, struct span);
+    map_open(out, arena->alloc);
+    for (size_t i = 0; i < n; i++)
+        map_set(out, ids[i], no_replacement);
+}
+
+bool grants_include(const struct entry *e, uint64_t id, struct alloc *alloc)
+{
+    struct arena arena;
+    struct grants all;
+    bool found = false;
+    arena_open_small(&arena, alloc);
+    list(e, &arena, &all);
+    for (size_t i = 0; i < all.ids.n; i++)
+        found = found || all.ids.items[i] == id;
+    grants_close(&all, &arena);
+    arena_close(&arena);
+    return found;
+}
+
+void grants_compare(const struct entry *before, const struct entry *after, struct arena *arena,
+                    grant_change *changed, void *context)
+{
+    struct grants was, is;
+    struct map old, kept, destroyed;
+    list(before, arena, &was);
+    list(after, arena, &is);
+    index_ids(&old, was.ids.items, was.ids.n, arena);
+    index_ids(&kept, is.ids.items, is.ids.n, arena);
+    index_ids(&destroyed, is.destroyed.items, is.destroyed.n, arena);
+    bool exists = after->there == THERE_VALUE;
+    /* A secret's oldest versions also go to make room for new ones, which revokes nothing. */
+    bool trims = exists && row_of(after->space, after->key) == KEYS_SECRET;
+    for (size_t i = 0; i < was.ids.n; i++) {
+        uint64_t id = was.ids.items[i];
+        bool replaced = id == was.password_id;
+        if (!map_get(&kept, id) && (!trims || map_get(&destroyed, id)) &&
+            (!replaced || is.password_id))
+            changed(context, id, true, replaced ? is.password : SPAN_NONE);
+        if (id == GRANT_EXISTS && !exists)
+            break; /* this implies all the rest */
+    }
+    for (size_t i = 0; i < is.ids.n; i++)
+        if (!map_get(&old, is.ids.items[i]))
+            changed(context, is.ids.items[i], false, SPAN_NONE);
+    map_close(&old);
+    map_close(&kept);
+    map_close(&destroyed);
+    grants_close(&was, arena);
+    grants_close(&is, arena);
+}
+
+struct span region_restorable_value(struct span key, struct span lost, struct span current,
+                                    struct arena *arena)
+{
+    struct entry e = { .key = key, .there = THERE_VALUE, .value = current };
+    struct grants now;
+    struct map destroyed;
+    list(&e, arena, &now);
+    index_ids(&destroyed, now.destroyed.items, now.destroyed.n, arena);
+    e.value = lost;
+    grants_remove(&e, &destroyed, arena);
+    map_close(&destroyed);
+    grants_close(&now, arena);
+    return e.value;
+}

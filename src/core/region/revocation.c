@@ -1,0 +1,368 @@
+/* Makes a revocation win against a concurrent write of another home.
+ *
+ * Entries are merged whole, so a write that loses would take its revocations with it. Therefore
+ * each revoked grant (grant.h) is also replicated as a marker: the tombstone of a key that never
+ * exists. Markers travel in records and by anti-entropy, and are dropped like other tombstones,
+ * when no concurrent write can arrive any more.
+ *
+ * If an entry has a grant whose marker its writer had not seen, the home writes the entry again
+ * without the grant. That is an ordinary write, so regions converge whatever the order of
+ * arrival. */
+#include "core/region/grant.h"
+
+enum { MARKER_BYTES_MAX = 256 << 10 }; /* of the markers in one record, beyond the first */
+
+/* Added to the space of a marker that says the opposite: its grant was deliberately given again. */
+enum { REGRANTED = 0x80 };
+
+/* A marker's key is the prefix, the entry's space and sized key, the grant's id, the revoking
+ * region's origin, and the new password hash, if any. */
+struct marker {
+    uint8_t space;
+    struct span key; /* empty for the deletion of a role, which applies to all users */
+    uint64_t grant;
+    struct span replacement;
+};
+
+struct items {
+    VEC(struct non_kv_item *) list;
+};
+
+bool region_is_revocation_marker(struct span key)
+{
+    return span_starts(key, keys_prefix(KEYS_REVOCATION));
+}
+
+static bool marker_read(const struct non_kv_item *x, struct marker *out)
+{
+    struct take in = { .rest = span_from(span_of(x->bytes, x->key_len),
+                                         keys_prefix(KEYS_REVOCATION).len) };
+    out->space = take_byte(&in, REGION_ROLE);
+    out->key = take_bytes(&in, INT32_MAX);
+    out->grant = take_id(&in);
+    take_id(&in);
+    out->replacement = in.rest;
+    return !in.bad;
+}
+
+static void write_marker_prefix(uint8_t space, struct span key, struct buf *out)
+{
+    buf_span(out, keys_prefix(KEYS_REVOCATION));
+    buf_u8(out, space);
+    buf_sized(out, key);
+}
+
+static void collect_item(void *context, struct alloc *alloc, struct non_kv_item *x)
+{
+    struct items *items = context;
+    VEC_PUSH(&items->list, alloc, x);
+}
+
+/* Appends the markers of one entry; with `grant`, only those of that grant. */
+static void find_markers(const struct region_state *s, uint8_t space, struct span key,
+                         const uint64_t *grant, struct items *out)
+{
+    struct buf prefix;
+    buf_open(&prefix, s->alloc);
+    write_marker_prefix(space, key, &prefix);
+    if (grant)
+        buf_u64(&prefix, *grant);
+    non_kv_items_visit(s, REGION_KEY, buf_all(&prefix), collect_item, out);
+    buf_close(&prefix);
+}
+
+bool revocation_deletes(const struct region_state *s, const struct entry *e)
+{
+    struct items found = { 0 };
+    if (grants_are_tracked(e->space, e->key))
+        find_markers(s, e->space, e->key, &(uint64_t){ GRANT_EXISTS }, &found);
+    bool deletes = false;
+    for (size_t i = 0; i < found.list.n; i++)
+        deletes = deletes || entry_from_non_kv_item(s, found.list.items[i]).origin == e->origin;
+    VEC_CLOSE(&found.list, s->alloc);
+    return deletes;
+}
+
+/* ---- writing markers ---- */
+
+static struct span marker_name(struct region_state *s, const struct marker *m, uint64_t origin)
+{
+    struct buf name;
+    buf_open(&name, s->alloc);
+    write_marker_prefix(m->space, m->key, &name);
+    buf_u64(&name, m->grant);
+    buf_u64(&name, origin);
+    buf_span(&name, m->replacement);
+    return arena_take(&s->out, &name);
+}
+
+static void add_marker(struct region_state *s, const struct marker *m)
+{
+    struct span name = marker_name(s, m, s->table->origin);
+    VEC_PUSH(&s->markers, s->alloc, name);
+}
+
+struct change {
+    struct region_state *state;
+    const struct entry *entry;
+};
+
+/* A grant that is given again needs its markers no more, and they must not be replicated anew if
+ * this region is expelled. Those of a deleted role stay for the other users. */
+static void note_grant(struct region_state *s, const struct entry *e, uint64_t id)
+{
+    struct items found = { 0 };
+    find_markers(s, e->space, e->key, &id, &found);
+    for (size_t i = 0; i < found.list.n; i++)
+        non_kv_item_remove(s, found.list.items[i]);
+    if (e->space == REGION_USER)
+        find_markers(s, REGION_USER, SPAN_NONE, &id, &found);
+    if (found.list.n)
+        add_marker(s, &(struct marker){ e->space | REGRANTED, e->key, id, SPAN_NONE });
+    VEC_CLOSE(&found.list, s->alloc);
+}
+
+static void on_grant_changed(void *context, uint64_t id, bool revoked, struct span replacement)
+{
+    const struct change *c = context;
+    if (!revoked) {
+        note_grant(c->state, c->entry, id);
+        return;
+    }
+    add_marker(c->state, &(struct marker){ c->entry->space, c->entry->key, id, replacement });
+    if (id == GRANT_EXISTS && c->entry->space == REGION_ROLE)
+        add_marker(c->state,
+                   &(struct marker){ .space = REGION_USER, .grant = grant_of_role(c->entry->key) });
+}
+
+void revocation_note_change(struct region_state *s, const struct entry *before,
+                            const struct entry *after)
+{
+    struct arena arena;
+    if (!regions_upgraded(s->table) || !grants_are_tracked(after->space, after->key))
+        return;
+    arena_open_small(&arena, s->alloc);
+    grants_compare(before, after, &arena, on_grant_changed, &(struct change){ s, after });
+    arena_close(&arena);
+}
+
+/* The markers come first, so that a receiver has them when it compares the entries. Those that do
+ * not fit follow in further records. */
+void revocation_write_record(struct region_state *s, uint64_t hlc, const struct region_op *ops,
+                             size_t n, const struct region_write_info *about)
+{
+    struct region_write_info info = *about;
+    VEC(struct region_op) all = { 0 };
+    size_t next = 0;
+    do {
+        struct entry e = { .there = THERE_DELETED, .time_ms = info.time_ms, .author = info.author };
+        write_stamp_next(s, AUTH_GROUP, hlc, &e);
+        for (size_t bytes = 0; next < s->markers.n && all.n + n < REGION_OPS_MAX; next++) {
+            e.key = s->markers.items[next];
+            bytes += e.key.len;
+            if (bytes > MARKER_BYTES_MAX && all.n + n > 0)
+                break;
+            non_kv_item_add(s, AUTH_GROUP, &e, entry_make_stamp(s, AUTH_GROUP, &e));
+            VEC_PUSH(&all, s->alloc, write_op_of(&e));
+        }
+        for (; n > 0; n--)
+            VEC_PUSH(&all, s->alloc, *ops++);
+        write_record(s, AUTH_GROUP, hlc, all.items, all.n, &info);
+        all.n = 0;
+        info.request = SPAN_NONE;
+        hlc = write_next_timestamp(s);
+    } while (next < s->markers.n);
+    VEC_CLOSE(&all, s->alloc);
+    VEC_CLOSE(&s->markers, s->alloc);
+}
+
+/* ---- enforcing markers ---- */
+
+static void find_markers_for(const struct region_state *s, const struct entry *e, struct items *out)
+{
+    find_markers(s, e->space, e->key, NULL, out);
+    if (e->space == REGION_USER)
+        find_markers(s, REGION_USER, SPAN_NONE, NULL, out);
+}
+
+static bool was_regranted(const struct region_state *s, const struct entry *e, uint64_t grant,
+                          uint64_t after_hlc)
+{
+    struct items found = { 0 };
+    bool regranted = false;
+    find_markers(s, e->space | REGRANTED, e->key, &grant, &found);
+    for (size_t i = 0; i < found.list.n; i++)
+        regranted = regranted || found.list.items[i]->stamp.hlc > after_hlc;
+    VEC_CLOSE(&found.list, s->alloc);
+    return regranted;
+}
+
+/* True if the marker applies to e, because e's writer had not seen it. `before` is the version
+ * vector from before the anti-entropy comparison that has just ended, or NULL.
+ *
+ * A writer's vector can overstate what it had seen: it may be that of a later record, or include
+ * records that were still being copied. So it counts only for a marker that is stable, which the
+ * writer may have dropped. A writer that still had the marker has left one of its own. */
+static bool applies(const struct region_state *s, const struct entry *e, const struct entry *marker,
+                    uint64_t grant, const struct region_vector *before)
+{
+    if (e->hlc < marker->hlc)
+        return true;
+    if (e->origin == marker->origin)
+        return false;
+    if (before && entry_is_in_vector(e, before) && !entry_is_in_vector(marker, before))
+        return true;
+    if (entry_home_generation(s, e) < entry_home_generation(s, marker) ||
+        !entry_is_in_vector(marker, region_vector_seen_by(s, AUTH_GROUP, e->origin)))
+        return true;
+    return !entry_is_in_vector(marker, &s->groups[AUTH_GROUP].stable) &&
+           !was_regranted(s, e, grant, marker->hlc);
+}
+
+/* Writes `next` over `lost` as a write of this region. */
+static void overwrite(struct region_state *s, const struct entry *lost, struct entry *next,
+                      const struct entry *cause)
+{
+    struct region_write_info about = { cause->time_ms, cause->author, SPAN_NONE };
+    struct kv_counts counts = { lost->count, lost->version };
+    if (lost->space == REGION_KEY)
+        counts = kv_counts_next(counts, regions_version_era(s->table, lost->key));
+    next->count = counts.number;
+    next->version = counts.version;
+    next->time_ms = cause->time_ms;
+    next->author = cause->author;
+    write_stamp_next(s, AUTH_GROUP, write_next_timestamp(s), next);
+    revocation_note_change(s, lost, next);
+    entry_store(s, AUTH_GROUP, next);
+    struct region_op op = write_op_of(next);
+    revocation_write_record(s, next->hlc, &op, 1, &about);
+    /* A conflict would keep the very versions of a secret that were destroyed. */
+    if (lost->space != REGION_KEY || keys_find_reserved_prefix(lost->key) != KEYS_SECRET)
+        conflict_add(s, AUTH_GROUP, lost, next, "revoked");
+}
+
+static void enforce_on_entry(struct region_state *s, uint8_t space, struct span key,
+                             const struct region_vector *before)
+{
+    struct entry e = entry_find(s, space, key), next = e, cause = { 0 };
+    struct items markers = { 0 };
+    struct map revoked;
+    struct marker m;
+    if (e.there != THERE_VALUE || e.fate || !grants_are_tracked(space, key))
+        return;
+    find_markers_for(s, &e, &markers);
+    if (!markers.list.n)
+        return;
+    struct arena arena;
+    arena_open_small(&arena, s->alloc);
+    map_open(&revoked, s->alloc);
+    struct span *replacements = ARENA_ARRAY(&arena, struct span, markers.list.n);
+    for (size_t i = 0; i < markers.list.n; i++) {
+        struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
+        if (marker.fate || !marker_read(markers.list.items[i], &m) ||
+            !applies(s, &e, &marker, m.grant, before))
+            continue;
+        replacements[i] = m.replacement;
+        map_set(&revoked, m.grant, &replacements[i]);
+        cause = marker.hlc > cause.hlc ? marker : cause;
+    }
+    if (revoked.n && grants_remove(&next, &revoked, &arena))
+        overwrite(s, &e, &next, &cause);
+    map_close(&revoked);
+    arena_close(&arena);
+    VEC_CLOSE(&markers.list, s->alloc);
+}
+
+/* Removed items stay readable until the next command, so the lists remain valid. */
+static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
+                           const struct region_vector *before)
+{
+    struct items users = { 0 };
+    struct marker m;
+    if (!x || !marker_read(x, &m))
+        return;
+    if (m.key.len)
+        enforce_on_entry(s, m.space, m.key, before);
+    else
+        non_kv_items_visit(s, REGION_USER, SPAN_NONE, collect_item, &users);
+    for (size_t i = 0; i < users.list.n; i++) {
+        const struct non_kv_item *user = users.list.items[i];
+        enforce_on_entry(s, REGION_USER, span_of(user->bytes, user->key_len), before);
+    }
+    VEC_CLOSE(&users.list, s->alloc);
+}
+
+/* A drained home enforces revocations too, since nobody else can. */
+static bool is_home(const struct region_state *s)
+{
+    uint8_t may = region_place(s->table, REGION_OWN_RULE).may;
+    return regions_upgraded(s->table) && (may == REGION_WRITABLE || may == REGION_DRAINED);
+}
+
+/* The writer of e may have dropped a marker that is not stable here yet, and then granted again
+ * without leaving one of its own. Adds that marker, while the writer's vector is that of e. */
+static void note_received_grants(struct region_state *s, const struct entry *e)
+{
+    const struct region_vector *seen = region_vector_seen_by(s, AUTH_GROUP, e->origin);
+    struct items markers = { 0 };
+    struct marker m;
+    find_markers_for(s, e, &markers);
+    for (size_t i = 0; i < markers.list.n; i++) {
+        struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
+        if ((marker.origin != e->origin && !entry_is_in_vector(&marker, seen)) ||
+            !marker_read(markers.list.items[i], &m) || !grants_include(e, m.grant, s->alloc))
+            continue;
+        struct marker again = { e->space | REGRANTED, e->key, m.grant, SPAN_NONE };
+        marker = (struct entry){ .key = marker_name(s, &again, e->origin), .time_ms = e->time_ms };
+        non_kv_item_add(s, AUTH_GROUP, &marker, entry_make_stamp(s, AUTH_GROUP, e));
+    }
+    VEC_CLOSE(&markers.list, s->alloc);
+}
+
+void revocation_on_record(struct region_state *s, uint64_t origin, const struct region_record *r)
+{
+    bool home = is_home(s);
+    for (const struct region_op *op = r->ops; op < r->ops + r->n_ops; op++) {
+        bool is_auth = op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE;
+        if (!is_auth && op->kind != REGION_OP_PUT)
+            continue;
+        uint8_t space = op->kind == REGION_OP_USER ? REGION_USER : REGION_ROLE;
+        space = is_auth ? space : REGION_KEY;
+        struct span key = is_auth ? op->auth.name : op->put.key;
+        if (!grants_are_tracked(space, key))
+            continue;
+        struct entry e = entry_find(s, space, key);
+        if (!r->ahead && e.origin == origin && e.number == r->number)
+            note_received_grants(s, &e);
+        if (home)
+            enforce_on_entry(s, space, key, NULL);
+    }
+    for (const struct region_op *op = r->ops; home && op < r->ops + r->n_ops; op++)
+        if (op->kind == REGION_OP_DELETE && region_is_revocation_marker(op->put.key))
+            enforce_marker(s, non_kv_item_find(s, REGION_KEY, op->put.key), NULL);
+}
+
+/* Replicates again the markers whose records were discarded, as after an expulsion. */
+static void reissue_markers(struct region_state *s, const struct items *markers)
+{
+    for (size_t i = 0; i < markers->list.n; i++) {
+        struct entry e = entry_from_non_kv_item(s, markers->list.items[i]);
+        if (e.fate != FATE_REVIEW)
+            continue;
+        VEC_PUSH(&s->markers, s->alloc, e.key);
+        revocation_write_record(s, write_next_timestamp(s), NULL, 0,
+                                &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
+    }
+}
+
+void revocation_enforce_all(struct region_state *s, const struct region_vector *before)
+{
+    struct items markers = { 0 };
+    if (!state_in_group(s, AUTH_GROUP) || state_pauses_streams(s, AUTH_GROUP))
+        return;
+    non_kv_items_visit(s, REGION_KEY, keys_prefix(KEYS_REVOCATION), collect_item, &markers);
+    reissue_markers(s, &markers);
+    for (size_t i = 0; is_home(s) && i < markers.list.n; i++)
+        enforce_marker(s, markers.list.items[i], before);
+    VEC_CLOSE(&markers.list, s->alloc);
+}

@@ -1,0 +1,241 @@
+/* /v1/conflicts?region=*: lists, restores and discards the conflicts of all regions.
+ *
+ * Each region keeps its own list. The request runs here first (conflicts.c), and is then forwarded
+ * without that parameter to the other regions, one after the other. Each of them authorizes the
+ * caller itself. */
+#include "base/format.h"
+#include "node/routing/routing_int.h"
+
+enum { ASK_MS = 2000 }; /* how long a region may take to list or discard */
+
+struct survey {
+    struct work work;
+    struct span method; /* of the client's request */
+    /* The first region is this one. A body is empty unless that region answered with 200. */
+    struct span names[REGIONS_MAX + 1], bodies[REGIONS_MAX + 1];
+    bool silent[REGIONS_MAX + 1];
+    bool timed_out; /* some region may yet execute the request */
+    size_t n, asked;
+    struct span result, answerer; /* the first response about a single conflict, and its region */
+};
+
+static void write_regions(struct jsonw *w, const char *name, const struct survey *s,
+                          const bool *chosen)
+{
+    jsonw_put_array(w, name);
+    for (size_t i = 0; i < s->n; i++)
+        if (chosen[i])
+            jsonw_text(w, s->names[i]);
+    jsonw_array_end(w);
+}
+
+/* Writes the fields of a parsed object into the open object. */
+static void copy_fields(struct call *call, struct jsonw *w, json_t *object)
+{
+    const char *name;
+    json_t *value;
+    struct buf text;
+    buf_open(&text, &call->node->alloc);
+    json_object_foreach(object, name, value)
+    {
+        buf_reset(&text);
+        jsonr_write_exact(value, &text);
+        jsonw_name(w, name);
+        jsonw_raw(w, buf_all(&text));
+    }
+    buf_close(&text);
+}
+
+static json_t *parse(struct span body)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *out;
+    return body.len && jsonr_read_file(body, true, &out, why) == ERR_OK ? out : NULL;
+}
+
+/* ---- merging the regions' pages ---- */
+
+struct cursor {
+    json_t *page;
+    size_t at;
+    struct span id; /* of the item at `at`, or else the page's token; empty at the list's end */
+};
+
+static json_t *cursor_item(const struct cursor *c)
+{
+    return json_array_get(json_object_get(c->page, "items"), c->at);
+}
+
+static void cursor_seek(struct cursor *c, size_t at, struct arena *arena)
+{
+    struct buf text;
+    c->at = at;
+    json_t *id = cursor_item(c) ? json_object_get(cursor_item(c), "id")
+                                : json_object_get(c->page, "next_page_token");
+    buf_open(&text, arena->alloc);
+    if (json_is_string(id))
+        jsonr_plain(id, &text);
+    c->id = arena_take(arena, &text);
+}
+
+/* Returns the cursor with the lowest id, or NULL. Among equals, one at the end of its page comes
+ * first: the merged page must end there, as that region may have more. */
+static const struct cursor *lowest(const struct cursor *cursors, size_t n)
+{
+    const struct cursor *best = NULL;
+    for (const struct cursor *c = cursors; c < cursors + n; c++) {
+        int order = best ? span_compare(c->id, best->id) : -1;
+        if (c->id.len && (order < 0 || (order == 0 && !cursor_item(c))))
+            best = c;
+    }
+    return best;
+}
+
+/* True if the key holds the lost value by now, as after a restore in another region. */
+static bool is_restored(const json_t *item)
+{
+    const json_t *now = json_object_get(item, "current");
+    if (jsonr_get_bool(item, "deleted"))
+        return !now && span_is(jsonr_get_text(item, "kind"), "key");
+    return now && json_equal(json_object_get(now, "value"), json_object_get(item, "value")) &&
+           json_equal(json_object_get(now, "type"), json_object_get(item, "type"));
+}
+
+static void respond_with_list(struct call *call, struct survey *s)
+{
+    struct cursor cursors[REGIONS_MAX + 1];
+    const struct cursor *next;
+    struct json_answer a;
+    int64_t room = call->rest->regions->limit;
+    for (size_t i = 0; i < s->n; i++) {
+        cursors[i].page = parse(s->bodies[i]);
+        s->silent[i] = !cursors[i].page;
+        cursor_seek(&cursors[i], 0, &call->arena);
+    }
+    struct jsonw *w = json_response_begin(call, &a);
+    jsonw_put_array(w, "items");
+    while ((next = lowest(cursors, s->n)) && cursor_item(next) && room > 0 &&
+           a.body.len < CONFLICTS_PAGE_BYTES_MAX) {
+        bool listed[REGIONS_MAX + 1];
+        json_t *item = cursor_item(next);
+        struct span id = next->id;
+        for (size_t i = 0; i < s->n; i++)
+            if ((listed[i] = span_equal(cursors[i].id, id)))
+                cursor_seek(&cursors[i], cursors[i].at + 1, &call->arena);
+        if (is_restored(item))
+            continue;
+        jsonw_object(w);
+        copy_fields(call, w, item);
+        write_regions(w, "regions", s, listed);
+        jsonw_object_end(w);
+        room--;
+    }
+    jsonw_array_end(w);
+    if (next)
+        json_add_text(w, "next_page_token", next->id);
+    write_regions(w, "unreachable", s, s->silent);
+    for (size_t i = 0; i < s->n; i++)
+        json_decref(cursors[i].page);
+    json_response_send(call, &a);
+}
+
+/* ---- one conflict ---- */
+
+static void respond_with_result(struct call *call, const struct survey *s)
+{
+    struct json_answer a;
+    for (size_t i = 0; !s->result.len && i < s->n; i++)
+        if (s->silent[i]) {
+            routing_reject_call(call, s->timed_out ? ERR_HOME_SILENT : ERR_REGION_UNREACHABLE,
+                                "region %.*s; no other one has a conflict with that id",
+                                TEXT(s->names[i]));
+            return;
+        }
+    if (!s->result.len) {
+        call_refuse_http(call, ERR_NOT_FOUND, "no region has a conflict with that id");
+        return;
+    }
+    json_t *result = parse(s->result);
+    struct jsonw *w = json_response_begin(call, &a);
+    copy_fields(call, w, result);
+    json_decref(result);
+    write_regions(w, "unreachable", s, s->silent);
+    call->regional->answerer = s->answerer;
+    json_response_send(call, &a);
+}
+
+/* ---- asking the regions ---- */
+
+static void on_response(struct regional *x);
+
+static void ask_next(struct call *call, struct survey *s)
+{
+    const struct region_rest_request *ask = call->rest->regions;
+    bool lists = ask->verb == REGIONS_CONFLICTS;
+    bool done = s->result.len && (ask->verb == REGIONS_CONFLICT || ask->scope == CONFLICTS_ANY);
+    bool restores = ask->verb == REGIONS_RESTORE && !s->result.len;
+    call->regional->answerer = SPAN_NONE;
+    if (done || s->asked == s->n) {
+        call->http.method = s->method;
+        if (lists)
+            respond_with_list(call, s);
+        else
+            respond_with_result(call, s);
+        return;
+    }
+    if (lists || ask->verb == REGIONS_CONFLICT) {
+        call->http.method = SPAN("GET");
+    } else if (s->result.len) { /* Only the other regions' copies remain to be removed. */
+        call->http.method = SPAN("DELETE");
+        call->http.path = ARENA_JOIN(&call->arena, SPAN("/v1/conflicts/"), ask->name);
+        call->http.query = call->http.body = SPAN_NONE;
+    }
+    forward_call(call->regional, s->names[s->asked++], restores ? FORWARD_MS : ASK_MS, on_response);
+}
+
+static void on_response(struct regional *x)
+{
+    struct call *call = x->call;
+    struct survey *s = (struct survey *)call->work;
+    enum region_verb verb = call->rest->regions->verb;
+    int status = x->answer ? x->answer->status : 0;
+    bool searching = verb != REGIONS_CONFLICTS && !s->result.len;
+    /* Pass on a refusal, and never repeat a restore whose outcome is unknown. */
+    if (searching && status != 200 && status != 404 &&
+        (status || (verb == REGIONS_RESTORE && x->err == ERR_HOME_SILENT))) {
+        call->http.method = s->method;
+        forward_send_response(x);
+        return;
+    }
+    s->timed_out |= x->err == ERR_HOME_SILENT;
+    s->silent[s->asked - 1] = status != 200 && status != 404;
+    if (status == 200)
+        s->bodies[s->asked - 1] = x->answer->body;
+    if (status == 200 && searching) {
+        s->result = x->answer->body;
+        s->answerer = x->answerer;
+    }
+    ask_next(call, s);
+}
+
+void conflicts_ask_other_regions(struct call *call, struct span body)
+{
+    static const struct work_ops surveying = { 0 };
+    const struct regions *regions = call->node->machine.regions;
+    const struct region_table *t = regions_current_table(regions);
+    struct survey *s = ARENA_NEW(&call->arena, struct survey);
+    struct span unused;
+    s->method = call->http.method;
+    s->names[0] = t ? arena_copy(&call->arena, regions_own_name(regions)) : SPAN_NONE;
+    s->bodies[0] = body;
+    s->result = call->rest->regions->verb == REGIONS_CONFLICTS ? SPAN_NONE : body;
+    s->n = s->asked = 1;
+    for (size_t i = 0; t && i < t->n_regions; i++)
+        if (!span_equal(t->regions[i].name, s->names[0]))
+            s->names[s->n++] = arena_copy(&call->arena, t->regions[i].name);
+    while (query_remove_param(&call->http.query, "region", &call->arena, &unused))
+        continue;
+    routing_get_call_state(call)->conflict = SPAN_NONE;
+    work_push(call, &s->work, &surveying);
+    ask_next(call, s);
+}

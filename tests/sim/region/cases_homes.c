@@ -1,0 +1,470 @@
+/* Directed cases in which two homes write at once: versions stay unique, and revocations win. */
+#include "base/format.h"
+#include "core/account/account.h"
+#include "core/secret/secret.h"
+#include "sim.h"
+
+#define OWN "confman/"
+#define CONFIG "confman/config/e/k"
+#define ACCOUNT ACCOUNT_ROOT "ci"
+#define POLICY "confman/policy/p"
+#define LOGIN "confman/vault/role/m/u"
+#define SECRET SECRET_ROOT "secret/db"
+
+static const struct kv_version *get(int i, const char *key)
+{
+    return kv_get(world.sites[i].machine.kv, span_text(key), 0);
+}
+
+static void store(int i, const char *key, struct span value)
+{
+    struct request r = { .type = REQUEST_PUT, .put = { .key = span_text(key), .value = value } };
+    HOLDS(!site_request(i, r).err);
+}
+
+static void erase(int i, const char *key)
+{
+    struct request r = { .type = REQUEST_DELETE, .del.key = span_text(key) };
+    HOLDS(!site_request(i, r).err);
+}
+
+/* Counts the conflicts of one region, with the given reason unless that is NULL. */
+static int count_conflicts(int i, const char *why)
+{
+    struct kv_range range = { .key = SPAN(OWN "conflict/"), .range_end = SPAN(OWN "conflict0") };
+    struct kv_range_result found;
+    struct region_conflict c;
+    int n = 0;
+    CHECK(kv_range(world.sites[i].machine.kv, &range, &world.scratch, &found) == ERR_OK);
+    for (size_t j = 0; j < found.n; j++) {
+        CHECK(region_conflict_decode(kv_value(found.items[j]), &world.scratch, &c) == ERR_OK);
+        HOLDS(!region_is_revocation_marker(c.key));
+        n += !why || span_is(c.why, why);
+    }
+    return n;
+}
+
+/* ---- versions ---- */
+
+enum { RANDOM_ROUNDS = 30, RANDOM_STEPS = 80 };
+
+struct numbers {
+    int64_t list[RANDOM_ROUNDS * RANDOM_STEPS];
+    size_t n;
+};
+
+/* Writes the key, and checks that no earlier write had its version. */
+static void write_unique(int i, const char *key, struct numbers *used)
+{
+    bool creates = !get(i, key);
+    store(i, key, site_name(i));
+    int64_t number = kv_number(get(i, key));
+    HOLDS(number < INT64_C(1) << 53 && kv_is_creation(get(i, key)) == creates);
+    for (size_t j = 0; j < used->n; j++)
+        HOLDS(used->list[j] != number);
+    used->list[used->n++] = number;
+}
+
+static void versions_without_force(void)
+{
+    federate(2);
+    store(A, CONFIG, SPAN("1"));
+    HOLDS(!move_home(A, OWN, B));
+    settle();
+    store(B, CONFIG, SPAN("2"));
+    HOLDS(kv_number(get(B, CONFIG)) == 2);
+}
+
+static void versions_of_three_homes(const char *prefix, const char *key)
+{
+    struct numbers used = { 0 };
+    for (int round = 0; round < 3; round++) {
+        int home = site_of(region_place(site_table(A), span_text(key)).home);
+        for (int i = A; i <= C; i++)
+            isolate(i);
+        for (int i = C; i >= A; i--) {
+            HOLDS(i == home || !move_home(i, prefix, i));
+            write_unique(i, key, &used);
+            write_unique(i, key, &used);
+            HOLDS(used.list[used.n - 1] == used.list[used.n - 2] + 1);
+            run(TICK_MS);
+        }
+        settle();
+        home = site_of(region_place(site_table(A), span_text(key)).home);
+        write_unique(home, key, &used);
+        site_restart(home);
+        HOLDS(!move_home(home, prefix, (home + 1) % 3));
+        settle();
+        write_unique((home + 1) % 3, key, &used);
+        settle();
+    }
+}
+
+static void versions_after_forced_moves(void)
+{
+    federate(3);
+    versions_of_three_homes(OWN, CONFIG);
+    versions_of_three_homes("h/", "h/k");
+}
+
+static void versions_after_deletion_and_split(void)
+{
+    struct numbers used = { 0 };
+    federate(3);
+    write_unique(A, CONFIG, &used);
+    settle();
+    site_kill(A);
+    HOLDS(!remove_region(B, A, true));
+    settle();
+    isolate(B);
+    for (int i = B; i <= C; i++) {
+        HOLDS(!remove_region(i, B + C - i, true));
+        run(1000);
+        HOLDS(!move_home(i, OWN, i));
+        write_unique(i, CONFIG, &used);
+        erase(i, CONFIG);
+        write_unique(i, CONFIG, &used);
+    }
+    site_kill(B);
+}
+
+/* ---- revocations ---- */
+
+static void change_auth(int i, enum request_type type, const char *user, const char *text)
+{
+    struct request r = { .type = type };
+    r.auth = (struct auth_request){ .user = span_text(user),
+                                    .role = span_text(text),
+                                    .hash = span_text(text) };
+    HOLDS(!site_request(i, r).err);
+}
+
+static void permit(int i, const char *key, int32_t right)
+{
+    struct request r = { .type = REQUEST_ROLE_GRANT };
+    r.auth = (struct auth_request){ .role = SPAN("dev"),
+                                    .has_permission = true,
+                                    .permission = { right, span_text(key), SPAN_NONE } };
+    HOLDS(!site_request(i, r).err);
+}
+
+static void store_encoded(int i, const char *key, struct buf *b)
+{
+    store(i, key, buf_all(b));
+    buf_close(b);
+}
+
+/* Each character of `keys` stands for one key of the account. */
+static void store_account(int i, bool disabled, const char *keys)
+{
+    struct account a = { .disabled = disabled };
+    struct buf b;
+    for (; keys[a.n]; a.n++) {
+        memset(a.keys[a.n].id, keys[a.n], ACCOUNT_ID);
+        memset(a.keys[a.n].hash, keys[a.n], ACCOUNT_HASH);
+    }
+    buf_open(&b, &world.heap);
+    account_write(&a, &b);
+    store_encoded(i, ACCOUNT, &b);
+}
+
+/* The characters of `versions` stand for versions 1, 2, ...: readable, destroyed or absent. */
+static void store_secret(int i, const char *versions)
+{
+    static const uint8_t box[SECRET_WRAPPED_BYTES];
+    struct secret s = { .current = (int64_t)strlen(versions) };
+    struct buf b;
+    for (int64_t number = 1; number <= s.current; number++) {
+        bool destroyed = versions[number - 1] == 'd';
+        struct span bytes = span_of(box, destroyed ? 0 : sizeof(box));
+        if (versions[number - 1] != '-')
+            s.versions[s.n++] = (struct secret_version){ .number = number,
+                                                         .key = 1,
+                                                         .destroyed = destroyed,
+                                                         .wrapped = bytes,
+                                                         .sealed = bytes };
+    }
+    buf_open(&b, &world.heap);
+    secret_write(&s, &b);
+    store_encoded(i, SECRET, &b);
+}
+
+static void set_up(void)
+{
+    federate(3);
+    const char *const roles[] = { "ops", "dev", "audit", "old" };
+    const char *const users[] = { "ann", "bob", "eve", "joe" };
+    for (size_t i = 0; i < 4; i++) {
+        change_auth(A, REQUEST_ROLE_ADD, "", roles[i]);
+        change_auth(A, REQUEST_USER_ADD, users[i], "first");
+    }
+    change_auth(A, REQUEST_USER_GRANT, "ann", "ops");
+    permit(A, "a", AUTH_READ_WRITE);
+    store_account(A, false, "12");
+    store_secret(A, "rrr");
+    store(A, POLICY, SPAN("narrow"));
+    store(A, LOGIN, SPAN("{\"hash\":\"first\",\"token_policies\":[\"a\",\"b\"]}"));
+    settle();
+}
+
+static void revoke_all(int i)
+{
+    change_auth(i, REQUEST_USER_REVOKE, "ann", "ops");
+    change_auth(i, REQUEST_USER_PASSWORD, "bob", "second");
+    change_auth(i, REQUEST_USER_PASSWORD, "bob", "third");
+    change_auth(i, REQUEST_USER_DELETE, "eve", "");
+    change_auth(i, REQUEST_ROLE_DELETE, "", "old");
+    change_auth(i, REQUEST_ROLE_ADD, "", "old");
+    permit(i, "a", AUTH_READ);
+    store_account(i, true, "2");
+    store_secret(i, "-dr");
+    erase(i, POLICY);
+    store(i, LOGIN, SPAN("{\"hash\":\"second\",\"token_policies\":[\"a\"]}"));
+}
+
+static void grant_all(int i)
+{
+    change_auth(i, REQUEST_USER_GRANT, "ann", "audit");
+    change_auth(i, REQUEST_USER_GRANT, "bob", "audit");
+    change_auth(i, REQUEST_USER_GRANT, "eve", "audit");
+    change_auth(i, REQUEST_USER_GRANT, "joe", "old");
+    permit(i, "b", AUTH_READ);
+    store_account(i, false, "123");
+    store_secret(i, "rrrr");
+    store(i, POLICY, SPAN("wide"));
+    store(i, LOGIN, SPAN("{\"hash\":\"first\",\"token_policies\":[\"a\",\"b\",\"c\"]}"));
+}
+
+static void check_users(int i, bool grants_won)
+{
+    const struct auth *a = world.sites[i].machine.auth;
+    struct auth_permissions p;
+    struct span hash;
+    bool no_password;
+    HOLDS(!auth_has_role(a, SPAN("ann"), SPAN("ops")) && !auth_who(a, SPAN("eve")));
+    HOLDS(auth_has_role(a, SPAN("ann"), SPAN("audit")) == grants_won);
+    HOLDS(auth_user_secret(a, SPAN("bob"), &hash, &no_password) && span_is(hash, "third"));
+    HOLDS(!auth_has_role(a, SPAN("joe"), SPAN("old")));
+    HOLDS(!auth_role_permissions(a, SPAN("dev"), &world.scratch, &p));
+    HOLDS(p.n == 1u + grants_won && p.items[0].right == AUTH_READ);
+}
+
+static void check_keys(int i, bool grants_won)
+{
+    struct account account;
+    struct secret secret;
+    HOLDS(!account_read(kv_value(get(i, ACCOUNT)), &world.scratch, &account));
+    HOLDS(account.disabled && account.n == 1u + grants_won && account.keys[0].id[0] == '2');
+    HOLDS(!secret_read(kv_value(get(i, SECRET)), &secret) && secret_find(&secret, 2)->destroyed);
+    HOLDS(!grants_won ||
+          (!secret_find(&secret, 1)->destroyed && !secret_find(&secret, 4)->destroyed));
+    HOLDS(!get(i, POLICY));
+    HOLDS(span_is(kv_value(get(i, LOGIN)),
+                  grants_won ? "{\"hash\":\"second\",\"token_policies\":[\"a\",\"c\"]}"
+                             : "{\"hash\":\"second\",\"token_policies\":[\"a\"]}"));
+}
+
+/* A is the old home and B the new one. Grants that no revocation touches stay if B made them. */
+static void check_outcome(int revoker)
+{
+    for (int i = A; i <= C; i++) {
+        check_users(i, revoker == A);
+        check_keys(i, revoker == A);
+    }
+    HOLDS(count_conflicts(B, "revoked") >= (revoker == A ? 8 : 1));
+    change_auth(B, REQUEST_USER_ADD, "eve", "again");
+    change_auth(B, REQUEST_USER_GRANT, "ann", "ops");
+    store(B, POLICY, SPAN("again"));
+    isolate(B);
+    mend(B, C);
+    UNTIL(get(C, POLICY));
+    isolate(C);
+    HOLDS(!move_home(C, OWN, C));
+    settle();
+    for (int i = A; i <= C; i++) {
+        const struct auth *a = world.sites[i].machine.auth;
+        HOLDS(auth_who(a, SPAN("eve")) && auth_has_role(a, SPAN("ann"), SPAN("ops")));
+        HOLDS(get(i, POLICY));
+    }
+}
+
+static void diverge(int revoker)
+{
+    set_up();
+    isolate(A);
+    HOLDS(!move_home(B, OWN, B));
+    revoke_all(revoker);
+    run(TICK_MS);
+    grant_all(A + B - revoker);
+    run(1000);
+    site_restart(A);
+    site_restart(B);
+}
+
+static void old_home_revokes(void)
+{
+    diverge(A);
+    settle();
+    check_outcome(A);
+}
+
+static void new_home_revokes(void)
+{
+    diverge(B);
+    settle();
+    check_outcome(B);
+}
+
+/* B gets the old home's writes by anti-entropy from C, where they have already lost. */
+static void through_third_region(int revoker)
+{
+    diverge(revoker);
+    mend(A, C);
+    world.links[C][B].slow = true;
+    run(3000);
+    site_empty_outbox(A);
+    site_empty_outbox(C);
+    world.links[C][B].slow = false;
+    UNTIL(region_vector_covers(region_applied_vector(site_state(B), 1),
+                               region_applied_vector(site_state(A), 1)));
+    HOLDS(region_sync_status(world.sites[B].sync).comparisons > 0);
+    settle();
+    check_outcome(revoker);
+}
+
+static void old_home_revokes_compared(void)
+{
+    through_third_region(A);
+}
+
+static void new_home_revokes_compared(void)
+{
+    through_third_region(B);
+}
+
+static void expelled_home_revokes(void)
+{
+    diverge(A);
+    HOLDS(!remove_region(B, A, true));
+    run(1000);
+    settle();
+    HOLDS(!change(A, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    settle();
+    check_outcome(A);
+}
+
+/* B still has the marker, which A has dropped before granting again. */
+static void granted_again_before_failover(void)
+{
+    set_up();
+    change_auth(A, REQUEST_USER_REVOKE, "ann", "ops");
+    cut_one_way(C, B);
+    UNTIL(!region_tombstones(site_state(A)));
+    change_auth(A, REQUEST_USER_GRANT, "ann", "ops");
+    UNTIL(auth_has_role(world.sites[B].machine.auth, SPAN("ann"), SPAN("ops")));
+    HOLDS(region_tombstones(site_state(B)) && !move_home(B, OWN, B));
+    settle();
+    HOLDS(auth_has_role(world.sites[A].machine.auth, SPAN("ann"), SPAN("ops")));
+}
+
+/* One random fault or write. Returns the user who lost the role `ops`, or -1. */
+static int random_step(int i, const char *const *users, struct numbers *used)
+{
+    int user = pick(4), dice = pick(12);
+    const struct auth *a = world.sites[i].machine.auth;
+    struct span name = span_text(users[user]);
+    if (dice == 0)
+        cut(i, (i + 1 + pick(2)) % 3);
+    else if (dice == 1)
+        mend(i, (i + 1 + pick(2)) % 3);
+    else if (dice == 2)
+        site_empty_outbox(i);
+    else if (dice == 3)
+        move_home(i, OWN, pick(3) ? i : pick(3));
+    site_flush(i);
+    if (dice < 4 || region_place(site_table(i), SPAN(OWN)).may != REGION_WRITABLE)
+        return -1;
+    if (dice == 4 && auth_has_role(a, name, SPAN("ops"))) {
+        change_auth(i, REQUEST_USER_REVOKE, users[user], "ops");
+        return user;
+    }
+    if (dice < 8)
+        write_unique(i, CONFIG, used);
+    else if (dice == 8)
+        erase(i, CONFIG);
+    else
+        change_auth(i,
+                    auth_has_role(a, name, SPAN("dev")) ? REQUEST_USER_REVOKE : REQUEST_USER_GRANT,
+                    users[user], "dev");
+    return -1;
+}
+
+/* Whatever the order of arrival, a user loses a role exactly if some home has revoked it. */
+static void random_homes(void)
+{
+    const char *const users[] = { "ann", "bob", "eve", "joe" };
+    struct numbers used = { 0 };
+    set_up();
+    world.jitter = true;
+    for (int round = 0; round < RANDOM_ROUNDS; round++) {
+        int home = site_of(region_place(site_table(A), SPAN(OWN)).home);
+        bool revoked[4] = { false };
+        for (int user = 0; user < 4; user++)
+            change_auth(home, REQUEST_USER_GRANT, users[user], "ops");
+        settle();
+        for (int step = 0; step < RANDOM_STEPS; step++, run(TICK_MS)) {
+            int user = random_step(pick(3), users, &used);
+            if (user >= 0)
+                revoked[user] = true;
+        }
+        settle();
+        HOLDS(data_equal());
+        for (int user = 0; user < 4; user++)
+            HOLDS(auth_has_role(world.sites[A].machine.auth, span_text(users[user]), SPAN("ops")) ==
+                  !revoked[user]);
+    }
+}
+
+/* The markers of one transaction do not fit into its record. */
+static void many_revocations(void)
+{
+    enum { N = 6000 };
+    federate(2);
+    for (int i = 0; i < N; i++)
+        store(A, arena_format(&world.scratch, POLICY "%04d", i), SPAN("narrow"));
+    settle();
+    isolate(A);
+    HOLDS(!move_home(B, OWN, B));
+    store(B, POLICY "5999", SPAN("wide"));
+    struct kv_delete all = { .key = SPAN(POLICY), .range_end = SPAN(POLICY "~") };
+    HOLDS(!site_request(A, (struct request){ .type = REQUEST_DELETE, .del = all }).err);
+    settle();
+    HOLDS(!kv_count(world.sites[A].machine.kv, all.key, all.range_end));
+    HOLDS(!kv_count(world.sites[B].machine.kv, all.key, all.range_end));
+}
+
+static void equal_values_are_no_conflict(void)
+{
+    federate(2);
+    isolate(A);
+    store(A, "r/k", SPAN("same"));
+    store(B, "r/k", SPAN("same"));
+    settle();
+    HOLDS(!count_conflicts(A, NULL) && !count_conflicts(B, NULL));
+}
+
+const struct directed directed_homes[] = {
+    CASE(versions_without_force),
+    CASE(versions_after_forced_moves),
+    CASE(versions_after_deletion_and_split),
+    CASE(old_home_revokes),
+    CASE(new_home_revokes),
+    CASE(old_home_revokes_compared),
+    CASE(new_home_revokes_compared),
+    CASE(expelled_home_revokes),
+    CASE(granted_again_before_failover),
+    CASE(random_homes),
+    CASE(many_revocations),
+    CASE(equal_values_are_no_conflict),
+    { NULL, NULL },
+};
