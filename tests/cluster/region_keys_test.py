@@ -1,6 +1,7 @@
 """Encryption keys and the seal across regions: two homes that both wrote, and changes of seal."""
 import base64
 import os
+import tempfile
 import unittest
 
 import pytest
@@ -83,9 +84,13 @@ class TwoHomes(Readable):
         eu, us = self.eu, self.us
         secrets, texts, proofs = [put(eu, "before")], [encrypt(eu, "old")], []
         transit(eu, "keys/signer", type="ed25519")
+        self.assertEqual(vault(eu, "sys/mounts/gone", type="kv-v2").status, 204)
+        put(eu, "first?namespace=gone")
         self.all.settle()
         with self.all.without(eu):
             take_home(us)
+            self.assertEqual(vault(eu, "sys/mounts/gone", "DELETE").status, 204)
+            secrets.append(put(us, "second?namespace=gone"))
             secrets.append(put(us, "under-the-first-key"))
             for r in eu, us:
                 secrets.append(put(r, r.name + "?namespace=team"))
@@ -117,9 +122,8 @@ class TwoHomes(Readable):
 
         transit(us, "keys/old/config", deletion_allowed=True)
         self.assertEqual(vault(us, "transit/keys/old", "DELETE").status, 204)
-        for _ in range(3):
-            transit(us, "keys/old/rotate" if vault(us, "transit/keys/old", "GET").status == 200
-                    else "keys/old")
+        for path in "keys/old", "keys/old/rotate", "keys/old/rotate":
+            transit(us, path)
         self.assertEqual([t for t in texts if t[0] == "old" and decrypts(us, *t)], [])
 
     def test_an_expelled_home_brings_its_keys_back(self):
@@ -190,6 +194,29 @@ class Seal(Readable):
             del r.door.args[-2:]
         self.restart(both)
         self.expect_readable((eu, us), secrets)
+
+    def test_regions_follow_a_kms(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        command = os.path.join(folder, "kms")
+        with open(os.open(command, os.O_CREAT | os.O_WRONLY, 0o700), "w") as f:
+            f.write("#!/bin/sh\ntr A-Za-z N-ZA-Mn-za-m\n")
+        both = self.enterContext(Federation(["--seal-command", command], sealed=True, eu=1, us=1))
+        eu, us = both.ready()
+        for r in eu, us:
+            eventually(lambda: r.get("seal")["root_keys"] and not r.get("seal")["sealed"])
+        secrets = [put(eu, "db")]
+        us.do("POST", "seal/import", eu.do("POST", "seal/export").json)
+        eventually(lambda: not us.get("seal")["sealed"])
+        both.join()
+        eu.cli("seal", "migrate", "kms")
+        both.settle()
+        eventually(lambda: not us.get("seal")["sealed"])
+        self.assertEqual(vault(us, "sys/rotate").status, 204)
+        secrets.append(put(eu, "later"))
+        self.expect_readable([us], secrets)
+        us.cli("seal", "rewrap")
+        self.restart(both, only=[us])
+        self.expect_readable([us], secrets)
 
     @staticmethod
     def restart(both, *args, only=None):
