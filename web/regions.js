@@ -133,7 +133,8 @@ function addRegion(first) {
         : field(
             "Peer addresses",
             peers,
-            "HOST:PORT of its members, separated by commas. The cluster must be empty.",
+            "HOST:PORT of its members, separated by commas. The cluster must be empty. " +
+              "Its root password and its keys for secrets are replaced.",
           ),
     ],
     action: first ? "Name it" : "Add",
@@ -169,7 +170,7 @@ function sharePrefix(names) {
     title: "Share a prefix",
     body: [
       field("Prefix", prefix),
-      field("Policy", policy, "It cannot be changed later."),
+      field("Policy", policy, "To change it later, stop sharing the prefix."),
       line(names.map((x) => checkbox(x, true, (on) => (on ? chosen.add(x) : chosen.delete(x))))),
     ],
     action: "Share",
@@ -181,6 +182,34 @@ function sharePrefix(names) {
       }),
   });
 }
+
+/** @type {(p: any, names: string[]) => Promise<any>} */
+const changePrefix = (p, names) => {
+  const chosen = new Set(p.regions);
+  return dialog({
+    title: `Change the regions of ${p.prefix}`,
+    body: [
+      line(
+        names.map((x) => checkbox(x, chosen.has(x), (on) => chosen[on ? "add" : "delete"](x))),
+      ),
+      hint(
+        "A region that you take off the list deletes its copy. If you stop sharing, each region " +
+          "keeps its copy as local keys. Writes pause for a few seconds.",
+      ),
+    ],
+    action: "Change",
+    submit: () =>
+      call("POST", "/v1/regions:share", {
+        prefix: p.prefix,
+        policy: p.policy,
+        regions: [...chosen],
+      }),
+    other: {
+      action: "Stop sharing",
+      submit: () => call("POST", "/v1/regions:unshare", { prefix: p.prefix }),
+    },
+  });
+};
 
 /** @type {(p: any, self: string) => Promise<any>} */
 const moveHome = (p, self) => {
@@ -362,7 +391,7 @@ const regionTable = (view, all, exposures) =>
 const prefixTable = (status, read) =>
   table(
     "Prefixes",
-    ["Prefix", "Written in", "Kept in", ">"],
+    ["Prefix", "Written in", "Kept in", ">", ">"],
     status.prefixes.map((/** @type {any} */ p) => [
       line(
         cut(p.prefix, "mono"),
@@ -372,7 +401,18 @@ const prefixTable = (status, read) =>
       p.moving_to
         ? stated("hold", `moving from ${p.home} to ${p.moving_to}`)
         : p.home || (p.policy === "home" ? "one region" : "every region"),
-      p.regions.join(", "),
+      p.changing ? stated("hold", "being changed") : p.regions.join(", "),
+      status.upgraded && p.prefix !== "confman/"
+        ? rowButton(
+            "Change",
+            () =>
+              changePrefix(
+                p,
+                status.regions.map((/** @type {any} */ r) => r.name),
+              ).then(read),
+            `Change ${p.prefix}`,
+          )
+        : null,
       p.home && p.regions.length > 1
         ? rowButton(
             "Move home",

@@ -46,9 +46,10 @@ static const struct command commands[] = {
       "confman member add n4 --peer 10.0.0.4:2380 --learner", 1, 2, run_member },
     { "region",
       "status|add NAME|remove NAME|drain NAME|share PREFIX POLICY [REGION...]|home PREFIX REGION|"
+      "unshare PREFIX|"
       "what-if-lost NAME|conflicts [PREFIX]|restore ID|discard ID|repair [NAME]|withdraw|"
       "accept-clock|restamp|rejoin|explain IP [SERVICE]",
-      "region-peer region-force region-from region-webhook region preview limit " COMMON,
+      "region-peer region-force region-from region-webhook region preview limit dry-run " COMMON,
       "join clusters as regions that share keys asynchronously; a POLICY is home (written in one "
       "region) or replicated (written in all), or a type that merges: counter, "
       "bounded-counter, set, siblings, first-writer, max, min",

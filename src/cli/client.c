@@ -381,8 +381,10 @@ static int prove(struct client *c)
 
 bool client_expect(struct client *c, enum err e)
 {
+    bool came = c->came;
     c->expected = e;
-    return c->came;
+    c->came = false;
+    return came;
 }
 
 /* Appends a header unless its value is empty; returns how many there are. */

@@ -9,6 +9,7 @@ enum {
     /* Keys deleted per request. This is half of a transaction's limit, since other clients may add
      * keys to the range meanwhile. */
     DELETE_STEP_KEYS = 5000,
+    DELETE_STEP_KEYS_MIN = 2, /* the last key that is read begins the next step */
 };
 
 /* ---- the session token: kept between requests, and between commands with --session ---- */
@@ -55,13 +56,13 @@ static int delete_once(struct client *c, const struct pb_delete_range_request *m
     return status;
 }
 
-/* Shortens the range to at most DELETE_STEP_KEYS keys. Sets *more if keys remain after the
+/* Shortens the range to at most `limit` keys. Sets *more if keys remain after the
  * shortened range. */
 static int limit_to_step(struct client *c, struct pb_delete_range_request *m, struct arena *arena,
-                         bool *more)
+                         int64_t limit, bool *more)
 {
     struct pb_range_request range = {
-        .key = m->key, .range_end = m->range_end, .limit = DELETE_STEP_KEYS, .keys_only = true
+        .key = m->key, .range_end = m->range_end, .limit = limit, .keys_only = true
     };
     struct pb_range_response r;
     struct arena scratch;
@@ -80,19 +81,27 @@ static int limit_to_step(struct client *c, struct pb_delete_range_request *m, st
     return status;
 }
 
+/* The server's limit counts each element of a set, so a step that is too large is halved. */
 static int delete_in_steps(struct client *c, struct pb_delete_range_request rest,
                            struct arena *arena, struct pb_delete_range_response *out)
 {
-    int64_t deleted = 0;
+    int64_t deleted = 0, limit = DELETE_STEP_KEYS;
     for (bool more = true; more;) {
         struct pb_delete_range_request step = rest;
-        int status = limit_to_step(c, &step, arena, &more);
+        int status = limit_to_step(c, &step, arena, limit, &more);
+        client_expect(c, limit > DELETE_STEP_KEYS_MIN ? ERR_REGION_MANY : ERR_OK);
         if (status == EXIT_DONE)
             status = delete_once(c, &step, arena, out);
+        if (client_expect(c, ERR_OK)) {
+            limit = limit / 2 > DELETE_STEP_KEYS_MIN ? limit / 2 : DELETE_STEP_KEYS_MIN;
+            more = true;
+            continue;
+        }
         if (status != EXIT_DONE)
             return cli_complain(status, "%lld keys were deleted before that", (long long)deleted);
         out->deleted = deleted += out->deleted;
         rest.key = step.range_end;
+        limit = 2 * limit < DELETE_STEP_KEYS ? 2 * limit : DELETE_STEP_KEYS;
     }
     return EXIT_DONE;
 }

@@ -39,6 +39,8 @@ static void print_prefix(const json_t *p)
     printf("%-15s ", cell(p, "policy"));
     printf("%-12s", cell(p, "home"));
     print_each(p, "regions", print_word);
+    if (json_object_get(p, "changing"))
+        fputs(" (being changed)", stdout);
     if (json_object_get(p, "moving_to"))
         printf(" (moving to %s)", cell(p, "moving_to"));
     putchar('\n');
@@ -71,6 +73,8 @@ static void print_status(const json_t *a)
 
 static void print_done(const json_t *a)
 {
+    if (json_object_get(a, "notice"))
+        fprintf(stderr, "%s\n", cell(a, "notice"));
     if (json_object_get(a, "compared"))
         printf("comparisons: %lld, entries repaired: %lld\n", jsonr_get_integer(a, "compared"),
                jsonr_get_integer(a, "mended"));
@@ -160,6 +164,7 @@ static const struct verb {
     { "what-if-lost", "GET", "/v1/regions/", ":what-if-lost", 1, 1, { NULL }, print_exposure },
     { "explain", "GET", "/v1/regions:explain", NULL, 1, 2, { "address", "service" }, print_route },
     { "share", "POST", "/v1/regions:share", NULL, 2, 33, { "prefix", "policy" }, print_done },
+    { "unshare", "POST", "/v1/regions:unshare", NULL, 1, 1, { "prefix" }, print_done },
     { "home", "POST", "/v1/regions:home", NULL, 2, 2, { "prefix", "region" }, print_done },
     { "repair", "POST", "/v1/regions:repair", NULL, 0, 1, { "region" }, print_done },
     { "compare", "POST", "/v1/regions:repair", NULL, 0, 1, { "region" }, print_done },
@@ -223,6 +228,7 @@ static int send_verb(const struct options *o, const struct verb *v, struct arena
         path_query(&path, v->members[i], o->args[i + 1]);
     path_query(&path, "seconds", v->behind && o->n_args > 2 ? o->args[2] : NULL);
     path_query(&path, "force", o->force ? "true" : NULL);
+    path_query(&path, "dry_run", o->dry_run ? "true" : NULL);
     path_query(&path, "preview", o->preview);
     const char *scope = strcmp(v->name, "restore") == 0 ? "any" : "*";
     if (is_about_conflicts(v))

@@ -80,6 +80,8 @@ static enum err apply_table_change(struct execution *x, const struct regions_con
     struct region_change c;
     if (region_change_decode(x->c->bytes, x->arena, &c) != ERR_OK)
         return ERR_BAD_REQUEST;
+    if (c.kind == REGION_CHANGE_SWITCH && x->c->chain != state_table(x->s)->epoch)
+        return ERR_REGION_PENDING; /* the leader decided under another table */
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
     if (c.rule_type && !table_find_rule(x->s->table, c.prefix) &&
@@ -97,6 +99,7 @@ static enum err do_table(struct execution *x)
 {
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
+    uint64_t cut = state_table(s)->cut;
     record_cluster_identity(x);
     struct regions_context around = { s,          region_prefix_has_keys, last_applied_number,
                                       s->cluster, last_chain_hash,        x->now_ms,
@@ -106,6 +109,8 @@ static enum err do_table(struct execution *x)
                        : regions_gossip_apply(s->table, x->c->bytes, x->arena, &around);
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         origin_on_table_changed(s, s->recovery_rules ? x->c->number : 0);
+    if (cut != state_table(s)->cut)
+        reshare_regroup_items(s);
     return err;
 }
 
@@ -142,6 +147,14 @@ static enum err do_drain(struct execution *x)
 {
     x->s->table->drained = x->c->flag;
     x->s->table->version++;
+    return ERR_OK;
+}
+
+static enum err do_auth_groups(struct execution *x)
+{
+    if (!regions_upgraded(x->s->table))
+        return ERR_LEVEL;
+    x->s->table->auth_groups = (uint32_t)x->c->number;
     return ERR_OK;
 }
 
@@ -195,6 +208,14 @@ static enum err end_comparison(struct execution *x)
         revocation_enforce_all(x->s, &before);
     region_vector_close(&before, x->s->alloc);
     return err;
+}
+
+static enum err do_leftover(struct execution *x)
+{
+    if (x->c->number >= REGION_SPACES || !x->c->bytes.len)
+        return ERR_BAD_REQUEST;
+    reshare_delete_leftover(x->s, (uint8_t)x->c->number, x->c->bytes, x->now_ms);
+    return ERR_OK;
 }
 
 static enum err do_merge(struct execution *x)
@@ -273,6 +294,8 @@ struct region_done region_execute_command(struct region_state *s, const struct r
         [REGION_DO_ORIGIN] = { do_origin, IN_TABLE },
         [REGION_DO_RESUME] = { do_resume, IN_TABLE },
         [REGION_DO_PURGE] = { do_purge, ANYWHERE },
+        [REGION_DO_AUTH_GROUPS] = { do_auth_groups, IN_TABLE },
+        [REGION_DO_LEFTOVER] = { do_leftover, IN_TABLE },
     };
     struct execution x = { s, c, now_ms, arena, REGION_APPLIED };
     uint8_t needs = kinds[c->kind].needs;

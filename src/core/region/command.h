@@ -11,7 +11,9 @@
 enum region_command_kind {
     /* node/replication proposes the kinds from here to REGION_DO_RESTAMP. CHANGE, GOSSIP and CLOCK
      * also use the fields `cluster` and `proof`. */
-    REGION_DO_CHANGE = 1, /* Changes the region table. bytes: from region_change_encode. */
+    /* Changes the region table. bytes: from region_change_encode; chain: for REGION_CHANGE_SWITCH,
+     * the epoch that it was decided in. */
+    REGION_DO_CHANGE = 1,
     /* Applies another region's gossip about the region table. bytes: the message; flag: adopt the
      * sender's table after a split brain; number: from region_sync_unverified_groups. */
     REGION_DO_GOSSIP,
@@ -59,6 +61,10 @@ enum region_command_kind {
     /* Resumes writes after the switch to a new writer id, which is in `origin`. */
     REGION_DO_RESUME,
     REGION_DO_PURGE, /* Deletes a batch of shared keys after this region has left the federation. */
+    /* Remembers where another region has authentication on. number: bit id - 1 for each group. */
+    REGION_DO_AUTH_GROUPS,
+    /* Deletes a stale entry (reshare.c). number: enum region_space; bytes: the key. */
+    REGION_DO_LEFTOVER,
     REGION_DO_KINDS
 };
 

@@ -44,7 +44,8 @@ static bool nothing_lost(const struct entry *lost, const struct entry *won)
 {
     if (lost->there != THERE_VALUE)
         return won->there == THERE_DELETED && !lost->fate;
-    return won->there == THERE_VALUE && lost->hlc == won->hlc &&
+    return won->there == THERE_VALUE &&
+           (lost->hlc == won->hlc || (lost->hlc && lost->fate == FATE_UNSTAMPED)) &&
            span_equal(lost->value, won->value);
 }
 

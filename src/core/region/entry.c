@@ -55,6 +55,8 @@ static void read_stamp(const struct region_state *s, struct kv_stamp stamp, stru
     e->origin = row->origin;
     e->number = stamp.dot >> ROW_BITS;
     e->fate = e->number > row->cut ? row->fate : FATE_VALID;
+    if (!e->fate && reshare_is_stale(s, row->group, e))
+        e->fate = FATE_UNSTAMPED;
 }
 
 struct kv_stamp entry_make_stamp(struct region_state *s, uint32_t group, const struct entry *e)

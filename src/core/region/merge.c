@@ -169,7 +169,7 @@ bool merge_must_discard_entry(const struct region_state *s, uint32_t group,
     if (here->fate != FATE_UNSTAMPED)
         return here->fate != FATE_VALID;
     return !keys_is_reserved(here->key) && regions_is_joining(s->table, group) &&
-           table_initial_sync_done(s->table, table_find_rule(s->table, here->key));
+           table_initial_sync_done(s->table, entry_rule(s, here));
 }
 
 /* Finds the newest valid value before the revision. Fails if a deletion lies in between. */

@@ -81,6 +81,10 @@ static bool had_seen(const struct region_state *s, uint32_t group, const struct 
 static void receive_entry(struct region_state *s, uint32_t group, const struct entry *op,
                           const struct region_record *r)
 {
+    if (reshare_is_stale(s, group, op)) {
+        reshare_keep_late_write(s, op);
+        return;
+    }
     if (entry_group(s, op) != group)
         return;
     struct entry here = entry_find(s, op->space, op->key);
@@ -142,7 +146,9 @@ static void receive_op(struct region_state *s, const struct region_command *c,
         e.value = op->auth.all;
         e.there = e.value.len ? THERE_VALUE : THERE_DELETED;
     } else {
-        receive_apply_home_op(s, op, (struct region_mark){ e.hlc, e.origin, e.number });
+        if (op->kind == REGION_OP_ORIGIN ||
+            !table_home_op_is_stale(s->table, op->body, c->group, r->hlc))
+            receive_apply_home_op(s, op, (struct region_mark){ e.hlc, e.origin, e.number });
         return;
     }
     receive_entry(s, c->group, &e, r);

@@ -23,7 +23,7 @@ static bool visit_entry(void *context, const struct entry *e)
     const struct regions *t = (*y->state)->table;
     if (t->reissuing ? e->fate == FATE_REISSUE
                      : e->fate == FATE_UNSTAMPED && !entry_is_conflict(e) &&
-                           table_owes_initial_sync(t, table_find_rule(t, e->key)))
+                           table_owes_initial_sync(t, entry_rule(*y->state, e)))
         reissue(y, e->space, e->key);
     return y->pending < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
 }

@@ -124,7 +124,8 @@ enum err region_load_entries(struct region_state *s, struct span *bytes)
             (e.space == REGION_KEY && e.there != THERE_DELETED) ||
             non_kv_item_find(s, e.space, e.key))
             return ERR_CORRUPT;
-        non_kv_item_add(s, s->rows.items[row].group, &e,
+        const struct region_rule *rule = entry_rule(s, &e);
+        non_kv_item_add(s, rule && rule->since ? rule->group : s->rows.items[row].group, &e,
                         (struct kv_stamp){ e.hlc, e.number << ROW_BITS | row });
     }
     *bytes = in.rest;

@@ -28,8 +28,8 @@ enum fate {
     FATE_DROP,    /* discarded here; the region that wrote the entry will replicate it again */
     FATE_REVIEW,  /* discarded here, and reported in the conflict list */
     FATE_REISSUE, /* this region will replicate the entry again in a new record */
-    /* The key was written before its prefix was shared between regions. Used for entries only,
-     * never in struct row. */
+    /* The key was written before its prefix was shared between regions, or under an earlier rule
+     * (reshare.c). Used for entries only, never in struct row. */
     FATE_UNSTAMPED,
 };
 
@@ -381,6 +381,19 @@ enum err origin_switch_to_new_id(struct region_state *s, const struct region_com
 void origin_resume_writes(struct region_state *s);
 void origin_purge_shared_keys(struct region_state *s, int64_t now_ms, struct arena *arena);
 bool origin_has_replicated_data(const struct region_state *s);
+
+/* ---- reshare.c ---- */
+
+/* Returns the rule of a key or a CRDT part, or NULL. */
+const struct region_rule *entry_rule(const struct region_state *s, const struct entry *e);
+/* True if e, from a record of this group, was written under an earlier rule of its prefix. */
+bool reshare_is_stale(const struct region_state *s, uint32_t group, const struct entry *e);
+/* Stores a stale write that has only now arrived as a conflict. */
+void reshare_keep_late_write(struct region_state *s, const struct entry *late);
+/* After rules were replaced: moves CRDT parts to their new group, and drops what has no use. */
+void reshare_regroup_items(struct region_state *s);
+void reshare_delete_leftover(struct region_state *s, uint8_t space, struct span key,
+                             int64_t now_ms);
 
 /* ---- verdict.c ---- */
 

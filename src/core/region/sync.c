@@ -28,6 +28,7 @@ void region_sync_set_leader(struct region_sync *y, bool leads)
     y->exchange.waits = false;
     comparison_close(y);
     reissue_entries_stop(y);
+    reshare_sweep_stop(y);
     y->bisection.version = 0;
     y->pending = 0;
     y->status.no_source = false;
@@ -42,6 +43,7 @@ void region_sync_close(struct region_sync *y)
         return;
     region_sync_set_leader(y, false);
     sync_peers_close(y);
+    region_vector_close(&y->frozen, y->alloc);
     buf_close(&y->bytes);
     buf_close(&y->exchange.question);
     buf_close(&y->exchange.answer);
@@ -143,11 +145,44 @@ void region_sync_on_disconnect(struct region_sync *y, struct span region)
 
 /* ---- maintaining the table ---- */
 
+/* True if another region of the group has authentication on. For regions that this member has not
+ * heard yet, the answer of an earlier leader stands. */
+static bool peer_has_auth(const struct region_sync *y, uint32_t group)
+{
+    const struct region_state *s = *y->state;
+    const struct region_table *t = state_table(s);
+    bool remembered = s->table->auth_groups >> (group - 1) & 1;
+    for (size_t i = 0; i < t->n_regions; i++) {
+        struct span name = t->regions[i].name;
+        const struct peer *p = sync_peer_find(y, name);
+        if (!span_equal(name, regions_own_name(s->table)) && region_in_group(t, name, group) &&
+            (p && p->origin ? p->auth : remembered))
+            return true;
+    }
+    return false;
+}
+
+bool region_sync_lacks_auth(const struct region_sync *y, uint32_t group)
+{
+    return !auth_enabled((*y->state)->auth) && peer_has_auth(y, group);
+}
+
+static void remember_peer_auth(struct region_sync *y, const struct region_state *s)
+{
+    const struct region_table *t = state_table(s);
+    uint32_t groups = 0;
+    for (size_t i = 0; i < t->n_groups; i++)
+        groups |= (uint32_t)peer_has_auth(y, t->groups[i].id) << (t->groups[i].id - 1);
+    if (t->upgraded && groups != s->table->auth_groups)
+        sync_propose(y, (struct region_command){ .kind = REGION_DO_AUTH_GROUPS, .number = groups });
+}
+
 static void expel_silent(struct region_sync *y, const struct region_state *s)
 {
     const struct region_table *t = state_table(s), *next = regions_proposed_table(s->table);
     struct span names[REGIONS_MAX];
     size_t n = 0;
+    uint32_t silent = 0;
     bool news = false, first = true;
     if (!y->set.tombstones_max || s->tombstones < y->set.tombstones_max)
         return;
@@ -156,9 +191,12 @@ static void expel_silent(struct region_sync *y, const struct region_state *s)
         if (!p || y->now_ms - p->heard_ms < y->set.expel_after_ms)
             continue;
         names[n++] = t->regions[i].name;
+        silent |= UINT32_C(1) << i;
         news = news || !next || region_find(next, t->regions[i].name) >= 0;
         first = first && i > 0;
     }
+    if (region_find_orphaned_rule(t, silent, 0) || region_sync_lacks_auth(y, AUTH_GROUP))
+        return;
     if (news && 2 * (t->n_regions - n) + first > t->n_regions)
         sync_propose_change(y, (struct region_change){ .kind = REGION_CHANGE_EXPEL,
                                                        .name = names[0],
@@ -186,6 +224,7 @@ static void each_second(struct region_sync *y, const struct region_state *s)
 {
     const struct region_table *t = state_table(s);
     y->stable_ms = y->now_ms + SYNC_RETRY_MS;
+    remember_peer_auth(y, s);
     expel_silent(y, s);
     struct span returning = table_rejoining_region(s->table);
     y->returning_s = returning.len ? y->returning_s + 1 : 0;
@@ -199,10 +238,12 @@ static void each_second(struct region_sync *y, const struct region_state *s)
             sync_propose_change(y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
     for (size_t i = 0; i < t->n_groups; i++)
         sync_advance_stable_vector(y, t->groups[i].id);
+    reshare_switch_if_ready(y);
 }
 
 static void step_while_removed(struct region_sync *y, const struct region_state *s)
 {
+    reshare_sweep_stop(y);
     comparison_close(y);
     reissue_entries_stop(y);
     if (regions_removal_reason(s->table) == REGION_END_LEFT && origin_has_replicated_data(s))
@@ -236,6 +277,8 @@ bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms)
         catch_up_start_if_needed(y);
     if (y->comparison && !y->pending)
         more = comparison_run_step(y) || more;
+    if (!y->pending)
+        more = reshare_sweep_step(y) || more;
     if (now_ms >= y->stable_ms)
         each_second(y, s);
     return more;

@@ -129,3 +129,7 @@ void region_source_on_request(struct region_source *x, struct span request, int6
 /* Call after each request and once a second. Appends a complete reply when one is ready. Returns
  * true if it must be called again in the next loop iteration. */
 bool region_source_step(struct region_source *x, int64_t now_ms, struct buf *reply);
+
+/* True if authentication is off here, and on in another region of the group. Anybody can give this
+ * region commands then, so it must not become a home or remove other regions. */
+bool region_sync_lacks_auth(const struct region_sync *y, uint32_t group);

@@ -93,6 +93,14 @@ struct bisection {
     struct ending endings[REGION_GROUPS_MAX + 1];
 };
 
+/* The search for entries that a replaced rule has left behind. */
+struct sweep {
+    struct region_pin *pin;
+    uint64_t version; /* regions_version when it began */
+    uint32_t done;    /* bit id - 1 for each group that has none */
+    bool found;       /* in this pass */
+};
+
 struct region_sync {
     struct alloc *alloc;
     struct region_state *const *state;
@@ -115,6 +123,10 @@ struct region_sync {
     size_t reissued;        /* entries rewritten in this pass */
     uint32_t reissue_group; /* groups with a lower id are done */
     uint64_t reissue_version;
+    struct sweep sweep;
+    /* The records that all regions need before the table's target is put into force. */
+    struct region_vector frozen;
+    uint64_t frozen_epoch;
     struct region_sync_status status;
 };
 
@@ -166,6 +178,9 @@ bool renew_detect_fork(struct region_sync *y); /* true if it proposed a command 
 bool renew_origin_step(struct region_sync *y);
 bool reissue_entries_step(struct region_sync *y);
 void reissue_entries_stop(struct region_sync *y);
+void reshare_switch_if_ready(struct region_sync *y);
+bool reshare_sweep_step(struct region_sync *y);
+void reshare_sweep_stop(struct region_sync *y);
 void catch_up_start_if_needed(struct region_sync *y);
 
 /* ---- compare.c ---- */

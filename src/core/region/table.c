@@ -6,6 +6,21 @@
 /* A table keeps the format that older releases read until all regions are upgraded. */
 enum { TABLE_FORMAT_FIRST = 1, TABLE_FORMAT = 2 };
 
+static void write_rule(const struct region_table *t, const struct region_rule *rule,
+                       struct buf *out)
+{
+    buf_sized(out, rule->prefix);
+    buf_u8(out, rule->kind);
+    buf_varint(out, rule->group);
+    buf_sized(out, rule->founder);
+    buf_u8(out, rule->type);
+    buf_sized(out, rule->webhook);
+    if (!t->upgraded)
+        return;
+    buf_varint(out, rule->since);
+    buf_sized(out, rule->heir);
+}
+
 void region_table_encode(const struct region_table *t, struct buf *out)
 {
     buf_u8(out, t->upgraded ? TABLE_FORMAT : TABLE_FORMAT_FIRST);
@@ -25,13 +40,13 @@ void region_table_encode(const struct region_table *t, struct buf *out)
         buf_u32(out, t->groups[i].regions);
     }
     buf_varint(out, t->n_rules);
-    for (size_t i = 0; i < t->n_rules; i++) {
-        buf_sized(out, t->rules[i].prefix);
-        buf_u8(out, t->rules[i].kind);
-        buf_varint(out, t->rules[i].group);
-        buf_sized(out, t->rules[i].founder);
-        buf_u8(out, t->rules[i].type);
-        buf_sized(out, t->rules[i].webhook);
+    for (size_t i = 0; i < t->n_rules; i++)
+        write_rule(t, &t->rules[i], out);
+    if (t->upgraded) {
+        buf_varint(out, t->cut);
+        buf_u8(out, t->target.prefix.len > 0);
+        if (t->target.prefix.len)
+            write_rule(t, &t->target, out);
     }
     buf_varint(out, t->n_ended);
     for (size_t i = 0; i < t->n_ended; i++) {
@@ -134,6 +149,35 @@ static bool read_groups(struct span *s, struct arena *arena, struct region_table
     return true;
 }
 
+static bool read_rule(struct span *s, struct arena *arena, const struct region_table *t,
+                      struct region_rule *r)
+{
+    *r = (struct region_rule){ 0 };
+    if (!span_sized(s, REGION_PREFIX_MAX, &r->prefix) || !r->prefix.len || !span_u8(s, &r->kind) ||
+        r->kind > REGION_REPLICATED || !read_id(s, &r->group) || !region_group_find(t, r->group) ||
+        !span_sized(s, REGION_NAME_MAX, &r->founder) || !region_name_is_valid(r->founder) ||
+        !span_u8(s, &r->type) || r->type >= REGION_TYPES ||
+        !span_sized(s, REGION_URL_MAX, &r->webhook))
+        return false;
+    if (t->upgraded && (!span_varint(s, &r->since) || !span_sized(s, REGION_NAME_MAX, &r->heir) ||
+                        (r->heir.len && !region_name_is_valid(r->heir))))
+        return false;
+    r->webhook = arena_copy(arena, r->webhook);
+    r->prefix = arena_copy(arena, r->prefix);
+    r->founder = arena_copy(arena, r->founder);
+    r->heir = arena_copy(arena, r->heir);
+    return true;
+}
+
+static bool read_target(struct span *s, struct arena *arena, struct region_table *out)
+{
+    uint8_t present;
+    if (!span_varint(s, &out->cut) || !span_u8(s, &present) || present > 1)
+        return false;
+    return !present ||
+           (read_rule(s, arena, out, &out->target) && region_find_rule(out, out->target.prefix));
+}
+
 static bool read_rules(struct span *s, struct arena *arena, struct region_table *out)
 {
     size_t n;
@@ -143,21 +187,13 @@ static bool read_rules(struct span *s, struct arena *arena, struct region_table 
     out->rules = items;
     for (size_t i = 0; i < n; i++) {
         struct region_rule *r = &items[i];
-        if (!span_sized(s, REGION_PREFIX_MAX, &r->prefix) || !r->prefix.len ||
-            !span_u8(s, &r->kind) || (r->kind != REGION_HOME && r->kind != REGION_REPLICATED) ||
-            !read_id(s, &r->group) || !region_group_find(out, r->group) ||
-            !span_sized(s, REGION_NAME_MAX, &r->founder) || !region_name_is_valid(r->founder) ||
-            !span_u8(s, &r->type) || r->type >= REGION_TYPES ||
-            !span_sized(s, REGION_URL_MAX, &r->webhook))
+        if (!read_rule(s, arena, out, r) || r->kind == REGION_LOCAL)
             return false;
-        r->webhook = arena_copy(arena, r->webhook);
-        r->prefix = arena_copy(arena, r->prefix);
-        r->founder = arena_copy(arena, r->founder);
         if (i && span_compare(items[i - 1].prefix, r->prefix) >= 0)
             return false;
     }
     out->n_rules = n;
-    return true;
+    return !out->upgraded || read_target(s, arena, out);
 }
 
 static bool read_ended(struct span *s, struct arena *arena, struct region_table *out)
@@ -214,6 +250,14 @@ int region_find_origin(const struct region_table *t, uint64_t origin)
     return -1;
 }
 
+const struct region_rule *region_find_rule(const struct region_table *t, struct span prefix)
+{
+    for (size_t i = 0; i < t->n_rules; i++)
+        if (span_equal(t->rules[i].prefix, prefix))
+            return &t->rules[i];
+    return NULL;
+}
+
 const struct region_group *region_group_find(const struct region_table *t, uint32_t id)
 {
     for (size_t i = 0; i < t->n_groups; i++)
@@ -227,6 +271,17 @@ bool region_in_group(const struct region_table *t, struct span name, uint32_t gr
     int at = region_find(t, name);
     const struct region_group *g = region_group_find(t, group);
     return at >= 0 && g && g->regions >> at & 1;
+}
+
+const struct region_rule *region_find_orphaned_rule(const struct region_table *t, uint32_t leaving,
+                                                    uint32_t unready)
+{
+    for (size_t i = 0; i < t->n_rules; i++) {
+        uint32_t holders = region_group_find(t, t->rules[i].group)->regions;
+        if (holders & leaving && !(holders & ~(leaving | unready)))
+            return &t->rules[i];
+    }
+    return NULL;
 }
 
 const struct region_ended *region_find_retired_origin(const struct region_table *t, uint32_t group,

@@ -82,6 +82,8 @@ struct region_rule {
     struct span founder; /* the region that shared the prefix, and may have had keys there before */
     uint8_t type;        /* enum region_type */
     struct span webhook; /* URL of a webhook that merges concurrent values, or empty */
+    uint64_t since;      /* entries with timestamps up to this are from an earlier rule, or 0 */
+    struct span heir;    /* a region that had them too, and becomes the founder if that is lost */
 };
 
 /* Why an origin (a region's writer id) was retired. Stored: append, never renumber. */
@@ -128,6 +130,10 @@ struct region_table {
     size_t n_regions, n_groups, n_rules, n_ended;
     int64_t accepted_ms; /* records stamped up to this time are never held back for clock skew */
     bool upgraded;       /* see regions_upgraded */
+    /* The rule that is about to replace the one of its prefix, or an empty prefix. The kind
+     * REGION_LOCAL ends the sharing. See reshare.c. */
+    struct region_rule target;
+    uint64_t cut; /* the timestamp of the last such replacement; all later writes are above it */
 };
 
 void region_table_encode(const struct region_table *t, struct buf *out);
@@ -138,6 +144,8 @@ enum err region_table_decode(struct span bytes, struct arena *arena,
 int region_find(const struct region_table *t, struct span name); /* index, or -1 */
 /* Returns the index of the region whose current writer id is `origin`, or -1. */
 int region_find_origin(const struct region_table *t, uint64_t origin);
+/* Returns the rule of exactly this prefix, or NULL. */
+const struct region_rule *region_find_rule(const struct region_table *t, struct span prefix);
 /* Returns the group with this id, or NULL. */
 const struct region_group *region_group_find(const struct region_table *t, uint32_t id);
 bool region_in_group(const struct region_table *t, struct span name, uint32_t group);
@@ -148,6 +156,10 @@ const struct region_ended *region_find_retired_origin(const struct region_table 
 /* Returns the name of the region that has or had the writer id `origin`. */
 struct span region_origin_name(const struct region_table *t, uint64_t origin);
 bool region_name_is_valid(struct span name);
+/* Returns a shared prefix that no region would hold without the regions in the mask `leaving`, or
+ * NULL. The regions in `unready` do not count as holders either. */
+const struct region_rule *region_find_orphaned_rule(const struct region_table *t, uint32_t leaving,
+                                                    uint32_t unready);
 
 /* ---- a region's replicated table state ---- */
 
@@ -293,10 +305,10 @@ enum region_change_kind {
     /* Creates a federation of this region alone. id: a random federation id. */
     REGION_CHANGE_FOUND = 1,
     REGION_CHANGE_ADD,
-    REGION_CHANGE_REMOVE, /* removes `name` and any `names`; a region leaves by naming itself */
-    REGION_CHANGE_RULE,
+    REGION_CHANGE_REMOVE,   /* removes `name` and any `names`; a region leaves by naming itself */
+    REGION_CHANGE_RULE,     /* shares a prefix; with `names` or `force`, also changes its rule */
     REGION_CHANGE_URLS,     /* replaces a region's peer addresses */
-    REGION_CHANGE_WITHDRAW, /* withdraws this region's own proposal */
+    REGION_CHANGE_WITHDRAW, /* withdraws this region's own proposal, or else the target */
     /* Accepts clock skew: records with timestamps up to `id` (in ms) are no longer held back. */
     REGION_CHANGE_ACCEPT,
     REGION_CHANGE_REJOIN, /* this region was removed and requests to rejoin */
@@ -306,6 +318,9 @@ enum region_change_kind {
      * records up to the recorded end. Proposed automatically. */
     REGION_CHANGE_RECOUNT,
     REGION_CHANGE_UPGRADE, /* sets regions_upgraded; proposed automatically */
+    REGION_CHANGE_UNSHARE, /* ends the sharing of `prefix` */
+    /* Puts the table's target into force, with the timestamp `id`. Proposed automatically. */
+    REGION_CHANGE_SWITCH,
     REGION_CHANGE_KINDS
 };
 
@@ -315,7 +330,7 @@ struct region_change {
     struct span name;
     const struct span *urls;
     size_t n_urls;
-    bool force;         /* for a removal: allow removing a home region, or leaving a minority */
+    bool force;         /* for a removal: allow losing a home, a last copy or the majority */
     struct span prefix; /* for a new rule: shared by the regions in `names`, or by all if none */
     uint8_t rule_kind, rule_type;
     struct span webhook; /* for an existing siblings prefix: replaces its merge webhook */
@@ -335,6 +350,11 @@ enum err region_home_move_decode(struct span bytes, struct region_move *out) MUS
  * ERR_REGION_RULE. */
 enum err regions_apply_change(struct regions *r, const struct region_change *c, struct arena *arena,
                               const struct regions_context *callbacks) MUST_CHECK;
+
+/* Returns the error of regions_apply_change for adding a region, without changing anything. *out is
+ * the table that it would propose. */
+enum err regions_preview_add(const struct regions *r, const struct region_change *c,
+                             struct arena *arena, struct region_table *out) MUST_CHECK;
 
 /* Encodes the gossip message for region `to`, with the current and the proposed table. Send it when
  * a connection opens, when regions_version changes, and every few seconds while a proposal is

@@ -108,13 +108,30 @@ static enum err found_federation(struct regions *r, const struct region_change *
     d->regions[d->table.n_regions++] =
         (struct region_info){ c->name, r->origin, c->urls, c->n_urls };
     d->groups[d->table.n_groups++] = (struct region_group){ 1, 1 };
-    d->rules[d->table.n_rules++] =
-        (struct region_rule){ SPAN("confman/"), REGION_HOME, 1, c->name, 0, SPAN_NONE };
+    d->rules[d->table.n_rules++] = (struct region_rule){
+        .prefix = SPAN("confman/"), .kind = REGION_HOME, .group = 1, .founder = c->name
+    };
     return ERR_OK;
 }
 
-/* Adds a region to the table. It joins only the first replication group, which has all regions; an
- * operator chooses the members of the other groups. */
+/* Puts the next region into the groups of the lost region that it replaces. A region that left by
+ * itself has given up its groups. */
+static void inherit_groups(struct draft *d, struct span name)
+{
+    const struct region_table *t = &d->table;
+    const struct region_ended *last = NULL;
+    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
+        if (span_equal(e->name, name))
+            last = e;
+    if (!last || last->why == REGION_END_LEFT)
+        return;
+    for (size_t i = 0; i < t->n_groups; i++)
+        for (const struct region_ended *e = t->ended; e <= last; e++)
+            if (e->group == t->groups[i].id && table_origins_same_region(e->origin, last->origin))
+                d->groups[i].regions |= UINT32_C(1) << t->n_regions;
+}
+
+/* Adds a region to the table. It joins the first replication group, which has all regions. */
 static enum err add_region(const struct region_change *c, struct draft *d)
 {
     struct region_table *t = &d->table;
@@ -126,6 +143,8 @@ static enum err add_region(const struct region_change *c, struct draft *d)
         return ERR_REGION_URLS;
     if (t->n_regions == REGIONS_MAX)
         return ERR_REGION_LIMIT;
+    if (t->upgraded)
+        inherit_groups(d, c->name);
     d->groups[0].regions |= UINT32_C(1) << t->n_regions;
     d->regions[t->n_regions++] = (struct region_info){ c->name, 0, c->urls, c->n_urls };
     return ERR_OK;
@@ -177,6 +196,16 @@ static enum err end_origin(struct draft *d, int at, enum region_end why)
     return ERR_OK;
 }
 
+/* Passes a removed region's part in changes of rules on, or gives such a change up. */
+static void replace_founder(struct draft *d, struct span name)
+{
+    for (struct region_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++)
+        if (rule->heir.len && span_equal(rule->founder, name))
+            rule->founder = rule->heir;
+    if (span_equal(d->table.target.founder, name))
+        d->table.target = (struct region_rule){ 0 };
+}
+
 static enum err remove_region(const struct regions *r, const struct region_change *c,
                               struct span name, struct draft *d)
 {
@@ -193,6 +222,10 @@ static enum err remove_region(const struct regions *r, const struct region_chang
             (span_equal(home.region, name) || span_equal(home.handed, name)))
             return ERR_REGION_HOME;
     }
+    /* Before the upgrade only the leader checks this, as older members would not. */
+    if (t->upgraded && !c->force && region_find_orphaned_rule(t, UINT32_C(1) << at, 0))
+        return ERR_REGION_LAST_COPY;
+    replace_founder(d, name);
     enum err err = end_origin(d, at,
                               self    ? REGION_END_LEFT
                               : expel ? REGION_END_EXPELLED
@@ -275,23 +308,43 @@ static enum err upgrade(struct draft *d)
     return ERR_OK;
 }
 
+static enum err named_regions(const struct region_table *t, const struct region_change *c,
+                              uint32_t *mask)
+{
+    *mask = c->n_names ? 0 : all_regions_mask(t);
+    for (size_t i = 0; i < c->n_names; i++) {
+        int at = region_find(t, c->names[i]);
+        if (at < 0)
+            return ERR_REGION_UNKNOWN;
+        *mask |= UINT32_C(1) << at;
+    }
+    return ERR_OK;
+}
+
+/* True if a removed region would enter the group when it rejoins or is replaced. */
+static bool awaits_removed_region(const struct region_table *t, uint32_t group)
+{
+    for (size_t i = 0; t->upgraded && group > 1 && i < t->n_ended; i++)
+        if (t->ended[i].group == group && region_find(t, t->ended[i].name) < 0)
+            return true;
+    return false;
+}
+
 /* Finds the group of exactly the named regions, creating it if necessary. */
 static enum err find_or_add_group(const struct regions *r, const struct region_change *c,
                                   struct draft *d, uint32_t *id)
 {
     struct region_table *t = &d->table;
-    uint32_t regions = c->n_names ? 0 : all_regions_mask(t), last = 0;
-    for (size_t i = 0; i < c->n_names; i++) {
-        int at = region_find(t, c->names[i]);
-        if (at < 0)
-            return ERR_REGION_UNKNOWN;
-        regions |= UINT32_C(1) << at;
-    }
+    uint32_t regions, last = 0;
+    enum err err = named_regions(t, c, &regions);
+    if (err)
+        return err;
     if (!(regions >> region_find(t, name_of(&r->self)) & 1))
         return ERR_REGION_ABSENT;
     for (size_t i = 0; i < t->n_groups; i++) {
         *id = last = d->groups[i].id;
-        if (d->groups[i].regions == regions && (c->n_names == 0) == (last == 1))
+        if (d->groups[i].regions == regions && (c->n_names == 0) == (last == 1) &&
+            !awaits_removed_region(t, last))
             return ERR_OK;
     }
     if (last == REGION_GROUPS_MAX)
@@ -301,8 +354,101 @@ static enum err find_or_add_group(const struct regions *r, const struct region_c
     return ERR_OK;
 }
 
-/* Adds a replication rule for a key prefix. Prefixes cannot be nested, because a key's policy must
- * never change. */
+/* ---- changing the rule of a shared prefix: see reshare.c ---- */
+
+static bool is_alone_in_group(const struct region_table *t, const struct region_rule *rule)
+{
+    for (size_t i = 0; i < t->n_rules; i++)
+        if (t->rules[i].group == rule->group && &t->rules[i] != rule)
+            return false;
+    return true;
+}
+
+static enum err check_changeable(const struct region_table *t, const struct region_rule *rule)
+{
+    if (!rule)
+        return ERR_REGION_RULE;
+    if (span_equal(rule->prefix, SPAN("confman/")))
+        return ERR_REGION_INSIDE;
+    if (!t->upgraded)
+        return ERR_LEVEL;
+    return t->target.prefix.len ? ERR_REGION_PENDING : ERR_OK;
+}
+
+/* Starts a change that this region completes from its own copy of the prefix. */
+static enum err set_target(const struct regions *r, struct draft *d, const struct region_rule *rule,
+                           struct region_rule target)
+{
+    target.founder = name_of(&r->self);
+    if (region_group_find(&d->table, rule->group)->regions &&
+        !region_in_group(&d->table, target.founder, rule->group))
+        return ERR_REGION_ABSENT;
+    if (!table_initial_sync_done(r, rule) || regions_is_joining(r, rule->group))
+        return ERR_REGION_JOINING;
+    d->table.target = target;
+    return ERR_OK;
+}
+
+static enum err change_rule(const struct regions *r, const struct region_change *c, struct draft *d,
+                            const struct region_rule *rule)
+{
+    struct region_table *t = &d->table;
+    struct region_group *was = d->groups + (region_group_find(t, rule->group) - t->groups);
+    struct region_rule target = *rule;
+    bool same_policy = c->rule_kind == rule->kind;
+    uint32_t regions;
+    enum err err = check_changeable(t, rule);
+    if (err || (err = named_regions(t, c, &regions)))
+        return err;
+    if (c->rule_type != rule->type || (!c->force && (!same_policy || regions == was->regions)))
+        return ERR_REGION_INSIDE;
+    target.kind = c->rule_kind;
+    target.webhook = c->webhook.len ? c->webhook : rule->webhook;
+    /* New regions can simply join a group that holds nothing else. */
+    if (!c->force && !c->webhook.len && !(was->regions & ~regions) && is_alone_in_group(t, rule)) {
+        was->regions = regions;
+        return ERR_OK;
+    }
+    if (was->regions && !(was->regions & regions))
+        return ERR_REGION_LAST_COPY;
+    if (was->regions && same_policy && rule->kind == REGION_HOME &&
+        region_place(r, rule->prefix).may == REGION_ELSEWHERE)
+        return ERR_REGION_HOME;
+    err = find_or_add_group(r, c, d, &target.group);
+    return err ? err : set_target(r, d, rule, target);
+}
+
+static enum err unshare(const struct regions *r, const struct region_change *c, struct draft *d)
+{
+    const struct region_rule *rule = region_find_rule(&d->table, c->prefix);
+    enum err err = check_changeable(&d->table, rule);
+    return err ? err
+               : set_target(r, d, rule, (struct region_rule){ .prefix = rule->prefix, .group = 1 });
+}
+
+static enum err switch_to_target(const struct region_change *c, struct draft *d)
+{
+    struct region_table *t = &d->table;
+    struct region_rule target = t->target;
+    if (!target.prefix.len)
+        return ERR_REGION_NOTHING;
+    size_t at = (size_t)(region_find_rule(t, target.prefix) - t->rules);
+    target.since = t->cut = c->id > t->cut ? c->id : t->cut + 1;
+    target.heir = SPAN_NONE;
+    for (const struct region_info *x = t->regions; x < t->regions + t->n_regions; x++)
+        if (!span_equal(x->name, target.founder) && region_in_group(t, x->name, target.group) &&
+            region_in_group(t, x->name, t->rules[at].group))
+            target.heir = x->name;
+    d->rules[at] = target;
+    if (target.kind == REGION_LOCAL)
+        memmove(d->rules + at, d->rules + at + 1, (--t->n_rules - at) * sizeof(*d->rules));
+    t->target = (struct region_rule){ 0 };
+    return ERR_OK;
+}
+
+/* ---- applying a change ---- */
+
+/* Adds a replication rule for a key prefix. Prefixes cannot be nested, so that a key has one rule. */
 static enum err add_rule(const struct regions *r, const struct region_change *c, struct draft *d)
 {
     struct region_table *t = &d->table;
@@ -311,6 +457,8 @@ static enum err add_rule(const struct regions *r, const struct region_change *c,
         (c->rule_kind != REGION_REPLICATED && (c->rule_kind != REGION_HOME || c->rule_type)) ||
         (c->webhook.len && c->rule_type != REGION_TYPE_SIBLINGS))
         return ERR_BAD_REQUEST;
+    if (t->upgraded && (c->n_names || c->force) && region_find_rule(t, c->prefix))
+        return change_rule(r, c, d, region_find_rule(t, c->prefix));
     for (size_t i = 0; i < t->n_rules; i++) {
         if (span_equal(c->prefix, d->rules[i].prefix) && c->rule_type == d->rules[i].type &&
             !c->n_names && !span_equal(c->webhook, d->rules[i].webhook)) {
@@ -329,8 +477,13 @@ static enum err add_rule(const struct regions *r, const struct region_change *c,
     if (err)
         return err;
     memmove(d->rules + at + 1, d->rules + at, (t->n_rules++ - at) * sizeof(*d->rules));
-    d->rules[at] = (struct region_rule){ c->prefix,         c->rule_kind, id,
-                                         name_of(&r->self), c->rule_type, c->webhook };
+    d->rules[at] = (struct region_rule){ .prefix = c->prefix,
+                                         .kind = c->rule_kind,
+                                         .group = id,
+                                         .founder = name_of(&r->self),
+                                         .type = c->rule_type,
+                                         .webhook = c->webhook,
+                                         .since = t->cut };
     return ERR_OK;
 }
 
@@ -371,7 +524,13 @@ static enum err build_draft(struct regions *r, const struct region_change *c, st
         return urls(c, d);
     case REGION_CHANGE_UPGRADE:
         return upgrade(d);
+    case REGION_CHANGE_UNSHARE:
+        return unshare(r, c, d);
+    case REGION_CHANGE_SWITCH:
+        return switch_to_target(c, d);
     case REGION_CHANGE_WITHDRAW:
+        d->table.target = (struct region_rule){ 0 };
+        return ERR_OK;
     case REGION_CHANGE_KINDS:
     default:
         return ERR_BAD_REQUEST;
@@ -386,11 +545,25 @@ static bool replaces_proposal(const struct regions *r, const struct region_table
     return r->proposer == r->origin || region_find_retired_origin(t, 0, r->proposer);
 }
 
+enum err regions_preview_add(const struct regions *r, const struct region_change *c,
+                             struct arena *arena, struct region_table *out)
+{
+    if (regions_removal_reason(r))
+        return ERR_REGION_ABSENT;
+    if (r->next.table.epoch)
+        return ERR_REGION_PENDING;
+    struct draft d = draft_of(&r->now.table, arena);
+    enum err err = add_region(c, &d);
+    *out = d.table;
+    return err;
+}
+
 enum err regions_apply_change(struct regions *r, const struct region_change *c, struct arena *arena,
                               const struct regions_context *around)
 {
     bool founds = c->kind == REGION_CHANGE_FOUND;
-    if (c->kind == REGION_CHANGE_WITHDRAW)
+    if (c->kind == REGION_CHANGE_WITHDRAW &&
+        (r->next.table.epoch || !r->now.table.target.prefix.len))
         return table_withdraw_proposal(r);
     if (!r->now.table.epoch && !founds)
         return ERR_REGION_NONE;

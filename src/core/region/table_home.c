@@ -127,6 +127,13 @@ static uint8_t home_access(const struct regions *r, const struct region_rule *ru
     return REGION_MOVING;
 }
 
+/* True while this region catches up, or the rule is about to be replaced. */
+static bool is_paused(const struct regions *r, const struct region_rule *rule)
+{
+    return r->renewing || regions_is_joining(r, rule->group) ||
+           span_equal(r->now.table.target.prefix, rule->prefix);
+}
+
 struct region_place region_place(const struct regions *r, struct span key)
 {
     const struct region_rule *rule = table_find_rule(r, key);
@@ -146,7 +153,7 @@ struct region_place region_place(const struct regions *r, struct span key)
      * arrived. */
     else if (!span_equal(rule->founder, name_of(&r->self)) && !table_initial_sync_done(r, rule))
         out.may = REGION_JOINING;
-    if (out.may == REGION_WRITABLE && (r->renewing || regions_is_joining(r, rule->group)))
+    if (out.may == REGION_WRITABLE && is_paused(r, rule))
         out.may = REGION_JOINING;
     if (out.may == REGION_WRITABLE && r->drained)
         out.may = REGION_DRAINED;
@@ -247,6 +254,32 @@ void table_homes_rewind(struct regions *r, uint32_t group, uint64_t origin, uint
     r->turns.n = kept;
 }
 
+void table_homes_forget_replaced(struct regions *r, const struct region_table *t)
+{
+    for (size_t i = 0; i < r->homes.n; i++) {
+        struct home *h = &r->homes.items[i];
+        const struct region_rule *was = table_find_rule(r, home_prefix(h)),
+                                 *rule = rule_in(t, home_prefix(h));
+        size_t kept = 0;
+        if (was && rule && was->since == rule->since)
+            continue;
+        *h = (struct home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
+        for (size_t j = 0; j < r->turns.n; j++)
+            if (r->turns.items[j].home != i)
+                r->turns.items[kept++] = r->turns.items[j];
+        r->turns.n = kept;
+    }
+}
+
+bool table_home_op_is_stale(const struct regions *r, struct span body, uint32_t group, uint64_t hlc)
+{
+    struct span prefix;
+    if (!r->now.table.cut || !span_sized(&body, REGION_PREFIX_MAX, &prefix))
+        return false;
+    const struct region_rule *rule = table_find_rule(r, prefix);
+    return !rule || rule->group != group || hlc <= rule->since;
+}
+
 static enum err apply_home_op(struct regions *r, struct span body, struct region_mark mark,
                               bool handed)
 {
@@ -304,7 +337,7 @@ static enum err validate_move(const struct regions *r, const struct region_rule 
 {
     struct region_home home = regions_get_home(r, rule);
     struct span self = name_of(&r->self);
-    if (r->renewing || regions_is_joining(r, rule->group))
+    if (is_paused(r, rule))
         return ERR_REGION_JOINING;
     switch ((enum region_move_kind)m->kind) {
     case REGION_MOVE_HAND:
@@ -351,7 +384,7 @@ bool regions_find_due_home_move(const struct regions *r, struct region_move *out
     for (size_t i = 0; t && i < t->n_rules; i++) {
         const struct region_rule *rule = &t->rules[i];
         if (!region_in_group(t, name_of(&r->self), rule->group) ||
-            regions_is_joining(r, rule->group))
+            regions_is_joining(r, rule->group) || span_equal(t->target.prefix, rule->prefix))
             continue;
         *out = (struct region_move){ .prefix = rule->prefix };
         out->kind = must_take_over(r, rule) ? REGION_MOVE_TAKE : REGION_MOVE_OPEN;

@@ -77,6 +77,7 @@ struct regions {
     bool drained;             /* true if an operator has stopped this region's writes */
     bool auth;                /* true if authentication was enabled at the last table command */
     uint64_t proof;           /* fingerprint of the seal key */
+    uint32_t auth_groups;     /* bit id - 1: a peer in that group has authentication on */
 
     uint64_t proposer;  /* writer id of the region that proposed the table `next` */
     uint64_t serial;    /* serial number of the proposal `next` */
@@ -148,6 +149,11 @@ bool table_owes_initial_sync(const struct regions *r, const struct region_rule *
 void table_add_home_generation(struct regions *r, struct span prefix, struct turn t);
 /* Undoes the home region changes that the writer `origin` made after the given record number. */
 void table_homes_rewind(struct regions *r, uint32_t group, uint64_t origin, uint64_t number);
+/* Forgets the homes of the prefixes whose rule the table t replaces or drops. */
+void table_homes_forget_replaced(struct regions *r, const struct region_table *t);
+/* True if a change of a home was written under an earlier rule of its prefix. */
+bool table_home_op_is_stale(const struct regions *r, struct span body, uint32_t group,
+                            uint64_t hlc);
 /* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */
 void table_homes_write(const struct regions *r, uint32_t group, struct buf *out);
 void table_homes_merge(struct regions *r, struct take *in); /* if r is NULL, only validates */

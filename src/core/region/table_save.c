@@ -3,7 +3,8 @@
 #include "core/region/table_int.h"
 #include "base/check.h"
 
-enum { SAVE_FORMAT = 1 };
+/* Format 2 adds auth_groups, which stays 0 until all regions are upgraded. */
+enum { SAVE_FORMAT_FIRST = 1, SAVE_FORMAT = 2 };
 
 static void save_table(struct buf *out, const struct table_copy *c)
 {
@@ -66,7 +67,9 @@ static void save_status(const struct regions *r, struct buf *out)
 
 void regions_save(const struct regions *r, struct buf *out)
 {
-    buf_u8(out, SAVE_FORMAT);
+    buf_u8(out, r->auth_groups ? SAVE_FORMAT : SAVE_FORMAT_FIRST);
+    if (r->auth_groups)
+        buf_u32(out, r->auth_groups);
     buf_varint(out, r->version);
     buf_u64(out, r->origin);
     buf_sized(out, name_of(&r->self));
@@ -222,6 +225,8 @@ enum err regions_load(struct regions *r, struct span *s)
         return ERR_CORRUPT;
     if (format > SAVE_FORMAT)
         return ERR_FORMAT;
+    if (format > SAVE_FORMAT_FIRST && !span_u32(s, &r->auth_groups))
+        return ERR_CORRUPT;
     if (!span_varint(s, &r->version) || !span_u64(s, &r->origin) || !load_name(s, &r->self))
         return ERR_CORRUPT;
     enum err err = load_table(r, s, &r->now);

@@ -262,6 +262,8 @@ void table_activate(struct regions *r, const struct region_table *t, int64_t now
         if (!begins && region_in_group(t, self, id) && !region_in_group(was, self, id))
             table_mark_joining(r, id);
     }
+    if (t->cut != was->cut)
+        table_homes_forget_replaced(r, t);
     follow_origin(r, t, now_ms);
     table_copy_set(&r->now, r->alloc, t);
     table_copy_clear(&r->next);

@@ -4,7 +4,8 @@
 uint64_t write_next_timestamp(const struct region_state *s)
 {
     uint64_t clock = region_hlc(s->clock_ms);
-    return clock > s->last_hlc ? clock : s->last_hlc + 1;
+    uint64_t last = s->last_hlc > state_table(s)->cut ? s->last_hlc : state_table(s)->cut;
+    return clock > last ? clock : last + 1;
 }
 
 void write_stamp_next(const struct region_state *s, uint32_t group, uint64_t hlc, struct entry *e)
@@ -198,13 +199,21 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
 
 /* ---- replicating keys written before their prefix was shared, or discarded after a fork ---- */
 
+/* Returns the timestamp for a key that is replicated under this rule for the first time. */
+static uint64_t first_timestamp(const struct region_rule *rule, int64_t time_ms, int64_t now_ms)
+{
+    uint64_t hlc = region_hlc(time_ms > 0 && time_ms < now_ms ? time_ms : now_ms);
+    return rule->since && hlc <= rule->since ? rule->since + 1 : hlc;
+}
+
 void write_reissued_entry(struct region_state *s, uint8_t space, struct span key, int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct entry e = entry_find(s, space, key);
     uint32_t group = entry_group(s, &e);
     const struct region_rule *rule =
-        table_find_rule(r, space == REGION_KEY ? key : REGION_OWN_RULE);
+        entry_rule(s, &e) ? entry_rule(s, &e)
+                          : table_find_rule(r, space == REGION_KEY ? key : REGION_OWN_RULE);
     if (!rule || !state_in_group(s, group))
         return;
     bool founds = table_owes_initial_sync(r, rule) && !r->renewing && !regions_is_joining(r, group);
@@ -214,7 +223,7 @@ void write_reissued_entry(struct region_state *s, uint8_t space, struct span key
         return;
     }
     if (founds && e.fate == FATE_UNSTAMPED)
-        e.hlc = region_hlc(e.time_ms > 0 && e.time_ms < now_ms ? e.time_ms : now_ms);
+        e.hlc = first_timestamp(rule, e.time_ms, now_ms);
     else if (!r->reissuing || e.fate != FATE_REISSUE)
         return;
     else if (r->renewing == REGION_END_RESTAMPED)

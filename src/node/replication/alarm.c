@@ -173,8 +173,13 @@ static void check_proposal(struct region *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
     uint32_t awaited = regions_unconfirmed_mask(r->n->machine.regions);
-    if (!awaited || !r->alarms.proposed_ms)
+    const struct region_rule *target = &region_active_table(r)->target;
+    if ((!awaited && !target->prefix.len) || !r->alarms.proposed_ms)
         r->alarms.proposed_ms = region_now_ms(r);
+    if (target->prefix.len && region_now_ms(r) - r->alarms.proposed_ms > PENDING_MS)
+        alarms_raise(r, TROUBLE_PENDING, target->founder,
+                     "%.*s is being changed and cannot be written; a region is away or behind",
+                     SPAN_ARG(target->prefix));
     for (size_t i = 0; next && i < next->n_regions; i++)
         if (awaited >> i & 1 && region_now_ms(r) - r->alarms.proposed_ms > PENDING_MS)
             alarms_raise(r, TROUBLE_PENDING, next->regions[i].name,

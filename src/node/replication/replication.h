@@ -121,6 +121,7 @@ struct region_task {
     struct region_change change;
     struct span prefix, region;
     bool force;
+    bool dry_run; /* for adding a region */
     int64_t drill_ms;
     int64_t timeout_ms; /* after this, ERR_REGION_WAITING is returned, but the work continues */
 };
@@ -129,8 +130,9 @@ struct region_result {
     enum err err;
     const char *detail; /* a sentence for the operator, or "" */
     uint64_t epoch;
-    uint64_t compared; /* for a repair: number of anti-entropy comparisons run */
-    uint64_t mended;   /* for a repair: number of entries that differed */
+    struct span notice; /* for an added region: what is replaced there */
+    uint64_t compared;  /* for a repair: number of anti-entropy comparisons run */
+    uint64_t mended;    /* for a repair: number of entries that differed */
 };
 typedef void region_task_callback(void *context, const struct region_result *result);
 struct region_task_run;

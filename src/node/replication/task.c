@@ -118,14 +118,6 @@ void region_try_upgrade(struct region *r)
         propose_change(r, &(struct region_change){ .kind = REGION_CHANGE_WITHDRAW }, NULL);
 }
 
-static const struct region_rule *rule_of(const struct region_table *table, struct span prefix)
-{
-    for (size_t i = 0; i < table->n_rules; i++)
-        if (span_equal(table->rules[i].prefix, prefix))
-            return &table->rules[i];
-    return NULL;
-}
-
 static bool has_urls(const struct region_info *info, const struct region_change *c)
 {
     bool same = info->n_urls == c->n_urls;
@@ -134,10 +126,20 @@ static bool has_urls(const struct region_info *info, const struct region_change 
     return same;
 }
 
+static bool has_regions(const struct region_table *table, uint32_t group,
+                        const struct region_change *c)
+{
+    uint32_t named = 0;
+    for (size_t i = 0; i < c->n_names; i++)
+        if (region_find(table, c->names[i]) >= 0)
+            named |= UINT32_C(1) << region_find(table, c->names[i]);
+    return c->n_names ? region_group_find(table, group)->regions == named : !c->force || group == 1;
+}
+
 static bool in_force(const struct region *r, const struct region_change *c)
 {
     const struct region_table *table = region_active_table(r);
-    const struct region_rule *rule = rule_of(table, c->prefix);
+    const struct region_rule *rule = region_find_rule(table, c->prefix);
     int place = region_find(table, c->name);
     switch (c->kind) {
     case REGION_CHANGE_ADD:
@@ -146,7 +148,9 @@ static bool in_force(const struct region *r, const struct region_change *c)
     case REGION_CHANGE_REMOVE:
         return place < 0;
     case REGION_CHANGE_RULE:
-        return rule && rule->kind == c->rule_kind;
+        return rule && rule->kind == c->rule_kind && has_regions(table, rule->group, c);
+    case REGION_CHANGE_UNSHARE:
+        return !rule;
     case REGION_CHANGE_ACCEPT:
         return table->accepted_ms >= (int64_t)c->id;
     case REGION_CHANGE_REJOIN:
@@ -194,15 +198,70 @@ static void explain_awaited_region(struct region *r, struct region_task_run *t)
     }
 }
 
+/* Returns a region that has to confirm the task's change and is away, or NULL. */
+static const struct remote *find_absent_confirmer(const struct region *r,
+                                                  const struct region_task_run *t, uint32_t awaited,
+                                                  const struct region_table *table)
+{
+    for (size_t i = 0; table && i < table->n_regions; i++) {
+        const struct remote *x = remote_find(r, table->regions[i].name);
+        if (x && awaited >> i & 1 && !remote_is_alive(r, x) &&
+            !span_equal(x->name, t->task.change.name))
+            return x;
+    }
+    return NULL;
+}
+
+/* Ends the task early if its proposal waits for a region that is away. */
+static void report_stuck_proposal(struct region *r, struct region_task_run *t)
+{
+    const struct regions *regions = r->n->machine.regions;
+    const struct remote *x = find_absent_confirmer(r, t, regions_unconfirmed_mask(regions),
+                                                   regions_proposed_table(regions));
+    if (!x || region_now_ms(r) - t->step_ms < RETRY_MS)
+        return;
+    EXPLAIN(t,
+            "the change waits for %s, which is away. It completes when %s is back. "
+            "To take it back, run: confman region withdraw",
+            x->channel.name, x->channel.name);
+    end_task(t, ERR_REGION_WAITING);
+}
+
+static bool is_target(const struct region *r, const struct region_change *c)
+{
+    return c->prefix.len && span_equal(region_active_table(r)->target.prefix, c->prefix);
+}
+
+/* Waits while the regions of a prefix collect each other's last writes under its old rule. */
+static void change_switch(struct region *r, struct region_task_run *t)
+{
+    const struct remote *x = find_absent_confirmer(r, t, UINT32_MAX, region_active_table(r));
+    if (is_target(r, &t->task.change)) {
+        EXPLAIN(t, "the prefix cannot be written until all its regions have the same keys%s%s",
+                x ? ", and the change waits for " : "", x ? x->channel.name : "");
+        if (x && region_now_ms(r) - t->step_ms > RETRY_MS)
+            end_task(t, ERR_REGION_WAITING);
+    } else if (in_force(r, &t->task.change)) {
+        set_step(r, t, await_adoption);
+    } else {
+        EXPLAIN(t, "the change was withdrawn");
+        end_task(t, ERR_REGION_NOTHING);
+    }
+}
+
 static void change_confirm(struct region *r, struct region_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
     struct span by = SPAN_NONE;
     enum err refused = regions_last_refusal(table, &by);
-    if (epoch_of(r) > t->epoch && in_force(r, &t->task.change)) {
+    if (is_target(r, &t->task.change)) {
+        set_step(r, t, change_switch);
+    } else if (epoch_of(r) > t->epoch && in_force(r, &t->task.change)) {
         set_step(r, t, await_adoption);
     } else if (regions_proposed_table(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
         explain_awaited_region(r, t);
+        if (t->step == change_confirm)
+            report_stuck_proposal(r, t);
     } else if (refused != ERR_OK) {
         EXPLAIN(t, "%.*s has refused: %s", SPAN_ARG(by), err_text(refused));
         end_task(t, refused);
@@ -234,6 +293,16 @@ static bool explain_existing_key(void *task, struct span key, const struct kv_ve
     return false;
 }
 
+static const char *how_to_change(const struct region_table *table, const struct region_rule *rule)
+{
+    if (span_is(rule->prefix, "confman/"))
+        return ", and keeps it";
+    if (!table->upgraded)
+        return ", and keeps it until all regions have cluster version 12";
+    return ". Name other regions to change its list, use --force to switch between home and "
+           "replicated or to all regions, or end it with: confman region unshare";
+}
+
 /* Explains to the operator why a prefix cannot be shared. */
 static void explain_rule(struct region *r, struct region_task_run *t, enum err e)
 {
@@ -241,11 +310,16 @@ static void explain_rule(struct region *r, struct region_task_run *t, enum err e
     struct span prefix = t->task.change.prefix;
     if (e == ERR_REGION_TYPE_KEYS)
         kv_scan(r->n->machine.kv, prefix, 0, explain_existing_key, t);
+    if (e == ERR_REGION_LAST_COPY && prefix.len)
+        EXPLAIN(t, "the new list needs a region that has the keys: add the new regions first");
+    if (e == ERR_LEVEL && prefix.len)
+        EXPLAIN(t, "a shared prefix can be changed once all regions have cluster version 12");
     for (size_t i = 0; e == ERR_REGION_INSIDE && table && i < table->n_rules; i++) {
         const struct region_rule *rule = &table->rules[i];
         if (span_starts(prefix, rule->prefix) || span_starts(rule->prefix, prefix)) {
-            EXPLAIN(t, "%.*s has the policy %s, and keeps it", SPAN_ARG(rule->prefix),
-                    rule->kind == REGION_HOME ? "home" : region_type_name(rule->type));
+            EXPLAIN(t, "%.*s has the policy %s%s", SPAN_ARG(rule->prefix),
+                    rule->kind == REGION_HOME ? "home" : region_type_name(rule->type),
+                    how_to_change(table, rule));
             return;
         }
     }
@@ -256,7 +330,8 @@ static void change_logged(struct region *r, struct region_task_run *t)
     enum err e = t->proposed;
     bool early = region_now_ms(r) - t->begun_ms < RETRY_MS;
     t->proposed = ERR_OK;
-    if (e == ERR_OK && t->task.change.kind != REGION_CHANGE_WITHDRAW) {
+    if (e == ERR_OK && (t->task.change.kind != REGION_CHANGE_WITHDRAW ||
+                        regions_unconfirmed_mask(r->n->machine.regions))) {
         set_step(r, t, change_confirm);
     } else if (e == ERR_REGION_SELF && is_a_home(r) && !t->task.change.force) {
         end_task(t, ERR_REGION_HOME);
@@ -272,8 +347,133 @@ static void change_logged(struct region *r, struct region_task_run *t)
     }
 }
 
+/* Ends the task if taking the region out would leave a shared prefix without a complete copy. */
+static bool refuse_last_copy(struct region *r, struct region_task_run *t, struct span name)
+{
+    const struct region_table *table = region_active_table(r);
+    int at = region_find(table, name);
+    uint32_t joining = 0;
+    for (size_t i = 0; i < table->n_regions; i++) {
+        const struct remote *x = remote_find(r, table->regions[i].name);
+        joining |= (uint32_t)(remote_is_alive(r, x) && x->state == FEED_JOINING) << i;
+    }
+    const struct region_rule *rule =
+        at < 0 || t->task.force || table->n_regions == 1
+            ? NULL
+            : region_find_orphaned_rule(table, UINT32_C(1) << at, joining);
+    if (!rule)
+        return false;
+    EXPLAIN(t,
+            "%.*s has the only complete copy of %.*s. Add another region to its list with confman "
+            "region share, or give its keys up with --force",
+            SPAN_ARG(name), SPAN_ARG(rule->prefix));
+    end_task(t, ERR_REGION_LAST_COPY);
+    return true;
+}
+
+/* A forced removal replaces this region's pending proposal. It keeps the removals in that proposal,
+ * so that several lost regions can be removed one after the other. */
+static void keep_pending_removals(struct region *r, struct region_task_run *t)
+{
+    const struct region_table *table = region_active_table(r),
+                              *next = regions_proposed_table(r->n->machine.regions);
+    struct region_change *c = &t->task.change;
+    struct span *names = ARENA_ARRAY(&t->arena, struct span, REGIONS_MAX);
+    c->names = names;
+    c->n_names = 0;
+    if (!regions_unconfirmed_mask(r->n->machine.regions) || span_equal(c->name, region_own_name(r)))
+        return;
+    for (const struct region_info *x = table->regions; x < table->regions + table->n_regions; x++)
+        if (region_find(next, x->name) < 0 && !span_equal(x->name, c->name) &&
+            !span_equal(x->name, region_own_name(r)))
+            names[c->n_names++] = arena_copy(&t->arena, x->name);
+}
+
+/* Ends the task if it may not take keys or homes away from other regions. */
+static bool refuse_change(struct region *r, struct region_task_run *t)
+{
+    const struct region_change *c = &t->task.change;
+    const struct region_table *table = region_active_table(r);
+    bool removes = c->kind == REGION_CHANGE_REMOVE;
+    bool takes = removes ? !span_equal(c->name, region_own_name(r))
+                         : table && region_find_rule(table, c->prefix);
+    if (takes && region_sync_lacks_auth(r->sync, 1)) {
+        end_task(t, ERR_REGION_AUTH_OFF);
+    } else if (c->kind == REGION_CHANGE_UNSHARE && !table->upgraded) {
+        explain_rule(r, t, ERR_LEVEL);
+        end_task(t, ERR_LEVEL);
+    }
+    return !t->step || (removes && refuse_last_copy(r, t, c->name));
+}
+
+/* True if the change cannot be proposed, because a region that has to confirm it is away. The task
+ * ends unless the region is heard within RETRY_MS. */
+static bool awaits_absent_region(struct region *r, struct region_task_run *t)
+{
+    const struct region_change *c = &t->task.change;
+    const struct remote *x = find_absent_confirmer(r, t, UINT32_MAX, region_active_table(r));
+    int64_t waited_ms = region_now_ms(r) - t->begun_ms;
+    if (!x || (c->force && c->kind == REGION_CHANGE_REMOVE) || c->kind == REGION_CHANGE_WITHDRAW ||
+        c->kind == REGION_CHANGE_REJOIN || c->kind == REGION_CHANGE_URLS ||
+        regions_removal_reason(r->n->machine.regions))
+        return false;
+    EXPLAIN(t,
+            "nothing was changed: every region must confirm this, and %s is away. Bring it back, "
+            "or remove it with: confman region remove %s --force",
+            x->channel.name, x->channel.name);
+    if (waited_ms >= RETRY_MS || waited_ms >= t->task.timeout_ms)
+        end_task(t, ERR_REGION_UNREACHABLE);
+    return true;
+}
+
+/* Says what the region that is being added loses and gains. */
+static void describe_add(struct region *r, struct region_task_run *t,
+                         const struct region_table *next)
+{
+    struct span name = t->task.change.name;
+    buf_reset(&r->scratch);
+    buf_format(&r->scratch,
+               "Joining replaces these in %.*s: the password and roles of the user root, if these "
+               "regions have one, and the keys that encrypt secrets. Its other data stays. It gets "
+               "the users and roles of these regions, and a copy of",
+               SPAN_ARG(name));
+    for (size_t i = 0; i < next->n_rules; i++)
+        if (region_in_group(next, name, next->rules[i].group))
+            buf_format(&r->scratch, " %.*s", SPAN_ARG(next->rules[i].prefix));
+    t->result.notice = arena_copy(&t->arena, buf_all(&r->scratch));
+}
+
+/* Returns true if that ends the task, as it does in a dry run. */
+static bool preview_add(struct region *r, struct region_task_run *t)
+{
+    struct region_table next;
+    enum err e = regions_preview_add(r->n->machine.regions, &t->task.change, &t->arena, &next);
+    if (e == ERR_OK)
+        describe_add(r, t, &next);
+    if (!t->task.dry_run)
+        return false;
+    if (e == ERR_OK)
+        EXPLAIN(t, "Nothing was changed, and the cluster was not contacted. It will refuse to join "
+                   "if it has keys below shared prefixes, users other than root or another seal "
+                   "key, or if only it has authentication off");
+    end_task(t, e);
+    return true;
+}
+
 static void change_begin(struct region *r, struct region_task_run *t)
 {
+    struct region_change *c = &t->task.change;
+    if (refuse_change(r, t) || awaits_absent_region(r, t) ||
+        (c->kind == REGION_CHANGE_ADD && preview_add(r, t)))
+        return;
+    if (t->task.dry_run) {
+        EXPLAIN(t, "Nothing was changed. This would only set the name or the addresses of %.*s",
+                SPAN_ARG(c->name));
+        end_task(t, region_name_is_valid(c->name) ? ERR_OK : ERR_REGION_NAME);
+        return;
+    }
+    if (c->kind == REGION_CHANGE_REMOVE && c->force)
+        keep_pending_removals(r, t);
     t->epoch = epoch_of(r);
     t->task.change.upgraded =
         t->task.change.kind == REGION_CHANGE_FOUND && r->n->machine.level >= MACHINE_LEVEL_REGIONS;
@@ -337,7 +537,8 @@ static void drain_wait(struct region *r, struct region_task_run *t)
 
 static void drain_begin(struct region *r, struct region_task_run *t)
 {
-    propose(r, t, REGION_DO_DRAIN, true, drain_wait);
+    if (!refuse_last_copy(r, t, region_own_name(r)))
+        propose(r, t, REGION_DO_DRAIN, true, drain_wait);
 }
 
 static const struct channel *find_split_channel(const struct region *r, struct span region)
@@ -452,7 +653,7 @@ static void restamp_begin(struct region *r, struct region_task_run *t)
 
 static void home_wait(struct region *r, struct region_task_run *t)
 {
-    const struct region_rule *rule = rule_of(region_active_table(r), t->task.prefix);
+    const struct region_rule *rule = region_find_rule(region_active_table(r), t->task.prefix);
     if (!rule) {
         end_task(t, ERR_REGION_RULE);
         return;
@@ -469,7 +670,7 @@ static void home_begin(struct region *r, struct region_task_run *t)
     bool here = span_equal(t->task.region, region_own_name(r));
     struct region_move m = { REGION_MOVE_HAND, t->task.prefix, t->task.region };
     const struct remote *x = remote_find(r, t->task.region);
-    if (!rule_of(region_active_table(r), t->task.prefix) ||
+    if (!region_find_rule(region_active_table(r), t->task.prefix) ||
         region_find(region_active_table(r), t->task.region) < 0) {
         end_task(t, x || here ? ERR_REGION_RULE : ERR_REGION_UNKNOWN);
         return;
@@ -478,6 +679,10 @@ static void home_begin(struct region *r, struct region_task_run *t)
      * afterwards. */
     if (!here && (!remote_is_alive(r, x) || x->state == FEED_DRAINED)) {
         end_task(t, remote_is_alive(r, x) ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
+        return;
+    }
+    if (!here && region_peer_lacks_auth(r, x->name)) {
+        end_task(t, ERR_REGION_AUTH_OFF);
         return;
     }
     if (here && t->task.force)

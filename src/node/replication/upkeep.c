@@ -19,10 +19,18 @@ enum err region_propose_home_move(struct region *r, const struct region_move *m,
 {
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
+    uint32_t group = region_place(r->n->machine.regions, m->prefix).group;
+    if (m->kind == REGION_MOVE_FORCE && group && region_sync_lacks_auth(r->sync, group))
+        return ERR_REGION_AUTH_OFF;
     buf_reset(&r->scratch);
     region_home_move_encode(m, &r->scratch);
     struct region_command c = { .kind = REGION_DO_MOVE, .bytes = buf_all(&r->scratch) };
     return region_propose_command(r, &c, t);
+}
+
+bool region_peer_lacks_auth(const struct region *r, struct span name)
+{
+    return auth_enabled(r->n->machine.auth) && !region_sync_get_peer_status(r->sync, name).auth;
 }
 
 static bool majority_lost_contact(const struct region *r, const struct region_table *t, int place)
@@ -53,7 +61,9 @@ static bool is_successor(const struct region *r, uint32_t group, uint64_t old, b
         if (!x || !region_in_group(t, x->name, group) ||
             region_now_ms(r) - x->heard_ms > REGION_AWAY_MS)
             continue;
-        if (((int)i < self && x->state == FEED_UP && (removed || x->takes_homes)) ||
+        bool eligible = x->state == FEED_UP && (removed || x->takes_homes) &&
+                        !region_peer_lacks_auth(r, x->name);
+        if (((int)i < self && eligible) ||
             region_staleness_ms(r->n, x->name, group) > REGION_AWAY_MS ||
             remote_applied_number(x, group, old) > region_last_applied(r, group, old))
             return false;

@@ -42,6 +42,8 @@ static void on_task_done(void *context, const struct region_result *result)
     struct jsonw *w = json_response_begin(call, &a);
     json_add_number(w, "epoch", (int64_t)result->epoch);
     json_add_text(w, "detail", span_text(result->detail));
+    if (result->notice.len)
+        json_add_text(w, "notice", result->notice);
     if (call->rest->regions->verb == REGIONS_REPAIR) {
         json_add_number(w, "compared", (int64_t)result->compared);
         json_add_number(w, "mended", (int64_t)result->mended);
@@ -75,6 +77,9 @@ static struct region_change change_of(const struct region_rest_request *a,
         c.webhook = a->webhook;
         c.names = a->list;
         c.n_names = a->n_list;
+    } else if (a->verb == REGIONS_UNSHARE) {
+        c.kind = REGION_CHANGE_UNSHARE;
+        c.prefix = a->prefix;
     } else {
         c.kind = a->verb == REGIONS_REMOVE ? REGION_CHANGE_REMOVE : REGION_CHANGE_WITHDRAW;
     }
@@ -89,7 +94,7 @@ static void run_task(struct call *call)
         [REGIONS_DRAIN] = REGION_TASK_DRAIN,     [REGIONS_HOME] = REGION_TASK_HOME,
         [REGIONS_REPAIR] = REGION_TASK_REPAIR,   [REGIONS_REJOIN] = REGION_TASK_REJOIN,
         [REGIONS_RESTAMP] = REGION_TASK_RESTAMP, [REGIONS_ACCEPT_CLOCK] = REGION_TASK_ACCEPT_CLOCK,
-        [REGIONS_DRILL] = REGION_TASK_DRILL,
+        [REGIONS_DRILL] = REGION_TASK_DRILL,     [REGIONS_UNSHARE] = REGION_TASK_CHANGE,
     };
     const struct region_rest_request *a = call->rest->regions;
     struct region_task task = { .kind = kinds[a->verb],
@@ -98,6 +103,7 @@ static void run_task(struct call *call)
                                 .prefix = a->prefix,
                                 .region = a->name,
                                 .force = a->force,
+                                .dry_run = a->dry_run,
                                 .drill_ms = a->drill_s * 1000,
                                 .timeout_ms = a->wait_ms };
     struct task *t = ARENA_NEW(&call->arena, struct task);
@@ -129,6 +135,30 @@ static void on_forward_response(struct regional *x)
     }
 }
 
+static bool is_listed(const struct region_rest_request *a, struct span name)
+{
+    for (size_t i = 0; i < a->n_list; i++)
+        if (span_equal(a->list[i], name))
+            return true;
+    return !a->n_list;
+}
+
+/* Returns the region that changes a shared prefix's rule: one that has its keys and keeps them, if
+ * possible its home, or else this region. */
+static struct span changer_of(const struct regions *regions, const struct region_rule *rule,
+                              const struct region_rest_request *a)
+{
+    const struct region_table *t = regions_current_table(regions);
+    struct span self = regions_own_name(regions), home = regions_get_home(regions, rule).region;
+    bool holds = region_in_group(t, self, rule->group);
+    if (holds && rule->kind == REGION_HOME && region_find(t, home) >= 0 && is_listed(a, home))
+        return home;
+    for (size_t i = 0; i < t->n_regions && !(holds && is_listed(a, self)); i++)
+        if (region_in_group(t, t->regions[i].name, rule->group) && is_listed(a, t->regions[i].name))
+            return t->regions[i].name;
+    return self;
+}
+
 /* Returns the region that must execute the request. */
 static struct span actor_of(const struct regions *regions, const struct region_rest_request *a)
 {
@@ -137,6 +167,10 @@ static struct span actor_of(const struct regions *regions, const struct region_r
         (a->verb == REGIONS_STATUS && a->name.len) || (a->verb == REGIONS_REMOVE && !a->force) ||
         (a->verb == REGIONS_HOME && a->force))
         return a->name;
+    const struct region_rule *rule = t->upgraded ? region_find_rule(t, a->prefix) : NULL;
+    if (rule &&
+        (a->verb == REGIONS_UNSHARE || (a->verb == REGIONS_SHARE && (a->n_list || a->force))))
+        return changer_of(regions, rule, a);
     for (size_t i = 0; a->verb == REGIONS_HOME && i < t->n_rules; i++)
         if (span_equal(t->rules[i].prefix, a->prefix) && t->rules[i].kind == REGION_HOME)
             return regions_get_home(regions, &t->rules[i]).region;

@@ -51,6 +51,8 @@ static void write_prefix(struct jsonw *w, const struct regions *regions,
     json_add_bool(w, "writable", may == REGION_WRITABLE);
     if (rule->kind == REGION_HOME && may != REGION_ABSENT)
         json_add_text(w, "home", home.region);
+    if (span_equal(t->target.prefix, rule->prefix))
+        json_add_bool(w, "changing", true);
     if (home.handed.len)
         json_add_text(w, "moving_to", home.handed);
     jsonw_put_array(w, "regions");

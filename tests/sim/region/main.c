@@ -20,6 +20,8 @@ static void run_case(void *index)
 
 static void run_seed(void *seed)
 {
+    if (*(uint64_t *)seed % 3 == 0)
+        random_table_run(*(uint64_t *)seed);
     if (!random_run(*(uint64_t *)seed))
         return;
     printf("a repair was needed in seed %llu\n", (unsigned long long)*(uint64_t *)seed);
@@ -69,6 +71,7 @@ int main(int argc, char **argv)
         }
     }
     attempt_cases(directed, only);
+    attempt_cases(directed_table, only);
     attempt_cases(directed_quorum, only);
     attempt_cases(directed_repair, only);
     attempt_cases(directed_homes, only);

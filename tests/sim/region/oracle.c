@@ -277,8 +277,8 @@ static bool pair_at_rest(int i, int j, uint32_t group)
 
 static bool all_pairs(bool (*holds)(int i, int j, uint32_t group))
 {
-    for (uint32_t group = 1; group <= GROUPS; group++)
-        for (int i = 0; i < world.n_sites * world.n_sites; i++)
+    for (int i = 0; i < world.n_sites * world.n_sites; i++)
+        for (uint32_t group = 1; group <= site_groups(i / world.n_sites); group++)
             if (site_in(i / world.n_sites, group) && site_in(i % world.n_sites, group) &&
                 !holds(i / world.n_sites, i % world.n_sites, group))
                 return false;

@@ -155,6 +155,7 @@ int64_t site_wall_ms(int i);
 struct region_state *site_state(int i);
 struct regions *site_table(int i);
 bool site_in(int i, uint32_t group); /* alive, and in the group by its own table */
+uint32_t site_groups(int i);         /* how many its table has */
 void site_open(int i);
 void site_close(int i);
 void site_tick(int i);
@@ -253,3 +254,8 @@ extern const struct directed directed[], directed_quorum[]; /* each ends with a 
 extern const struct directed directed_repair[];
 extern const struct directed directed_homes[];
 bool random_run(uint64_t seed); /* true: it took a repair to end equal */
+
+/* ---- cases_table.c ---- */
+
+extern const struct directed directed_table[];
+void random_table_run(uint64_t seed);

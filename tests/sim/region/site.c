@@ -27,6 +27,12 @@ struct regions *site_table(int i)
     return world.sites[i].machine.regions;
 }
 
+uint32_t site_groups(int i)
+{
+    const struct region_table *t = regions_current_table(site_table(i));
+    return t ? (uint32_t)t->n_groups : 0;
+}
+
 bool site_in(int i, uint32_t group)
 {
     const struct region_table *t = regions_current_table(site_table(i));
@@ -95,8 +101,9 @@ static void fill_outbox(int i)
 static void trace_command(int i, const struct region_command *c, const struct reply *reply)
 {
     static const char *const kinds[REGION_DO_KINDS] = {
-        "",        "change",  "word",  "clock",  "record", "move",   "drain",  "restamp", "stable",
-        "reissue", "compare", "entry", "joined", "repair", "forked", "origin", "resume",  "purge"
+        "",        "change", "word",    "clock",   "record",      "move",    "drain",
+        "restamp", "stable", "reissue", "compare", "entry",       "joined",  "repair",
+        "forked",  "origin", "resume",  "purge",   "auth groups", "leftover"
     };
     const struct region_table *t = regions_current_table(site_table(i));
     if (c->kind == REGION_DO_CLOCK || c->kind == REGION_DO_RECORD)

@@ -253,7 +253,7 @@ static void link_tick(int from, int to)
         deliver(from, to, l->queue.list.items[l->queue.at++]);
     if (l->slow || !l->greeted || !world.links[to][from].greeted)
         return;
-    for (uint32_t group = 1; group <= GROUPS; group++) {
+    for (uint32_t group = 1; group <= site_groups(from); group++) {
         const struct region_vector *has = region_applied_vector(site_state(from), group);
         if (region_vector_covers(region_applied_vector(site_state(to), group), has) ||
             !region_sync_may_send(world.sites[from].sync, site_name(to), group) ||

@@ -23,6 +23,7 @@ static const struct action {
       "share",
       REGIONS_SHARE,
       { "prefix", "policy", "regions", "webhook" } },
+    { ROUTE_REGIONS_ACTION, "POST", "unshare", REGIONS_UNSHARE, { "prefix" } },
     { ROUTE_REGIONS_ACTION, "POST", "home", REGIONS_HOME, { "prefix", "region", "force" } },
     { ROUTE_REGIONS_ACTION, "POST", "withdraw", REGIONS_WITHDRAW, { NULL } },
     { ROUTE_REGIONS_ACTION, "POST", "restamp", REGIONS_RESTAMP, { NULL } },
@@ -113,7 +114,8 @@ static enum err parse_query_param(void *context, struct span name, struct span v
 {
     const struct request_parser *r = context;
     struct region_rest_request *a = r->ask;
-    bool forces = a->verb == REGIONS_REMOVE || a->verb == REGIONS_RESTORE ||
+    bool forces = a->verb == REGIONS_REMOVE || a->verb == REGIONS_DRAIN ||
+                  a->verb == REGIONS_SHARE || a->verb == REGIONS_RESTORE ||
                   a->verb == REGIONS_HOME || a->verb == REGIONS_REJOIN;
     if (span_is(name, "region") && a->verb >= REGIONS_CONFLICTS && a->verb <= REGIONS_DISCARD)
         return parse_scope(r, value);
@@ -130,6 +132,10 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     if (span_is(name, "wait_ms") && a->verb >= REGIONS_ADD)
         return parse_number(r, value, REGIONS_WAIT_MAX_MS, &a->wait_ms,
                             "wait_ms must be 1 to 600000");
+    if (span_is(name, "dry_run") && a->verb == REGIONS_ADD) {
+        *r->detail = "dry_run must be true or false";
+        return query_bool(value, &a->dry_run);
+    }
     if (!span_is(name, "force") || !forces)
         return http_refuse(r->detail, ERR_BAD_REQUEST, "this action does not take that parameter");
     *r->detail = "force must be true or false";
@@ -189,7 +195,8 @@ static enum err read_body_fields(const struct request_parser *r, const struct jd
         *r->detail = "/peers: must be an array of 1 to 9 peer addresses";
     else if (!read_list(r, jdoc_get(body, "regions"), REGIONS_MAX, REGION_NAME_MAX))
         *r->detail = "/regions: must be an array of 1 to 32 region names";
-    else if (!a->prefix.len && (a->verb == REGIONS_SHARE || a->verb == REGIONS_HOME))
+    else if (!a->prefix.len &&
+             (a->verb == REGIONS_SHARE || a->verb == REGIONS_UNSHARE || a->verb == REGIONS_HOME))
         *r->detail = "/prefix: is required and cannot be empty";
     else
         return ERR_OK;

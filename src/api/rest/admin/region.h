@@ -23,6 +23,7 @@ enum region_verb {
     REGIONS_REPAIR,
     REGIONS_REJOIN,
     REGIONS_SHARE,
+    REGIONS_UNSHARE,
     REGIONS_HOME,
     REGIONS_WITHDRAW,
     REGIONS_ACCEPT_CLOCK,
@@ -56,7 +57,7 @@ struct region_rest_request {
     uint8_t type;                 /* enum region_type; used by REGIONS_SHARE */
     struct span webhook;          /* conflict webhook URL; used by REGIONS_SHARE */
     struct span address, service; /* used by REGIONS_EXPLAIN */
-    bool force;
+    bool force, dry_run;
     int64_t limit, wait_ms, drill_s;
     struct span after; /* when listing conflicts, the id at which the page starts */
     /* When listing conflicts, the resolution policy to preview. For POLICY_HOME, the `name` field

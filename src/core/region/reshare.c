@@ -1,0 +1,177 @@
+/* Changes the regions or the policy of a shared prefix, or ends its sharing.
+ *
+ *  1. A table names the prefix's next rule as its target. No region writes the prefix any more.
+ *  2. Once all its regions have the same writes, a second table replaces the rule. The new rule's
+ *     `since` is a timestamp above all those writes, which makes their entries stale: replication
+ *     treats them like keys from before the prefix was shared.
+ *  3. The rule's founder replicates its stale entries to the new group (reissue.c).
+ *  4. Each region deletes the stale entries that are left: all of them if it is not in the group.
+ *
+ * Staleness follows from the table alone, so a region that has missed tables needs no other step. */
+#include "core/region/sync_int.h"
+
+const struct region_rule *entry_rule(const struct region_state *s, const struct entry *e)
+{
+    if (e->space == REGION_PART)
+        return table_find_rule(s->table, region_crdt_part_key(e->key));
+    return e->space == REGION_KEY ? table_find_rule(s->table, e->key) : NULL;
+}
+
+bool reshare_is_stale(const struct region_state *s, uint32_t group, const struct entry *e)
+{
+    const struct region_rule *rule = state_table(s)->cut ? entry_rule(s, e) : NULL;
+    return rule && rule->since && (e->hlc <= rule->since || group != rule->group);
+}
+
+/* ---- commands ---- */
+
+void reshare_keep_late_write(struct region_state *s, const struct entry *late)
+{
+    uint32_t group = entry_group(s, late);
+    struct entry here = entry_find(s, late->space, late->key);
+    if (state_in_group(s, group))
+        conflict_add(s, group, late, &here, "moved");
+}
+
+static void regroup_item(struct region_state *s, struct non_kv_item *x)
+{
+    struct entry e = entry_from_non_kv_item(s, x);
+    const struct region_rule *rule = entry_rule(s, &e);
+    if (!rule || (e.space == REGION_PART) != (rule->type != REGION_TYPE_LAST) ||
+        (e.fate == FATE_UNSTAMPED && e.there == THERE_DELETED))
+        non_kv_item_remove(s, x);
+    else if (rule->group != x->list)
+        non_kv_item_add(s, rule->group, &e, x->stamp);
+}
+
+void reshare_regroup_items(struct region_state *s)
+{
+    for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
+        for (struct non_kv_item *x = s->groups[group].first; x; x = x->next)
+            if (!x->until && (x->space == REGION_KEY || x->space == REGION_PART))
+                regroup_item(s, x);
+}
+
+/* True if no record and no comparison will replace the rule's stale entries any more. */
+static bool is_settled(const struct region_state *s, const struct region_rule *rule)
+{
+    if (s->table->renewing || regions_removal_reason(s->table))
+        return false;
+    return !state_in_group(s, rule->group) ||
+           (!region_is_catching_up(s, rule->group) && table_initial_sync_done(s->table, rule));
+}
+
+static bool is_leftover(const struct region_state *s, const struct entry *e)
+{
+    const struct region_rule *rule = e->fate && e->hlc ? entry_rule(s, e) : NULL;
+    return rule && rule->since && is_settled(s, rule);
+}
+
+void reshare_delete_leftover(struct region_state *s, uint8_t space, struct span key, int64_t now_ms)
+{
+    struct entry here = entry_find(s, space, key);
+    struct entry none = { .key = key, .space = space, .time_ms = now_ms };
+    if (!is_leftover(s, &here))
+        return;
+    const struct region_rule *rule = entry_rule(s, &here);
+    bool handed_over =
+        here.fate == FATE_UNSTAMPED && here.hlc <= rule->since && !state_in_group(s, rule->group);
+    entry_store(s, rule->group, &none);
+    if (!handed_over)
+        conflict_add(s, rule->group, &here, &none, NULL);
+}
+
+/* ---- the leader ---- */
+
+/* True if every other region of the group has stopped writing the target's prefix, its writes are
+ * applied here, and it has the records in v. */
+static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
+                             const struct region_vector *v)
+{
+    const struct region_table *t = state_table(*y->state);
+    for (size_t i = 0; i < y->peers.n; i++) {
+        const struct peer *p = y->peers.items[i];
+        if (region_in_group(t, name_of(&p->name), group) &&
+            (p->groups[group].counted_epoch != t->epoch ||
+             !region_vector_covers(&p->groups[group].counted, v)))
+            return false;
+    }
+    return true;
+}
+
+void reshare_switch_if_ready(struct region_sync *y)
+{
+    const struct region_state *s = *y->state;
+    const struct region_table *t = state_table(s);
+    if (!t->target.prefix.len || !span_equal(t->target.founder, regions_own_name(s->table)))
+        return;
+    uint32_t group = table_find_rule(s->table, t->target.prefix)->group;
+    if (region_is_catching_up(s, group) ||
+        !peers_are_frozen(y, group, &(struct region_vector){ 0 }))
+        return;
+    /* Other prefixes of the group are still being written, so the goal is fixed once. */
+    if (y->frozen_epoch != t->epoch)
+        vector_copy(&y->frozen, y->alloc, &s->groups[group].applied);
+    y->frozen_epoch = t->epoch;
+    if (!peers_are_frozen(y, group, &y->frozen) || region_skew_wait_ms(s, s->last_hlc, y->wall_ms))
+        return;
+    struct region_change c = { .kind = REGION_CHANGE_SWITCH, .id = s->last_hlc };
+    region_change_encode(&c, sync_bytes(y));
+    sync_propose(y, (struct region_command){
+                        .kind = REGION_DO_CHANGE, .chain = t->epoch, .bytes = buf_all(&y->bytes) });
+}
+
+void reshare_sweep_stop(struct region_sync *y)
+{
+    region_pin_close(y->sweep.pin);
+    y->sweep = (struct sweep){ 0 };
+}
+
+static bool visit_leftover(void *context, const struct entry *e)
+{
+    struct region_sync *y = context;
+    if (is_leftover(*y->state, e)) {
+        y->sweep.found = true;
+        sync_propose(y, (struct region_command){
+                            .kind = REGION_DO_LEFTOVER, .number = e->space, .bytes = e->key });
+    }
+    return y->pending < REGION_SYNC_WINDOW / 2;
+}
+
+/* Returns the groups that have changed rules, all of them settled; bit id - 1 for each. */
+static uint32_t settled_groups(const struct region_state *s)
+{
+    const struct region_table *t = state_table(s);
+    uint32_t changed = 0, unsettled = 0;
+    for (const struct region_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++) {
+        uint32_t bit = UINT32_C(1) << (rule->group - 1);
+        changed |= rule->since ? bit : 0;
+        unsettled |= rule->since && !is_settled(s, rule) ? bit : 0;
+    }
+    return changed & ~unsettled;
+}
+
+bool reshare_sweep_step(struct region_sync *y)
+{
+    struct region_state *s = *y->state;
+    struct sweep *w = &y->sweep;
+    if (!state_table(s)->cut)
+        return false;
+    if (w->version != s->table->version || (w->pin && !pin_is_valid(w->pin)))
+        reshare_sweep_stop(y);
+    w->version = s->table->version;
+    uint32_t settled = settled_groups(s), due = settled & ~w->done;
+    if (!w->pin && !due)
+        return false;
+    if (!w->pin) {
+        w->pin = pin_open(s, (uint32_t)__builtin_ctz(due) + 1);
+        w->found = false;
+    }
+    uint32_t bit = UINT32_C(1) << (w->pin->group - 1);
+    if (settled & bit && pin_step(w->pin, visit_leftover, y))
+        return true;
+    w->done |= w->found ? 0 : settled & bit;
+    region_pin_close(w->pin);
+    w->pin = NULL;
+    return true;
+}

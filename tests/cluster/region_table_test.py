@@ -1,0 +1,116 @@
+"""Operators correct the region table, and are stopped before they lose data."""
+import contextlib
+import unittest
+
+import pytest
+
+from lib.etcd_api import pb
+from lib.regions import PATIENCE, Federation, eventually
+
+
+def prefix(region, name):
+    return next((p for p in region.get("regions")["prefixes"] if p["prefix"] == name), None)
+
+
+@pytest.mark.check
+class Table(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.all = cls.enterClassContext(Federation(eu=1, us=1, ap=1))
+        cls.eu, cls.us, cls.ap = cls.all.join()
+
+    def tearDown(self):
+        self.all.settle()
+
+    def test_the_last_copy_needs_force(self):
+        self.ap.cli("region", "share", "only/", "replicated", "ap")
+        for verb in ("drain", "remove"):
+            self.assertIn("complete copy of only/", self.eu.cli("region", verb, "ap", status=1))
+        self.ap.cli("put", "only/a", "1")
+        self.eu.cli("region", "drain", "ap", "--force")
+        self.assertIn("only complete copy", self.eu.cli("region", "remove", "ap", status=1))
+        self.ap.cli("region", "rejoin")
+
+    def test_a_prefix_is_corrected(self):
+        eu, us, ap = self.eu, self.us, self.ap
+        eu.cli("region", "share", "typo/", "replicated")
+        eu.cli("put", "typo/a", "1")
+        eu.cli("region", "share", "typo/", "replicated", "us", "ap")
+        self.assertEqual(eu.ask("GET", "keys/typo/a").status, 421)
+        with contextlib.closing(eu.door.api()) as api:
+            stored = pb.RangeRequest(key=b"t", range_end=b"u")
+            eventually(lambda: not api.Range(stored, timeout=PATIENCE).kvs)
+        eventually(lambda: prefix(ap, "typo/")["writable"])
+        ap.cli("put", "typo/b", "2")
+        self.assertIn("--force", us.cli("region", "share", "typo/", "home", "us", "eu", status=1))
+        us.cli("region", "share", "typo/", "home", "us", "eu", "--force")
+        eu.sees("typo/b", "2")
+        self.all.settle()
+        ap.cli("region", "unshare", "typo/")
+        eventually(lambda: not prefix(eu, "typo/"))
+        eu.cli("put", "typo/a", "local")
+        self.assertEqual([r.do("GET", "keys/typo/a").body for r in (eu, us)], [b"local", b"1"])
+        self.assertEqual([r.get("regions")["conflicts"] for r in (eu, us, ap)], [0, 0, 0])
+
+    def test_full_sets_are_deleted_in_steps(self):
+        self.eu.cli("region", "share", "sets/", "set", "eu")
+        for i in range(12):
+            self.eu.do("PUT", "keys/sets/%d" % i, dict(add=[str(k) for k in range(1000)]))
+        self.assertEqual(self.eu.cli("del", "sets/", "--prefix").strip(), "12")
+        self.assertEqual(self.eu.ask("GET", "keys/sets/9").status, 404)
+
+    def test_a_lost_region_is_replaced(self):
+        eu, us = self.eu, self.us
+        eu.cli("region", "share", "people/", "replicated", "eu", "us")
+        eu.cli("put", "people/ann", "1")
+        us.door.kill()
+        eventually(lambda: eu.get("regions")["regions"][1]["state"] == "away")
+        refusal = eu.ask("POST", "regions:share?wait_ms=1", dict(prefix="new/"))
+        self.assertEqual(refusal.json["code"], "region_unreachable")
+        self.assertIn(b"us is away", refusal.body)
+        self.assertFalse(eu.get("regions")["pending"])
+
+        eu.cli("region", "remove", "us", "--force")
+        us.door.wipe()
+        us.door.start().wait_ready(PATIENCE)
+        add = ("region", "add", "us", "--peer", us.peers[0])
+        preview = eu.cli(*add, "--dry-run")
+        for words in ("password and roles of the user root", " people/", "Nothing was changed"):
+            self.assertIn(words, preview)
+        self.assertEqual(prefix(eu, "people/")["regions"], ["eu"])
+        self.assertIn("user root", eu.cli(*add))
+        us.sees("people/ann", "1")
+
+
+@pytest.mark.check
+class Failures(unittest.TestCase):
+    def test_without_authentication_no_home_is_taken(self):
+        f = self.enterContext(Federation(eu=1, us=1, ap=1))
+        eu, us, ap = f.join()
+        eu.cli("user", "add", "root:root")
+        eu.cli("user", "grant-role", "root", "root")
+        f.settle()
+        root = ("--user", "root:root")
+        for r in (eu, ap):
+            r.cli("auth", "enable")
+            r.headers["authorization"] = "Basic cm9vdDpyb290"
+        eventually(lambda: [a["kind"] for a in us.get("regions")["alarms"]].count("auth") == 2)
+        eventually(lambda: [a["kind"] for a in eu.get("regions")["alarms"]].count("auth") == 1)
+        move = ("region", "home", "confman/", "us")
+        self.assertIn("auth enable", eu.cli(*move, *root, status=1))
+        self.assertIn("auth enable", us.cli(*move, "--force", status=1))
+        self.assertIn("auth enable", us.cli("region", "remove", "eu", "--force", status=1))
+
+        eu.door.kill()
+        ap.cli("region", "remove", "eu", "--force", *root)
+        eventually(lambda: prefix(us, "confman/")["home"] == "ap")
+
+    def test_two_lost_regions_are_removed_one_after_the_other(self):
+        f = self.enterContext(Federation(eu=1, us=1, ap=1))
+        eu, us, ap = f.join()
+        us.door.kill()
+        ap.door.kill()
+        waiting = eu.ask("DELETE", "regions/us?force=true&wait_ms=600000")
+        self.assertIn(b"waits for ap, which is away", waiting.body)
+        eu.cli("region", "remove", "ap", "--force")
+        self.assertEqual([r["name"] for r in eu.get("regions")["regions"]], ["eu"])

@@ -1,0 +1,281 @@
+/* Changes of the table: lists of regions, policies, the end of sharing, last copies. The keys below
+ * m/ and the counter n/x are unknown to oracle.c, and are checked here. */
+#include <stdio.h>
+#include <stdlib.h>
+#include "sim.h"
+
+enum { M_KEYS = 200, M_TICKS = 200 };
+enum m_state { M_UNUSED, M_PUT, M_DELETED };
+static struct {
+    enum m_state keys[M_KEYS];
+    int n, sum;
+} m;
+
+static const struct region_table *table(int i)
+{
+    return regions_current_table(site_table(i));
+}
+
+static const struct region_rule *rule(int i, const char *prefix)
+{
+    return region_find_rule(table(i), span_text(prefix));
+}
+
+static bool holds(int i, const char *prefix)
+{
+    return site_in(i, 1) && rule(i, prefix) && site_in(i, rule(i, prefix)->group);
+}
+
+/* list: the sites as letters. */
+static enum err relist(int i, const char *prefix, uint8_t kind, const char *list, bool force)
+{
+    struct span names[SITES];
+    struct region_change c = { .kind = REGION_CHANGE_RULE,
+                               .prefix = span_text(prefix),
+                               .rule_kind = kind,
+                               .rule_type = prefix[0] == 'n' ? REGION_TYPE_COUNTER : 0,
+                               .names = names,
+                               .force = force };
+    for (; *list; list++)
+        names[c.n_names++] = site_name(*list - 'a');
+    return change(i, c);
+}
+
+static enum err unshare(int i, const char *prefix)
+{
+    return change(
+        i, (struct region_change){ .kind = REGION_CHANGE_UNSHARE, .prefix = span_text(prefix) });
+}
+
+static struct span m_key(int k)
+{
+    char key[16];
+    snprintf(key, sizeof(key), "m/%d", k);
+    return arena_copy(&world.arena, span_text(key));
+}
+
+static bool has(int i, int k)
+{
+    return kv_get(world.sites[i].machine.kv, m_key(k), 0) != NULL;
+}
+
+static enum err put_next(int i)
+{
+    struct request r = { .type = REQUEST_PUT, .put = { .key = m_key(m.n), .value = SPAN("v") } };
+    enum err err = site_request(i, r).err;
+    if (!err)
+        m.keys[m.n++] = M_PUT;
+    return err;
+}
+
+static void delete_key(int i, int k)
+{
+    site_flush(i);
+    if (has(i, k) &&
+        !site_request(i, (struct request){ .type = REQUEST_DELETE, .del.key = m_key(k) }).err)
+        m.keys[k] = M_DELETED;
+}
+
+static void count(int i)
+{
+    struct kv_put put = { .key = SPAN("n/x"), .value = SPAN("{\"add\":1}") };
+    m.sum += !site_request(i, (struct request){ .type = REQUEST_PUT, .put = put }).err;
+}
+
+static int counter(int i)
+{
+    const struct kv_version *v = kv_get(world.sites[i].machine.kv, SPAN("n/x"), 0);
+    return v ? atoi(arena_text(&world.scratch, kv_value(v))) : 0;
+}
+
+static int64_t conflicts(int i)
+{
+    return kv_count(world.sites[i].machine.kv, SPAN("confman/conflict/"),
+                    SPAN("confman/conflict0"));
+}
+
+static void finish(void)
+{
+    heal();
+    run(3000);
+    for (int i = 0; i < world.n_sites; i++)
+        UNTIL(!site_in(i, 1) || !table(i)->target.prefix.len);
+    settle();
+}
+
+/* The regions on a list have exactly the acknowledged writes, and the others have nothing. */
+static void check_copies(void)
+{
+    finish();
+    for (int i = 0; i < world.n_sites; i++) {
+        for (int k = 0; site_in(i, 1) && k < m.n; k++) {
+            trace("%c: checks m/%d: it has %d, state %d", 'a' + i, k, has(i, k), m.keys[k]);
+            MUST(has(i, k) == (holds(i, "m/") && m.keys[k] == M_PUT), "P4, P8, P18");
+        }
+        MUST(!site_in(i, 1) || counter(i) == (holds(i, "n/") ? m.sum : 0), "P3, P18");
+    }
+}
+
+static void begin(int regions, const char *list)
+{
+    memset(&m, 0, sizeof(m));
+    federate(regions);
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, list, false));
+    settle();
+    HOLDS(!relist(A, "n/", REGION_REPLICATED, list, false));
+    settle();
+    HOLDS(!put_next(A) && !put_next(B) && !put_next(B));
+    count(A);
+    count(B);
+}
+
+static void list_changes(void)
+{
+    begin(3, "ab");
+    world.links[B][A].slow = true;
+    delete_key(B, 1);
+    HOLDS(relist(A, "m/", REGION_REPLICATED, "c", false) == ERR_REGION_LAST_COPY);
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "ac", false));
+    run(5000);
+    HOLDS(table(B)->target.prefix.len && put_next(B) == ERR_REGION_JOINING);
+    finish();
+    HOLDS(!relist(B, "n/", REGION_REPLICATED, "bc", false));
+    check_copies();
+    HOLDS(holds(C, "m/") && !holds(B, "m/") && !site_in(C, 2) && !put_next(C));
+    count(C);
+    HOLDS(!relist(C, "m/", REGION_HOME, "", true));
+    finish();
+    HOLDS(!relist(B, "n/", REGION_REPLICATED, "abc", false));
+    check_copies();
+    HOLDS(m.sum == 3 && put_next(B) == ERR_REGION_ELSEWHERE && !put_next(C));
+    HOLDS(!conflicts(A) && !conflicts(B) && !conflicts(C));
+}
+
+static void sharing_ends_and_begins_again(void)
+{
+    begin(2, "");
+    HOLDS(unshare(A, "confman/") == ERR_REGION_INSIDE && unshare(A, "x/") == ERR_REGION_RULE);
+    HOLDS(!unshare(A, "m/"));
+    finish();
+    HOLDS(!unshare(A, "n/"));
+    finish();
+    HOLDS(!rule(B, "m/") && has(A, 2) && has(B, 0) && counter(A) == 2 && counter(B) == 2);
+    for (int k = 0; k < m.n; k++)
+        HOLDS(
+            !site_request(B, (struct request){ .type = REQUEST_DELETE, .del.key = m_key(k) }).err);
+    HOLDS(!share(A, "m/", REGION_HOME));
+    finish();
+    HOLDS(has(B, 0) && has(B, 1) && has(B, 2) && !conflicts(B));
+}
+
+static void founder_lost_in_a_list_change(void)
+{
+    begin(3, "ab");
+    settle();
+    world.links[A][B].slow = world.links[A][C].slow = true;
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "abc", false));
+    UNTIL(table(B)->cut && table(C)->cut);
+    site_kill(A);
+    HOLDS(!has(C, 0) && !remove_region(B, A, true));
+    check_copies();
+}
+
+static void list_change_withdrawn(void)
+{
+    begin(3, "ab");
+    world.links[B][A].slow = true;
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "a", false));
+    run(2000);
+    HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }));
+    run(2000);
+    HOLDS(!put_next(B));
+    check_copies();
+}
+
+static void set_back_before_a_list_change(void)
+{
+    begin(3, "ab");
+    settle();
+    site_backup(B);
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "ac", false));
+    finish();
+    site_set_back(B, false);
+    isolate(B);
+    HOLDS(!put_next(B));
+    finish();
+    HOLDS(!has(B, 0) && !has(B, 3) && conflicts(A) == 1);
+}
+
+static void last_copy(void)
+{
+    begin(3, "ab");
+    HOLDS(!relist(C, "only/", REGION_REPLICATED, "c", false));
+    settle();
+    HOLDS(remove_region(A, C, false) == ERR_REGION_LAST_COPY);
+    struct region_change expel = { .kind = REGION_CHANGE_EXPEL, .name = site_name(C) };
+    HOLDS(change(A, expel) == ERR_REGION_LAST_COPY && !remove_region(A, C, true));
+}
+
+static void random_list_change(int i, int regions)
+{
+    char list[SITES + 1] = "";
+    const char *prefix = pick(3) ? "m/" : "n/";
+    for (int j = 0, n = 0; j < regions; j++)
+        if (j == i || pick(2))
+            list[n++] = (char)('a' + j);
+    bool force = !pick(4);
+    uint8_t kind = force && prefix[0] == 'm' && pick(2) ? REGION_HOME : REGION_REPLICATED;
+    relist(i, prefix, force ? kind : rule(i, prefix)->kind, list, force);
+}
+
+static void random_step(int regions)
+{
+    int i = pick(regions), j = pick(regions), dice = pick(40);
+    if (dice < 12 && m.n < M_KEYS)
+        put_next(i);
+    else if (dice < 15)
+        delete_key(i, pick(m.n));
+    else if (dice < 21)
+        count(i);
+    else if (dice < 27)
+        random_list_change(i, regions);
+    else if (dice == 27)
+        cut(i, j);
+    else if (dice == 28)
+        world.links[i][j].slow = true;
+    else if (dice == 29)
+        site_elect(i);
+    else if (dice == 30)
+        site_checkpoint(i);
+    else if (dice == 31)
+        site_empty_outbox(i);
+    else if (dice == 32)
+        move_home(i, "m/", j);
+    else if (dice == 33 && !pick(3))
+        change(i, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW });
+    else
+        heal();
+}
+
+void random_table_run(uint64_t seed)
+{
+    world_open(seed, (struct region_settings){ 0 });
+    int regions = 3 + pick(2);
+    begin(regions, pick(2) ? "ab" : "");
+    world.jitter = true;
+    for (int tick = 0; tick < M_TICKS; tick++) {
+        random_step(regions);
+        run(TICK_MS);
+    }
+    check_copies();
+    check_end();
+    world_close();
+}
+
+const struct directed directed_table[] = { CASE(list_changes),
+                                           CASE(sharing_ends_and_begins_again),
+                                           CASE(founder_lost_in_a_list_change),
+                                           CASE(list_change_withdrawn),
+                                           CASE(set_back_before_a_list_change),
+                                           CASE(last_copy),
+                                           { NULL, NULL } };
