@@ -3,7 +3,7 @@
 #include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
-#include "cli/cli.h"
+#include "cli/cmd/cmd.h"
 #include "node/node.h"
 
 static bool is_called(const char *path, const char *name)
@@ -12,9 +12,12 @@ static bool is_called(const char *path, const char *name)
     return strcmp(slash ? slash + 1 : path, name) == 0;
 }
 
-static bool is_help(const char *word)
+static bool wants_help(int argc, char **argv)
 {
-    return strcmp(word, "--help") == 0 || strcmp(word, "-h") == 0;
+    for (int i = 0; i < argc; i++)
+        if (strcmp(argv[i], "--help") == 0 || strcmp(argv[i], "-h") == 0)
+            return true;
+    return false;
 }
 
 static int docs(const char *what)
@@ -25,26 +28,32 @@ static int docs(const char *what)
     return strcmp(what, "man") == 0 ? cli_man() : status;
 }
 
-int main(int argc, char **argv)
+/* Turns `help server` into `server --help`, and the same for etcd. */
+static void redirect_help(int argc, char **argv)
 {
-    if (argc > 0 && is_called(argv[0], "etcd"))
-        return node_run_etcd(argc - 1, argv + 1);
     if (argc > 2 && strcmp(argv[1], "help") == 0 &&
         (strcmp(argv[2], "server") == 0 || strcmp(argv[2], "etcd") == 0)) {
         static char help[] = "--help";
         argv[1] = argv[2];
         argv[2] = help;
     }
+}
+
+int main(int argc, char **argv)
+{
+    if (argc > 0 && is_called(argv[0], "etcd"))
+        return node_run_etcd(argc - 1, argv + 1);
+    redirect_help(argc, argv);
     if (argc > 1 && strcmp(argv[1], "etcd") == 0)
         return node_run_etcd(argc - 2, argv + 2);
     if (argc > 1 && strcmp(argv[1], "server") == 0)
         return node_run(argc - 2, argv + 2);
     if (argc > 2 && strcmp(argv[1], "snapshot") == 0 &&
         (strcmp(argv[2], "status") == 0 || strcmp(argv[2], "restore") == 0) &&
-        (argc == 3 || !is_help(argv[3])))
+        !wants_help(argc, argv))
         return node_snapshot(argc - 2, argv + 2);
     if (argc > 3 && strcmp(argv[1], "import") == 0 && strcmp(argv[2], "etcd") == 0 &&
-        !is_help(argv[3]))
+        !wants_help(argc, argv))
         return node_import(argc - 3, argv + 3,
                            &(struct import_source){ cli_etcd_snapshot, cli_etcd_hash });
     if (argc > 2 && strcmp(argv[1], "docs") == 0)

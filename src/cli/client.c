@@ -3,7 +3,12 @@
 #include <string.h>
 #include <time.h>
 #include "base/check.h"
-#include "cli/cli_int.h"
+#include "cli/changes.h"
+#include "cli/client.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/tcp/tcp.h"
 #include "io/tls/tls.h"
 #include "wire/grpc/grpc.h"
@@ -399,7 +404,7 @@ static size_t add_header(struct http_header *headers, size_t n, const char *name
 static struct h2_stream *begin_grpc(struct client *c, const char *path)
 {
     const struct options *o = c->options;
-    bool writes = (o->of && (o->of->run == run_put || o->of->run == run_del)) ||
+    bool writes = (o->verb && o->verb->forwards) ||
                   (strstr(path, ".Auth/") && !strstr(path, "Get") && !strstr(path, "List"));
     const char *level = o->consistency ? o->consistency : writes ? "home" : "";
     struct http_header more[GRPC_METADATA_MAX];

@@ -4,7 +4,10 @@
 #include <string.h>
 #include <termios.h>
 #include <unistd.h>
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 enum { PASSWORD_MAX = 1024 };
 

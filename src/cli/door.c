@@ -1,7 +1,11 @@
 /* Requests of the REST door, for the commands that speak to it. */
 #include <string.h>
 #include "base/text.h"
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 void path_add(struct buf *b, const char *text, const char *plain_too)
 {
@@ -27,7 +31,8 @@ void path_number(struct buf *b, const char *name, int64_t value)
 static int request(const struct options *o, const char *method, struct buf *path, struct span body,
                    struct client **c, struct span *answer)
 {
-    path_query(path, "now", o->now && strcmp(method, "GET") != 0 ? "true" : NULL);
+    path_query(path, "now",
+               option_flag_if_declared(o, "now") && strcmp(method, "GET") != 0 ? "true" : NULL);
     buf_u8(path, 0);
     *c = client_open(o);
     return *c ? client_http(*c, method, (const char *)path->data, body, answer) : EXIT_UNREACHABLE;
@@ -114,4 +119,16 @@ void door_print(const json_t *value, bool lines)
     fwrite(text->data, 1, text->len, stdout);
     buf_close(&compact);
     buf_close(&b);
+}
+
+void cli_words(struct jsonw *w, const char *list)
+{
+    jsonw_array(w);
+    while (*list) {
+        size_t n = strcspn(list, ", ");
+        if (n)
+            jsonw_text(w, span_of(list, n));
+        list += n + (list[n] != 0);
+    }
+    jsonw_array_end(w);
 }

@@ -1,76 +1,15 @@
 /* Prints help: the overview of all commands, the help for one command or verb, and the same content
  * as a Markdown reference and a man page. */
+#include "cli/help.h"
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/options.h"
+#include "io/terminal/terminal.h"
 
-/* ---- the overview table ---- */
+enum { COLUMN = 30, LINE_BYTES = 1024 };
 
-/* The commands in the order of the overview. A row without text is a group heading. */
-static const struct {
-    const char *name, *text;
-} overview[] = {
-    { "Configs", NULL },
-    { "config", "read, write and list configs" },
-    { "environment", "choose which environment inherits from which" },
-    { "run", "start a program with its configs" },
-    { "deliveries", "see which programs run which revision" },
-    { "diff", "compare revisions or environments" },
-    { "apply", "change configs, flags and services together" },
-    { "rollback", "restore configs as they were" },
-    { "draft", "propose, review and publish changes" },
-    { "rollout", "change configs and flags in waves, behind gates" },
-    { "import", "read configs from a file or another system" },
-    { "export", "write configs to a file" },
-    { "batch", "see how far a large import is, or undo it" },
-    { "schema", "say which values configs may have" },
-    { "guard", "say how configs may be changed" },
-    { "Flags, secrets, services", NULL },
-    { "flag", "turn features on, for everybody or for some" },
-    { "secret", "keep passwords and keys" },
-    { "service", "register and find instances of services" },
-    { "mesh", "mutual TLS between services, and who may call whom" },
-    { "Keys, as in etcd", NULL },
-    { "put", "write a key" },
-    { "get", "read a key or a range" },
-    { "del", "delete a key or a range" },
-    { "watch", "print changes as they happen" },
-    { "txn", "change several keys if conditions hold" },
-    { "lease", "let keys end by themselves" },
-    { "lock", "hold a lock while a command runs" },
-    { "elect", "stand for election" },
-    { "compact", "forget old revisions" },
-    { "Users and rights", NULL },
-    { "login", "log in" },
-    { "logout", "end the session" },
-    { "whoami", "show who you are, and your roles" },
-    { "passwd", "change your password" },
-    { "auth", "turn authentication on or off, and explain permissions" },
-    { "user", "manage users" },
-    { "role", "manage roles, and what they permit" },
-    { "service-account", "manage keys for programs" },
-    { "approle", "manage logins of Vault's clients" },
-    { "quota", "bound what a prefix or a user may use" },
-    { "Operations", NULL },
-    { "server", "run a server" },
-    { "cluster", "run several on this machine, for trying out" },
-    { "status", "show how the server is" },
-    { "member", "add, remove and list members" },
-    { "value", "counters, sets and siblings that merge between regions" },
-    { "region", "join clusters as regions, and see their lag and conflicts" },
-    { "snapshot", "back up and restore" },
-    { "seal", "manage the key that opens secrets" },
-    { "timeline", "see what was changed around a moment, and undo it" },
-    { "audit", "see who changed what" },
-    { "alarm", "list and end alarms" },
-    { "hash", "compare the state of servers" },
-    { "defrag", "free space of an etcd server; confman frees its own" },
-    { "sink", "copy changes to PostgreSQL, Redis, Kafka or a webhook" },
-    { "mirror", "copy another etcd server's keys, and follow it" },
-    { "Others", NULL },
-    { "etcd", "run a server that takes etcd's flags" },
-    { "completion", "let a shell complete commands" },
-    { "version", "print the version" },
-};
+#define VALUE_SYNTAX                                                                               \
+    "A DURATION is written as 90s, 1h30m or 7d, a SIZE as 500MB or 2GiB. ls is short for list, "   \
+    "rm for delete or remove."
 
 /* ---- layout ---- */
 
@@ -108,235 +47,203 @@ static void print_row(const char *name, const char *text, size_t column)
 
 /* ---- all commands ---- */
 
-int cli_help(void)
+void help_overview(const struct cli_command *const *all)
 {
-    enum { COLUMN = 20 };
+    static const char *const headings[] = {
+        [GROUP_CONFIGS] = "Configs",       [GROUP_FEATURES] = "Flags, secrets, services",
+        [GROUP_KEYS] = "Keys, as in etcd", [GROUP_ACCESS] = "Users and rights",
+        [GROUP_OPERATIONS] = "Operations", [GROUP_OTHERS] = "Others",
+    };
     puts("confman: configs, flags, secrets, coordination and services in one server\n\n"
          "  confman server                                     # its data is in ./data\n"
          "  confman config set app/timeout 30 --type number    # in another terminal\n"
          "  confman config get app/timeout");
-    for (size_t i = 0; i < sizeof(overview) / sizeof(overview[0]); i++) {
-        if (overview[i].text) {
-            print_row(overview[i].name, overview[i].text, COLUMN);
-            continue;
+    for (size_t i = 0; all[i]; i++) {
+        if (i == 0 || all[i]->group != all[i - 1]->group) {
+            putchar('\n');
+            terminal_print_heading(headings[all[i]->group]);
         }
-        putchar('\n');
-        terminal_print_heading(overview[i].name);
+        print_row(all[i]->name, all[i]->summary, 20);
     }
-    puts("\nconfman help COMMAND [VERB], or --help behind either, tells more.\n"
-         "--endpoint HOST:PORT, or CONFMAN_ENDPOINT, chooses the server (127.0.0.1:2379).\n"
-         "Exit status: 0 done, 1 refused or not found, 2 wrong usage, 3 no answer.");
-    return EXIT_DONE;
+    puts("\nconfman help COMMAND [VERB], or -h after either, shows more.\n"
+         "--endpoint HOST:PORT, or CONFMAN_ENDPOINT, chooses the server (127.0.0.1:2379).");
+    wrap(VALUE_SYNTAX, 0, 0);
+    puts("Exit status: 0 done, 1 refused or not found, 2 wrong usage, 3 no answer.");
 }
 
-const char *help_summary(const char *command)
+/* ---- the options of several verbs ---- */
+
+struct selection {
+    const struct cli_verb *verbs[COMMAND_VERBS_MAX];
+    int n;
+};
+
+static struct selection select_verbs(const struct cli_command *c, const char *const *words, int n)
 {
-    for (size_t i = 0; i < sizeof(overview) / sizeof(overview[0]); i++)
-        if (overview[i].text && strcmp(overview[i].name, command) == 0)
-            return overview[i].text;
-    return "";
+    struct selection s = { .n = 0 };
+    for (const struct cli_verb *v = c->verbs; v->usage; v++)
+        if (verb_starts_with(v, words, n))
+            s.verbs[s.n++] = v;
+    return s;
 }
+
+static bool declares(const struct cli_verb *v, const struct cli_option *option)
+{
+    int i = verb_find_option(v, option->name);
+    return i >= 0 && v->options[i] == option;
+}
+
+/* Writes the option's text. Unless all selected verbs have the option, their names precede it. */
+static void describe(const struct selection *s, const struct cli_option *option,
+                     char out[LINE_BYTES])
+{
+    char names[LINE_BYTES / 2] = "";
+    int n = 0;
+    for (int i = 0; i < s->n; i++) {
+        const struct cli_verb *v = s->verbs[i];
+        size_t used = strlen(names);
+        int length = verb_name_length(v) ? verb_name_length(v) : (int)strlen(v->usage);
+        if (declares(v, option))
+            snprintf(names + used, sizeof(names) - used, "%s%.*s", n++ ? ", " : "", length,
+                     v->usage);
+    }
+    snprintf(out, LINE_BYTES, "%s%s%s", n < s->n ? names : "", n < s->n ? ": " : "", option->text);
+}
+
+typedef void option_printer(const struct cli_option *option, const char *text);
+
+/* Prints each option of the selected verbs once. */
+static void each_option(const struct selection *s, option_printer *print)
+{
+    char text[LINE_BYTES];
+    for (int i = 0; i < s->n; i++)
+        for (int k = 0; k < VERB_OPTIONS_MAX && s->verbs[i]->options[k]; k++) {
+            const struct cli_option *option = s->verbs[i]->options[k];
+            int first = 0;
+            while (!declares(s->verbs[first], option))
+                first++;
+            if (first < i)
+                continue;
+            describe(s, option, text);
+            print(option, text);
+        }
+}
+
+static const struct selection globals = { { &cli_globals }, 1 };
 
 /* ---- one command ---- */
 
-static bool is_verb(size_t i, const char *command, const char *verb)
+static void print_option(const struct cli_option *option, const char *text)
 {
-    size_t n = verb ? strlen(verb) : 0;
-    return strcmp(verb_at(i)->command, command) == 0 &&
-           (!verb || (strncmp(verb_at(i)->usage, verb, n) == 0 &&
-                      (!verb_at(i)->usage[n] || verb_at(i)->usage[n] == ' ')));
+    char left[LINE_BYTES], letter[8] = "";
+    if (option_letter(option->name))
+        snprintf(letter, sizeof(letter), "-%c, ", option_letter(option->name));
+    snprintf(left, sizeof(left), "%s--%s%s%s", letter, option->name, option->value ? " " : "",
+             option->value ? option->value : "");
+    print_row(left, text, COLUMN);
 }
 
-bool help_has(const char *command, const char *verb)
+static void print_options(const char *heading, const struct selection *s)
 {
-    for (size_t i = 0; verb_at(i); i++)
-        if (is_verb(i, command, verb))
-            return true;
-    return false;
-}
-
-const char *help_verb(const char *command, int i)
-{
-    static char names[CLI_VERBS_MAX][24];
-    for (size_t v = 0; verb_at(v); v++)
-        if (is_verb(v, command, NULL) && i-- == 0) {
-            char *name = names[v % CLI_VERBS_MAX];
-            snprintf(name, sizeof(names[0]), "%.*s", (int)strcspn(verb_at(v)->usage, " "),
-                     verb_at(v)->usage);
-            return name;
-        }
-    return NULL;
-}
-
-bool help_wants_file(const char *command, const char *verb)
-{
-    for (size_t i = 0; verb_at(i); i++)
-        if (is_verb(i, command, verb) && strncmp(verb_at(i)->usage + strlen(verb), " FILE", 5) == 0)
-            return true;
-    return false;
-}
-
-/* True if an option's help text applies to the verb. A text that starts with a verb list, as in
- * "set, list: ...", applies only to those verbs; any other text applies to all verbs. */
-static bool applies(const char *text, const char *command, const char *verb)
-{
-    char word[32];
-    bool found = false;
-    for (const char *at = text; verb; at += strspn(at, ", ")) {
-        size_t n = strspn(at, "abcdefghijklmnopqrstuvwxyz-");
-        if (!n || n >= sizeof(word))
-            return true;
-        snprintf(word, sizeof(word), "%.*s", (int)n, at);
-        if (!help_has(command, word))
-            return true;
-        found = found || strcmp(word, verb) == 0;
-        at += n;
-        if (*at == ':')
-            return found;
-        if (*at != ',')
-            return true;
-    }
-    return true;
-}
-
-/* True if any row of verb.def for this command and verb accepts the option. If verb is NULL, all
- * rows of the command count. */
-static bool accepts_option(const char *command, const char *verb, const char *option)
-{
-    for (size_t i = 0; verb_at(i); i++)
-        if (is_verb(i, command, verb) && verb_takes(verb_at(i), option))
-            return true;
-    return !help_has(command, NULL);
-}
-
-/* Returns an option's help text for a whole command. If some verbs reject the option, the text is
- * prefixed with the verbs that accept it. */
-static const char *with_verbs(const char *command, const char *option, const char *text)
-{
-    static char line[512];
-    char previous[32] = "", verb[32];
-    size_t n = 0;
-    bool refused = false;
-    for (size_t i = 0; verb_at(i) && n < sizeof(line); i++) {
-        const char *usage = verb_at(i)->usage;
-        snprintf(verb, sizeof(verb), "%.*s", (int)strcspn(usage, " "), usage);
-        if (!is_verb(i, command, NULL) || strcmp(verb, previous) == 0)
-            continue;
-        memcpy(previous, verb, sizeof(verb));
-        if (!applies(text, command, verb))
-            return text; /* the help text already names the verbs that it applies to */
-        if (accepts_option(command, verb, option))
-            n += (size_t)snprintf(line + n, sizeof(line) - n, "%s%s", n ? ", " : "", verb);
-        else
-            refused = true;
-    }
-    if (!refused || n >= sizeof(line))
-        return text;
-    snprintf(line + n, sizeof(line) - n, ": %s", text);
-    return line;
-}
-
-static void print_options(const struct command *c, const char *verb, bool common)
-{
-    enum { COLUMN = 30 };
-    const char *name, *value, *text;
-    char left[96];
     bool any = false;
-    for (int i = 0; options_at(i, c, &name, &value, &text); i++) {
-        if (!name || options_common(i) != common || !applies(text, c->name, verb) ||
-            !accepts_option(c->name, verb, name))
-            continue;
-        if (!any)
-            terminal_print_heading(common ? "Options of every command" : "Options");
-        any = true;
-        snprintf(left, sizeof(left), "--%s%s%s", name, value[0] ? " " : "", value);
-        print_row(left, verb ? text : with_verbs(c->name, name, text), COLUMN);
-    }
-    if (any)
-        putchar('\n');
+    for (int i = 0; i < s->n; i++)
+        any = any || s->verbs[i]->options[0];
+    if (!any)
+        return;
+    terminal_print_heading(heading);
+    each_option(s, print_option);
+    putchar('\n');
 }
 
-void help_command(const struct command *c, const char *verb)
+static void print_title(const struct cli_command *c, const char *usage, const char *text)
 {
-    enum { COLUMN = 30 };
-    char line[256];
-    size_t n = 0, only = 0;
-    for (size_t i = 0; verb_at(i); i++)
-        if (is_verb(i, c->name, verb)) {
-            only = i;
-            n++;
-        }
-    if (verb && n == 1) {
-        snprintf(line, sizeof(line), "confman %s %s", c->name, verb_at(only)->usage);
-        terminal_print_heading(line);
-        printf("  ");
-        wrap(verb_at(only)->text, 2, 2);
-        putchar('\n');
+    char line[LINE_BYTES];
+    snprintf(line, sizeof(line), "confman %s%s%s", c->name, *usage ? " " : "", usage);
+    terminal_print_heading(line);
+    printf("  ");
+    wrap(text, 2, 2);
+    putchar('\n');
+}
+
+void help_command(const struct cli_command *c, const char *const *words, int n)
+{
+    if (!c->verbs) {
+        print_title(c, "", c->summary);
+        if (strcmp(c->name, "version") != 0)
+            printf("confman %s --help lists its options.\n", c->name);
+        return;
+    }
+    struct selection s = select_verbs(c, words, n);
+    while (!s.n)
+        s = select_verbs(c, words, --n);
+    if (n && s.n == 1) {
+        print_title(c, s.verbs[0]->usage, s.verbs[0]->text);
     } else {
-        snprintf(line, sizeof(line), "confman %s%s%s", c->name, c->arguments[0] ? " " : "",
-                 n ? "VERB" : c->arguments);
-        terminal_print_heading(line);
-        printf("  ");
-        wrap(c->text, 2, 2);
-        printf("\n  %s\n\n", c->example);
+        print_title(c, s.n > 1 ? "VERB" : s.verbs[0]->usage, c->text);
+        printf("  %s\n\n", c->example);
     }
-    if (n > 1) {
+    if (s.n == 1 && s.verbs[0]->effect == VERB_DESTROYS)
+        puts("  This cannot be undone.\n");
+    if (s.n > 1) {
         terminal_print_heading("Verbs");
-        for (size_t i = 0; verb_at(i); i++)
-            if (is_verb(i, c->name, verb))
-                print_row(verb_at(i)->usage, verb_at(i)->text, COLUMN);
+        for (int i = 0; i < s.n; i++)
+            print_row(s.verbs[i]->usage, s.verbs[i]->text, COLUMN);
         putchar('\n');
     }
-    print_options(c, verb, false);
-    print_options(c, verb, true);
+    print_options("Options", &s);
+    if (!c->offline)
+        print_options("Options of every command", &globals);
 }
 
 /* ---- reference pages ---- */
 
-static void page_options(const struct command *c, bool common)
+static void page_option(const struct cli_option *option, const char *text)
 {
-    const char *name, *value, *text;
-    for (int i = 0; options_at(i, c, &name, &value, &text); i++)
-        if (name && options_common(i) == common)
-            printf("- `--%s%s%s`: %s\n", name, value[0] ? " " : "", value,
-                   with_verbs(c->name, name, text));
+    printf("- `--%s%s%s`", option->name, option->value ? " " : "",
+           option->value ? option->value : "");
+    if (option_letter(option->name))
+        printf(", `-%c`", option_letter(option->name));
+    printf(": %s\n", text);
 }
 
-static void page_command(const struct command *c)
+static void page_command(const struct cli_command *c)
 {
-    bool has_verbs = help_has(c->name, NULL);
-    printf("\n## confman %s%s%s\n\n%s.\n\n    %s\n\n", c->name,
-           has_verbs || !c->arguments[0] ? "" : " ", has_verbs ? "" : c->arguments, c->text,
+    struct selection s = select_verbs(c, NULL, 0);
+    const char *usage = command_has_verbs(c) ? "" : c->verbs[0].usage;
+    printf("\n## confman %s%s%s\n\n%s.\n\n    %s\n\n", c->name, *usage ? " " : "", usage, c->text,
            c->example);
-    if (has_verbs)
+    if (command_has_verbs(c)) {
         puts("| | |\n|---|---|");
-    for (size_t i = 0; verb_at(i); i++)
-        if (is_verb(i, c->name, NULL)) {
+        for (const struct cli_verb *v = c->verbs; v->usage; v++) {
             printf("| `%s ", c->name);
-            for (const char *at = verb_at(i)->usage; *at; at++)
+            for (const char *at = v->usage; *at; at++)
                 printf(*at == '|' ? "\\|" : "%c", *at);
-            printf("` | %s |\n", verb_at(i)->text);
+            printf("` | %s |\n", v->text);
         }
-    if (has_verbs)
         putchar('\n');
-    page_options(c, false);
+    }
+    each_option(&s, page_option);
 }
 
-int cli_docs(void)
+void help_markdown(const struct cli_command *const *all)
 {
-    const struct command *c;
-    printf("# Command line\n\nMade from `src/cli/cli.c` and `src/cli/verb.def` by `make docs`.\n\n"
-           "put, get, del, watch, txn, lease, member, auth, user, role (but its grants), mirror, "
-           "lock, elect, alarm, defrag, hash, status and compact work against any etcd v3 server; "
-           "the others need a confman.\n\n"
-           "Exit status: 0 done, 1 refused or not found, 2 wrong usage, 3 the server cannot be "
-           "reached or did not answer in time. In JSON, keys and values are strings when they are "
-           "UTF-8, else `{\"base64\": ...}`.\n\n"
-           "## Options of every command\n\n");
-    page_options(cli_command(0), true);
-    for (int i = 0; (c = cli_command(i)) != NULL; i++)
-        page_command(c);
-    return EXIT_DONE;
+    puts("# Command line\n\nMade from the tables in `src/cli/cmd` by `make docs`.\n\n"
+         "put, get, del, watch, txn, lease, member, auth, user, role (but its grants), mirror, "
+         "lock, elect, alarm, defrag, hash, status and compact work against any etcd v3 server; "
+         "the others need a confman.\n\n"
+         "Exit status: 0 done, 1 refused or not found, 2 wrong usage, 3 the server cannot be "
+         "reached or did not answer in time. In JSON, keys and values are strings when they are "
+         "UTF-8, else `{\"base64\": ...}`.\n\n"
+         "A verb refuses an option that it does not list, or warns if that option is harmless. An "
+         "option that is not a list takes one value. Put `--` before an argument that starts "
+         "with a dash and a letter; a VALUE needs that only for `-h`, `-o` and "
+         "`-e`.\n\n" VALUE_SYNTAX " A bare number counts seconds or bytes, unless the option says "
+         "otherwise.\n\n"
+         "## Options of every command\n\nThese may also stand before the command.\n");
+    each_option(&globals, page_option);
+    for (; *all; all++)
+        if ((*all)->verbs)
+            page_command(*all);
 }
 
 /* Prints text for a man page, escaping hyphens and backslashes (man(7)). */
@@ -352,16 +259,19 @@ static void print_roff(const char *text)
     }
 }
 
-int cli_man(void)
+static void man_entry(const char *command, const char *usage, const char *text)
 {
-    const struct command *c;
-    printf(".SH COMMANDS\nEach tells its options by \\fB\\-\\-help\\fR.\n");
-    for (int i = 0; (c = cli_command(i)) != NULL; i++) {
-        printf(".TP\n\\fBconfman %s\\fR ", c->name);
-        print_roff(c->arguments);
-        putchar('\n');
-        print_roff(c->text);
-        printf(".\n");
-    }
-    return EXIT_DONE;
+    printf(".TP\n\\fBconfman %s\\fR ", command);
+    print_roff(usage);
+    putchar('\n');
+    print_roff(text);
+    printf(".\n");
+}
+
+void help_man(const struct cli_command *const *all)
+{
+    printf(".SH COMMANDS\nEach lists its options with \\fB\\-\\-help\\fR.\n");
+    for (; *all; all++)
+        for (const struct cli_verb *v = (*all)->verbs; v && v->usage; v++)
+            man_entry((*all)->name, v->usage, v->text ? v->text : (*all)->text);
 }

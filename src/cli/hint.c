@@ -1,7 +1,7 @@
 /* Maps error messages from the server or the operating system to hints on what to do next. */
 #include <string.h>
 #include "base/err.h"
-#include "cli/cli_int.h"
+#include "cli/message.h"
 
 static const struct {
     /* The hint applies if a message contains this error's text. If this is ERR_OK, the string in

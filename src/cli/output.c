@@ -1,6 +1,9 @@
 #include <stdlib.h>
 #include "base/check.h"
-#include "cli/cli_int.h"
+#include "cli/options.h"
+#include "cli/output.h"
+
+struct alloc cli_heap;
 
 void write_bytes_json(struct jsonw *w, const char *name, struct span bytes)
 {
@@ -97,12 +100,20 @@ void print_pair(const struct pb_key_value *kv, bool value_only, bool keys_only)
 
 struct span range_end_of(const struct options *o, struct span *key, struct arena *arena)
 {
-    if (o->from_key || (o->prefix && !key->len)) {
+    const char *end = option_text(o, "range-end");
+    if (option_flag(o, "from-key")) {
         *key = key->len ? *key : SPAN("\0");
         return SPAN("\0");
     }
-    if (!o->prefix)
-        return o->range_end ? span_text(o->range_end) : SPAN_NONE;
+    if (option_flag(o, "prefix"))
+        return prefix_end_of(key, arena);
+    return end ? span_text(end) : SPAN_NONE;
+}
+
+struct span prefix_end_of(struct span *key, struct arena *arena)
+{
+    if (!key->len)
+        return *key = SPAN("\0");
     struct span end = arena_copy(arena, *key);
     while (end.len && end.data[end.len - 1] == 0xff)
         end.len--;

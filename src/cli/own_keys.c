@@ -1,6 +1,9 @@
 /* Prevents a range deletion from removing secrets and the keys that encrypt them, which a rollback
  * cannot restore. */
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 /* The protected keys are adjacent: confman/seal, confman/seal-config, confman/secret/. */
 #define SEALED_START SPAN("confman/seal")

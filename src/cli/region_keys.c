@@ -1,7 +1,10 @@
 /* Support for keys that are replicated between regions: the session token, and range deletion in
  * several steps. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "wire/http/http.h"
 
 enum {

@@ -1,75 +1,152 @@
-/* The table of subcommands (verbs), and the check that a subcommand supports the given options that
- * limit what it writes, such as --dry-run. */
+/* Looks up verbs and options in the tables of commands, and interprets usage strings. */
+#include "cli/verb.h"
 #include <string.h>
-#include "cli/cli_int.h"
 
-static const struct cli_verb verbs[] = {
-#define VERB(of, words, ...) { .command = of, .usage = words, .text = __VA_ARGS__ },
-#include "cli/verb.def"
-#undef VERB
-};
-enum { VERBS = sizeof(verbs) / sizeof(verbs[0]) };
-
-/* A verb that ignored one of these options would write or delete something other than what the user
- * requested. A command without verbs declares them in its own option list. */
-static const char restricting_options[] =
-    "dry-run preview revision version versions limit "
-    "environment namespace services region from prefix from-key range-end "
-    "verbs roles disabled ttl key-ttl grace parent max-keys max-bytes rate burst "
-    "peer learner shares threshold";
-
-const struct cli_verb *verb_at(size_t i)
+static bool word_equals(const char *at, const char *word)
 {
-    return i < VERBS ? &verbs[i] : NULL;
+    size_t n = strcspn(at, " ");
+    return strlen(word) == n && strncmp(at, word, n) == 0;
 }
 
-static bool is_literal(const char *word)
+static const char *next_word(const char *at)
 {
-    return *word >= 'a' && *word <= 'z';
+    at += strcspn(at, " ");
+    return at + (*at == ' ');
 }
 
-/* True if the arguments start with the literal words of the usage, such as "key add". */
-static bool matches(const char *usage, const struct options *o)
+bool word_is_listed(const char *list, const char *word)
 {
-    for (int i = 0; is_literal(usage); i++) {
-        size_t n = strcspn(usage, " ");
-        if (i == o->n_args || !span_is(span_of(usage, n), o->args[i]))
-            return false;
-        usage += n + (usage[n] == ' ');
+    for (const char *at = list; at && *at; at = next_word(at))
+        if (word_equals(at, word))
+            return true;
+    return false;
+}
+
+/* ---- usage strings ---- */
+
+static bool is_name_word(const char *at)
+{
+    return *at >= 'a' && *at <= 'z' &&
+           strspn(at, "abcdefghijklmnopqrstuvwxyz-") == strcspn(at, " ");
+}
+
+static bool is_argument(const char *at)
+{
+    return *at && !word_equals(at + (*at == '['), "--");
+}
+
+int verb_name_length(const struct cli_verb *v)
+{
+    size_t n = 0;
+    for (const char *at = v->usage; is_name_word(at); at = next_word(at))
+        n = (size_t)(at - v->usage) + strcspn(at, " ");
+    return (int)n;
+}
+
+const char *verb_word(const struct cli_verb *v, int position)
+{
+    const char *word = v->usage;
+    for (int i = 0; i < position; i++)
+        word = next_word(word);
+    return word;
+}
+
+void verb_count_args(const struct cli_verb *v, int *min, int *max)
+{
+    int depth = 0;
+    *min = *max = 0;
+    for (const char *word = v->usage; is_argument(word); word = next_word(word)) {
+        bool required = false, repeats = false;
+        for (const char *at = word; *at && *at != ' '; at++) {
+            depth += (*at == '[') - (*at == ']');
+            required = required || (depth == 0 && *at != ']');
+            repeats = repeats || *at == '.';
+        }
+        *min += required;
+        *max = repeats ? VERB_ARGS_MAX : *max + 1;
     }
-    return true;
 }
 
-/* Returns the row of verb.def that matches the arguments. A row whose usage has no literal words,
- * such as `import FILE`, matches when no other row does. */
-const struct cli_verb *verb_find(const struct options *o)
+bool verb_takes_value_at(const struct cli_verb *v, int position)
 {
-    const struct cli_verb *fallback = NULL;
-    for (const struct cli_verb *v = verbs; v < verbs + VERBS; v++) {
-        if (strcmp(v->command, o->of->name) != 0 || !matches(v->usage, o))
-            continue;
-        if (is_literal(v->usage))
+    const char *word = v->usage;
+    int min, max;
+    verb_count_args(v, &min, &max);
+    for (int i = 0; i < position && *next_word(word); i++)
+        word = next_word(word);
+    word += *word == '[';
+    return position < max && (strncmp(word, "VALUE", 5) == 0 || strncmp(word, "ELEMENT", 7) == 0);
+}
+
+/* The number of words of the verb's name that the words match; -1 if one differs. *whole: the
+ * name has no further word. */
+static int match_name(const struct cli_verb *v, const char *const *words, int n, bool *whole)
+{
+    const char *at = v->usage;
+    int i = 0;
+    for (; i < n && is_name_word(at); i++, at = next_word(at))
+        if (!word_equals(at, words[i]))
+            return -1;
+    *whole = !is_name_word(at);
+    return i;
+}
+
+bool verb_starts_with(const struct cli_verb *v, const char *const *words, int n)
+{
+    bool whole;
+    int matched = match_name(v, words, n, &whole);
+    return matched > 0 || n == 0;
+}
+
+int verb_find_option(const struct cli_verb *v, const char *name)
+{
+    for (int i = 0; i < VERB_OPTIONS_MAX && v->options[i]; i++)
+        if (strcmp(v->options[i]->name, name) == 0)
+            return i;
+    return -1;
+}
+
+/* ---- commands ---- */
+
+bool command_has_verbs(const struct cli_command *c)
+{
+    return c->verbs && c->verbs[0].text;
+}
+
+const struct cli_verb *command_find_verb(const struct cli_command *c, const char *const *args,
+                                         int n)
+{
+    const struct cli_verb *unnamed = NULL;
+    for (const struct cli_verb *v = c->verbs; v->usage; v++) {
+        bool whole = false;
+        int matched = match_name(v, args, n, &whole);
+        if (whole && matched > 0)
             return v;
-        fallback = v;
+        if (whole)
+            unnamed = v;
     }
-    return fallback;
+    return unnamed;
 }
 
-bool verb_takes(const struct cli_verb *v, const char *option)
+const char *command_resolve_alias(const struct cli_command *c, const char *word)
 {
-    return !options_listed(restricting_options, option) || options_listed(v->takes, option);
+    /* The first row that fits counts: `secret rm` is delete, which can be undone. */
+    static const char *const aliases[][2] = { { "ls", "list" },
+                                              { "rm", "delete" },
+                                              { "rm", "remove" } };
+    for (size_t i = 0; i < sizeof(aliases) / sizeof(aliases[0]); i++)
+        for (const struct cli_verb *v = c->verbs; v->usage; v++)
+            if (strcmp(word, aliases[i][0]) == 0 && verb_starts_with(v, &aliases[i][1], 1))
+                return aliases[i][1];
+    return word;
 }
 
-int verb_check_option(const struct options *o, const char *option)
+const struct cli_option *command_find_option(const struct cli_command *c, const char *name)
 {
-    if (!options_listed(restricting_options, option) || !help_has(o->of->name, NULL))
-        return EXIT_DONE;
-    const struct cli_verb *v = verb_find(o);
-    if (!v)
-        return cli_usage(o);
-    if (verb_takes(v, option) || options_listed(v->ignores, option))
-        return EXIT_DONE;
-    return cli_complain(EXIT_USAGE,
-                        "%s %s does not support --%s; nothing was done. See confman help %s %s",
-                        v->command, v->usage, option, v->command, o->args[0]);
+    for (const struct cli_verb *v = c->verbs; v->usage; v++) {
+        int i = verb_find_option(v, name);
+        if (i >= 0)
+            return v->options[i];
+    }
+    return NULL;
 }

@@ -1,8 +1,9 @@
 /* `confman version`. This is a separate file because it is recompiled for every commit. */
 #include <stdio.h>
 #include "base/version.h"
-#include "cli/cli_int.h"
 #include "cli/commit.h"
+#include "cli/help.h"
+#include "cli/message.h"
 
 int cli_version(void)
 {

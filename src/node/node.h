@@ -16,7 +16,7 @@ int node_run_etcd(int argc, char **argv);
  * parameters of the server: argv from "status" or "restore" on. 0; 1: refused; 2: wrong usage. */
 int node_snapshot(int argc, char **argv);
 
-/* How a live etcd is asked; main.c gives what the client has for it (cli/cli.h). */
+/* How a live etcd is asked; main.c gives what the client has for it (cli/cmd/cmd.h). */
 struct import_source {
     int (*snapshot)(int argc, char **argv, const char *path);
     int (*hash)(int argc, char **argv, int64_t revision, uint32_t *hash, int64_t *compacted);

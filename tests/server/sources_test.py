@@ -122,7 +122,7 @@ class SourceTest(unittest.TestCase):
             curl(url + "v1/kv/" + key, "-X", "PUT", body=value)
         self.bring("consul", url, "--source-prefix", "app/", "--environment", "prod")
         self.assertEqual(configs(self.node, "prod"), {"app/a": "1", "app/empty": ""})
-        self.assertIn("does not take", self.bring("consul", url, "--nested", status=2))
+        self.assertIn("does not support --nested", self.bring("consul", url, "--nested", status=2))
 
     def test_apollo(self):
         source = self.enterContext(Apollo())

@@ -3,6 +3,7 @@
 #include <string.h>
 #include <unistd.h>
 #include "agent/run/check.h"
+#include "cli/message.h"
 
 enum {
     PROBE_TIMEOUT_MS = 1500, /* timeout for connecting and getting a response */

@@ -1,10 +1,9 @@
 /* check: the health probe for a process started by `confman run --service`. */
 #pragma once
-#include "cli/cli_int.h"
-#include "libconfman/confman.h"
 #include "io/loop/loop.h"
 #include "io/process/process.h"
 #include "io/tcp/tcp.h"
+#include "libconfman/confman.h"
 
 enum { HEALTH_CHECK_PATH_MAX = 1000 };
 

@@ -4,12 +4,16 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "agent/run/run.h"
 #include "base/check.h"
 #include "base/text.h"
-#include "cli/cli_int.h"
-#include "libconfman/confman.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/file/file.h"
 #include "io/process/process.h"
+#include "libconfman/confman.h"
 
 enum { NAME_MAX_BYTES = 256, VARIABLE_MAX = 128 << 10 /* execve(2): MAX_ARG_STRLEN */ };
 
@@ -82,8 +86,9 @@ static int add_variable(struct rendered *r, const char *name, const char *what, 
     if (!is_name(name))
         return cli_complain(EXIT_USAGE, "run: \"%s\" of %s is no name of a variable", name, what);
     if ((value.len && memchr(value.data, 0, value.len)) || value.len + len + 2 > VARIABLE_MAX)
-        return cli_complain(EXIT_USAGE, "run: %s cannot be a variable, for it has a zero byte or "
-                                        "is too long: use --file, or leave it out with --map KEY=",
+        return cli_complain(EXIT_USAGE,
+                            "run: %s cannot be a variable, for it has a zero byte or "
+                            "is too long: use --file, or leave it out with --map KEY=",
                             what);
     buf_text(&r->variables, name);
     buf_u8(&r->variables, '=');
@@ -118,8 +123,9 @@ int render_end(const struct rendered *r)
     qsort(all, r->n_variables, sizeof(*all), by_name);
     for (size_t i = 1; i < r->n_variables && status == EXIT_DONE; i++)
         if (by_name(&all[i - 1], &all[i]) == 0)
-            status = cli_complain(EXIT_USAGE, "run: two would both be the variable %.*s: give one "
-                                              "another name with --map",
+            status = cli_complain(EXIT_USAGE,
+                                  "run: two would both be the variable %.*s: give one "
+                                  "another name with --map",
                                   (int)strcspn(all[i], "="), all[i]);
     mem_free(&cli_heap, all, (r->n_variables + 1) * sizeof(*all));
     return status;
@@ -134,19 +140,20 @@ static void add_file(struct rendered *r, const char *path, struct span value)
 
 static int refuse_disk(const char *path)
 {
-    return cli_complain(EXIT_USAGE, "run: %s is not on a file system in memory (tmpfs, such as "
-                                    "/run or /dev/shm): a secret would stay on the disk", path);
+    return cli_complain(EXIT_USAGE,
+                        "run: %s is not on a file system in memory (tmpfs, such as "
+                        "/run or /dev/shm): a secret would stay on the disk",
+                        path);
 }
 
 /* A config that refers to a secret has it in its value, perhaps by way of others. The server says
  * so of one that it is asked for alone. */
-static int check_file(const struct options *o, struct confman *c, const char *key,
-                      const char *path)
+static int check_file(const struct options *o, struct confman *c, const char *key, const char *path)
 {
     struct confman_answer *answer = NULL;
     struct confman_error e;
     struct buf url;
-    const char *environment = o->environment ? o->environment : "default";
+    const char *environment = option_text_or(o, "environment", "default");
     if (!c || process_in_memory(path))
         return EXIT_DONE;
     buf_open(&url, &cli_heap);
@@ -212,13 +219,14 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
                    struct rendered *r)
 {
     int status = EXIT_DONE;
-    size_t skip = o->below ? strlen(o->below) : 0;
-    miss(&o->file, list, r, true);
-    miss(&o->map, list, r, false);
+    size_t skip = option_text(o, "prefix") ? strlen(option_text(o, "prefix")) : 0;
+    miss(option_list(o, "file"), list, r, true);
+    miss(option_list(o, "map"), list, r, false);
     for (size_t i = 0; i < list->count && status == EXIT_DONE; i++) {
         const struct confman_config *k = list->configs[i];
         struct span value = span_of(k->value, k->value_size);
-        const char *file = given(&o->file, k->key), *name = given(&o->map, k->key);
+        const char *file = given(option_list(o, "file"), k->key),
+                   *name = given(option_list(o, "map"), k->key);
         char usual[NAME_MAX_BYTES];
         if (file || !name || name[0])
             status = check_resolved(k);
@@ -230,8 +238,10 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
             continue;
         usual_name(k->key + skip, usual);
         if (!name && decides_code(usual))
-            cli_complain(EXIT_DONE, "run: %s is left out, for %s can decide which code a program "
-                                    "runs; --map %s=%s lets it", k->key, usual, k->key, usual);
+            cli_complain(EXIT_DONE,
+                         "run: %s is left out, for %s can decide which code a program "
+                         "runs; --map %s=%s lets it",
+                         k->key, usual, k->key, usual);
         else if (status == EXIT_DONE && (name || usual[0]))
             status = add_variable(r, name ? name : usual, k->key, value);
     }
@@ -285,7 +295,7 @@ static int render_secret(const struct options *o, struct confman *c, const char 
     buf_text(&path, "/v1/secrets/");
     percent_encode(span_of(spec, (size_t)(hash - spec)), "/", &path);
     buf_text(&path, "?reason=confman%20run&namespace=");
-    path_add(&path, o->name_space ? o->name_space : "secret", "/");
+    path_add(&path, option_text_or(o, "namespace", "secret"), "/");
     buf_u8(&path, 0);
     enum confman_code code =
         confman_request(c, "GET", (const char *)path.data, NULL, 0, 1, &answer, &e);
@@ -302,8 +312,8 @@ static int render_secret(const struct options *o, struct confman *c, const char 
 int render_secrets(const struct options *o, struct confman *c, struct rendered *r)
 {
     int status = EXIT_DONE;
-    for (int i = 0; i < o->secret.n && status == EXIT_DONE; i++)
-        status = render_secret(o, c, o->secret.items[i], r);
+    for (int i = 0; i < option_list(o, "secret")->n && status == EXIT_DONE; i++)
+        status = render_secret(o, c, option_list(o, "secret")->items[i], r);
     return status;
 }
 

@@ -3,12 +3,16 @@
 #include <string.h>
 #include <strings.h>
 #include <unistd.h>
+#include "agent/run/run.h"
 #include "base/backoff.h"
 #include "base/check.h"
-#include "cli/cli_int.h"
-#include "libconfman/confman.h"
+#include "cli/client.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/loop/loop.h"
 #include "io/process/process.h"
+#include "libconfman/confman.h"
 
 enum {
     QUIET_MS = 500,  /* without a further change, before one is acted on */
@@ -38,6 +42,11 @@ struct running {
     bool ending;   /* asked to end for good */
     struct rendered now;
 };
+
+static int64_t drain_seconds(const struct options *o)
+{
+    return option_given(o, "drain") ? option_number(o, "drain") : 1;
+}
 
 /* ---- what it gets ---- */
 
@@ -118,11 +127,11 @@ static void on_drained(void *context)
  * second signal does not wait. */
 static void stop_by(struct running *r, int number)
 {
-    bool waits = served_end(r->served) && r->o->drain > 0;
+    bool waits = served_end(r->served) && drain_seconds(r->o) > 0;
     loop_timer_clear(r->loop, &r->drain);
     r->drained = number;
     if (waits)
-        loop_timer_set(r->loop, &r->drain, loop_clock_us() / 1000 + r->o->drain * 1000);
+        loop_timer_set(r->loop, &r->drain, loop_clock_us() / 1000 + drain_seconds(r->o) * 1000);
     else
         on_drained(r);
 }
@@ -256,7 +265,7 @@ static void on_signal(void *context, int fd, int events)
 
 static int take_action(struct running *r)
 {
-    const char *what = r->o->on_change ? r->o->on_change : "restart";
+    const char *what = option_text_or(r->o, "on-change", "restart");
     if (strcmp(what, "restart") == 0) {
         r->action = ACTION_RESTART;
     } else if (strcmp(what, "none") == 0) {
@@ -273,14 +282,17 @@ static int take_action(struct running *r)
                             "none, not \"%s\"",
                             what);
     }
-    for (int i = 0; i < r->o->map.n + r->o->file.n; i++) {
-        const struct option_list *list = i < r->o->map.n ? &r->o->map : &r->o->file;
-        const char *one = list->items[i < r->o->map.n ? i : i - r->o->map.n];
+    for (int i = 0; i < option_list(r->o, "map")->n + option_list(r->o, "file")->n; i++) {
+        const struct option_list *list =
+            i < option_list(r->o, "map")->n ? option_list(r->o, "map") : option_list(r->o, "file");
+        const char *one =
+            list->items[i < option_list(r->o, "map")->n ? i : i - option_list(r->o, "map")->n];
         const char *equals = strchr(one, '=');
-        if (!equals || equals == one || (list == &r->o->file && !equals[1]))
+        if (!equals || equals == one || (list == option_list(r->o, "file") && !equals[1]))
             return cli_complain(EXIT_USAGE, "run: --%s wants %s, not \"%s\"",
-                                list == &r->o->map ? "map" : "file",
-                                list == &r->o->map ? "KEY=VARIABLE" : "KEY=PATH", one);
+                                list == option_list(r->o, "map") ? "map" : "file",
+                                list == option_list(r->o, "map") ? "KEY=VARIABLE" : "KEY=PATH",
+                                one);
     }
     return r->o->command ? EXIT_DONE
                          : cli_complain(EXIT_USAGE, "run: wants a program behind --; see confman "
@@ -291,9 +303,9 @@ static int follow(struct running *r)
 {
     struct confman_copy_options what = CONFMAN_COPY_OPTIONS;
     struct confman_error e;
-    what.environment = r->o->environment;
-    what.prefix = r->o->below;
-    what.cache_file = r->o->cache_file;
+    what.environment = option_text(r->o, "environment");
+    what.prefix = option_text(r->o, "prefix");
+    what.cache_file = option_text(r->o, "cache-file");
     what.resolve = 1;
     what.reports = 1;
     if (confman_copy_open(r->client, &what, &r->copy, &e) != CONFMAN_OK)
@@ -359,10 +371,10 @@ static const char *labels_of(const struct running *r, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
-    for (int i = 0; i < r->o->label.n; i++)
-        buf_format(&b, "%s,", r->o->label.items[i]);
-    if (r->o->zone && !strpbrk(r->o->zone, ",\r\n"))
-        buf_format(&b, "zone=%s,", r->o->zone);
+    for (int i = 0; i < option_list(r->o, "label")->n; i++)
+        buf_format(&b, "%s,", option_list(r->o, "label")->items[i]);
+    if (option_text(r->o, "zone") && !strpbrk(option_text(r->o, "zone"), ",\r\n"))
+        buf_format(&b, "zone=%s,", option_text(r->o, "zone"));
     buf_text(&b, r->action == ACTION_RESTART ? "restarts=true"
                  : r->action == ACTION_NONE  ? "passive=true"
                                              : "");
@@ -391,7 +403,7 @@ int run_run(const struct options *o, struct arena *arena)
     options.cert_file = o->cert;
     options.key_file = o->key;
     options.insecure_skip_verify = o->insecure_skip_verify;
-    options.client = o->run_client ? o->run_client : name_of(o->command);
+    options.client = option_text_or(o, "client", name_of(o->command));
     options.labels = labels_of(&r, arena);
     options.token = o->token;
     if (!o->token && user.len) {

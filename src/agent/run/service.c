@@ -1,8 +1,12 @@
 /* `confman run --service`: registers the child process as a service instance and reports its
  * health. */
 #include <string.h>
-#include "base/check.h"
 #include "agent/run/check.h"
+#include "agent/run/run.h"
+#include "base/check.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 enum {
     UNHEALTHY_INTERVAL_MS = 200, /* probe interval while the process is unhealthy */
@@ -31,11 +35,12 @@ struct served {
 int served_check(const struct options *o)
 {
     struct look look = { .fd = -1 };
-    bool port = o->port > 0 && o->port <= 65535;
-    if (!o->service && !o->port && !o->host && !o->run_check)
+    bool port = option_number(o, "port") > 0 && option_number(o, "port") <= 65535;
+    if (!option_text(o, "service") && !option_number(o, "port") && !option_text(o, "host") &&
+        !option_text(o, "check"))
         return EXIT_DONE;
-    return o->service && o->service[0] && port
-               ? health_check_parse_option(&look, o->run_check, o->port)
+    return option_text(o, "service") && option_text(o, "service")[0] && port
+               ? health_check_parse_option(&look, option_text(o, "check"), option_number(o, "port"))
                : cli_complain(EXIT_USAGE, "run: --service NAME goes with --port N, 1 to 65535");
 }
 
@@ -45,12 +50,12 @@ static void register_instance(struct served *s)
 {
     struct confman_instance_options what = CONFMAN_INSTANCE_OPTIONS;
     struct confman_error e;
-    what.service = s->o->service;
-    what.port = (int)s->o->port;
-    what.host = s->o->host;
-    what.ns = s->o->ns;
-    what.tags = s->o->tags;
-    what.zone = s->o->zone;
+    what.service = option_text(s->o, "service");
+    what.port = (int)option_number(s->o, "port");
+    what.host = option_text(s->o, "host");
+    what.ns = option_text(s->o, "ns");
+    what.tags = option_text(s->o, "tags");
+    what.zone = option_text(s->o, "zone");
     if (confman_instance_open(s->client, &what, &s->instance, &e) != CONFMAN_OK)
         cli_complain(EXIT_REFUSED, "run: it is not registered: %s", e.text);
 }
@@ -100,13 +105,14 @@ static void on_probe_done(void *context, enum confman_health health, const char 
 
 struct served *served_open(const struct options *o, struct confman *client, struct loop *loop)
 {
-    if (!o->service)
+    if (!option_text(o, "service"))
         return NULL;
     struct served *s = mem_zero(&cli_heap, sizeof(*s));
     *s = (struct served){ .o = o, .client = client, .loop = loop };
     s->timer = (struct loop_timer){ .callback = look, .context = s };
     s->look = (struct look){ .loop = loop, .done = on_probe_done, .context = s };
-    int status = health_check_parse_option(&s->look, o->run_check, o->port);
+    int status =
+        health_check_parse_option(&s->look, option_text(o, "check"), option_number(o, "port"));
     CHECK(status == EXIT_DONE); /* served_check has validated the option */
     return s;
 }

@@ -3,7 +3,7 @@
  * ld.so(8), glibc's unsecvars.h, bash(1), python(1), perlrun(1), node(1), java's JDK_JAVA_OPTIONS,
  * git(1), and similar manuals. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "agent/run/run.h"
 
 static const char *const exact_names[] = {
     /* the operating system, shells, and programs that they start implicitly */

@@ -5,10 +5,14 @@
 #include <limits.h>
 #include <stdlib.h>
 #include <unistd.h>
+#include "agent/sidecar/sidecar.h"
 #include "base/format.h"
 #include "base/hash.h"
 #include "base/number.h"
-#include "agent/sidecar/sidecar.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/tcp/tcp.h"
 
 enum {
@@ -44,7 +48,7 @@ static json_t *node_of(const struct keeper *k, const char *id, json_t *settings,
     gethostname(host, sizeof(host) - 1);
     return json_pack("{s:s,s:s,s:{s:s*},s:{s:o}}", "id", arena_format(arena, "%s@%s", id, host),
                      "cluster", mesh_format_name("", k->name, arena).data, "locality", "zone",
-                     k->options->zone, "metadata", "confman", settings);
+                     option_text(k->options, "zone"), "metadata", "confman", settings);
 }
 
 static int write_json(const char *dir, const char *name, json_t *value, uint64_t *hash)
@@ -173,21 +177,21 @@ static int choose_ports(struct sidecar *s, struct ports *held, json_t *upstreams
     const struct options *o = s->options;
     struct tcp_address inbound, proxy = { .host = "127.0.0.1" };
     int status = EXIT_DONE;
-    if (o->host && !is_ip(o->host))
+    if (option_text(o, "host") && !is_ip(option_text(o, "host")))
         return cli_complain(
             EXIT_USAGE,
             "--host must be an IP address: Envoy and gRPC take no host names as endpoints");
-    snprintf(inbound.host, sizeof(inbound.host), "%s", o->host ? o->host : "0.0.0.0");
-    snprintf(inbound.port, sizeof(inbound.port), "%u", (uint16_t)o->mesh_port);
-    if (o->port) {
-        s->app = arena_format(s->arena, "127.0.0.1:%lld", (long long)o->port);
+    snprintf(inbound.host, sizeof(inbound.host), "%s", option_text_or(o, "host", "0.0.0.0"));
+    snprintf(inbound.port, sizeof(inbound.port), "%u", (uint16_t)option_number(o, "mesh-port"));
+    if (option_number(o, "port")) {
+        s->app = arena_format(s->arena, "127.0.0.1:%lld", (long long)option_number(o, "port"));
         s->inbound = reserve_port(s, held, "mesh", &inbound);
         s->mesh_port = atoi(inbound.port);
         status = s->inbound ? EXIT_DONE : EXIT_USAGE;
     }
-    for (int i = 0; i < o->upstream.n && status == EXIT_DONE; i++)
-        status = add_upstream(s, held, o->upstream.items[i], upstreams);
-    if (status != EXIT_DONE || !o->upstream.n)
+    for (int i = 0; i < option_list(o, "upstream")->n && status == EXIT_DONE; i++)
+        status = add_upstream(s, held, option_list(o, "upstream")->items[i], upstreams);
+    if (status != EXIT_DONE || !option_list(o, "upstream")->n)
         return status;
     s->proxy = reserve_port(s, held, "proxy", &proxy);
     return s->proxy ? EXIT_DONE : EXIT_USAGE;
@@ -225,14 +229,15 @@ static json_t *grpc_cluster(const char *name, const char *type, json_t *address)
 static json_t *envoy_bootstrap(struct sidecar *s, json_t *upstreams, const struct tcp_address *otlp)
 {
     const struct options *o = s->options;
-    json_t *settings = json_pack("{s:b,s:b,s:s*,s:s*,s:s*,s:s*,s:s,s:O}", "identity", 1, "tracing",
-                                 o->otlp != NULL, "app", s->app, "inbound", s->inbound, "proxy",
-                                 s->proxy, "access_log", absolute(o->access_log, s->arena),
-                                 "callers_log", "callers.fifo", "upstreams", upstreams);
+    json_t *settings =
+        json_pack("{s:b,s:b,s:s*,s:s*,s:s*,s:s*,s:s,s:O}", "identity", 1, "tracing",
+                  option_text(o, "otlp") != NULL, "app", s->app, "inbound", s->inbound, "proxy",
+                  s->proxy, "access_log", absolute(option_text(o, "access-log"), s->arena),
+                  "callers_log", "callers.fifo", "upstreams", upstreams);
     json_t *clusters =
         json_pack("[o]", grpc_cluster("confman", "STATIC",
                                       json_pack("{s:{s:s}}", "pipe", "path", "xds.sock")));
-    if (o->otlp)
+    if (option_text(o, "otlp"))
         json_array_append_new(clusters,
                               grpc_cluster("otlp", "STRICT_DNS",
                                            json_pack("{s:{s:s,s:i}}", "socket_address", "address",
@@ -260,7 +265,8 @@ int sidecar_prepare_envoy(struct sidecar *s)
     struct ports held = { .n = 0 };
     struct tcp_address otlp = { .host = "" };
     bool tls = false;
-    if (o->otlp && (tcp_parse(o->otlp, &otlp, &tls) != ERR_OK || tls || !otlp.port[0]))
+    if (option_text(o, "otlp") &&
+        (tcp_parse(option_text(o, "otlp"), &otlp, &tls) != ERR_OK || tls || !otlp.port[0]))
         return cli_complain(EXIT_USAGE, "--otlp must be the HOST:PORT of a collector without TLS");
     json_t *upstreams = json_object();
     export_variable(s, "CONFMAN_MESH_DIR", s->keeper.dir);
@@ -270,9 +276,9 @@ int sidecar_prepare_envoy(struct sidecar *s)
         tcp_unlisten(held.fds[--held.n]);
     if (s->proxy)
         export_proxy(s);
-    s->id = o->service_id ? o->service_id
-                          : arena_format(s->arena, "%.*s-%lld", SPAN_ARG(s->keeper.name.service),
-                                         (long long)o->port);
+    s->id = option_text_or(o, "id",
+                           arena_format(s->arena, "%.*s-%lld", SPAN_ARG(s->keeper.name.service),
+                                        (long long)option_number(o, "port")));
     if (status == EXIT_DONE)
         status = write_json(s->keeper.dir, "envoy.json", envoy_bootstrap(s, upstreams, &otlp),
                             &s->bootstrap_hash);

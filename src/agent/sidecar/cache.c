@@ -1,9 +1,10 @@
 /* Caches the configuration that Envoy has acknowledged, so that Envoy can start while no member is
  * reachable. The file's checksum is seeded with the hash of the bootstrap, so a change of options
  * invalidates the cache. */
+#include "agent/sidecar/sidecar.h"
 #include "base/hash.h"
 #include "base/map.h"
-#include "agent/sidecar/sidecar.h"
+#include "cli/output.h"
 
 #define CACHE_FILE "xds.cache"
 enum { SAVE_MS = 1000 };

@@ -2,8 +2,9 @@
  * the caller's SPIFFE URI, the result of the trial (shadow) RBAC rules, the method, the path and
  * Envoy's response details (api/xds/listener.c). */
 #include <unistd.h>
-#include "base/format.h"
 #include "agent/sidecar/sidecar.h"
+#include "base/format.h"
+#include "cli/output.h"
 
 enum { REPORT_NEW_MS = 1000, REPORT_COUNTS_MS = 10000, READ_BYTES = 65536 };
 

@@ -4,6 +4,8 @@
 #include <poll.h>
 #include <unistd.h>
 #include "agent/sidecar/sidecar.h"
+#include "cli/message.h"
+#include "cli/options.h"
 #include "io/process/process.h"
 
 enum { STEP_MS = 500 };
@@ -13,9 +15,10 @@ static int start_exec_hook(struct keeper *k)
 {
     char shell[] = "/bin/sh", option[] = "-c";
     int id;
-    if (!k->options->exec)
+    if (!option_text(k->options, "exec"))
         return 0;
-    char *argv[] = { shell, option, arena_text(&k->scratch, span_text(k->options->exec)), NULL };
+    char *argv[] = { shell, option,
+                     arena_text(&k->scratch, span_text(option_text(k->options, "exec"))), NULL };
     return process_spawn(argv, environ, &id) == ERR_OK ? id : 0;
 }
 
@@ -54,19 +57,16 @@ int run_certificate(const struct options *o, struct arena *arena)
     struct sidecar s = { .options = o, .arena = arena };
     struct keeper *k = &s.keeper;
     int relay = 0, ignored;
-    if (o->upstream.n || o->port || o->mesh_port || o->status)
-        return cli_complain(
-            EXIT_USAGE, "--upstream, --status and ports are options of confman service sidecar");
     int status = renewer_open(k, o, arena);
-    if (status == EXIT_DONE && !o->once)
+    if (status == EXIT_DONE && !option_flag(o, "once"))
         status = relay_open_listeners(&s, k->dir);
-    if (status == EXIT_DONE && !o->once)
+    if (status == EXIT_DONE && !option_flag(o, "once"))
         status = sidecar_write_grpc_bootstrap(k, arena);
-    if (status == EXIT_DONE && !o->dir)
+    if (status == EXIT_DONE && !option_text(o, "dir"))
         SIDECAR_LOG("the files are in %s", k->dir);
     if (status == EXIT_DONE)
-        status = o->once ? renewer_renew_cert(k) : renew_until_stopped(&s, &relay);
-    if (status == EXIT_DONE && o->once && start_exec_hook(k))
+        status = option_flag(o, "once") ? renewer_renew_cert(k) : renew_until_stopped(&s, &relay);
+    if (status == EXIT_DONE && option_flag(o, "once") && start_exec_hook(k))
         process_wait(&status);
     /* The relay process must exit too, because it has inherited the lock on the certificate
      * directory. */

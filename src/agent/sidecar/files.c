@@ -3,9 +3,12 @@
 #include <errno.h>
 #include <limits.h>
 #include <unistd.h>
+#include "agent/sidecar/sidecar.h"
 #include "base/format.h"
 #include "base/number.h"
-#include "agent/sidecar/sidecar.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/output.h"
 #include "io/file/file.h"
 #include "io/x509/x509.h"
 #include "wire/text/text.h"

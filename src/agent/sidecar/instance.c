@@ -2,6 +2,9 @@
  * heartbeats. */
 #include <stdlib.h>
 #include "agent/sidecar/sidecar.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/tcp/tcp.h"
 
 enum {
@@ -62,22 +65,23 @@ static json_t *registration(struct sidecar *s, int64_t epoch)
     const struct options *o = s->options;
     struct arena *arena = &s->keeper.scratch;
     json_t *metadata = json_object(), *tags = json_array();
-    for (int i = 0; i < o->metadata.n; i++) {
-        struct span value = span_text(o->metadata.items[i]),
+    for (int i = 0; i < option_list(o, "metadata")->n; i++) {
+        struct span value = span_text(option_list(o, "metadata")->items[i]),
                     name = mesh_split_off_token(&value, '=');
         json_object_set_new(metadata, arena_text(arena, name),
                             json_string((const char *)value.data));
     }
     json_object_set_new(metadata, MESH_PORT_META, json_sprintf("%d", s->mesh_port));
     json_object_set_new(metadata, MESH_TRUST_META, json_sprintf("%lld", (long long)epoch));
-    for (struct span rest = span_text(o->tags ? o->tags : ""); rest.len;)
+    for (struct span rest = span_text(option_text_or(o, "tags", "")); rest.len;)
         json_array_append_new(tags,
                               json_string(arena_text(arena, mesh_split_off_token(&rest, ','))));
     return json_pack("{s:s,s:s,s:s,s:s*,s:s*,s:i,s:i,s:o,s:o}", "ns",
                      arena_text(arena, s->keeper.name.ns), "service",
-                     arena_text(arena, s->keeper.name.service), "id", s->id, "host", o->host,
-                     "zone", o->zone, "port", o->only_mesh ? 0 : (int)o->port, "ttl_s", TTL_S,
-                     "metadata", metadata, "tags", tags);
+                     arena_text(arena, s->keeper.name.service), "id", s->id, "host",
+                     option_text(o, "host"), "zone", option_text(o, "zone"), "port",
+                     option_flag(o, "only-mesh") ? 0 : (int)option_number(o, "port"), "ttl_s",
+                     TTL_S, "metadata", metadata, "tags", tags);
 }
 
 static int register_instance(struct sidecar *s)
@@ -112,7 +116,7 @@ static int send_heartbeat(struct sidecar *s, const char *fault)
 
 static const char *unhealthy_reason(struct sidecar *s, bool envoy_runs)
 {
-    const char *path = s->options->health;
+    const char *path = option_text(s->options, "health");
     if (!envoy_runs)
         return "Envoy is not running";
     if (!renewer_has_valid_cert(&s->keeper))

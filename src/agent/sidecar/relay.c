@@ -3,10 +3,14 @@
  * responds, it serves all other resources from its cache. */
 #include <sys/mman.h>
 #include <sys/stat.h>
+#include "agent/sidecar/sidecar.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
-#include "agent/sidecar/sidecar.h"
+#include "cli/client.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/dial/dial.h"
 #include "io/process/process.h"
 #include "wire/grpc/grpc.h"
@@ -542,7 +546,7 @@ static int relay_run(void *sidecar)
     loop_watch(r.loop, s->xds_fd, LOOP_READ, guest_open, &r);
     if (s->app)
         loop_watch(r.loop, s->callers_fd, LOOP_READ, relay_read_access_log, &r);
-    if (s->options->status)
+    if (option_text_if_declared(s->options, "status"))
         loop_watch(r.loop, s->status_fd, LOOP_READ, relay_accept_status_conn, &r);
     tick(&r);
     loop_run(r.loop, on_iteration, &r, 0);
@@ -569,8 +573,9 @@ int relay_open_listeners(struct sidecar *s, const char *dir)
     mode_t before = umask(0077);
     int status = listen_at(arena_format(s->arena, "unix:%s/xds.sock", dir), &s->xds_fd);
     umask(before);
-    return status == EXIT_DONE && s->options->status ? listen_at(s->options->status, &s->status_fd)
-                                                     : status;
+    return status == EXIT_DONE && option_text_if_declared(s->options, "status")
+               ? listen_at(option_text_if_declared(s->options, "status"), &s->status_fd)
+               : status;
 }
 
 void relay_ensure_running(struct sidecar *s, int *process)

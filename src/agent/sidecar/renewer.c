@@ -4,8 +4,12 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
-#include "base/format.h"
 #include "agent/sidecar/sidecar.h"
+#include "base/format.h"
+#include "cli/client.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "core/authority/authority.h"
 #include "io/file/file.h"
 #include "io/tcp/tcp.h"
@@ -185,8 +189,9 @@ static int request_with_join_token(struct keeper *k, json_t **answer)
     const char *variable = getenv("CONFMAN_MESH_JOIN");
     struct span text = span_text(variable ? variable : "");
     snprintf(k->why, sizeof(k->why), "there is no join token");
-    if (k->options->join_file &&
-        sidecar_read_trimmed_file(k->options->join_file, &k->scratch, &text) != EXIT_DONE)
+    if (option_text(k->options, "join-file") &&
+        sidecar_read_trimmed_file(option_text(k->options, "join-file"), &k->scratch, &text) !=
+            EXIT_DONE)
         return EXIT_USAGE;
     json_t *token = text.len ? json_stringn((const char *)text.data, text.len) : NULL;
     int status = request_certificate(k, false, "token", token, answer);
@@ -276,12 +281,13 @@ static const char *default_dir(const struct keeper *k, struct arena *arena)
     if (!state || !state[0])
         state = arena_format(arena, "%s/.local/state", home ? home : ".");
     return arena_format(arena, "%s/confman/mesh/%s.%lld", state,
-                        mesh_format_name("", k->name, arena).data, (long long)k->options->port);
+                        mesh_format_name("", k->name, arena).data,
+                        (long long)option_number_if_declared(k->options, "port"));
 }
 
 static int open_dir(struct keeper *k, struct arena *arena)
 {
-    const char *dir = k->options->dir ? k->options->dir : default_dir(k, arena);
+    const char *dir = option_text_or(k->options, "dir", default_dir(k, arena));
     char *absolute = arena_alloc(arena, PATH_MAX);
     struct stat s;
     if (file_make_dir(dir) != ERR_OK || !realpath(dir, absolute))
@@ -313,8 +319,9 @@ int renewer_open(struct keeper *k, const struct options *o, struct arena *arena)
     k->wiping.wipes = true;
     arena_open(&k->memory, &k->wiping);
     arena_open(&k->scratch, &k->wiping);
-    if (!o->service ||
-        !mesh_name_read(span_text(o->service), span_text(o->ns ? o->ns : ""), arena, &k->name))
+    if (!option_text(o, "service") ||
+        !mesh_name_read(span_text(option_text(o, "service")),
+                        span_text(option_text_or(o, "ns", "")), arena, &k->name))
         return cli_complain(EXIT_USAGE,
                             "--service must name the service, in letters, digits and . _ -");
     struct span rest = span_text(o->endpoint);

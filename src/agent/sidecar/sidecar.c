@@ -10,8 +10,12 @@
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "agent/run/run.h"
 #include "base/backoff.h"
 #include "base/format.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/process/process.h"
 #include "io/tcp/tcp.h"
 
@@ -46,7 +50,7 @@ static int exec_envoy(void *context)
     struct supervisor *v = context;
     struct sidecar *s = &v->sidecar;
     const char *threads = getenv("ENVOY_CONCURRENCY"),
-               *name = s->options->envoy ? s->options->envoy : "envoy";
+               *name = option_text_or(s->options, "envoy", "envoy");
     char path[PATH_MAX];
     sigset_t none;
     if (strchr(name, '/') && realpath(name, path))
@@ -262,20 +266,22 @@ static void stop(struct supervisor *v)
 
 static int check_options(const struct options *o)
 {
-    if (!o->port && !o->upstream.n)
+    if (!option_number(o, "port") && !option_list(o, "upstream")->n)
         return cli_complain(
             EXIT_USAGE,
             "a sidecar needs --port, where the program listens, or an --upstream that it calls");
-    if (o->port > UINT16_MAX || o->mesh_port > UINT16_MAX || (o->port && o->port == o->mesh_port))
+    if (option_number(o, "port") > UINT16_MAX || option_number(o, "mesh-port") > UINT16_MAX ||
+        (option_number(o, "port") && option_number(o, "port") == option_number(o, "mesh-port")))
         return cli_complain(EXIT_USAGE,
                             "--port and --mesh-port must be different ports up to 65535");
-    if (!o->port && (o->mesh_port || o->only_mesh || o->health || o->tags || o->metadata.n))
+    if (!option_number(o, "port") &&
+        (option_number(o, "mesh-port") || option_flag(o, "only-mesh") || option_text(o, "health") ||
+         option_text(o, "tags") || option_list(o, "metadata")->n))
         return cli_complain(
             EXIT_USAGE, "--mesh-port, --only-mesh, --health, --tags and --metadata need --port");
-    if (o->health && (o->health[0] != '/' || strpbrk(o->health, " \t\r\n")))
+    if (option_text(o, "health") &&
+        (option_text(o, "health")[0] != '/' || strpbrk(option_text(o, "health"), " \t\r\n")))
         return cli_complain(EXIT_USAGE, "--health must be a path such as /healthz");
-    if (o->exec || o->once || o->ttl)
-        return cli_complain(EXIT_USAGE, "--exec, --once and --ttl are not options of a sidecar");
     return EXIT_DONE;
 }
 

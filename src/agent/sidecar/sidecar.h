@@ -5,13 +5,19 @@
  * xDS proxy between Envoy and the cluster members, so that Envoy needs only one unix socket and no
  * private key passes through a member. */
 #pragma once
-#include "base/format.h"
+#include "agent/run/run.h"
 #include "api/xds/message.h"
-#include "cli/cli_int.h"
+#include "base/format.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "core/mesh/mesh.h"
 #include "io/loop/loop.h"
 
 #define SIDECAR_LOG(...) cli_complain(EXIT_DONE, "mesh: " __VA_ARGS__)
+
+int run_sidecar(const struct options *o, struct arena *arena);
+int run_certificate(const struct options *o, struct arena *arena);
 
 /* ---- files.c ---- */
 

@@ -1,6 +1,7 @@
 /* Serves /ready and /metrics on the --status address. Envoy's admin interface is not exposed; it
  * stays on its unix socket. */
 #include "agent/sidecar/sidecar.h"
+#include "cli/output.h"
 #include "io/tcp/tcp.h"
 
 enum { CONNS_MAX = 64, CONN_TIMEOUT_MS = 10000, HEAD_MAX = 8192 };

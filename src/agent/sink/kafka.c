@@ -2,6 +2,7 @@
  * to the topic TOPIC.position. The broker rejects earlier producers with the same transactional ID,
  * so the stored position need not be compared before a write. */
 #include "agent/sink/sink.h"
+#include "cli/output.h"
 
 enum {
     TAIL_OFFSETS = 1000,

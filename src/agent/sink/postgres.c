@@ -1,7 +1,7 @@
 /* The PostgreSQL sink target. Each batch is one transaction, which also updates the stored change
  * feed position. */
-#include "base/number.h"
 #include "agent/sink/sink.h"
+#include "base/number.h"
 
 #define CONFIG_COLUMNS                                                                             \
     "id BIGSERIAL PRIMARY KEY, key VARCHAR(256) NOT NULL, environment VARCHAR(50) NOT NULL, "      \

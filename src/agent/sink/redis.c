@@ -1,6 +1,7 @@
 /* The Redis sink target. Each batch is one MULTI transaction, guarded by a WATCH on the key that
  * stores the change feed position. */
 #include "agent/sink/sink.h"
+#include "cli/output.h"
 
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
                              int64_t timeout_s, struct alloc *alloc, struct sink_fault *fault)

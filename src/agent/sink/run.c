@@ -16,10 +16,14 @@
  * Target operations run on a second thread, so that the lease is renewed while they block. */
 #include <inttypes.h>
 #include <unistd.h>
+#include "agent/sink/sink.h"
 #include "base/backoff.h"
 #include "base/crc.h"
 #include "base/format.h"
-#include "agent/sink/sink.h"
+#include "cli/client.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/cipher/cipher.h"
 #include "io/fetch/fetch.h"
 #include "io/process/process.h"
@@ -620,7 +624,7 @@ static struct feed_page use_read_ahead(struct runner *r)
 
 static int follow(struct runner *r)
 {
-    bool once = r->session.options.until_caught_up;
+    bool once = option_flag(&r->session.options, "until-caught-up");
     int64_t now_ms = loop_lasting_ms();
     int status = r->has_ahead ? EXIT_DONE : read_ahead(r);
     if (status != EXIT_DONE)
@@ -714,7 +718,7 @@ static void target_failed(struct runner *r)
 static int run(struct runner *r)
 {
     bool typed = strcmp(r->session.endpoints, CLIENT_PARENT) != 0;
-    bool once = r->session.options.until_caught_up;
+    bool once = option_flag(&r->session.options, "until-caught-up");
     while (!r->stop_ms) {
         int status = step(r);
         bool gives_up = typed && (!r->started || once);
@@ -751,12 +755,12 @@ int sink_run(const struct options *o, const struct sink_settings *settings, stru
     (void)gethostname(host, sizeof(host) - 1);
     r->job = (struct job){ .run = run_job, .done = job_done };
     r->ops = targets[settings->type];
-    r->resync = o->renew;
+    r->resync = option_flag(o, "resync");
     r->session = (struct session){
         .options = *o,
         .settings = settings,
         .name = o->args[1],
-        .runner = o->run_client ? o->run_client : arena_format(arena, "%s:%d", host, getpid()),
+        .runner = option_text_or(o, "runner", arena_format(arena, "%s:%d", host, getpid())),
         .shown = sink_url_format_redacted(&settings->url, arena),
         .endpoints = arena_text(arena, span_text(o->endpoint)),
     };

@@ -2,10 +2,15 @@
  * reads. */
 #include <inttypes.h>
 #include <unistd.h>
+#include "agent/sink/sink.h"
 #include "base/crc.h"
 #include "base/format.h"
 #include "base/text.h"
-#include "agent/sink/sink.h"
+#include "cli/client.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/fetch/fetch.h"
 #include "io/loop/loop.h"
 

@@ -1,7 +1,7 @@
 /* sink: declarations shared by the files of `confman sink`: the target system, and the session
  * with the server. */
 #pragma once
-#include "cli/cli_int.h"
+#include "cli/options.h"
 #include "io/loop/loop.h"
 #include "io/sink/sink.h"
 #include "link/sink/sink.h"

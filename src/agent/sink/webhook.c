@@ -1,9 +1,10 @@
 /* The webhook sink target. Each batch is one POST, signed according to Standard Webhooks 1.0. */
 #include <openssl/hmac.h>
 #include <openssl/sha.h>
+#include "agent/sink/sink.h"
 #include "base/check.h"
 #include "base/format.h"
-#include "agent/sink/sink.h"
+#include "cli/output.h"
 #include "io/fetch/fetch.h"
 
 enum { SECRET_MIN = 24, ID_BYTES = 18, ANSWER_MAX = 1 << 20 };

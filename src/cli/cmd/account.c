@@ -1,7 +1,13 @@
 /* `confman service-account`: programs with a key of ours, over the REST door. */
 #include <string.h>
 #include <time.h>
-#include "cli/cli_int.h"
+#include "base/check.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 enum { PATH_BYTES = 256 };
 
@@ -64,8 +70,8 @@ static int print_answer(struct span answer, const char *verb)
 
 static void write_key(const struct options *o, struct buf *out)
 {
-    buf_format(out, "{\"ttl_s\":%lld,\"grace_s\":%lld}", (long long)o->key_ttl,
-               (long long)o->grace);
+    buf_format(out, "{\"ttl_s\":%lld,\"grace_s\":%lld}", (long long)option_number(o, "key-ttl"),
+               (long long)option_number_if_declared(o, "grace"));
 }
 
 /* *out: the account, or NULL if there is none. */
@@ -93,7 +99,7 @@ static int read_account(const struct options *o, const char *name, json_t **out)
 /* A mistyped name must not pass for a disabled account. Only --roles shows the intent to create. */
 static int disable_missing(const struct options *o, const char *name)
 {
-    if (o->roles)
+    if (option_text(o, "roles"))
         return cli_complain(EXIT_DONE, "service account %s does not exist; creating it disabled",
                             name);
     return cli_complain(EXIT_REFUSED,
@@ -105,14 +111,14 @@ static int disable_missing(const struct options *o, const char *name)
 /* PUT replaces the whole account, so a field that no option names is sent as it is stored. */
 static int write_account(const struct options *o, const char *name, struct buf *out)
 {
-    bool sets_disabled = options_given(o, "disabled");
+    bool sets_disabled = option_given(o, "disabled");
     json_t *stored = NULL;
     struct jsonw w;
-    bool needs_stored = !o->roles || !sets_disabled || o->disabled;
+    bool needs_stored = !option_text(o, "roles") || !sets_disabled || option_flag(o, "disabled");
     int status = needs_stored ? read_account(o, name, &stored) : EXIT_DONE;
-    if (status == EXIT_DONE && o->disabled && !stored)
+    if (status == EXIT_DONE && option_flag(o, "disabled") && !stored)
         status = disable_missing(o, name);
-    else if (status == EXIT_DONE && sets_disabled && !o->roles && !stored)
+    else if (status == EXIT_DONE && sets_disabled && !option_text(o, "roles") && !stored)
         status = cli_complain(EXIT_REFUSED,
                               "service account %s does not exist, so nothing was enabled; check "
                               "the name, or add --roles to create it",
@@ -121,10 +127,10 @@ static int write_account(const struct options *o, const char *name, struct buf *
     jsonw_open(&w, out);
     jsonw_object(&w);
     jsonw_put_bool(&w, "disabled",
-                   sets_disabled ? o->disabled : jsonr_get_bool(stored, "disabled"));
+                   sets_disabled ? option_flag(o, "disabled") : jsonr_get_bool(stored, "disabled"));
     jsonw_name(&w, "roles");
-    if (o->roles) {
-        cli_words(&w, o->roles);
+    if (option_text(o, "roles")) {
+        cli_words(&w, option_text(o, "roles"));
     } else {
         jsonw_array(&w);
         for (size_t i = 0; i < json_array_size(roles); i++) {
@@ -171,17 +177,14 @@ static bool plain(const char *name)
                strlen(name);
 }
 
-int run_account(const struct options *o, struct arena *arena)
+static int run_account(const struct options *o, struct arena *arena)
 {
     char path[PATH_BYTES];
     struct span answer = SPAN_NONE;
     struct buf body;
     const struct verb *v = find(o);
     (void)arena;
-    if (!v)
-        return cli_complain(EXIT_USAGE, "service-account: wants list, show NAME, set NAME, delete "
-                                        "NAME, key add NAME, key rotate NAME or key revoke NAME "
-                                        "ID");
+    CHECK(v);
     const char *name = v->args > 1 ? o->args[v->key ? 2 : 1] : "";
     const char *id = v->args == 4 ? o->args[3] : "";
     if ((v->args > 1 && !plain(name)) || (v->args == 4 && !plain(id)))
@@ -205,3 +208,43 @@ int run_account(const struct options *o, struct arena *arena)
     buf_close(&body);
     return status;
 }
+
+/* ---- confman service-account ---- */
+
+static const struct cli_option opt_roles = { "roles", OPTION_TEXT, "NAME,...",
+                                             .text = "these roles and no others" };
+static const struct cli_option opt_disabled = {
+    "disabled", OPTION_FLAG,
+    .text = "refuse all its keys; --disabled=false enables the account again"
+};
+static const struct cli_option opt_key_ttl = { "key-ttl", OPTION_SECONDS, "DURATION",
+                                               .text = "the key expires after so long (never)" };
+static const struct cli_option opt_grace = { "grace", OPTION_SECONDS, "DURATION",
+                                             .text = "how long the previous keys stay valid (0)" };
+
+static const struct cli_verb service_account_verbs[] = {
+    { "list", VERB_READS, run_account, .text = "list accounts" },
+    { "show NAME", VERB_READS, run_account, .text = "show its roles and the IDs of its keys" },
+    { "set NAME", VERB_WRITES, run_account,
+      .text = "create the user service:NAME, or change what --roles and --disabled name",
+      .options = { &opt_roles, &opt_disabled } },
+    { "delete NAME", VERB_DESTROYS, run_account, .text = "delete it" },
+    { "key add NAME", VERB_WRITES, run_account, .text = "make a key; it is printed this once",
+      .options = { &opt_key_ttl } },
+    { "key rotate NAME", VERB_WRITES, run_account, .text = "make a new key, and end those before",
+      .options = { &opt_key_ttl, &opt_grace } },
+    { "key revoke NAME ID", VERB_DESTROYS, run_account, .text = "end a key" },
+    { 0 },
+};
+
+const struct cli_command service_account_command = {
+    .name = "service-account",
+    .group = GROUP_ACCESS,
+    .summary = "manage keys for programs",
+    .text =
+        "programs that prove who they are by a key, which key add and key rotate print this once; "
+        "set creates the account (the user service:NAME), or changes only what its options name",
+    .example = "confman service-account set ci --roles dev && confman service-account key add ci "
+               "--key-ttl 7776000",
+    .verbs = service_account_verbs,
+};

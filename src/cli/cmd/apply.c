@@ -1,6 +1,11 @@
 /* `confman apply`: sends the config, flag and service changes in a file as one /v1/txn request. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/changes.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "wire/text/text.h"
 
 /* Builds the request body. The file's text is copied verbatim, so that numbers keep their exact
@@ -16,14 +21,14 @@ static int build_body(const struct options *o, struct span file, struct buf *out
                             "apply: %s must have a JSON array of changes, or an object "
                             "{\"changes\": [...]}",
                             o->args[0]);
-    if (!o->change_log) {
+    if (!option_text(o, "change-log")) {
         buf_span(out, rest);
         return EXIT_DONE;
     }
     struct jsonw w;
     buf_text(out, "{\"change_log\":");
     jsonw_open(&w, out);
-    jsonw_text(&w, span_text(o->change_log));
+    jsonw_text(&w, span_text(option_text(o, "change-log")));
     buf_text(out, list ? ",\"changes\":" : ",");
     buf_span(out, list ? rest : span_from(rest, 1));
     buf_text(out, list ? "}" : "");
@@ -57,10 +62,10 @@ static int send_txn(const struct options *o, struct span body, struct arena *are
     json_t *a;
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/txn");
-    path_query(&path, "environment", o->environment);
-    path_query(&path, "dry_run", o->dry_run ? "true" : NULL);
-    path_query(&path, "confirm", o->confirm ? "true" : NULL);
-    path_query(&path, "force", o->force ? "true" : NULL);
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
+    path_query(&path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
+    path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
     int status = door_ask(o, "POST", &path, body, &a);
     if (status == EXIT_DONE && a)
         print_answer(a);
@@ -69,7 +74,7 @@ static int send_txn(const struct options *o, struct span body, struct arena *are
     return status;
 }
 
-int run_apply(const struct options *o, struct arena *arena)
+static int run_apply(const struct options *o, struct arena *arena)
 {
     struct buf file, room, body;
     struct span text;
@@ -91,3 +96,23 @@ int run_apply(const struct options *o, struct arena *arena)
     buf_close(&body);
     return status;
 }
+
+/* ---- confman apply ---- */
+
+static const struct cli_verb apply_verbs[] = {
+    { "FILE|-", VERB_WRITES, run_apply,
+      .options = { &opt_environment, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
+                   &opt_now } },
+    { 0 },
+};
+
+const struct cli_command apply_command = {
+    .name = "apply",
+    .group = GROUP_CONFIGS,
+    .summary = "change configs, flags and services together",
+    .text = "what a file of JSON changes together: configs, flags, references to secrets, and "
+            "services that are registered, deregistered or in maintenance; all of it or nothing, "
+            "as POST /v1/txn",
+    .example = "confman apply release-7.json --change-log 'release 7' --dry-run",
+    .verbs = apply_verbs,
+};

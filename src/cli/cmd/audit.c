@@ -1,16 +1,20 @@
 /* `confman audit`: what the audit logs of one server, or of all members, have, newest first. */
 #include <stdlib.h>
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 static void path_of(const struct options *o, struct buf *path)
 {
     buf_text(path, "/v1/audit");
     path_query(path, "prefix", o->n_args ? o->args[0] : NULL);
-    path_query(path, "user", o->by);
-    path_query(path, "since", o->since);
-    path_query(path, "until", o->until);
-    path_number(path, "limit", o->limit);
+    path_query(path, "user", option_text(o, "by"));
+    path_query(path, "since", option_text(o, "since"));
+    path_query(path, "until", option_text(o, "until"));
+    path_number(path, "limit", option_number(o, "limit"));
 }
 
 static const char *time_of(const void *item)
@@ -81,11 +85,32 @@ static int gather_all(const struct options *o, json_t *all, struct arena *arena)
     return status;
 }
 
-int run_audit(const struct options *o, struct arena *arena)
+static int run_audit(const struct options *o, struct arena *arena)
 {
     json_t *all = json_array();
-    int status = o->all_members ? gather_all(o, all, arena) : gather(o, all, arena);
-    print_newest(all, o->limit);
+    int status = option_flag(o, "all-members") ? gather_all(o, all, arena) : gather(o, all, arena);
+    print_newest(all, option_number(o, "limit"));
     json_decref(all);
     return status;
 }
+
+/* ---- confman audit ---- */
+
+static const struct cli_option opt_all_members = { "all-members", OPTION_FLAG,
+                                                   .text = "ask every member of the cluster" };
+
+static const struct cli_verb audit_verbs[] = {
+    { "[PREFIX]", VERB_READS, run_audit,
+      .options = { &opt_by, &opt_since, &opt_until, &opt_limit, &opt_all_members } },
+    { 0 },
+};
+
+const struct cli_command audit_command = {
+    .name = "audit",
+    .group = GROUP_OPERATIONS,
+    .summary = "see who changed what",
+    .text = "who changed which keys, newest first, as the audit log of the server has it: lines of "
+            "JSON; keys of configs begin with confman/config/",
+    .example = "confman audit confman/config/prod/ --by ann --since 2026-11-20T00:00:00Z",
+    .verbs = audit_verbs,
+};

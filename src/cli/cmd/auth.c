@@ -1,6 +1,11 @@
 /* `confman auth`, `user` and `role`: over the etcd door. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 struct auth_call {
     const struct options *o;
@@ -10,11 +15,17 @@ struct auth_call {
     struct span name, second; /* behind the verb */
 };
 
-struct verb {
-    const char *name;
-    int args; /* with the verb */
-    int (*run)(struct auth_call *c);
-};
+static struct auth_call *begin(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = ARENA_NEW(arena, struct auth_call);
+    *c = (struct auth_call){ .o = o, .arena = arena };
+    if (o->n_args > 1)
+        c->name = span_text(o->args[1]);
+    if (o->n_args > 2)
+        c->second = span_text(o->args[2]);
+    buf_open(&c->request, &cli_heap);
+    return c;
+}
 
 static int call(struct auth_call *c, const char *path)
 {
@@ -66,40 +77,23 @@ static void print_names(const struct auth_call *c, const char *title, const stru
     print_json(&b);
 }
 
-static int run_verb(const struct options *o, struct arena *arena, const struct verb *verbs,
-                    size_t n)
-{
-    struct auth_call c = { .o = o, .arena = arena };
-    for (size_t i = 0; i < n; i++) {
-        if (strcmp(o->args[0], verbs[i].name) != 0)
-            continue;
-        if (o->n_args != verbs[i].args)
-            break;
-        if (o->n_args > 1)
-            c.name = span_text(o->args[1]);
-        if (o->n_args > 2)
-            c.second = span_text(o->args[2]);
-        buf_open(&c.request, &cli_heap);
-        return verbs[i].run(&c);
-    }
-    return cli_usage(o);
-}
-#define RUN_VERB(o, arena, verbs) run_verb(o, arena, verbs, sizeof(verbs) / sizeof((verbs)[0]))
-
 /* ---- auth ---- */
 
-static int auth_enable(struct auth_call *c)
+static int auth_enable(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     return change(c, "/etcdserverpb.Auth/AuthEnable", "authentication is enabled");
 }
 
-static int auth_disable(struct auth_call *c)
+static int auth_disable(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     return change(c, "/etcdserverpb.Auth/AuthDisable", "authentication is disabled");
 }
 
-static int auth_status(struct auth_call *c)
+static int auth_status(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     struct pb_auth_status_response r;
     int status = call(c, "/etcdserverpb.Auth/AuthStatus");
     if (status != EXIT_DONE)
@@ -111,16 +105,6 @@ static int auth_status(struct auth_call *c)
     return EXIT_DONE;
 }
 
-int run_auth(const struct options *o, struct arena *arena)
-{
-    static const struct verb verbs[] = { { "enable", 1, auth_enable },
-                                         { "disable", 1, auth_disable },
-                                         { "status", 1, auth_status } };
-    if (strcmp(o->args[0], "can-i") == 0)
-        return cli_can_i(o);
-    return RUN_VERB(o, arena, verbs);
-}
-
 /* ---- user ---- */
 
 /* From NAME:PASSWORD (etcdctl's way, which others can see), a file, or the terminal. */
@@ -130,16 +114,16 @@ static int new_password(struct auth_call *c, struct span *password)
     struct buf read;
     const uint8_t *colon = c->name.len ? memchr(c->name.data, ':', c->name.len) : NULL;
     *password = SPAN_NONE;
-    if (colon && !c->o->new_password_file && !c->o->no_password) {
+    if (colon && !option_text(c->o, "new-password-file") && !option_flag(c->o, "no-password")) {
         *password = span_from(c->name, (size_t)(colon + 1 - c->name.data));
         c->name.len = (size_t)(colon - c->name.data);
         return EXIT_DONE;
     }
-    if (c->o->no_password)
+    if (option_flag(c->o, "no-password"))
         return EXIT_DONE;
     buf_open(&read, &cli_heap);
     snprintf(prompt, sizeof(prompt), "new password of %.200s", c->o->args[1]);
-    int status = credentials_password(c->o->new_password_file, prompt, true, &read);
+    int status = credentials_password(option_text(c->o, "new-password-file"), prompt, true, &read);
     if (status == EXIT_DONE)
         *password = arena_copy(c->arena, buf_all(&read));
     if (read.data)
@@ -148,9 +132,10 @@ static int new_password(struct auth_call *c, struct span *password)
     return status;
 }
 
-static int user_add(struct auth_call *c)
+static int user_add(const struct options *o, struct arena *arena)
 {
-    struct pb_user_add_options options = { .no_password = c->o->no_password };
+    struct auth_call *c = begin(o, arena);
+    struct pb_user_add_options options = { .no_password = option_flag(c->o, "no-password") };
     struct pb_auth_user_add_request m = { .options = &options };
     int status = new_password(c, &m.password);
     if (status != EXIT_DONE)
@@ -160,8 +145,9 @@ static int user_add(struct auth_call *c)
     return change(c, "/etcdserverpb.Auth/UserAdd", "the user is added");
 }
 
-static int user_password(struct auth_call *c)
+static int user_password(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     struct pb_auth_user_change_password_request m = { .name = SPAN_NONE };
     int status = new_password(c, &m.password);
     if (status != EXIT_DONE)
@@ -171,15 +157,17 @@ static int user_password(struct auth_call *c)
     return change(c, "/etcdserverpb.Auth/UserChangePassword", "the password is changed");
 }
 
-static int user_delete(struct auth_call *c)
+static int user_delete(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     struct pb_auth_user_delete_request m = { .name = c->name };
     pb_auth_user_delete_request_encode(&m, &c->request);
     return change(c, "/etcdserverpb.Auth/UserDelete", "the user is deleted");
 }
 
-static int user_get(struct auth_call *c)
+static int user_get(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     struct pb_auth_user_get_request m = { .name = c->name };
     struct pb_auth_user_get_response r;
     pb_auth_user_get_request_encode(&m, &c->request);
@@ -192,8 +180,9 @@ static int user_get(struct auth_call *c)
     return EXIT_DONE;
 }
 
-static int user_list(struct auth_call *c)
+static int user_list(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     struct pb_auth_user_list_response r;
     int status = call(c, "/etcdserverpb.Auth/UserList");
     if (status != EXIT_DONE)
@@ -204,51 +193,45 @@ static int user_list(struct auth_call *c)
     return EXIT_DONE;
 }
 
-static int user_grant(struct auth_call *c)
+static int user_grant(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     struct pb_auth_user_grant_role_request m = { .user = c->name, .role = c->second };
     pb_auth_user_grant_role_request_encode(&m, &c->request);
     return change(c, "/etcdserverpb.Auth/UserGrantRole", "the user has the role");
 }
 
-static int user_revoke(struct auth_call *c)
+static int user_revoke(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     struct pb_auth_user_revoke_role_request m = { .name = c->name, .role = c->second };
     pb_auth_user_revoke_role_request_encode(&m, &c->request);
     return change(c, "/etcdserverpb.Auth/UserRevokeRole", "the user has the role no more");
-}
-
-int run_user(const struct options *o, struct arena *arena)
-{
-    static const struct verb verbs[] = {
-        { "add", 2, user_add },           { "delete", 2, user_delete },
-        { "get", 2, user_get },           { "list", 1, user_list },
-        { "passwd", 2, user_password },   { "grant-role", 3, user_grant },
-        { "revoke-role", 3, user_revoke }
-    };
-    return RUN_VERB(o, arena, verbs);
 }
 
 /* ---- role ---- */
 
 static const char *const rights[] = { "read", "write", "readwrite" }; /* authpb.Permission.Type */
 
-static int role_add(struct auth_call *c)
+static int role_add(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     struct pb_auth_role_add_request m = { .name = c->name };
     pb_auth_role_add_request_encode(&m, &c->request);
     return change(c, "/etcdserverpb.Auth/RoleAdd", "the role is added");
 }
 
-static int role_delete(struct auth_call *c)
+static int role_delete(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     struct pb_auth_role_delete_request m = { .role = c->name };
     pb_auth_role_delete_request_encode(&m, &c->request);
     return change(c, "/etcdserverpb.Auth/RoleDelete", "the role is deleted");
 }
 
-static int role_list(struct auth_call *c)
+static int role_list(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     struct pb_auth_role_list_response r;
     int status = call(c, "/etcdserverpb.Auth/RoleList");
     if (status != EXIT_DONE)
@@ -279,8 +262,9 @@ static void print_permission(const struct pb_permission *p, const char *right)
     putchar('\n');
 }
 
-static int role_get(struct auth_call *c)
+static int role_get(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     struct pb_auth_role_get_request m = { .role = c->name };
     struct pb_auth_role_get_response r;
     struct buf b;
@@ -311,8 +295,9 @@ static int role_get(struct auth_call *c)
     return EXIT_DONE;
 }
 
-static int role_grant(struct auth_call *c)
+static int role_grant(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     struct pb_permission p = { .perm_type = -1, .key = span_text(c->o->args[3]) };
     struct pb_auth_role_grant_permission_request m = { .name = c->name, .perm = &p };
     for (int i = 0; i < 3; i++)
@@ -328,26 +313,14 @@ static int role_grant(struct auth_call *c)
     return change(c, "/etcdserverpb.Auth/RoleGrantPermission", "the role has the permission");
 }
 
-static int role_revoke(struct auth_call *c)
+static int role_revoke(const struct options *o, struct arena *arena)
 {
+    struct auth_call *c = begin(o, arena);
     struct pb_auth_role_revoke_permission_request m = { .role = c->name, .key = c->second };
     m.range_end = range_end_of(c->o, &m.key, c->arena);
     pb_auth_role_revoke_permission_request_encode(&m, &c->request);
     return change(c, "/etcdserverpb.Auth/RoleRevokePermission",
                   "the role has the permission no more");
-}
-
-int run_role(const struct options *o, struct arena *arena)
-{
-    static const struct verb verbs[] = { { "add", 2, role_add },
-                                         { "delete", 2, role_delete },
-                                         { "get", 2, role_get },
-                                         { "list", 1, role_list },
-                                         { "grant-permission", 4, role_grant },
-                                         { "revoke-permission", 3, role_revoke } };
-    if (strcmp(o->args[0], "grant") == 0 || strcmp(o->args[0], "revoke") == 0)
-        return cli_grant(o);
-    return RUN_VERB(o, arena, verbs);
 }
 
 /* ---- one's own password ---- */
@@ -372,7 +345,8 @@ static int own_password(const struct options *o, struct arena *arena, struct buf
     nobody.token = "";
     int status = credentials_read(o, &user, &old);
     if (status == EXIT_DONE)
-        status = credentials_password(o->new_password_file, "the new password", true, fresh);
+        status = credentials_password(option_text(o, "new-password-file"), "the new password", true,
+                                      fresh);
     if (status != EXIT_DONE)
         return status;
     buf_text(path, "/v1/users/");
@@ -386,7 +360,7 @@ static int own_password(const struct options *o, struct arena *arena, struct buf
     return status;
 }
 
-int run_passwd(const struct options *o, struct arena *arena)
+static int run_passwd(const struct options *o, struct arena *arena)
 {
     struct buf fresh, path, body;
     if (!o->user)
@@ -404,3 +378,137 @@ int run_passwd(const struct options *o, struct arena *arena)
     buf_close(&body);
     return status;
 }
+
+/* ---- confman auth ---- */
+
+static const struct cli_option opt_kind = {
+    "kind", OPTION_TEXT, "config|flag|secret|service|consul|key|vault",
+    .text = "what RESOURCE is (config; secret with --namespace, service with --services)"
+};
+static const struct cli_option opt_can_i_namespace = { "namespace", OPTION_TEXT, "NAME",
+                                                       .text = "the namespace of the secret" };
+static const struct cli_option opt_services = {
+    "services", OPTION_TEXT, "NAME", .text = "the namespace of the service, such as default"
+};
+
+static const struct cli_verb auth_verbs[] = {
+    { "enable", VERB_WRITES, auth_enable,
+      .text = "ask everybody who they are; a user root with the role root must exist" },
+    { "disable", VERB_WRITES, auth_disable, .text = "let everybody do everything" },
+    { "status", VERB_READS, auth_status, .text = "say which holds" },
+    { "can-i USER VERB RESOURCE", VERB_READS, cli_can_i,
+      .text = "say whether that is allowed, and which role, policy or guard decides; exits with 0 "
+              "for yes, 1 for no, and 2 or more for an error",
+      .options = { &opt_kind, &opt_environment, &opt_can_i_namespace, &opt_services } },
+    { 0 },
+};
+
+const struct cli_command auth_command = {
+    .name = "auth",
+    .group = GROUP_ACCESS,
+    .summary = "turn authentication on or off, and explain permissions",
+    .text = "whether requests are asked who makes them; enable wants a user root that has the role "
+            "root",
+    .example = "confman auth can-i ann put app/limit --environment prod",
+    .verbs = auth_verbs,
+};
+
+/* ---- confman user ---- */
+
+static const struct cli_option opt_no_password = { "no-password", OPTION_FLAG,
+                                                   .text = "may come with a certificate alone" };
+static const struct cli_option opt_new_password_file = {
+    "new-password-file", OPTION_TEXT, "FILE",
+    .text = "the new password is its first line; - is standard input"
+};
+
+static const struct cli_verb user_verbs[] = {
+    { "add NAME", VERB_WRITES, user_add,
+      .text = "make a user; the password comes from NAME:PASSWORD, a file, or a prompt",
+      .options = { &opt_no_password, &opt_new_password_file } },
+    { "delete NAME", VERB_DESTROYS, user_delete, .text = "delete a user" },
+    { "get NAME", VERB_READS, user_get, .text = "show the user's roles" },
+    { "list", VERB_READS, user_list, .text = "list users" },
+    { "passwd NAME", VERB_WRITES, user_password, .text = "set a new password",
+      .options = { &opt_no_password, &opt_new_password_file } },
+    { "grant-role NAME ROLE", VERB_WRITES, user_grant, .text = "give a role" },
+    { "revoke-role NAME ROLE", VERB_WRITES, user_revoke, .text = "take it" },
+    { 0 },
+};
+
+const struct cli_command user_command = {
+    .name = "user",
+    .group = GROUP_ACCESS,
+    .summary = "manage users",
+    .text = "who may ask: add and passwd take the password from NAME:PASSWORD, "
+            "--new-password-file, or ask for it",
+    .example = "confman user add ann --user root",
+    .verbs = user_verbs,
+    .ignores = "no-password new-password-file",
+};
+
+/* ---- confman role ---- */
+
+static const struct cli_option opt_grant_environment = {
+    "environment", OPTION_TEXT, "NAME",
+    .text = "of the configs and flags of this environment; required unless --namespace or "
+            "--services is given"
+};
+static const struct cli_option opt_grant_namespace = { "namespace", OPTION_TEXT, "NAME",
+                                                       .text = "of the secrets of this namespace" };
+static const struct cli_option opt_grant_services = {
+    "services", OPTION_TEXT, "NAME", .text = "of the services of this namespace, such as default"
+};
+static const struct cli_option opt_verbs = {
+    "verbs", OPTION_TEXT, "VERB,...",
+    .text = "read, propose, approve, put, delete, publish, write, admin (also the schemas of all "
+            "environments), override; of a namespace reveal, write, admin; of services read, write"
+};
+
+static const struct cli_verb role_verbs[] = {
+    { "add NAME", VERB_WRITES, role_add, .text = "make a role" },
+    { "delete NAME", VERB_DESTROYS, role_delete, .text = "delete it" },
+    { "get NAME", VERB_READS, role_get, .text = "show what it permits" },
+    { "list", VERB_READS, role_list, .text = "list roles" },
+    { "grant NAME [PREFIX]", VERB_WRITES, cli_grant,
+      .text = "permit --verbs for configs and flags of an environment, secrets of a --namespace, "
+              "or --services",
+      .options = { &opt_grant_environment, &opt_grant_namespace, &opt_grant_services, &opt_verbs },
+      .ignores = "prefix" },
+    { "revoke NAME [PREFIX]", VERB_WRITES, cli_grant, .text = "take that",
+      .options = { &opt_grant_environment, &opt_grant_namespace, &opt_grant_services, &opt_verbs },
+      .ignores = "prefix" },
+    { "grant-permission NAME RIGHT KEY", VERB_WRITES, role_grant,
+      .text = "permit read, write or readwrite of keys",
+      .options = { &opt_prefix, &opt_from_key, &opt_range_end } },
+    { "revoke-permission NAME KEY", VERB_WRITES, role_revoke, .text = "take that",
+      .options = { &opt_prefix, &opt_from_key, &opt_range_end } },
+    { 0 },
+};
+
+const struct cli_command role_command = {
+    .name = "role",
+    .group = GROUP_ACCESS,
+    .summary = "manage roles, and what they permit",
+    .text = "what those may do who have the role: permissions are of keys, to read, write or "
+            "readwrite; grants, with --verbs, of the configs and flags of an environment, the "
+            "secrets of a namespace, or its services (--services), below PREFIX",
+    .example = "confman role grant dev app/ --environment prod --verbs read,write",
+    .verbs = role_verbs,
+};
+
+/* ---- confman passwd ---- */
+
+static const struct cli_verb passwd_verbs[] = {
+    { "", VERB_WRITES, run_passwd, .options = { &opt_new_password_file } },
+    { 0 },
+};
+
+const struct cli_command passwd_command = {
+    .name = "passwd",
+    .group = GROUP_ACCESS,
+    .summary = "change your password",
+    .text = "change your own password: asks for the one you have, then for the new one",
+    .example = "confman passwd --user ann",
+    .verbs = passwd_verbs,
+};

@@ -1,5 +1,9 @@
 /* `confman auth can-i`. */
-#include "cli/cli_int.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 static void print_field(const json_t *answer, const char *before, const char *name)
 {
@@ -10,21 +14,19 @@ static void print_field(const json_t *answer, const char *before, const char *na
 }
 
 /* Exit status 1 means "no", so a question that the server refuses ends with EXIT_USAGE. */
-int cli_can_i(const struct options *o)
+int cli_can_i(const struct options *o, struct arena *arena)
 {
     struct buf path;
     json_t *answer = NULL;
-    if (o->n_args != 4)
-        return cli_usage(o);
-    buf_open(&path, &cli_heap);
+    buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/can-i");
     path_query(&path, "user", o->args[1]);
     path_query(&path, "verb", o->args[2]);
     path_query(&path, "resource", o->args[3]);
-    path_query(&path, "kind", o->kind);
-    path_query(&path, "environment", o->environment);
-    path_query(&path, "namespace", o->name_space);
-    path_query(&path, "services", o->services);
+    path_query(&path, "kind", option_text(o, "kind"));
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "namespace", option_text(o, "namespace"));
+    path_query(&path, "services", option_text(o, "services"));
     int status = door_read(o, "GET", &path, SPAN_NONE, &answer);
     buf_close(&path);
     if (status == EXIT_DONE && !json_is_boolean(json_object_get(answer, "allowed")))

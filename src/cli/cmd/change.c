@@ -3,138 +3,29 @@
 #include <stdlib.h>
 #include <string.h>
 #include "base/format.h"
-#include "cli/cli_int.h"
-
-/* ---- output ---- */
-
-static void print_value(const json_t *value)
-{
-    if (value)
-        door_print(value, false);
-}
-
-/* A place, and what was and is there; each on a line of its own, as diff has them. */
-static void print_op(const json_t *op)
-{
-    const json_t *from = json_object_get(op, "from"), *to = json_object_get(op, "to");
-    printf("  %s\n",
-           jsonr_get_string(op, "path")[0] ? jsonr_get_string(op, "path") : "(all of it)");
-    if (from) {
-        fputs("  - ", stdout);
-        print_value(from);
-        putchar('\n');
-    }
-    if (to) {
-        fputs("  + ", stdout);
-        print_value(to);
-        putchar('\n');
-    }
-}
-
-static void print_side(const json_t *item, const char *side, const char *sign)
-{
-    const json_t *s = json_object_get(item, side);
-    if (!s)
-        return;
-    printf("  %s ", sign);
-    print_value(json_object_get(s, "value"));
-    putchar('\n');
-}
-
-static void print_item(const json_t *item)
-{
-    static const char *const signs[] = { "added", "+", "removed", "-", "changed", "~" };
-    const char *change = jsonr_get_string(item, "change"),
-               *environment = jsonr_get_string(item, "environment");
-    const char *sign = "?", *kind = jsonr_get_string(item, "kind");
-    const json_t *ops = json_object_get(item, "diff"), *op;
-    size_t i;
-    for (size_t k = 0; k < sizeof(signs) / sizeof(signs[0]); k += 2)
-        if (strcmp(change, signs[k]) == 0)
-            sign = signs[k + 1];
-    printf("%s %s%s", sign, kind[0] && strcmp(kind, "config") != 0 ? kind : "",
-           kind[0] && strcmp(kind, "config") != 0 ? " " : "");
-    printf("%s%s%s\n", environment, environment[0] ? "/" : "",
-           terminal_escape(jsonr_get_string(item, "key")));
-    if (json_object_get(item, "text")) {
-        fputs(jsonr_get_string(item, "text"), stdout);
-    } else if (ops) {
-        json_array_foreach(ops, i, op)
-        {
-            print_op(op);
-        }
-    } else {
-        print_side(item, "from", "-");
-        print_side(item, "to", "+");
-    }
-}
-
-static void print_reached_guard(FILE *to, const json_t *guard)
-{
-    const char *name = json_string_value(json_object_get(guard, "name"));
-    if (name)
-        fprintf(to, "  guard \"%s\"", terminal_escape(name));
-    else
-        fputs("  a guard of keys that you cannot read", to);
-    if (jsonr_get_integer(guard, "approvals"))
-        fprintf(to, ", approvals: %lld", jsonr_get_integer(guard, "approvals"));
-    fputs(jsonr_get_bool(guard, "rollout") ? ", requires a rollout\n" : "\n", to);
-}
-
-void print_reach(FILE *to, const json_t *answer)
-{
-    const json_t *all = json_object_get(answer, "reaches"), *one, *x;
-    size_t i, k;
-    json_array_foreach(all, i, one)
-    {
-        const json_t *guards = json_object_get(one, "guards");
-        const json_t *dependents = json_object_get(one, "dependents");
-        if (json_array_size(all) == 1 && !json_array_size(guards) && !json_array_size(dependents))
-            return; /* the list of changes says it all */
-        fprintf(to, "reaches environment %s\n",
-                terminal_escape(jsonr_get_string(one, "environment")));
-        json_array_foreach(guards, k, x)
-        {
-            print_reached_guard(to, x);
-        }
-        json_array_foreach(dependents, k, x)
-        {
-            fprintf(to, "  dependent %s %s\n", jsonr_get_string(x, "kind"),
-                    terminal_escape(jsonr_get_string(x, "key")));
-        }
-    }
-}
-
-void print_changes(const json_t *answer)
-{
-    size_t i, n = json_array_size(json_object_get(answer, "items"));
-    long long all = jsonr_get_integer(answer, "changed");
-    json_t *item;
-    json_array_foreach(json_object_get(answer, "items"), i, item)
-    {
-        print_item(item);
-    }
-    if (all > (long long)n)
-        printf("(and %lld more)\n", all - (long long)n);
-    else if (jsonr_get_bool(answer, "truncated"))
-        puts("(there is more than is told)");
-    print_reach(stdout, answer);
-}
+#include "cli/changes.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/import/import.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 /* ---- diff ---- */
 
-int run_diff(const struct options *o, struct arena *arena)
+static int run_diff(const struct options *o, struct arena *arena)
 {
     struct buf path;
     json_t *a;
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/diff");
-    path_query(&path, o->prefix ? "prefix" : "key", o->n_args ? o->args[0] : "");
-    path_query(&path, "environment", o->environment);
-    path_query(&path, "to_environment", o->to_environment);
-    path_query(&path, "own", o->inherited ? "false" : NULL);
-    path_number(&path, "from", o->from);
-    path_number(&path, "to", o->to);
+    path_query(&path, option_flag(o, "prefix") ? "prefix" : "key", o->n_args ? o->args[0] : "");
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "to_environment", option_text(o, "to-environment"));
+    path_query(&path, "own", option_flag(o, "inherited") ? "false" : NULL);
+    path_number(&path, "from", option_number(o, "from"));
+    path_number(&path, "to", option_number(o, "to"));
     int status = door_ask(o, "GET", &path, SPAN_NONE, &a);
     if (status == EXIT_DONE && a)
         print_changes(a);
@@ -167,11 +58,11 @@ static bool rollback_body(const struct options *o, struct buf *b)
     jsonw_object(&w);
     if (!rollback_target(&w, o->args[0]))
         return false;
-    jsonw_put_string_if_set(&w, "environment", o->environment);
-    jsonw_put_string_if_set(&w, "change_log", o->change_log);
-    if (o->everything) {
+    jsonw_put_string_if_set(&w, "environment", option_text(o, "environment"));
+    jsonw_put_string_if_set(&w, "change_log", option_text(o, "change-log"));
+    if (option_flag(o, "everything")) {
         jsonw_put_bool(&w, "everything", true);
-    } else if (o->prefix) {
+    } else if (option_flag(o, "prefix")) {
         jsonw_put_string_if_set(&w, "prefix", o->n_args > 1 ? o->args[1] : "");
     } else if (o->n_args == 2) {
         jsonw_put_string_if_set(&w, "key", o->args[1]);
@@ -185,23 +76,24 @@ static bool rollback_body(const struct options *o, struct buf *b)
     return true;
 }
 
-int run_rollback(const struct options *o, struct arena *arena)
+static int run_rollback(const struct options *o, struct arena *arena)
 {
     struct buf path, body;
-    if (!o->everything && !o->prefix && o->n_args < 2)
+    if (!option_flag(o, "everything") && !option_flag(o, "prefix") && o->n_args < 2)
         return cli_complain(EXIT_USAGE, "rollback: which keys? or --prefix, or --everything");
-    if (o->everything && (o->prefix || o->environment || o->n_args > 1))
+    if (option_flag(o, "everything") &&
+        (option_flag(o, "prefix") || option_text(o, "environment") || o->n_args > 1))
         return cli_complain(EXIT_USAGE, "rollback: --everything covers all environments, so it "
                                         "excludes keys, --prefix and --environment; for one "
                                         "whole environment use --prefix without a key");
-    if (o->prefix && o->n_args > 2)
+    if (option_flag(o, "prefix") && o->n_args > 2)
         return cli_complain(EXIT_USAGE, "rollback: --prefix takes one prefix");
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     buf_text(&path, "/v1/rollback");
-    path_query(&path, "dry_run", o->dry_run ? "true" : NULL);
-    path_query(&path, "confirm", o->confirm ? "true" : NULL);
-    path_query(&path, "force", o->force ? "true" : NULL);
+    path_query(&path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
+    path_query(&path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
+    path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
     if (!rollback_body(o, &body)) {
         buf_close(&path);
         buf_close(&body);
@@ -239,28 +131,34 @@ static int bring(const struct options *o, const char *format, const struct buf *
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/import");
     path_query(&path, "format", format);
-    path_query(&path, "environment", o->environment);
-    path_query(&path, "prefix", o->below);
-    path_query(&path, "change_log", o->change_log);
-    path_query(&path, "nested", o->nested ? "true" : NULL);
-    path_query(&path, "replace", o->replace ? "true" : NULL);
-    path_query(&path, "dry_run", o->dry_run ? "true" : NULL);
-    path_query(&path, "confirm", o->confirm ? "true" : NULL);
-    path_query(&path, "force", o->force ? "true" : NULL);
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "prefix", option_text(o, "below"));
+    path_query(&path, "change_log", option_text(o, "change-log"));
+    path_query(&path, "nested", option_flag(o, "nested") ? "true" : NULL);
+    path_query(&path, "replace", option_flag(o, "replace") ? "true" : NULL);
+    path_query(&path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
+    path_query(&path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
+    path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
     int status = change_many(o, &path, buf_all(file));
     buf_close(&path);
     return status;
 }
 
-int run_import(const struct options *o, struct arena *arena)
+/* main.c hands `import etcd` to the node if options follow it directly. */
+static int import_etcd(const struct options *o, struct arena *arena)
 {
-    const char *format = o->format ? o->format : format_of(o->args[0]);
+    (void)o;
+    (void)arena;
+    return cli_complain(
+        EXIT_USAGE,
+        "import etcd: wants --from-endpoint, --from-snapshot or "
+        "--from-data-dir, and all options after the word etcd; a file of that name is ./etcd");
+}
+
+static int import_file(const struct options *o, struct arena *arena)
+{
+    const char *format = option_text_or(o, "format", format_of(o->args[0]));
     struct buf file;
-    if (import_is_system(o))
-        return import_system(o, arena);
-    if (strcmp(o->args[0], "etcd") == 0)
-        return cli_complain(EXIT_USAGE, "import etcd: wants --from-endpoint, --from-snapshot or "
-                                        "--from-data-dir; a file of that name is ./etcd");
     if (!format)
         return cli_complain(EXIT_USAGE,
                             "import: --format json, yaml or env? The name of %s does "
@@ -270,7 +168,7 @@ int run_import(const struct options *o, struct arena *arena)
     int status = door_file(o->args[0], &file);
     if (status == EXIT_DONE && !file.len)
         status = cli_complain(EXIT_USAGE, "import: %s is empty", o->args[0]);
-    if (status == EXIT_DONE && !o->dry_run)
+    if (status == EXIT_DONE && !option_flag(o, "dry-run"))
         status = environment_check(o);
     if (strcmp(o->args[0], "-") != 0)
         cli_about(arena_format(arena, "import of %s", o->args[0]));
@@ -288,16 +186,16 @@ static int put_out(void *context, struct span s)
                           : cli_complain(EXIT_REFUSED, "standard output cannot be written");
 }
 
-int run_export(const struct options *o, struct arena *arena)
+static int run_export(const struct options *o, struct arena *arena)
 {
     struct buf path;
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/export");
-    path_query(&path, "format", o->format ? o->format : "yaml");
+    path_query(&path, "format", option_text_or(o, "format", "yaml"));
     path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
-    path_query(&path, "environment", o->environment);
-    path_query(&path, "own", o->inherited ? "false" : NULL);
-    path_number(&path, "revision", o->revision);
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "own", option_flag(o, "inherited") ? "false" : NULL);
+    path_number(&path, "revision", option_number(o, "revision"));
     buf_u8(&path, 0);
     struct client *c = client_open(o);
     int status = c ? client_download(c, (const char *)path.data, put_out, NULL) : EXIT_UNREACHABLE;
@@ -306,3 +204,177 @@ int run_export(const struct options *o, struct arena *arena)
     buf_close(&path);
     return status;
 }
+
+/* ---- confman diff ---- */
+
+static const struct cli_option opt_from = { "from", OPTION_NUMBER, "N",
+                                            .text = "the revision that is compared (the newest)" };
+static const struct cli_option opt_to = { "to", OPTION_NUMBER, "N",
+                                          .text = "with this one (the newest)" };
+static const struct cli_option opt_to_environment = { "to-environment", OPTION_TEXT, "NAME",
+                                                      .text = "with this environment (the same)" };
+static const struct cli_option opt_inherited = { "inherited", OPTION_FLAG,
+                                                 .text = "what the environment inherits, too" };
+
+static const struct cli_verb diff_verbs[] = {
+    { "[KEY]", VERB_READS, run_diff,
+      .options = { &opt_prefix, &opt_from, &opt_to, &opt_environment, &opt_to_environment,
+                   &opt_inherited } },
+    { 0 },
+};
+
+const struct cli_command diff_command = {
+    .name = "diff",
+    .group = GROUP_CONFIGS,
+    .summary = "compare revisions or environments",
+    .text = "what differs between two revisions of a config, or of all below a prefix, or between "
+            "two environments",
+    .example = "confman diff app/ --prefix --environment staging --to-environment prod",
+    .verbs = diff_verbs,
+};
+
+/* ---- confman rollback ---- */
+
+static const struct cli_option opt_everything = {
+    "everything", OPTION_FLAG,
+    .text = "configs of all environments, what inherits from what, and flags"
+};
+
+static const struct cli_verb rollback_verbs[] = {
+    { "REVISION|TIME|vVERSION [KEY...]", VERB_WRITES, run_rollback,
+      .options = { &opt_prefix, &opt_everything, &opt_environment, &opt_change_log, &opt_dry_run,
+                   &opt_confirm, &opt_force, &opt_now } },
+    { 0 },
+};
+
+const struct cli_command rollback_command = {
+    .name = "rollback",
+    .group = GROUP_CONFIGS,
+    .summary = "restore configs as they were",
+    .text = "configs as they were at a revision or a time, written anew: these keys, all below a "
+            "prefix, or everything; or one key as version 3 of it was: v3",
+    .example = "confman rollback 120 app/ --prefix --environment prod --dry-run",
+    .verbs = rollback_verbs,
+};
+
+/* ---- confman export ---- */
+
+static const struct cli_option opt_format = { "format", OPTION_TEXT, "yaml|json|env",
+                                              .text = "of the output (yaml)" };
+
+static const struct cli_verb export_verbs[] = {
+    { "[PREFIX]", VERB_READS, run_export,
+      .options = { &opt_format, &opt_environment, &opt_inherited, &opt_revision } },
+    { 0 },
+};
+
+const struct cli_command export_command = {
+    .name = "export",
+    .group = GROUP_CONFIGS,
+    .summary = "write configs to a file",
+    .text = "configs as a file of YAML (or JSON, or NAME=\"value\" lines), on standard output; "
+            "names are told behind the prefix",
+    .example = "confman export app/ --environment prod > app.yaml",
+    .verbs = export_verbs,
+};
+
+/* ---- confman import ---- */
+
+static const struct cli_option opt_import_format = { "format", OPTION_TEXT, "json|yaml|env",
+                                                     .text =
+                                                         "of the file (by the end of its name)" };
+static const struct cli_option opt_nested = { "nested", OPTION_FLAG,
+                                              .text =
+                                                  "objects in one another are keys with slashes" };
+static const struct cli_option opt_below = { "below", OPTION_TEXT, "PREFIX",
+                                             .text = "what its names stand behind" };
+static const struct cli_option opt_replace = { "replace", OPTION_FLAG,
+                                               .text = "what the file does not have is deleted" };
+static const struct cli_option opt_partial = {
+    "partial", OPTION_FLAG, .text = "accepted for older scripts: an import is always complete"
+};
+static const struct cli_option opt_follow = {
+    "follow", OPTION_FLAG, .text = "keep copying what changes at the source, deletions too"
+};
+static const struct cli_option opt_source_query = {
+    "source-query", OPTION_TEXT, "SQL", .text = "rows of key, value[, environment[, type]]"
+};
+static const struct cli_option opt_redis_format = {
+    "format", OPTION_TEXT, "cache",
+    .text = "read the keys config:KEY:ENVIRONMENT that a sink writes"
+};
+static const struct cli_option opt_source_namespace = { "source-namespace", OPTION_TEXT, "ID",
+                                                        .text = "which one (public)" };
+static const struct cli_option opt_source_profiles = {
+    "source-profiles", OPTION_TEXT, "NAME,...",
+    .text = "the profiles in the names of files (guessed)"
+};
+static const struct cli_option opt_from_endpoint = { "from-endpoint", OPTION_TEXT, "HOST:PORT,...",
+                                                     .text = "live members to ask" };
+static const struct cli_option opt_from_snapshot = { "from-snapshot", OPTION_TEXT, "FILE",
+                                                     .text = "what etcdctl snapshot save wrote" };
+static const struct cli_option opt_from_data_dir = { "from-data-dir", OPTION_TEXT, "DIR",
+                                                     .text = "of one that was stopped" };
+
+static const struct cli_verb import_verbs[] = {
+    { "FILE", VERB_WRITES, import_file, .text = "read configs of a YAML, JSON or .env file",
+      .options = { &opt_import_format, &opt_nested, &opt_environment, &opt_below, &opt_replace,
+                   &opt_partial, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
+                   &opt_now } },
+    { "postgres URL", VERB_WRITES, import_system,
+      .text = "read the tables configurations and feature_flags, or a query",
+      .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
+                   &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_query,
+                   &opt_source_password_file } },
+    { "redis URL", VERB_WRITES, import_system,
+      .text = "read strings and hashes; with --format cache, config:KEY:ENVIRONMENT",
+      .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
+                   &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_redis_format,
+                   &opt_source_cacert, &opt_source_password_file } },
+    { "consul URL", VERB_WRITES, import_system, .text = "read Consul's KV store",
+      .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
+                   &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
+                   &opt_source_token, &opt_source_password_file } },
+    { "apollo URL", VERB_WRITES, import_system,
+      .text = "read the released configs of Apollo's portal",
+      .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
+                   &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
+                   &opt_source_token, &opt_source_password_file } },
+    { "nacos URL", VERB_WRITES, import_system, .text = "read the configs of a namespace of Nacos",
+      .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
+                   &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
+                   &opt_source_user, &opt_source_password_file, &opt_source_namespace } },
+    { "spring DIR", VERB_WRITES, import_system,
+      .text = "read a checkout of a Spring Cloud Config repository",
+      .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
+                   &opt_until_caught_up, &opt_overwrite, &opt_source_prefix,
+                   &opt_source_profiles } },
+    { "etcd", VERB_WRITES, import_etcd,
+      .text = "make a data directory of an etcd, with all its revisions: from a live one, its "
+              "snapshot or its data directory; takes the server's --data-dir, --name, "
+              "--initial-cluster, --initial-cluster-token",
+      .options = { &opt_from_endpoint, &opt_from_snapshot, &opt_from_data_dir, &opt_source_cacert,
+                   &opt_source_cert, &opt_source_key, &opt_source_insecure_skip_tls_verify,
+                   &opt_source_user, &opt_source_password_file, &opt_source_token } },
+    { 0 },
+};
+
+const struct cli_command import_command = {
+    .name = "import",
+    .group = GROUP_CONFIGS,
+    .summary = "read configs from a file or another system",
+    .text =
+        "bring in configs of a YAML, JSON or .env file, whole or not at all; or those of another "
+        "system (docs/migrate/import.md); or (import etcd) make a data directory of all that an "
+        "etcd has, with its revisions: from a live one, its snapshot, or its data directory; with "
+        "the server's --data-dir, --name, --initial-cluster, --initial-cluster-token. For a "
+        "cluster take a snapshot once, and import it once for each member",
+    .example = "confman import app.yaml --below app/ --environment prod --dry-run",
+    .verbs = import_verbs,
+};

@@ -2,7 +2,12 @@
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/cipher/cipher.h"
 #include "io/file/file.h"
 #include "io/process/process.h"
@@ -159,17 +164,15 @@ static void suggest(const struct up *u)
            (int)(u->port + 2 * (u->n - 1)));
 }
 
-int run_cluster(const struct options *o, struct arena *arena)
+static int run_cluster(const struct options *o, struct arena *arena)
 {
-    struct up u = { .dir = o->data_dir ? o->data_dir : "data",
-                    .regions = o->regions,
-                    .members = o->nodes ? o->nodes : 3,
-                    .port = o->base_port ? o->base_port : 2379 };
+    struct up u = { .dir = option_text_or(o, "data-dir", "data"),
+                    .regions = option_number(o, "regions"),
+                    .members = option_number_or(o, "nodes", 3),
+                    .port = option_number_or(o, "base-port", 2379) };
     int status = EXIT_DONE;
     char key[1024], why[CIPHER_WHY_MAX];
     (void)arena;
-    if (strcmp(o->args[0], "up") != 0)
-        return cli_complain(EXIT_USAGE, "cluster: \"%s\" is not up", o->args[0]);
     if (u.regions < 0 || u.regions > REGIONS_MAX)
         return cli_complain(EXIT_USAGE, "cluster up: --regions from 1 to %d", REGIONS_MAX);
     if (u.members < 1 || u.members > NODES_MAX)
@@ -195,3 +198,33 @@ int run_cluster(const struct options *o, struct arena *arena)
     int ended = watch(&u, status != EXIT_DONE);
     return status != EXIT_DONE ? status : ended;
 }
+
+/* ---- confman cluster ---- */
+
+static const struct cli_option opt_nodes = { "nodes", OPTION_NUMBER, "N", .text = "how many (3)" };
+static const struct cli_option opt_regions = { "regions", OPTION_NUMBER, "N",
+                                               .text =
+                                                   "start N clusters and join them as regions" };
+static const struct cli_option opt_data_dir = { "data-dir", OPTION_TEXT, "DIR",
+                                                .text =
+                                                    "a directory for each below this one (data)" };
+static const struct cli_option opt_base_port = { "base-port", OPTION_NUMBER, "PORT",
+                                                 .text = "of the first one's clients (2379)" };
+
+static const struct cli_verb cluster_verbs[] = {
+    { "up", VERB_WRITES, run_cluster,
+      .text = "start servers on this machine until interrupted, for trying out",
+      .options = { &opt_nodes, &opt_regions, &opt_data_dir, &opt_base_port } },
+    { 0 },
+};
+
+const struct cli_command cluster_command = {
+    .name = "cluster",
+    .group = GROUP_OPERATIONS,
+    .summary = "run several on this machine, for trying out",
+    .text = "start a cluster on this machine for trying out, until interrupted: clients on "
+            "base-port, +2, +4..., members on the ports between",
+    .example = "confman cluster up --nodes 3 --data-dir /tmp/cluster --base-port 2379",
+    .verbs = cluster_verbs,
+    .offline = true,
+};

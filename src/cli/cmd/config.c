@@ -1,7 +1,12 @@
 /* `confman config`: over the REST door, for environments and types are not etcd's. Answers are read
  * as trees that keep every number as it was written. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/changes.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "wire/jdoc/jdoc.h"
 
 static void path_of(struct buf *path, const struct options *o, const char *door, const char *key)
@@ -12,9 +17,9 @@ static void path_of(struct buf *path, const struct options *o, const char *door,
         buf_text(path, "/");
         path_add(path, key, "/");
     }
-    path_query(path, "environment", o->environment ? o->environment : "default");
-    path_query(path, "own", o->own ? "true" : NULL);
-    path_number(path, "revision", o->revision);
+    path_query(path, "environment", option_text_or(o, "environment", "default"));
+    path_query(path, "own", option_flag_if_declared(o, "own") ? "true" : NULL);
+    path_number(path, "revision", option_number_if_declared(o, "revision"));
 }
 
 /* *out is in the arena. */
@@ -84,8 +89,8 @@ static int one(const struct options *o, const char *method, struct span body, st
     struct span text;
     buf_open(&path, arena->alloc);
     path_of(&path, o, "config", o->args[1]);
-    path_query(&path, "force", o->force && strcmp(method, "DELETE") == 0 ? "true" : NULL);
-    path_query(&path, "change_log", o->change_log);
+    path_query(&path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
+    path_query(&path, "change_log", option_text_if_declared(o, "change-log"));
     int status = o->json ? door_text(o, method, &path, body, arena, &text)
                          : ask(o, method, &path, body, arena, &item);
     buf_close(&path);
@@ -152,7 +157,8 @@ static int read_value(const char *word, struct arena *arena, const char **text)
     return status;
 }
 
-int cli_value_put(const struct options *o, struct jsonw *w, bool typed, struct arena *arena)
+int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bool typed,
+                  struct arena *arena)
 {
     struct jdoc_fault fault;
     struct jdoc *value;
@@ -162,7 +168,7 @@ int cli_value_put(const struct options *o, struct jsonw *w, bool typed, struct a
         read = environment_check(o);
     if (read != EXIT_DONE)
         return read;
-    const char *type = o->type ? o->type : type_of(o, text, arena);
+    type = type ? type : type_of(o, text, arena);
     bool quoted = strcmp(type, "string") == 0 || strcmp(type, "bytes") == 0;
     if (!quoted && jdoc_read(span_text(text), arena, &value, &fault) != ERR_OK)
         return cli_complain(EXIT_USAGE, "%s %s: the value is not JSON: %s, at byte %zu",
@@ -184,7 +190,7 @@ static int set(const struct options *o, struct arena *arena)
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    int status = cli_value_put(o, &w, true, arena);
+    int status = cli_value_put(o, &w, option_text(o, "type"), true, arena);
     jsonw_object_end(&w);
     if (status == EXIT_DONE)
         status = one(o, "PUT", buf_all(&b), arena);
@@ -257,9 +263,8 @@ static int pages(const struct options *o, struct arena *arena)
             note_filtered_list();
         struct span next = text_of(answer, "next_page_token"),
                     older = text_of(answer, "next_revision");
-        again =
-            next.len || (older.len && options_number(arena_text(&of_page, older), &page.revision) &&
-                         page.revision);
+        again = next.len || (older.len && option_set(&page, "revision", arena_text(arena, older)) &&
+                             option_number(&page, "revision"));
         buf_reset(&token);
         if (next.len) {
             buf_span(&token, next);
@@ -275,23 +280,38 @@ static int pages(const struct options *o, struct arena *arena)
     return status;
 }
 
-int run_config(const struct options *o, struct arena *arena)
-{
-    static const struct {
-        const char *name;
-        int min, max; /* words, this one too */
-        int (*run)(const struct options *o, struct arena *arena);
-    } verbs[] = { { "get", 2, 2, get },
-                  { "set", 3, 3, set },
-                  { "list", 1, 2, pages },
-                  { "delete", 2, 2, delete },
-                  { "history", 2, 2, pages } };
-    for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++) {
-        if (strcmp(o->args[0], verbs[i].name) != 0)
-            continue;
-        if (o->n_args < verbs[i].min || o->n_args > verbs[i].max)
-            break;
-        return verbs[i].run(o, arena);
-    }
-    return cli_usage(o);
-}
+/* ---- confman config ---- */
+
+static const struct cli_option opt_type = {
+    "type", OPTION_TEXT, "string|number|boolean|json|bytes",
+    .text = "what the value is (string); all but string and bytes are given as JSON"
+};
+static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBER, "N",
+                                                        .text =
+                                                            "start at this revision, and go back" };
+
+static const struct cli_verb config_verbs[] = {
+    { "get KEY", VERB_READS, get, .text = "print a value",
+      .options = { &opt_environment, &opt_own, &opt_revision } },
+    { "set KEY VALUE", VERB_WRITES, set, .text = "write a value; - reads it from standard input",
+      .options = { &opt_environment, &opt_type, &opt_change_log, &opt_now } },
+    { "list [PREFIX]", VERB_READS, pages, .text = "list configs, inherited ones too",
+      .options = { &opt_environment, &opt_own, &opt_revision } },
+    { "delete KEY", VERB_WRITES, delete, .text = "delete a config",
+      .options = { &opt_environment, &opt_change_log, &opt_force, &opt_now } },
+    { "history KEY", VERB_READS, pages, .text = "list its versions, newest first",
+      .options = { &opt_environment, &opt_own, &opt_history_revision } },
+    { 0 },
+};
+
+const struct cli_command config_command = {
+    .name = "config",
+    .group = GROUP_CONFIGS,
+    .summary = "read, write and list configs",
+    .text = "configs of an environment, with what they inherit; history has the versions that the "
+            "store still keeps, newest first",
+    .example =
+        "confman config set app/timeout 30 --environment prod --change-log 'the gateway is slow'",
+    .verbs = config_verbs,
+    .ignores = "own type change-log force now",
+};

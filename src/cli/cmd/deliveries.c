@@ -1,6 +1,11 @@
 /* `confman deliveries`: who runs which revision, over the REST door. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 static const char *text_of(const json_t *object, const char *name)
 {
@@ -75,7 +80,7 @@ static int ask(const struct options *o, const char *query, struct arena *arena)
             printf("%.*s\n", SPAN_ARG(answer));
         else if (status == EXIT_DONE)
             status = print_page(answer, arena, &next);
-        if (o->limit)
+        if (option_number(o, "limit"))
             next = NULL;
         buf_close(&path);
     }
@@ -84,16 +89,48 @@ static int ask(const struct options *o, const char *query, struct arena *arena)
     return status;
 }
 
-int run_deliveries(const struct options *o, struct arena *arena)
+static int run_deliveries(const struct options *o, struct arena *arena)
 {
     struct buf path;
     buf_open(&path, &cli_heap);
-    buf_format(&path, "/v1/deliveries?limit=%lld", o->limit ? (long long)o->limit : 1000LL);
-    const char *kind = o->flags ? "flags" : o->prefix ? "prefix" : "key";
+    buf_format(&path, "/v1/deliveries?limit=%lld", (long long)option_number_or(o, "limit", 1000));
+    const char *kind = option_flag(o, "flags")    ? "flags"
+                       : option_flag(o, "prefix") ? "prefix"
+                                                  : "key";
     path_query(&path, kind, o->n_args ? o->args[0] : NULL);
-    path_query(&path, "environment", o->environment);
-    path_query(&path, "client", o->client);
-    path_query(&path, "state", o->state);
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "client", option_text(o, "client"));
+    path_query(&path, "state", option_text(o, "state"));
     int status = ask(o, arena_take_text(arena, &path), arena);
     return status;
 }
+
+/* ---- confman deliveries ---- */
+
+static const struct cli_option opt_flags = { "flags", OPTION_FLAG,
+                                             .text = "of flags whose names begin with KEY" };
+static const struct cli_option opt_deliveries_environment = {
+    "environment", OPTION_TEXT, "NAME", .text = "only clients of this environment"
+};
+static const struct cli_option opt_client = { "client", OPTION_TEXT, "NAME",
+                                              .text = "only this one" };
+static const struct cli_option opt_state = { "state", OPTION_TEXT,
+                                             "running|behind|failed|silent|gone",
+                                             .text = "only those" };
+
+static const struct cli_verb deliveries_verbs[] = {
+    { "[KEY]", VERB_READS, run_deliveries,
+      .options = { &opt_prefix, &opt_flags, &opt_deliveries_environment, &opt_client, &opt_state,
+                   &opt_limit } },
+    { 0 },
+};
+
+const struct cli_command deliveries_command = {
+    .name = "deliveries",
+    .group = GROUP_CONFIGS,
+    .summary = "see which programs run which revision",
+    .text = "which clients that subscribe (/v1/subscribe) run which revision, on all members, and "
+            "what they could not use",
+    .example = "confman deliveries --prefix billing/ --environment prod --state failed",
+    .verbs = deliveries_verbs,
+};

@@ -1,6 +1,12 @@
 /* `confman draft`: changes that are proposed, reviewed and published, over the REST door. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "base/check.h"
+#include "cli/changes.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 static const char *text_in(const json_t *o, const char *name)
 {
@@ -78,20 +84,19 @@ static void word_body(const char *name, const char *value, struct buf *b)
 static const struct verb {
     const char *name, *method, *action;
     const char *word; /* what the second word is, in the body; "" a file is the body */
-    int min, max;     /* words, the verb too */
     bool of_one;
 } verbs[] = {
-    { "list", "GET", "", NULL, 1, 1, false },
-    { "propose", "POST", "", "", 2, 2, false },
-    { "show", "GET", "", NULL, 2, 2, true },
-    { "edit", "PUT", "", "", 3, 3, true },
-    { "delete", "DELETE", "", NULL, 2, 2, true },
-    { "comment", "POST", ":comment", "text", 3, 3, true },
-    { "approve", "POST", ":approve", "text", 2, 3, true },
-    { "reject", "POST", ":reject", "text", 2, 3, true },
-    { "publish", "POST", ":publish", NULL, 2, 2, true },
-    { "schedule", "POST", ":schedule", "at", 3, 3, true },
-    { "cancel", "POST", ":cancel", NULL, 2, 2, true },
+    { "list", "GET", "", NULL, false },
+    { "propose", "POST", "", "", false },
+    { "show", "GET", "", NULL, true },
+    { "edit", "PUT", "", "", true },
+    { "delete", "DELETE", "", NULL, true },
+    { "comment", "POST", ":comment", "text", true },
+    { "approve", "POST", ":approve", "text", true },
+    { "reject", "POST", ":reject", "text", true },
+    { "publish", "POST", ":publish", NULL, true },
+    { "schedule", "POST", ":schedule", "at", true },
+    { "cancel", "POST", ":cancel", NULL, true },
 };
 
 static int run_verb(const struct options *o, const struct verb *v, struct buf *path,
@@ -107,14 +112,14 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
     if (v->of_one)
         buf_format(path, "/%lld%s", (long long)id, v->action);
     if (strcmp(v->name, "list") == 0)
-        path_query(path, "state", o->state);
+        path_query(path, "state", option_text(o, "state"));
     if (strcmp(v->name, "publish") == 0 || (v->word && !v->word[0]))
-        path_query(path, "confirm", o->confirm ? "true" : NULL);
-    path_query(path, "force", o->force ? "true" : NULL);
+        path_query(path, "confirm", option_flag_if_declared(o, "confirm") ? "true" : NULL);
+    path_query(path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
     if (v->of_one)
-        path_number(path, "revision", o->revision);
+        path_number(path, "revision", option_number_if_declared(o, "revision"));
     if (v->word && !v->word[0]) {
-        path_query(path, "environment", o->environment);
+        path_query(path, "environment", option_text_if_declared(o, "environment"));
         status = door_file(o->args[last], body);
     } else if (v->word) {
         word_body(v->word, o->n_args > last ? o->args[last] : NULL, body);
@@ -128,15 +133,14 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
     return status;
 }
 
-int run_draft(const struct options *o, struct arena *arena)
+static int run_draft(const struct options *o, struct arena *arena)
 {
     const struct verb *v = NULL;
     struct buf path, body;
     for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++)
         if (strcmp(verbs[i].name, o->args[0]) == 0)
             v = &verbs[i];
-    if (!v || o->n_args < v->min || o->n_args > v->max)
-        return cli_usage(o);
+    CHECK(v);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     int status = run_verb(o, v, &path, &body);
@@ -144,3 +148,52 @@ int run_draft(const struct options *o, struct arena *arena)
     buf_close(&body);
     return status;
 }
+
+/* ---- confman draft ---- */
+
+static const struct cli_option opt_state = {
+    "state", OPTION_TEXT, "NAME",
+    .text = "only open, scheduled, rolling, published, rejected or failed ones"
+};
+static const struct cli_option opt_show_revision = {
+    "revision", OPTION_NUMBER, "N",
+    .text = "only if the draft's text is still that of this revision, as show tells it"
+};
+
+static const struct cli_verb draft_verbs[] = {
+    { "list", VERB_READS, run_draft, .text = "list drafts", .options = { &opt_state } },
+    { "propose FILE", VERB_WRITES, run_draft,
+      .text = "make one of {\"title\", \"change_log\", \"changes\"}; - is standard input",
+      .options = { &opt_environment, &opt_confirm, &opt_force, &opt_now } },
+    { "show ID", VERB_READS, run_draft, .text = "print it, with what it would change now",
+      .options = { &opt_show_revision }, .ignores = "environment" },
+    { "edit ID FILE", VERB_WRITES, run_draft, .text = "replace its text",
+      .options = { &opt_environment, &opt_show_revision, &opt_confirm, &opt_force, &opt_now } },
+    { "comment ID TEXT", VERB_WRITES, run_draft, .text = "say something about it",
+      .options = { &opt_show_revision }, .ignores = "environment" },
+    { "approve ID [TEXT]", VERB_WRITES, run_draft, .text = "agree",
+      .options = { &opt_show_revision }, .ignores = "environment" },
+    { "reject ID [TEXT]", VERB_WRITES, run_draft, .text = "refuse",
+      .options = { &opt_show_revision }, .ignores = "environment" },
+    { "publish ID", VERB_WRITES, run_draft, .text = "make its changes, as one transaction",
+      .options = { &opt_show_revision, &opt_confirm, &opt_force, &opt_now } },
+    { "schedule ID TIME", VERB_WRITES, run_draft,
+      .text = "make them at a time, such as 2026-12-01T04:00:00Z",
+      .options = { &opt_show_revision, &opt_force, &opt_now } },
+    { "cancel ID", VERB_WRITES, run_draft, .text = "take that time back",
+      .options = { &opt_show_revision }, .ignores = "environment" },
+    { "delete ID", VERB_DESTROYS, run_draft, .text = "delete it", .options = { &opt_show_revision },
+      .ignores = "environment" },
+    { 0 },
+};
+
+const struct cli_command draft_command = {
+    .name = "draft",
+    .group = GROUP_CONFIGS,
+    .summary = "propose, review and publish changes",
+    .text = "changes that are proposed, reviewed, and published as one transaction, now or at a "
+            "time; FILE is {\"title\", \"change_log\", \"changes\"} as JSON, - is standard input",
+    .example = "confman draft schedule 17 2026-12-01T04:00:00Z",
+    .verbs = draft_verbs,
+    .ignores = "state confirm force now",
+};

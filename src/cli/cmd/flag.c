@@ -1,8 +1,13 @@
 /* `confman flag`: over the REST door. */
-#include <limits.h>
 #include <stdlib.h>
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/changes.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/import/import.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 static void path_of(struct buf *path, const struct options *o, const char *name, const char *verb)
 {
@@ -12,7 +17,7 @@ static void path_of(struct buf *path, const struct options *o, const char *name,
         path_add(path, name, "");
     }
     buf_text(path, verb);
-    path_query(path, "environment", o->environment);
+    path_query(path, "environment", option_text(o, "environment"));
 }
 
 /* ---- reading and writing ---- */
@@ -30,7 +35,7 @@ static int run_list(const struct options *o, struct arena *arena)
         buf_open(&path, arena->alloc);
         path_of(&path, o, NULL, "");
         path_query(&path, "after", after);
-        path_query(&path, "own", o->own ? "true" : NULL);
+        path_query(&path, "own", option_flag(o, "own") ? "true" : NULL);
         status = door_ask(o, "GET", &path, SPAN_NONE, &page);
         buf_close(&path);
         after = NULL;
@@ -63,7 +68,7 @@ static int read_stored(const struct options *o, struct arena *arena, json_t **ou
         json_decref(*out);
         buf_open(&path, arena->alloc);
         path_of(&path, o, o->args[1], "");
-        path_query(&path, "own", o->own ? "true" : NULL);
+        path_query(&path, "own", option_flag(o, "own") ? "true" : NULL);
         path_query(&path, "stable", again ? "true" : NULL);
         status = door_read(o, "GET", &path, SPAN_NONE, out);
         buf_close(&path);
@@ -77,7 +82,7 @@ static int run_get_one(const struct options *o, struct arena *arena)
     json_t *f;
     buf_open(&path, arena->alloc);
     path_of(&path, o, o->args[1], "");
-    path_query(&path, "own", o->own ? "true" : NULL);
+    path_query(&path, "own", option_flag(o, "own") ? "true" : NULL);
     int status = o->json ? door_ask(o, "GET", &path, SPAN_NONE, &f) : read_stored(o, arena, &f);
     buf_close(&path);
     if (status == EXIT_DONE && f) {
@@ -119,7 +124,7 @@ static int run_delete(const struct options *o, struct arena *arena)
     json_t *f;
     buf_open(&path, arena->alloc);
     path_of(&path, o, o->args[1], "");
-    path_query(&path, "force", o->force ? "true" : NULL);
+    path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
     int status = door_ask(o, "DELETE", &path, SPAN_NONE, &f);
     buf_close(&path);
     if (status == EXIT_DONE && f)
@@ -219,7 +224,7 @@ static int send_changes(const struct options *o, struct arena *arena, json_t *ch
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     buf_text(&path, "/v1/txn");
-    path_query(&path, "environment", o->environment);
+    path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "dry_run", dry ? "true" : NULL);
     jsonr_write_exact(changes, &body);
     int status = door_read(o, "POST", &path, buf_all(&body), out);
@@ -263,26 +268,46 @@ static int run_disable(const struct options *o, struct arena *arena)
     return set_state(o, arena, "DISABLED");
 }
 
-static const struct verb {
-    const char *name;
-    int (*run)(const struct options *o, struct arena *arena);
-    int min, max; /* words, this one too */
-} verbs[] = {
-    { "list", run_list, 1, 1 },       { "get", run_get_one, 2, 2 },
-    { "set", run_set, 2, 3 },         { "delete", run_delete, 2, 2 },
-    { "eval", run_eval, 2, INT_MAX }, { "explain", run_explain, 2, INT_MAX },
-    { "enable", run_enable, 2, 2 },   { "disable", run_disable, 2, 2 },
-    { "import", flag_import, 1, 2 },
+/* ---- confman flag ---- */
+
+static const struct cli_option opt_delete_force = { "force", OPTION_FLAG,
+                                                    .text = "also if other flags depend on it" };
+static const struct cli_option opt_format = { "format", OPTION_TEXT,
+                                              "flagd|launchdarkly|unleash|growthbook|goff",
+                                              .text = "the system that wrote the file (flagd)" };
+
+static const struct cli_verb flag_verbs[] = {
+    { "list", VERB_READS, run_list, .text = "list flags", .options = { &opt_environment, &opt_own },
+      .ignores = "dry-run format" },
+    { "get NAME", VERB_READS, run_get_one, .text = "print a definition",
+      .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },
+    { "set NAME [DEFINITION|-]", VERB_WRITES, run_set, .text = "write a definition, in JSON",
+      .options = { &opt_environment, &opt_now } },
+    { "delete NAME", VERB_WRITES, run_delete, .text = "delete a flag",
+      .options = { &opt_environment, &opt_delete_force, &opt_now }, .ignores = "format" },
+    { "eval NAME [MEMBER=VALUE...]", VERB_READS, run_eval,
+      .text = "print what somebody gets, such as targetingKey=ann", .options = { &opt_environment },
+      .ignores = "dry-run format" },
+    { "explain NAME [MEMBER=VALUE...]", VERB_READS, run_explain, .text = "say why",
+      .options = { &opt_environment }, .ignores = "dry-run format" },
+    { "enable NAME", VERB_WRITES, run_enable, .text = "turn it on",
+      .options = { &opt_environment, &opt_own, &opt_now }, .ignores = "format" },
+    { "disable NAME", VERB_WRITES, run_disable, .text = "turn it off: everybody gets the default",
+      .options = { &opt_environment, &opt_own, &opt_now }, .ignores = "format" },
+    { "import [FILE|-]", VERB_WRITES, flag_import,
+      .text = "read a file of flagd, or an export of another system",
+      .options = { &opt_environment, &opt_format, &opt_dry_run, &opt_now } },
+    { 0 },
 };
 
-int run_flag(const struct options *o, struct arena *arena)
-{
-    for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++) {
-        if (strcmp(verbs[i].name, o->args[0]) != 0)
-            continue;
-        if (o->n_args < verbs[i].min || o->n_args > verbs[i].max)
-            break;
-        return verbs[i].run(o, arena);
-    }
-    return cli_usage(o);
-}
+const struct cli_command flag_command = {
+    .name = "flag",
+    .group = GROUP_FEATURES,
+    .summary = "turn features on, for everybody or for some",
+    .text = "feature flags of an environment; eval and explain tell what somebody gets who is "
+            "known by members such as targetingKey=ann (a value that is JSON is taken so); import "
+            "takes a file of flagd's, or another system's export, so that nobody changes sides",
+    .example = "confman flag explain new-checkout targetingKey=user-7 email=a@example.com",
+    .verbs = flag_verbs,
+    .ignores = "own force now",
+};

@@ -1,6 +1,11 @@
 /* `confman role grant|revoke`: rights as people say them, over the REST door. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 enum { PATH_BYTES = 4096 };
 
@@ -14,44 +19,35 @@ static bool path_of(const char *role, const char *action, char *out)
     return n < PATH_BYTES;
 }
 
-void cli_words(struct jsonw *w, const char *list)
-{
-    jsonw_array(w);
-    while (*list) {
-        size_t n = strcspn(list, ", ");
-        if (n)
-            jsonw_text(w, span_of(list, n));
-        list += n + (list[n] != 0);
-    }
-    jsonw_array_end(w);
-}
-
-int cli_grant(const struct options *o)
+int cli_grant(const struct options *o, struct arena *arena)
 {
     char path[PATH_BYTES];
     struct buf b;
     struct jsonw w;
     struct span answer = SPAN_NONE;
-    const char *place = o->environment ? o->environment : o->services ? o->services : o->name_space;
-    int places = (o->environment != NULL) + (o->name_space != NULL) + (o->services != NULL);
-    if (o->n_args < 2 || o->n_args > 3 || !o->verbs || places != 1)
+    const char *place = option_text(o, "environment")
+                            ? option_text(o, "environment")
+                            : option_text_or(o, "services", option_text(o, "namespace"));
+    int places = (option_text(o, "environment") != NULL) + (option_text(o, "namespace") != NULL) +
+                 (option_text(o, "services") != NULL);
+    if (!option_text(o, "verbs") || places != 1)
         return cli_complain(EXIT_USAGE,
                             "role %s: wants NAME, perhaps PREFIX, --verbs, and --environment, "
                             "--namespace or --services",
                             o->args[0]);
     if (!path_of(o->args[1], o->args[0], path))
         return cli_complain(EXIT_USAGE, "role %s: the name is too long", o->args[0]);
-    buf_open(&b, &cli_heap);
+    buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
     jsonw_put_string(&w,
-                     o->environment ? "environment"
-                     : o->services  ? "services"
-                                    : "namespace",
+                     option_text(o, "environment") ? "environment"
+                     : option_text(o, "services")  ? "services"
+                                                   : "namespace",
                      place);
     jsonw_put_string(&w, "prefix", o->n_args == 3 ? o->args[2] : "");
     jsonw_name(&w, "verbs");
-    cli_words(&w, o->verbs);
+    cli_words(&w, option_text(o, "verbs"));
     jsonw_object_end(&w);
     struct client *c = client_open(o);
     int status = c ? client_http(c, "POST", path, buf_all(&b), &answer) : EXIT_UNREACHABLE;

@@ -1,6 +1,10 @@
 #include <string.h>
 #include "base/check.h"
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 #define BEGIN_JSON(w, b, header)                                                                   \
     buf_open(&b, &cli_heap);                                                                       \
@@ -28,15 +32,15 @@ static struct span read_input(struct arena *arena)
 
 /* ---- put ---- */
 
-int run_put(const struct options *o, struct arena *arena)
+static int run_put(const struct options *o, struct arena *arena)
 {
     struct pb_put_request m = { .key = span_text(o->args[0]),
-                                .lease = o->lease,
-                                .prev_kv = o->prev_kv,
-                                .ignore_value = o->ignore_value,
-                                .ignore_lease = o->ignore_lease };
+                                .lease = option_number(o, "lease"),
+                                .prev_kv = option_flag(o, "prev-kv"),
+                                .ignore_value = option_flag(o, "ignore-value"),
+                                .ignore_lease = option_flag(o, "ignore-lease") };
     bool from_input = o->n_args < 2 || strcmp(o->args[1], "-") == 0;
-    if (!o->ignore_value)
+    if (!option_flag(o, "ignore-value"))
         m.value = from_input ? read_input(arena) : span_text(o->args[1]);
     struct buf request, b;
     struct span answer;
@@ -84,13 +88,18 @@ static int place_of(const char *word, const char *list)
 bool get_request(const struct options *o, struct span key, struct arena *arena,
                  struct pb_range_request *out)
 {
-    *out = (struct pb_range_request){ .limit = o->limit,
-                                      .revision = o->revision,
-                                      .serializable = o->serializable,
-                                      .keys_only = o->keys_only,
-                                      .count_only = o->count_only };
-    out->sort_target = o->sort_by ? place_of(o->sort_by, "key|version|create|mod|value") : 0;
-    out->sort_order = o->order ? place_of(o->order, "none|ascend|descend") : o->sort_by ? 1 : 0;
+    *out = (struct pb_range_request){ .limit = option_number(o, "limit"),
+                                      .revision = option_number(o, "revision"),
+                                      .serializable = option_flag_if_declared(o, "serializable"),
+                                      .keys_only = option_flag(o, "keys-only"),
+                                      .count_only = option_flag(o, "count-only") };
+    out->sort_target = option_text(o, "sort-by")
+                           ? place_of(option_text(o, "sort-by"), "key|version|create|mod|value")
+                           : 0;
+    out->sort_order = option_text(o, "order")
+                          ? place_of(option_text(o, "order"), "none|ascend|descend")
+                      : option_text(o, "sort-by") ? 1
+                                                  : 0;
     out->range_end = range_end_of(o, &key, arena);
     out->key = key;
     if (out->sort_target < 0)
@@ -112,10 +121,10 @@ void write_range_json(struct jsonw *w, const struct pb_range_response *r, bool k
 
 void print_range(const struct options *o, const struct pb_range_response *r)
 {
-    if (o->count_only)
+    if (option_flag(o, "count-only"))
         printf("%lld\n", (long long)r->count);
     for (size_t i = 0; i < r->n_kvs; i++)
-        print_pair(&r->kvs[i], o->print_value_only, o->keys_only);
+        print_pair(&r->kvs[i], option_flag(o, "print-value-only"), option_flag(o, "keys-only"));
 }
 
 /* One object a pair in JSON: nothing is kept. */
@@ -128,7 +137,7 @@ static void print_piece(const struct options *o, const struct pb_range_response 
         struct jsonw w;
         buf_open(&b, &cli_heap);
         jsonw_open(&w, &b);
-        write_pair_json(&w, &r->kvs[i], !o->keys_only);
+        write_pair_json(&w, &r->kvs[i], !option_flag(o, "keys-only"));
         print_json(&b);
     }
 }
@@ -151,9 +160,9 @@ static int get_stream(const struct options *o, const struct buf *request)
         if (pb_range_stream_response_decode(message, &arena, &m) != ERR_OK || !m.range_response) {
             status = bad_answer();
         } else {
-            struct options piece = *o;
-            piece.count_only = o->count_only && m.range_response->header; /* the last one has it */
-            print_piece(&piece, m.range_response);
+            if (!option_flag(o, "count-only") ||
+                m.range_response->header) /* the last piece has the count */
+                print_piece(o, m.range_response);
             found = found || m.range_response->n_kvs || m.range_response->count;
         }
         arena_reset(&arena);
@@ -169,7 +178,7 @@ static bool is_sorted(const struct pb_range_request *m)
     return m->sort_order > 1 || (m->sort_order == 1 && m->sort_target > 0);
 }
 
-int run_get(const struct options *o, struct arena *arena)
+static int run_get(const struct options *o, struct arena *arena)
 {
     struct pb_range_request m;
     struct pb_range_response r;
@@ -180,7 +189,7 @@ int run_get(const struct options *o, struct arena *arena)
         return EXIT_USAGE;
     buf_open(&request, &cli_heap);
     pb_range_request_encode(&m, &request);
-    if (o->stream && !is_sorted(&m)) {
+    if (option_flag(o, "stream") && !is_sorted(&m)) {
         int streamed = get_stream(o, &request);
         buf_close(&request);
         return streamed;
@@ -191,11 +200,11 @@ int run_get(const struct options *o, struct arena *arena)
         return status;
     if (pb_range_response_decode(answer, arena, &r) != ERR_OK)
         return bad_answer();
-    if (o->stream) {
+    if (option_flag(o, "stream")) {
         print_piece(o, &r);
     } else if (o->json) {
         BEGIN_JSON(w, b, r.header);
-        write_range_json(&w, &r, o->keys_only);
+        write_range_json(&w, &r, option_flag(o, "keys-only"));
         END_JSON(w, b);
     } else {
         print_range(o, &r);
@@ -205,14 +214,16 @@ int run_get(const struct options *o, struct arena *arena)
 
 /* ---- del ---- */
 
-int run_del(const struct options *o, struct arena *arena)
+static int run_del(const struct options *o, struct arena *arena)
 {
     struct span key = span_text(o->args[0]), end = range_end_of(o, &key, arena);
-    struct pb_delete_range_request m = { .key = key, .range_end = end, .prev_kv = o->prev_kv };
+    struct pb_delete_range_request m = { .key = key,
+                                         .range_end = end,
+                                         .prev_kv = option_flag(o, "prev-kv") };
     struct pb_delete_range_response r;
     struct buf b;
     struct jsonw w;
-    int status = o->force ? EXIT_DONE : own_keys_check(o, &m, arena);
+    int status = option_flag(o, "force") ? EXIT_DONE : own_keys_check(o, &m, arena);
     if (status == EXIT_DONE)
         status = delete_range(o, &m, arena, &r);
     if (status != EXIT_DONE)
@@ -235,9 +246,9 @@ int run_del(const struct options *o, struct arena *arena)
 
 /* ---- compact ---- */
 
-int run_compact(const struct options *o, struct arena *arena)
+static int run_compact(const struct options *o, struct arena *arena)
 {
-    struct pb_compaction_request m = { .physical = o->physical };
+    struct pb_compaction_request m = { .physical = option_flag(o, "physical") };
     struct pb_compaction_response r;
     struct buf request, b;
     struct span answer;
@@ -260,3 +271,86 @@ int run_compact(const struct options *o, struct arena *arena)
     END_JSON(w, b);
     return EXIT_DONE;
 }
+
+/* ---- confman put ---- */
+
+static const struct cli_verb put_verbs[] = {
+    { "KEY [VALUE|-]", VERB_WRITES, run_put,
+      .options = { &opt_lease, &opt_prev_kv, &opt_ignore_value, &opt_ignore_lease },
+      .forwards = true },
+    { 0 },
+};
+
+const struct cli_command put_command = {
+    .name = "put",
+    .group = GROUP_KEYS,
+    .summary = "write a key",
+    .text = "write a key; - or no value reads it from standard input",
+    .example = "confman put greeting hello",
+    .verbs = put_verbs,
+};
+
+/* ---- confman get ---- */
+
+static const struct cli_option opt_serializable = {
+    "serializable", OPTION_FLAG, .text = "whatever the asked server has, without a check"
+};
+static const struct cli_option opt_print_value_only = { "print-value-only", OPTION_FLAG,
+                                                        .text = "no keys" };
+static const struct cli_option opt_stream = {
+    "stream", OPTION_FLAG, .text = "in pieces, as they come: for ranges of any size"
+};
+
+static const struct cli_verb get_verbs[] = {
+    { "KEY", VERB_READS, run_get,
+      .options = { &opt_prefix, &opt_from_key, &opt_range_end, &opt_limit, &opt_revision,
+                   &opt_keys_only, &opt_count_only, &opt_sort_by, &opt_order, &opt_serializable,
+                   &opt_print_value_only, &opt_stream } },
+    { 0 },
+};
+
+const struct cli_command get_command = {
+    .name = "get",
+    .group = GROUP_KEYS,
+    .summary = "read a key or a range",
+    .text = "read a key or a range; exit status 1 when there is nothing",
+    .example = "confman get --prefix app/",
+    .verbs = get_verbs,
+};
+
+/* ---- confman del ---- */
+
+static const struct cli_verb del_verbs[] = {
+    { "KEY", VERB_WRITES, run_del,
+      .options = { &opt_prefix, &opt_from_key, &opt_range_end, &opt_prev_kv, &opt_del_force },
+      .forwards = true },
+    { 0 },
+};
+
+const struct cli_command del_command = {
+    .name = "del",
+    .group = GROUP_KEYS,
+    .summary = "delete a key or a range",
+    .text = "delete a key or a range; prints how many there were",
+    .example = "confman del --prefix app/old/",
+    .verbs = del_verbs,
+};
+
+/* ---- confman compact ---- */
+
+static const struct cli_option opt_physical = { "physical", OPTION_FLAG,
+                                                .text = "wait until the memory is freed" };
+
+static const struct cli_verb compact_verbs[] = {
+    { "REVISION", VERB_DESTROYS, run_compact, .options = { &opt_physical } },
+    { 0 },
+};
+
+const struct cli_command compact_command = {
+    .name = "compact",
+    .group = GROUP_KEYS,
+    .summary = "forget old revisions",
+    .text = "forget what is older than a revision",
+    .example = "confman compact 1000",
+    .verbs = compact_verbs,
+};

@@ -1,9 +1,12 @@
-#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
 #include "base/check.h"
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 struct lease_call {
     const struct options *o;
@@ -11,6 +14,24 @@ struct lease_call {
     struct buf request;
     struct span answer;
 };
+
+static struct lease_call *begin(const struct options *o, struct arena *arena)
+{
+    struct lease_call *c = ARENA_NEW(arena, struct lease_call);
+    *c = (struct lease_call){ .o = o, .arena = arena };
+    buf_open(&c->request, &cli_heap);
+    return c;
+}
+
+static bool read_id(const struct options *o, int64_t *id)
+{
+    int64_t number;
+    bool good = option_parse(OPTION_HEX, o->args[1], &number);
+    if (!good)
+        cli_complain(EXIT_USAGE, "lease %s: wants an ID in hexadecimal", o->args[0]);
+    *id = number;
+    return good;
+}
 
 static int call(struct lease_call *c, const char *path)
 {
@@ -33,8 +54,13 @@ static void tell(const struct options *o, int64_t id, const char *name, int64_t 
     fflush(stdout);
 }
 
-static int grant(struct lease_call *c, int64_t ttl)
+static int grant(const struct options *o, struct arena *arena)
 {
+    int64_t ttl;
+    if (!option_parse(OPTION_SECONDS, o->args[1], &ttl) || ttl == 0)
+        return cli_complain(EXIT_USAGE,
+                            "lease grant: wants a TTL in seconds, or a duration such as 1h");
+    struct lease_call *c = begin(o, arena);
     struct pb_lease_grant_request m = { .ttl = ttl };
     struct pb_lease_grant_response r;
     pb_lease_grant_request_encode(&m, &c->request);
@@ -44,8 +70,12 @@ static int grant(struct lease_call *c, int64_t ttl)
     return status;
 }
 
-static int revoke(struct lease_call *c, int64_t id)
+static int revoke(const struct options *o, struct arena *arena)
 {
+    int64_t id;
+    if (!read_id(o, &id))
+        return EXIT_USAGE;
+    struct lease_call *c = begin(o, arena);
     struct pb_lease_revoke_request m = { .id = id };
     pb_lease_revoke_request_encode(&m, &c->request);
     int status = call(c, "/etcdserverpb.Lease/LeaseRevoke");
@@ -54,9 +84,13 @@ static int revoke(struct lease_call *c, int64_t id)
     return status;
 }
 
-static int time_to_live(struct lease_call *c, int64_t id)
+static int time_to_live(const struct options *o, struct arena *arena)
 {
-    struct pb_lease_time_to_live_request m = { .id = id, .keys = c->o->keys };
+    int64_t id;
+    if (!read_id(o, &id))
+        return EXIT_USAGE;
+    struct lease_call *c = begin(o, arena);
+    struct pb_lease_time_to_live_request m = { .id = id, .keys = option_flag(c->o, "keys") };
     struct pb_lease_time_to_live_response r;
     pb_lease_time_to_live_request_encode(&m, &c->request);
     int status = call(c, "/etcdserverpb.Lease/LeaseTimeToLive");
@@ -72,8 +106,9 @@ static int time_to_live(struct lease_call *c, int64_t id)
     return EXIT_DONE;
 }
 
-static int list(struct lease_call *c)
+static int list(const struct options *o, struct arena *arena)
 {
+    struct lease_call *c = begin(o, arena);
     struct pb_lease_leases_response r;
     int status = call(c, "/etcdserverpb.Lease/LeaseLeases");
     if (status != EXIT_DONE)
@@ -91,8 +126,12 @@ static int list(struct lease_call *c)
 }
 
 /* Renews every third of the TTL until the lease is gone or somebody interrupts. */
-static int keep_alive(struct lease_call *c, int64_t id)
+static int keep_alive(const struct options *o, struct arena *arena)
 {
+    int64_t id;
+    if (!read_id(o, &id))
+        return EXIT_USAGE;
+    struct lease_call *c = begin(o, arena);
     struct pb_lease_keep_alive_request m = { .id = id };
     struct client *client = client_open(c->o);
     if (!client)
@@ -113,7 +152,7 @@ static int keep_alive(struct lease_call *c, int64_t id)
             status = cli_complain(EXIT_REFUSED, "lease %llx does not live", (unsigned long long)id);
         else
             tell(c->o, r.id, "ttl", r.ttl, "renewed for");
-        if (status != EXIT_DONE || c->o->once)
+        if (status != EXIT_DONE || option_flag(c->o, "once"))
             break;
         nanosleep(&(struct timespec){ r.ttl / 3 > 0 ? r.ttl / 3 : 1, 0 }, NULL);
     }
@@ -122,39 +161,30 @@ static int keep_alive(struct lease_call *c, int64_t id)
     return status;
 }
 
-static bool read_id(const char *text, int64_t *out)
-{
-    char *end;
-    errno = 0;
-    *out = (int64_t)strtoull(text, &end, 16);
-    return !errno && *text && !*end;
-}
+/* ---- confman lease ---- */
 
-int run_lease(const struct options *o, struct arena *arena)
-{
-    static const struct {
-        const char *name, *wants;
-        int (*run)(struct lease_call *c, int64_t id);
-    } verbs[] = { { "revoke", "an ID", revoke },
-                  { "keep-alive", "an ID", keep_alive },
-                  { "timetolive", "an ID", time_to_live } };
-    struct lease_call c = { .o = o, .arena = arena };
-    int64_t number = 0;
-    buf_open(&c.request, &cli_heap);
-    if (strcmp(o->args[0], "list") == 0)
-        return list(&c);
-    if (strcmp(o->args[0], "grant") == 0)
-        return o->n_args == 2 && options_number(o->args[1], &number) && number > 0
-                   ? grant(&c, number)
-                   : cli_complain(EXIT_USAGE, "lease grant: wants a TTL in seconds");
-    for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++)
-        if (strcmp(o->args[0], verbs[i].name) == 0)
-            return o->n_args == 2 && read_id(o->args[1], &number)
-                       ? verbs[i].run(&c, number)
-                       : cli_complain(EXIT_USAGE, "lease %s: wants %s in hexadecimal",
-                                      verbs[i].name, verbs[i].wants);
-    return cli_complain(EXIT_USAGE,
-                        "lease: \"%s\" is not grant, revoke, keep-alive, timetolive or "
-                        "list",
-                        o->args[0]);
-}
+static const struct cli_option opt_once = { "once", OPTION_FLAG, .text = "one renewal" };
+static const struct cli_option opt_keys = { "keys", OPTION_FLAG,
+                                            .text = "the keys that hang on it" };
+
+static const struct cli_verb lease_verbs[] = {
+    { "grant TTL", VERB_WRITES, grant,
+      .text = "make a lease of so many seconds, or of a duration such as 1h; prints its ID" },
+    { "revoke ID", VERB_DESTROYS, revoke, .text = "end it, with all its keys" },
+    { "keep-alive ID", VERB_WRITES, keep_alive, .text = "renew it until interrupted",
+      .options = { &opt_once } },
+    { "timetolive ID", VERB_READS, time_to_live, .text = "show how long it lasts",
+      .options = { &opt_keys } },
+    { "list", VERB_READS, list, .text = "list all leases" },
+    { 0 },
+};
+
+const struct cli_command lease_command = {
+    .name = "lease",
+    .group = GROUP_KEYS,
+    .summary = "let keys end by themselves",
+    .text = "leases: TTL in seconds, IDs in hexadecimal",
+    .example = "confman lease grant 60",
+    .verbs = lease_verbs,
+    .ignores = "once keys",
+};

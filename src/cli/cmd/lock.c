@@ -3,7 +3,11 @@
  * things at once. */
 #include <time.h>
 #include "base/check.h"
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/loop/loop.h"
 #include "io/process/process.h"
 
@@ -23,7 +27,7 @@ static int bad_answer(void)
 
 static int grant(struct client *c, struct turn *t)
 {
-    struct pb_lease_grant_request m = { .ttl = t->o->ttl ? t->o->ttl : TTL_S };
+    struct pb_lease_grant_request m = { .ttl = option_number_or(t->o, "ttl", TTL_S) };
     struct pb_lease_grant_response r;
     struct buf request;
     struct span answer;
@@ -196,7 +200,7 @@ static void fill_lock(const struct turn *t, struct buf *request)
     pb_lock_request_encode(&m, request);
 }
 
-int run_lock(const struct options *o, struct arena *arena)
+static int run_lock(const struct options *o, struct arena *arena)
 {
     struct turn t = { .o = o, .arena = arena };
     struct pb_lock_response r;
@@ -275,7 +279,46 @@ static int observe(const struct options *o)
     return status;
 }
 
-int run_elect(const struct options *o, struct arena *arena)
+static int run_elect(const struct options *o, struct arena *arena)
 {
     return o->n_args == 2 ? stand(o, arena) : observe(o);
 }
+
+/* ---- confman lock ---- */
+
+static const struct cli_option opt_ttl = {
+    "ttl", OPTION_SECONDS, "DURATION", .text = "how long it is kept when this client is lost (60s)"
+};
+
+static const struct cli_verb lock_verbs[] = {
+    { "NAME [-- COMMAND...]", VERB_WRITES, run_lock, .options = { &opt_ttl } },
+    { 0 },
+};
+
+const struct cli_command lock_command = {
+    .name = "lock",
+    .group = GROUP_KEYS,
+    .summary = "hold a lock while a command runs",
+    .text =
+        "wait for the lock of that name and hold it while COMMAND runs, or until interrupted; "
+        "prints its key; the exit status is COMMAND's. A holder that is lost loses it after --ttl",
+    .example = "confman lock nightly -- ./backup.sh",
+    .verbs = lock_verbs,
+};
+
+/* ---- confman elect ---- */
+
+static const struct cli_verb elect_verbs[] = {
+    { "NAME [VALUE]", VERB_WRITES, run_elect, .options = { &opt_ttl } },
+    { 0 },
+};
+
+const struct cli_command elect_command = {
+    .name = "elect",
+    .group = GROUP_KEYS,
+    .summary = "stand for election",
+    .text = "stand for election and lead until interrupted: prints key and value when elected; "
+            "without VALUE, print who leads, and each change of it",
+    .example = "confman elect scheduler host-7",
+    .verbs = elect_verbs,
+};

@@ -6,7 +6,11 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 enum {
     PATH_BYTES = 4096,
@@ -173,7 +177,9 @@ static int login_by_password(const struct options *o, struct arena *arena, struc
                                                    "nothing to log in to");
 }
 
-int run_login(const struct options *o, struct arena *arena)
+static int run_whoami(const struct options *o, struct arena *arena);
+
+static int run_login(const struct options *o, struct arena *arena)
 {
     struct options nobody = *o;
     struct span token = SPAN_NONE;
@@ -200,7 +206,7 @@ int run_login(const struct options *o, struct arena *arena)
     return status == EXIT_DONE ? keep_session(o, token) : status;
 }
 
-int run_logout(const struct options *o, struct arena *arena)
+static int run_logout(const struct options *o, struct arena *arena)
 {
     json_t *answer;
     (void)arena;
@@ -223,7 +229,7 @@ static int put_text(const char *text, size_t len, void *unused)
     return fwrite(text, 1, len, stdout) == len ? 0 : -1;
 }
 
-int run_whoami(const struct options *o, struct arena *arena)
+static int run_whoami(const struct options *o, struct arena *arena)
 {
     json_t *me, *role;
     size_t i;
@@ -244,3 +250,57 @@ int run_whoami(const struct options *o, struct arena *arena)
     json_decref(me);
     return status;
 }
+
+/* ---- confman login ---- */
+
+static const struct cli_option opt_device = {
+    "device", OPTION_FLAG,
+    .text = "login: by a code that is entered on another device, which has a browser"
+};
+
+static const struct cli_verb login_verbs[] = {
+    { "", VERB_WRITES, run_login, .options = { &opt_device } },
+    { 0 },
+};
+
+const struct cli_command login_command = {
+    .name = "login",
+    .group = GROUP_ACCESS,
+    .summary = "log in",
+    .text = "log in, and keep the session for the commands that follow: by a page of the issuer "
+            "that the server names, or, with --user, by a password",
+    .example = "confman login --user ann",
+    .verbs = login_verbs,
+};
+
+/* ---- confman logout ---- */
+
+static const struct cli_verb logout_verbs[] = {
+    { "", VERB_WRITES, .run = run_logout },
+    { 0 },
+};
+
+const struct cli_command logout_command = {
+    .name = "logout",
+    .group = GROUP_ACCESS,
+    .summary = "end the session",
+    .text = "end that session, and forget it",
+    .example = "confman logout",
+    .verbs = logout_verbs,
+};
+
+/* ---- confman whoami ---- */
+
+static const struct cli_verb whoami_verbs[] = {
+    { "", VERB_READS, .run = run_whoami },
+    { 0 },
+};
+
+const struct cli_command whoami_command = {
+    .name = "whoami",
+    .group = GROUP_ACCESS,
+    .summary = "show who you are, and your roles",
+    .text = "whom the server takes you for, and your roles",
+    .example = "confman whoami --output json",
+    .verbs = whoami_verbs,
+};

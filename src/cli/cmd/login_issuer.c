@@ -7,7 +7,11 @@
 #include <string.h>
 #include "base/check.h"
 #include "base/text.h"
-#include "cli/cli_int.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/cipher/cipher.h"
 #include "io/fetch/fetch.h"
 #include "io/tcp/tcp.h"
@@ -352,9 +356,9 @@ int login_by_issuer(const struct options *o, const json_t *method, struct arena 
     f.by_server = url != NULL;
     f.discovery.login_url = url ? span_text(url) : SPAN_NONE;
     bool device = jsonr_get_bool(method, "device");
-    if (o->device && !device)
+    if (option_flag(o, "device") && !device)
         return cli_complain(EXIT_REFUSED, "the issuer has no logins without a browser (RFC 8628)");
-    if (o->device || (device && is_headless_ssh()))
+    if (option_flag(o, "device") || (device && is_headless_ssh()))
         return login_by_device(o, arena, token);
     fetch_prepare();
     buf_open(&f.state, &cli_heap);

@@ -1,7 +1,11 @@
 /* What an operator asks of a server: its alarms, its hashes, to be defragmented. */
 #include <string.h>
 #include "base/check.h"
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 static int bad_answer(void)
 {
@@ -41,12 +45,10 @@ static void print_alarms(const struct options *o, const struct pb_alarm_response
         puts("]}");
 }
 
-int run_alarm(const struct options *o, struct arena *arena)
+static int run_alarm(const struct options *o, struct arena *arena)
 {
     struct pb_alarm_response r, gone;
     bool disarm = strcmp(o->args[0], "disarm") == 0;
-    if (!disarm && strcmp(o->args[0], "list") != 0)
-        return cli_usage(o);
     int status = ask_alarm(o, arena, &(struct pb_alarm_request){ .action = 0 }, &r);
     for (size_t i = 0; status == EXIT_DONE && disarm && i < r.n_alarms; i++) {
         struct pb_alarm_request m = { .action = PB_ALARM_REQUEST_DEACTIVATE,
@@ -61,7 +63,7 @@ int run_alarm(const struct options *o, struct arena *arena)
 
 /* ---- defragmentation ---- */
 
-int run_defrag(const struct options *o, struct arena *arena)
+static int run_defrag(const struct options *o, struct arena *arena)
 {
     struct buf nothing;
     struct span answer;
@@ -76,9 +78,9 @@ int run_defrag(const struct options *o, struct arena *arena)
 
 /* ---- hashes ---- */
 
-int run_hash(const struct options *o, struct arena *arena)
+static int run_hash(const struct options *o, struct arena *arena)
 {
-    struct pb_hash_kv_request m = { .revision = o->revision };
+    struct pb_hash_kv_request m = { .revision = option_number(o, "revision") };
     struct pb_hash_kv_response kv;
     struct pb_hash_response all;
     struct buf request;
@@ -96,9 +98,65 @@ int run_hash(const struct options *o, struct arena *arena)
         status = bad_answer();
     if (status != EXIT_DONE)
         return status;
-    int64_t at = kv.hash_revision ? kv.hash_revision : o->revision; /* before etcd 3.6: not told */
+    int64_t at = kv.hash_revision ? kv.hash_revision
+                                  : option_number(o, "revision"); /* before etcd 3.6: not told */
     printf(o->json ? "{\"hash_kv\":%u,\"revision\":%lld,\"compact_revision\":%lld,\"hash\":%u}\n"
                    : "hash_kv %u  revision %lld  compacted %lld\nhash    %u\n",
            kv.hash, (long long)at, (long long)kv.compact_revision, all.hash);
     return EXIT_DONE;
 }
+
+/* ---- confman alarm ---- */
+
+static const struct cli_verb alarm_verbs[] = {
+    { "list", VERB_READS, run_alarm, .text = "list alarms, with the member that raised them" },
+    { "disarm", VERB_WRITES, run_alarm, .text = "end all of them" },
+    { 0 },
+};
+
+const struct cli_command alarm_command = {
+    .name = "alarm",
+    .group = GROUP_OPERATIONS,
+    .summary = "list and end alarms",
+    .text = "what has been raised (NOSPACE, CORRUPT), and by which member; disarm ends all of them",
+    .example = "confman alarm list",
+    .verbs = alarm_verbs,
+};
+
+/* ---- confman defrag ---- */
+
+static const struct cli_verb defrag_verbs[] = {
+    { "", VERB_WRITES, .run = run_defrag },
+    { 0 },
+};
+
+const struct cli_command defrag_command = {
+    .name = "defrag",
+    .group = GROUP_OPERATIONS,
+    .summary = "free space of an etcd server; confman frees its own",
+    .text = "a confman server has nothing to do for it: what compaction frees goes back by itself; "
+            "any other etcd v3 server defragments",
+    .example = "confman defrag",
+    .verbs = defrag_verbs,
+};
+
+/* ---- confman hash ---- */
+
+static const struct cli_option opt_hash_revision = {
+    "revision", OPTION_NUMBER, "N", .text = "hash the keys up to this revision (the newest)"
+};
+
+static const struct cli_verb hash_verbs[] = {
+    { "", VERB_READS, run_hash, .options = { &opt_hash_revision } },
+    { 0 },
+};
+
+const struct cli_command hash_command = {
+    .name = "hash",
+    .group = GROUP_OPERATIONS,
+    .summary = "compare the state of servers",
+    .text = "hashes to compare servers by: of all keys and their versions up to --revision "
+            "(HashKV), and of everything (Hash: only among members of one cluster)",
+    .example = "confman hash --revision 42",
+    .verbs = hash_verbs,
+};

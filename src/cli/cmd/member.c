@@ -1,7 +1,11 @@
-#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 struct member_call {
     const struct options *o;
@@ -9,6 +13,24 @@ struct member_call {
     struct buf request;
     struct span answer;
 };
+
+static struct member_call *begin(const struct options *o, struct arena *arena)
+{
+    struct member_call *c = ARENA_NEW(arena, struct member_call);
+    *c = (struct member_call){ .o = o, .arena = arena };
+    buf_open(&c->request, &cli_heap);
+    return c;
+}
+
+static bool read_id(const struct options *o, uint64_t *id)
+{
+    int64_t number;
+    bool good = option_parse(OPTION_HEX, o->args[1], &number) && number;
+    if (!good)
+        cli_complain(EXIT_USAGE, "member %s: wants an ID in hexadecimal", o->args[0]);
+    *id = (uint64_t)number;
+    return good;
+}
 
 static int call(struct member_call *c, const char *path)
 {
@@ -81,19 +103,22 @@ static int finish(struct member_call *c, const char *path)
     return print_members(c, r.members, r.n_members);
 }
 
-static int list(struct member_call *c)
+static int list(const struct options *o, struct arena *arena)
 {
+    struct member_call *c = begin(o, arena);
     struct pb_member_list_request m = { .linearizable = false };
     pb_member_list_request_encode(&m, &c->request);
     return finish(c, "/etcdserverpb.Cluster/MemberList");
 }
 
-static int add(struct member_call *c, const char *name)
+static int add(const struct options *o, struct arena *arena)
 {
-    struct span peer = span_text(c->o->peer ? c->o->peer : "");
+    struct member_call *c = begin(o, arena);
+    const char *name = o->args[1];
+    struct span peer = span_text(option_text_or(c->o, "peer", ""));
     struct pb_member_add_request m = { .peer_urls = &peer,
                                        .n_peer_urls = 1,
-                                       .is_learner = c->o->learner };
+                                       .is_learner = option_flag(c->o, "learner") };
     struct pb_member_add_response r;
     const char *comma = "";
     if (!peer.len) {
@@ -110,7 +135,7 @@ static int add(struct member_call *c, const char *name)
         return print_members(c, r.member, 1);
     printf("member %llx is added; start it with an empty data directory:\n"
            "  confman server --name %s --listen-peers %s --data-dir DIR --listen HOST:PORT --join ",
-           (unsigned long long)r.member->id, name, c->o->peer);
+           (unsigned long long)r.member->id, name, option_text(c->o, "peer"));
     for (size_t i = 0; i < r.n_members; i++) {
         struct span url = first(r.members[i].peer_urls, r.members[i].n_peer_urls);
         if (r.members[i].id == r.member->id)
@@ -122,23 +147,35 @@ static int add(struct member_call *c, const char *name)
     return EXIT_DONE;
 }
 
-static int remove_member(struct member_call *c, uint64_t id)
+static int remove_member(const struct options *o, struct arena *arena)
 {
+    uint64_t id;
+    if (!read_id(o, &id))
+        return EXIT_USAGE;
+    struct member_call *c = begin(o, arena);
     struct pb_member_remove_request m = { .id = id };
     pb_member_remove_request_encode(&m, &c->request);
     return finish(c, "/etcdserverpb.Cluster/MemberRemove");
 }
 
-static int promote(struct member_call *c, uint64_t id)
+static int promote(const struct options *o, struct arena *arena)
 {
+    uint64_t id;
+    if (!read_id(o, &id))
+        return EXIT_USAGE;
+    struct member_call *c = begin(o, arena);
     struct pb_member_promote_request m = { .id = id };
     pb_member_promote_request_encode(&m, &c->request);
     return finish(c, "/etcdserverpb.Cluster/MemberPromote");
 }
 
-static int update(struct member_call *c, uint64_t id)
+static int update(const struct options *o, struct arena *arena)
 {
-    struct span peer = span_text(c->o->peer ? c->o->peer : "");
+    uint64_t id;
+    if (!read_id(o, &id))
+        return EXIT_USAGE;
+    struct member_call *c = begin(o, arena);
+    struct span peer = span_text(option_text_or(c->o, "peer", ""));
     struct pb_member_update_request m = { .id = id, .peer_urls = &peer, .n_peer_urls = 1 };
     pb_member_update_request_encode(&m, &c->request);
     return finish(c, "/etcdserverpb.Cluster/MemberUpdate");
@@ -166,8 +203,12 @@ static char *leader_address(struct member_call *c)
 }
 
 /* The leader alone hands its office over (etcd's MoveLeader): it is asked, whoever tells of it. */
-static int lead(struct member_call *c, uint64_t id)
+static int lead(const struct options *o, struct arena *arena)
 {
+    uint64_t id;
+    if (!read_id(o, &id))
+        return EXIT_USAGE;
+    struct member_call *c = begin(o, arena);
     struct pb_move_leader_request m = { .target_id = id };
     struct options *there = ARENA_NEW(c->arena, struct options);
     char *address = leader_address(c);
@@ -185,8 +226,9 @@ static int lead(struct member_call *c, uint64_t id)
 }
 
 /* As with lead: only the leader knows whether a change is committed. */
-static int cancel(struct member_call *c)
+static int cancel(const struct options *o, struct arena *arena)
 {
+    struct member_call *c = begin(o, arena);
     json_t *answer = NULL;
     struct options *there = ARENA_NEW(c->arena, struct options);
     char *address = leader_address(c);
@@ -202,39 +244,34 @@ static int cancel(struct member_call *c)
     return status;
 }
 
-static bool read_id(const char *text, uint64_t *out)
-{
-    char *end;
-    errno = 0;
-    *out = strtoull(text, &end, 16);
-    return !errno && *text && !*end && *out;
-}
+/* ---- confman member ---- */
 
-int run_member(const struct options *o, struct arena *arena)
-{
-    static const struct {
-        const char *name;
-        int (*run)(struct member_call *c, uint64_t id);
-    } verbs[] = {
-        { "remove", remove_member }, { "promote", promote }, { "update", update }, { "lead", lead }
-    };
-    struct member_call c = { .o = o, .arena = arena };
-    uint64_t id;
-    buf_open(&c.request, &cli_heap);
-    if (strcmp(o->args[0], "list") == 0)
-        return list(&c);
-    if (strcmp(o->args[0], "cancel") == 0)
-        return cancel(&c);
-    if (strcmp(o->args[0], "add") == 0)
-        return o->n_args == 2 ? add(&c, o->args[1])
-                              : cli_complain(EXIT_USAGE, "member add: wants a NAME");
-    for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++)
-        if (strcmp(o->args[0], verbs[i].name) == 0)
-            return o->n_args == 2 && read_id(o->args[1], &id)
-                       ? verbs[i].run(&c, id)
-                       : cli_complain(EXIT_USAGE, "member %s: wants an ID in hexadecimal",
-                                      verbs[i].name);
-    return cli_complain(EXIT_USAGE,
-                        "member: \"%s\" is not list, add, remove, promote, update, lead or cancel",
-                        o->args[0]);
-}
+static const struct cli_option opt_peer = { "peer", OPTION_TEXT, "HOST:PORT",
+                                            .text = "where the other members call it" };
+static const struct cli_option opt_learner = { "learner", OPTION_FLAG,
+                                               .text = "without a vote, until it is promoted" };
+
+static const struct cli_verb member_verbs[] = {
+    { "list", VERB_READS, list, .text = "list members with their IDs and addresses" },
+    { "add NAME", VERB_WRITES, add, .text = "add a member; prints how to start it",
+      .options = { &opt_peer, &opt_learner } },
+    { "remove ID", VERB_DESTROYS, remove_member, .text = "remove it" },
+    { "promote ID", VERB_WRITES, promote,
+      .text = "give a learner its vote, once it has caught up" },
+    { "update ID", VERB_WRITES, update, .text = "change its peer address",
+      .options = { &opt_peer } },
+    { "lead ID", VERB_WRITES, lead, .text = "hand leadership over to it" },
+    { "cancel", VERB_WRITES, cancel,
+      .text = "take back a change that cannot complete because too few members are up" },
+    { 0 },
+};
+
+const struct cli_command member_command = {
+    .name = "member",
+    .group = GROUP_OPERATIONS,
+    .summary = "add, remove and list members",
+    .text = "the cluster's members: IDs in hexadecimal, as list prints them; lead hands leadership "
+            "over; cancel takes a change back that cannot go through, since too few members are up",
+    .example = "confman member add n4 --peer 10.0.0.4:2380 --learner",
+    .verbs = member_verbs,
+};

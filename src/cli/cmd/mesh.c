@@ -4,6 +4,11 @@
 #include <fcntl.h>
 #include <unistd.h>
 #include "agent/sidecar/sidecar.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 /* Prints a template in which {name} stands for a field of the object. Some of the values come from
  * clients, so they are sanitized for the terminal. */
@@ -104,7 +109,8 @@ static int show_callers(const struct options *o, struct buf *path, struct arena 
                         json_t **answer)
 {
     struct mesh_name name;
-    if (!mesh_name_read(span_text(o->args[1]), span_text(o->ns ? o->ns : ""), arena, &name))
+    if (!mesh_name_read(span_text(o->args[1]), span_text(option_text_or(o, "ns", "")), arena,
+                        &name))
         return cli_complain(EXIT_USAGE, "\"%s\" is not [NAMESPACE/]SERVICE", o->args[1]);
     int result = door_read(o, "GET", path, SPAN_NONE, answer);
     json_t *all = json_object_get(*answer, "callers"), *own = json_array();
@@ -142,7 +148,7 @@ static int explain(const struct options *o, struct buf *path, json_t **answer)
 {
     static const char *const names[] = { "from", "service", "method", "path" };
     buf_text(path, "/explain");
-    path_query(path, "ns", o->ns);
+    path_query(path, "ns", option_text_if_declared(o, "ns"));
     for (int i = 0; i < 4; i++)
         path_query(path, names[i], o->args[i + 1]);
     int result = door_read(o, "GET", path, SPAN_NONE, answer);
@@ -163,20 +169,27 @@ static int explain(const struct options *o, struct buf *path, json_t **answer)
 
 /* ---- subcommands that change the mesh ---- */
 
-/* Builds the request body. Every given option is sent; the server rejects those that the verb does
- * not accept. */
 static int write_body(const struct options *o, struct arena *arena, struct buf *out)
 {
     struct span key = SPAN_NONE;
-    if (o->root_key && sidecar_read_trimmed_file(o->root_key, arena, &key) != EXIT_DONE)
+    if (option_text_if_declared(o, "root-key") &&
+        sidecar_read_trimmed_file(option_text_if_declared(o, "root-key"), arena, &key) != EXIT_DONE)
         return EXIT_USAGE;
     json_t *body = json_pack(
         "{s:s*,s:s*,s:s*,s:s*,s:s*,s:s*,s:s*,s:o*,s:o*,s:o*,s:o*,s:o*}",
-        strcmp(o->args[0], "revoke") ? "service" : "serial", o->args[1], "ns", o->ns, "domain",
-        o->domain, "environment", o->environment, "configs", o->configs, "secrets", o->secrets,
-        "root_key", key.data, "ttl_s", o->ttl ? json_integer(o->ttl) : NULL, "uses",
-        o->uses ? json_integer(o->uses) : NULL, "export_root", o->root_key_out ? json_true() : NULL,
-        "force", o->force ? json_true() : NULL, "local", o->mesh_local ? json_true() : NULL);
+        strcmp(o->args[0], "revoke") ? "service" : "serial", o->args[1], "ns",
+        option_text_if_declared(o, "ns"), "domain", option_text_if_declared(o, "domain"),
+        "environment", option_text_if_declared(o, "environment"), "configs",
+        option_text_if_declared(o, "configs"), "secrets", option_text_if_declared(o, "secrets"),
+        "root_key", key.data, "ttl_s",
+        option_number_if_declared(o, "ttl") ? json_integer(option_number_if_declared(o, "ttl"))
+                                            : NULL,
+        "uses",
+        option_number_if_declared(o, "uses") ? json_integer(option_number_if_declared(o, "uses"))
+                                             : NULL,
+        "export_root", option_text_if_declared(o, "root-key-out") ? json_true() : NULL, "force",
+        option_flag_if_declared(o, "force") ? json_true() : NULL, "local",
+        option_flag_if_declared(o, "local") ? json_true() : NULL);
     if (!body)
         return cli_complain(EXIT_USAGE, "names must be UTF-8");
     jsonr_write(body, out);
@@ -203,29 +216,32 @@ static int send_change(const struct options *o, const char *done, struct buf *pa
                        struct arena *arena, json_t **answer)
 {
     struct buf body;
-    int fd = o->root_key_out
-                 ? open(o->root_key_out, O_WRONLY | O_CREAT | O_EXCL | O_SYNC | O_CLOEXEC, 0600)
+    int fd = option_text_if_declared(o, "root-key-out")
+                 ? open(option_text_if_declared(o, "root-key-out"),
+                        O_WRONLY | O_CREAT | O_EXCL | O_SYNC | O_CLOEXEC, 0600)
                  : 0;
     if (fd < 0)
-        return cli_complain(EXIT_USAGE, "--root-key-out %s: %s", o->root_key_out, strerror(errno));
+        return cli_complain(EXIT_USAGE, "--root-key-out %s: %s",
+                            option_text_if_declared(o, "root-key-out"), strerror(errno));
     buf_open(&body, arena->alloc);
     buf_format(path, "/%s", o->args[0]);
     int result = write_body(o, arena, &body);
     if (result == EXIT_DONE)
         result = door_read(o, "POST", path, buf_all(&body), answer);
-    if (o->root_key_out)
-        result = save_root_key(o->root_key_out, fd, *answer, result);
+    if (option_text_if_declared(o, "root-key-out"))
+        result = save_root_key(option_text_if_declared(o, "root-key-out"), fd, *answer, result);
     if (result == EXIT_DONE && o->json)
         door_print(*answer, false);
     else if (result == EXIT_DONE)
-        show(o->mesh_local ? "Done in {region}; the other regions follow when they hear of it.\n"
-                           : done,
+        show(option_flag_if_declared(o, "local")
+                 ? "Done in {region}; the other regions follow when they hear of it.\n"
+                 : done,
              *answer);
     buf_close(&body);
     return result;
 }
 
-int run_mesh(const struct options *o, struct arena *arena)
+static int run_mesh(const struct options *o, struct arena *arena)
 {
     static const struct {
         const char *verb, *done;
@@ -262,3 +278,71 @@ int run_mesh(const struct options *o, struct arena *arena)
     buf_close(&path);
     return result;
 }
+
+/* ---- confman mesh ---- */
+
+static const struct cli_option opt_domain = { "domain", OPTION_TEXT, "NAME",
+                                              .text =
+                                                  "the trust domain (made of the cluster's ID)" };
+static const struct cli_option opt_ttl = { "ttl", OPTION_SECONDS, "DURATION",
+                                           .text = "how long certificates last (24h)" };
+static const struct cli_option opt_root_key_out = {
+    "root-key-out", OPTION_TEXT, "FILE",
+    .text = "keep the root's key in this new file and not in the cluster"
+};
+static const struct cli_option opt_admit_ttl = { "ttl", OPTION_SECONDS, "DURATION",
+                                                 .text = "how long the join token lasts (10m)" };
+static const struct cli_option opt_uses = { "uses", OPTION_NUMBER, "N",
+                                            .text = "instances that the token admits (1)" };
+static const struct cli_option opt_admit_environment = {
+    "environment", OPTION_TEXT, "NAME", .text = "whose configs it may read (default)"
+};
+static const struct cli_option opt_configs = { "configs", OPTION_TEXT, "PREFIX",
+                                               .text = "the configs that it may read (SERVICE/)" };
+static const struct cli_option opt_secrets = {
+    "secrets", OPTION_TEXT, "NAMESPACE/PREFIX",
+    .text = "the secrets that it may read (secret/SERVICE/)"
+};
+static const struct cli_option opt_local = { "local", OPTION_FLAG,
+                                             .text = "in this region, without the home region" };
+static const struct cli_option opt_rotate_force = { "force", OPTION_FLAG,
+                                                    .text = "take the next step without waiting" };
+static const struct cli_option opt_renew_ttl = { "ttl", OPTION_SECONDS, "DURATION",
+                                                 .text = "how long certificates last" };
+static const struct cli_option opt_root_key = { "root-key", OPTION_TEXT, "FILE",
+                                                .text = "the root's key, if it is kept outside" };
+
+static const struct cli_verb mesh_verbs[] = {
+    { "init", VERB_WRITES, run_mesh, .text = "create the certificate authority",
+      .options = { &opt_domain, &opt_ttl, &opt_root_key_out } },
+    { "status", VERB_READS, run_mesh,
+      .text = "show the authority, dependencies, splits and problems", .ignores = "ns" },
+    { "admit SERVICE", VERB_WRITES, run_mesh,
+      .text = "create its user and role; prints a join token",
+      .options = { &opt_ns, &opt_admit_ttl, &opt_uses, &opt_admit_environment, &opt_configs,
+                   &opt_secrets } },
+    { "remove SERVICE", VERB_DESTROYS, run_mesh,
+      .text = "delete its user: it gets no more certificates", .options = { &opt_ns } },
+    { "explain FROM TO [METHOD [PATH]]", VERB_READS, run_mesh,
+      .text = "say whether a call is allowed, and by which rule", .options = { &opt_ns } },
+    { "callers SERVICE", VERB_READS, run_mesh,
+      .text = "list who called it, and what its rules refuse or would refuse",
+      .options = { &opt_ns } },
+    { "revoke SERIAL", VERB_DESTROYS, run_mesh, .text = "end one certificate early",
+      .options = { &opt_local } },
+    { "rotate", VERB_WRITES, run_mesh, .text = "replace the root certificate, in steps",
+      .options = { &opt_root_key_out, &opt_rotate_force } },
+    { "renew", VERB_WRITES, run_mesh, .text = "replace the issuing certificate, in steps",
+      .options = { &opt_renew_ttl, &opt_root_key, &opt_local } },
+    { 0 },
+};
+
+const struct cli_command mesh_command = {
+    .name = "mesh",
+    .group = GROUP_FEATURES,
+    .summary = "mutual TLS between services, and who may call whom",
+    .text = "the service mesh: its certificate authority, which services belong to it, and who may "
+            "call whom; confman service sidecar puts a program into it",
+    .example = "confman mesh admit web --environment prod",
+    .verbs = mesh_verbs,
+};

@@ -18,7 +18,11 @@
 #include <time.h>
 #include <unistd.h>
 #include "base/crc.h"
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 enum {
     PAGE_KEYS = 200,
@@ -244,7 +248,7 @@ static int differ(struct mirror *m, struct span key, const struct pb_key_value *
     if (is_spared(m, key, kv != NULL))
         return EXIT_DONE;
     count(&m->differs, key);
-    if (old && !kv && !m->compare && !m->o->overwrite) {
+    if (old && !kv && !m->compare && !option_flag(m->o, "overwrite")) {
         bool own;
         int status = is_own(m, old->mod_revision, &own);
         if (!own) {
@@ -476,14 +480,15 @@ static int follow(struct mirror *m)
     struct pb_watch_request ask = { .which_request_union = 3, .progress_request = &none };
     struct span message;
     int64_t open = 0;
-    int status = m->o->until_caught_up ? set_goal(m) : EXIT_DONE;
-    if (status == EXIT_DONE && m->o->until_caught_up) {
+    int status = option_flag(m->o, "until-caught-up") ? set_goal(m) : EXIT_DONE;
+    if (status == EXIT_DONE && option_flag(m->o, "until-caught-up")) {
         if (m->begins > m->goal)
             return EXIT_DONE;
         status = send_watch(m, &ask);
     }
     m->heard = false;
-    while (status == EXIT_DONE && !(m->o->until_caught_up && m->heard && m->done >= m->goal)) {
+    while (status == EXIT_DONE &&
+           !(option_flag(m->o, "until-caught-up") && m->heard && m->done >= m->goal)) {
         status = client_next(m->watch, true, &message);
         if (status == EXIT_DONE)
             status = take_message(m, message, &open);
@@ -533,7 +538,7 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
     mark_text(m, 0, expected);
     m->done = 0;
     m->taken_over = r->n_kvs ? r->kvs[0].create_revision : 0;
-    if (!r->n_kvs && others && !m->o->overwrite)
+    if (!r->n_kvs && others && !option_flag(m->o, "overwrite"))
         return refuse_to_overwrite(m, others);
     if (!r->n_kvs)
         return flush(m, 0);
@@ -630,7 +635,7 @@ static int go_on(struct mirror *m)
         status = begin_watch(m);
     }
     /* Repairs at the mark's revision, so that the later revisions still arrive one by one. */
-    if (status == EXIT_DONE && m->o->overwrite && !m->walked)
+    if (status == EXIT_DONE && option_flag(m->o, "overwrite") && !m->walked)
         status = copy(m, m->done);
     if (status == EXIT_DONE)
         status = follow(m);
@@ -651,26 +656,27 @@ static int go_on(struct mirror *m)
 static void name_all(struct mirror *m)
 {
     const struct options *o = m->o;
-    struct options any = { .prefix = true };
-    struct span key = m->prefix = span_text(o->source_prefix ? o->source_prefix : "");
-    m->end = range_end_of(&any, &key, &m->names);
-    key = m->target_prefix = o->target_prefix ? span_text(o->target_prefix) : m->prefix;
-    m->target_end = range_end_of(&any, &key, &m->names);
+    struct span key = m->prefix = span_text(option_text_or(o, "source-prefix", ""));
+    m->end = prefix_end_of(&key, &m->names);
+    key = m->target_prefix =
+        option_text(o, "target-prefix") ? span_text(option_text(o, "target-prefix")) : m->prefix;
+    m->target_end = prefix_end_of(&key, &m->names);
     m->spares_own =
         span_starts(OWN_PREFIX, m->target_prefix) && m->target_prefix.len < OWN_PREFIX.len;
-    m->mark = span_text(o->mark ? o->mark : "confman/mirror");
+    m->mark = span_text(option_text_or(o, "mark", "confman/mirror"));
     m->source_options = *o;
     m->source_options.endpoint = o->args[0];
-    m->source_options.cacert = o->source_cacert;
-    m->source_options.cert = o->source_cert;
-    m->source_options.key = o->source_key;
-    m->source_options.insecure_skip_verify = o->source_insecure_skip_verify;
-    m->source_options.user = o->source_user; /* nothing of the target's is told there */
-    m->source_options.password_file = o->source_password_file;
-    m->source_options.token = o->source_token;
+    m->source_options.cacert = option_text(o, "source-cacert");
+    m->source_options.cert = option_text(o, "source-cert");
+    m->source_options.key = option_text(o, "source-key");
+    m->source_options.insecure_skip_verify = option_flag(o, "source-insecure-skip-tls-verify");
+    m->source_options.user =
+        option_text(o, "source-user"); /* nothing of the target's is told there */
+    m->source_options.password_file = option_text(o, "source-password-file");
+    m->source_options.token = option_text(o, "source-token");
 }
 
-int run_mirror(const struct options *o, struct arena *arena)
+static int run_mirror(const struct options *o, struct arena *arena)
 {
     struct mirror *m = ARENA_NEW(arena, struct mirror);
     m->o = o;
@@ -692,3 +698,32 @@ int run_mirror(const struct options *o, struct arena *arena)
     arena_close(&m->page);
     return status;
 }
+
+/* ---- confman mirror ---- */
+
+static const struct cli_option opt_target_prefix = { "target-prefix", OPTION_TEXT, "PREFIX",
+                                                     .text =
+                                                         "what they begin with there (the same)" };
+static const struct cli_option opt_mark = {
+    "mark", OPTION_TEXT, "KEY", .text = "where the target keeps how far it is (confman/mirror)"
+};
+
+static const struct cli_verb mirror_verbs[] = {
+    { "SOURCE", VERB_WRITES, run_mirror,
+      .options = { &opt_source_prefix, &opt_target_prefix, &opt_mark, &opt_overwrite,
+                   &opt_until_caught_up, &opt_source_cacert, &opt_source_cert, &opt_source_key,
+                   &opt_source_insecure_skip_tls_verify, &opt_source_user,
+                   &opt_source_password_file, &opt_source_token } },
+    { 0 },
+};
+
+const struct cli_command mirror_command = {
+    .name = "mirror",
+    .group = GROUP_OPERATIONS,
+    .summary = "copy another etcd server's keys, and follow it",
+    .text = "keep keys of another etcd v3 server (HOST:PORT) the same here, each of its revisions "
+            "in one transaction, until interrupted; goes on where it was. Revisions are the "
+            "target's own; leases stay at the source",
+    .example = "confman mirror 10.0.0.1:2379 --endpoint 127.0.0.1:2379 --until-caught-up",
+    .verbs = mirror_verbs,
+};

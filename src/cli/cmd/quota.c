@@ -1,6 +1,11 @@
 /* `confman quota`: over the REST door, for etcd's API has no such thing. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 enum { PATH_BYTES = 4096 };
 
@@ -95,7 +100,7 @@ static void warn_of_removed(const struct options *o, const json_t *stored)
             continue;
         for (size_t k = 0; k < sizeof(limits) / sizeof(limits[0]); k++) {
             long long was = jsonr_get_integer(quota, limits[k].field);
-            if (was && !options_given(o, limits[k].option))
+            if (was && !option_given(o, limits[k].option))
                 cli_complain(EXIT_DONE, "quota set replaces all limits: --%s %lld is removed",
                              limits[k].option, was);
         }
@@ -107,9 +112,10 @@ static int set_quota(const struct options *o, const char *path)
     char body[200];
     struct buf list;
     json_t *stored;
-    snprintf(
-        body, sizeof(body), "{\"max_keys\":%lld,\"max_bytes\":%lld,\"rate\":%lld,\"burst\":%lld}",
-        (long long)o->max_keys, (long long)o->max_bytes, (long long)o->rate, (long long)o->burst);
+    snprintf(body, sizeof(body),
+             "{\"max_keys\":%lld,\"max_bytes\":%lld,\"rate\":%lld,\"burst\":%lld}",
+             (long long)option_number(o, "max-keys"), (long long)option_number(o, "max-bytes"),
+             (long long)option_number(o, "rate"), (long long)option_number(o, "burst"));
     buf_open(&list, &cli_heap);
     buf_text(&list, "/v1/quotas");
     int status = door_read(o, "GET", &list, SPAN_NONE, &stored);
@@ -122,20 +128,60 @@ static int set_quota(const struct options *o, const char *path)
     return status;
 }
 
-int run_quota(const struct options *o, struct arena *arena)
+static int set_limits(const struct options *o, struct arena *arena)
 {
     char path[PATH_BYTES];
-    const char *verb = o->args[0], *kind = o->args[1];
     (void)arena;
-    if (strcmp(verb, "list") == 0)
-        return o->n_args == 1 ? ask(o, "GET", "/v1/quotas", SPAN_NONE, true)
-                              : cli_complain(EXIT_USAGE, "quota list: takes no more words");
-    bool set = strcmp(verb, "set") == 0;
-    if (!set && strcmp(verb, "delete") != 0)
-        return cli_complain(EXIT_USAGE, "quota: \"%s\" is not set, list or delete", verb);
-    if (o->n_args != 3 || (strcmp(kind, "prefix") != 0 && strcmp(kind, "user") != 0))
-        return cli_complain(EXIT_USAGE, "quota %s: wants prefix PREFIX or user NAME", verb);
-    if (!path_of(kind, o->args[2], path))
-        return cli_complain(EXIT_USAGE, "quota %s: the name is too long", verb);
-    return set ? set_quota(o, path) : ask(o, "DELETE", path, SPAN_NONE, false);
+    if (!path_of(o->args[1], o->args[2], path))
+        return cli_complain(EXIT_USAGE, "quota set: the name is too long");
+    return set_quota(o, path);
 }
+
+static int delete_quota(const struct options *o, struct arena *arena)
+{
+    char path[PATH_BYTES];
+    (void)arena;
+    if (!path_of(o->args[1], o->args[2], path))
+        return cli_complain(EXIT_USAGE, "quota delete: the name is too long");
+    return ask(o, "DELETE", path, SPAN_NONE, false);
+}
+
+static int list_quotas(const struct options *o, struct arena *arena)
+{
+    (void)arena;
+    return ask(o, "GET", "/v1/quotas", SPAN_NONE, true);
+}
+
+/* ---- confman quota ---- */
+
+static const struct cli_option opt_max_keys = { "max-keys", OPTION_NUMBER, "N",
+                                                .text = "keys that may live below the prefix" };
+static const struct cli_option opt_max_bytes = { "max-bytes", OPTION_SIZE, "SIZE",
+                                                 .text = "bytes of their keys and values" };
+static const struct cli_option opt_rate = { "rate", OPTION_NUMBER, "N",
+                                            .text = "requests a second, on each node" };
+static const struct cli_option opt_burst = {
+    "burst", OPTION_NUMBER, "N", .text = "requests that may come at once (as many as rate)"
+};
+
+static const struct cli_verb quota_verbs[] = {
+    { "set prefix PREFIX", VERB_WRITES, set_limits,
+      .text = "bound keys, bytes or requests below a prefix",
+      .options = { &opt_max_keys, &opt_max_bytes, &opt_rate, &opt_burst } },
+    { "set user NAME", VERB_WRITES, set_limits, .text = "bound a user's requests",
+      .options = { &opt_max_keys, &opt_max_bytes, &opt_rate, &opt_burst } },
+    { "list", VERB_READS, list_quotas, .text = "list quotas, and how full they are" },
+    { "delete prefix PREFIX", VERB_WRITES, delete_quota, .text = "remove the bounds of a prefix" },
+    { "delete user NAME", VERB_WRITES, delete_quota, .text = "remove the bounds of a user" },
+    { 0 },
+};
+
+const struct cli_command quota_command = {
+    .name = "quota",
+    .group = GROUP_ACCESS,
+    .summary = "bound what a prefix or a user may use",
+    .text = "bounds of what a prefix of keys, or a user, may use: they hold on every node at once; "
+            "set takes the place of what was set before",
+    .example = "confman quota set prefix team-a/ --max-keys 10000 --max-bytes 100000000 --rate 500",
+    .verbs = quota_verbs,
+};

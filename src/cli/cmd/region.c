@@ -1,6 +1,9 @@
 /* `confman region`: changes the regions of a federation and shows their state and conflicts. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 static const char *cell(const json_t *o, const char *name)
 {
@@ -182,8 +185,6 @@ static bool is_about_conflicts(const struct verb *v)
     return span_starts(span_text(v->path), SPAN("/v1/conflicts"));
 }
 
-/* Builds the request body. Options that do not apply to the verb are sent too; the server rejects
- * them. */
 static void write_body(const struct options *o, const struct verb *v, struct buf *out)
 {
     struct jsonw w;
@@ -197,12 +198,12 @@ static void write_body(const struct options *o, const struct verb *v, struct buf
             jsonw_text(&w, span_text(o->args[i]));
         jsonw_array_end(&w);
     }
-    if (o->peer) {
+    if (option_text_if_declared(o, "peer")) {
         jsonw_name(&w, "peers");
-        cli_words(&w, o->peer);
+        cli_words(&w, option_text_if_declared(o, "peer"));
     }
-    jsonw_put_string_if_set(&w, "webhook", o->webhook);
-    jsonw_put_string_if_set(&w, "region", is_about_conflicts(v) ? NULL : o->region);
+    jsonw_put_string_if_set(&w, "webhook", option_text_if_declared(o, "webhook"));
+    jsonw_put_string_if_set(&w, "region", option_text_if_declared(o, "from"));
     jsonw_object_end(&w);
     if (span_is(buf_all(out), "{}"))
         buf_reset(out);
@@ -227,14 +228,15 @@ static int send_verb(const struct options *o, const struct verb *v, struct arena
     for (int i = 0; !patient.patient && i < 2 && v->members[i] && i + 1 < o->n_args; i++)
         path_query(&path, v->members[i], o->args[i + 1]);
     path_query(&path, "seconds", v->behind && o->n_args > 2 ? o->args[2] : NULL);
-    path_query(&path, "force", o->force ? "true" : NULL);
-    path_query(&path, "dry_run", o->dry_run ? "true" : NULL);
-    path_query(&path, "preview", o->preview);
+    path_query(&path, "dry_run", option_flag_if_declared(o, "dry-run") ? "true" : NULL);
+    path_query(&path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
+    path_query(&path, "preview", option_text_if_declared(o, "preview"));
+    const char *region = option_text_if_declared(o, "region");
     const char *scope = strcmp(v->name, "restore") == 0 ? "any" : "*";
     if (is_about_conflicts(v))
-        path_query(&path, "region", o->region ? o->region : scope);
+        path_query(&path, "region", region ? region : scope);
     path_query(&path, "page_token", *page);
-    path_number(&path, "limit", o->limit);
+    path_number(&path, "limit", option_number_if_declared(o, "limit"));
     if (patient.patient)
         write_body(o, v, &body);
     int status = door_read(&patient, v->method, &path, buf_all(&body), &a);
@@ -247,18 +249,16 @@ static int send_verb(const struct options *o, const struct verb *v, struct arena
     if (is_about_conflicts(v))
         region_warn_unreachable(a);
     const char *next = json_string_value(json_object_get(a, "next_page_token"));
-    *page = next && !o->limit ? arena_text(arena, span_text(next)) : NULL;
+    *page =
+        next && !option_number_if_declared(o, "limit") ? arena_text(arena, span_text(next)) : NULL;
     json_decref(a);
     buf_close(&path);
     buf_close(&body);
     return status;
 }
 
-int run_region(const struct options *o, struct arena *arena)
+static int run_region(const struct options *o, struct arena *arena)
 {
-    bool restores = strcmp(o->args[0], "restore-all") == 0;
-    if (restores || strcmp(o->args[0], "discard-all") == 0)
-        return run_region_review(o, restores);
     for (const struct verb *v = verbs; v < verbs + sizeof(verbs) / sizeof(*verbs); v++) {
         const char *page = NULL;
         int status;
@@ -272,3 +272,104 @@ int run_region(const struct options *o, struct arena *arena)
     }
     return cli_usage(o);
 }
+
+/* ---- confman region ---- */
+
+static const struct cli_option opt_peer = { "peer", OPTION_TEXT, "HOST:PORT,...",
+                                            .text = "the peer addresses of the region's members" };
+static const struct cli_option opt_remove_force = {
+    "force", OPTION_FLAG, .text = "expel it, even if it is down or the last region of a prefix"
+};
+static const struct cli_option opt_webhook = { "webhook", OPTION_TEXT, "URL",
+                                               .text = "the program that merges siblings" };
+static const struct cli_option opt_home_force = {
+    "force", OPTION_FLAG, .text = "move it although the present home cannot be reached"
+};
+static const struct cli_option opt_preview = { "preview", OPTION_TEXT,
+                                               "first-writer|siblings|home:REGION",
+                                               .text = "show what that policy would have kept" };
+static const struct cli_option opt_restore_force = { "force", OPTION_FLAG,
+                                                     .text = "overwrite a newer value" };
+static const struct cli_option opt_from = { "from", OPTION_TEXT, "NAME",
+                                            .text = "the same as NAME" };
+static const struct cli_option opt_rejoin_from = { "from", OPTION_TEXT, "NAME",
+                                                   .text = "the region whose state counts" };
+static const struct cli_option opt_rejoin_force = {
+    "force", OPTION_FLAG, .text = "take over from standby without waiting for the other regions"
+};
+static const struct cli_option opt_drain_force = {
+    "force", OPTION_FLAG, .text = "even if it is the last region of a prefix"
+};
+static const struct cli_option opt_share_force = {
+    "force", OPTION_FLAG, .text = "change the policy of a prefix that is shared"
+};
+static const struct cli_option opt_region = {
+    "region", OPTION_TEXT, "NAME",
+    .text = "whose list has the conflict; * clears it in all lists (any)"
+};
+
+static const struct cli_verb region_verbs[] = {
+    { "status", VERB_READS, run_region,
+      .text = "show the regions with their lag, shared prefixes and alarms" },
+    { "add NAME", VERB_WRITES, run_region,
+      .text = "name this cluster as the first region, or add the one at --peer",
+      .options = { &opt_peer, &opt_dry_run } },
+    { "remove NAME", VERB_DESTROYS, run_region,
+      .text = "let a region hand over its writes and leave; --force expels it",
+      .options = { &opt_remove_force } },
+    { "drain NAME", VERB_WRITES, run_region,
+      .text = "stop its shared writes, and wait until the others have all",
+      .options = { &opt_drain_force } },
+    { "drill NAME [SECONDS]", VERB_WRITES, run_region,
+      .text = "cut it off for a time, and report what users felt" },
+    { "share PREFIX POLICY [REGION...]", VERB_WRITES, run_region,
+      .text = "share a prefix with all regions or only these, or change its list",
+      .options = { &opt_webhook, &opt_share_force } },
+    { "unshare PREFIX", VERB_WRITES, run_region,
+      .text = "end the sharing; each region keeps its copy as local keys" },
+    { "home PREFIX REGION", VERB_WRITES, run_region,
+      .text = "move the home of a prefix; confman/ has configs and secrets",
+      .options = { &opt_home_force } },
+    { "what-if-lost NAME", VERB_READS, run_region,
+      .text = "list acknowledged writes that only that region has", .options = { &opt_limit } },
+    { "conflicts [PREFIX]", VERB_READS, run_region,
+      .text = "list the writes that lost a conflict, from all regions",
+      .options = { &opt_limit, &opt_preview } },
+    { "restore ID", VERB_WRITES, run_region, .text = "write the value that lost again",
+      .options = { &opt_restore_force, &opt_region } },
+    { "discard ID", VERB_DESTROYS, run_region,
+      .text = "delete the record of a conflict in all regions" },
+    { "restore-all NAME [PREFIX]", VERB_WRITES, region_restore_all,
+      .text = "restore what that region wrote while it was expelled, or no longer the home",
+      .options = { &opt_restore_force } },
+    { "discard-all NAME [PREFIX]", VERB_DESTROYS, region_discard_all,
+      .text = "discard those writes instead", .ignores = "force" },
+    { "repair [NAME]", VERB_WRITES, run_region,
+      .text = "compare with one region or all now, and repair differences",
+      .options = { &opt_from } },
+    { "compare [NAME]", VERB_WRITES, run_region, .text = "the same as repair",
+      .options = { &opt_from } },
+    { "explain IP [SERVICE]", VERB_READS, run_region,
+      .text = "show which region GeoDNS sends an address to, and why" },
+    { "withdraw", VERB_WRITES, run_region,
+      .text = "take back a change that waits for other regions" },
+    { "accept-clock", VERB_WRITES, run_region,
+      .text = "let all regions apply writes that are stamped in the future" },
+    { "restamp", VERB_WRITES, run_region,
+      .text = "stamp this region's held writes again, once its clock is right" },
+    { "rejoin", VERB_WRITES, run_region,
+      .text = "bring this region back after a drain, removal or standby",
+      .options = { &opt_rejoin_from, &opt_rejoin_force } },
+    { 0 },
+};
+
+const struct cli_command region_command = {
+    .name = "region",
+    .group = GROUP_OPERATIONS,
+    .summary = "join clusters as regions, and see their lag and conflicts",
+    .text = "join clusters as regions that share keys asynchronously; a POLICY is home (written in "
+            "one region) or replicated (written in all), or a type that merges: counter, "
+            "bounded-counter, set, siblings, first-writer, max, min",
+    .example = "confman region add us --peer 10.1.0.1:2380,10.1.0.2:2380",
+    .verbs = region_verbs,
+};

@@ -2,7 +2,10 @@
  * aside for manual review, because that region had been expelled or was no longer the home region
  * of their keys. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 static bool in_review(const json_t *c, const char *region)
 {
@@ -59,7 +62,7 @@ static int resolve_conflict(const struct options *o, const json_t *c, bool resto
     path_add(&path, jsonr_get_string(c, "id"), "");
     buf_text(&path, restore ? ":restore" : "");
     path_query(&path, "region", "*");
-    path_query(&path, "force", restore && o->force ? "true" : NULL);
+    path_query(&path, "force", restore && option_flag_if_declared(o, "force") ? "true" : NULL);
     int status = door_read(o, restore ? "POST" : "DELETE", &path, SPAN_NONE, &answer);
     json_decref(answer);
     buf_close(&path);
@@ -76,17 +79,16 @@ static bool restore_write(const struct options *o, const json_t *c, json_t *outc
     const json_t *earlier =
         json_object_getn(outcomes, json_string_value(key), json_string_length(key));
     struct options again = *o;
-    again.force |= json_is_true(earlier);
+    if (json_is_true(earlier))
+        option_set(&again, "force", "true");
     bool done = !json_is_false(earlier) && resolve_conflict(&again, c, true) == 0;
     json_object_setn_new(outcomes, json_string_value(key), json_string_length(key),
                          json_boolean(done));
     return done;
 }
 
-int run_region_review(const struct options *o, bool restore)
+static int review(const struct options *o, bool restore)
 {
-    if (o->n_args < 2 || o->n_args > 3)
-        return cli_usage(o);
     json_t *found = json_array(), *outcomes = json_object();
     int status = fetch_conflicts(o, found);
     size_t left = 0, all = json_array_size(found);
@@ -103,4 +105,16 @@ int run_region_review(const struct options *o, bool restore)
     json_decref(found);
     json_decref(outcomes);
     return status ? status : left != 0;
+}
+
+int region_restore_all(const struct options *o, struct arena *arena)
+{
+    (void)arena;
+    return review(o, true);
+}
+
+int region_discard_all(const struct options *o, struct arena *arena)
+{
+    (void)arena;
+    return review(o, false);
 }

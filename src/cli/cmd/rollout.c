@@ -3,6 +3,11 @@
 #include <string.h>
 #include <unistd.h>
 #include "base/text.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 enum {
     VALUE_SHOWN_MAX = 40, /* longer values are truncated to this many bytes when printed */
@@ -221,13 +226,13 @@ static int start(const struct options *o, struct buf *path, struct buf *body, st
     /* Uses a long timeout, because the server counts clients and evaluates the gates before it
      * starts a rollout. */
     struct options patient = *o;
-    bool waits = o->rollout.wait && !o->dry_run;
+    bool waits = option_flag(o, "wait") && !option_flag(o, "dry-run");
     json_t *r = NULL;
     patient.patient = true;
-    path_query(path, "environment", o->environment);
-    path_query(path, "dry_run", o->dry_run ? "true" : NULL);
-    path_query(path, "confirm", o->confirm ? "true" : NULL);
-    path_query(path, "force", o->force ? "true" : NULL);
+    path_query(path, "environment", option_text(o, "environment"));
+    path_query(path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
+    path_query(path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
+    path_query(path, "force", option_flag(o, "force") ? "true" : NULL);
     int status = rollout_write_start_body(o, arena, body);
     if (status == EXIT_DONE)
         status = (waits ? door_read : door_ask)(&patient, "POST", path, buf_all(body), &r);
@@ -271,10 +276,14 @@ static int run_verb_on_id(const struct options *o, struct buf *path, struct buf 
                             o->args[1]);
     buf_format(path, "/%lld", (long long)id);
     if (strcmp(verb, "status") == 0)
-        return o->rollout.wait ? wait_for_rollout(o, id, path)
-                               : request_and_print(o, path, SPAN_NONE, print_status);
+        return option_flag_if_declared(o, "wait")
+                   ? wait_for_rollout(o, id, path)
+                   : request_and_print(o, path, SPAN_NONE, print_status);
     if (strcmp(verb, "clients") == 0) {
-        buf_format(path, "/clients?limit=%lld", o->limit ? (long long)o->limit : PAGE);
+        buf_format(path, "/clients?limit=%lld",
+                   option_number_if_declared(o, "limit")
+                       ? (long long)option_number_if_declared(o, "limit")
+                       : PAGE);
         return request_and_print(o, path, SPAN_NONE, print_clients);
     }
     buf_format(path, ":%s", verb);
@@ -284,7 +293,19 @@ static int run_verb_on_id(const struct options *o, struct buf *path, struct buf 
     return request_and_print(o, path, buf_all(body), print_step);
 }
 
-int run_rollout(const struct options *o, struct arena *arena)
+static int run_start(const struct options *o, struct arena *arena)
+{
+    struct buf path, body;
+    buf_open(&path, arena->alloc);
+    buf_open(&body, arena->alloc);
+    buf_text(&path, "/v1/rollouts");
+    int status = start(o, &path, &body, arena);
+    buf_close(&path);
+    buf_close(&body);
+    return status;
+}
+
+static int run_rollout(const struct options *o, struct arena *arena)
 {
     const char *verb = o->args[0];
     bool lists = strcmp(verb, "list") == 0, shows = strcmp(verb, "status") == 0;
@@ -293,17 +314,134 @@ int run_rollout(const struct options *o, struct arena *arena)
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     buf_text(&path, "/v1/rollouts");
-    if (strcmp(verb, "start") == 0) {
-        status = start(o, &path, &body, arena);
-    } else if ((lists || shows) && o->n_args == 1 && !o->rollout.wait) {
-        path_query(&path, "state", shows ? "active" : o->state);
-        path_number(&path, "limit", o->limit);
+    if ((lists || shows) && o->n_args == 1 && !option_flag_if_declared(o, "wait")) {
+        path_query(&path, "state", shows ? "active" : option_text(o, "state"));
+        path_number(&path, "limit", option_number_if_declared(o, "limit"));
         status = request_and_print(o, &path, SPAN_NONE, print_list);
     } else {
-        bool known = !lists && o->n_args > 1 && help_has("rollout", verb);
-        status = known ? run_verb_on_id(o, &path, &body) : cli_usage(o);
+        status = o->n_args > 1 ? run_verb_on_id(o, &path, &body) : cli_usage(o);
     }
     buf_close(&path);
     buf_close(&body);
     return status;
 }
+
+/* ---- confman rollout ---- */
+
+static const struct cli_option opt_type = { "type", OPTION_TEXT, "string|number|boolean|json|bytes",
+                                            .text = "what the value is (as it is now)" };
+static const struct cli_option opt_flag = { "flag", OPTION_FLAG,
+                                            .text = "KEY is a flag, and VALUE its new definition" };
+static const struct cli_option opt_draft = { "draft", OPTION_NUMBER, "ID",
+                                             .text = "roll out this draft" };
+static const struct cli_option opt_waves = {
+    "waves", OPTION_TEXT, "WAVE,...",
+    .text = "such as 1,10%,tier=canary,50%@zone=a,zone,all (1,10%,zone,all)"
+};
+static const struct cli_option opt_bake = { "bake", OPTION_SECONDS, "DURATION",
+                                            .text = "how long each wave is watched (5m)" };
+static const struct cli_option opt_query = {
+    "query", OPTION_TEXT, "PROMQL",
+    .text = "a gate; $in and $out match the hosts with and without the new value"
+};
+static const struct cli_option opt_min = { "min", OPTION_TEXT, "NUMBER",
+                                           .text = "roll back when the query is below it" };
+static const struct cli_option opt_max = { "max", OPTION_TEXT, "NUMBER",
+                                           .text = "roll back when the query is above it" };
+static const struct cli_option opt_hook = { "hook", OPTION_LIST, "NAME",
+                                            .text = "a gate; one of the server's rollout-hooks" };
+static const struct cli_option opt_approvals = { "approvals", OPTION_NUMBER, "N",
+                                                 .text =
+                                                     "a gate; so many people approve each wave" };
+static const struct cli_option opt_start_by = {
+    "by", OPTION_TEXT, "LABEL,...",
+    .text = "clients with the same values of these change together (client,host)"
+};
+static const struct cli_option opt_hours = {
+    "hours", OPTION_TEXT, "TEXT", .text = "when waves may begin, in UTC, as 'mon-fri 08:00-15:00'"
+};
+static const struct cli_option opt_beside = { "beside", OPTION_FLAG,
+                                              .text = "do not wait for rollouts of related keys" };
+static const struct cli_option opt_errors_max = { "errors-max", OPTION_NUMBER, "N",
+                                                  .text = "so many units may report an error (0)" };
+static const struct cli_option opt_reporters = {
+    "reporters", OPTION_TEXT, "USER,...",
+    .text = "only the clients of these users count; a last * matches any ending (all)"
+};
+static const struct cli_option opt_restarts_percent = {
+    "restarts-percent", OPTION_NUMBER, "N",
+    .text = "share of a program's units that restart at a time (25)"
+};
+static const struct cli_option opt_away = {
+    "away", OPTION_SECONDS, "DURATION",
+    .text = "roll back when units stay disconnected for so long (60s)"
+};
+static const struct cli_option opt_unhealthy = {
+    "unhealthy", OPTION_SECONDS, "DURATION",
+    .text = "roll back when an instance is critical for so long (10s)"
+};
+static const struct cli_option opt_wait = {
+    "wait", OPTION_FLAG, .text = "follow it to its end; exit status 1 if it is rolled back"
+};
+static const struct cli_option opt_state = {
+    "state", OPTION_TEXT, "NAME",
+    .text = "only active, waiting, going, held, paused, done or undone ones"
+};
+
+static const struct cli_verb rollout_verbs[] = {
+    { "start [KEY VALUE]", VERB_WRITES, run_start,
+      .text = "roll out a value, or with --draft all changes of a draft",
+      .options = { &opt_environment,
+                   &opt_type,
+                   &opt_flag,
+                   &opt_draft,
+                   &opt_waves,
+                   &opt_bake,
+                   &opt_query,
+                   &opt_min,
+                   &opt_max,
+                   &opt_hook,
+                   &opt_approvals,
+                   &opt_start_by,
+                   &opt_hours,
+                   &opt_beside,
+                   &opt_errors_max,
+                   &opt_reporters,
+                   &opt_restarts_percent,
+                   &opt_away,
+                   &opt_unhealthy,
+                   &opt_wait,
+                   &opt_change_log,
+                   &opt_dry_run,
+                   &opt_confirm,
+                   &opt_force } },
+    { "list", VERB_READS, run_rollout, .text = "list rollouts, newest first",
+      .options = { &opt_state, &opt_limit }, .ignores = "dry-run" },
+    { "status [ID]", VERB_READS, run_rollout,
+      .text = "show its waves and gates; without ID list those under way",
+      .options = { &opt_limit, &opt_wait }, .ignores = "environment dry-run" },
+    { "clients ID", VERB_READS, run_rollout, .text = "list which client has which value",
+      .options = { &opt_limit }, .ignores = "environment dry-run" },
+    { "pause ID [WHY]", VERB_WRITES, run_rollout,
+      .text = "begin no further wave; gates can still roll it back", .ignores = "environment" },
+    { "resume ID [WHY]", VERB_WRITES, run_rollout, .text = "go on after a pause",
+      .ignores = "environment" },
+    { "approve ID [WHY]", VERB_WRITES, run_rollout, .text = "approve its next wave",
+      .ignores = "environment" },
+    { "next ID [WHY]", VERB_WRITES, run_rollout, .text = "skip the bake time, and gates that hold",
+      .ignores = "environment" },
+    { "abort ID [WHY]", VERB_WRITES, run_rollout, .text = "roll it back, for everybody at once",
+      .ignores = "environment" },
+    { 0 },
+};
+
+const struct cli_command rollout_command = {
+    .name = "rollout",
+    .group = GROUP_CONFIGS,
+    .summary = "change configs and flags in waves, behind gates",
+    .text = "change a config or flag in waves: first one program, then more, while gates watch; a "
+            "gate that breaks rolls it back",
+    .example = "confman rollout start app/timeout 60 --environment prod --wait",
+    .verbs = rollout_verbs,
+    .ignores = "change-log confirm force",
+};

@@ -1,8 +1,11 @@
 /* Translates the arguments and options of `confman rollout start` into the request body. */
 #include <string.h>
-#include "base/number.h"
-#include "base/time.h"
+#include "cli/cmd/cmd.h"
 #include "cli/cmd/rollout.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "wire/http/http.h"
 #include "wire/jdoc/jdoc.h"
 
@@ -66,24 +69,25 @@ static int waves_put(struct jsonw *w, const char *list, struct arena *arena)
 
 /* ---- the rest of the plan ---- */
 
-static int gates_put(struct jsonw *w, const struct rollout_options *r, struct arena *arena)
+static int gates_put(struct jsonw *w, const struct options *o, struct arena *arena)
 {
-    bool good = !r->query == (!r->min && !r->max);
+    bool good = !option_text(o, "query") == (!option_text(o, "min") && !option_text(o, "max"));
     jsonw_put_array(w, "gates");
-    if (r->query) {
+    if (option_text(o, "query")) {
         jsonw_object(w);
-        jsonw_put_string_if_set(w, "query", r->query);
-        good = good && number_put(w, "min", r->min, arena) && number_put(w, "max", r->max, arena);
+        jsonw_put_string_if_set(w, "query", option_text(o, "query"));
+        good = good && number_put(w, "min", option_text(o, "min"), arena) &&
+               number_put(w, "max", option_text(o, "max"), arena);
         jsonw_object_end(w);
     }
-    for (int i = 0; i < r->hook.n; i++) {
+    for (int i = 0; i < option_list(o, "hook")->n; i++) {
         jsonw_object(w);
-        jsonw_put_string_if_set(w, "hook", r->hook.items[i]);
+        jsonw_put_string_if_set(w, "hook", option_list(o, "hook")->items[i]);
         jsonw_object_end(w);
     }
-    if (r->approvals) {
+    if (option_number(o, "approvals")) {
         jsonw_object(w);
-        jsonw_put_number_if_set(w, "person", r->approvals);
+        jsonw_put_number_if_set(w, "person", option_number(o, "approvals"));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -92,32 +96,21 @@ static int gates_put(struct jsonw *w, const struct rollout_options *r, struct ar
                                            "are numbers such as 0.01");
 }
 
-/* Parses a duration such as "90", "90s", "5m", "1h30m" or "1d", and writes it as a JSON field in
- * seconds. Writes nothing if text is NULL. */
-static int seconds_put(struct jsonw *w, const char *name, const char *text)
+static void seconds_put(struct jsonw *w, const char *field, const struct options *o,
+                        const char *option)
 {
-    int64_t seconds, ms;
-    if (!text)
-        return EXIT_DONE;
-    if (!number_read(span_text(text), &seconds)) {
-        if (!duration_read_ms(span_text(text), DURATION_DAYS | DURATION_ANY_CASE, &ms) || ms % 1000)
-            return cli_complain(EXIT_USAGE,
-                                "rollout start: \"%s\" is not a time such as 30s, 5m or 2h", text);
-        seconds = ms / 1000;
-    }
-    jsonw_put_number(w, name, seconds);
-    return EXIT_DONE;
+    if (option_given(o, option))
+        jsonw_put_number(w, field, option_number(o, option));
 }
 
 static int change_put(struct jsonw *w, const struct options *o, struct arena *arena)
 {
-    struct options typed = *o;
-    typed.type = o->flags ? "json" : o->type;
     jsonw_put_array(w, "changes");
     jsonw_object(w);
-    jsonw_put_string_if_set(w, "kind", o->flags ? "flag" : "config");
+    jsonw_put_string_if_set(w, "kind", option_flag(o, "flag") ? "flag" : "config");
     jsonw_put_string_if_set(w, "key", o->args[1]);
-    int status = cli_value_put(&typed, w, !o->flags, arena);
+    int status = cli_value_put(o, w, option_flag(o, "flag") ? "json" : option_text(o, "type"),
+                               !option_flag(o, "flag"), arena);
     jsonw_object_end(w);
     jsonw_array_end(w);
     return status;
@@ -125,39 +118,35 @@ static int change_put(struct jsonw *w, const struct options *o, struct arena *ar
 
 int rollout_write_start_body(const struct options *o, struct arena *arena, struct buf *out)
 {
-    const struct rollout_options *r = &o->rollout;
     struct jsonw w = { out, false };
-    if (o->n_args != (r->draft ? 1 : 3))
+    if (o->n_args != (option_number(o, "draft") ? 1 : 3))
         return cli_complain(EXIT_USAGE, "rollout start: wants KEY VALUE, or --draft ID");
-    if (r->draft && o->environment)
+    if (option_number(o, "draft") && option_text(o, "environment"))
         return cli_complain(EXIT_USAGE, "rollout start: a draft names its own environments; "
                                         "leave out --environment");
     jsonw_object(&w);
-    jsonw_put_number_if_set(&w, "draft", r->draft);
-    jsonw_put_number_if_set(&w, "errors_max", r->errors_max);
-    jsonw_put_number_if_set(&w, "restarts_percent", r->restarts_percent);
-    jsonw_put_string_if_set(&w, "change_log", o->change_log);
-    jsonw_put_string_if_set(&w, "hours", r->hours);
-    if (r->beside)
+    jsonw_put_number_if_set(&w, "draft", option_number(o, "draft"));
+    jsonw_put_number_if_set(&w, "errors_max", option_number(o, "errors-max"));
+    jsonw_put_number_if_set(&w, "restarts_percent", option_number(o, "restarts-percent"));
+    jsonw_put_string_if_set(&w, "change_log", option_text(o, "change-log"));
+    jsonw_put_string_if_set(&w, "hours", option_text(o, "hours"));
+    if (option_flag(o, "beside"))
         jsonw_put_bool(&w, "beside", true);
-    if (o->by) {
+    if (option_text(o, "by")) {
         jsonw_name(&w, "by");
-        cli_words(&w, o->by);
+        cli_words(&w, option_text(o, "by"));
     }
-    if (r->reporters) {
+    if (option_text(o, "reporters")) {
         jsonw_name(&w, "reporters");
-        cli_words(&w, r->reporters);
+        cli_words(&w, option_text(o, "reporters"));
     }
-    int status = gates_put(&w, r, arena);
-    if (status == EXIT_DONE && r->waves)
-        status = waves_put(&w, r->waves, arena);
-    if (status == EXIT_DONE)
-        status = seconds_put(&w, "bake_s", r->bake);
-    if (status == EXIT_DONE)
-        status = seconds_put(&w, "away_s", r->away);
-    if (status == EXIT_DONE)
-        status = seconds_put(&w, "unhealthy_s", r->unhealthy);
-    if (status == EXIT_DONE && !r->draft)
+    int status = gates_put(&w, o, arena);
+    if (status == EXIT_DONE && option_text(o, "waves"))
+        status = waves_put(&w, option_text(o, "waves"), arena);
+    seconds_put(&w, "bake_s", o, "bake");
+    seconds_put(&w, "away_s", o, "away");
+    seconds_put(&w, "unhealthy_s", o, "unhealthy");
+    if (status == EXIT_DONE && !option_number(o, "draft"))
         status = change_put(&w, o, arena);
     jsonw_object_end(&w);
     return status;

@@ -1,6 +1,10 @@
 /* `confman schema` and `confman guard`: what configs must hold, over the REST door. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 struct rule_kind {
     const char *path, *member;
@@ -8,6 +12,11 @@ struct rule_kind {
 
 static const struct rule_kind schemas = { "/v1/schemas", "schema" };
 static const struct rule_kind guards = { "/v1/guards", "guard" };
+
+static const struct rule_kind *kind_of(const struct options *o)
+{
+    return o->of == &schema_command ? &schemas : &guards;
+}
 
 static void open_path(struct buf *path, const struct rule_kind *kind, const char *name)
 {
@@ -42,8 +51,10 @@ static void note_gaps(const json_t *answer)
         fputs("note: this guard does not cover flags; \"flags\": true includes them\n", stderr);
 }
 
-static int get(const struct options *o, const struct rule_kind *kind)
+static int get(const struct options *o, struct arena *arena)
 {
+    const struct rule_kind *kind = kind_of(o);
+    (void)arena;
     json_t *answer;
     int status = ask(o, "GET", kind, o->args[1], SPAN_NONE, false, &answer);
     if (answer) {
@@ -54,8 +65,10 @@ static int get(const struct options *o, const struct rule_kind *kind)
     return status;
 }
 
-static int list(const struct options *o, const struct rule_kind *kind)
+static int list(const struct options *o, struct arena *arena)
 {
+    const struct rule_kind *kind = kind_of(o);
+    (void)arena;
     json_t *answer, *one;
     size_t i;
     int status = ask(o, "GET", kind, NULL, SPAN_NONE, false, &answer);
@@ -77,8 +90,10 @@ static int list(const struct options *o, const struct rule_kind *kind)
     return status;
 }
 
-static int delete (const struct options *o, const struct rule_kind *kind)
+static int delete (const struct options *o, struct arena *arena)
 {
+    const struct rule_kind *kind = kind_of(o);
+    (void)arena;
     json_t *answer;
     int status = ask(o, "DELETE", kind, o->args[1], SPAN_NONE, false, &answer);
     if (answer)
@@ -105,8 +120,10 @@ static void print_values(const json_t *values)
     }
 }
 
-static int set(const struct options *o, const struct rule_kind *kind)
+static int set(const struct options *o, struct arena *arena)
 {
+    const struct rule_kind *kind = kind_of(o);
+    (void)arena;
     struct buf body;
     json_t *answer = NULL;
     bool dry = strcmp(o->args[0], "check") == 0;
@@ -126,36 +143,49 @@ static int set(const struct options *o, const struct rule_kind *kind)
     return status;
 }
 
-static int run(const struct options *o, const struct rule_kind *kind)
-{
-    static const struct {
-        const char *name;
-        int min, max; /* words, this one too */
-        const struct rule_kind *only;
-        int (*run)(const struct options *o, const struct rule_kind *kind);
-    } verbs[] = { { "get", 2, 2, NULL, get },
-                  { "set", 2, 3, NULL, set },
-                  { "list", 1, 1, NULL, list },
-                  { "delete", 2, 2, NULL, delete },
-                  { "check", 2, 3, &schemas, set } };
-    for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++) {
-        if (strcmp(o->args[0], verbs[i].name) != 0 || (verbs[i].only && verbs[i].only != kind))
-            continue;
-        if (o->n_args < verbs[i].min || o->n_args > verbs[i].max)
-            break;
-        return verbs[i].run(o, kind);
-    }
-    return cli_usage(o);
-}
+/* ---- confman schema ---- */
 
-int run_schema(const struct options *o, struct arena *arena)
-{
-    (void)arena;
-    return run(o, &schemas);
-}
+static const struct cli_verb schema_verbs[] = {
+    { "get NAME", VERB_READS, get, .text = "print a schema" },
+    { "set NAME [FILE|-]", VERB_WRITES, set,
+      .text = "write it; says how many existing values violate it" },
+    { "list", VERB_READS, list, .text = "list schemas" },
+    { "delete NAME", VERB_WRITES, delete, .text = "delete it" },
+    { "check NAME [FILE|-]", VERB_READS, set,
+      .text = "say how many existing values would violate it" },
+    { 0 },
+};
 
-int run_guard(const struct options *o, struct arena *arena)
-{
-    (void)arena;
-    return run(o, &guards);
-}
+const struct cli_command schema_command = {
+    .name = "schema",
+    .group = GROUP_CONFIGS,
+    .summary = "say which values configs may have",
+    .text = "JSON Schemas that configs must hold, in every environment; NAME is a config's key, or "
+            "a prefix of keys that ends with a slash; set and check tell how many of the values "
+            "that stand already are not so, and check writes nothing",
+    .example = "confman schema set app/ app.schema.json",
+    .verbs = schema_verbs,
+};
+
+/* ---- confman guard ---- */
+
+static const struct cli_verb guard_verbs[] = {
+    { "get NAME", VERB_READS, get, .text = "print a guard" },
+    { "set NAME [FILE|-]", VERB_WRITES, set,
+      .text = "write it: max_value_bytes, max_deleted_percent, approvals, author_may_approve, "
+              "rollout, environments" },
+    { "list", VERB_READS, list, .text = "list guards" },
+    { "delete NAME", VERB_WRITES, delete, .text = "delete it" },
+    { 0 },
+};
+
+const struct cli_command guard_command = {
+    .name = "guard",
+    .group = GROUP_CONFIGS,
+    .summary = "say how configs may be changed",
+    .text =
+        "how configs may be changed: an object of max_value_bytes, max_deleted_percent, approvals, "
+        "author_may_approve, rollout, environments, flags, refuse_raw; NAME as for schema",
+    .example = "echo '{\"max_deleted_percent\": 20}' | confman guard set app/ -",
+    .verbs = guard_verbs,
+};

@@ -1,6 +1,11 @@
 /* `confman seal` and `confman approle`: over HTTP. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 /* ---- the seal ---- */
 
@@ -52,8 +57,8 @@ static int share_body(const struct options *o, struct buf *body)
     if (asked != EXIT_DONE || !wants)
         return asked;
     buf_open(&share, &cli_heap);
-    int status = credentials_password(o->share_file, "a share of the seal's key (empty: none)",
-                                      false, &share);
+    int status = credentials_password(option_text(o, "share-file"),
+                                      "a share of the seal's key (empty: none)", false, &share);
     if (status == EXIT_DONE) {
         jsonw_open(&w, body);
         jsonw_object(&w);
@@ -70,8 +75,9 @@ static int share_body(const struct options *o, struct buf *body)
 static void shares_body(const struct options *o, const char *type, struct buf *body)
 {
     buf_format(body, "{\"type\":\"%s\",\"shares\":%lld,\"threshold\":%lld,\"renew\":%s}", type,
-               (long long)(o->shares ? o->shares : 5),
-               (long long)(o->threshold ? o->threshold : 3), o->renew ? "true" : "false");
+               (long long)option_number_or(o, "shares", 5),
+               (long long)option_number_or(o, "threshold", 3),
+               option_flag(o, "renew") ? "true" : "false");
 }
 
 static int seal_verb(const struct options *o, const char *verb, struct buf *path, struct buf *body)
@@ -99,7 +105,7 @@ static int seal_verb(const struct options *o, const char *verb, struct buf *path
     return status;
 }
 
-int run_seal(const struct options *o, struct arena *arena)
+static int run_seal(const struct options *o, struct arena *arena)
 {
     static const char *const verbs[] = { "status", "init",   "unseal", "seal",
                                          "rotate", "rewrap", "migrate" };
@@ -171,8 +177,8 @@ static int approle_verb(const struct options *o, const struct verb *v, struct bu
         path_add(path, o->args[1], "");
     }
     buf_text(path, v->path);
-    if (put && o->ttl)
-        buf_format(body, "{\"token_ttl\":%lld}", (long long)o->ttl);
+    if (put && option_number(o, "ttl"))
+        buf_format(body, "{\"token_ttl\":%lld}", (long long)option_number(o, "ttl"));
     int status = door_ask(o, v->method, path, buf_all(body), &a);
     if (status == EXIT_DONE && !o->json) {
         if (a)
@@ -184,7 +190,7 @@ static int approle_verb(const struct options *o, const struct verb *v, struct bu
     return status;
 }
 
-int run_approle(const struct options *o, struct arena *arena)
+static int run_approle(const struct options *o, struct arena *arena)
 {
     const struct verb *v = NULL;
     struct buf path, body;
@@ -200,3 +206,70 @@ int run_approle(const struct options *o, struct arena *arena)
     buf_close(&body);
     return status;
 }
+
+/* ---- confman seal ---- */
+
+static const struct cli_option opt_shares = { "shares", OPTION_NUMBER, "N",
+                                              .text = "into how many the seal's key is cut (5)" };
+static const struct cli_option opt_threshold = { "threshold", OPTION_NUMBER, "N",
+                                                 .text = "so many of them open it (3)" };
+static const struct cli_option opt_renew = { "renew", OPTION_FLAG,
+                                             .text = "replace the existing seal" };
+static const struct cli_option opt_share_file = {
+    "share-file", OPTION_TEXT, "FILE", .text = "the share is its first line; - is standard input"
+};
+
+static const struct cli_verb seal_verbs[] = {
+    { "status", VERB_READS, run_seal, .text = "say whether this member can open secrets",
+      .ignores = "renew share-file" },
+    { "init", VERB_WRITES, run_seal, .text = "make a new seal key, in shares",
+      .options = { &opt_shares, &opt_threshold, &opt_renew } },
+    { "unseal", VERB_WRITES, run_seal, .text = "give one share to this member",
+      .options = { &opt_share_file }, .ignores = "renew" },
+    { "seal", VERB_WRITES, run_seal, .text = "let this member forget the key",
+      .ignores = "renew share-file" },
+    { "rotate", VERB_WRITES, run_seal, .text = "make a new root key", .ignores = "renew" },
+    { "rewrap", VERB_WRITES, run_seal,
+      .text = "encrypt the seal key by the newest key of the transit or KMS", .ignores = "renew" },
+    { "migrate KIND", VERB_WRITES, run_seal,
+      .text = "change the kind: kms, transit, static (a key file), shamir (shares)",
+      .options = { &opt_shares, &opt_threshold, &opt_renew } },
+    { 0 },
+};
+
+const struct cli_command seal_command = {
+    .name = "seal",
+    .group = GROUP_OPERATIONS,
+    .summary = "manage the key that opens secrets",
+    .text = "whether this server has the key that opens secrets; init cuts a new one into shares, "
+            "unseal takes one of them, seal forgets the key, rotate makes a new root key, rewrap "
+            "has the seal's key sealed by the transit's newest key, migrate goes over to another "
+            "kind of seal: transit, kms, static (a key file) or shamir (shares)",
+    .example = "confman seal init --shares 5 --threshold 3",
+    .verbs = seal_verbs,
+};
+
+/* ---- confman approle ---- */
+
+static const struct cli_option opt_ttl = { "ttl", OPTION_SECONDS, "DURATION",
+                                           .text = "how long its tokens last" };
+
+static const struct cli_verb approle_verbs[] = {
+    { "list", VERB_READS, run_approle, .text = "list AppRoles" },
+    { "put NAME", VERB_WRITES, run_approle, .text = "let the user NAME log in as an AppRole",
+      .options = { &opt_ttl } },
+    { "get NAME", VERB_READS, run_approle, .text = "show one" },
+    { "role-id NAME", VERB_READS, run_approle, .text = "print its role ID" },
+    { "secret-id NAME", VERB_WRITES, run_approle, .text = "make a secret ID, and print it" },
+    { "delete NAME", VERB_DESTROYS, run_approle, .text = "delete it" },
+    { 0 },
+};
+
+const struct cli_command approle_command = {
+    .name = "approle",
+    .group = GROUP_ACCESS,
+    .summary = "manage logins of Vault's clients",
+    .text = "what programs log in with at the door for Vault's clients, as the user of that name",
+    .example = "confman approle secret-id billing",
+    .verbs = approle_verbs,
+};

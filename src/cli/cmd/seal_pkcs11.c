@@ -2,7 +2,10 @@
  * to encrypt or decrypt its seal key with a hardware security module. A wrapped key includes the
  * label of its wrapping key, so the server can be configured with a new label before `confman seal
  * rewrap`. */
-#include "cli/cli_int.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/output.h"
 #include "io/cipher/cipher.h"
 #include "io/pkcs11/pkcs11.h"
 

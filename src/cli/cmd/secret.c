@@ -1,8 +1,13 @@
 /* `confman secret`: over the REST door. */
-#include <limits.h>
 #include <stdlib.h>
 #include <string.h>
-#include "cli/cli_int.h"
+#include "base/check.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/import/import.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 enum { READ_MAX = 1 << 20 };
 
@@ -65,8 +70,6 @@ static int put_body(const struct options *o, struct buf *body)
 {
     json_t *data = NULL;
     int status = EXIT_DONE;
-    if (o->n_args < 3)
-        return cli_complain(EXIT_USAGE, "secret: wants NAME=VALUE, NAME=- or -");
     if (o->n_args == 3 && strcmp(o->args[2], "-") == 0)
         status = object_of_input(&data);
     else
@@ -161,19 +164,18 @@ static void print_answer(const char *verb, const json_t *answer)
 static const struct verb {
     const char *name, *method, *query;
     bool wants_path, wants_versions;
-    int max; /* words, this one too */
 } verbs[] = {
-    { "get", "GET", "", true, false, 2 },
-    { "put", "PUT", "", true, false, INT_MAX },
-    { "patch", "POST", "?action=patch", true, false, INT_MAX },
-    { "list", "GET", "", false, false, 2 },
-    { "versions", "GET", "?metadata=true", true, false, 2 },
-    { "delete", "DELETE", "", true, false, 2 },
-    { "undelete", "POST", "?action=undelete", true, true, 2 },
-    { "destroy", "POST", "?action=destroy", true, true, 2 },
-    { "remove", "DELETE", "?all=true", true, false, 2 },
-    { "rotate", "POST", "?action=rotate", false, false, 1 },
-    { "configure", "POST", "?action=configure", false, false, INT_MAX },
+    { "get", "GET", "", true, false },
+    { "put", "PUT", "", true, false },
+    { "patch", "POST", "?action=patch", true, false },
+    { "list", "GET", "", false, false },
+    { "versions", "GET", "?metadata=true", true, false },
+    { "delete", "DELETE", "", true, false },
+    { "undelete", "POST", "?action=undelete", true, true },
+    { "destroy", "POST", "?action=destroy", true, true },
+    { "remove", "DELETE", "?all=true", true, false },
+    { "rotate", "POST", "?action=rotate", false, false },
+    { "configure", "POST", "?action=configure", false, false },
 };
 
 static int run_verb(const struct options *o, const struct verb *v, struct buf *path,
@@ -191,11 +193,11 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
     buf_text(path, v->query);
     if (!v->wants_path && o->n_args > 1 && strcmp(v->name, "list") == 0)
         path_query(path, "prefix", o->args[1]);
-    path_query(path, "namespace", o->name_space);
-    path_query(path, "version", o->version);
-    path_query(path, "versions", o->versions);
-    path_query(path, "reason", o->reason);
-    path_query(path, "force", o->force ? "true" : NULL);
+    path_query(path, "namespace", option_text(o, "namespace"));
+    path_query(path, "version", option_text_if_declared(o, "version"));
+    path_query(path, "versions", option_text_if_declared(o, "versions"));
+    path_query(path, "reason", option_text_if_declared(o, "reason"));
+    path_query(path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
     int status = put ? put_body(o, body) : EXIT_DONE;
     if (strcmp(v->name, "configure") == 0)
         status = settings_body(o, body);
@@ -208,18 +210,15 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
     return status;
 }
 
-int run_secret(const struct options *o, struct arena *arena)
+static int run_secret(const struct options *o, struct arena *arena)
 {
     const struct verb *v = NULL;
     struct buf path, body;
-    if (strcmp(o->args[0], "import") == 0)
-        return secret_import(o, arena);
     for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++)
         if (strcmp(verbs[i].name, o->args[0]) == 0)
             v = &verbs[i];
-    if (!v || o->n_args > v->max || (v->wants_path && o->n_args < 2))
-        return cli_usage(o);
-    if (v->wants_versions && !o->versions)
+    CHECK(v);
+    if (v->wants_versions && !option_text_if_declared(o, "versions"))
         return cli_complain(EXIT_USAGE, "secret %s: wants --versions N,...", v->name);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
@@ -230,3 +229,78 @@ int run_secret(const struct options *o, struct arena *arena)
     buf_close(&body);
     return status;
 }
+
+/* ---- confman secret ---- */
+
+static const struct cli_option opt_version = { "version", OPTION_TEXT, "N",
+                                               .text = "read this version (the newest)" };
+static const struct cli_option opt_reason = { "reason", OPTION_TEXT, "TEXT",
+                                              .text = "why, for the audit log" };
+static const struct cli_option opt_put_version = {
+    "version", OPTION_TEXT, "N",
+    .text = "write only if this is the newest version; 0: only if there is none"
+};
+static const struct cli_option opt_versions = { "versions", OPTION_TEXT, "N,...",
+                                                .text = "these versions (the newest)" };
+static const struct cli_option opt_delete_force = { "force", OPTION_FLAG,
+                                                    .text = "also if configs refer to it" };
+static const struct cli_option opt_undelete_versions = { "versions", OPTION_TEXT, "N,...",
+                                                         .text = "these versions; required" };
+static const struct cli_option opt_from_vault = {
+    "from-vault", OPTION_TEXT, "URL",
+    .text = "the Vault to copy from (with VAULT_TOKEN, VAULT_CACERT, VAULT_NAMESPACE)"
+};
+static const struct cli_option opt_import_dry_run = { "dry-run", OPTION_FLAG,
+                                                      .text = "only report what would come" };
+static const struct cli_option opt_import_overwrite = {
+    "overwrite", OPTION_FLAG, .text = "also replace what was written in confman"
+};
+
+static const struct cli_verb secret_verbs[] = {
+    { "get PATH", VERB_READS, run_secret, .text = "print a secret",
+      .options = { &opt_namespace, &opt_version, &opt_reason }, .ignores = "dry-run" },
+    { "put PATH NAME=VALUE...", VERB_WRITES, run_secret,
+      .text =
+          "write a new version; NAME=- reads the value from standard input, - alone a JSON object",
+      .options = { &opt_namespace, &opt_put_version } },
+    { "patch PATH NAME=VALUE...", VERB_WRITES, run_secret,
+      .text = "as put, but the other fields keep their values",
+      .options = { &opt_namespace, &opt_put_version } },
+    { "list [PATH]", VERB_READS, run_secret, .text = "list names", .options = { &opt_namespace },
+      .ignores = "dry-run" },
+    { "versions PATH", VERB_READS, run_secret, .text = "list versions",
+      .options = { &opt_namespace }, .ignores = "dry-run" },
+    { "delete PATH", VERB_WRITES, run_secret, .text = "delete the newest version, or --versions",
+      .options = { &opt_namespace, &opt_versions, &opt_delete_force } },
+    { "undelete PATH", VERB_WRITES, run_secret, .text = "bring deleted versions back",
+      .options = { &opt_namespace, &opt_undelete_versions } },
+    { "destroy PATH", VERB_DESTROYS, run_secret, .text = "remove the data of versions for good",
+      .options = { &opt_namespace, &opt_undelete_versions, &opt_delete_force } },
+    { "remove PATH", VERB_DESTROYS, run_secret, .text = "remove the secret with all versions",
+      .options = { &opt_namespace, &opt_delete_force } },
+    { "configure [PATH] [NAME=VALUE...]", VERB_WRITES, run_secret,
+      .text =
+          "set max_versions, delete_after_s, check_required; for a namespace also reason_required",
+      .options = { &opt_namespace } },
+    { "rotate", VERB_WRITES, run_secret, .text = "make a new key for the namespace",
+      .options = { &opt_namespace } },
+    { "import", VERB_WRITES, secret_import,
+      .text = "copy mounts, secrets with their versions, and policies --from-vault",
+      .options = { &opt_from_vault, &opt_import_dry_run, &opt_import_overwrite } },
+    { 0 },
+};
+
+const struct cli_command secret_command = {
+    .name = "secret",
+    .group = GROUP_FEATURES,
+    .summary = "keep passwords and keys",
+    .text = "secrets, sealed before they are stored; put takes NAME=VALUE, NAME=- (standard input "
+            "is the value) or - (it is a JSON object); patch takes the same and keeps the other "
+            "fields (null in the object removes one); delete can be undone, destroy and remove "
+            "(all versions) cannot; rotate makes a new key for the namespace, and what is in it is "
+            "sealed by it anew; configure sets max_versions, delete_after_s, check_required, and "
+            "for a namespace reason_required",
+    .example = "confman secret put db/password value=hunter2",
+    .verbs = secret_verbs,
+    .ignores = "force overwrite reason",
+};

@@ -1,22 +1,27 @@
 /* `confman service`: registers and looks up service instances. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "agent/sidecar/sidecar.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 /* ---- request bodies ---- */
 
 static int metadata(const struct options *o, struct jsonw *w)
 {
-    if (o->metadata.n)
+    if (option_list(o, "metadata")->n)
         jsonw_put_object(w, "metadata");
-    for (int i = 0; i < o->metadata.n; i++) {
-        const char *one = o->metadata.items[i], *equals = strchr(one, '=');
+    for (int i = 0; i < option_list(o, "metadata")->n; i++) {
+        const char *one = option_list(o, "metadata")->items[i], *equals = strchr(one, '=');
         if (!equals || equals == one)
             return cli_complain(EXIT_USAGE, "service: --metadata wants NAME=VALUE, not \"%s\"",
                                 one);
         jsonw_key(w, span_of(one, (size_t)(equals - one)));
         jsonw_text(w, span_text(equals + 1));
     }
-    if (o->metadata.n)
+    if (option_list(o, "metadata")->n)
         jsonw_object_end(w);
     return EXIT_DONE;
 }
@@ -36,15 +41,15 @@ static int register_body(const struct options *o, struct jsonw *w)
     jsonw_put_string_if_set(w, "service", o->args[1]);
     jsonw_put_text_if_set(w, "host", host);
     jsonw_put_number(w, "port", number);
-    jsonw_put_string_if_set(w, "ns", o->ns);
-    jsonw_put_string_if_set(w, "id", o->service_id);
-    jsonw_put_string_if_set(w, "zone", o->zone);
-    if (o->tags) {
+    jsonw_put_string_if_set(w, "ns", option_text_if_declared(o, "ns"));
+    jsonw_put_string_if_set(w, "id", option_text(o, "id"));
+    jsonw_put_string_if_set(w, "zone", option_text(o, "zone"));
+    if (option_text_if_declared(o, "tags")) {
         jsonw_name(w, "tags");
-        cli_words(w, o->tags);
+        cli_words(w, option_text_if_declared(o, "tags"));
     }
     jsonw_name(w, "ttl_s"); /* 0 unless --ttl is given, because this command sends no heartbeats */
-    jsonw_number(w, o->ttl);
+    jsonw_number(w, option_number(o, "ttl"));
     return metadata(o, w);
 }
 
@@ -62,7 +67,7 @@ static int maintenance_body(const struct options *o, struct jsonw *w)
                             o->args[2]);
     jsonw_put_string_if_set(w, "instance_id", o->args[1]);
     jsonw_put_bool(w, "on", on);
-    jsonw_put_string_if_set(w, "reason", o->reason);
+    jsonw_put_string_if_set(w, "reason", option_text(o, "reason"));
     return EXIT_DONE;
 }
 
@@ -177,11 +182,11 @@ static void build_path(const struct options *o, const struct verb *v, struct buf
         buf_text(path, ":explain");
     if (v->print == print_names)
         path_query(path, "counts", "true");
-    if (v->print == print_instances && o->any)
+    if (v->print == print_instances && option_flag(o, "any"))
         path_query(path, "health", "any");
-    path_query(path, "ns", o->ns);
-    path_query(path, "region", o->region);
-    for (const char *tag = o->tags; tag && *tag;) {
+    path_query(path, "ns", option_text_if_declared(o, "ns"));
+    path_query(path, "region", option_text_if_declared(o, "region"));
+    for (const char *tag = option_text_if_declared(o, "tags"); tag && *tag;) {
         char one[256];
         size_t n = strcspn(tag, ",");
         snprintf(one, sizeof(one), "%.*s", (int)n, tag);
@@ -190,27 +195,7 @@ static void build_path(const struct options *o, const struct verb *v, struct buf
     }
 }
 
-static bool has_sidecar_options(const struct options *o)
-{
-    return o->service || o->port || o->host || o->upstream.n || o->mesh_port || o->only_mesh ||
-           o->health || o->status || o->envoy || o->otlp || o->access_log || o->dir ||
-           o->join_file || o->exec || o->once;
-}
-
-/* Runs the subcommands that keep running instead of sending one request: watch, sidecar and
- * certificate. */
-static int run_long_verb(const struct options *o, struct arena *arena)
-{
-    if (strcmp(o->args[0], "watch") == 0 && o->n_args == 2)
-        return service_watch(o, arena);
-    if (strcmp(o->args[0], "sidecar") == 0 && o->n_args == 1)
-        return run_sidecar(o, arena);
-    if (strcmp(o->args[0], "certificate") == 0 && o->n_args == 1)
-        return run_certificate(o, arena);
-    return cli_usage(o);
-}
-
-int run_service(const struct options *o, struct arena *arena)
+static int run_service(const struct options *o, struct arena *arena)
 {
     const struct verb *v = verbs, *end = verbs + sizeof(verbs) / sizeof(verbs[0]);
     struct buf path, body;
@@ -219,12 +204,7 @@ int run_service(const struct options *o, struct arena *arena)
     while (v < end && (strcmp(v->name, o->args[0]) != 0 || o->n_args != v->words))
         v++;
     if (v == end)
-        return run_long_verb(o, arena);
-    if (has_sidecar_options(o))
-        return cli_complain(EXIT_USAGE,
-                            "service %s: an option belongs to sidecar or certificate; "
-                            "see confman service %s --help",
-                            v->name, v->name);
+        return cli_usage(o);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     build_path(o, v, &path);
@@ -252,3 +232,104 @@ int run_service(const struct options *o, struct arena *arena)
     buf_close(&body);
     return status;
 }
+
+/* ---- confman service ---- */
+
+static const struct cli_option opt_id = {
+    "id", OPTION_TEXT, "ID",
+    .text = "tells instances of a host apart (made of service, host and port)"
+};
+static const struct cli_option opt_metadata = { "metadata", OPTION_LIST, "NAME=VALUE",
+                                                .text = "whatever callers may want to know" };
+static const struct cli_option opt_ttl = {
+    "ttl", OPTION_SECONDS, "DURATION",
+    .text = "it is out when no heartbeat came for so long (it needs none)"
+};
+static const struct cli_option opt_list_tags = { "tags", OPTION_TEXT, "TAG,...",
+                                                 .text = "only instances that have these tags" };
+static const struct cli_option opt_any = { "any", OPTION_FLAG,
+                                           .text = "also instances that cannot be called" };
+static const struct cli_option opt_region = { "region", OPTION_TEXT, "NAME",
+                                              .text = "of that region; * for all regions" };
+static const struct cli_option opt_reason = { "reason", OPTION_TEXT, "TEXT", .text = "what for" };
+static const struct cli_option opt_service = { "service", OPTION_TEXT, "NAME",
+                                               .text = "the service that the program is" };
+static const struct cli_option opt_port = {
+    "port", OPTION_NUMBER, "N",
+    .text = "where the program listens on 127.0.0.1 (it only calls others)"
+};
+static const struct cli_option opt_host = {
+    "host", OPTION_TEXT, "IP", .text = "where others reach it (where the server sees this machine)"
+};
+static const struct cli_option opt_upstream = {
+    "upstream", OPTION_LIST, "SERVICE[=IP:PORT]",
+    .text = "a service that the program calls, and its local address (a free port)"
+};
+static const struct cli_option opt_mesh_port = { "mesh-port", OPTION_NUMBER, "N",
+                                                 .text = "the port for mutual TLS (a free one)" };
+static const struct cli_option opt_only_mesh = { "only-mesh", OPTION_FLAG,
+                                                 .text = "do not register the plain port" };
+static const struct cli_option opt_health = { "health", OPTION_TEXT, "/PATH",
+                                              .text = "must answer 2xx (a connection is enough)" };
+static const struct cli_option opt_status = { "status", OPTION_TEXT, "HOST:PORT",
+                                              .text = "serve /ready and /metrics here" };
+static const struct cli_option opt_envoy = { "envoy", OPTION_TEXT, "PATH",
+                                             .text = "the Envoy binary (envoy)" };
+static const struct cli_option opt_otlp = { "otlp", OPTION_TEXT, "HOST:PORT",
+                                            .text = "send traces to this OTLP/gRPC collector" };
+static const struct cli_option opt_access_log = { "access-log", OPTION_TEXT, "FILE",
+                                                  .text = "log each request as a line of JSON" };
+static const struct cli_option opt_dir = {
+    "dir", OPTION_TEXT, "DIR", .text = "for its key and state (~/.local/state/confman/mesh/...)"
+};
+static const struct cli_option opt_join_file = { "join-file", OPTION_TEXT, "FILE",
+                                                 .text =
+                                                     "holds the join token (CONFMAN_MESH_JOIN)" };
+static const struct cli_option opt_exec = { "exec", OPTION_TEXT, "COMMAND",
+                                            .text =
+                                                "run by the shell after each change of the files" };
+static const struct cli_option opt_once = { "once", OPTION_FLAG,
+                                            .text = "get or renew it, and exit" };
+
+static const struct cli_verb service_verbs[] = {
+    { "register NAME [HOST:]PORT", VERB_WRITES, run_service,
+      .text = "register an instance; prints its ID",
+      .options = { &opt_ns, &opt_id, &opt_zone, &opt_tags, &opt_metadata, &opt_ttl } },
+    { "list [NAME]", VERB_READS, run_service,
+      .text = "list services, or the instances of one that can be called",
+      .options = { &opt_ns, &opt_list_tags, &opt_any, &opt_region } },
+    { "watch NAME", VERB_READS, service_watch, .text = "print who comes and goes",
+      .options = { &opt_ns } },
+    { "explain NAME", VERB_READS, run_service, .text = "say why each instance is in or out",
+      .options = { &opt_ns, &opt_list_tags, &opt_region } },
+    { "maintenance ID on|off", VERB_WRITES, run_service,
+      .text = "take an instance out of all answers, or put it back", .options = { &opt_reason },
+      .ignores = "ns" },
+    { "heartbeat ID", VERB_WRITES, run_service, .text = "say that it lives",
+      .ignores = "ns id zone tags metadata" },
+    { "deregister ID", VERB_WRITES, run_service, .text = "remove it", .ignores = "ns" },
+    { "sidecar [-- COMMAND...]", VERB_WRITES, run_sidecar,
+      .text = "run a program in the mesh, behind Envoy",
+      .options = { &opt_service, &opt_ns, &opt_id, &opt_zone, &opt_tags, &opt_metadata, &opt_port,
+                   &opt_host, &opt_upstream, &opt_mesh_port, &opt_only_mesh, &opt_health,
+                   &opt_status, &opt_envoy, &opt_otlp, &opt_access_log, &opt_dir,
+                   &opt_join_file } },
+    { "certificate", VERB_WRITES, run_certificate,
+      .text = "keep a service's certificate and a gRPC bootstrap in --dir",
+      .options = { &opt_service, &opt_ns, &opt_zone, &opt_dir, &opt_join_file, &opt_exec,
+                   &opt_once },
+      .ignores = "id tags metadata host only-mesh health envoy otlp access-log" },
+    { 0 },
+};
+
+const struct cli_command service_command = {
+    .name = "service",
+    .group = GROUP_FEATURES,
+    .summary = "register and find instances of services",
+    .text = "instances of services: register tells the ID of one, list NAME those that can be "
+            "called, watch who comes and goes, explain why each is in or out; one in maintenance "
+            "is out of all answers until that is off",
+    .example = "confman service register web 10.0.0.5:8080 --tags v2",
+    .verbs = service_verbs,
+    .ignores = "any reason",
+};

@@ -2,7 +2,12 @@
  * interrupted. */
 #include <string.h>
 #include <time.h>
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 struct watch_state {
     const struct options *o;
@@ -77,7 +82,7 @@ int service_watch(const struct options *o, struct arena *arena)
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/subscribe?topic=services");
     path_query(&path, "service", o->args[1]);
-    path_query(&path, "ns", o->ns);
+    path_query(&path, "ns", option_text(o, "ns"));
     buf_u8(&path, 0);
     do { /* reconnects when a server stops or fails, since another may respond */
         struct client *c = client_open(o);

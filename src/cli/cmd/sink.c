@@ -1,6 +1,11 @@
 /* `confman sink`: implements the verbs, and reads a sink's settings from its file and the
  * options. */
 #include "agent/sink/sink.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "wire/text/text.h"
 #include "wire/yaml/yaml.h"
 
@@ -34,16 +39,18 @@ static int read_file(const char *path, struct sink_settings *s, struct arena *ar
 static int run(const struct options *o, struct arena *arena)
 {
     struct sink_settings s;
-    const char *fault = NULL, *file = o->sink_file;
+    const char *fault = NULL, *file = option_text(o, "file");
+    if (!feed_sink_name_is_valid(span_text(o->args[1])))
+        return cli_complain(EXIT_USAGE, FEED_NAME_RULE);
     sink_settings_init(&s);
-    if (!file && !o->sink_to)
+    if (!file && !option_text(o, "to"))
         file = arena_format(arena, SINKS_FOLDER "/%s.yaml", o->args[1]);
     if (file && read_file(file, &s, arena) != EXIT_DONE)
         return EXIT_USAGE;
-    s.to = o->sink_to ? o->sink_to : s.to;
-    s.overwrite = s.overwrite || o->overwrite;
-    for (int i = 0; i < o->map.n && !fault; i++) {
-        const char *pair = o->map.items[i], *equals = strchr(pair, '=');
+    s.to = option_text_or(o, "to", s.to);
+    s.overwrite = s.overwrite || option_flag(o, "overwrite");
+    for (int i = 0; i < option_list(o, "set")->n && !fault; i++) {
+        const char *pair = option_list(o, "set")->items[i], *equals = strchr(pair, '=');
         fault = equals ? sink_settings_set(&s, span_of(pair, (size_t)(equals - pair)),
                                            span_text(equals + 1), arena)
                        : "--set wants NAME=VALUE";
@@ -75,18 +82,14 @@ static void print_sink(const json_t *sink)
         printf("  %s\n", terminal_escape(error));
 }
 
-int run_sink(const struct options *o, struct arena *arena)
+static int run_sink(const struct options *o, struct arena *arena)
 {
-    bool lists = strcmp(o->args[0], "list") == 0, runs = strcmp(o->args[0], "run") == 0;
+    bool lists = strcmp(o->args[0], "list") == 0;
     struct buf path;
     json_t *answer;
-    if (o->n_args != (lists ? 1 : 2) || (!lists && !runs && strcmp(o->args[0], "delete") != 0))
-        return cli_usage(o);
     if (!lists && !feed_sink_name_is_valid(span_text(o->args[1])))
         return cli_complain(EXIT_USAGE, FEED_NAME_RULE);
-    if (runs)
-        return run(o, arena);
-    buf_open(&path, &cli_heap);
+    buf_open(&path, arena->alloc);
     buf_format(&path, "/v1/sinks%s%s", lists ? "" : "/", lists ? "" : o->args[1]);
     int status = door_ask(o, lists ? "GET" : "DELETE", &path, SPAN_NONE, &answer);
     const json_t *items = json_object_get(answer, "items");
@@ -101,3 +104,50 @@ int run_sink(const struct options *o, struct arena *arena)
     buf_close(&path);
     return status;
 }
+
+/* ---- confman sink ---- */
+
+static const struct cli_option opt_to = {
+    "to", OPTION_TEXT, "URL",
+    .text = "the target: postgres://, redis://, kafka://HOST:PORT/TOPIC or https://"
+};
+static const struct cli_option opt_file = {
+    "file", OPTION_TEXT, "FILE",
+    .text = "its settings in YAML (without --to: /etc/confman/sinks/NAME.yaml)"
+};
+static const struct cli_option opt_set = { "set", OPTION_LIST, "NAME=VALUE",
+                                           .text = "one setting, such as prefix=app/" };
+static const struct cli_option opt_run_overwrite = {
+    "overwrite", OPTION_FLAG, .text = "replace data that somebody else wrote to the target"
+};
+static const struct cli_option opt_resync = { "resync", OPTION_FLAG,
+                                              .text = "begin by writing everything again" };
+static const struct cli_option opt_run_until_caught_up = {
+    "until-caught-up", OPTION_FLAG, .text = "end when the target has everything"
+};
+static const struct cli_option opt_runner = { "runner", OPTION_TEXT, "NAME",
+                                              .text =
+                                                  "who this is in the list (host and process)" };
+
+static const struct cli_verb sink_verbs[] = {
+    { "run NAME", VERB_WRITES, run,
+      .text = "run a sink until interrupted; a second runner of that name stands by",
+      .options = { &opt_to, &opt_file, &opt_set, &opt_run_overwrite, &opt_resync,
+                   &opt_run_until_caught_up, &opt_runner } },
+    { "list", VERB_READS, run_sink,
+      .text = "list sinks, their state, and how many revisions each is behind" },
+    { "delete NAME", VERB_DESTROYS, run_sink,
+      .text = "forget a stopped sink, so that compaction no longer waits for it" },
+    { 0 },
+};
+
+const struct cli_command sink_command = {
+    .name = "sink",
+    .group = GROUP_OPERATIONS,
+    .summary = "copy changes to PostgreSQL, Redis, Kafka or a webhook",
+    .text = "copy configs and flags to PostgreSQL, Redis, Kafka or a webhook as they change, in "
+            "order and exactly once; secrets are never copied. Settings: docs/configs/sinks.md",
+    .example = "confman sink run cache --to redis://127.0.0.1:6379 --set environments=prod",
+    .verbs = sink_verbs,
+    .ignores = "to file set overwrite resync until-caught-up runner",
+};

@@ -1,7 +1,11 @@
 /* `confman snapshot save`: the file comes from the server as it is. What reads or restores one has
  * to know the store: main.c gives it to node; and so what an import makes of an etcd. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/file/file.h"
 
 enum {
@@ -72,9 +76,9 @@ static int save(const struct options *o, const char *path, const char *part)
     if (s.err != ERR_OK)
         return cli_complain(EXIT_REFUSED, "%s", file_why());
     struct client *c = client_open(o);
-    int status = !c        ? EXIT_UNREACHABLE
-                 : o->etcd ? take_etcd(c, &s)
-                           : client_download(c, "/v1/snapshot", take, &s);
+    int status = !c                       ? EXIT_UNREACHABLE
+                 : option_flag(o, "etcd") ? take_etcd(c, &s)
+                                          : client_download(c, "/v1/snapshot", take, &s);
     if (status == EXIT_DONE)
         s.err = keep(&s, part, path);
     if (s.err != ERR_OK)
@@ -98,7 +102,7 @@ static int save_as(const struct options *o, const char *path)
     int n = snprintf(part, sizeof(part), "%s.part", path);
     if (n < 0 || n >= PATH_BYTES)
         return cli_complain(EXIT_USAGE, "the path is too long");
-    if (o->etcd && patient.timeout < QUIET_S)
+    if (option_flag(o, "etcd") && patient.timeout < QUIET_S)
         patient.timeout = QUIET_S;
     return save(&patient, path, part);
 }
@@ -109,9 +113,12 @@ int cli_etcd_snapshot(int argc, char **argv, const char *path)
 {
     struct options o;
     alloc_heap(&cli_heap);
-    int status = cli_source_options(argc, argv, &o);
-    o.etcd = true;
-    return status == EXIT_DONE ? save_as(&o, path) : status;
+    int status = options_read(&status_command, argc, argv, &o);
+    if (status != EXIT_DONE)
+        return status;
+    o.verb = &snapshot_command.verbs[0]; /* the rest is `snapshot save --etcd` */
+    option_set(&o, "etcd", "true");
+    return save_as(&o, path);
 }
 
 int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64_t *compacted)
@@ -121,7 +128,7 @@ int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64
     struct buf request;
     struct span message;
     struct pb_hash_kv_response r = { .hash = 0 };
-    int status = cli_source_options(argc, argv, &o);
+    int status = options_read(&status_command, argc, argv, &o);
     if (status != EXIT_DONE)
         return status;
     o.timeout = o.timeout < QUIET_S ? QUIET_S : o.timeout;
@@ -138,21 +145,62 @@ int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64
     return status;
 }
 
-int run_snapshot(const struct options *o, struct arena *arena)
+/* main.c hands status and restore to the node if they are the first words. */
+static int run_offline(const struct options *o, struct arena *arena)
 {
     (void)arena;
-    const char *word = o->args[0];
-    if (strcmp(word, "status") == 0 || strcmp(word, "restore") == 0)
-        return cli_complain(EXIT_USAGE, "snapshot: %s comes before options", word);
-    if (strcmp(word, "save") != 0)
-        return cli_complain(EXIT_USAGE, "snapshot: save, status or restore, not \"%s\"", word);
-    if (o->bump_revision || o->mark_compacted || o->skip_hash_check ||
-        o->initial_advertise_peer_urls)
-        return cli_complain(EXIT_USAGE, "snapshot save: --bump-revision, --mark-compacted, "
-                                        "--skip-hash-check and --initial-advertise-peer-urls are "
-                                        "for restore");
+    return cli_complain(EXIT_USAGE, "snapshot: %s comes before options", o->args[0]);
+}
+
+static int save_to_file(const struct options *o, struct arena *arena)
+{
+    (void)arena;
     if (strcmp(o->args[1], "-") == 0)
         return cli_complain(EXIT_USAGE, "snapshot save cannot write to standard output; name a "
                                         "file (./- for a file named -)");
     return save_as(o, o->args[1]);
 }
+
+/* ---- confman snapshot ---- */
+
+static const struct cli_option opt_etcd = { "etcd", OPTION_FLAG,
+                                            .text =
+                                                "as etcd's database, which etcdctl can restore" };
+static const struct cli_option opt_bump_revision = {
+    "bump-revision", OPTION_NUMBER, "N",
+    .text = "go on N revisions later, above all that watchers have seen"
+};
+static const struct cli_option opt_mark_compacted = {
+    "mark-compacted", OPTION_FLAG,
+    .text = "restore, with --bump-revision: they are told to read anew"
+};
+static const struct cli_option opt_skip_hash_check = {
+    "skip-hash-check", OPTION_FLAG, .text = "of etcd's form, whatever its checksum says"
+};
+static const struct cli_option opt_initial_advertise_peer_urls = {
+    "initial-advertise-peer-urls", OPTION_TEXT, "URL",
+    .text = "this member's own of --initial-cluster"
+};
+
+static const struct cli_verb snapshot_verbs[] = {
+    { "save FILE", VERB_READS, save_to_file, .text = "write the whole store at one revision",
+      .options = { &opt_etcd } },
+    { "status FILE", VERB_READS, run_offline, .text = "describe a backup, and verify all of it" },
+    { "restore FILE", VERB_WRITES, run_offline,
+      .text = "make the data directory of a new cluster, once for each member; takes the server's "
+              "--data-dir, --name, --initial-cluster, --initial-cluster-token",
+      .options = { &opt_bump_revision, &opt_mark_compacted, &opt_skip_hash_check,
+                   &opt_initial_advertise_peer_urls } },
+    { 0 },
+};
+
+const struct cli_command snapshot_command = {
+    .name = "snapshot",
+    .group = GROUP_OPERATIONS,
+    .summary = "back up and restore",
+    .text = "backups: save all of the store at one revision; status tells what a file has, and "
+            "checks it; restore makes a data directory of a new cluster, with the server's "
+            "--data-dir, --name, --initial-cluster, --initial-cluster-token, once for each member",
+    .example = "confman snapshot save backup.snap",
+    .verbs = snapshot_verbs,
+};

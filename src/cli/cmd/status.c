@@ -1,7 +1,12 @@
 /* `confman status`: prints the status of one server, which may be any etcd server. On a terminal it
  * prints a table of all members of a confman cluster instead. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 /* Prints one server's status using etcd's Status call, which any etcd server supports. */
 static int print_server_status(const struct options *o, struct arena *arena)
@@ -129,9 +134,25 @@ static bool print_cluster_table(const struct options *o)
     return told;
 }
 
-int run_status(const struct options *o, struct arena *arena)
+static int run_status(const struct options *o, struct arena *arena)
 {
     return !o->json && terminal_stdout_is_tty() && print_cluster_table(o)
                ? EXIT_DONE
                : print_server_status(o, arena);
 }
+
+/* ---- confman status ---- */
+
+static const struct cli_verb status_verbs[] = {
+    { "", VERB_READS, .run = run_status },
+    { 0 },
+};
+
+const struct cli_command status_command = {
+    .name = "status",
+    .group = GROUP_OPERATIONS,
+    .summary = "show how the server is",
+    .text = "version, revision, sizes and leader of the server",
+    .example = "confman status --output json",
+    .verbs = status_verbs,
+};

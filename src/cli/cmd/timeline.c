@@ -2,7 +2,11 @@
 #include <stdio.h>
 #include <string.h>
 #include <time.h>
-#include "cli/cli_int.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 enum { DAY_S = 24 * 3600 };
 
@@ -140,7 +144,7 @@ static void print_event(const json_t *e)
     print_undo(json_object_get(e, "undo"));
 }
 
-int run_timeline(const struct options *o, struct arena *arena)
+static int run_timeline(const struct options *o, struct arena *arena)
 {
     char around[32], since[32], until[32];
     struct buf path;
@@ -149,13 +153,14 @@ int run_timeline(const struct options *o, struct arena *arena)
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/timeline");
     path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
-    path_query(&path, "environment", o->environment);
-    path_query(&path, "by", o->by);
-    path_query(&path, "around", resolve_time_of_day(o->around, around, sizeof(around)));
-    path_number(&path, "minutes", o->minutes);
-    path_query(&path, "since", resolve_time_of_day(o->since, since, sizeof(since)));
-    path_query(&path, "until", resolve_time_of_day(o->until, until, sizeof(until)));
-    path_number(&path, "limit", o->limit);
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "by", option_text(o, "by"));
+    path_query(&path, "around",
+               resolve_time_of_day(option_text(o, "around"), around, sizeof(around)));
+    path_number(&path, "minutes", option_number(o, "minutes"));
+    path_query(&path, "since", resolve_time_of_day(option_text(o, "since"), since, sizeof(since)));
+    path_query(&path, "until", resolve_time_of_day(option_text(o, "until"), until, sizeof(until)));
+    path_number(&path, "limit", option_number(o, "limit"));
     int status = door_read(o, "GET", &path, SPAN_NONE, &a);
     buf_close(&path);
     if (status != EXIT_DONE || !a)
@@ -173,3 +178,39 @@ int run_timeline(const struct options *o, struct arena *arena)
     json_decref(a);
     return status;
 }
+
+/* ---- confman timeline ---- */
+
+static const struct cli_option opt_around = {
+    "around", OPTION_TEXT, "TIME",
+    .text = "half an hour before and after it: 03:12, or 2026-11-21T09:00:00Z"
+};
+static const struct cli_option opt_minutes = {
+    "minutes", OPTION_MINUTES, "DURATION",
+    .text = "how long before and after --around; a bare number counts minutes (30)"
+};
+static const struct cli_option opt_timeline_prefix = { "prefix", OPTION_FLAG,
+                                                       .text =
+                                                           "optional: PREFIX is always a prefix" };
+static const struct cli_option opt_timeline_environment = {
+    "environment", OPTION_TEXT, "NAME", .text = "only changes in this environment"
+};
+
+static const struct cli_verb timeline_verbs[] = {
+    { "[PREFIX]", VERB_READS, run_timeline,
+      .options = { &opt_around, &opt_minutes, &opt_timeline_prefix, &opt_timeline_environment,
+                   &opt_by, &opt_since, &opt_until, &opt_limit } },
+    { 0 },
+};
+
+const struct cli_command timeline_command = {
+    .name = "timeline",
+    .group = GROUP_OPERATIONS,
+    .summary = "see what was changed around a moment, and undo it",
+    .text = "everything that was changed, newest first: configs, flags, versions of secrets, "
+            "schemas, guards, and without a PREFIX of their names also users, roles, members, "
+            "alarms and quotas; who did it, why, and the command that undoes it. How long that is "
+            "kept: docs/configs/history.md",
+    .example = "confman timeline --around 03:12 --prefix payments/",
+    .verbs = timeline_verbs,
+};

@@ -4,7 +4,11 @@
 #include <string.h>
 #include "base/check.h"
 #include "base/vec.h"
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 enum { WORDS_MAX = 16, LINE_MAX_BYTES = 2 << 20 };
 
@@ -109,13 +113,13 @@ static int make_op(struct text_txn *t, const char *verb, const struct options *o
     if (strcmp(verb, "put") == 0) {
         op.which_request = 2;
         op.request_put = ARENA_NEW(t->arena, struct pb_put_request);
-        if (o->n_args < 2 && !o->ignore_value)
+        if (o->n_args < 2 && !option_flag(o, "ignore-value"))
             return bad(number, "put wants a key and a value");
         *op.request_put = (struct pb_put_request){ .key = key,
-                                                   .lease = o->lease,
-                                                   .prev_kv = o->prev_kv,
-                                                   .ignore_value = o->ignore_value,
-                                                   .ignore_lease = o->ignore_lease };
+                                                   .lease = option_number(o, "lease"),
+                                                   .prev_kv = option_flag(o, "prev-kv"),
+                                                   .ignore_value = option_flag(o, "ignore-value"),
+                                                   .ignore_lease = option_flag(o, "ignore-lease") };
         op.request_put->value = o->n_args > 1 ? span_text(o->args[1]) : SPAN_NONE;
     } else if (strcmp(verb, "get") == 0) {
         op.which_request = 1;
@@ -127,8 +131,10 @@ static int make_op(struct text_txn *t, const char *verb, const struct options *o
         op.request_delete_range = ARENA_NEW(t->arena, struct pb_delete_range_request);
         op.request_delete_range->range_end = range_end_of(o, &key, t->arena);
         op.request_delete_range->key = key;
-        op.request_delete_range->prev_kv = o->prev_kv;
-        int status = o->force ? EXIT_DONE : own_keys_check(t->o, op.request_delete_range, t->arena);
+        op.request_delete_range->prev_kv = option_flag(o, "prev-kv");
+        int status = option_flag(o, "force")
+                         ? EXIT_DONE
+                         : own_keys_check(t->o, op.request_delete_range, t->arena);
         if (status != EXIT_DONE)
             return status;
     }
@@ -138,12 +144,25 @@ static int make_op(struct text_txn *t, const char *verb, const struct options *o
 
 static int read_op(struct text_txn *t, char *line, int branch, int number)
 {
-    static const struct command verbs[] = {
-        { "put", "KEY VALUE", "lease prev-kv ignore-value ignore-lease", "", "", 1, 2, NULL },
-        { "get", "KEY",
-          "prefix from-key range-end limit revision keys-only count-only sort-by order", "", "", 1,
-          1, NULL },
-        { "del", "KEY", "prefix from-key range-end prev-kv del-force", "", "", 1, 1, NULL },
+    static const struct cli_verb put[] = { { "KEY [VALUE]", VERB_WRITES,
+                                             .options = { &opt_lease, &opt_prev_kv,
+                                                          &opt_ignore_value, &opt_ignore_lease } },
+                                           { 0 } };
+    static const struct cli_verb get[] = {
+        { "KEY", VERB_READS,
+          .options = { &opt_prefix, &opt_from_key, &opt_range_end, &opt_limit, &opt_revision,
+                       &opt_keys_only, &opt_count_only, &opt_sort_by, &opt_order } },
+        { 0 }
+    };
+    static const struct cli_verb del[] = {
+        { "KEY", VERB_WRITES,
+          .options = { &opt_prefix, &opt_from_key, &opt_range_end, &opt_prev_kv, &opt_del_force } },
+        { 0 }
+    };
+    static const struct cli_command verbs[] = {
+        { "put", .verbs = put, .embedded = true },
+        { "get", .verbs = get, .embedded = true },
+        { "del", .verbs = del, .embedded = true },
     };
     char *words[WORDS_MAX];
     int n = 0;
@@ -251,7 +270,7 @@ static int send_txn(const struct options *o, struct text_txn *t)
     return status;
 }
 
-int run_txn(const struct options *o, struct arena *arena)
+static int run_txn(const struct options *o, struct arena *arena)
 {
     struct text_txn t = { .o = o, .arena = arena };
     FILE *in = o->n_args ? fopen(o->args[0], "r") : stdin;
@@ -267,3 +286,20 @@ int run_txn(const struct options *o, struct arena *arena)
     VEC_CLOSE(&t.ops[1], &cli_heap);
     return status;
 }
+
+/* ---- confman txn ---- */
+
+static const struct cli_verb txn_verbs[] = {
+    { "[FILE]", VERB_WRITES, .run = run_txn },
+    { 0 },
+};
+
+const struct cli_command txn_command = {
+    .name = "txn",
+    .group = GROUP_KEYS,
+    .summary = "change several keys if conditions hold",
+    .text = "run a transaction: compares, an empty line, operations when they hold, an empty line, "
+            "operations when not; from FILE or standard input",
+    .example = "printf 'mod(\"k\") = \"0\"\\n\\nput k first\\n\\nget k\\n' | confman txn",
+    .verbs = txn_verbs,
+};

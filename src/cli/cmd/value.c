@@ -2,7 +2,11 @@
  * multi-value registers ("siblings"). */
 #include <string.h>
 #include "base/number.h"
-#include "cli/cli_int.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "wire/jdoc/jdoc.h"
 
 static const struct verb {
@@ -11,16 +15,15 @@ static const struct verb {
     const char *name, *policies;
     const char *member, *second; /* names of the operation's JSON fields */
     enum { READS, NUMBER, NEGATIVE, TEXTS, JSON } takes;
-    int args_min, args_max; /* number of arguments after the key */
 } verbs[] = {
-    { "get", " counter bounded-counter set siblings max min ", NULL, NULL, READS, 0, 0 },
-    { "increase", " counter bounded-counter ", "add", NULL, NUMBER, 0, 1 },
-    { "decrease", " counter bounded-counter ", "add", NULL, NEGATIVE, 0, 1 },
-    { "give", " bounded-counter ", "give", "to", NUMBER, 2, 2 },
-    { "reclaim", " bounded-counter ", "reclaim", "from", NUMBER, 2, 2 },
-    { "add", " set ", "add", NULL, TEXTS, 1, INT32_MAX },
-    { "remove", " set ", "remove", NULL, TEXTS, 1, INT32_MAX },
-    { "write", " siblings ", "value", "replaces", JSON, 1, INT32_MAX },
+    { "get", " counter bounded-counter set siblings max min ", NULL, NULL, READS },
+    { "increase", " counter bounded-counter ", "add", NULL, NUMBER },
+    { "decrease", " counter bounded-counter ", "add", NULL, NEGATIVE },
+    { "give", " bounded-counter ", "give", "to", NUMBER },
+    { "reclaim", " bounded-counter ", "reclaim", "from", NUMBER },
+    { "add", " set ", "add", NULL, TEXTS },
+    { "remove", " set ", "remove", NULL, TEXTS },
+    { "write", " siblings ", "value", "replaces", JSON },
 };
 
 static void write_texts(struct jsonw *w, const struct options *o, int from)
@@ -111,11 +114,40 @@ static int run(const struct options *o, const struct verb *v, struct arena *aren
     return status;
 }
 
-int run_value(const struct options *o, struct arena *arena)
+static int run_value(const struct options *o, struct arena *arena)
 {
     for (const struct verb *v = verbs; v < verbs + sizeof(verbs) / sizeof(*verbs); v++)
-        if (!strcmp(v->name, o->args[0]) && o->n_args - 2 >= v->args_min &&
-            o->n_args - 2 <= v->args_max)
+        if (!strcmp(v->name, o->args[0]))
             return run(o, v, arena);
     return cli_usage(o);
 }
+
+/* ---- confman value ---- */
+
+static const struct cli_verb value_verbs[] = {
+    { "get KEY", VERB_READS, run_value, .text = "print the merged value" },
+    { "increase KEY [N]", VERB_WRITES, run_value, .text = "add N, or 1, to a counter" },
+    { "decrease KEY [N]", VERB_WRITES, run_value,
+      .text = "subtract it; from a bounded counter, out of this region's share" },
+    { "give KEY N REGION", VERB_WRITES, run_value,
+      .text = "move N of this region's share to another region" },
+    { "reclaim KEY N REGION", VERB_WRITES, run_value,
+      .text = "take N of a removed region's share; N may be oversold" },
+    { "add KEY ELEMENT...", VERB_WRITES, run_value, .text = "add elements to a set" },
+    { "remove KEY ELEMENT...", VERB_WRITES, run_value, .text = "remove elements from a set" },
+    { "write KEY JSON [ID...]", VERB_WRITES, run_value,
+      .text = "write a sibling in place of those with these IDs" },
+    { 0 },
+};
+
+const struct cli_command value_command = {
+    .name = "value",
+    .group = GROUP_OPERATIONS,
+    .summary = "counters, sets and siblings that merge between regions",
+    .text =
+        "read and change values that merge between regions, and print the result. Other clients "
+        "put the operation: {\"add\":N} to a counter, {\"add\":[...],\"remove\":[...]} to a set, "
+        "{\"value\":...,\"replaces\":[...]} to siblings, a whole number to max and min",
+    .example = "confman value increase likes/post-1",
+    .verbs = value_verbs,
+};

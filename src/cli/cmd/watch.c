@@ -2,7 +2,11 @@
 #include <time.h>
 #include <unistd.h>
 #include "base/check.h"
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 /* Every event was flushed when it came, so nothing is lost here. */
 static void on_interrupt(int signal_number)
@@ -74,7 +78,7 @@ static int follow(const struct options *o, struct client *c, int64_t *next)
                 print_event(&r.events[i], o->json);
                 *next = r.events[i].kv->mod_revision + 1;
             }
-        if (o->progress && !r.created && !r.n_events && r.header)
+        if (option_flag(o, "progress") && !r.created && !r.n_events && r.header)
             print_progress(r.header->revision, o->json);
         if (r.created && *next == 0 && r.header)
             *next = r.header->revision + 1;
@@ -83,10 +87,10 @@ static int follow(const struct options *o, struct client *c, int64_t *next)
     return status;
 }
 
-int run_watch(const struct options *o, struct arena *arena)
+static int run_watch(const struct options *o, struct arena *arena)
 {
     struct span key = span_text(o->args[0]), end = range_end_of(o, &key, arena);
-    int64_t next = o->revision;
+    int64_t next = option_number(o, "revision");
     int status = EXIT_UNREACHABLE;
     signal(SIGINT, on_interrupt);
     signal(SIGTERM, on_interrupt);
@@ -101,8 +105,8 @@ int run_watch(const struct options *o, struct arena *arena)
         struct pb_watch_create_request create = { .key = key,
                                                   .range_end = end,
                                                   .start_revision = next,
-                                                  .prev_kv = o->prev_kv,
-                                                  .progress_notify = o->progress };
+                                                  .prev_kv = option_flag(o, "prev-kv"),
+                                                  .progress_notify = option_flag(o, "progress") };
         struct pb_watch_request m = { .which_request_union = 1, .create_request = &create };
         struct buf request;
         buf_open(&request, &cli_heap);
@@ -117,3 +121,27 @@ int run_watch(const struct options *o, struct arena *arena)
     }
     return status;
 }
+
+/* ---- confman watch ---- */
+
+static const struct cli_option opt_watch_revision = { "revision", OPTION_NUMBER, "N",
+                                                      .text = "start at this revision" };
+static const struct cli_option opt_progress = {
+    "progress", OPTION_FLAG, .text = "also tell how far it is when nothing happens"
+};
+
+static const struct cli_verb watch_verbs[] = {
+    { "KEY", VERB_READS, run_watch,
+      .options = { &opt_prefix, &opt_from_key, &opt_range_end, &opt_watch_revision, &opt_prev_kv,
+                   &opt_progress } },
+    { 0 },
+};
+
+const struct cli_command watch_command = {
+    .name = "watch",
+    .group = GROUP_KEYS,
+    .summary = "print changes as they happen",
+    .text = "print changes as they happen, resuming by itself, until interrupted",
+    .example = "confman watch --prefix app/ --revision 42",
+    .verbs = watch_verbs,
+};

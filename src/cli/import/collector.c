@@ -2,6 +2,8 @@
 #include <ctype.h>
 #include "base/format.h"
 #include "cli/import/import_int.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "wire/protobuf/protobuf.h"
 
 bool collector_set_error(struct import_collector *h, struct span name, const char *why)
@@ -19,12 +21,12 @@ void collector_print_note(struct import_collector *h, struct span name, const ch
 
 static struct span prefix_of(const struct import_collector *h)
 {
-    return span_text(h->o->source_prefix ? h->o->source_prefix : "");
+    return span_text(option_text_or(h->o, "source-prefix", ""));
 }
 
 static bool is_wanted(const struct import_collector *h, struct span *environment, struct span name)
 {
-    const char *chosen = h->o->environment;
+    const char *chosen = option_text(h->o, "environment");
     if (!environment->data)
         *environment = span_text(chosen ? chosen : "default");
     return !h->fault.why[0] && span_starts(name, prefix_of(h)) &&

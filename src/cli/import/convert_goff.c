@@ -3,6 +3,7 @@
  * JSONLogic. */
 #include <stdlib.h>
 #include "cli/import/convert_int.h"
+#include "cli/output.h"
 
 enum { SHARES = 1000 }; /* of a percent */
 
@@ -52,8 +53,7 @@ static json_t *split(struct convert *c, const json_t *flag, json_t *shares)
     for (size_t i = 0; i < n && in_range; i++) { /* there, each share ends at a whole number */
         json_int_t begin = (json_int_t)end;
         end += json_number_value(json_object_get(shares, names[i])) * SHARES;
-        json_array_append_new(entries,
-                              json_pack("[s, I]", names[i], (json_int_t)end - begin));
+        json_array_append_new(entries, json_pack("[s, I]", names[i], (json_int_t)end - begin));
     }
     if (!in_range || sum < 99.999 || sum > 100.001 || n > 31)
         convert_refuse(c, "its percentages do not add up to 100");

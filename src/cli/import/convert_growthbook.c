@@ -1,6 +1,7 @@
 /* GrowthBook: what its SDKs take ({"features": {name: {defaultValue, rules}}}). A value is called
  * by its number; the first is the default. */
 #include "cli/import/convert_int.h"
+#include "cli/output.h"
 
 struct values {
     json_t *variants;
@@ -88,9 +89,8 @@ static json_t *experiment(struct convert *c, struct values *v, const json_t *rul
     begin_split(c, rule, first_of(rule, "seed", "key", c->name), entries);
     json_array_foreach(variations, i, value)
     {
-        double weight = good_weights(weights, n)
-                            ? json_number_value(json_array_get(weights, i))
-                            : 1.0 / (double)n;
+        double weight = good_weights(weights, n) ? json_number_value(json_array_get(weights, i))
+                                                 : 1.0 / (double)n;
         add_share(entries, name_of(v, value), weight * coverage);
         if (coverage < 1)
             add_share(entries, json_null(), weight - weight * coverage);

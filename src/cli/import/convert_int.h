@@ -1,7 +1,7 @@
 /* convert_int: what the converters of other systems' flags share. */
 #pragma once
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/output.h"
 
 /* One flag on its way. */
 struct convert {

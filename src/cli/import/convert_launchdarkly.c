@@ -1,6 +1,7 @@
 /* LaunchDarkly: the form that its SDKs take ({"flags": {...}, "segments": {...}}): relay and CLI
  * exports. Contexts of kind user alone. A variation is called by its number. */
 #include "cli/import/convert_int.h"
+#include "cli/output.h"
 
 enum { SHARES = 100000 };
 

@@ -2,6 +2,7 @@
  * feature is on or off; those with variants of their own are left out, for they hash twice. */
 #include <stdlib.h>
 #include "cli/import/convert_int.h"
+#include "cli/output.h"
 
 static json_t *attribute_of(const char *name)
 {

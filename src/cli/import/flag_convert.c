@@ -3,6 +3,9 @@
  * and told. */
 #include <stdarg.h>
 #include "cli/import/convert_int.h"
+#include "cli/import/import.h"
+#include "cli/message.h"
+#include "cli/output.h"
 
 json_t *convert_refuse(struct convert *c, const char *format, ...)
 {

@@ -1,11 +1,16 @@
 /* `confman flag import`: imports all flags of a file in one request, however many there are. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/changes.h"
+#include "cli/door.h"
+#include "cli/import/import.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 static void build_path(struct buf *path, const struct options *o, bool dry_run)
 {
     buf_text(path, "/v1/import?format=flags");
-    path_query(path, "environment", o->environment);
+    path_query(path, "environment", option_text(o, "environment"));
     path_query(path, "dry_run", dry_run ? "true" : NULL);
 }
 
@@ -95,10 +100,10 @@ static void print_result(const struct options *o, const json_t *a, size_t n, boo
         return;
     }
     printf("%zu flags%s %s", n, shared ? " and what they share" : "",
-           o->dry_run ? "would be written" : "written");
+           option_flag(o, "dry-run") ? "would be written" : "written");
     if (batch)
         printf(" as batch %lld: confman batch undo %lld takes them back", batch, batch);
-    else if (!o->dry_run)
+    else if (!option_flag(o, "dry-run"))
         printf(" in 1 transaction, revision %lld", jsonr_get_integer(a, "revision"));
     putchar('\n');
 }
@@ -109,9 +114,9 @@ static int write_flags(const struct options *o, json_t *flags, const json_t *sha
     json_t *a;
     buf_open(&path, &cli_heap);
     buf_open(&body, &cli_heap);
-    build_path(&path, o, o->dry_run);
+    build_path(&path, o, option_flag(o, "dry-run"));
     build_body(flags, shared, &body);
-    int status = o->dry_run ? EXIT_DONE : environment_check(o);
+    int status = option_flag(o, "dry-run") ? EXIT_DONE : environment_check(o);
     if (status == EXIT_DONE)
         status = change_request(o, &path, buf_all(&body), false, &a);
     if (status == EXIT_DONE) {
@@ -146,7 +151,8 @@ static int import(const struct options *o, struct arena *arena, const json_t *fi
  * because the conversion computes with them. */
 int flag_import(const struct options *o, struct arena *arena)
 {
-    const char *name = o->n_args > 1 ? o->args[1] : "-", *format = o->format ? o->format : "flagd";
+    const char *name = o->n_args > 1 ? o->args[1] : "-",
+               *format = option_text_or(o, "format", "flagd");
     char why[JSONR_WHY_MAX];
     struct buf text;
     json_t *file = NULL;

@@ -3,7 +3,10 @@
 #include <ctype.h>
 #include "base/format.h"
 #include "base/number.h"
+#include "cli/door.h"
 #include "cli/import/import_int.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/fetch/fetch.h"
 
 enum { NACOS_PAGE = 200, NACOS_CONFIGS_MAX = 500000 };
@@ -59,7 +62,7 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
                        .form = form,
                        .headers = { s->header },
                        .n_headers = s->header != NULL,
-                       .ca_file = h->o->source_cacert,
+                       .ca_file = option_text(h->o, "source-cacert"),
                        .plain_anywhere = true,
                        .timeout_ms = IMPORT_TIMEOUT_S * 1000L,
                        .bytes_max = JDOC_LARGE_BYTES_MAX,
@@ -100,7 +103,7 @@ void import_read_consul(struct import_collector *h)
 {
     struct http_source s = { h, arena_format(&h->arena, "X-Consul-Token: %s", h->password), 0 };
     const struct jdoc *all =
-        GET(&s, "/v1/kv/%s?recurse&consistent", escaped(&s, h->o->source_prefix));
+        GET(&s, "/v1/kv/%s?recurse&consistent", escaped(&s, option_text(h->o, "source-prefix")));
     struct buf value;
     if (was_missing(&s))
         return;
@@ -163,7 +166,7 @@ static void import_namespace(struct http_source *s, const struct apollo_cluster 
 
 static void import_cluster(struct http_source *s, struct apollo_cluster *p)
 {
-    const char *chosen = s->h->o->environment;
+    const char *chosen = option_text(s->h->o, "environment");
     char *environment = arena_format(&s->h->arena, "%s.%s", p->env, p->cluster);
     if (strcmp(p->cluster, "default") == 0)
         environment[strlen(p->env)] = 0;
@@ -180,7 +183,7 @@ static void import_cluster(struct http_source *s, struct apollo_cluster *p)
 static void import_app(struct http_source *s, const char *app)
 {
     struct span own = arena_format_span(&s->h->arena, "%s/", app);
-    struct span prefix = span_text(s->h->o->source_prefix ? s->h->o->source_prefix : "");
+    struct span prefix = span_text(option_text_or(s->h->o, "source-prefix", ""));
     if (!span_starts(own, prefix) && !span_starts(prefix, own))
         return;
     const struct jdoc *envs = GET(s, "/openapi/v1/apps/%s/envclusters", escaped(s, app));
@@ -261,7 +264,7 @@ static const char *nacos_import_config(struct http_source *s, const char *tenant
 void import_read_nacos(struct import_collector *h)
 {
     struct http_source s = { .h = h };
-    const char *tenant = escaped(&s, h->o->name_space);
+    const char *tenant = escaped(&s, option_text(h->o, "source-namespace"));
     json_t *names = json_object();
     int64_t total = 1, now;
     bool v3 = false;

@@ -1,6 +1,7 @@
 /* import_int: the interface between `confman import KIND SOURCE` and its per-system readers. */
 #pragma once
 #include "agent/sink/sink.h"
+#include "wire/json/json.h"
 
 enum { IMPORT_TIMEOUT_S = 60, IMPORT_BYTES_MAX = 256 << 20 };
 

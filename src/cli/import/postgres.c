@@ -1,6 +1,8 @@
 /* Import reader for PostgreSQL. It reads the tables described in docs/configs/sinks.md, or the rows
  * of a user's query, in one snapshot. */
 #include "cli/import/import_int.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "wire/http/http.h"
 
 static const char newest_configs[] =
@@ -52,15 +54,15 @@ void import_read_postgres(struct import_collector *h)
     struct postgres_query begin = { .sql =
                                         "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; "
                                         "SELECT WHERE to_regclass('feature_flags') IS NOT NULL" };
-    struct postgres_query q = { .sql = o->source_query ? o->source_query : newest_configs,
+    struct postgres_query q = { .sql = option_text_or(o, "source-query", newest_configs),
                                 .row = on_config_row,
                                 .context = h };
     if (!p)
         return;
     if (postgres_run_query(p, &begin) && postgres_run_query(p, &q) && begin.rows &&
-        !o->source_query) {
+        !option_text(o, "source-query")) {
         q = (struct postgres_query){ .sql = newest_flags, .row = on_flag_row, .context = h };
-        if (o->source_prefix || o->below)
+        if (option_text(o, "source-prefix") || option_text(o, "below"))
             collector_print_note(h, SPAN("feature_flags"),
                                  "is left out, because flags have no prefix");
         else

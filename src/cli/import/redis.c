@@ -2,6 +2,8 @@
  * in docs/configs/sinks.md. */
 #include "base/vec.h"
 #include "cli/import/import_int.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 struct scan {
     struct import_collector *h;
@@ -73,20 +75,20 @@ void import_read_redis(struct import_collector *h)
 {
     const struct options *o = h->o;
     struct scan s = { .h = h };
-    if (o->format && strcmp(o->format, "cache") != 0)
+    if (option_text(o, "format") && strcmp(option_text(o, "format"), "cache") != 0)
         collector_set_error(h, SPAN("--format"), "the only one for Redis is cache");
     else
-        s.redis = redis_open_url(&h->url, h->password, o->source_cacert, IMPORT_TIMEOUT_S,
-                                 &cli_heap, &h->fault);
+        s.redis = redis_open_url(&h->url, h->password, option_text(o, "source-cacert"),
+                                 IMPORT_TIMEOUT_S, &cli_heap, &h->fault);
     if (!s.redis)
         return;
     h->fault.why[0] = 0; /* clears the error from a host that was tried earlier */
     if (redis_is_cluster(s.redis))
         collector_set_error(h, SPAN("the source"), "importing from Redis Cluster is not supported");
-    else if (o->format)
+    else if (option_text(o, "format"))
         (void)redis_scan(s.redis, SPAN("config:"), on_cache_key, h);
     else
-        (void)redis_scan(s.redis, span_text(o->source_prefix ? o->source_prefix : ""), on_plain_key,
+        (void)redis_scan(s.redis, span_text(option_text_or(o, "source-prefix", "")), on_plain_key,
                          &s);
     for (size_t i = 0; i < s.others.n && !h->fault.why[0]; i++)
         (void)import_hash(&s, s.others.items[i]);

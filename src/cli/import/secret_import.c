@@ -6,7 +6,12 @@
 #include <stdlib.h>
 #include <unistd.h>
 #include "base/format.h"
-#include "cli/cli_int.h"
+#include "cli/client.h"
+#include "cli/door.h"
+#include "cli/import/import.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "core/policy/policy.h"
 #include "io/fetch/fetch.h"
 
@@ -22,6 +27,7 @@ struct import {
     /* A copy of the options with `quiet` set, because errors go into the final report instead of
      * stderr. */
     struct options options;
+    const char *url; /* of the Vault's API */
     struct arena *arena;
     struct client *client;
     struct fetch source;
@@ -74,15 +80,14 @@ static json_t *request_vault(struct import *im, const char *path, const char *qu
     enum err e = ERR_IO;
     if (im->status != EXIT_DONE)
         return NULL;
-    f->url = escaped(im, im->options.from_vault, path, query);
+    f->url = escaped(im, im->url, path, query);
     for (unsigned i = 0; i < FETCH_TRIES && (e == ERR_IO || f->status == 429 || f->status > 500);
          i++) {
         usleep(i * i * 100000);
         e = fetch_do(f);
     }
     if (e != ERR_OK) {
-        im->status =
-            cli_complain(EXIT_UNREACHABLE, "Vault at %s: %s", im->options.from_vault, f->why);
+        im->status = cli_complain(EXIT_UNREACHABLE, "Vault at %s: %s", im->url, f->why);
         return NULL;
     }
     json_t *data = data_of(im, f->status == 200, buf_all(f->body));
@@ -133,8 +138,8 @@ static void report(struct import *im)
     const char *name;
     json_t *value;
     if (im->options.json) {
-        value = json_pack("{sbsOsO}", "dry_run", im->options.dry_run, "imported", im->counts,
-                          "left_behind", im->left);
+        value = json_pack("{sbsOsO}", "dry_run", option_flag(&im->options, "dry-run"), "imported",
+                          im->counts, "left_behind", im->left);
         door_print(value, false);
         json_decref(value);
         return;
@@ -151,7 +156,7 @@ static void report(struct import *im)
     {
         print_name(span_text(TEXT(im, "  %s: %s", name, json_string_value(value))));
     }
-    if (im->options.dry_run)
+    if (option_flag(&im->options, "dry-run"))
         puts("This was a dry run: nothing was written.");
 }
 
@@ -161,7 +166,8 @@ static void report(struct import *im)
  * added to the report. */
 static bool store(struct import *im, const char *kind, const char *path, json_t *body, bool is_new)
 {
-    json_t *answer = im->options.dry_run ? json_object() : request_confman(im, path, body);
+    json_t *answer =
+        option_flag(&im->options, "dry-run") ? json_object() : request_confman(im, path, body);
     bool done = answer != NULL;
     if (done)
         count(im, kind, is_new ? "created" : "updated");
@@ -198,7 +204,7 @@ static void sync_settings(struct import *im, const char *kind, const char *path,
     json_object_del(there, "name");
     if (!is_new && !differs)
         count(im, kind, "unchanged");
-    else if (untouched || im->options.overwrite)
+    else if (untouched || option_flag(&im->options, "overwrite"))
         store(im, kind, path, json_incref(there), is_new);
     else
         report_skipped(im, path, "it differs in confman; --overwrite replaces it");
@@ -287,11 +293,11 @@ static void copy_key(struct import *im, const char *path)
 {
     const char *name = strrchr(path, '/') + 1;
     json_t *there = read_or_skip(im, path), *here = request_confman(im, path, NULL);
-    if (there && here && !im->options.overwrite) {
+    if (there && here && !option_flag(&im->options, "overwrite")) {
         report_skipped(im, path, "confman has a key of this name; --overwrite replaces it");
     } else if (jsonr_get_bool(there, "exportable") &&
                jsonr_get_bool(there, "allow_plaintext_backup")) {
-        json_t *backup = im->options.dry_run
+        json_t *backup = option_flag(&im->options, "dry-run")
                              ? json_object()
                              : read_or_skip(im, TEXT(im, "%sbackup/%s", im->mount, name));
         if (json_object_set_new(backup, "force", json_boolean(here)) == 0)
@@ -312,8 +318,9 @@ static void send_batch(struct import *im)
     json_t *value;
     if (!json_object_size(im->batch))
         return;
-    json_t *body = json_pack("{sOsbsb}", "secrets", im->batch, "dry_run", im->options.dry_run,
-                             "overwrite", im->options.overwrite);
+    json_t *body =
+        json_pack("{sOsbsb}", "secrets", im->batch, "dry_run", option_flag(&im->options, "dry-run"),
+                  "overwrite", option_flag(&im->options, "overwrite"));
     json_t *outcomes = request_confman(im, TEXT(im, "sys/import/%s", im->mount), body);
     if (!outcomes && im->status == EXIT_DONE)
         im->status =
@@ -507,18 +514,17 @@ static bool add_header(struct import *im, const char *name, const char *value)
 
 static int open_source(struct import *im)
 {
-    struct options *o = &im->options;
-    size_t len = strlen(o->from_vault);
+    const char *url = option_text(&im->options, "from-vault");
+    size_t len = strlen(url);
     fetch_prepare();
-    if (!fetch_allows(o->from_vault))
+    if (!fetch_allows(url))
         return cli_complain(EXIT_USAGE,
                             "--from-vault wants https://HOST:PORT, or http:// on this machine");
     if (!add_header(im, "X-Vault-Token", getenv("VAULT_TOKEN")))
         return cli_complain(EXIT_USAGE,
                             "set VAULT_TOKEN to a token that may read all of that Vault");
     add_header(im, "X-Vault-Namespace", getenv("VAULT_NAMESPACE"));
-    o->from_vault =
-        TEXT(im, "%.*s/v1/", (int)(len - (o->from_vault[len - 1] == '/')), o->from_vault);
+    im->url = TEXT(im, "%.*s/v1/", (int)(len - (url[len - 1] == '/')), url);
     im->source.ca_file = getenv("VAULT_CACERT");
     im->source.timeout_ms = 60000;
     im->source.bytes_max = JSONR_FILE_BYTES_MAX;
@@ -530,7 +536,7 @@ static int open_source(struct import *im)
 int secret_import(const struct options *o, struct arena *arena)
 {
     struct import im = { .options = *o, .arena = arena, .why = "" };
-    if (!o->from_vault || o->n_args > 1)
+    if (!option_text(o, "from-vault"))
         return cli_complain(EXIT_USAGE, "secret import: wants --from-vault URL");
     im.options.quiet = im.options.patient = true;
     int status = open_source(&im);

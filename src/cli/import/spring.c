@@ -3,7 +3,11 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 #include "base/vec.h"
+#include "cli/door.h"
 #include "cli/import/import_int.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/file/file.h"
 #include "wire/properties/properties.h"
 #include "wire/text/text.h"
@@ -97,7 +101,7 @@ static void list_folder(struct repository *r)
  * the text before it is the name of another file. */
 static void find_profiles(struct repository *r)
 {
-    const char *named = r->h->o->tags;
+    const char *named = option_text(r->h->o, "source-profiles");
     char *list = named ? arena_text(&r->h->arena, span_text(named)) : NULL;
     while (list)
         object_at(r->profiles, strsep(&list, ", "));
@@ -274,7 +278,7 @@ static void import_file(struct repository *r, const struct source_file *f)
     }
     if (fault)
         collector_set_error(h, span_text(f->path), fault);
-    else if (h->o->dry_run)
+    else if (option_flag(h->o, "dry-run"))
         collector_print_note(h, span_text(f->path),
                              arena_format(&h->scratch, "application %s, profile %s", f->application,
                                           f->profile ? f->profile : "default"));

@@ -7,31 +7,32 @@
  * environments the import has taken over. */
 #include <signal.h>
 #include <unistd.h>
+#include "base/check.h"
 #include "base/crc.h"
 #include "base/format.h"
+#include "cli/changes.h"
+#include "cli/client.h"
+#include "cli/door.h"
+#include "cli/import/import.h"
 #include "cli/import/import_int.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 #include "io/fetch/fetch.h"
 
 enum { PAUSE_MIN_MS = 1000, PAUSE_FACTOR = 4, CATCH_UP_PASSES_MAX = 10 };
 enum { DRY = 1, REPLACE = 2, SHOW = 4 };
 
 static const struct kind {
-    /* `options` lists the command-line options that only this kind of source accepts. */
-    const char *name, *scheme, *example, *options;
+    const char *name, *scheme, *example;
     void (*read)(struct import_collector *h);
 } kinds[] = {
-    { "postgres", "postgres", "postgres://USER@HOST/DATABASE",
-      "--source-query --source-password-file", import_read_postgres },
-    { "redis", "redis", "redis://HOST:PORT", "--format --source-cacert --source-password-file",
-      import_read_redis },
-    { "consul", "http", "http://HOST:8500", "--source-cacert --source-token --source-password-file",
-      import_read_consul },
-    { "apollo", "http", "http://PORTAL:8070",
-      "--source-cacert --source-token --source-password-file", import_read_apollo },
-    { "nacos", "http", "http://HOST:8848/nacos",
-      "--source-cacert --source-user --source-password-file --source-namespace",
-      import_read_nacos },
-    { "spring", NULL, NULL, "--source-profiles", import_read_spring },
+    { "postgres", "postgres", "postgres://USER@HOST/DATABASE", import_read_postgres },
+    { "redis", "redis", "redis://HOST:PORT", import_read_redis },
+    { "consul", "http", "http://HOST:8500", import_read_consul },
+    { "apollo", "http", "http://PORTAL:8070", import_read_apollo },
+    { "nacos", "http", "http://HOST:8848/nacos", import_read_nacos },
+    { "spring", NULL, NULL, import_read_spring },
 };
 
 struct import_state {
@@ -114,8 +115,8 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     path_query(&path, "change_log", m->reason);
     path_query(&path, "replace", how & REPLACE ? "true" : NULL);
     path_query(&path, "dry_run", how & DRY ? "true" : NULL);
-    path_query(&path, "confirm", m->o->confirm ? "true" : NULL);
-    path_query(&path, "force", m->o->force ? "true" : NULL);
+    path_query(&path, "confirm", option_flag(m->o, "confirm") ? "true" : NULL);
+    path_query(&path, "force", option_flag(m->o, "force") ? "true" : NULL);
     buf_text(&body, flags ? "{\"flags\":" : "");
     collector_encode_values(json_object_get(m->h.units, id), &body);
     buf_text(&body, flags ? "}" : "");
@@ -131,13 +132,13 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
 
 static unsigned replace_mode(const struct import_state *m)
 {
-    return m->mirrors || m->o->replace ? REPLACE : 0;
+    return m->mirrors || option_flag(m->o, "replace") ? REPLACE : 0;
 }
 
 static int dry_run_unit(struct import_state *m, const char *id, int64_t *changed)
 {
     int64_t all = 0, puts = 0;
-    bool guarded = m->mirrors && !m->o->overwrite && !json_object_get(m->owned, id);
+    bool guarded = m->mirrors && !option_flag(m->o, "overwrite") && !json_object_get(m->owned, id);
     int status = send_unit(m, id, DRY | replace_mode(m), &all);
     *changed += all;
     if (status == EXIT_REFUSED)
@@ -163,7 +164,7 @@ static int set_default_parent(struct import_state *m, const char *environment)
     struct buf path;
     json_t *record, *answer = NULL;
     quiet.quiet = true;
-    plain.now = false;
+    option_set(&plain, "now", "false");
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/environments/");
     path_add(&path, environment, "");
@@ -171,7 +172,7 @@ static int set_default_parent(struct import_state *m, const char *environment)
     const char *parent = json_string_value(json_object_get(record, "parent"));
     if (status == EXIT_DONE || jsonr_get_integer(record, "status") == 404) {
         status = EXIT_DONE;
-        if (!parent && !m->o->dry_run)
+        if (!parent && !option_flag(m->o, "dry-run"))
             status = door_read(&plain, "PUT", &path, SPAN("{\"parent\":\"default\"}"), &answer);
         if (!parent || strcmp(parent, "default") != 0)
             collector_print_note(&m->h, span_text(environment),
@@ -191,7 +192,7 @@ static int import_unit(struct import_state *m, const char *id, int64_t *changed)
 {
     const char *environment = environment_of(id);
     int status = EXIT_DONE;
-    if (m->mirrors && !m->o->dry_run && !json_object_get(m->owned, id))
+    if (m->mirrors && !option_flag(m->o, "dry-run") && !json_object_get(m->owned, id))
         status = write_marker(m, id);
     if (status == EXIT_DONE && m->kind->read == import_read_spring &&
         strcmp(environment, "default") != 0)
@@ -200,7 +201,8 @@ static int import_unit(struct import_state *m, const char *id, int64_t *changed)
         return status;
     if (!m->o->json)
         printf("%s of %s:\n", has_flags(id) ? "flags" : "configs", terminal_escape(environment));
-    return send_unit(m, id, SHOW | replace_mode(m) | (m->o->dry_run ? DRY : 0), changed);
+    return send_unit(m, id, SHOW | replace_mode(m) | (option_flag(m->o, "dry-run") ? DRY : 0),
+                     changed);
 }
 
 /* ---- importing all environments ---- */
@@ -247,13 +249,15 @@ static int run_pass(struct import_state *m, int64_t *changed)
 {
     *changed = 0;
     int status = read_source(m);
-    if (status == EXIT_DONE && !m->o->dry_run)
+    if (status == EXIT_DONE && !option_flag(m->o, "dry-run"))
         status = each_unit(m, dry_run_unit, changed);
     if (status == EXIT_DONE && (*changed || !m->h.quiet))
         status = each_unit(m, import_unit, changed);
     m->h.quiet = true;
     json_decref(m->written);
-    m->written = status == EXIT_DONE && !m->o->until_caught_up ? json_incref(m->h.units) : NULL;
+    m->written = status == EXIT_DONE && !option_flag(m->o, "until-caught-up")
+                     ? json_incref(m->h.units)
+                     : NULL;
     return status;
 }
 
@@ -268,9 +272,9 @@ static int run(struct import_state *m)
 {
     int64_t changed;
     int status = run_pass(m, &changed);
-    if (status != EXIT_DONE || !m->mirrors || m->o->dry_run)
+    if (status != EXIT_DONE || !m->mirrors || option_flag(m->o, "dry-run"))
         return status;
-    if (!m->o->until_caught_up) {
+    if (!option_flag(m->o, "until-caught-up")) {
         signal(SIGINT, on_interrupt);
         signal(SIGTERM, on_interrupt);
         fputs("following the source until interrupted\n", stderr);
@@ -292,39 +296,20 @@ static int run(struct import_state *m)
 
 /* ---- options ---- */
 
-static const char *unsupported_option(const struct options *o, const char *allowed)
-{
-    const struct {
-        const char *name;
-        bool given;
-    } all[] = { { "--source-query", o->source_query },
-                { "--source-namespace", o->name_space },
-                { "--source-profiles", o->tags },
-                { "--source-cacert", o->source_cacert },
-                { "--source-cert", o->source_cert || o->source_key },
-                { "--source-insecure-skip-tls-verify", o->source_insecure_skip_verify },
-                { "--source-user", o->source_user },
-                { "--source-password-file", o->source_password_file },
-                { "--source-token", o->source_token },
-                { "--format", o->format },
-                { "--nested", o->nested } };
-    for (size_t i = 0; i < sizeof(all) / sizeof(*all); i++)
-        if (all[i].given && !strstr(allowed, all[i].name))
-            return all[i].name;
-    return NULL;
-}
-
 static int read_credentials(struct import_collector *h, struct arena *arena)
 {
     const struct options *o = h->o;
-    char *password = arena_text(arena, span_text(o->source_user ? o->source_user : ""));
+    const char *user = option_text_if_declared(o, "source-user");
+    const char *token = option_text_if_declared(o, "source-token");
+    const char *file = option_text_if_declared(o, "source-password-file");
+    char *password = arena_text(arena, span_text(user ? user : ""));
     struct buf b;
     h->user = strsep(&password, ":");
-    h->password = password ? password : o->source_token ? o->source_token : "";
-    if (!o->source_password_file && (!h->user[0] || password))
+    h->password = password ? password : token ? token : "";
+    if (!file && (!h->user[0] || password))
         return EXIT_DONE;
     buf_open(&b, &cli_heap);
-    int status = credentials_password(o->source_password_file, "the source's password", false, &b);
+    int status = credentials_password(file, "the source's password", false, &b);
     h->password = arena_take_text(arena, &b);
     return status;
 }
@@ -333,36 +318,30 @@ static int prepare(struct import_state *m, struct arena *arena)
 {
     const struct options *o = m->o;
     for (size_t i = 0; i < sizeof(kinds) / sizeof(*kinds); i++)
-        if (strcmp(kinds[i].name, o->args[0]) == 0 && o->n_args == 2)
+        if (strcmp(kinds[i].name, o->args[0]) == 0)
             m->kind = &kinds[i];
-    if (!m->kind)
-        return cli_complain(EXIT_USAGE,
-                            "import: wants one FILE; or, for --follow and its like, postgres, "
-                            "redis, consul, apollo, nacos or spring, and where that is");
-    const char *scheme = m->kind->scheme, *foreign = unsupported_option(o, m->kind->options);
-    if (foreign)
-        return cli_complain(EXIT_USAGE, "import %s does not take %s", m->kind->name, foreign);
+    CHECK(m->kind);
+    const char *scheme = m->kind->scheme;
     if (scheme && (!sink_url_read(o->args[1], arena, &m->h.url) ||
                    strncmp(m->h.url.scheme, scheme, strlen(scheme)) != 0))
         return cli_complain(EXIT_USAGE, "import %s: wants a URL such as %s", m->kind->name,
                             m->kind->example);
     const char *shown = scheme ? sink_url_format_redacted(&m->h.url, arena) : o->args[1];
-    m->below = o->below ? o->below : o->source_prefix;
-    const char *const scope[] = { shown,         m->below,        o->environment, o->source_prefix,
-                                  o->name_space, o->source_query, o->tags };
+    m->below = option_text_or(o, "below", option_text(o, "source-prefix"));
+    const char *const scope[] = { shown,
+                                  m->below,
+                                  option_text(o, "environment"),
+                                  option_text(o, "source-prefix"),
+                                  option_text_if_declared(o, "source-namespace"),
+                                  option_text_if_declared(o, "source-query"),
+                                  option_text_if_declared(o, "source-profiles") };
     uint32_t sum = 0;
     for (size_t i = 0; i < sizeof(scope) / sizeof(*scope); i++)
         sum = scope[i] ? crc32c(sum, scope[i], strlen(scope[i]) + 1) : crc32c(sum, "", 1);
     m->mark = arena_format(arena, "confman/mirror-%s/%08x", m->kind->name, sum);
-    m->reason = o->change_log ? o->change_log : arena_format(arena, "import %s", m->kind->name);
-    m->mirrors = o->follow || o->until_caught_up;
+    m->reason = option_text_or(o, "change-log", arena_format(arena, "import %s", m->kind->name));
+    m->mirrors = option_flag(o, "follow") || option_flag(o, "until-caught-up");
     return read_credentials(&m->h, arena);
-}
-
-bool import_is_system(const struct options *o)
-{
-    return o->n_args == 2 || o->follow || o->until_caught_up || o->overwrite || o->source_prefix ||
-           o->source_query || o->name_space || o->tags;
 }
 
 int import_system(const struct options *o, struct arena *arena)

@@ -2,7 +2,11 @@
  * commands, verbs and options, and asks the server for names: environments, keys, flags...
  * Nothing is printed where a file is wanted, so that the shell offers files. */
 #include <string.h>
-#include "cli/cli_int.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
 
 /* ---- the functions of shells ---- */
 
@@ -12,7 +16,7 @@ static const char bash[] =
     "    local word i\n"
     "    COMPREPLY=()\n"
     "    [ \"${COMP_WORDS[1]}\" != server ] || [ \"$COMP_CWORD\" = 1 ] || {\n"
-    "        word=$(confman server --help 2>&1 | grep -oE '^ *--[a-z0-9-]+')\n"
+    "        word=$(confman server --help-all 2>&1 | grep -oE '^ *--[a-z0-9-]+')\n"
     "        COMPREPLY=($(compgen -W \"$word\" -- \"${COMP_WORDS[COMP_CWORD]}\"))\n"
     "        return\n"
     "    }\n"
@@ -33,19 +37,18 @@ static const char zsh[] =
     "if [ \"$funcstack[1]\" = _confman ]; then _confman \"$@\"\n"
     "else compdef _confman confman; fi\n";
 
-static const char fish[] =
-    "function __confman_words\n"
-    "    set -l words (commandline -opc)[2..-1] (commandline -ct)\n"
-    "    set -l found (confman __complete $words 2>/dev/null)\n"
-    "    if test (count $found) -gt 0\n"
-    "        printf '%s\\n' $found\n"
-    "    else\n"
-    "        __fish_complete_path (commandline -ct)\n"
-    "    end\n"
-    "end\n"
-    "complete -c confman -f -a '(__confman_words)'\n";
+static const char fish[] = "function __confman_words\n"
+                           "    set -l words (commandline -opc)[2..-1] (commandline -ct)\n"
+                           "    set -l found (confman __complete $words 2>/dev/null)\n"
+                           "    if test (count $found) -gt 0\n"
+                           "        printf '%s\\n' $found\n"
+                           "    else\n"
+                           "        __fish_complete_path (commandline -ct)\n"
+                           "    end\n"
+                           "end\n"
+                           "complete -c confman -f -a '(__confman_words)'\n";
 
-int run_completion(const struct options *o, struct arena *arena)
+static int run_completion(const struct options *o, struct arena *arena)
 {
     static const struct {
         const char *name, *text;
@@ -63,9 +66,11 @@ int run_completion(const struct options *o, struct arena *arena)
 
 /* What was typed, and who is asked for names. */
 struct typed {
-    const struct command *c;
+    const struct cli_command *c;
     char **words; /* behind the command's name; the last is the one to complete */
     int n;
+    const char *args[VERB_ARGS_MAX]; /* the arguments before the last word */
+    int n_args;
     struct options o;
 };
 
@@ -104,7 +109,7 @@ static bool offer_choices(const char *list, const char *begun)
 enum { NAMES_MAX = 200, WAIT_S = 1 };
 
 static const struct source {
-    const char *of, *path; /* command or option; path: ends where what was typed may follow */
+    const char *of, *path;     /* command or option; path: ends where what was typed may follow */
     const char *list, *member; /* of the answer; member NULL: the items are texts */
 } sources[] = {
     { "config", "/v1/config?limit=200&prefix=", "items", "key" },
@@ -155,8 +160,7 @@ static void offer_names(const struct typed *t, const char *of)
         snprintf(below, sizeof(below), "%.*s", (int)(slash - last(t)) + 1, last(t));
     if (s->path[strlen(s->path) - 1] == '=')
         path_add(&path, strcmp(of, "secret") == 0 ? below : last(t), "/");
-    if (t->o.environment)
-        path_query(&path, "environment", t->o.environment);
+    path_query(&path, "environment", option_text(&t->o, "environment"));
     if (door_read(&t->o, "GET", &path, SPAN_NONE, &answer) == EXIT_DONE) {
         const json_t *list = s->list ? json_object_get(answer, s->list) : answer, *item;
         size_t i;
@@ -172,101 +176,126 @@ static void offer_names(const struct typed *t, const char *of)
 
 /* ---- which of them ---- */
 
-/* The option that the last word is the value of; NULL: none. */
-static const char *value_of(const struct typed *t, const char **choices)
+/* The option that the word names, if its value is the next word. */
+static const struct cli_option *option_before_value(const struct typed *t, const char *word)
 {
-    const char *before = t->n > 1 ? t->words[t->n - 2] : "", *name, *value, *text;
-    for (int i = 0; options_at(i, t->c, &name, &value, &text); i++)
-        if (name && value[0] && strncmp(before, "--", 2) == 0 && strcmp(before + 2, name) == 0) {
-            *choices = value;
-            return name;
-        }
-    return NULL;
+    const char *name = strchr(word, '=') ? NULL : option_name_of(word);
+    const struct cli_verb *v = command_find_verb(t->c, t->args, t->n_args);
+    int own = name && v ? verb_find_option(v, name) : -1;
+    const struct cli_option *option = name ? option_lookup(t->c, name) : NULL;
+    if (!option || option->type == OPTION_FLAG)
+        return NULL;
+    return own >= 0 ? v->options[own] : option;
 }
 
-static void offer_options(const struct typed *t)
+static void offer_options_of(const struct typed *t, const struct cli_verb *v)
 {
-    const char *name, *value, *text;
-    for (int i = 0; options_at(i, t->c, &name, &value, &text); i++)
-        if (name && strncmp(last(t), "--", strlen(last(t)) < 2 ? strlen(last(t)) : 2) == 0) {
-            char option[64];
-            snprintf(option, sizeof(option), "--%s", name);
-            offer_text(option, last(t));
-        }
-}
-
-/* Words before the last one that are no options and no values of theirs. */
-static int count_plain(const struct typed *t)
-{
-    int n = 0;
-    const char *choices;
-    for (int i = 0; i < t->n - 1; i++) {
-        struct typed upto = *t;
-        upto.n = i + 1;
-        n += strncmp(t->words[i], "-", 1) != 0 && !value_of(&upto, &choices);
+    char word[64];
+    for (int i = 0; i < VERB_OPTIONS_MAX && v->options[i]; i++) {
+        snprintf(word, sizeof(word), "--%s", v->options[i]->name);
+        if (option_lookup(t->c, v->options[i]->name))
+            offer_text(word, last(t));
     }
-    return n;
+}
+
+/* Offers the next word of each verb whose name the arguments have begun, once. */
+static void offer_verbs(const struct typed *t)
+{
+    const char *previous = "";
+    for (const struct cli_verb *v = t->c->verbs; v->usage; v++) {
+        const char *word = verb_word(v, t->n_args);
+        size_t n = strcspn(word, " ");
+        if (!verb_starts_with(v, t->args, t->n_args) || word - v->usage >= verb_name_length(v))
+            continue;
+        if (strncmp(word, previous, n + 1) != 0)
+            offer(word, n, last(t));
+        previous = word;
+    }
 }
 
 static void complete(const struct typed *t)
 {
-    const char *choices = NULL, *option = value_of(t, &choices);
+    const struct cli_option *option = t->n > 1 ? option_before_value(t, t->words[t->n - 2]) : NULL;
+    const struct cli_verb *v = command_find_verb(t->c, t->args, t->n_args);
     if (option) {
-        if (!offer_choices(choices, last(t)))
-            offer_names(t, option);
-        return;
+        if (!offer_choices(option->value, last(t)))
+            offer_names(t, option->name);
+    } else if (last(t)[0] == '-') {
+        if (v)
+            offer_options_of(t, v);
+        offer_options_of(t, &cli_globals);
+    } else if (!v || (!t->n_args && command_has_verbs(t->c))) {
+        offer_verbs(t);
+    } else {
+        const char *next = verb_word(v, t->n_args);
+        bool first = next == v->usage + verb_name_length(v) + 1;
+        if (!offer_choices(next, last(t)) && first &&
+            strncmp(next + (*next == '['), "FILE", 4) != 0)
+            offer_names(t, t->c->name);
     }
-    if (last(t)[0] == '-') {
-        offer_options(t);
-        return;
-    }
-    int plain = count_plain(t);
-    const char *verb;
-    if (plain == 0 && help_has(t->c->name, NULL))
-        for (int i = 0; (verb = help_verb(t->c->name, i)) != NULL; i++)
-            offer_text(verb, last(t));
-    else if (plain == 0)
-        offer_choices(t->c->arguments, last(t));
-    else if (plain == 1 && help_has(t->c->name, NULL) && !help_wants_file(t->c->name, t->words[0]))
-        offer_names(t, t->c->name);
 }
 
-/* The options that say which server is asked, and as whom. Nobody is asked for a password here. */
-static void read_options(struct typed *t)
+/* Collects the arguments, and the options that say which server is asked and as whom. Nobody is
+ * asked for a password here. */
+static int read_words(struct typed *t)
 {
-    char *words[32];
+    char *kept[32];
     int n = 0;
-    for (int i = 0; i + 2 < t->n && n + 2 < 32; i++)
-        if (strcmp(t->words[i], "--endpoint") == 0 || strcmp(t->words[i], "--cacert") == 0 ||
-            strcmp(t->words[i], "--cert") == 0 || strcmp(t->words[i], "--key") == 0 ||
-            strcmp(t->words[i], "--token") == 0 || strcmp(t->words[i], "--environment") == 0) {
-            words[n++] = t->words[i];
-            words[n++] = t->words[++i];
+    for (int i = 0; i < t->n - 1; i++) {
+        const struct cli_option *option = option_before_value(t, t->words[i]);
+        if (option && i + 2 < t->n && n + 2 < 32 &&
+            word_is_listed("endpoint cacert cert key token environment", option->name)) {
+            kept[n++] = t->words[i];
+            kept[n++] = t->words[i + 1];
         }
-    (void)options_read(cli_find("export"), n, words, &t->o);
+        if (option)
+            i++;
+        else if (t->words[i][0] != '-' && t->n_args < VERB_ARGS_MAX)
+            t->args[t->n_args++] = t->words[i];
+    }
+    if (t->n_args)
+        t->args[0] = command_resolve_alias(t->c, t->args[0]);
+    int status = options_read(&export_command, n, kept, &t->o);
     t->o.timeout = WAIT_S;
     t->o.quiet = true;
     if (t->o.user && !strchr(t->o.user, ':') && !t->o.password_file)
         t->o.user = NULL;
+    return status;
 }
 
 int cli_complete(int argc, char **argv)
 {
-    static const char *const others[] = { "server", "etcd", "help", "version" };
-    const struct command *c;
     if (argc < 1)
         return EXIT_USAGE;
-    if (argc == 1) {
-        for (int i = 0; (c = cli_command(i)) != NULL; i++)
-            offer_text(c->name, argv[0]);
-        for (int i = 0; i < 4; i++)
-            offer_text(others[i], argv[0]);
+    int leading = options_count_leading(argc - 1, argv);
+    if (leading == argc - 1) {
+        for (const struct cli_command *const *c = cli_commands; *c; c++)
+            offer_text((*c)->name, argv[leading]);
+        offer_text("help", argv[leading]);
         return EXIT_DONE;
     }
+    move_command_first(argv, leading);
     struct typed t = { .c = cli_find(argv[0]), .words = argv + 1, .n = argc - 1 };
-    if (!t.c)
+    if (!t.c || !t.c->verbs)
         return EXIT_DONE;
-    read_options(&t);
-    complete(&t);
+    if (read_words(&t) == EXIT_DONE)
+        complete(&t);
     return EXIT_DONE;
 }
+
+/* ---- confman completion ---- */
+
+static const struct cli_verb completion_verbs[] = {
+    { "bash|zsh|fish", VERB_READS, .run = run_completion },
+    { 0 },
+};
+
+const struct cli_command completion_command = {
+    .name = "completion",
+    .group = GROUP_OTHERS,
+    .summary = "let a shell complete commands",
+    .text = "what completes the words of commands in a shell, to be read at its start",
+    .example = "source <(confman completion bash)",
+    .verbs = completion_verbs,
+    .offline = true,
+};

@@ -1,0 +1,105 @@
+/* Sends imports and rollbacks of any size, and follows their progress. */
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+#include "cli/changes.h"
+#include "cli/message.h"
+#include "cli/output.h"
+
+enum {
+    POLL_MS = 200,
+    POLLS_PER_REPORT = 10, /* polls between two progress lines */
+    /* A file up to this size is imported in one blocking request, without polling for progress. */
+    SMALL_BYTES = 32 << 10,
+};
+
+static void print_summary(const json_t *answer)
+{
+    long long n = jsonr_get_integer(answer, "changed"),
+              same = jsonr_get_integer(answer, "unchanged");
+    long long batch = jsonr_get_integer(answer, json_object_get(answer, "id") ? "id" : "batch");
+    bool dry = jsonr_get_bool(answer, "dry_run");
+    printf("%s: %lld", dry ? "would be changed" : "changed", n);
+    if (same)
+        printf(", the same already: %lld", same);
+    if (!dry && n)
+        printf(", revision %lld", jsonr_get_integer(answer, "revision"));
+    if (batch)
+        printf(", batch %lld", batch);
+    putchar('\n');
+}
+
+json_t *batch_request(const struct options *o, const char *method, long long id, const char *verb,
+                      int *status)
+{
+    struct buf path;
+    json_t *a;
+    buf_open(&path, &cli_heap);
+    buf_format(&path, "/v1/batches/%lld%s", id, verb);
+    *status = door_read(o, method, &path, SPAN_NONE, &a);
+    buf_close(&path);
+    return a;
+}
+
+int batch_wait(const struct options *o, json_t **a)
+{
+    const struct timespec pause = { .tv_nsec = POLL_MS * 1000000L };
+    long long id = jsonr_get_integer(*a, "id");
+    int status = EXIT_DONE;
+    for (int i = 1; status == EXIT_DONE && *a; i++) {
+        const char *state = jsonr_get_string(*a, "state");
+        long long n = jsonr_get_integer(*a, "changed"), left = jsonr_get_integer(*a, "left");
+        if (strcmp(state, "done") == 0 || strcmp(state, "stopped") == 0)
+            break;
+        if (i % POLLS_PER_REPORT == 0 && isatty(STDERR_FILENO))
+            fprintf(stderr, "%lld of %lld changes are written\n", n, n + left);
+        nanosleep(&pause, NULL);
+        json_decref(*a);
+        *a = batch_request(o, "GET", id, "", &status);
+    }
+    if (status != EXIT_DONE)
+        return cli_complain(status, "it goes on without us: see confman batch show %lld", id);
+    if (strcmp(jsonr_get_string(*a, "state"), "stopped") != 0)
+        return EXIT_DONE;
+    return cli_complain(EXIT_REFUSED,
+                        "%s. %lld of %lld changes are written: confman batch resume %lld goes on, "
+                        "batch undo %lld takes them back",
+                        jsonr_get_string(*a, "why"), jsonr_get_integer(*a, "changed"),
+                        jsonr_get_integer(*a, "changed") + jsonr_get_integer(*a, "left"), id, id);
+}
+
+int change_request(const struct options *o, struct buf *path, struct span body, bool waits,
+                   json_t **out)
+{
+    struct options patient = *o;
+    patient.patient = true;
+    path_query(path, "wait", waits || body.len > SMALL_BYTES ? "false" : NULL);
+    int status = door_read(&patient, "POST", path, body, out);
+    return status == EXIT_DONE && json_object_get(*out, "state") ? batch_wait(o, out) : status;
+}
+
+void batch_print_result(const struct options *o, const json_t *a)
+{
+    if (o->json) {
+        door_print(a, false);
+        putchar('\n');
+        return;
+    }
+    if (!json_object_get(a, "state"))
+        print_changes(a);
+    print_summary(a);
+}
+
+int change_many(const struct options *o, struct buf *path, struct span body)
+{
+    json_t *a;
+    int status = change_request(o, path, body,
+                                option_flag_if_declared(o, "prefix") ||
+                                    option_flag_if_declared(o, "everything") ||
+                                    strcmp(o->of->name, "batch") == 0,
+                                &a);
+    if (status == EXIT_DONE && a)
+        batch_print_result(o, a);
+    json_decref(a);
+    return status;
+}

@@ -1,0 +1,178 @@
+/* Prints what a write changes and reaches, and checks the environment that it goes to. */
+#include "cli/changes.h"
+#include <string.h>
+#include <unistd.h>
+#include "base/nearest.h"
+#include "cli/message.h"
+#include "cli/output.h"
+
+/* ---- output ---- */
+
+static void print_value(const json_t *value)
+{
+    if (value)
+        door_print(value, false);
+}
+
+/* A place, and what was and is there; each on a line of its own, as diff has them. */
+static void print_op(const json_t *op)
+{
+    const json_t *from = json_object_get(op, "from"), *to = json_object_get(op, "to");
+    printf("  %s\n",
+           jsonr_get_string(op, "path")[0] ? jsonr_get_string(op, "path") : "(all of it)");
+    if (from) {
+        fputs("  - ", stdout);
+        print_value(from);
+        putchar('\n');
+    }
+    if (to) {
+        fputs("  + ", stdout);
+        print_value(to);
+        putchar('\n');
+    }
+}
+
+static void print_side(const json_t *item, const char *side, const char *sign)
+{
+    const json_t *s = json_object_get(item, side);
+    if (!s)
+        return;
+    printf("  %s ", sign);
+    print_value(json_object_get(s, "value"));
+    putchar('\n');
+}
+
+static void print_item(const json_t *item)
+{
+    static const char *const signs[] = { "added", "+", "removed", "-", "changed", "~" };
+    const char *change = jsonr_get_string(item, "change"),
+               *environment = jsonr_get_string(item, "environment");
+    const char *sign = "?", *kind = jsonr_get_string(item, "kind");
+    const json_t *ops = json_object_get(item, "diff"), *op;
+    size_t i;
+    for (size_t k = 0; k < sizeof(signs) / sizeof(signs[0]); k += 2)
+        if (strcmp(change, signs[k]) == 0)
+            sign = signs[k + 1];
+    printf("%s %s%s", sign, kind[0] && strcmp(kind, "config") != 0 ? kind : "",
+           kind[0] && strcmp(kind, "config") != 0 ? " " : "");
+    printf("%s%s%s\n", environment, environment[0] ? "/" : "",
+           terminal_escape(jsonr_get_string(item, "key")));
+    if (json_object_get(item, "text")) {
+        fputs(jsonr_get_string(item, "text"), stdout);
+    } else if (ops) {
+        json_array_foreach(ops, i, op)
+        {
+            print_op(op);
+        }
+    } else {
+        print_side(item, "from", "-");
+        print_side(item, "to", "+");
+    }
+}
+
+static void print_reached_guard(FILE *to, const json_t *guard)
+{
+    const char *name = json_string_value(json_object_get(guard, "name"));
+    if (name)
+        fprintf(to, "  guard \"%s\"", terminal_escape(name));
+    else
+        fputs("  a guard of keys that you cannot read", to);
+    if (jsonr_get_integer(guard, "approvals"))
+        fprintf(to, ", approvals: %lld", jsonr_get_integer(guard, "approvals"));
+    fputs(jsonr_get_bool(guard, "rollout") ? ", requires a rollout\n" : "\n", to);
+}
+
+void print_reach(FILE *to, const json_t *answer)
+{
+    const json_t *all = json_object_get(answer, "reaches"), *one, *x;
+    size_t i, k;
+    json_array_foreach(all, i, one)
+    {
+        const json_t *guards = json_object_get(one, "guards");
+        const json_t *dependents = json_object_get(one, "dependents");
+        if (json_array_size(all) == 1 && !json_array_size(guards) && !json_array_size(dependents))
+            return; /* the list of changes says it all */
+        fprintf(to, "reaches environment %s\n",
+                terminal_escape(jsonr_get_string(one, "environment")));
+        json_array_foreach(guards, k, x)
+        {
+            print_reached_guard(to, x);
+        }
+        json_array_foreach(dependents, k, x)
+        {
+            fprintf(to, "  dependent %s %s\n", jsonr_get_string(x, "kind"),
+                    terminal_escape(jsonr_get_string(x, "key")));
+        }
+    }
+}
+
+void print_changes(const json_t *answer)
+{
+    size_t i, n = json_array_size(json_object_get(answer, "items"));
+    long long all = jsonr_get_integer(answer, "changed");
+    json_t *item;
+    json_array_foreach(json_object_get(answer, "items"), i, item)
+    {
+        print_item(item);
+    }
+    if (all > (long long)n)
+        printf("(and %lld more)\n", all - (long long)n);
+    else if (jsonr_get_bool(answer, "truncated"))
+        puts("(there is more than is told)");
+    print_reach(stdout, answer);
+}
+
+/* ---- slips ---- */
+
+/* The one that there is and that name is nearly; NULL: it is there, or is like none. */
+static const char *meant(const json_t *list, const char *name)
+{
+    enum { LOOKED_AT = 200 };
+    const char *names[LOOKED_AT];
+    const json_t *item;
+    size_t i, n = 0;
+    json_array_foreach(json_object_get(list, "items"), i, item)
+    {
+        const char *there = json_string_value(json_object_get(item, "name"));
+        if (there && strcmp(there, name) == 0)
+            return NULL;
+        if (there && n < LOOKED_AT)
+            names[n++] = there;
+    }
+    return nearest_word(name, names, n);
+}
+
+static bool confirmed(const char *name, const char *near)
+{
+    char answer[16] = "";
+    fprintf(stderr, "There is no environment \"%s\" yet, but \"%s\". Make \"%s\"? [y/N] ", name,
+            near, name);
+    fflush(stderr);
+    return fgets(answer, sizeof(answer), stdin) && (answer[0] == 'y' || answer[0] == 'Y');
+}
+
+int environment_check(const struct options *o)
+{
+    struct options quiet = *o;
+    struct buf path;
+    json_t *list = NULL;
+    int status = EXIT_DONE;
+    if (!option_text(o, "environment"))
+        return EXIT_DONE;
+    quiet.quiet = true;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/environments");
+    cli_hush(true); /* whoever may write need not be allowed to look */
+    bool told = door_read(&quiet, "GET", &path, SPAN_NONE, &list) == EXIT_DONE;
+    cli_hush(false);
+    told = told && !jsonr_get_bool(list, "filtered"); /* The environment may be a hidden one. */
+    const char *near = told ? meant(list, option_text(o, "environment")) : NULL;
+    if (near && isatty(STDIN_FILENO) && isatty(STDERR_FILENO))
+        status = confirmed(option_text(o, "environment"), near) ? EXIT_DONE : EXIT_USAGE;
+    else if (near)
+        cli_complain(EXIT_DONE, "this makes the environment \"%s\"; there is a \"%s\"",
+                     option_text(o, "environment"), near);
+    json_decref(list);
+    buf_close(&path);
+    return status;
+}

@@ -1,0 +1,66 @@
+/* cmd: the commands of the command line, and what their files share. */
+#pragma once
+#include "cli/options.h"
+#include "cli/output.h"
+
+/* ---- for main.c ---- */
+
+/* argv is without the program's name. Returns the exit status. */
+int cli_run(int argc, char **argv);
+int cli_docs(void); /* prints docs/reference/cli.md */
+int cli_man(void);  /* prints the commands' part of the man page */
+
+/* What an import asks a live etcd for. argv has global options; errors are printed, and the result
+ * is an exit status. snapshot writes the database to a new file; hash fills in HashKV at a revision
+ * and the compacted revision. */
+int cli_etcd_snapshot(int argc, char **argv, const char *path);
+int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64_t *compacted);
+
+/* ---- the tables ---- */
+
+extern const struct cli_command *const cli_commands[]; /* ends with NULL */
+const struct cli_command *cli_find(const char *name);  /* NULL if there is none */
+
+extern const struct cli_command config_command, environment_command, run_command,
+    deliveries_command, diff_command, apply_command, rollback_command, draft_command,
+    rollout_command, import_command, export_command, batch_command, schema_command, guard_command,
+    flag_command, secret_command, service_command, mesh_command, put_command, get_command,
+    del_command, watch_command, txn_command, lease_command, lock_command, elect_command,
+    compact_command, login_command, logout_command, whoami_command, passwd_command, auth_command,
+    user_command, role_command, service_account_command, approle_command, quota_command,
+    cluster_command, status_command, member_command, value_command, region_command,
+    snapshot_command, seal_command, timeline_command, audit_command, alarm_command, hash_command,
+    defrag_command, sink_command, mirror_command, completion_command;
+
+/* shared_options.c */
+extern const struct cli_option opt_lease, opt_prev_kv, opt_ignore_value, opt_ignore_lease,
+    opt_prefix, opt_from_key, opt_range_end, opt_limit, opt_revision, opt_keys_only, opt_count_only,
+    opt_sort_by, opt_order, opt_del_force, opt_environment, opt_own, opt_change_log, opt_now,
+    opt_force, opt_dry_run, opt_confirm, opt_namespace, opt_ns, opt_tags, opt_zone,
+    opt_until_caught_up, opt_overwrite, opt_source_prefix, opt_source_password_file,
+    opt_source_cacert, opt_source_token, opt_source_user, opt_source_cert, opt_source_key,
+    opt_source_insecure_skip_tls_verify, opt_by, opt_since, opt_until;
+
+/* ---- handlers and helpers that are used outside their files ---- */
+
+int cli_pkcs11(int argc, char **argv);
+int cli_complete(int argc, char **argv);
+int cli_can_i(const struct options *o, struct arena *arena);
+int cli_grant(const struct options *o, struct arena *arena); /* `role grant` and `role revoke` */
+/* Names the regions that did not answer a request about conflicts. */
+void region_warn_unreachable(const json_t *answer);
+int region_restore_all(const struct options *o, struct arena *arena);
+int region_discard_all(const struct options *o, struct arena *arena);
+void service_print(const json_t *instance); /* one, as a line */
+int service_watch(const struct options *o, struct arena *arena);
+/* Writes the member "value" for the arguments KEY VALUE, and "type" if typed. Without a type, it
+ * keeps that of the stored config. Prints an error and returns EXIT_USAGE if the value is bad. */
+int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bool typed,
+                  struct arena *arena);
+/* method: as GET /v1/login tells of the issuer. *token is in the arena. */
+int login_by_issuer(const struct options *o, const json_t *method, struct arena *arena,
+                    struct span *token);
+bool get_request(const struct options *o, struct span key, struct arena *arena,
+                 struct pb_range_request *out); /* false: a bad --sort-by or --order, told */
+void write_range_json(struct jsonw *w, const struct pb_range_response *r, bool keys_only);
+void print_range(const struct options *o, const struct pb_range_response *r);

@@ -1,0 +1,182 @@
+/* The list of all commands, and the dispatch of a command line to the handler of its verb. */
+#include <string.h>
+#include "base/nearest.h"
+#include "cli/cmd/cmd.h"
+#include "cli/help.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
+
+static const struct cli_command server_command = { .name = "server",
+                                                   .group = GROUP_OPERATIONS,
+                                                   .summary = "run a server" };
+static const struct cli_command etcd_command = {
+    .name = "etcd", .group = GROUP_OTHERS, .summary = "run a server that takes etcd's flags"
+};
+static const struct cli_command version_command = { .name = "version",
+                                                    .group = GROUP_OTHERS,
+                                                    .summary = "print the version" };
+
+/* In the order of the overview, and so by group. */
+const struct cli_command *const cli_commands[] = { &config_command,
+                                                   &environment_command,
+                                                   &run_command,
+                                                   &deliveries_command,
+                                                   &diff_command,
+                                                   &apply_command,
+                                                   &rollback_command,
+                                                   &draft_command,
+                                                   &rollout_command,
+                                                   &import_command,
+                                                   &export_command,
+                                                   &batch_command,
+                                                   &schema_command,
+                                                   &guard_command,
+                                                   &flag_command,
+                                                   &secret_command,
+                                                   &service_command,
+                                                   &mesh_command,
+                                                   &put_command,
+                                                   &get_command,
+                                                   &del_command,
+                                                   &watch_command,
+                                                   &txn_command,
+                                                   &lease_command,
+                                                   &lock_command,
+                                                   &elect_command,
+                                                   &compact_command,
+                                                   &login_command,
+                                                   &logout_command,
+                                                   &whoami_command,
+                                                   &passwd_command,
+                                                   &auth_command,
+                                                   &user_command,
+                                                   &role_command,
+                                                   &service_account_command,
+                                                   &approle_command,
+                                                   &quota_command,
+                                                   &server_command,
+                                                   &cluster_command,
+                                                   &status_command,
+                                                   &member_command,
+                                                   &value_command,
+                                                   &region_command,
+                                                   &snapshot_command,
+                                                   &seal_command,
+                                                   &timeline_command,
+                                                   &audit_command,
+                                                   &alarm_command,
+                                                   &hash_command,
+                                                   &defrag_command,
+                                                   &sink_command,
+                                                   &mirror_command,
+                                                   &etcd_command,
+                                                   &completion_command,
+                                                   &version_command,
+                                                   NULL };
+enum { COMMANDS = sizeof(cli_commands) / sizeof(cli_commands[0]) - 1 };
+
+const struct cli_command *cli_find(const char *name)
+{
+    for (int i = 0; i < COMMANDS; i++)
+        if (strcmp(cli_commands[i]->name, name) == 0)
+            return cli_commands[i];
+    return NULL;
+}
+
+int cli_docs(void)
+{
+    help_markdown(cli_commands);
+    return EXIT_DONE;
+}
+
+int cli_man(void)
+{
+    help_man(cli_commands);
+    return EXIT_DONE;
+}
+
+static int unknown(const char *name)
+{
+    const char *names[COMMANDS + 1] = { "help" };
+    if (name[0] == '-')
+        return cli_complain(
+            EXIT_USAGE, "%.*s is not a global option; put it after the command. See confman help",
+            (int)strcspn(name, "="), name);
+    for (int i = 0; i < COMMANDS; i++)
+        names[i + 1] = cli_commands[i]->name;
+    const char *near = nearest_word(name, names, COMMANDS + 1);
+    return near ? cli_complain(EXIT_USAGE, "unknown command \"%s\"; did you mean \"%s\"?", name,
+                               near)
+                : cli_complain(EXIT_USAGE, "unknown command \"%s\"; see confman help", name);
+}
+
+static bool is_help(const char *word)
+{
+    return word_is_listed("help --help -h", word);
+}
+
+/* confman help [COMMAND [VERB]] */
+static int help(int argc, char **argv)
+{
+    const char *words[2];
+    int n = 0;
+    if (argc == 0 || argv[0][0] == '-' || is_help(argv[0])) {
+        help_overview(cli_commands);
+        return EXIT_DONE;
+    }
+    const struct cli_command *c = cli_find(argv[0]);
+    if (!c)
+        return unknown(argv[0]);
+    for (; c->verbs && n < 2 && n + 1 < argc; n++)
+        words[n] = n ? argv[n + 1] : command_resolve_alias(c, argv[1]);
+    help_command(c, words, n);
+    return EXIT_DONE;
+}
+
+static int run(const struct cli_command *c, int argc, char **argv)
+{
+    struct options o;
+    struct arena arena;
+    int status = options_read(c, argc, argv, &o);
+    if (status != EXIT_DONE)
+        return status;
+    if (o.help) {
+        help_command(c, o.args, o.n_args);
+        return EXIT_DONE;
+    }
+    arena_open(&arena, &cli_heap);
+    status = o.verb->run(&o, &arena);
+    arena_close(&arena);
+    if (fflush(stdout) != 0)
+        return cli_complain(EXIT_REFUSED, "standard output cannot be written");
+    return status;
+}
+
+int cli_run(int argc, char **argv)
+{
+    alloc_heap(&cli_heap);
+    jsonr_use(&cli_heap);
+    terminal_enable_escaping();
+    int leading = options_count_leading(argc, argv);
+    if (leading == argc && argc && !is_help(argv[argc - 1]))
+        return cli_complain(EXIT_USAGE, "no command follows the options; see confman help");
+    if (leading == argc)
+        return help(0, NULL);
+    const char *name = argv[leading];
+    if (is_help(name))
+        return help(argc - leading - 1, argv + leading + 1);
+    move_command_first(argv, leading);
+    if (word_is_listed("version --version", name))
+        return argc > 1 && is_help(argv[1]) ? help(1, argv) : cli_version();
+    if (strcmp(name, "__complete") == 0)
+        return cli_complete(argc - 1, argv + 1);
+    if (strcmp(name, "__pkcs11") == 0)
+        return cli_pkcs11(argc - 1, argv + 1);
+    const struct cli_command *c = cli_find(name);
+    if (c && !c->verbs)
+        return cli_complain(EXIT_USAGE,
+                            "%s takes its own options, after its name; see confman %s --help", name,
+                            name);
+    return c ? run(c, argc - 1, argv + 1) : unknown(name);
+}

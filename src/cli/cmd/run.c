@@ -1,0 +1,74 @@
+/* `confman run`: its table. The supervisor is in agent/run. */
+#include "agent/run/run.h"
+#include "cli/cmd/cmd.h"
+#include "cli/options.h"
+
+/* ---- confman run ---- */
+
+static const struct cli_option opt_run_prefix = { "prefix", OPTION_TEXT, "PREFIX",
+                                                  .text = "only configs that begin so" };
+static const struct cli_option opt_map = {
+    "map", OPTION_LIST, "KEY=VARIABLE",
+    .text = "another name than the usual one; none: leave it out"
+};
+static const struct cli_option opt_file = {
+    "file", OPTION_LIST, "KEY=PATH", .text = "write this config to a file, for its owner alone"
+};
+static const struct cli_option opt_secret = {
+    "secret", OPTION_LIST, "PATH#NAME=VARIABLE|/FILE",
+    .text = "a member of a secret; a file must be on a file system in memory"
+};
+static const struct cli_option opt_on_change = {
+    "on-change", OPTION_TEXT, "restart|signal:NAME|exec:COMMAND|none",
+    .text = "what to do when configs have changed (restart)"
+};
+static const struct cli_option opt_cache_file = {
+    "cache-file", OPTION_TEXT, "FILE",
+    .text = "keep the last known good here, and start from it when no server answers"
+};
+static const struct cli_option opt_client = {
+    "client", OPTION_TEXT, "NAME", .text = "who this is in confman deliveries (the program's name)"
+};
+static const struct cli_option opt_label = { "label", OPTION_LIST, "NAME=VALUE",
+                                             .text = "for the waves of rollouts (CONFMAN_LABELS)" };
+static const struct cli_option opt_service = {
+    "service", OPTION_TEXT, "NAME",
+    .text = "register the program as an instance of this service once it takes connections on "
+            "--port, and take it out before it is stopped"
+};
+static const struct cli_option opt_port = { "port", OPTION_NUMBER, "N",
+                                            .text = "of --service: where the program listens" };
+static const struct cli_option opt_check = {
+    "check", OPTION_TEXT, "/PATH|URL|exec:COMMAND",
+    .text =
+        "of --service: what must answer 2xx, or end with status 0, for it to be well (a connection)"
+};
+static const struct cli_option opt_drain = {
+    "drain", OPTION_SECONDS, "DURATION",
+    .text = "with --service: how long the program runs on after it is deregistered (1s)"
+};
+static const struct cli_option opt_host = {
+    "host", OPTION_TEXT, "HOST",
+    .text = "of --service: how others reach it (where the server sees this machine)"
+};
+
+static const struct cli_verb run_verbs[] = {
+    { "-- COMMAND...", VERB_READS, run_run,
+      .options = { &opt_environment, &opt_run_prefix, &opt_map, &opt_file, &opt_secret,
+                   &opt_namespace, &opt_on_change, &opt_cache_file, &opt_client, &opt_label,
+                   &opt_service, &opt_port, &opt_check, &opt_drain, &opt_host, &opt_ns, &opt_tags,
+                   &opt_zone } },
+    { 0 },
+};
+
+const struct cli_command run_command = {
+    .name = "run",
+    .group = GROUP_CONFIGS,
+    .summary = "start a program with its configs",
+    .text = "start a program with the configs of an environment as variables (key app/db-host "
+            "below --prefix app/ is DB_HOST) or files, and start it again, or tell it, when they "
+            "have changed; signals are passed on, and the exit status is the program's",
+    .example =
+        "confman run --environment prod --prefix app/ --cache-file /var/cache/app -- ./server",
+    .verbs = run_verbs,
+};

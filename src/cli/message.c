@@ -1,0 +1,38 @@
+/* Prints errors and warnings. */
+#include "cli/message.h"
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include "base/check.h"
+#include "base/redact.h"
+
+static bool hushed;
+
+void cli_hush(bool hush)
+{
+    hushed = hush;
+}
+
+static const char *subject;
+
+void cli_about(const char *what)
+{
+    subject = what;
+}
+
+int cli_complain(int status, const char *format, ...)
+{
+    va_list args;
+    char *message, *line;
+    if (hushed)
+        return status;
+    va_start(args, format);
+    CHECK(vasprintf(&message, format, args) >= 0);
+    va_end(args);
+    CHECK(asprintf(&line, "%s%s%s", subject ? subject : "", subject ? ": " : "", message) >= 0);
+    redact_urls(line);
+    fprintf(stderr, "confman: %s\n", line);
+    free(message);
+    free(line);
+    return status;
+}

@@ -1,0 +1,82 @@
+/* options: one parsed command line, and how a verb reads its options. */
+#pragma once
+#include <stdint.h>
+#include "cli/verb.h"
+
+enum { OPTIONS_LIST_MAX = 64 };
+
+struct option_list {
+    const char *items[OPTIONS_LIST_MAX];
+    int n;
+};
+
+struct option_value {
+    struct option_list given; /* as typed; only an OPTION_LIST has more than one item */
+    int64_t number;           /* of all types that are not text; 0 or 1 for a flag */
+};
+
+/* Code that needs another server or other settings for a request changes a copy. */
+struct options {
+    const struct cli_command *of;
+    const struct cli_verb *verb;         /* may be NULL only if help is set */
+    const char *args[VERB_ARGS_MAX + 1]; /* with the verb's name; ends with NULL */
+    int n_args;
+    char **command;                               /* what follows "--", or NULL; ends with NULL */
+    struct option_value values[VERB_OPTIONS_MAX]; /* in the order of verb->options */
+
+    /* The global options. */
+    const char *endpoint, *cacert, *cert, *key;
+    const char *user, *password_file, *token;
+    const char *session, *consistency;
+    int64_t timeout; /* seconds */
+    int64_t confirm_deletions;
+    bool insecure_skip_verify, json, help;
+
+    bool quiet;   /* a refusal by the server is not printed */
+    bool patient; /* a request may take minutes */
+};
+
+/* ---- parse.c ---- */
+
+extern const struct cli_verb cli_globals; /* its options are those of every command */
+
+/* Parses the words that follow a command's name. Prints an error and returns EXIT_USAGE if they do
+ * not fit its table. */
+int options_read(const struct cli_command *c, int argc, char **argv, struct options *out);
+/* The number of words at the start that are global options or their values. */
+int options_count_leading(int argc, char **argv);
+/* Moves the command's name, which follows those words, in front of them. */
+void move_command_first(char **argv, int leading);
+/* The name of the option that a word such as --limit=3 or -e stands for, or NULL. The result is
+ * valid until the next call. */
+const char *option_name_of(const char *word);
+char option_letter(const char *name); /* of its short form, or 0 */
+/* The global option of that name, or that of any verb of the command, or NULL. */
+const struct cli_option *option_lookup(const struct cli_command *c, const char *name);
+/* Prints which arguments the verb needs, or which verbs there are. Returns EXIT_USAGE. */
+int cli_usage(const struct options *o);
+
+/* ---- options.c ---- */
+
+/* Each returns false, NULL, 0 or an empty list if the option was not given. It is a bug, and
+ * aborts, if the verb does not declare the option or declares it with another type. */
+bool option_flag(const struct options *o, const char *name);
+const char *option_text(const struct options *o, const char *name);
+int64_t option_number(const struct options *o, const char *name); /* also durations and sizes */
+const struct option_list *option_list(const struct options *o, const char *name);
+bool option_given(const struct options *o, const char *name); /* also as --name=false or 0 */
+/* The same with a default, which for a number also replaces 0. */
+const char *option_text_or(const struct options *o, const char *name, const char *otherwise);
+int64_t option_number_or(const struct options *o, const char *name, int64_t otherwise);
+
+/* For code that serves several verbs, of which only some declare the option. For the others it
+ * counts as not given. */
+bool option_flag_if_declared(const struct options *o, const char *name);
+const char *option_text_if_declared(const struct options *o, const char *name);
+int64_t option_number_if_declared(const struct options *o, const char *name);
+
+/* Replaces the value of a declared option. Returns false if the text does not fit its type. */
+bool option_set(struct options *o, const char *name, const char *text);
+/* Parses text by a type. *number is 0 for the types that are text. */
+bool option_parse(enum option_type type, const char *text, int64_t *number);
+bool options_number(const char *text, int64_t *out); /* a decimal number, possibly negative */

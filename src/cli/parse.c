@@ -1,0 +1,403 @@
+/* Parses a command line by the command's table. Options may stand before the verb, so the words are
+ * first split into arguments and options; then each option is checked against the verb. */
+#include <ctype.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include "base/nearest.h"
+#include "cli/message.h"
+#include "cli/options.h"
+
+enum { TYPED_MAX = 512, NAME_BYTES = 128 };
+
+/* ---- global options ---- */
+
+static const struct cli_option globals[] = {
+    { "endpoint", OPTION_TEXT, "HOST:PORT|unix:PATH,...",
+      .text = "servers to try in turn (CONFMAN_ENDPOINT)" },
+    { "output", OPTION_TEXT, "table|json", .text = "for people or for programs" },
+    { "json", OPTION_FLAG, .text = "the same as --output json" },
+    { "timeout", OPTION_SECONDS, "DURATION", .text = "how long to wait for the server (5s)" },
+    { "cacert", OPTION_TEXT, "FILE", .text = "CA certificates to trust (PEM); turns TLS on" },
+    { "cert", OPTION_TEXT, "FILE", .text = "client certificate (PEM)" },
+    { "key", OPTION_TEXT, "FILE", .text = "its private key (PEM)" },
+    { "insecure-skip-tls-verify", OPTION_FLAG, .text = "use TLS, but trust any server" },
+    { "user", OPTION_TEXT, "NAME[:PASSWORD]",
+      .text = "log in as this user (CONFMAN_USER); prompts if there is no PASSWORD" },
+    { "password-file", OPTION_TEXT, "FILE",
+      .text = "the password of --user is its first line; - is standard input" },
+    { "token", OPTION_TEXT, "TOKEN", .text = "a token to authenticate with (CONFMAN_TOKEN)" },
+    { "session", OPTION_TEXT, "FILE",
+      .text = "keeps a token to read your own writes in any region (CONFMAN_SESSION)" },
+    { "consistency", OPTION_TEXT, "LEVEL",
+      .text = "linearizable, serializable, session, home or GLOBAL_QUORUM" },
+    { "confirm-deletions", OPTION_NUMBER, "N",
+      .text = "allow deleting up to N keys that regions share" },
+    { "help", OPTION_FLAG, .text = "show this text" },
+};
+
+const struct cli_verb cli_globals = {
+    .usage = "",
+    .options = { &globals[0], &globals[1], &globals[2], &globals[3], &globals[4], &globals[5],
+                 &globals[6], &globals[7], &globals[8], &globals[9], &globals[10], &globals[11],
+                 &globals[12], &globals[13], &globals[14] },
+};
+
+static const char *text_or_variable(const struct options *g, const char *name, const char *variable)
+{
+    const char *value = getenv(variable);
+    if (option_given(g, name))
+        return option_text(g, name);
+    return value && value[0] ? value : NULL;
+}
+
+/* Copies the global options from g, whose verb is cli_globals, to the fields of out. */
+static int apply_globals(const struct options *g, struct options *out)
+{
+    const char *endpoint = text_or_variable(g, "endpoint", "CONFMAN_ENDPOINT");
+    const char *output = option_text(g, "output");
+    out->endpoint = endpoint ? endpoint : "127.0.0.1:2379";
+    out->user = text_or_variable(g, "user", "CONFMAN_USER");
+    out->token = text_or_variable(g, "token", "CONFMAN_TOKEN");
+    out->session = text_or_variable(g, "session", "CONFMAN_SESSION");
+    out->timeout = option_given(g, "timeout") ? option_number(g, "timeout") : 5;
+    out->cacert = option_text(g, "cacert");
+    out->cert = option_text(g, "cert");
+    out->key = option_text(g, "key");
+    out->insecure_skip_verify = option_flag(g, "insecure-skip-tls-verify");
+    out->password_file = option_text(g, "password-file");
+    out->consistency = option_text(g, "consistency");
+    out->confirm_deletions = option_number(g, "confirm-deletions");
+    out->json = output ? strcmp(output, "json") == 0 : option_flag(g, "json");
+    if (output && !out->json && strcmp(output, "table") != 0)
+        return cli_complain(EXIT_USAGE, "--output must be table or json, not \"%s\"", output);
+    if (option_flag(g, "json") && !out->json)
+        return cli_complain(EXIT_USAGE, "--json and --output table exclude each other");
+    return EXIT_DONE;
+}
+
+/* ---- names ---- */
+
+static const char *const short_forms[][2] = { { "-h", "help" },
+                                              { "-o", "output" },
+                                              { "-e", "environment" } };
+enum { SHORT_FORMS = sizeof(short_forms) / sizeof(short_forms[0]) };
+
+const char *option_name_of(const char *word)
+{
+    static char name[NAME_BYTES];
+    size_t n = strcspn(word, "=");
+    for (int i = 0; i < SHORT_FORMS; i++)
+        if (n == 2 && strncmp(word, short_forms[i][0], 2) == 0)
+            return short_forms[i][1];
+    if (strncmp(word, "--", 2) != 0 || !word[2])
+        return NULL;
+    snprintf(name, sizeof(name), "%.*s", (int)n - 2, word + 2);
+    return name;
+}
+
+char option_letter(const char *name)
+{
+    for (int i = 0; i < SHORT_FORMS; i++)
+        if (strcmp(name, short_forms[i][1]) == 0)
+            return short_forms[i][0][1];
+    return 0;
+}
+
+static const struct cli_option *find_global(const char *name)
+{
+    int i = name ? verb_find_option(&cli_globals, name) : -1;
+    return i < 0 ? NULL : cli_globals.options[i];
+}
+
+const struct cli_option *option_lookup(const struct cli_command *c, const char *name)
+{
+    const struct cli_option *own = command_find_option(c, name);
+    if (own || c->embedded || (c->offline && strcmp(name, "help") != 0))
+        return own;
+    return find_global(name);
+}
+
+int options_count_leading(int argc, char **argv)
+{
+    int n = 0;
+    while (n < argc) {
+        const struct cli_option *option = find_global(option_name_of(argv[n]));
+        if (!option)
+            return n;
+        n += option->type == OPTION_FLAG || strchr(argv[n], '=') ? 1 : 2;
+    }
+    return argc;
+}
+
+void move_command_first(char **argv, int leading)
+{
+    char *name = argv[leading];
+    memmove(argv + 1, argv, (size_t)leading * sizeof(*argv));
+    argv[0] = name;
+}
+
+/* ---- errors ---- */
+
+/* The command and the name of its verb, such as "config set". Valid until the next call. */
+static const char *title(const struct options *o)
+{
+    static char text[NAME_BYTES];
+    int n = o->verb ? verb_name_length(o->verb) : 0;
+    snprintf(text, sizeof(text), "%s%s%.*s", o->of->name, n ? " " : "", n, n ? o->verb->usage : "");
+    return text;
+}
+
+static int unknown_option(const struct cli_command *c, const char *name)
+{
+    const char *names[(COMMAND_VERBS_MAX + 1) * VERB_OPTIONS_MAX];
+    size_t n = 0;
+    for (const struct cli_verb *v = c->verbs; v->usage; v++)
+        for (int i = 0; i < VERB_OPTIONS_MAX && v->options[i]; i++)
+            names[n++] = v->options[i]->name;
+    for (int i = 0; i < VERB_OPTIONS_MAX && cli_globals.options[i]; i++)
+        if (option_lookup(c, cli_globals.options[i]->name))
+            names[n++] = cli_globals.options[i]->name;
+    const char *near = nearest_word(name, names, n);
+    return near ? cli_complain(EXIT_USAGE, "%s: unknown option --%s; did you mean --%s?", c->name,
+                               name, near)
+                : cli_complain(EXIT_USAGE, "%s: unknown option --%s; see confman %s --help",
+                               c->name, name, c->name);
+}
+
+static int bad_value(const struct cli_option *option, const char *text)
+{
+    static const char *const examples[] = {
+        [OPTION_FLAG] = "true or false",
+        [OPTION_NUMBER] = "a whole number that is not negative",
+        [OPTION_HEX] = "an ID in hexadecimal",
+        [OPTION_SECONDS] = "a duration in whole seconds, such as 30, 90s, 1h30m or 7d",
+        [OPTION_MINUTES] = "a duration in whole minutes, such as 30, 90m or 2h",
+        [OPTION_SIZE] = "a size such as 1048576, 500MB or 2GiB",
+    };
+    return cli_complain(EXIT_USAGE, "--%s wants %s, not \"%s\"", option->name,
+                        examples[option->type], text);
+}
+
+static int unknown_verb(const struct options *o)
+{
+    char words[COMMAND_VERBS_MAX][NAME_BYTES], list[1024] = "";
+    const char *known[COMMAND_VERBS_MAX], *name = o->of->name;
+    size_t n = 0;
+    bool begun = false; /* the first word is right, as in `quota set` */
+    for (const struct cli_verb *v = o->of->verbs; v->usage; v++)
+        begun = begun || (o->n_args && verb_starts_with(v, o->args, 1));
+    for (const struct cli_verb *v = o->of->verbs; v->usage; v++) {
+        size_t used = strlen(list);
+        if (begun && !verb_starts_with(v, o->args, 1))
+            continue;
+        snprintf(words[n], NAME_BYTES, "%.*s", (int)strcspn(v->usage, " "), v->usage);
+        known[n] = words[n];
+        snprintf(list + used, sizeof(list) - used, "%s%.*s", n++ ? ", " : "",
+                 begun ? (int)strlen(v->usage) : verb_name_length(v), v->usage);
+    }
+    if (begun || !o->n_args)
+        return cli_complain(EXIT_USAGE, "%s: wants one of %s; see confman %s --help", name, list,
+                            name);
+    const char *near = nearest_word(o->args[0], known, n);
+    return near ? cli_complain(EXIT_USAGE, "%s: \"%s\" is not a verb; did you mean \"%s\"?", name,
+                               o->args[0], near)
+                : cli_complain(EXIT_USAGE, "%s: \"%s\" is none of %s; see confman %s --help", name,
+                               o->args[0], list, name);
+}
+
+int cli_usage(const struct options *o)
+{
+    int min, max;
+    if (!o->verb)
+        return unknown_verb(o);
+    const char *arguments = o->verb->usage + verb_name_length(o->verb), *name = title(o);
+    arguments += *arguments == ' ';
+    verb_count_args(o->verb, &min, &max);
+    if (!*arguments)
+        arguments = "no arguments";
+    if (o->n_args > max)
+        return cli_complain(EXIT_USAGE, "%s: wants %s; \"%s\" is one word too many", name,
+                            arguments, o->args[max]);
+    return cli_complain(EXIT_USAGE, "%s: wants %s; see confman %s --help", name, arguments, name);
+}
+
+/* ---- splitting the words ---- */
+
+struct parser {
+    struct options *out;
+    char **words; /* those that are left */
+    int left;
+    struct typed {
+        const struct cli_option *option; /* of any verb of the command, or a global one */
+        const char *text;
+    } typed[TYPED_MAX];
+    int n_typed;
+};
+
+static const char *take_word(struct parser *p)
+{
+    p->left--;
+    return *p->words++;
+}
+
+static int add_argument(struct options *o, const char *word)
+{
+    if (o->n_args == VERB_ARGS_MAX)
+        return cli_complain(EXIT_USAGE, "%s: \"%s\" is one word too many; the limit is %d",
+                            title(o), word, VERB_ARGS_MAX);
+    o->args[o->n_args] = o->n_args ? word : command_resolve_alias(o->of, word);
+    o->verb = command_find_verb(o->of, o->args, ++o->n_args);
+    return EXIT_DONE;
+}
+
+static int add_option(struct parser *p, const char *word)
+{
+    const char *name = option_name_of(word), *equals = strchr(word, '='), *text = "true";
+    const struct cli_option *option = option_lookup(p->out->of, name);
+    int64_t number;
+    if (!option)
+        return unknown_option(p->out->of, name);
+    if (equals)
+        text = equals + 1;
+    else if (option->type != OPTION_FLAG && !p->left)
+        return cli_complain(EXIT_USAGE, "--%s wants %s", option->name, option->value);
+    else if (option->type != OPTION_FLAG)
+        text = take_word(p);
+    if (!option_parse(option->type, text, &number))
+        return bad_value(option, text);
+    if (p->n_typed == TYPED_MAX)
+        return cli_complain(EXIT_USAGE, "too many options; the limit is %d", TYPED_MAX);
+    p->typed[p->n_typed++] = (struct typed){ option, text };
+    if (option == find_global("help"))
+        p->out->help = number != 0;
+    return EXIT_DONE;
+}
+
+/* Handles a word of one dash and a letter. Where a value is due, it is that value (-Xmx1g), unless
+ * it is -o or -e with a value of its own. Elsewhere an unknown one is a mistyped option. */
+static int add_dashed_word(struct parser *p, const char *word)
+{
+    const struct options *o = p->out;
+    const char *name = option_name_of(word);
+    bool known = name && option_lookup(o->of, name), help = strcmp(word, "-h") == 0;
+    bool value_due = o->verb && verb_takes_value_at(o->verb, o->n_args);
+    bool has_value = !word[2] && p->left && p->words[0][0] != '-';
+    if (known && (!value_due || (has_value && !help)))
+        return add_option(p, word);
+    if (value_due && !help)
+        return add_argument(p->out, word);
+    /* -h in place of a value is refused: help would report success to a script. */
+    return cli_complain(EXIT_USAGE,
+                        "%s: unknown option %s; see confman %s --help. To pass it as an argument, "
+                        "put -- before it",
+                        title(o), word, o->of->name);
+}
+
+/* Handles all that follows "--". */
+static int add_rest(struct parser *p)
+{
+    int status = EXIT_DONE;
+    if (p->out->verb && strstr(p->out->verb->usage, "-- COMMAND")) {
+        p->out->command = p->left ? p->words : NULL;
+        p->left = 0;
+    }
+    while (p->left && status == EXIT_DONE)
+        status = add_argument(p->out, take_word(p));
+    return status;
+}
+
+static int add_word(struct parser *p, const char *word)
+{
+    if (strcmp(word, "--") == 0)
+        return add_rest(p);
+    if (strncmp(word, "--", 2) == 0)
+        return add_option(p, word);
+    if (word[0] == '-' && isalpha((unsigned char)word[1]) && !strchr(word, ' ') &&
+        !p->out->of->embedded)
+        return add_dashed_word(p, word);
+    return add_argument(p->out, word);
+}
+
+/* ---- checking the options against the verb ---- */
+
+/* The verb of o declares the option. */
+static int store(struct options *o, const struct typed *t)
+{
+    const char *name = t->option->name;
+    struct option_value *value = &o->values[verb_find_option(o->verb, name)];
+    struct option_list *given = &value->given;
+    if (given->n && t->option->type != OPTION_LIST)
+        return strcmp(given->items[0], t->text) == 0
+                   ? EXIT_DONE
+                   : cli_complain(EXIT_USAGE,
+                                  "--%s is given twice with different values; give it once", name);
+    if (given->n == OPTIONS_LIST_MAX)
+        return cli_complain(EXIT_USAGE, "--%s is given too often; the limit is %d", name,
+                            OPTIONS_LIST_MAX);
+    given->items[given->n++] = t->text;
+    return option_parse(t->option->type, t->text, &value->number) ? EXIT_DONE : EXIT_USAGE;
+}
+
+static bool is_off(const struct cli_option *option, const char *text)
+{
+    return !text || (option->type == OPTION_FLAG && strcmp(text, "false") == 0);
+}
+
+/* The option belongs to another verb of the command. */
+static int check_undeclared(const struct options *o, const struct typed *t)
+{
+    const char *name = t->option->name, *verb = title(o);
+    if (is_off(t->option, t->text))
+        return EXIT_DONE;
+    if (word_is_listed(o->verb->ignores, name) || word_is_listed(o->of->ignores, name))
+        return cli_complain(EXIT_DONE, "warning: --%s has no effect on %s", name, verb);
+    return cli_complain(EXIT_USAGE,
+                        "%s does not support --%s; nothing was done. See confman help %s", verb,
+                        name, verb);
+}
+
+static int check_exclusions(const struct options *o)
+{
+    const struct cli_option *const *all = o->verb->options;
+    for (int i = 0; i < VERB_OPTIONS_MAX && all[i]; i++)
+        for (int k = 0; k < VERB_OPTIONS_MAX && all[k]; k++)
+            if (word_is_listed(all[i]->excludes, all[k]->name) &&
+                !is_off(all[i], o->values[i].given.items[0]) &&
+                !is_off(all[k], o->values[k].given.items[0]))
+                return cli_complain(EXIT_USAGE, "--%s and --%s exclude each other", all[i]->name,
+                                    all[k]->name);
+    return EXIT_DONE;
+}
+
+static int bind_options(const struct parser *p)
+{
+    struct options *o = p->out, global = { .verb = &cli_globals };
+    int status = EXIT_DONE;
+    for (const struct typed *t = p->typed; t < p->typed + p->n_typed && status == EXIT_DONE; t++) {
+        if (t->option == find_global(t->option->name))
+            status = store(&global, t);
+        else if (verb_find_option(o->verb, t->option->name) >= 0)
+            status = store(o, t);
+        else
+            status = check_undeclared(o, t);
+    }
+    if (status == EXIT_DONE)
+        status = apply_globals(&global, o);
+    return status == EXIT_DONE ? check_exclusions(o) : status;
+}
+
+int options_read(const struct cli_command *c, int argc, char **argv, struct options *out)
+{
+    struct parser p = { .out = out, .words = argv, .left = argc };
+    int status = EXIT_DONE, min, max;
+    *out = (struct options){ .of = c, .verb = command_find_verb(c, NULL, 0) };
+    while (p.left && status == EXIT_DONE)
+        status = add_word(&p, take_word(&p));
+    if (status != EXIT_DONE || out->help)
+        return status;
+    if (!out->verb)
+        return cli_usage(out);
+    verb_count_args(out->verb, &min, &max);
+    return out->n_args < min || out->n_args > max ? cli_usage(out) : bind_options(&p);
+}
