@@ -22,8 +22,9 @@ struct params {
     int n_warnings;
 };
 
-/* On ERR_BAD_REQUEST, these functions write one line of at most PARAM_WHY_MAX bytes to `why`, with the problem, the file or flag, and the closest known name. The argv of param_read
- * excludes the program name and "server". */
+/* On ERR_BAD_REQUEST, these functions write one line of at most PARAM_WHY_MAX bytes to `why`, with
+ * the problem, the file or flag, and the closest known name. The argv of param_read excludes
+ * the program name and "server". */
 enum err param_read(struct params *p, int argc, char **argv, char *why) MUST_CHECK;
 
 /* These two functions serve other sources of parameters, such as etcd's flags. param_init applies
