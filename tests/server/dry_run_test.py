@@ -27,7 +27,7 @@ TESTED_ELSEWHERE = {
     "environment set": "guard_reach_test.py",
     "environment delete": "guard_reach_test.py",
     "batch undo": "batch_test.py",
-    "region add": "../cluster/region_clients_test.py",
+    "region add": "../cluster/region_table_test.py",
     "secret import": "vault_access_test.py",
     **{"import " + kind: "sources_test.py"
        for kind in ("postgres", "redis", "consul", "apollo", "nacos")},
