@@ -116,6 +116,38 @@ static void check_copies(void)
     }
 }
 
+static bool is_conflict(int i, int k)
+{
+    struct kv_range range = { .key = SPAN("confman/conflict/"),
+                              .range_end = SPAN("confman/conflict0") };
+    struct kv_range_result found;
+    struct region_conflict c;
+    CHECK(kv_range(world.sites[i].machine.kv, &range, &world.scratch, &found) == ERR_OK);
+    for (size_t j = 0; j < found.n; j++)
+        if (!region_conflict_decode(kv_value(found.items[j]), &world.scratch, &c) &&
+            span_equal(c.key, m_key(k)))
+            return true;
+    return false;
+}
+
+/* After an expulsion the regions on a list are equal, and a write that they lack is a conflict. */
+static void check_copies_or_conflicts(void)
+{
+    int first = 0;
+    finish();
+    while (!holds(first, "m/"))
+        first++;
+    for (int k = 0; k < m.n; k++) {
+        bool kept = m.keys[k] != M_PUT || has(first, k);
+        trace("checks m/%d", k);
+        for (int i = 0; i < world.n_sites; i++) {
+            MUST(has(i, k) == (holds(i, "m/") && has(first, k)), "P1, P18");
+            kept = kept || is_conflict(i, k);
+        }
+        MUST(kept, "P4, P14");
+    }
+}
+
 static void begin(int regions, const char *list)
 {
     memset(&m, 0, sizeof(m));
@@ -216,6 +248,43 @@ static void last_copy(void)
     HOLDS(change(A, expel) == ERR_REGION_LAST_COPY && !remove_region(A, C, true));
 }
 
+static void replaced_region_gets_its_lists(void)
+{
+    begin(3, "ab");
+    settle();
+    site_kill(B);
+    HOLDS(!remove_region(A, B, true));
+    settle();
+    site_close(B);
+    memset(&world.sites[B], 0, sizeof(world.sites[B]));
+    site_open(B);
+    heal();
+    HOLDS(!add_region(A, B));
+    check_copies();
+    HOLDS(holds(B, "m/"));
+}
+
+static void authentication_of_peers_is_remembered(void)
+{
+    struct request root = { .type = REQUEST_USER_ADD,
+                            .auth = { .user = AUTH_ROOT, .role = AUTH_ROOT, .hash = SPAN("x") } };
+    begin(2, "ab");
+    HOLDS(!site_request(A, root).err);
+    root.type = REQUEST_USER_GRANT;
+    HOLDS(!site_request(A, root).err && !region_sync_lacks_auth(world.sites[B].sync, 1));
+    HOLDS(!site_request(A, (struct request){ .type = REQUEST_AUTH_ENABLE }).err);
+    run(3000);
+    isolate(B);
+    site_restart(B);
+    run(3000);
+    HOLDS(region_sync_lacks_auth(world.sites[B].sync, 1));
+    HOLDS(!region_sync_lacks_auth(world.sites[A].sync, 1));
+    struct request off = { .type = REQUEST_AUTH_DISABLE, .auth_revision = REQUEST_BY_NODE };
+    HOLDS(!site_request(A, off).err);
+    settle();
+    HOLDS(!region_sync_lacks_auth(world.sites[B].sync, 1));
+}
+
 static void random_list_change(int i, int regions)
 {
     char list[SITES + 1] = "";
@@ -257,17 +326,32 @@ static void random_step(int regions)
         heal();
 }
 
+/* Keeps the victim cut off for a third of the run, and has the others expel it meanwhile. */
+static void expel(int victim, int regions, int tick)
+{
+    int i = pick(regions);
+    if (tick < M_TICKS / 4 || tick > M_TICKS / 4 + M_TICKS / 3)
+        return;
+    isolate(victim);
+    if (i != victim && !table(i)->n_ended && !pick(3))
+        change(i, (struct region_change){ .kind = REGION_CHANGE_EXPEL, .name = site_name(victim) });
+}
+
 void random_table_run(uint64_t seed)
 {
     world_open(seed, (struct region_settings){ 0 });
     int regions = 3 + pick(2);
     begin(regions, pick(2) ? "ab" : "");
+    int victim = pick(regions);
     world.jitter = true;
+    world.branched = seed % 2;
     for (int tick = 0; tick < M_TICKS; tick++) {
         random_step(regions);
+        if (world.branched)
+            expel(victim, regions, tick);
         run(TICK_MS);
     }
-    check_copies();
+    (world.branched ? check_copies_or_conflicts : check_copies)();
     check_end();
     world_close();
 }
@@ -278,4 +362,6 @@ const struct directed directed_table[] = { CASE(list_changes),
                                            CASE(list_change_withdrawn),
                                            CASE(set_back_before_a_list_change),
                                            CASE(last_copy),
+                                           CASE(replaced_region_gets_its_lists),
+                                           CASE(authentication_of_peers_is_remembered),
                                            { NULL, NULL } };
