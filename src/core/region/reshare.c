@@ -7,7 +7,7 @@
  *  3. The rule's founder replicates its stale entries to the new group (reissue.c).
  *  4. Each region deletes the stale entries that are left: all of them if it is not in the group.
  *
- * Staleness follows from the table alone, so a region that has missed tables needs no other step. */
+ * Staleness follows from the table alone, so a region may skip versions of it. */
 #include "core/region/sync_int.h"
 
 const struct region_rule *entry_rule(const struct region_state *s, const struct entry *e)

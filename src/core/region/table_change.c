@@ -448,14 +448,19 @@ static enum err switch_to_target(const struct region_change *c, struct draft *d)
 
 /* ---- applying a change ---- */
 
-/* Adds a replication rule for a key prefix. Prefixes cannot be nested, so that a key has one rule. */
+static bool is_valid_rule(const struct region_change *c)
+{
+    return c->prefix.len && c->prefix.len <= REGION_PREFIX_MAX &&
+           (c->rule_kind == REGION_REPLICATED || (c->rule_kind == REGION_HOME && !c->rule_type)) &&
+           (!c->webhook.len || c->rule_type == REGION_TYPE_SIBLINGS);
+}
+
+/* Adds a rule for a key prefix. Prefixes cannot be nested, so that a key has one rule. */
 static enum err add_rule(const struct regions *r, const struct region_change *c, struct draft *d)
 {
     struct region_table *t = &d->table;
     size_t at = 0;
-    if (!c->prefix.len || c->prefix.len > REGION_PREFIX_MAX ||
-        (c->rule_kind != REGION_REPLICATED && (c->rule_kind != REGION_HOME || c->rule_type)) ||
-        (c->webhook.len && c->rule_type != REGION_TYPE_SIBLINGS))
+    if (!is_valid_rule(c))
         return ERR_BAD_REQUEST;
     if (t->upgraded && (c->n_names || c->force) && region_find_rule(t, c->prefix))
         return change_rule(r, c, d, region_find_rule(t, c->prefix));

@@ -321,7 +321,7 @@ void region_run_maintenance(struct region *r);
 int64_t region_conflict_count(const struct region *r);
 /* Returns the rule's home region, or the new home during a handover. */
 struct span region_rule_home(const struct region *r, const struct region_rule *rule);
-/* True if authentication is on here and off in the named region, which therefore cannot be a home. */
+/* True if authentication is on here and off in the named region, so that it cannot be a home. */
 bool region_peer_lacks_auth(const struct region *r, struct span name);
 enum err region_propose_home_move(struct region *r, const struct region_move *m, struct waiter *t);
 

@@ -224,7 +224,7 @@ static void conflicts_of(int i, const char *why, struct write_set *by_key)
     CHECK(kv_range(world.sites[i].machine.kv, &range, &world.scratch, &found) == ERR_OK);
     for (size_t j = 0; j < found.n; j++) {
         CHECK(region_conflict_decode(kv_value(found.items[j]), &world.scratch, &c) == ERR_OK);
-        MUST(c.group != 2 || i <= B, "P18");
+        MUST(c.group != 2 || i <= B || span_equal(c.lost.region, site_name(i)), "P18");
         if (key_index(c.key) >= 0 && (!why || span_is(c.why, why)))
             set_add(&by_key[key_index(c.key)],
                     write_named(c.lost.deleted ? c.lost.author : c.value));

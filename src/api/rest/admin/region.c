@@ -110,13 +110,16 @@ static enum err parse_scope(const struct request_parser *r, struct span value)
     return ERR_OK;
 }
 
+static bool takes_force(enum region_verb verb)
+{
+    return verb == REGIONS_REMOVE || verb == REGIONS_DRAIN || verb == REGIONS_SHARE ||
+           verb == REGIONS_RESTORE || verb == REGIONS_HOME || verb == REGIONS_REJOIN;
+}
+
 static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     const struct request_parser *r = context;
     struct region_rest_request *a = r->ask;
-    bool forces = a->verb == REGIONS_REMOVE || a->verb == REGIONS_DRAIN ||
-                  a->verb == REGIONS_SHARE || a->verb == REGIONS_RESTORE ||
-                  a->verb == REGIONS_HOME || a->verb == REGIONS_REJOIN;
     if (span_is(name, "region") && a->verb >= REGIONS_CONFLICTS && a->verb <= REGIONS_DISCARD)
         return parse_scope(r, value);
     if (a->verb == REGIONS_CONFLICTS)
@@ -136,7 +139,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         *r->detail = "dry_run must be true or false";
         return query_bool(value, &a->dry_run);
     }
-    if (!span_is(name, "force") || !forces)
+    if (!span_is(name, "force") || !takes_force(a->verb))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "this action does not take that parameter");
     *r->detail = "force must be true or false";
     return query_bool(value, &a->force);
