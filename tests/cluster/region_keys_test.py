@@ -163,8 +163,7 @@ class Seal(Readable):
         self.assertEqual(us.ask("POST", "seal/import", dict(config="AAAA")).status, 400)
         other = us.do("POST", "seal/export").json
         self.assertEqual(eu.ask("POST", "seal/import", other).status, 409)
-        self.assertTrue(us.do("POST", "seal/import", eu.do("POST", "seal/export").json)
-                        .json["sealed"])
+        self.assertRegex(us.cli("seal", "import", eu.cli("seal", "export").strip()), "sealed +yes")
         unseal(us, shares)
         both.join()
         self.expect_readable([us], secrets)

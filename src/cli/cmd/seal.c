@@ -134,6 +134,35 @@ static int run_seal(const struct options *o, struct arena *arena)
     return status;
 }
 
+/* Runs `seal export` and `seal import CONFIG`. */
+static int run_seal_copy(const struct options *o, struct arena *arena)
+{
+    bool imports = strcmp(o->args[0], "import") == 0;
+    struct buf path, body;
+    struct jsonw w;
+    json_t *a = NULL;
+    if (o->n_args != (imports ? 2 : 1))
+        return cli_usage(o);
+    buf_open(&path, arena->alloc);
+    buf_open(&body, arena->alloc);
+    buf_format(&path, "/v1/seal/%s", o->args[0]);
+    if (imports) {
+        jsonw_open(&w, &body);
+        jsonw_object(&w);
+        jsonw_put_string(&w, "config", o->args[1]);
+        jsonw_object_end(&w);
+    }
+    int status = door_ask(o, "POST", &path, buf_all(&body), &a);
+    if (status == EXIT_DONE && a && imports)
+        print_status(a);
+    else if (status == EXIT_DONE && a)
+        puts(jsonr_get_string(a, "config"));
+    json_decref(a);
+    buf_close(&path);
+    buf_close(&body);
+    return status;
+}
+
 /* ---- AppRoles ---- */
 
 static const struct verb {
@@ -234,6 +263,10 @@ static const struct cli_verb seal_verbs[] = {
     { "migrate KIND", VERB_WRITES, run_seal,
       .text = "change the kind: kms, transit, static (a key file), shamir (shares)",
       .options = { &opt_shares, &opt_threshold, &opt_renew } },
+    { "export", VERB_READS, run_seal_copy,
+      .text = "print the seal's settings, which hold no plain key, for a new region" },
+    { "import CONFIG", VERB_WRITES, run_seal_copy,
+      .text = "give an empty cluster the seal of the regions that it will join" },
     { 0 },
 };
 
