@@ -202,6 +202,7 @@ export async function flags(view) {
               .filter((x) => x[1] !== "v0"),
           ),
       cut(words, /^(Off|Everyone|Nobody)$/.test(words) ? "hint" : ""),
+      item.local_override ? chip("this region only", "bad") : null,
       grid.marks(name, environment),
     ];
   }

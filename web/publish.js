@@ -196,9 +196,15 @@ const reversed = (items, done) =>
     return { ...item, from: item.to && { ...item.to, version: x.version }, to: item.from };
   });
 const undoing = (items, done) =>
-  done.changed && items.every((x) => x.kind !== "environment")
+  done.changed && !done.local_override && items.every((x) => x.kind !== "environment")
     ? ["Undo", () => publishNow(reversed(items, done), "The change is undone.", false)]
     : undefined;
+
+/**
+ * The toast for a switch that holds in one region only, or undefined.
+ * @param {{warning?: string}} done
+ */
+const localWarning = (done) => done.warning && `The flag is ${done.warning}.`;
 
 /**
  * Publishes without a review, as a switch does. If the server refuses, the review opens.
@@ -207,7 +213,7 @@ const undoing = (items, done) =>
 export async function publishNow(items, said, undoable = true) {
   try {
     const done = await transact(items, {});
-    note(said, undoable ? undoing(items, done) : undefined);
+    note(localWarning(done) || said, undoable ? undoing(items, done) : undefined);
     return done;
   } catch (e) {
     if (!e.status) throw e;
@@ -465,7 +471,8 @@ export function review({
     const done = await whole(answer ?? {}, (text) => refill(verdicts, verdict("idle", text)));
     const version = total === 1 && done.items?.[0]?.version;
     note(
-      said ||
+      localWarning(done) ||
+        said ||
         (version
           ? `${subject} is published as version ${version}.`
           : `${plural(done.changed, "change")} published.`),

@@ -125,14 +125,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the newest backup is too old"
       - alert: ConfmanRegionCannotWrite
-        expr: confman_region_alarm{job="confman", kind=~"home_away|clock_skew|removed|no_source|standby"} > 0
+        expr: confman_region_alarm{job="confman", kind=~"home_away|fenced|clock_skew|removed|no_source|standby"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: shared keys cannot be written ({{ $labels.kind }},
             region {{ $labels.peer }})"
       - alert: ConfmanRegionAlarm
-        expr: confman_region_alarm{job="confman", kind!~"home_away|clock_skew|removed|no_source|standby"} > 0
+        expr: confman_region_alarm{job="confman", kind!~"home_away|fenced|clock_skew|removed|no_source|standby"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:

@@ -579,15 +579,25 @@ class Homes(Regions):
         us.do("PUT", "config/pool", dict(value=1))
 
     def test_a_home_moves_by_itself_only_when_a_majority_misses_it(self):
-        eu, us, ap = self.regions("--region-failover-seconds=5", "--region-trust=8",
-                                  eu=1, us=1, ap=1)
+        eu, us, ap = self.regions("--region-failover-seconds=5", eu=1, us=1, ap=1)
         self.cut(eu, us)
-        self.assertIn("configs, flags and secrets", alarm(us, "home_away"))
-        alarm(us, "trust")
+        eventually(lambda: next(r["silent_ms"] for r in us.get("regions")["regions"]
+                                if r["name"] == "eu") > 7000)
         self.assertEqual(home(us), "eu")
         self.cut(eu, ap)
+        self.assertIn("configs, flags and secrets", alarm(us, "home_away"))
         eventually(lambda: home(ap) == "us", "us takes over")
-        ap.do("PUT", "config/pool", dict(value="new home"))
+        eventually(lambda: ap.ask("PUT", "config/pool", dict(value="new home")).status < 300)
+        self.assertEqual(eu.ask("PUT", "config/pool", dict(value="old home")).status, 503)
+        self.equal()
+        self.assertEqual((home(eu), eu.get("config/pool")["value"]), ("us", "new home"))
+
+    def test_late_writes_of_a_home_that_was_moved_by_force_become_conflicts(self):
+        eu, us = self.regions("--region-trust=3", eu=1, us=1)
+        self.cut(eu, us)
+        alarm(us, "trust")
+        us.cli("region", "home", "confman/", "us", "--force")
+        us.do("PUT", "config/pool", dict(value="new home"))
         for value in "old home", "old home again":
             eu.do("PUT", "config/pool", dict(value=value))
         self.equal()

@@ -75,8 +75,9 @@ struct rest_call {
     uint8_t consistency;              /* enum consistency (api/rest/admin/region.h) */
     bool returns;                     /* a change of many steps is answered when it is stored */
     int64_t now_ms;                   /* filled in by the node: since 1970 */
-    struct span ticket;     /* likewise: lets a browser hear of the flags that are answered */
-    struct flagsets *flags; /* likewise */
+    struct span ticket;          /* likewise: lets a browser hear of the flags that are answered */
+    struct flagsets *flags;      /* likewise */
+    struct span override_region; /* likewise: set if flags are switched off in this region only */
     const struct config_callbacks *world; /* so is this */
     /* So are these, for rest_answer: it may defer a body up to that size, in that arena. */
     struct arena *outbound;

@@ -153,6 +153,9 @@ const char *push_wants(struct push_message *m, size_t wants);
 /* The members version, revision, updated_at, updated_by and definition. */
 void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
                            const struct kv_version *v);
+/* The fields local_override and warning, if the call has written a local override. */
+void flag_override_write_warning(struct jsonw *w, const struct rest_call *call,
+                                 struct arena *arena);
 void write_id(struct jsonw *w, const char *name, uint64_t id); /* hexadecimal; 0: null */
 
 /* ---- flag_result.c ---- */

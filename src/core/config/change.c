@@ -152,7 +152,7 @@ void change_drop_unchanged(struct change_set *c, const struct kv *kv, struct are
         check_version(c, x);
     }
     for (size_t i = 0; i < c->n && !c->n_faults; i++)
-        if (is_unchanged(&c->items[i]))
+        if (is_unchanged(&c->items[i]) && !(c->consent && c->consent->keeps_unchanged))
             c->unchanged++;
         else
             c->items[kept++] = c->items[i];

@@ -159,7 +159,8 @@ struct config_write_options {
     bool as_draft;  /* checking a draft: needs no approvals, and only the permission to propose */
     bool now;       /* the caller bypasses an active rollout, or a guard that requires one */
     bool rollout;   /* the write comes from a rollout */
-    int64_t approvals; /* approvals of the draft being published */
+    bool keeps_unchanged; /* a value is written even if the key already has it */
+    int64_t approvals;    /* approvals of the draft being published */
 };
 
 /* ---- validation errors ---- */

@@ -1,6 +1,7 @@
 /* Merges the old and new definitions of a flag into one flagd definition, so that confman and
  * third-party evaluators agree on whether a user gets the old or the new one. */
 #include "core/flagset/flagset_int.h"
+#include "base/format.h"
 
 struct side {
     /* `plain` is the definition in standard flagd form, without confman's shorthands, schedule or
@@ -78,6 +79,38 @@ bool flagset_only_kills(struct span before, struct span after, struct arena *are
             return false;
     }
     return is_disabled(&new) || !falls_back_to_on(&old);
+}
+
+static void write_field(struct span name, struct span raw, struct buf *out)
+{
+    buf_u8(out, out->len ? ',' : '{');
+    fval_write(&(struct fval){ .type = FVAL_TEXT, .n = (uint32_t)name.len, .text = name.data },
+               out);
+    buf_u8(out, ':');
+    buf_span(out, raw);
+}
+
+struct span flagset_apply_switch(struct span definition, struct span off, struct arena *arena)
+{
+    struct fval def, other;
+    char why[FLAG_WHY_MAX];
+    struct span name = SPAN("state"), value = SPAN("\"DISABLED\"");
+    struct buf out;
+    if (fval_read(definition, arena, &def, why) != ERR_OK || def.type != FVAL_OBJECT ||
+        fval_read(off, arena, &other, why) != ERR_OK || other.type != FVAL_OBJECT)
+        return off;
+    for (uint32_t i = 0; i < other.n && !is_disabled(&other) && !falls_back_to_on(&def); i++)
+        if (switches_off(&other.members[i])) {
+            name = other.members[i].name;
+            value = other.members[i].raw;
+        }
+    buf_open(&out, arena->alloc);
+    for (uint32_t i = 0; i < def.n; i++)
+        if (!span_equal(def.members[i].name, name))
+            write_field(def.members[i].name, def.members[i].raw, &out);
+    write_field(name, value, &out);
+    buf_u8(&out, '}');
+    return arena_take(arena, &out);
 }
 
 bool flagset_is_inert(struct span definition, struct arena *arena)

@@ -105,8 +105,13 @@ struct span flagset_definition(const struct flagset *s, struct span name)
 {
     size_t level;
     const struct kv_version *v = find_version(s, name, &level);
-    if (v && s->all->serve)
-        v = s->all->serve(s->all->serve_context, s->kv, v);
+    for (size_t i = 0; v && s->all->serve && i <= level; i++) {
+        struct span key = flagset_key(&s->all->spare, s->levels[i], name);
+        const struct kv_version *served =
+            s->all->serve(s->all->serve_context, s->kv, key, i == level ? v : NULL);
+        if (served)
+            return kv_value(served);
+    }
     return v ? kv_value(v) : SPAN_NONE;
 }
 
@@ -404,6 +409,14 @@ static void environment_changed(struct flagsets *f, struct span environment,
         else
             at = &(*at)->next;
     }
+}
+
+void flagsets_flag_changed(struct flagsets *f, struct span key)
+{
+    struct span environment, name;
+    if (flagset_key_split(key, &environment, &name))
+        environment_changed(f, environment, &name);
+    arena_reset(&f->spare);
 }
 
 void flagsets_changed(struct flagsets *f, const struct kv_change *changes, size_t n)

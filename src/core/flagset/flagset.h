@@ -55,12 +55,14 @@ typedef size_t flagset_chain(const struct kv *kv, struct span environment, struc
 struct flagsets *flagsets_open(struct alloc *alloc, size_t bytes_max, struct flagset_counts counts,
                                flagset_chain *chain);
 /* From now on the definition of a flag is the one that serve gives in place of the stored one. When
- * its answer changes, flagsets_changed has to be told of the flag. */
+ * its answer changes, flagsets_changed has to be told of the flag. It is asked for the flag's key in
+ * each environment, nearest first, with stored NULL where the flag is only inherited. */
 typedef const struct kv_version *flagset_serve(const void *context, const struct kv *kv,
-                                               const struct kv_version *stored);
+                                               struct span key, const struct kv_version *stored);
 void flagsets_serve(struct flagsets *f, flagset_serve *serve, const void *context);
 void flagsets_close(struct flagsets *f);
 void flagsets_changed(struct flagsets *f, const struct kv_change *changes, size_t n);
+void flagsets_flag_changed(struct flagsets *f, struct span key); /* only how it is served */
 void flagsets_forget(struct flagsets *f); /* the store has become another one */
 size_t flagsets_count(const struct flagsets *f);
 
@@ -124,6 +126,9 @@ bool flagset_kills(struct span definition, struct arena *arena);
 /* True if `after` switches the flag off and differs from `before` in nothing else. A kill that
  * can switch somebody on, because the default variant is true or "on", does not count. */
 bool flagset_only_kills(struct span before, struct span after, struct arena *arena);
+/* Returns `definition`, switched off in the way that `off` is. It is disabled instead if a kill
+ * could switch somebody on. If `definition` is no JSON object, returns `off`. */
+struct span flagset_apply_switch(struct span definition, struct span off, struct arena *arena);
 /* True if the flag is switched off, and then serves false or no value at all. */
 bool flagset_is_inert(struct span definition, struct arena *arena);
 /* True if the flag requires the variant that its prerequisite `name`, which has the definition

@@ -436,8 +436,8 @@ TEST(flagset_inherits_what_is_shared_by_name)
         "{\"variants\":{\"on\":1,\"off\":0},\"defaultVariant\":\"off\","
         "\"targeting\":{\"$ref\":\"y\"}}");
     EXPECT(gives(&t, "base", "f", "0") && gives(&t, "eu", "f", "1"));
-    EXPECT(flagset_document(flagsets_get(t.f, t.kv, SPAN("eu")), FLAGSET_FLAGD2,
-                            &document) == ERR_OK);
+    EXPECT(flagset_document(flagsets_get(t.f, t.kv, SPAN("eu")), FLAGSET_FLAGD2, &document) ==
+           ERR_OK);
     EXPECT(memmem(document.data, document.len, "\"x\":\"on\"", 8) != NULL);
     put(&t, "confman/flagset/base", "{\"$evaluators\":{\"y\":\"on\"}}");
     EXPECT(gives(&t, "base", "f", "1") && gives(&t, "eu", "f", "1"));
@@ -445,4 +445,31 @@ TEST(flagset_inherits_what_is_shared_by_name)
     put(&t, "confman/flagset/base", "{\"$evaluators\":{\"y\":\"off\"}}");
     EXPECT(gives(&t, "eu", "f", "0"));
     EXPECT(close_all(&t));
+}
+
+static bool switches_to(const char *definition, const char *off, const char *expected)
+{
+    struct alloc alloc;
+    struct arena arena;
+    alloc_heap(&alloc);
+    arena_open(&arena, &alloc);
+    bool same =
+        span_is(flagset_apply_switch(span_text(definition), span_text(off), &arena), expected);
+    arena_close(&arena);
+    return same && alloc.used == 0;
+}
+
+TEST(flagset_applies_a_switch_to_a_newer_definition)
+{
+    EXPECT(switches_to("{\"percentage\":50,\"kill\":false}", "{\"percentage\":5,\"kill\":true}",
+                       "{\"percentage\":50,\"kill\":true}"));
+    EXPECT(switches_to("{\"state\":\"ENABLED\",\"percentage\":5}",
+                       "{\"state\":\"DISABLED\",\"kill\":true}",
+                       "{\"percentage\":5,\"state\":\"DISABLED\"}"));
+    /* A kill would serve the new default variant, and so switch everybody on. */
+    EXPECT(switches_to("{\"defaultVariant\":\"on\",\"targeting\":{\"var\":\"v\"}}",
+                       "{\"kill\":true}",
+                       "{\"defaultVariant\":\"on\",\"targeting\":{\"var\":\"v\"},"
+                       "\"state\":\"DISABLED\"}"));
+    EXPECT(switches_to("damaged", "{\"kill\":true}", "{\"kill\":true}"));
 }

@@ -323,4 +323,5 @@ struct region_verdict {
     size_t ops;             /* upper bound on the record's ops, excluding puts to CRDT keys */
     size_t bytes;           /* upper bound on the encoded size of those ops */
     bool typed;             /* true if the request writes a CRDT key */
+    bool needs_home;        /* true if it writes a key that only the prefix's home may write */
 };

@@ -18,6 +18,15 @@ static void refuse(struct check *j, enum err err, struct span key)
     j->out->key = key;
 }
 
+/* False for the keys that each region writes below its own name. */
+static bool belongs_to_home(struct region_place place, struct span key)
+{
+    if (place.kind != REGION_HOME)
+        return false;
+    int row = keys_find_reserved_prefix(key);
+    return row < 0 || keys_rows[row].region != KEYS_REGION_OWN;
+}
+
 /* Checks one written key. Returns true if the key is shared. */
 static bool check_key(struct check *j, struct span key, bool lease)
 {
@@ -43,6 +52,7 @@ static bool check_key(struct check *j, struct span key, bool lease)
         out->other_key = key;
         out->other_home = place.home;
     }
+    out->needs_home = out->needs_home || belongs_to_home(place, key);
     out->typed = out->typed || table_key_crdt_type(j->state->table, key);
     if (lease)
         refuse(j, ERR_REGION_LEASE, key);

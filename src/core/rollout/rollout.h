@@ -244,7 +244,9 @@ const struct rollout_change *rollout_plan_find_change(const struct rollout_plan 
 struct rollout_set {
     const struct rollout *items[ROLLOUTS_MAX];
     size_t n;
-    struct span region; /* this cluster's region; empty if regions are not configured */
+    struct span region;           /* this cluster's region; empty if regions are not configured */
+    const struct span *overrides; /* keys of the flags that are switched off in this region only */
+    size_t n_overrides;
 };
 const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id);
 /* Returns the active rollout that changes this key, or NULL. */
@@ -289,12 +291,27 @@ void rollout_apply_view_to_range(const struct rollout_view *v, const struct kv_r
 /* Returns the maximum number of items that rollout_apply_view_to_range can remove. */
 size_t rollout_count_staged_deletes(const struct rollout_view *v);
 
+/* ---- local overrides: flags that are switched off in this region only ---- */
+
+enum { FLAG_OVERRIDES_MAX = 1000, FLAG_OVERRIDES_PER_REQUEST = 50 };
+#define ROLLOUT_OVERRIDES SPAN("confman/pending/flag/")
+/* Maps "confman/X" to "confman/pending/X". Returns an empty span if that is too long. */
+struct span rollout_pending_key(struct span key, struct keys_buffer *buffer);
+/* Maps an override's key to its flag's. Returns an empty span for any other key. */
+struct span rollout_overridden_key(struct span pending, struct keys_buffer *buffer);
+struct kv_range_result rollout_list_overrides(const struct kv *kv, int64_t revision,
+                                              struct arena *arena);
+/* Returns the override for a flag's key, or NULL. The environment may only inherit the flag.
+ * rollout_select_version prefers an override to everything else. */
+const struct kv_version *rollout_find_override(const struct rollout_view *v, struct span key);
+
 /* Says which rollout, if any, affects a config or flag version that is returned to a caller. */
 struct rollout_mark {
     struct span key; /* key of the config or flag itself */
     int64_t id;      /* the rollout that changes the key, or 0 */
     int64_t number;  /* version number to report: that of the old value, or 1 for a new key */
     bool staged;     /* true if the new value was served */
+    bool local;      /* true if a local override was served */
 };
 struct rollout_mark rollout_mark(const struct rollout_view *v, const struct kv_version *served);
 /* Extracts the environment and name from the key of a config or flag, or from its staged key. */

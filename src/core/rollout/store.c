@@ -90,14 +90,28 @@ struct rollout *rollout_load(const struct kv *kv, int64_t id, int64_t revision, 
     return r;
 }
 
+static void load_overrides(struct rollout_set *s, const struct kv *kv, int64_t revision,
+                           struct arena *arena)
+{
+    struct kv_range_result all = rollout_list_overrides(kv, revision, arena);
+    struct span *keys = all.n ? ARENA_ARRAY(arena, struct span, all.n) : NULL;
+    struct keys_buffer buffer;
+    for (size_t i = 0; i < all.n; i++)
+        if (rollout_overridden_key(kv_key(all.items[i]), &buffer).len)
+            keys[s->n_overrides++] = arena_copy(arena, buffer.key);
+    s->overrides = keys;
+}
+
 static const struct rollout_set *set_load(const struct kv *kv, int64_t revision, struct span region,
                                           struct arena *arena)
 {
     struct rollout_set *s = ARENA_NEW(arena, struct rollout_set);
     struct kv_range_result states = { 0 };
     s->region = arena_copy(arena, region);
-    if (kv)
+    if (kv) {
         states = rollout_list_state_records(kv, revision, arena);
+        load_overrides(s, kv, revision, arena);
+    }
     for (size_t i = 0; i < states.n && s->n < ROLLOUTS_MAX; i++) {
         if (rollout_state_text_is_final(kv_value(states.items[i])))
             continue;
@@ -133,7 +147,8 @@ const struct rollout *rollout_find_by_changed_key(const struct rollout_set *s, s
 
 bool rollout_set_depends_on(const struct rollout_set *s, struct span key)
 {
-    bool touched = span_starts(key, SPAN(ROLLOUT_ROOT "rollout"));
+    bool touched =
+        span_starts(key, SPAN(ROLLOUT_ROOT "rollout")) || span_starts(key, ROLLOUT_OVERRIDES);
     for (size_t i = 0; i < s->n && !touched; i++)
         touched = rollout_plan_find_change(&s->items[i]->plan, key) != NULL;
     return touched;
@@ -210,11 +225,13 @@ void rollout_index_close(struct rollout_index *x)
     mem_free(x->alloc, x, sizeof(*x));
 }
 
-/* Returns the revision at which the last rollout ended, or 0 if there was none. */
+/* Returns the revision at which the last rollout or override ended, or 0 if there was none. The key
+ * "confman/pending/" is written whenever an override is deleted. */
 static int64_t last_end(const struct kv *kv, struct arena *arena)
 {
     struct kv_range_result all = rollout_list_state_records(kv, 0, arena);
-    int64_t last = 0;
+    const struct kv_version *override = kv_get(kv, keys_prefix(KEYS_PENDING), 0);
+    int64_t last = override ? override->mod_revision : 0;
     for (size_t i = 0; i < all.n; i++)
         last = all.items[i]->mod_revision > last ? all.items[i]->mod_revision : last;
     return last;
@@ -224,7 +241,8 @@ void rollout_index_reset(struct rollout_index *x, const struct kv *kv, struct sp
 {
     reload(x, kv, region);
     x->before = x->now;
-    x->since = !kv ? 0 : x->now->n ? kv_revision(kv) : last_end(kv, &x->arenas[x->current_arena]);
+    bool active = x->now->n || x->now->n_overrides;
+    x->since = !kv ? 0 : active ? kv_revision(kv) : last_end(kv, &x->arenas[x->current_arena]);
     rollout_registry_clear(&x->registry);
 }
 

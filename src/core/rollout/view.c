@@ -98,6 +98,9 @@ static const struct kv_version *staged(const struct rollout_view *v, const struc
 const struct kv_version *rollout_select_version(const struct rollout_view *v, struct span key,
                                                 const struct kv_version *stored)
 {
+    const struct kv_version *override = rollout_find_override(v, key);
+    if (override)
+        return override;
     for (size_t i = 0; v && !v->stable && i < v->set->n; i++) {
         const struct rollout *r = v->set->items[i];
         const struct rollout_change *c = rollout_plan_find_change(&r->plan, key);
@@ -186,6 +189,13 @@ struct rollout_mark rollout_mark(const struct rollout_view *v, const struct kv_v
     struct rollout_mark m = { .key = kv_key(served), .number = kv_number(served) };
     if (!v)
         return m;
+    struct keys_buffer buffer;
+    if (rollout_overridden_key(m.key, &buffer).len) {
+        const struct kv_version *stored = kv_get(v->kv, buffer.key, v->revision);
+        m.number = stored ? kv_number(stored) : 0;
+        m.local = true;
+        return m;
+    }
     struct span path = path_of(m.key, &m.id);
     if (!m.id) {
         const struct rollout *r = rollout_find_by_changed_key(v->set, m.key);
@@ -196,7 +206,7 @@ struct rollout_mark rollout_mark(const struct rollout_view *v, const struct kv_v
     for (size_t i = 0; r && i < r->plan.n_changes; i++) {
         const struct rollout_change *c = &r->plan.changes[i];
         if (span_equal(span_from(c->key, SPAN(ROLLOUT_ROOT).len), path))
-            return (struct rollout_mark){ c->key, m.id, c->version ? c->version : 1, true };
+            return (struct rollout_mark){ c->key, m.id, c->version ? c->version : 1, true, false };
     }
     UNREACHABLE("this view has served it");
 }

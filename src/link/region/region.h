@@ -23,6 +23,7 @@ enum {
     FEED_USER_MAX = 1024,
     FEED_PATH_MAX = 256 << 10,
     FEED_BODY_MAX = 72 << 20,
+    FEED_RELAY_MAX = FEED_BODY_MAX + (1 << 20), /* a whole REQUEST frame */
     /* Limit in bytes for the records of one BATCH frame. A record is about as large as the Raft
      * command that wrote it. */
     FEED_RECORDS_MAX = 72 << 20,
@@ -56,6 +57,7 @@ enum feed_fault {
     FEED_OVERLOADED,
     FEED_NO_SPACE,
     FEED_WRONG_CLOCK,
+    FEED_FENCED, /* a home that no majority of regions confirms */
     FEED_FAULTS,
     /* Sent by a cluster on standby, whose heartbeats do not describe its region. */
     FEED_STANDBY = 128,

@@ -19,6 +19,8 @@ static enum err permits_user(void *context, struct span user, struct request *r)
 static enum err dry_run(void *context, const struct request *r)
 {
     struct call *call = context;
+    if (call->rest->override_region.len)
+        return call->node->subsystems.hooks->regions->overrides(call, r);
     return replica_dry_run(call->node, r);
 }
 

@@ -42,6 +42,14 @@ struct regional_hooks {
     bool (*delegate)(struct call *call, const struct request *r);
     /* Called before a batch that deletes `count` configs or flags. */
     bool (*deletes)(struct call *call, size_t count);
+    /* For a dry run of a call that has rest->override_region: checks that r only switches flags
+     * off. */
+    enum err (*overrides)(struct call *call, const struct request *r);
+    /* Sends a request of Consul's API to another region, on behalf of its caller. `done` gets the
+     * response, or NULL and ERR_REGION_UNREACHABLE or ERR_HOME_SILENT. The call may be rejected
+     * instead. */
+    void (*consul)(struct call *call, struct span region, int64_t wait_ms,
+                   void (*done)(struct call *call, enum err e, const struct http_answer *a));
     /* True if this region's copy of the users and roles is too stale, so that only root is
      * admitted. */
     bool (*distrusts)(const struct node *n);

@@ -4,11 +4,11 @@
 #include "core/rollout/rollout.h"
 #include "node/config/config_int.h"
 
-static const struct kv_version *serve_flag(const void *index, const struct kv *kv,
+static const struct kv_version *serve_flag(const void *index, const struct kv *kv, struct span key,
                                            const struct kv_version *stored)
 {
     struct rollout_view view = { .set = rollout_active_set(index), .kv = kv };
-    return rollout_select_version(&view, kv_key(stored), stored);
+    return stored ? rollout_select_version(&view, key, stored) : rollout_find_override(&view, key);
 }
 
 static bool open(struct node *n)
@@ -50,11 +50,15 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     struct rollout_index *rollouts = n->state.config->rollouts;
     struct kv_change *served;
+    struct keys_buffer buffer;
     rollout_index_apply_changes(rollouts, n->machine.kv, regions_own_name(n->machine.regions),
                                 d->own, d->n_own);
     size_t count = rollout_build_flag_events(rollouts, n->machine.kv, &n->apply, &served);
     flagsets_changed(n->state.config->flags, served, count);
     flagsets_changed(n->state.config->flags, d->own, d->n_own);
+    for (size_t i = 0; i < d->n_own; i++)
+        if (rollout_overridden_key(kv_key(d->own[i].now), &buffer).len)
+            flagsets_flag_changed(n->state.config->flags, buffer.key);
     links_apply_changes(n->state.config->links, d->own, d->n_own);
 }
 
@@ -88,6 +92,7 @@ static void measure(struct node *n, struct gauges *g)
     const struct config *c = n->state.config;
     struct schemas_stats schemas;
     schemas_stats(c->schemas, &schemas);
+    g->flag_overrides = (double)rollout_active_set(c->rollouts)->n_overrides;
     g->flag_sets = (double)flagsets_count(c->flags);
     g->flag_cache_bytes = (double)c->flag_alloc.used;
     g->schemas_compiled = (double)schemas.n;

@@ -60,7 +60,7 @@ static bool is_remote(const struct consul_query *q)
            !span_equal(q->call.datacenter, regions_own_name(r));
 }
 
-/* True if the request's datacenter is reachable. In other regions only the catalog can be read. */
+/* True if the request's datacenter is reachable. Other regions' catalogs are read from a copy. */
 static bool datacenter_is_reachable(const struct consul_query *q)
 {
     const struct node *n = q->owner->node;
@@ -355,6 +355,44 @@ static bool passes_origin_check(const struct call *call)
            gateway_same_place(&call->http, call->from->tls);
 }
 
+static void refuse_datacenter(struct call *call, const char *text)
+{
+    struct http_answer a;
+    consul_text_response(500, span_text(text), &a);
+    http_answer_add_header(&a, "x-consul-index", SPAN("1"));
+    http_answer_add_header(&a, "x-consul-knownleader", SPAN("false"));
+    http_answer_add_header(&a, "x-consul-lastcontact", SPAN("0"));
+    consul_respond(call, &a);
+}
+
+static void on_remote_response(struct call *call, enum err e, const struct http_answer *a)
+{
+    if (a)
+        call_answer_http(call, a);
+    else if (e == ERR_HOME_SILENT)
+        refuse_datacenter(call, "The datacenter did not answer: the write may have been applied");
+    else if (e == ERR_REGION_UNREACHABLE)
+        refuse_datacenter(call, "No path to datacenter");
+    else
+        call_end(call, e);
+}
+
+/* Handles a request for another region that its copy of the catalog cannot answer. */
+static void forward_to_datacenter(struct consul_query *q)
+{
+    struct call *call = q->owner;
+    int64_t wait_ms = q->call.blocks ? q->call.wait_ms + q->call.wait_ms / 16 : 0;
+    if ((q->call.op != CONSUL_KV && q->call.op != CONSUL_TXN) || call->from->relayed)
+        refuse_datacenter(call, "No path to datacenter: only kv, txn and reads of the catalog "
+                                "reach another region; send this request to a member there");
+    else if (!regions_upgraded(call->node->machine.regions))
+        refuse_datacenter(call, "No path to datacenter: kv and txn reach another region once all "
+                                "regions run cluster version 12");
+    else
+        call->node->subsystems.hooks->regions->consul(call, q->call.datacenter, wait_ms,
+                                                      on_remote_response);
+}
+
 static void decode(struct call *call)
 {
     struct consul_query *q = consul_of(call);
@@ -364,14 +402,13 @@ static void decode(struct call *call)
         return;
     }
     if (!datacenter_is_reachable(q)) {
-        consul_text_response(500, SPAN("No path to datacenter"), &a);
-        http_answer_add_header(&a, "x-consul-index", SPAN("1"));
-        http_answer_add_header(&a, "x-consul-knownleader", SPAN("false"));
-        http_answer_add_header(&a, "x-consul-lastcontact", SPAN("0"));
-        consul_respond(call, &a);
+        if (is_remote(q))
+            forward_to_datacenter(q);
+        else
+            refuse_datacenter(call, "No path to datacenter");
         return;
     }
-    if (q->call.kind != CONSUL_STATE)
+    if (q->call.kind != CONSUL_STATE && !call->from->relayed)
         q->agent = registry_caller_host(call, &call->http);
     if (passes_origin_check(call))
         submit(q);
@@ -417,6 +454,21 @@ static void consul_open(struct call *call, const struct http_request *r)
     q->zips = http_header_lists(r, "accept-encoding", "gzip");
     adopt_consul_token(call, &http);
     call_accept(call, &http, &protocol);
+}
+
+void consul_run_forwarded(struct call *call, const struct http_request *r, enum err refusal)
+{
+    struct consul_query *q = ARENA_NEW(&call->arena, struct consul_query);
+    call->protocol = q;
+    call->handler.ops = &protocol;
+    call->http = *r;
+    q->owner = call;
+    if (refusal == ERR_OK && r->body.len > (size_t)call->node->params.request_bytes_max)
+        refusal = ERR_REQUEST_TOO_LARGE;
+    if (refusal == ERR_OK)
+        decode(call);
+    else
+        call_end(call, refusal);
 }
 
 /* ---- lifecycle ---- */

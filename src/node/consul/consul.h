@@ -5,7 +5,13 @@
  * topic, and each catalog change names the topics that it affects, so unrelated queries cost
  * nothing. A response is encoded once for all identical queries. */
 #pragma once
+#include "base/err.h"
 
 struct subsystem;
 
 extern const struct subsystem consul_subsystem;
+
+struct call;
+struct http_request;
+/* Runs a request that another region has forwarded, or fails it if `refusal` is not ERR_OK. */
+void consul_run_forwarded(struct call *call, const struct http_request *r, enum err refusal);

@@ -1,5 +1,6 @@
 /* Raises alarms for current problems between regions. Each is logged when it begins and ends. */
 #include "node/replication/replication_int.h"
+#include "core/rollout/rollout.h"
 
 enum {
     PENDING_MS = 10000,          /* a table change may be pending this long without an alarm */
@@ -95,6 +96,7 @@ static void check_remote(struct region *r, struct remote *x)
     struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
     const char *name = x->channel.name;
     int64_t silent_ms = region_now_ms(r) - x->heard_ms;
+    const struct remote *via = forwarded_find_relay(r, x->name, 0);
     if (s.lost > x->lost)
         x->lost_ms = region_now_ms(r);
     x->lost = s.lost;
@@ -106,6 +108,11 @@ static void check_remote(struct region *r, struct remote *x)
         return;
     if (x->refusal && x->refusal != FEED_REFUSED_NOT_READY)
         alarms_raise(r, TROUBLE_REFUSED, x->name, "%s refuses this region (%s)", name, x->error);
+    else if (silent_ms > REGION_AWAY_MS && via)
+        alarms_raise(r, TROUBLE_LINK, x->name,
+                     "%s has been silent for %lld s (%s), but is reached through %s", name,
+                     (long long)silent_ms / 1000, x->error[0] ? x->error : "no heartbeat",
+                     via->channel.name);
     else if (silent_ms > REGION_AWAY_MS)
         alarms_raise(r, TROUBLE_AWAY, x->name, "%s has been silent for %lld s (%s)", name,
                      (long long)silent_ms / 1000, x->error[0] ? x->error : "it may have no leader");
@@ -141,13 +148,26 @@ static void check_gossip(struct region *r, const struct channel *c)
 
 static struct span silent_home_of_users(const struct node *n)
 {
-    struct span home = region_place(n->machine.regions, SPAN("confman/")).home;
-    return region_silent_ms(n, home) > n->params.region_trust * 1000 ? home : SPAN_NONE;
+    struct region_place place = region_place(n->machine.regions, SPAN("confman/"));
+    int64_t trust_ms = n->params.region_trust * 1000;
+    /* Its changes may still arrive through a third region. */
+    return region_silent_ms(n, place.home) > trust_ms &&
+                   region_staleness_ms(n, place.home, place.group) > trust_ms
+               ? place.home
+               : SPAN_NONE;
 }
 
 bool region_auth_is_stale(const struct node *n)
 {
     return n->params.region_trust_strict && silent_home_of_users(n).len;
+}
+
+static bool is_unreachable(const struct region *r, struct span home, uint32_t group)
+{
+    const struct region_table *t = region_active_table(r);
+    uint32_t mask = UINT32_C(1) << (region_group_find(t, group) - t->groups);
+    return region_find(t, home) < 0 ||
+           (region_silent_ms(r->n, home) > REGION_AWAY_MS && !forwarded_find_relay(r, home, mask));
 }
 
 static void check_homes(struct region *r, const struct region_table *t)
@@ -161,12 +181,21 @@ static void check_homes(struct region *r, const struct region_table *t)
         struct span home = region_rule_home(r, &t->rules[i]), prefix = t->rules[i].prefix;
         if (t->rules[i].kind == REGION_HOME &&
             region_in_group(t, region_own_name(r), t->rules[i].group) &&
-            (region_find(t, home) < 0 || region_silent_ms(r->n, home) > REGION_AWAY_MS))
+            is_unreachable(r, home, t->rules[i].group))
             alarms_raise(r, TROUBLE_HOME_AWAY, home,
                          "%.*s is away and is the home of %.*s, so %s cannot be changed",
                          SPAN_ARG(home), SPAN_ARG(prefix),
                          span_is(prefix, "confman/") ? "configs, flags and secrets" : "those keys");
     }
+}
+
+static void check_flag_overrides(struct region *r)
+{
+    int64_t count = kv_count(r->n->machine.kv, ROLLOUT_OVERRIDES,
+                             kv_prefix_end(ROLLOUT_OVERRIDES, &r->n->turn));
+    if (count)
+        alarms_raise(r, TROUBLE_FLAG_OVERRIDE, region_own_name(r),
+                     "Flags that are switched off in this region only: %lld", (long long)count);
 }
 
 static void check_proposal(struct region *r)
@@ -205,6 +234,10 @@ static void check_self(struct region *r)
         alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)", r->alarms.outbox_why);
     if (regions_removal_reason(n->machine.regions))
         alarms_raise(r, TROUBLE_REMOVED, self, "The other regions have removed this one");
+    if (region_home_lease(n) == REGION_LEASE_LOST)
+        alarms_raise(r, TROUBLE_FENCED, self,
+                     "This home refuses writes, because it cannot reach a majority of regions and "
+                     "another region may take over");
     if (clock_skew_blocks_writes(r))
         alarms_raise(r, TROUBLE_CLOCK_SKEW, self,
                      "The leader's clock differs from most others by more than a second");
@@ -230,6 +263,7 @@ void alarms_check(struct region *r)
         for (size_t i = 0; i < r->channels.n; i++)
             check_gossip(r, r->channels.items[i]);
         check_homes(r, region_active_table(r));
+        check_flag_overrides(r);
         check_proposal(r);
         if (!standby_is_active(r))
             check_health(r, region_own_name(r), &r->verdict);

@@ -218,6 +218,8 @@ static bool dispatch_inbound(struct region *r, struct channel *c, const struct f
     case FEED_POLL:
         quorum_on_poll(r, c, &f->poll);
         return true;
+    case FEED_RELAY:
+        return forwarded_on_relay(r, c, &f->relay);
     case FEED_REQUEST:
         forwarded_on_request(r, c, &f->request);
         return true;
@@ -238,6 +240,15 @@ static bool dispatch(struct region *r, struct channel *c, const struct feed_fram
         return true;
     case FEED_VECTOR:
         heartbeat_on_vector(r, c, &f->vector);
+        return true;
+    case FEED_PROGRESS:
+        heartbeat_on_progress(r, c, &f->progress);
+        return true;
+    case FEED_LEASE:
+        home_lease_on_request(r, c, &f->lease);
+        return true;
+    case FEED_GRANT:
+        home_lease_on_grant(r, c, &f->grant);
         return true;
     case FEED_TABLE:
         buf_reset(&c->word);

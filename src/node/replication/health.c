@@ -37,6 +37,8 @@ static uint8_t own_fault(struct region *r)
     if (r->overloads != n->metrics.requests_overloaded)
         r->overloaded_until_ms = region_now_ms(r) + NODE_TICK_MS;
     r->overloads = n->metrics.requests_overloaded;
+    if (region_home_lease(n) == REGION_LEASE_LOST)
+        return FEED_FENCED;
     if (!replica_is_leader(n))
         return r->leader ? r->leader->channel.fault : FEED_NO_FAULT;
     if (replica_is_out_of_space(n))
@@ -58,6 +60,10 @@ static struct region_health_status reported_health(uint8_t state, uint8_t fault)
                                                      "its leader's clock is wrong" };
     if (state == FEED_OUT)
         return (struct region_health_status){ REGION_IS_DOWN, "it was removed" };
+    if (fault == FEED_FENCED)
+        return (struct region_health_status){
+            REGION_IS_DOWN, "it is a home and cannot reach a majority of regions"
+        };
     if (state == FEED_DRAINED)
         return (struct region_health_status){ REGION_IS_DRAINING, "an operator has drained it" };
     if (state == FEED_JOINING || state == FEED_RECOVERING)
@@ -137,6 +143,10 @@ void region_health_tick(struct region *r)
         return;
     r->fault = own_fault(r);
     struct region_health_status s = reported_health(r->state, r->fault);
+    if (!r->verdict.served && s.health <= REGION_IS_DEGRADED &&
+        region_home_lease(r->n) != REGION_LEASE_HELD)
+        s = (struct region_health_status){ REGION_IS_RECOVERING,
+                                           "it is a home and waits for a majority of regions" };
     if (replica_staleness_ms(r->n) > REGION_AWAY_MS)
         s = (struct region_health_status){ REGION_IS_DOWN, "this member has no leader" };
     if (!joins_a_prefix(&r->verdict, r->state, s))

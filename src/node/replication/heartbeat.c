@@ -11,7 +11,7 @@ enum {
     PREFERRED_MS = 3 * HEARTBEAT_MS,
 };
 
-static bool drill_active(const struct region *r)
+bool heartbeat_drill_is_active(const struct region *r)
 {
     return r->leader ? r->leader->channel.drills && r->leader->channel.up
                      : region_now_ms(r) < r->drill_until_ms;
@@ -19,7 +19,7 @@ static bool drill_active(const struct region *r)
 
 /* ---- sending ---- */
 
-static uint64_t age_ms(struct node *n)
+uint64_t heartbeat_own_age_ms(struct node *n)
 {
     bool replaying = n->machine.applied_index < replica_last_index_at_startup(n);
     return (uint64_t)(replaying ? REGION_NEVER_MS : replica_staleness_ms(n));
@@ -75,8 +75,25 @@ static void send_vectors(struct region *r, struct channel *c)
             continue;
         buf_reset(&r->scratch);
         region_vector_encode(region_applied_vector(r->n->machine.region, group), &r->scratch);
-        struct feed_vector v = { group, age_ms(r->n), buf_all(&r->scratch) };
+        struct feed_vector v = { group, heartbeat_own_age_ms(r->n), buf_all(&r->scratch) };
         channel_send_frame(r, c, &(struct feed_frame){ FEED_VECTOR, .vector = v });
+    }
+}
+
+/* Reports how far the regions that the peer misses have written. Their records reach it through
+ * this region, so it can still bound the age of its copy. */
+static void send_progress_of_others(struct region *r, struct channel *c)
+{
+    const struct region_table *t = region_active_table(r);
+    for (size_t i = 0; regions_upgraded(r->n->machine.regions) && i < t->n_regions; i++) {
+        const struct remote *x = c->unheard >> i & 1 ? remote_find(r, t->regions[i].name) : NULL;
+        for (size_t k = 0; remote_is_alive(r, x) && k < x->groups.n; k++) {
+            const struct progress *p = &x->groups.items[k];
+            struct feed_progress f = { x->name, p->group, (uint64_t)(region_now_ms(r) - p->told_ms),
+                                       p->told.origin, p->told.number };
+            if (region_in_group(t, span_text(c->name), p->group))
+                channel_send_frame(r, c, &(struct feed_frame){ FEED_PROGRESS, .progress = f });
+        }
     }
 }
 
@@ -99,12 +116,12 @@ void heartbeat_send(struct region *r, struct channel *c)
         .clock_ms = loop_wall_ms(n->loop),
         .sent_ms = (uint64_t)region_now_ms(r),
         .echo_ms = c->sent_ms ? c->sent_ms + (uint64_t)(region_now_ms(r) - c->heard_ms) : 0,
-        .age_ms = age_ms(n),
+        .age_ms = heartbeat_own_age_ms(n),
         .epoch = t ? t->epoch : 0,
         .origin = regions_own_origin(n->machine.regions),
         .state = r->state,
         .fault = r->fault,
-        .drills = drill_active(r),
+        .drills = heartbeat_drill_is_active(r),
         .refused = r->refused,
         .takes_homes = n->params.region_failover_seconds != 0,
     };
@@ -125,8 +142,11 @@ void heartbeat_send(struct region *r, struct channel *c)
     h.silences = span_of(r->scratch.data, silences);
     h.beat = span_from(buf_all(&r->scratch), silences);
     channel_send_frame(r, c, &(struct feed_frame){ FEED_HEARTBEAT, .heartbeat = h });
-    if (speaks)
-        send_vectors(r, c);
+    if (!speaks)
+        return;
+    send_vectors(r, c);
+    send_progress_of_others(r, c);
+    home_lease_request(r, c);
 }
 
 /* ---- receiving ---- */
@@ -210,6 +230,17 @@ static void on_region_heartbeat(struct region *r, const struct channel *c, struc
         region_sync_set_rtt(r->sync, x->name, round_trip_us / 1000);
 }
 
+static uint32_t unheard_regions(const struct region_table *t, const struct feed_heartbeat *h)
+{
+    struct span silences = h->silences;
+    uint32_t mask = 0;
+    uint64_t seconds;
+    for (size_t i = 0; t && t->epoch == h->epoch && i < t->n_regions; i++)
+        if (span_varint(&silences, &seconds) && seconds)
+            mask |= UINT32_C(1) << i;
+    return mask;
+}
+
 void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h)
 {
     const struct region_table *t = region_active_table(r);
@@ -222,13 +253,14 @@ void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_h
     c->fault = h->fault;
     c->recovering = h->state == FEED_RECOVERING;
     standby_on_heartbeat(r, c, h);
+    c->unheard = unheard_regions(t, h);
     c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
     c->current = h->age_ms <= REGION_AWAY_MS && !(t && region_find_retired_origin(t, 0, h->origin));
     if (h->age_ms > REGION_AWAY_MS || is_empty_cluster(r, c, h))
         return;
     c->fresh_ms = region_now_ms(r);
     struct remote *x = represented_region(r, c);
-    if (!c->member && (h->drills || drill_active(r))) {
+    if (!c->member && (h->drills || heartbeat_drill_is_active(r))) {
         c->current = false; /* the connection stays open for the isolation drill's report */
         if (c->remote)
             snprintf(c->remote->error, sizeof(c->remote->error), "a drill is under way");
@@ -240,10 +272,10 @@ void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_h
     }
 }
 
-static void update_staleness(const struct region *r, const struct remote *x, struct progress *p)
+static void update_staleness(const struct region *r, struct progress *p)
 {
     const struct region_state *s = r->n->machine.region;
-    struct region_dot last = { x->origin, region_vector_get(&p->has, x->origin) };
+    struct region_dot last = p->told;
     if (region_last_applied(r, p->group, last.origin) >= last.number)
         p->complete_ms = p->told_ms;
     else if (region_last_applied(r, p->group, p->awaited.origin) >=
@@ -253,6 +285,31 @@ static void update_staleness(const struct region *r, const struct remote *x, str
         return;
     p->awaited = last;
     p->awaited_ms = p->told_ms;
+}
+
+static struct progress *find_or_add_progress(struct region *r, struct remote *x, uint32_t group)
+{
+    if (!remote_find_progress(x, group))
+        VEC_PUSH(&x->groups, &r->n->alloc, ((struct progress){ .group = group }));
+    return remote_find_progress(x, group);
+}
+
+void heartbeat_on_progress(struct region *r, const struct channel *c, const struct feed_progress *f)
+{
+    const struct region_table *t = region_active_table(r);
+    struct remote *x = remote_find(r, f->region);
+    if (!x || !t || !c->current || !c->clock_ms || !channel_is_trusted(r, c) ||
+        f->group > UINT32_MAX || f->age_ms >= REGION_NEVER_MS ||
+        !region_in_group(t, x->name, (uint32_t)f->group) ||
+        t->regions[region_find(t, x->name)].origin != f->origin)
+        return;
+    struct progress *p = find_or_add_progress(r, x, (uint32_t)f->group);
+    int64_t at_ms = region_now_ms(r) - (int64_t)f->age_ms - c->delay_ms;
+    if (p->told_ms && at_ms <= p->told_ms)
+        return;
+    p->told = (struct region_dot){ f->origin, f->number };
+    p->told_ms = at_ms;
+    update_staleness(r, p);
 }
 
 void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_vector *v)
@@ -268,16 +325,13 @@ void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_
         region_conn_disconnect(c->line, "it sent a vector that cannot be read");
         return;
     }
-    struct progress *p = remote_find_progress(x, (uint32_t)v->group);
-    if (!p) {
-        VEC_PUSH(&x->groups, &r->n->alloc, ((struct progress){ .group = (uint32_t)v->group }));
-        p = &x->groups.items[x->groups.n - 1];
-    }
+    struct progress *p = find_or_add_progress(r, x, (uint32_t)v->group);
     p->has.n = 0;
     for (size_t i = 0; i < has.n; i++)
         region_vector_set(&p->has, &r->n->alloc, has.items[i].origin, has.items[i].number);
     p->told_ms = region_now_ms(r) - (int64_t)v->age_ms - c->delay_ms;
-    update_staleness(r, x, p);
+    p->told = (struct region_dot){ x->origin, region_vector_get(&p->has, x->origin) };
+    update_staleness(r, p);
 }
 
 /* Proposes received table gossip if it changes anything. The leader is itself connected to every
@@ -326,5 +380,5 @@ void heartbeats_send_due(struct region *r)
     }
     for (size_t i = 0; r->advanced && i < r->remotes.n; i++)
         for (size_t k = 0; k < r->remotes.items[i]->groups.n; k++)
-            update_staleness(r, r->remotes.items[i], &r->remotes.items[i]->groups.items[k]);
+            update_staleness(r, &r->remotes.items[i]->groups.items[k]);
 }

@@ -152,6 +152,7 @@ static void tick(struct region *r)
     standby_tick(r);
     forwarded_requests_tick(r);
     clock_skew_check(r);
+    home_lease_tick(r);
     region_health_tick(r);
     receivers_tick(r);
     if (region_now_ms(r) >= r->second_ms) {
@@ -234,6 +235,10 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
         return e == ERR_OK ? ERR_REGION_JOINING : e;
     if (clock_skew_blocks_writes(n->state.region))
         return e == ERR_OK ? ERR_REGION_CLOCK_SKEW : e;
+    if (e == ERR_OK && v.needs_home && region_home_lease(n) != REGION_LEASE_HELD) {
+        n->metrics.region_writes_fenced++;
+        return ERR_REGION_FENCED;
+    }
     /* Give the write a replication timestamp even if it would be refused now: the deciding check
      * runs at apply time. */
     *stamped = true;
@@ -343,6 +348,7 @@ static void installed(struct node *n)
 {
     struct region *r = n->state.region;
     r->repaired = 0;
+    r->home_lease.version = 0;
     r->advanced = true;
     if (!n->machine.region)
         return;

@@ -54,6 +54,15 @@ struct region_health_status {
 struct region_health_status region_health_status(const struct node *n, struct span name);
 const char *region_health_name(enum region_health health);
 
+/* Whether this region may write as a home. It always may unless failover is automatic and there are
+ * three regions or more; see home_lease.c. */
+enum region_lease {
+    REGION_LEASE_HELD,
+    REGION_LEASE_AWAITED, /* not now, but probably within seconds */
+    REGION_LEASE_LOST,    /* the home is fenced */
+};
+enum region_lease region_home_lease(const struct node *n);
+
 /* ---- GLOBAL_QUORUM requests, on any member ---- */
 
 /* The region_quorum_request functions run the cross-region quorum protocol (core/region/quorum.h)
@@ -75,10 +84,14 @@ typedef void region_forward_callback(void *context, enum err e, const struct fee
 struct region_forwarding;
 /* Sends a request to a member of the named region. This region's name selects our leader, and an
  * empty name selects this member. The request is copied and assigned an id. `done` is called once,
- * never from inside this call. */
+ * never from inside this call.
+ *
+ * If the direct link is down, the request goes through a third region. That one must belong to all
+ * `groups` (a bit mask of table indexes), so that data stays within the regions that share it. */
 struct region_forwarding *region_forward_request(struct node *n, struct span region,
-                                                 const struct feed_request *r, int64_t timeout_ms,
-                                                 region_forward_callback *done, void *context);
+                                                 uint32_t groups, const struct feed_request *r,
+                                                 int64_t timeout_ms, region_forward_callback *done,
+                                                 void *context);
 void region_forward_cancel(struct node *n, struct region_forwarding *f); /* done is not called */
 
 /* The destination of a response. It is a plain value, so it may outlive the connection. */

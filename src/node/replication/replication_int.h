@@ -49,6 +49,7 @@ struct channel {
      */
     bool current;
     bool drills;
+    uint32_t unheard; /* the regions that the peer misses, as a bit mask of table indexes */
     uint64_t refused;
     uint8_t fault; /* enum feed_fault */
     uint64_t origin, sent_ms;
@@ -73,6 +74,7 @@ struct channel {
 struct progress {
     uint32_t group;
     struct region_vector has;
+    struct region_dot told; /* the region's last own record as of told_ms */
     int64_t told_ms;
     /* The region's last own record as of awaited_ms; not yet applied here. */
     struct region_dot awaited;
@@ -97,7 +99,8 @@ struct remote {
     int64_t compared_ms, lost_ms;
     uint64_t lost; /* number of the region's records that no remaining region has */
     bool ever_heard, takes_homes;
-    uint8_t state; /* enum feed_state */
+    int64_t confirmed_until_ms; /* how long its confirmation of our homes counts */
+    uint8_t state;              /* enum feed_state */
     uint8_t fault;
     struct verdict verdict;
     unsigned refusal;
@@ -137,6 +140,15 @@ struct standby {
     int64_t retry_ms;
 };
 
+/* All times are those of loop_lasting_ms. */
+struct home_lease {
+    uint64_t version;   /* regions_version + 1 when `homes` was computed */
+    uint64_t homes;     /* hash of this region's homes; 0 if it needs no lease */
+    int64_t since_ms;   /* when `homes` last changed */
+    int64_t settled_ms; /* from then on no former home writes; 0 before the first majority */
+    bool was_missing;   /* at the last tick */
+};
+
 struct alarms_raised {
     VEC(struct raised *) all;
     char outbox_why[DETAIL_BYTES];
@@ -158,6 +170,7 @@ struct region {
     struct intakes intakes;
     struct fence fence;
     struct standby standby;
+    struct home_lease home_lease;
     struct alarms_raised alarms;
     VEC(struct region_forwarding *) forwardings; /* sorted by id */
     VEC(struct region_task_run *) tasks;
@@ -248,7 +261,19 @@ uint64_t remote_count_unacked_records(const struct region *r, struct span name);
 void heartbeat_send(struct region *r, struct channel *c);
 void heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h);
 void heartbeat_on_vector(struct region *r, struct channel *c, const struct feed_vector *v);
+void heartbeat_on_progress(struct region *r, const struct channel *c,
+                           const struct feed_progress *f);
 void heartbeats_send_due(struct region *r);
+uint64_t heartbeat_own_age_ms(struct node *n); /* how old this member's state may be */
+bool heartbeat_drill_is_active(const struct region *r);
+
+/* ---- home_lease.c: fencing a home that has lost the majority of regions ---- */
+
+void home_lease_tick(struct region *r);
+void home_lease_record_failover(struct region *r); /* on the leader, every second */
+void home_lease_request(struct region *r, struct channel *c);
+void home_lease_on_request(struct region *r, struct channel *c, const struct feed_lease *f);
+void home_lease_on_grant(struct region *r, const struct channel *c, const struct feed_grant *g);
 
 /* ---- sender.c: sending replication streams and answering anti-entropy requests ---- */
 
@@ -297,6 +322,10 @@ void forwarded_requests_tick(struct region *r);
 void forwarded_requests_on_disconnect(struct region *r, const struct channel *c);
 void forwarded_requests_close(struct region *r);
 void forwarded_on_request(struct region *r, struct channel *c, const struct feed_request *q);
+/* Returns false if the frame is malformed. */
+bool forwarded_on_relay(struct region *r, struct channel *c, const struct feed_relay *f);
+/* Returns the nearest region of all `groups` that hears `target`, or NULL. */
+struct remote *forwarded_find_relay(const struct region *r, struct span target, uint32_t groups);
 void forwarded_on_response(struct region *r, uint64_t channel, const struct feed_answer *a);
 /* On the leader: proposes to set regions_upgraded once all regions have cluster version 12. */
 void region_try_upgrade(struct region *r);

@@ -1,10 +1,15 @@
 /* Forwards client requests to another region or to this region's leader, and returns the
- * responses. */
+ * responses. If the link to a region is down, a third region relays the request. */
 #include "node/replication/replication_int.h"
 
 enum {
     FORWARDINGS_MAX = 10000,
-    CONNECT_MS = 2500, /* how long a request waits for a connection to a live region */
+    CONNECT_MS = 2500,   /* how long a request waits for a connection to a live region */
+    RELAY_SILENCE_S = 2, /* a relay must have heard the target more recently than this */
+    RELAY_TIMEOUT_MS_MAX = 3600 * 1000,
+    /* Statuses of an ANSWER that is no response. */
+    STATUS_NOT_EXECUTED = 0,
+    STATUS_UNKNOWN = 1, /* a relay has sent the request on, and has lost the response */
 };
 
 #define THIS_MEMBER UINT64_MAX /* channel id for requests that run locally */
@@ -13,6 +18,9 @@ struct region_forwarding {
     uint64_t id;
     uint64_t channel; /* id of the channel it was sent on; 0 if not sent yet */
     char region[REGION_NAME_MAX + 1];
+    uint32_t groups;
+    char from[REGION_NAME_MAX + 1]; /* the region for which it is relayed, or empty */
+    struct region_caller caller;    /* where the response to a relayed request goes */
     struct buf frame;
     int64_t begun_ms, deadline_ms;
     enum err failed;
@@ -45,27 +53,80 @@ static void finish(struct region *r, struct region_forwarding *f, enum err e,
 {
     region_forward_callback *done = f->done;
     void *context = f->context;
-    r->refused += e == ERR_REGION_UNREACHABLE;
+    struct region_caller caller = f->caller;
+    bool relayed = f->from[0] != 0;
+    struct feed_answer none = { .status = f->channel && e != ERR_REGION_UNREACHABLE
+                                              ? STATUS_UNKNOWN
+                                              : STATUS_NOT_EXECUTED };
+    r->refused += e == ERR_REGION_UNREACHABLE && !relayed;
     region_forward_cancel(r->n, f);
-    done(context, e, a);
+    if (relayed)
+        region_send_response(r->n, caller, a ? a : &none);
+    else
+        done(context, e, a);
+}
+
+static bool is_in_groups(const struct region_table *t, struct span name, uint32_t groups)
+{
+    for (size_t i = 0; i < t->n_groups; i++)
+        if (groups >> i & 1 && !region_in_group(t, name, t->groups[i].id))
+            return false;
+    return region_find(t, name) >= 0;
+}
+
+struct remote *forwarded_find_relay(const struct region *r, struct span target, uint32_t groups)
+{
+    const struct region_table *t = region_active_table(r);
+    int place = regions_upgraded(r->n->machine.regions) ? region_find(t, target) : -1;
+    struct remote *best = NULL;
+    for (size_t i = 0; place >= 0 && i < r->remotes.n; i++) {
+        struct remote *x = r->remotes.items[i];
+        if (span_equal(x->name, target) || !remote_is_alive(r, x) || !x->channel.current ||
+            x->epoch != t->epoch || x->silences_s[place] >= RELAY_SILENCE_S ||
+            !is_in_groups(t, x->name, groups))
+            continue;
+        if (!best || region_round_trip_us(r->n, x->name) < region_round_trip_us(r->n, best->name))
+            best = x;
+    }
+    return best;
+}
+
+static void send_through(struct region *r, struct region_forwarding *f, struct remote *x,
+                         bool relayed)
+{
+    struct feed_relay relay = { f->from[0] ? span_text(f->from) : region_own_name(r),
+                                span_text(f->region), (uint64_t)(f->deadline_ms - f->begun_ms),
+                                buf_all(&f->frame) };
+    struct buf wrapped;
+    buf_open(&wrapped, &r->n->alloc);
+    if (relayed)
+        feed_encode(&(struct feed_frame){ FEED_RELAY, .relay = relay }, &wrapped);
+    struct span bytes = buf_all(relayed ? &wrapped : &f->frame);
+    f->channel = x->channel.id;
+    r->n->metrics.region_requests_sent++;
+    r->n->metrics.region_sent_bytes += bytes.len;
+    region_conn_send(x->channel.line, bytes);
+    mem_wipe(f->frame.data, f->frame.len); /* the request may contain a secret */
+    buf_shrink(&f->frame, 0);
+    if (relayed)
+        mem_wipe(wrapped.data, wrapped.len);
+    buf_close(&wrapped);
 }
 
 static void try_to_send(struct region *r, struct region_forwarding *f)
 {
     struct span name = span_text(f->region);
-    struct remote *x = span_equal(name, region_own_name(r)) ? r->leader : remote_find(r, name);
-    if (region_silent_ms(r->n, name) > REGION_AWAY_MS ||
-        region_now_ms(r) - f->begun_ms > CONNECT_MS) {
+    bool to_leader = span_equal(name, region_own_name(r));
+    bool silent = region_silent_ms(r->n, name) > REGION_AWAY_MS;
+    struct remote *x = to_leader ? r->leader : remote_find(r, name), *via = NULL;
+    if (!to_leader && !f->from[0] && (silent || !x || !x->channel.current))
+        via = forwarded_find_relay(r, name, f->groups);
+    x = via ? via : x;
+    if ((silent && !via) || region_now_ms(r) - f->begun_ms > CONNECT_MS)
         f->failed = ERR_REGION_UNREACHABLE;
-    } else if (x && x->channel.current &&
-               region_conn_queued_bytes(x->channel.line) < PEER_QUEUE_BYTES_MAX) {
-        f->channel = x->channel.id;
-        r->n->metrics.region_requests_sent++;
-        r->n->metrics.region_sent_bytes += f->frame.len;
-        region_conn_send(x->channel.line, buf_all(&f->frame));
-        mem_wipe(f->frame.data, f->frame.len); /* the request may contain a secret */
-        buf_shrink(&f->frame, 0);
-    }
+    else if (x && x->channel.current &&
+             region_conn_queued_bytes(x->channel.line) < PEER_QUEUE_BYTES_MAX)
+        send_through(r, f, x, via || f->from[0]);
 }
 
 static bool fits_in_frame(const struct feed_request *q)
@@ -76,21 +137,20 @@ static bool fits_in_frame(const struct feed_request *q)
            q->body.len <= FEED_BODY_MAX;
 }
 
-struct region_forwarding *region_forward_request(struct node *n, struct span region,
-                                                 const struct feed_request *q, int64_t timeout_ms,
-                                                 region_forward_callback *done, void *context)
+/* `how` gives the groups, the callback, and the fields of a relayed request. */
+static struct region_forwarding *begin(struct region *r, struct span region,
+                                       const struct feed_request *q, int64_t timeout_ms,
+                                       const struct region_forwarding *how)
 {
-    struct region *r = n->state.region;
-    struct region_forwarding *f = mem_alloc(&n->alloc, sizeof(*f));
+    struct region_forwarding *f = mem_alloc(&r->n->alloc, sizeof(*f));
     struct feed_frame frame = { FEED_REQUEST, .request = *q };
-    *f = (struct region_forwarding){ .id = ++r->last_id,
-                                     .begun_ms = region_now_ms(r),
-                                     .deadline_ms = region_now_ms(r) + timeout_ms,
-                                     .done = done,
-                                     .context = context };
+    *f = *how;
+    f->id = ++r->last_id;
+    f->begun_ms = region_now_ms(r);
+    f->deadline_ms = region_now_ms(r) + timeout_ms;
     snprintf(f->region, sizeof(f->region), "%.*s", SPAN_ARG(region));
-    buf_open(&f->frame, &n->alloc);
-    VEC_PUSH(&r->forwardings, &n->alloc, f);
+    buf_open(&f->frame, &r->n->alloc);
+    VEC_PUSH(&r->forwardings, &r->n->alloc, f);
     if (!fits_in_frame(q) || r->forwardings.n > FORWARDINGS_MAX) {
         f->failed = fits_in_frame(q) ? ERR_TOO_MANY_REQUESTS : ERR_REQUEST_TOO_LARGE;
     } else {
@@ -102,6 +162,15 @@ struct region_forwarding *region_forward_request(struct node *n, struct span reg
     }
     region_schedule_work(r, 0);
     return f;
+}
+
+struct region_forwarding *region_forward_request(struct node *n, struct span region,
+                                                 uint32_t groups, const struct feed_request *q,
+                                                 int64_t timeout_ms, region_forward_callback *done,
+                                                 void *context)
+{
+    struct region_forwarding how = { .groups = groups, .done = done, .context = context };
+    return begin(n->state.region, region, q, timeout_ms, &how);
 }
 
 /* Runs the request on this member. f may have been freed on return. */
@@ -155,20 +224,55 @@ void forwarded_on_response(struct region *r, uint64_t channel, const struct feed
 {
     size_t at = index_of(r, a->id);
     struct region_forwarding *f = at < r->forwardings.n ? r->forwardings.items[at] : NULL;
-    if (f && f->id == a->id && f->channel == channel)
-        finish(r, f, a->status ? ERR_OK : ERR_REGION_UNREACHABLE, a->status ? a : NULL);
+    if (!f || f->id != a->id || f->channel != channel)
+        return;
+    if (a->status > STATUS_UNKNOWN)
+        finish(r, f, ERR_OK, a);
+    else
+        finish(r, f, a->status == STATUS_UNKNOWN ? ERR_TIMEOUT : ERR_REGION_UNREACHABLE, NULL);
 }
 
 /* ---- the receiving side ---- */
 
+static bool accepts_requests(const struct region *r, const struct channel *c)
+{
+    return r->hooks && channel_is_trusted(r, c) && !r->n->state.stopping;
+}
+
+static void decline(struct region *r, struct region_caller caller)
+{
+    region_send_response(r->n, caller, &(struct feed_answer){ .status = STATUS_NOT_EXECUTED });
+}
+
 void forwarded_on_request(struct region *r, struct channel *c, const struct feed_request *q)
 {
     struct region_caller caller = { c->id, q->id };
-    if (r->hooks && channel_is_trusted(r, c) && !r->n->state.stopping)
+    if (accepts_requests(r, c))
         r->hooks->request(r->n, caller, span_text(c->name), q);
-    /* Status 0 tells the sender that the request was not executed. */
     else
-        region_send_response(r->n, caller, &(struct feed_answer){ .status = 0 });
+        decline(r, caller);
+}
+
+bool forwarded_on_relay(struct region *r, struct channel *c, const struct feed_relay *f)
+{
+    struct feed_frame inner;
+    if (feed_decode(f->request, &inner) != ERR_OK || inner.type != FEED_REQUEST || c->member ||
+        !region_name_is_valid(f->from) || !region_name_is_valid(f->to))
+        return false;
+    struct region_forwarding how = { .caller = { c->id, inner.request.id } };
+    bool accepted = accepts_requests(r, c) && region_find(region_active_table(r), f->from) >= 0 &&
+                    !span_equal(f->from, region_own_name(r));
+    if (accepted && span_equal(f->to, region_own_name(r))) {
+        r->hooks->request(r->n, how.caller, f->from, &inner.request);
+    } else if (accepted && span_is(f->from, c->name) && f->timeout_ms <= RELAY_TIMEOUT_MS_MAX &&
+               r->forwardings.n < FORWARDINGS_MAX / 2) { /* the rest is for our own clients */
+        memcpy(how.from, c->name, sizeof(how.from));
+        r->n->metrics.region_requests_relayed++;
+        begin(r, f->to, &inner.request, (int64_t)f->timeout_ms, &how);
+    } else {
+        decline(r, how.caller);
+    }
+    return true;
 }
 
 void region_send_response(struct node *n, struct region_caller caller, const struct feed_answer *a)

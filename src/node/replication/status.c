@@ -89,6 +89,7 @@ void region_update_gauges(struct node *n, struct gauges *g)
     if (transfer_is_loading_snapshot(n) || !region_active_table(r))
         return;
     g->region_epoch = (double)region_active_table(r)->epoch;
+    g->region_fenced = region_home_lease(n) == REGION_LEASE_LOST;
     g->region_outbox_bytes = (double)outbox_bytes(&r->outbox);
     g->region_waiting_bytes = (double)receivers_queued_bytes(r);
     g->region_tombstones = (double)region_tombstones(n->machine.region);

@@ -126,6 +126,7 @@ static void leader_upkeep(struct region *r, const struct region_table *t)
     if (r->state == FEED_UP || r->state == FEED_JOINING)
         take_over_lost_homes(r, t);
     region_try_upgrade(r);
+    home_lease_record_failover(r);
     trim_conflicts(r);
 }
 

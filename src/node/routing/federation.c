@@ -127,6 +127,18 @@ static bool open(struct node *n)
     return true;
 }
 
+static void tick(struct node *n)
+{
+    read_barrier_note_if_caught_up(n);
+    flag_overrides_tick(n);
+}
+
+static void end(struct node *n)
+{
+    forward_abort_all_incoming(n);
+    flag_overrides_end(n);
+}
+
 static void close(struct node *n)
 {
     struct federation *f = n->state.federation;
@@ -139,7 +151,7 @@ static void close(struct node *n)
 
 const struct subsystem federation_subsystem = { .name = "federation",
                                                 .open = open,
-                                                .end = forward_abort_all_incoming,
+                                                .end = end,
                                                 .close = close,
                                                 .dropped = read_barrier_on_state_dropped,
-                                                .tick = read_barrier_note_if_caught_up };
+                                                .tick = tick };

@@ -1,7 +1,9 @@
 /* Forwards requests to another region and receives them from there. The sender passes the caller's
  * name instead of credentials. The receiver authorizes and executes the request against its own
  * state. */
+#include "base/format.h"
 #include "base/number.h"
+#include "node/consul/consul.h"
 #include "node/routing/routing_int.h"
 
 enum { HEADERS_MAX = 256 }; /* per request */
@@ -78,6 +80,15 @@ static void cancel(struct call *call)
 
 static const struct work_ops forwarded = { .gone = cancel };
 
+struct span forward_own_request_headers(struct node *n, struct arena *arena)
+{
+    struct buf headers;
+    buf_open(&headers, &n->alloc);
+    put_number(&headers, HOPS_HEADER, 1);
+    put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
+    return arena_take(arena, &headers);
+}
+
 void forward_request(struct regional *x, const struct http_request *r, struct span user,
                      int64_t timeout_ms)
 {
@@ -101,7 +112,8 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
                                     .query = r->query,
                                     .headers = buf_all(&headers),
                                     .body = r->body };
-    x->forwarding = region_forward_request(n, x->target, &request, timeout_ms, on_answer, x);
+    x->forwarding =
+        region_forward_request(n, x->target, x->groups, &request, timeout_ms, on_answer, x);
     n->state.federation->n_forwarded++;
     work_push(x->call, &x->work, &forwarded);
     buf_close(&headers);
@@ -114,6 +126,13 @@ static bool fits(const struct http_request *r, struct span user)
         head += r->headers[i].name.len + r->headers[i].value.len;
     return head <= FEED_PATH_MAX / 4 && r->header_count <= HEADERS_MAX / 2 &&
            r->body.len <= FEED_BODY_MAX && user.len <= FEED_USER_MAX;
+}
+
+/* The user name that the other region may rely on, or none. */
+static struct span proven_user(const struct call *call, const struct request *who)
+{
+    bool proven = who->auth_revision || call->node->params.client_cert_auth || call->from->relayed;
+    return proven ? who->author : SPAN_NONE;
 }
 
 void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
@@ -155,10 +174,63 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
         call_refuse_http(call, e, detail);
         return;
     }
-    bool proven = who.auth_revision || n->params.client_cert_auth || call->from->relayed;
     x->target = arena_copy(&call->arena, region);
     x->answered = answered;
-    forward_request(x, &r, proven ? who.author : SPAN_NONE, timeout_ms);
+    forward_request(x, &r, proven_user(call, &who), timeout_ms);
+}
+
+static void on_consul_response(struct regional *x)
+{
+    struct request who = { .type = REQUEST_TXN };
+    bool valid = x->answer && x->answer->status >= 200 && x->answer->status <= 599;
+    /* The other region cannot notice that the token was revoked during a blocking query. */
+    enum err e = x->reads ? login_set_request_author(x->call, &who) : ERR_OK;
+    if (e != ERR_OK)
+        call_end(x->call, e);
+    else
+        x->consul_done(x->call, x->answer ? ERR_HOME_SILENT : x->err, valid ? x->answer : NULL);
+}
+
+static struct span query_without_token(struct span query, struct arena *arena)
+{
+    struct buf kept;
+    buf_open(&kept, arena->alloc);
+    while (query.len) {
+        const uint8_t *end = memchr(query.data, '&', query.len);
+        struct span pair = span_of(query.data, end ? (size_t)(end - query.data) + 1 : query.len);
+        if (!span_starts(pair, SPAN("token=")))
+            buf_span(&kept, pair);
+        query = span_from(query, pair.len);
+    }
+    return arena_take(arena, &kept);
+}
+
+void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
+                         void (*done)(struct call *call, enum err e, const struct http_answer *a))
+{
+    struct regional *x = routing_get_call_state(call);
+    struct request who = { .type = REQUEST_TXN };
+    struct http_request r = { .method =
+                                  ARENA_JOIN(&call->arena, SPAN(METHOD_CONSUL), call->http.method),
+                              .path = call->http.path,
+                              .query = query_without_token(call->http.query, &call->arena),
+                              .body = call->http.body };
+    enum err e = login_set_request_author(call, &who);
+    if (e == ERR_OK && !fits(&r, who.author))
+        e = ERR_REQUEST_TOO_LARGE;
+    if (e == ERR_OK && call->node->state.federation->n_forwarded >= CONSUL_CALLS_MAX)
+        e = ERR_TOO_MANY_REQUESTS;
+    if (e == ERR_OK)
+        e = call_admit_forwarded(call);
+    if (e != ERR_OK) {
+        call_end(call, e);
+        return;
+    }
+    x->reads = span_is(call->http.method, "GET");
+    x->target = arena_copy(&call->arena, region);
+    x->answered = on_consul_response;
+    x->consul_done = done;
+    forward_request(x, &r, proven_user(call, &who), wait_ms + FORWARD_MS);
 }
 
 void forward_send_response(struct regional *x)
@@ -260,6 +332,15 @@ static enum err admit(struct regional *x)
     return relies && !auth_enabled(n->machine.auth) ? ERR_HOME_OPEN : ERR_OK;
 }
 
+static void run_consul_call(struct call *call, enum err refusal)
+{
+    struct http_request r = call->http;
+    r.method = span_from(r.method, SPAN(METHOD_CONSUL).len);
+    if (refusal == ERR_OK && call->node->state.federation->n_incoming > CONSUL_CALLS_MAX)
+        refusal = ERR_TOO_MANY_REQUESTS;
+    consul_run_forwarded(call, &r, refusal);
+}
+
 void forward_handle_incoming(struct node *n, struct region_caller caller, struct span from,
                              const struct feed_request *r)
 {
@@ -286,6 +367,8 @@ void forward_handle_incoming(struct node *n, struct region_caller caller, struct
     enum err e = admit(x);
     if (span_is(r->method, METHOD_COMMAND))
         delegate_run_received_write(call, e);
+    else if (span_starts(r->method, SPAN(METHOD_CONSUL)))
+        run_consul_call(call, e);
     else
         relay_run_call(call, e);
     node_request_iteration(n);

@@ -1,6 +1,7 @@
 /* Decides whether a call runs here, runs here after a wait, is forwarded to the home region of its
  * keys, or is rejected. */
 #include "base/number.h"
+#include "node/config/config.h"
 #include "node/routing/routing_int.h"
 
 static struct region_place place_of(const struct regional *x)
@@ -65,14 +66,37 @@ static void run_here(struct regional *x)
  * read it back. */
 static void on_home_response(struct regional *x)
 {
+    if ((!x->answer || x->answer->status == 503) && flag_override_begin(x))
+        return;
     routing_wait_until(x, session_is_caught_up, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
                        forward_send_response);
 }
 
-static bool home_settled(struct regional *x)
+static bool is_moving(const struct regional *x)
 {
     uint8_t may = place_of(x).may;
-    return !x->forwardable || (may != REGION_MOVING && may != REGION_JOINING);
+    return x->forwardable && (may == REGION_MOVING || may == REGION_JOINING);
+}
+
+/* Returns the state of the home's lease if the call needs this region as the home. */
+static enum region_lease lease_for(const struct regional *x)
+{
+    struct region_place place = place_of(x);
+    bool at_home = x->forwardable && place.kind == REGION_HOME && place.may == REGION_WRITABLE;
+    return at_home ? region_home_lease(x->call->node) : REGION_LEASE_HELD;
+}
+
+static bool home_settled(struct regional *x)
+{
+    return !is_moving(x) && lease_for(x) != REGION_LEASE_AWAITED;
+}
+
+static void on_fenced(struct regional *x)
+{
+    if (flag_override_begin(x))
+        return;
+    x->call->node->metrics.region_writes_fenced += !x->reads;
+    call_end(x->call, ERR_REGION_FENCED);
 }
 
 static void forward_home(struct regional *x, struct span home, int64_t timeout_ms)
@@ -92,8 +116,10 @@ static void route(struct regional *x)
                    (call->rest->change->import || call->rest->change->gathers);
     if (place.may == REGION_ABSENT)
         refuse_absent(call, x->key);
-    else if (!home_settled(x))
+    else if (is_moving(x))
         call_end(call, place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING);
+    else if (lease_for(x) != REGION_LEASE_HELD)
+        on_fenced(x);
     else if (!x->go_on || (x->forwardable && place.may == REGION_ELSEWHERE))
         forward_home(x, place.home, is_long ? FORWARD_LONG_MS : FORWARD_MS);
     else
@@ -365,7 +391,17 @@ static size_t count_range(struct call *call, const struct kv_delete *d)
     return (size_t)found.count;
 }
 
-static bool on_propose(struct call *call, struct request *r)
+static bool on_propose_override(struct call *call, struct request *r)
+{
+    enum err e = flag_override_redirect(call, r);
+    if (e == ERR_OK)
+        return false;
+    audit_log_rejected_request(call, r, e);
+    call_end(call, e);
+    return true;
+}
+
+static bool on_propose_shared(struct call *call, struct request *r)
 {
     const struct machine *m = &call->node->machine;
     struct region_verdict v;
@@ -396,6 +432,12 @@ static bool on_propose(struct call *call, struct request *r)
     return false;
 }
 
+static bool on_propose(struct call *call, struct request *r)
+{
+    bool overrides = call->rest && call->rest->override_region.len;
+    return overrides ? on_propose_override(call, r) : on_propose_shared(call, r);
+}
+
 static bool reject_mass_deletion(struct call *call, size_t count)
 {
     struct region_verdict v = { .group = region_place(call->node->machine.regions, HOME_KEY).group,
@@ -416,5 +458,7 @@ const struct regional_hooks federation_hooks = { .head = on_head,
                                                  .moved = on_home_moved,
                                                  .deletes = reject_mass_deletion,
                                                  .delegate = delegate_write_to_home,
+                                                 .overrides = flag_override_check,
+                                                 .consul = forward_consul_call,
                                                  .distrusts = region_auth_is_stale,
                                                  .headers = session_build_headers };

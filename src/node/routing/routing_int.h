@@ -14,6 +14,8 @@ enum {
     SHED_RETRY_MS = 10000,
     FORWARD_HOPS_MAX = 3,
     CALLS_MAX = 10000, /* limit for each of waiting, forwarded and incoming calls */
+    /* Consul's requests are refused earlier, so that blocking queries cannot crowd out writes. */
+    CONSUL_CALLS_MAX = CALLS_MAX / 2,
 };
 
 /* Stands for all of confman's own keys when looking up their home region. */
@@ -25,6 +27,8 @@ enum {
 /* HTTP method of a forwarded conflict restore. The body carries the conflict, because the home
  * region may not have it. */
 #define METHOD_RESTORE "RESTORE"
+/* Precedes the HTTP method of a forwarded request of Consul's API. */
+#define METHOD_CONSUL "CONSUL "
 #define TEXT(s) (int)((s).len < 200 ? (s).len : 200), (s).len ? (const char *)(s).data : ""
 
 struct federation {
@@ -33,8 +37,9 @@ struct federation {
     size_t n_incoming, n_forwarded, n_at_barrier;
     struct buf push_token; /* see session_token_for_push */
     int64_t push_token_revision;
-    bool caught_up;           /* has caught up with the leader since the state was loaded */
-    struct merging *merging;  /* NULL until a prefix has a webhook */
+    bool caught_up;          /* has caught up with the leader since the state was loaded */
+    struct merging *merging; /* NULL until a prefix has a webhook */
+    VEC(struct override_delivery *) deliveries;
     struct deleter *deleters; /* NULL until a shared key is deleted */
 };
 
@@ -79,6 +84,7 @@ struct regional {
     struct span answerer; /* the region that responded */
     enum err err;         /* the error, if there is no response */
     struct http_answer *answer;
+    void (*consul_done)(struct call *call, enum err e, const struct http_answer *a);
     struct span rest_of_command; /* the local writes of a transaction split between regions */
 };
 
@@ -159,6 +165,10 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
 /* Forwards the call's own request on behalf of its caller. The call may be rejected instead. */
 void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
                   void (*answered)(struct regional *x));
+void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
+                         void (*done)(struct call *call, enum err e, const struct http_answer *a));
+/* The encoded headers for a request that this member sends without a call. */
+struct span forward_own_request_headers(struct node *n, struct arena *arena);
 void forward_send_response(struct regional *x); /* sends the response or the error to the client */
 void forward_handle_incoming(struct node *n, struct region_caller caller, struct span from,
                              const struct feed_request *r);
@@ -176,6 +186,16 @@ void quorum_begin_request(struct regional *x);
 
 bool delegate_write_to_home(struct call *call, const struct request *r);
 void delegate_run_received_write(struct call *call, enum err refusal);
+
+/* ---- flag_override.c ---- */
+
+/* For a call whose home is unavailable. If it switches flags off, runs it here and returns true. */
+bool flag_override_begin(struct regional *x);
+enum err flag_override_check(struct call *call, const struct request *r) MUST_CHECK;
+/* Authorizes and checks the write of such a call, and turns it into one of local overrides. */
+enum err flag_override_redirect(struct call *call, struct request *r) MUST_CHECK;
+void flag_overrides_tick(struct node *n);
+void flag_overrides_end(struct node *n);
 
 /* ---- merging.c ---- */
 

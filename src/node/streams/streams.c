@@ -49,7 +49,7 @@ static void changed(struct node *n, const struct machine_done *d)
     }
     if (d->n_own) {
         watch_stream_on_env_change(n, d->own, d->n_own);
-        watch_stream_send_rollout_changes(n);
+        watch_stream_send_rollout_changes(n, d->own, d->n_own);
         subscription_deliver_changes(n, d->own, d->n_own);
     }
 }

@@ -45,8 +45,9 @@ void watch_stream_reauthorize(struct node *n);
 void watch_stream_deliver_changes(struct node *n, const struct machine_done *d);
 /* Ends the flag streams that inherit from an environment whose parent has changed. */
 void watch_stream_on_env_change(struct node *n, const struct kv_change *changes, size_t count);
-void watch_stream_send_rollout_changes(struct node *n); /* sends rollout changes to flag streams */
-bool watch_stream_catch_up(struct node *n);             /* returns true if more work is ready */
+/* Sends flag streams what rollouts and local overrides change. */
+void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *own, size_t n_own);
+bool watch_stream_catch_up(struct node *n); /* returns true if more work is ready */
 /* Sends the periodic progress notifications to idle watchers. */
 void watch_stream_notify_progress(struct node *n);
 void watch_stream_end_on_leader_loss(struct node *n); /* ends the streams that require a leader */

@@ -250,14 +250,15 @@ static bool is_ofrep(const struct watch_stream *s)
     return !s->etcd && !call_flagd(s->call) && form_of(s) == REST_REFETCH;
 }
 
-/* Sends flag streams the changes that a rollout causes. These are not in the history, so they are
- * sent even if the queue is full; there is only one per rollout wave. Other watches see only stored
- * values. */
-void watch_stream_send_rollout_changes(struct node *n)
+static bool affects_flags_below(const struct kv_change *c, struct span prefix)
 {
-    struct kv_change *changes;
-    size_t count =
-        rollout_build_flag_events(config_get_rollout_index(n), n->machine.kv, &n->apply, &changes);
+    struct keys_buffer buffer;
+    struct span flag = rollout_overridden_key(kv_key(c->now), &buffer);
+    return span_starts(flag.len ? flag : kv_key(c->now), prefix);
+}
+
+static void send_to_flag_streams(struct node *n, const struct kv_change *changes, size_t count)
+{
     if (!count)
         return;
     struct watch_batch b = { .changes = ARENA_ARRAY(&n->apply, const struct kv_change *, count) };
@@ -268,13 +269,33 @@ void watch_stream_send_rollout_changes(struct node *n)
             watch_range(b.watcher, &prefix, &end);
             b.n = 0;
             for (size_t i = 0; i < count; i++)
-                if (span_starts(kv_key(changes[i].now), prefix))
+                if (affects_flags_below(&changes[i], prefix))
                     b.changes[b.n++] = &changes[i];
             if (b.n)
                 send_message(s, &b, NULL);
         }
     }
     end_marked_streams(n);
+}
+
+/* Sends flag streams the changes that a rollout or a local override causes. These are not in the
+ * history of the flags, so they are sent even if the queue is full; there is only one per wave or
+ * switch. Other watches see only stored values. */
+void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *own, size_t n_own)
+{
+    struct kv_change *changes;
+    size_t count =
+        rollout_build_flag_events(config_get_rollout_index(n), n->machine.kv, &n->apply, &changes);
+    send_to_flag_streams(n, changes, count);
+    count = 0;
+    for (size_t i = 0; i < n_own; i++) {
+        if (!span_starts(kv_key(own[i].now), ROLLOUT_OVERRIDES))
+            continue;
+        if (!count)
+            changes = ARENA_ARRAY(&n->apply, struct kv_change, n_own);
+        changes[count++] = own[i];
+    }
+    send_to_flag_streams(n, changes, count);
 }
 
 /* ---- catching up ---- */

@@ -111,7 +111,8 @@ static void change_answer(const struct rest_call *call, const struct kv *kv,
     if (told(c) < c->n)
         jsonw_put_bool(w, "truncated", true);
     service_changes_write(w, c, arena);
-    http_json_end(w, 200, arena, out);
+    flag_override_write_warning(w, call, arena);
+    http_json_end(w, call->override_region.len ? 202 : 200, arena, out);
 }
 
 void change_problem(const struct change_set *c, struct arena *arena, struct http_answer *out)

@@ -185,7 +185,7 @@ const struct rollout_view *view_of_call(const struct rest_call *c, const struct 
         return NULL;
     const struct rollout_set *set =
         rollout_load_set_at_revision(c->world->rollouts, kv, c->revision, arena);
-    if (!set->n)
+    if (!set->n && !set->n_overrides)
         return NULL;
     struct rollout_view *v = ARENA_NEW(arena, struct rollout_view);
     *v = rollout_view(set, kv, c->revision, c->labels);

@@ -29,6 +29,8 @@ void config_item_load(const struct kv *kv, const struct rollout_view *view,
 void mark_write(struct jsonw *w, struct rollout_mark mark)
 {
     jsonw_put_number(w, "version", mark.number);
+    if (mark.local)
+        jsonw_put_bool(w, "local_override", true);
     if (mark.id) {
         jsonw_put_number(w, "rollout", mark.id);
         jsonw_put_bool(w, "staged", mark.staged);

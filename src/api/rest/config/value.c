@@ -80,7 +80,7 @@ struct span version_tag(int64_t version, struct span from, struct arena *arena)
 struct span served_tag(struct rollout_mark mark, struct span from, struct arena *arena)
 {
     struct span tag = version_tag(mark.number, from, arena);
-    if (!mark.staged)
+    if (!mark.staged && !mark.local)
         return tag;
     tag.len--; /* its closing quote */
     return arena_format_span(arena, "%.*s/%lld\"", SPAN_ARG(tag), (long long)mark.id);

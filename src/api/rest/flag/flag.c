@@ -138,6 +138,16 @@ static size_t add_compare(struct kv_compare *out, size_t n, struct span key, int
     return n + 1;
 }
 
+/* An ETag with a slash names a rollout's value, or with "/0" a local override. */
+static enum err refuse_served_tag(struct asking *a, struct span tag)
+{
+    if (tag.len >= 2 && span_is(span_from(tag, tag.len - 2), "/0"))
+        return http_refuse(a->detail, ERR_PRECONDITION,
+                           "if-match has the ETag of a flag that is switched off in one region "
+                           "only; read it again when its home has that change");
+    return http_refuse(a->detail, ERR_ROLLOUT_UNDER_WAY, STAGED_TAG);
+}
+
 /* The preconditions become compares of a transaction, so that they hold when it is applied. */
 static enum err write_txn(struct asking *a, struct kv_op write, struct span key)
 {
@@ -152,7 +162,7 @@ static enum err write_txn(struct asking *a, struct kv_op write, struct span key)
         struct span number = quoted ? span_of(match.data + 1, match.len - 2) : match;
         const uint8_t *slash = quoted ? memchr(number.data, '/', number.len) : NULL;
         if (slash && !(write.type == KV_OP_PUT && flagset_kills(write.put.value, a->arena)))
-            return http_refuse(a->detail, ERR_ROLLOUT_UNDER_WAY, STAGED_TAG);
+            return refuse_served_tag(a, number);
         if (slash) /* a kill switch works also for who has read what a rollout serves */
             number.len = (size_t)(slash - number.data);
         if (span_is(match, "*"))
@@ -638,11 +648,27 @@ static struct span name_of(const struct kv_version *v)
     return slash ? span_from(rest, (size_t)(slash - rest.data) + 1) : SPAN_NONE;
 }
 
+/* An environment may have a local override of a flag that it inherits. */
+static const struct kv_version *served_version(const struct answering *a,
+                                               const struct kv_version *v)
+{
+    struct span from = from_of(a, v);
+    for (size_t i = 0;
+         a->view && from.len && i < a->flag->n_levels && !span_equal(a->flag->levels[i], from);
+         i++) {
+        const struct kv_version *override =
+            rollout_find_override(a->view, flagset_key(a->arena, a->flag->levels[i], name_of(v)));
+        if (override)
+            return override;
+    }
+    return rollout_select_version(a->view, kv_key(v), v);
+}
+
 static void definition_write(const struct answering *a, struct jsonw *w, const struct kv_version *v)
 {
     jsonw_put_text(w, "name", name_of(v));
     jsonw_put_text_if_set(w, "from", from_of(a, v));
-    flag_definition_write(w, a->kv, a->view, rollout_select_version(a->view, kv_key(v), v));
+    flag_definition_write(w, a->kv, a->view, served_version(a, v));
 }
 
 static void item(struct answering *a, const struct kv_version *v, int status,
@@ -651,7 +677,7 @@ static void item(struct answering *a, const struct kv_version *v, int status,
     struct jsonw *w = open_body(a->arena);
     definition_write(a, w, v);
     http_json_end(w, status, a->arena, out);
-    struct rollout_mark mark = rollout_mark(a->view, rollout_select_version(a->view, kv_key(v), v));
+    struct rollout_mark mark = rollout_mark(a->view, served_version(a, v));
     http_answer_add_header(out, "etag", served_tag(mark, from_of(a, v), a->arena));
 }
 
@@ -694,6 +720,20 @@ static void usage_write(struct answering *a, struct jsonw *w, struct span name)
     jsonw_object_end(w);
 }
 
+static void overridden(struct answering *a, int64_t revision, struct http_answer *out)
+{
+    const struct kv_put *put = &a->call->request.txn.success[0].put;
+    const struct kv_version *stored = kv_get(a->kv, put->key, 0);
+    struct jsonw *w = open_body(a->arena);
+    jsonw_put_text(w, "name", a->flag->name);
+    jsonw_put_number(w, "version", stored ? kv_number(stored) : 0);
+    jsonw_put_number(w, "revision", revision);
+    jsonw_name(w, "definition");
+    jsonw_raw(w, put->value);
+    flag_override_write_warning(w, a->call, a->arena);
+    http_json_end(w, 202, a->arena, out);
+}
+
 static void written(struct answering *a, const struct kv_txn_result *t, int64_t revision,
                     struct http_answer *out)
 {
@@ -704,6 +744,10 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
             http_error_with_version(e, NULL, version, a->arena, out);
         else
             http_build_error(e, NULL, a->arena, out);
+        return;
+    }
+    if (a->call->override_region.len) {
+        overridden(a, revision, out);
         return;
     }
     if (a->flag->ask == FLAG_PUT) {

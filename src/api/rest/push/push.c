@@ -516,6 +516,9 @@ bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct r
         for (size_t k = 0; k < set->items[i]->plan.n_changes; k++)
             if (looks_at(s, set->items[i]->plan.changes[k].key, &name))
                 return true;
+    for (size_t i = 0; i < set->n_overrides; i++)
+        if (looks_at(s, set->overrides[i], &name))
+            return true;
     return false;
 }
 
@@ -571,6 +574,8 @@ static void step_set(struct stepping *x, const struct rollout_set *set)
     for (size_t i = 0; i < set->n; i++)
         for (size_t k = 0; set->items[i]->state.n_waves && k < set->items[i]->plan.n_changes; k++)
             step_key(x, set->items[i]->plan.changes[k].key);
+    for (size_t i = 0; i < set->n_overrides; i++)
+        step_key(x, set->overrides[i]);
 }
 
 bool rest_encode_rollout_update(const struct delivery_scope *s, const struct push_step *step,

@@ -1,0 +1,42 @@
+/* Flags that this region has switched off for itself while their home was unreachable. They are
+ * served like a rollout's staged values, so every reader of flags sees them. */
+#include "core/rollout/rollout.h"
+
+struct span rollout_pending_key(struct span key, struct keys_buffer *buffer)
+{
+    struct span root = keys_prefix(KEYS_PENDING), rest = span_from(key, KEYS_RESERVED.len);
+    if (root.len + rest.len > KEYS_BUFFER_BYTES)
+        return SPAN_NONE;
+    memcpy(buffer->bytes, root.data, root.len);
+    memcpy(buffer->bytes + root.len, rest.data, rest.len);
+    return buffer->key = span_of(buffer->bytes, root.len + rest.len);
+}
+
+struct span rollout_overridden_key(struct span pending, struct keys_buffer *buffer)
+{
+    if (!span_starts(pending, ROLLOUT_OVERRIDES) || pending.len > KEYS_BUFFER_BYTES)
+        return SPAN_NONE;
+    struct span root = KEYS_RESERVED, rest = span_from(pending, keys_prefix(KEYS_PENDING).len);
+    memcpy(buffer->bytes, root.data, root.len);
+    memcpy(buffer->bytes + root.len, rest.data, rest.len);
+    return buffer->key = span_of(buffer->bytes, root.len + rest.len);
+}
+
+struct kv_range_result rollout_list_overrides(const struct kv *kv, int64_t revision,
+                                              struct arena *arena)
+{
+    struct kv_range all = { .key = ROLLOUT_OVERRIDES,
+                            .range_end = kv_prefix_end(ROLLOUT_OVERRIDES, arena),
+                            .revision = revision };
+    struct kv_range_result found;
+    return kv_range(kv, &all, arena, &found) == ERR_OK ? found : (struct kv_range_result){ 0 };
+}
+
+const struct kv_version *rollout_find_override(const struct rollout_view *v, struct span key)
+{
+    struct keys_buffer buffer;
+    if (!v || !v->set->n_overrides || !span_starts(key, keys_prefix(KEYS_FLAG)))
+        return NULL;
+    struct span pending = rollout_pending_key(key, &buffer);
+    return pending.len ? kv_get(v->kv, pending, v->revision) : NULL;
+}

@@ -1,0 +1,192 @@
+/* Keeps two regions from writing as the home of one prefix when failover is automatic.
+ *
+ * A home writes only while a majority of regions confirms that it is the home. Each member asks the
+ * other regions with every heartbeat. A confirmation counts for HOME_LEASE_MS from the moment of
+ * the request, less the age of the state that it came from, so it ends at most HOME_LEASE_MS after
+ * the confirming region has committed a takeover. A new home waits longer than that after its first
+ * majority. Two majorities share a region, so the old home has stopped by then. The wait is skipped
+ * if all regions confirm, because the old home is one of them.
+ *
+ * Only durations on one member's clock are compared, and that clock also runs during a suspend.
+ * Nothing depends on the value of --region-failover-seconds or on who leads, and a member that
+ * restarts begins without a lease. */
+#include "node/replication/replication_int.h"
+#include "base/hash.h"
+#include "core/keys/keys.h"
+#include "core/txn/txn.h"
+
+enum {
+    HOME_LEASE_MS = 2500, /* below REGION_AWAY_MS, the shortest silence that leads to a takeover */
+    SETTLE_MS = 3000,     /* the margin over HOME_LEASE_MS allows for clocks of different speed */
+    LOST_AFTER_MS = 2000, /* a shorter lapse delays writes, and does not affect health */
+    FENCED_REGIONS_MIN = 3,
+};
+
+/* Returns a hash of the homes that `home` has according to this region's state, or 0 if it has
+ * none. Prefixes that `witness` does not share are left out, as it does not see them move. */
+static uint64_t hash_homes(const struct region *r, struct span home, struct span witness)
+{
+    const struct region_table *t = region_active_table(r);
+    uint64_t hash = 0;
+    for (size_t i = 0; t && i < t->n_rules; i++) {
+        const struct region_rule *rule = &t->rules[i];
+        if (rule->kind == REGION_HOME && span_equal(region_rule_home(r, rule), home) &&
+            region_in_group(t, witness, rule->group) && region_in_group(t, home, rule->group))
+            hash = hash_bytes(rule->prefix,
+                              hash + regions_get_home(r->n->machine.regions, rule).turn) |
+                   1;
+    }
+    return hash;
+}
+
+/* ---- whether failover is automatic ---- */
+
+static bool any_region_takes_homes(const struct region *r)
+{
+    bool any = r->n->params.region_failover_seconds != 0;
+    for (size_t i = 0; i < r->remotes.n; i++)
+        any = any || (r->remotes.items[i]->takes_homes &&
+                      region_find(region_active_table(r), r->remotes.items[i]->name) >= 0);
+    return any;
+}
+
+static bool failover_is_recorded(const struct region *r)
+{
+    return kv_get(r->n->machine.kv, keys_prefix(KEYS_FAILOVER), 0) != NULL;
+}
+
+/* A home that restarts while it is cut off cannot ask the others for their settings, so the leader
+ * stores what they last reported. */
+void home_lease_record_failover(struct region *r)
+{
+    const struct region_table *table = region_active_table(r);
+    bool automatic = any_region_takes_homes(r);
+    struct txn t = { .arena = &r->n->turn };
+    struct buf empty;
+    buf_open(&empty, &r->n->alloc);
+    if (!regions_upgraded(r->n->machine.regions) || automatic == failover_is_recorded(r))
+        return;
+    for (size_t i = 0; !automatic && i < table->n_regions; i++)
+        if (!span_equal(table->regions[i].name, region_own_name(r)) &&
+            !remote_is_alive(r, remote_find(r, table->regions[i].name)))
+            return;
+    if (automatic)
+        txn_put(&t, keys_prefix(KEYS_FAILOVER), &empty);
+    else
+        txn_delete(&t, keys_prefix(KEYS_FAILOVER), SPAN_NONE);
+    (void)!replica_propose_txn(r->n, &t); /* repeated every second until it is applied */
+}
+
+/* ---- the lease ---- */
+
+static bool can_be_fenced(const struct region *r)
+{
+    return regions_upgraded(r->n->machine.regions) &&
+           region_active_table(r)->n_regions >= FENCED_REGIONS_MIN &&
+           !regions_removal_reason(r->n->machine.regions);
+}
+
+/* Starts over if this region's homes have changed. */
+static void follow_homes(struct region *r)
+{
+    struct home_lease *l = &r->home_lease;
+    uint64_t version = regions_version(r->n->machine.regions) + 1;
+    if (l->version == version)
+        return;
+    uint64_t homes = can_be_fenced(r) ? hash_homes(r, region_own_name(r), region_own_name(r)) : 0;
+    l->version = version;
+    if (homes == l->homes)
+        return;
+    *l = (struct home_lease){ .version = version, .homes = homes, .since_ms = loop_lasting_ms() };
+    for (size_t i = 0; i < r->remotes.n; i++)
+        r->remotes.items[i]->confirmed_until_ms = 0;
+    r->heartbeat_ms = 0;
+}
+
+/* Counts this region, and the others whose confirmation is valid at at_ms. */
+static size_t count_confirmations(const struct region *r, int64_t at_ms)
+{
+    const struct region_table *t = region_active_table(r);
+    size_t count = 1;
+    for (size_t i = 0; i < r->remotes.n; i++)
+        count += r->remotes.items[i]->confirmed_until_ms > at_ms &&
+                 region_find(t, r->remotes.items[i]->name) >= 0;
+    return count;
+}
+
+static enum region_lease lease_state(struct region *r)
+{
+    const struct home_lease *l = &r->home_lease;
+    follow_homes(r);
+    if (!l->homes)
+        return REGION_LEASE_HELD;
+    size_t half = region_active_table(r)->n_regions / 2;
+    int64_t now = loop_lasting_ms();
+    if (count_confirmations(r, now) > half)
+        return l->settled_ms && now >= l->settled_ms ? REGION_LEASE_HELD : REGION_LEASE_AWAITED;
+    return now - l->since_ms < LOST_AFTER_MS + HOME_LEASE_MS ||
+                   count_confirmations(r, now - LOST_AFTER_MS) > half
+               ? REGION_LEASE_AWAITED
+               : REGION_LEASE_LOST;
+}
+
+enum region_lease region_home_lease(const struct node *n)
+{
+    struct region *r = n->state.region;
+    if (transfer_is_loading_snapshot(n) || !region_active_table(r))
+        return REGION_LEASE_HELD;
+    enum region_lease state = lease_state(r);
+    return state == REGION_LEASE_HELD || any_region_takes_homes(r) || failover_is_recorded(r)
+               ? state
+               : REGION_LEASE_HELD;
+}
+
+void home_lease_tick(struct region *r)
+{
+    bool held = region_home_lease(r->n) == REGION_LEASE_HELD;
+    r->advanced |= !held || r->home_lease.was_missing; /* writes may be waiting for it */
+    r->home_lease.was_missing = !held;
+    if (region_home_lease(r->n) == REGION_LEASE_AWAITED)
+        r->heartbeat_ms = 0;
+}
+
+/* ---- frames ---- */
+
+void home_lease_request(struct region *r, struct channel *c)
+{
+    follow_homes(r);
+    if (!r->home_lease.homes)
+        return;
+    struct feed_lease f = { (uint64_t)loop_lasting_ms(),
+                            hash_homes(r, region_own_name(r), span_text(c->name)) };
+    channel_send_frame(r, c, &(struct feed_frame){ FEED_LEASE, .lease = f });
+}
+
+void home_lease_on_request(struct region *r, struct channel *c, const struct feed_lease *f)
+{
+    struct feed_grant g = { f->sent_ms, heartbeat_own_age_ms(r->n) };
+    if (!c->member && channel_is_trusted(r, c) && !heartbeat_drill_is_active(r) &&
+        !regions_removal_reason(r->n->machine.regions) && g.age_ms < HOME_LEASE_MS &&
+        f->homes == hash_homes(r, span_text(c->name), region_own_name(r)))
+        channel_send_frame(r, c, &(struct feed_frame){ FEED_GRANT, .grant = g });
+}
+
+void home_lease_on_grant(struct region *r, const struct channel *c, const struct feed_grant *g)
+{
+    struct home_lease *l = &r->home_lease;
+    struct remote *x = c->member ? NULL : remote_find(r, span_text(c->name));
+    int64_t now = loop_lasting_ms();
+    follow_homes(r);
+    if (!x || !l->homes || !channel_is_trusted(r, c) || g->age_ms >= HOME_LEASE_MS ||
+        g->sent_ms <= (uint64_t)l->since_ms || g->sent_ms > (uint64_t)now)
+        return;
+    int64_t until_ms = (int64_t)g->sent_ms - (int64_t)g->age_ms + HOME_LEASE_MS;
+    if (until_ms > x->confirmed_until_ms)
+        x->confirmed_until_ms = until_ms;
+    size_t count = count_confirmations(r, 0), all = region_active_table(r)->n_regions;
+    if (count == all)
+        l->settled_ms = now;
+    else if (count > all / 2 && !l->settled_ms)
+        l->settled_ms = now + SETTLE_MS;
+    r->advanced |= l->was_missing;
+}

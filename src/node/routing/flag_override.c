@@ -1,0 +1,271 @@
+/* Lets a region switch flags off for itself while their home is unreachable or fenced.
+ *
+ * The request is authorized and validated like any write of a flag. Only then are its puts
+ * redirected to local keys below "confman/pending/", which are served in place of the flags
+ * (core/rollout/override.c). Once the home is back, the leader sends it the same switch as a
+ * request of the same user, applied to the flag's newest definition. The override is deleted when
+ * this region's copy shows the flag off or deleted, so the flag is never on in between. */
+#include "base/format.h"
+#include "core/flagset/flagset.h"
+#include "core/rollout/rollout.h"
+#include "core/txn/txn.h"
+#include "node/config/config.h"
+#include "node/params/slog.h"
+#include "node/routing/routing_int.h"
+
+enum {
+    SENDING_MAX = 32, /* deliveries in flight or waiting for their result to replicate */
+    RETRY_MS = 1000,  /* after a delivery that may have worked, or may work next time */
+    REFUSED_RETRY_MS = 30000,
+    HISTORY_MAX = 100,
+    CLOCK_MARGIN_MS = 2000, /* the home's clock may be this far behind ours */
+};
+
+/* The stored flag that an environment has or inherits, or NULL. */
+static const struct kv_version *stored_flag(struct node *n, struct span key)
+{
+    struct span environment, name;
+    if (!flagset_key_split(key, &environment, &name))
+        return NULL;
+    return flagset_find(flagsets_get(config_get_flag_cache(n), n->machine.kv, environment), name,
+                        NULL);
+}
+
+/* ---- storing an override ---- */
+
+bool flag_override_begin(struct regional *x)
+{
+    struct call *call = x->call;
+    struct node *n = call->node;
+    struct rest_call *rest = call->rest;
+    if (!rest || !x->go_on || x->reads || call->from->relayed || quorum_is_requested(call) ||
+        rest->consistency == CONSISTENCY_HOME || call->consistency == CONSISTENCY_HOME ||
+        n->machine.level < MACHINE_LEVEL_REGIONS || !rest_switches_flags_off(rest, &n->turn))
+        return false;
+    rest->override_region = arena_copy(&call->arena, regions_own_name(n->machine.regions));
+    rest->consent.keeps_unchanged = true; /* the home may have switched it on meanwhile */
+    x->answerer = SPAN_NONE;
+    x->go_on(call);
+    return true;
+}
+
+static bool is_put_below(const struct kv_op *op, enum keys_name row)
+{
+    return op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(row));
+}
+
+enum err flag_override_check(struct call *call, const struct request *r)
+{
+    struct node *n = call->node;
+    struct keys_buffer buffer;
+    int64_t count =
+        kv_count(n->machine.kv, ROLLOUT_OVERRIDES, kv_prefix_end(ROLLOUT_OVERRIDES, &n->turn));
+    CHECK(r->type == REQUEST_TXN);
+    for (const struct kv_op *op = r->txn.success; op < r->txn.success + r->txn.n_success; op++) {
+        if (op->type == KV_OP_RANGE || is_put_below(op, KEYS_LOG) || is_put_below(op, KEYS_FENCE))
+            continue;
+        const struct kv_version *v =
+            is_put_below(op, KEYS_FLAG) ? stored_flag(n, op->put.key) : NULL;
+        if (!v || !flagset_only_kills(kv_value(v), op->put.value, &n->turn))
+            return ERR_FLAG_OVERRIDE;
+        count += !kv_get(n->machine.kv, rollout_pending_key(op->put.key, &buffer), 0);
+    }
+    return count > FLAG_OVERRIDES_MAX ? ERR_FLAG_OVERRIDES_FULL : ERR_OK;
+}
+
+enum err flag_override_redirect(struct call *call, struct request *r)
+{
+    struct keys_buffer buffer;
+    enum err e = call_reauthorize_store(call, r);
+    if (e == ERR_OK)
+        e = flag_override_check(call, r);
+    if (e != ERR_OK)
+        return e;
+    struct kv_op *ops = ARENA_ARRAY(&call->arena, struct kv_op, r->txn.n_success);
+    size_t count = 0;
+    for (const struct kv_op *op = r->txn.success; op < r->txn.success + r->txn.n_success; op++) {
+        if (!is_put_below(op, KEYS_FLAG) && !is_put_below(op, KEYS_LOG))
+            continue;
+        ops[count] = *op;
+        ops[count++].put.key = arena_copy(&call->arena, rollout_pending_key(op->put.key, &buffer));
+    }
+    r->txn.success = ops;
+    r->txn.n_success = count;
+    /* The home later acts for the stored author, so a name that nothing proves is not kept. */
+    if (!r->auth_revision && !call->node->params.client_cert_auth)
+        r->author = SPAN_NONE;
+    r->auth_revision = REQUEST_BY_NODE;
+    return ERR_OK;
+}
+
+/* ---- delivering overrides to the home ---- */
+
+struct override_delivery {
+    struct node *node;
+    struct keys_buffer flag;
+    struct region_forwarding *forwarding; /* NULL once it has been answered */
+    int64_t retry_ms;
+    bool refused;
+};
+
+static struct span reason_key(struct span flag, struct arena *arena)
+{
+    struct keys_buffer buffer;
+    struct span log = ARENA_JOIN(arena, keys_prefix(KEYS_LOG), span_from(flag, KEYS_RESERVED.len));
+    return arena_copy(arena, rollout_pending_key(log, &buffer));
+}
+
+/* True if the flag is gone or off. Also true if it was off at some time after the override, because
+ * whoever switched it on again did so knowingly. */
+static bool is_obsolete(struct node *n, const struct kv_version *override, struct span key)
+{
+    const struct kv_version *now = stored_flag(n, key), *history[HISTORY_MAX];
+    if (!now || flagset_kills(kv_value(now), &n->turn))
+        return true;
+    size_t count = kv_versions(n->machine.kv, key, 0, history, HISTORY_MAX);
+    for (size_t i = 0; i < count && history[i]->mod_revision > override->mod_revision; i++)
+        if (!history[i]->tombstone && flagset_kills(kv_value(history[i]), &n->turn) &&
+            kv_updated_ms(history[i]) + CLOCK_MARGIN_MS >= kv_updated_ms(override))
+            return true;
+    return false;
+}
+
+static void end_override(struct node *n, const struct kv_version *override, struct span key)
+{
+    struct txn t = { .arena = &n->turn };
+    struct span pending = arena_copy(&n->turn, kv_key(override));
+    struct buf empty;
+    buf_open(&empty, &n->alloc);
+    txn_if_revision(&t, pending, override->mod_revision);
+    txn_delete(&t, pending, SPAN_NONE);
+    txn_delete(&t, reason_key(key, &n->turn), SPAN_NONE);
+    txn_put(&t, keys_prefix(KEYS_PENDING), &empty); /* see rollout_index_reset */
+    struct request r = txn_to_request(&t, true);
+    r.author = SPAN("regions");
+    if (replica_propose(n, &r, NULL, 0) == ERR_OK)
+        audit_log_internal_write(n, &r, "regions");
+}
+
+/* Returns the body of a POST /v1/txn that switches the flag's current definition off. */
+static struct span build_change(struct node *n, const struct kv_version *override, struct span key)
+{
+    const struct kv_version *now = stored_flag(n, key);
+    const struct kv_version *reason = kv_get(n->machine.kv, reason_key(key, &n->turn), 0);
+    struct span environment, name;
+    struct buf body;
+    struct jsonw w;
+    CHECK(now && flagset_key_split(key, &environment, &name));
+    buf_open(&body, &n->alloc);
+    jsonw_open(&w, &body);
+    jsonw_object(&w);
+    jsonw_put_text(&w, "change_log",
+                   reason && reason->mod_revision == override->mod_revision
+                       ? kv_value(reason)
+                       : arena_format_span(&n->turn,
+                                           "switched off in region %.*s while the home was away",
+                                           SPAN_ARG(regions_own_name(n->machine.regions))));
+    jsonw_put_array(&w, "changes");
+    jsonw_object(&w);
+    jsonw_put_string(&w, "kind", "flag");
+    jsonw_put_text(&w, "environment", environment);
+    jsonw_put_text(&w, "key", name);
+    jsonw_put_number(&w, "if_version", span_equal(kv_key(now), key) ? kv_number(now) : 0);
+    jsonw_name(&w, "value");
+    jsonw_raw(&w, flagset_apply_switch(kv_value(now), kv_value(override), &n->turn));
+    jsonw_object_end(&w);
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    return arena_take(&n->turn, &body);
+}
+
+static void on_delivered(void *context, enum err e, const struct feed_answer *a)
+{
+    struct override_delivery *d = context;
+    struct node *n = d->node;
+    d->forwarding = NULL;
+    d->refused =
+        e == ERR_OK && a->status >= 400 && a->status < 500 && a->status != 412 && a->status != 429;
+    d->retry_ms = loop_now_ms(n->loop) + (d->refused ? REFUSED_RETRY_MS : RETRY_MS);
+    n->metrics.flag_overrides_delivered += e == ERR_OK && a->status == 200;
+    n->metrics.flag_overrides_refused += d->refused;
+    if (d->refused)
+        slog(SLOG_WARN, "the home region refuses to switch off a flag that is off in this region",
+             "key=%s answer=%s", slog_quote(arena_text(&n->turn, d->flag.key)),
+             slog_quote(arena_text(&n->turn, a->body)));
+}
+
+static void deliver(struct node *n, const struct kv_version *override, struct span key,
+                    struct span home)
+{
+    struct federation *f = n->state.federation;
+    size_t sending = 0;
+    for (size_t i = 0; i < f->deliveries.n; i++) {
+        if (span_equal(f->deliveries.items[i]->flag.key, key))
+            return;
+        sending += !f->deliveries.items[i]->refused;
+    }
+    if (sending >= SENDING_MAX)
+        return;
+    struct override_delivery *d = mem_zero(&n->alloc, sizeof(*d));
+    struct feed_request q = { .user = kv_author(n->machine.kv, override),
+                              .method = SPAN("POST"),
+                              .path = SPAN("/v1/txn"),
+                              .headers = forward_own_request_headers(n, &n->turn),
+                              .body = build_change(n, override, key) };
+    d->node = n;
+    rollout_overridden_key(kv_key(override), &d->flag);
+    VEC_PUSH(&f->deliveries, &n->alloc, d);
+    d->forwarding = region_forward_request(n, home, 0, &q, FORWARD_MS, on_delivered, d);
+}
+
+static void forget_delivery(struct node *n, size_t at)
+{
+    struct federation *f = n->state.federation;
+    struct override_delivery *d = f->deliveries.items[at];
+    f->deliveries.items[at] = f->deliveries.items[--f->deliveries.n];
+    if (d->forwarding)
+        region_forward_cancel(n, d->forwarding);
+    mem_free(&n->alloc, d, sizeof(*d));
+}
+
+/* True if this region's copy of the flags is current, and the home can probably be written. */
+static bool home_is_back(struct node *n, struct region_place place)
+{
+    if (place.may == REGION_WRITABLE)
+        return region_home_lease(n) == REGION_LEASE_HELD;
+    return place.may == REGION_ELSEWHERE &&
+           region_staleness_ms(n, place.home, place.group) < REGION_AWAY_MS;
+}
+
+void flag_overrides_tick(struct node *n)
+{
+    struct federation *f = n->state.federation;
+    struct keys_buffer buffer;
+    for (size_t i = f->deliveries.n; i-- > 0;)
+        if (!f->deliveries.items[i]->forwarding &&
+            loop_now_ms(n->loop) >= f->deliveries.items[i]->retry_ms)
+            forget_delivery(n, i);
+    if (!replica_is_established_leader(n) || !cluster_can_serve_reads(n) || n->state.stopping ||
+        !n->machine.regions || n->machine.level < MACHINE_LEVEL_REGIONS)
+        return;
+    struct region_place place = region_place(n->machine.regions, HOME_KEY);
+    struct kv_range_result all = rollout_list_overrides(n->machine.kv, 0, &n->turn);
+    for (size_t i = 0; i < all.n && home_is_back(n, place); i++) {
+        const struct kv_version *v = all.items[i];
+        struct span key = arena_copy(&n->turn, rollout_overridden_key(kv_key(v), &buffer));
+        if (!key.len)
+            continue;
+        if (is_obsolete(n, v, key))
+            end_override(n, v, key);
+        else
+            deliver(n, v, key, place.may == REGION_WRITABLE ? SPAN_NONE : place.home);
+    }
+}
+
+void flag_overrides_end(struct node *n)
+{
+    struct federation *f = n->state.federation;
+    while (f->deliveries.n)
+        forget_delivery(n, 0);
+    VEC_CLOSE(&f->deliveries, &n->alloc);
+}

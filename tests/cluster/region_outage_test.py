@@ -1,0 +1,269 @@
+"""What regions do while links are down: fencing of a home, flags that are switched off in one
+region, requests through a third region, and Consul's KV in another datacenter."""
+import contextlib
+import json
+import os
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+
+from lib.etcd_api import load, pb
+from lib.events import Events
+from lib.libconfman import Driver
+from lib.node import ROOT
+from lib.regions import PATIENCE, Federation, eventually, request
+
+pytestmark = pytest.mark.check
+
+ON = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="off",
+          targeting={"if": [True, "on", "off"]})
+KILLED = dict(ON, kill=True)
+
+
+def alarms(region):
+    return {a["kind"]: a["text"] for a in region.get("regions")["alarms"]}
+
+
+def home(region):
+    return next(p["home"] for p in region.get("regions")["prefixes"] if p["prefix"] == "confman/")
+
+
+def is_on(region, flag, environment="default"):
+    path = "flags/%s:evaluate?environment=%s" % (flag, environment)
+    return region.do("POST", path, {}).json.get("value") is True
+
+
+class ThreeRegions(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.all = cls.enterClassContext(Federation(eu=1, us=1, ap=1))
+        cls.eu, cls.us, cls.ap = cls.all.join()
+
+    def cut(self, one, *others):
+        self.addCleanup(self.heal)
+        for other in others:
+            for a, b in (one, other), (other, one):
+                self.all.proxy.tell("cut", a.door.number, b.door.number)
+                self.all.proxy.tell("reset", a.door.number, b.door.number)
+
+    def heal(self):
+        self.all.proxy.tell("heal")
+        self.all.settle()
+
+    @staticmethod
+    def restart(region, *args):
+        region.door.kill()
+        region.door.args += args
+        region.door.start().wait_ready(PATIENCE)
+
+
+class Fencing(ThreeRegions):
+    def test_the_old_home_stops_before_the_new_one_writes(self):
+        eu, us, ap = self.eu, self.us, self.ap
+        self.restart(us, "--region-failover-seconds=3")   # the home itself has no such setting
+        with contextlib.closing(eu.door.api()) as api:
+            eventually(lambda: api.Range(pb.RangeRequest(key=b"confman/failover")).count)
+        eu.cli("region", "share", "r/", "replicated")
+        eventually(lambda: eu.ask("PUT", "flags/f", ON).status < 300)
+        self.all.settle()
+
+        self.cut(eu, us, ap)
+        eu.door.pause()   # it will not notice the time that passes
+        eventually(lambda: home(ap) == "us", "us takes over")
+        eventually(lambda: ap.ask("PUT", "config/pool", dict(value="new")).status < 300)
+        eu.door.resume()
+        self.check_fenced(eu)
+        self.restart(eu)
+        self.check_fenced(eu)
+        eu.do("PUT", "keys/r/k", "replicated keys need no home")
+        self.assertEqual(eu.ask("PUT", "flags/f", KILLED).status, 202)
+        self.assertEqual((is_on(eu, "f"), is_on(us, "f")), (False, True))
+
+        self.heal()
+        eventually(lambda: not is_on(ap, "f") and "flag_override" not in alarms(eu))
+        self.assertEqual((home(eu), eu.get("config/pool")["value"]), ("us", "new"))
+        self.assertNotIn("fenced", alarms(eu))
+        self.assertEqual([r.get("conflicts")["items"] for r in self.all.regions], [[], [], []])
+
+    def check_fenced(self, eu):
+        for method, path, body in (("PUT", "config/pool", dict(value="old")),
+                                   ("PUT", "users/bob", dict(roles=[])),
+                                   ("GET", "config/pool?consistency=home", None)):
+            a = eu.ask(method, path, body)
+            self.assertEqual((a.status, a.json["code"]), (503, "region_fenced"), path)
+        with contextlib.closing(eu.door.api()) as api:
+            with self.assertRaisesRegex(grpc.RpcError, "majority of regions"):
+                api.Put(pb.PutRequest(key=b"confman/config/default/raw", value=b"1"))
+        self.assertIn("refuses writes", alarms(eu)["fenced"])
+        self.assertEqual(eu.door.metrics()["confman_region_fenced"], 1)
+        eventually(lambda: eu.ask("GET", "regions:health").status == 503)
+
+
+class WithoutFailover(ThreeRegions):
+    def test_a_region_switches_flags_off_for_itself(self):
+        eu, ap = self.eu, self.ap
+        eu.do("PUT", "environments/prod", dict(parent="default"))
+        for name in "plain", "changed", "deleted", "inherited":
+            eu.do("PUT", "flags/" + name, ON)
+        self.all.settle()
+        flagd = load(os.path.join(ROOT, "proto", "flagd.proto"))
+        channel = self.enterContext(grpc.insecure_channel(ap.door.endpoint))
+        synced = channel.unary_stream("/flagd.sync.v1.FlagSyncService/SyncFlags")(
+            flagd.SyncFlagsRequest(selector="default").SerializeToString(), timeout=PATIENCE)
+        self.assertEqual(next(synced).count(b"targeting"), 4)
+        before = ap.get("flags")["revision"]
+        pushed, ofrep = (self.enterContext(contextlib.closing(Events(ap.door.port, path)))
+                         for path in ("/v1/subscribe?flags=", "/ofrep/v1/events"))
+        library = Driver(ap.door.endpoint)
+        library.ask("copy", "default", "-", 1)
+        library.ask("wait", 2, PATIENCE * 1000)
+        self.assertIn(" on ", library.ask("flag", "boolean", "plain"))
+
+        self.cut(eu, self.us, ap)
+        eventually(lambda: "home_away" in alarms(ap))
+        for name, definition in ("plain", ON), ("plain", dict(KILLED, metadata={})), ("x", KILLED):
+            self.assertEqual(ap.ask("PUT", "flags/" + name, definition).status, 503)
+        self.assertEqual(ap.ask("PUT", "flags/plain", KILLED, if_match='"7"').status, 412)
+        txn = dict(changes=[dict(kind="flag", key="changed", value=KILLED)], change_log="outage")
+        ap.do("POST", "txn?dry_run=true", txn)
+        self.assertTrue(is_on(ap, "changed"))
+        a = ap.do("PUT", "flags/plain", KILLED)
+        self.assertEqual((a.status, a.json["local_override"]), (202, True))
+        self.assertIn("in region ap only", a.json["warning"])
+
+        self.assertEqual(next(synced).count(b"targeting"), 3)
+        self.assertEqual(self.next_change(pushed)["definition"], KILLED)
+        while "refetchEvaluation" not in ofrep.next().get("data", ""):
+            pass
+        eventually(lambda: " off " in library.ask("flag", "boolean", "plain"))
+        library.close()
+        self.assertIs(request(ap.door.port, "POST", "/ofrep/v1/evaluate/flags/plain",
+                              {}).json["value"], False)
+        self.assertEqual(ap.do("POST", "txn", txn).status, 202)
+        ap.cli("flag", "disable", "deleted")
+        ap.cli("flag", "disable", "inherited", "--environment", "prod")
+
+        self.restart(ap)
+        self.assertEqual([is_on(ap, x) for x in ("plain", "changed", "deleted", "inherited")],
+                         [False, False, False, True])
+        self.assertFalse(is_on(ap, "inherited", "prod"))
+        self.assertTrue(ap.get("flags/inherited?environment=prod")["local_override"])
+        self.assertTrue(is_on(self.us, "plain"))
+        self.assertEqual(ap.door.metrics()["confman_flag_overrides"], 4)
+        resumed = self.enterContext(contextlib.closing(
+            Events(ap.door.port, "/v1/subscribe?flags=&revision=%d" % before)))
+        self.assertEqual(self.next_change(resumed)["definition"], KILLED)
+
+        eu.do("PUT", "flags/changed", dict(ON, description="edited meanwhile"))
+        eu.do("DELETE", "flags/deleted")
+        self.heal()
+        eventually(lambda: "flag_override" not in alarms(ap))
+        self.all.settle()
+        for r in self.all.regions:
+            self.assertEqual(r.get("flags/changed")["definition"],
+                             dict(KILLED, description="edited meanwhile"))
+            self.assertEqual(r.ask("GET", "flags/deleted").status, 404)
+            self.assertEqual((is_on(r, "inherited"), is_on(r, "inherited", "prod")), (True, False))
+        self.assertEqual(eu.get("flags/changed?history=true")["items"][0]["change_log"], "outage")
+        ap.cli("flag", "enable", "inherited", "--environment", "prod")
+        eventually(lambda: is_on(ap, "inherited", "prod"))
+
+    @staticmethod
+    def next_change(events):
+        while True:
+            data = json.loads(events.next().get("data", "{}"))
+            if data.get("changes"):
+                return data["changes"][0]
+
+    def test_requests_go_through_a_third_region(self):
+        eu, us, ap = self.eu, self.us, self.ap
+        eu.cli("region", "share", "accounts/", "home", "eu", "ap")
+        self.all.settle()
+        self.cut(eu, ap)
+        eventually(lambda: "through us" in alarms(ap).get("away", ""))
+        self.assertNotIn("--force", alarms(ap)["away"])
+        self.assertIn("home of accounts/", alarms(ap)["home_away"])   # and not of confman/
+        ap.do("PUT", "config/relayed", dict(value=1))
+        self.assertEqual(eu.get("config/relayed")["value"], 1)
+        self.assertEqual(us.door.metrics()["confman_region_requests_relayed_total"], 1)
+        eventually(lambda: ap.ask(
+            "GET", "config/relayed?consistency=bounded&max_staleness_ms=2500").status == 200)
+        self.assertEqual(ap.ask("PUT", "keys/accounts/ann", "must not pass through us").status, 503)
+        self.assertEqual(request(ap.consul, "PUT", "/v1/kv/far?dc=eu", "v").body.strip(), b"true")
+
+        self.cut(eu, us)
+        eventually(lambda: ap.ask(
+            "GET", "config/relayed?consistency=bounded&max_staleness_ms=2500").status == 503)
+        eventually(lambda: "home of confman/" in alarms(ap)["home_away"])
+        a = request(ap.consul, "GET", "/v1/kv/far?dc=eu")
+        self.assertEqual((a.status, a.body), (500, b"No path to datacenter"))
+        eventually(lambda: "away" in alarms(eu))
+        eu.do("PUT", "config/relayed", dict(value=2))   # a home is not fenced without failover
+
+
+class WithUsers(ThreeRegions):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.eu.do("PUT", "flags/f", ON)
+        for name, prefixes in ("dev", ("confman/flag/", "confman/kv/app/")), ("guest", ()):
+            cls.eu.cli("role", "add", name)
+            for prefix in prefixes:
+                cls.eu.cli("role", "grant-permission", name, "readwrite", prefix, "--prefix")
+        for user in "root", "dev", "guest":
+            cls.eu.do("PUT", "users/" + user, dict(roles=[user]))
+            cls.eu.do("POST", "users/%s?action=password" % user, dict(password=user))
+        cls.all.settle()
+        for r in cls.all.regions:
+            r.cli("auth", "enable")
+            r.headers["authorization"] = "Bearer " + cls.login(r, "root")
+
+    @staticmethod
+    def login(region, user):
+        return region.do("POST", "login", dict(user=user, password=user)).json["token"]
+
+    def test_an_override_needs_permission_and_keeps_its_author(self):
+        eu, ap = self.eu, self.ap
+        self.cut(ap, eu, self.us)
+        eventually(lambda: "home_away" in alarms(ap))
+        txn = dict(changes=[dict(kind="flag", key="f", value=KILLED)])
+        guest, dev = ("Bearer " + self.login(ap, user) for user in ("guest", "dev"))
+        self.assertEqual(ap.ask("PUT", "flags/f", KILLED, authorization=guest).status, 403)
+        self.assertEqual(ap.ask("POST", "txn", txn, authorization=guest).status, 403)
+        self.assertTrue(is_on(ap, "f"))
+        self.assertEqual(ap.ask("POST", "txn", txn, authorization=dev).status, 202)
+        self.heal()
+        eventually(lambda: not is_on(eu, "f"))
+        self.assertEqual(eu.get("flags/f")["updated_by"], "dev")
+
+    def test_consuls_keys_in_another_datacenter(self):
+        token = {"x-consul-token": self.login(self.ap, "dev")}
+
+        def kv(method, path, body=None, headers=token):
+            return request(self.ap.consul, method, "/v1/" + path, body, headers)
+
+        self.assertEqual(kv("GET", "kv/app/k?dc=us").status, 404)
+        self.assertIs(kv("PUT", "kv/app/k?dc=us&flags=7", "one").json, True)
+        self.assertEqual(kv("GET", "kv/app/k").status, 404)
+        self.assertIs(kv("PUT", "kv/app/k?dc=us&cas=0", "no").json, False)
+        self.assertEqual(kv("PUT", "kv/other?dc=us", "no").status, 403)
+        self.assertEqual(kv("GET", "kv/app/k?dc=us", headers={}).status, 403)
+        self.assertEqual(kv("GET", "kv/app/k?dc=us&token=wrong", headers={}).status, 403)
+        self.assertEqual(kv("GET", "kv/app/k?dc=nowhere").status, 500)
+        self.assertIn(b"only kv, txn", kv("PUT", "session/create?dc=us").body)
+        a = kv("GET", "kv/app/k?token=%s&dc=us" % token["x-consul-token"], headers={})
+        self.assertEqual((a.json[0]["Value"], a.json[0]["Flags"]), ("b25l", 7))
+
+        blocking = "kv/app/k?dc=us&raw&index=" + a.headers["x-consul-index"]
+        self.assertEqual(kv("GET", blocking + "&wait=50ms").body, b"one")
+        sent = self.ap.door.metrics()["confman_region_requests_sent_total"]
+        with ThreadPoolExecutor() as pool:
+            waiting = pool.submit(kv, "GET", blocking + "&wait=60s")
+            eventually(lambda: self.ap.door.metrics()["confman_region_requests_sent_total"] > sent)
+            txn = json.dumps([dict(KV=dict(Verb="set", Key="app/k", Value="dHdv"))])
+            self.assertEqual(kv("PUT", "txn?dc=us", txn).status, 200)
+            self.assertEqual(waiting.result().body, b"two")
+        self.assertIs(kv("DELETE", "kv/app/?recurse&dc=us").json, True)
+        self.assertEqual(kv("GET", "kv/app/?keys&dc=us").status, 404)
