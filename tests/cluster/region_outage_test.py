@@ -142,7 +142,7 @@ class WithoutFailover(ThreeRegions):
         self.assertIs(request(ap.door.port, "POST", "/ofrep/v1/evaluate/flags/plain",
                               {}).json["value"], False)
         self.assertEqual(ap.do("POST", "txn", txn).status, 202)
-        ap.cli("flag", "disable", "deleted")
+        self.assertIn("in region ap only", ap.cli("flag", "disable", "deleted"))
         ap.cli("flag", "disable", "inherited", "--environment", "prod")
 
         self.restart(ap)

@@ -92,6 +92,15 @@ static int run_get_one(const struct options *o, struct arena *arena)
     return status;
 }
 
+/* Prints the server's warning if the flag was switched off in one region only. */
+static bool report_local_override(const json_t *answer)
+{
+    if (!jsonr_get_bool(answer, "local_override"))
+        return false;
+    puts(terminal_escape(jsonr_get_string(answer, "warning")));
+    return true;
+}
+
 static int run_set(const struct options *o, struct arena *arena)
 {
     struct buf path, body;
@@ -110,7 +119,8 @@ static int run_set(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = door_ask(o, "PUT", &path, buf_all(&body), &f);
     if (status == EXIT_DONE && f) {
-        printf("version %lld\n", jsonr_get_integer(f, "version"));
+        if (!report_local_override(f))
+            printf("version %lld\n", jsonr_get_integer(f, "version"));
         json_decref(f);
     }
     buf_close(&path);
@@ -251,7 +261,7 @@ static int set_state(const struct options *o, struct arena *arena, const char *s
         status = send_changes(o, arena, changes, false, &answer);
         json_decref(changes);
     }
-    if (status == EXIT_DONE)
+    if (status == EXIT_DONE && !report_local_override(answer))
         puts("OK");
     json_decref(answer);
     json_decref(f);
