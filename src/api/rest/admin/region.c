@@ -116,14 +116,10 @@ static bool takes_force(enum region_verb verb)
            verb == REGIONS_RESTORE || verb == REGIONS_HOME || verb == REGIONS_REJOIN;
 }
 
-static enum err parse_query_param(void *context, struct span name, struct span value)
+static enum err parse_action_param(const struct request_parser *r, struct span name,
+                                   struct span value)
 {
-    const struct request_parser *r = context;
     struct region_rest_request *a = r->ask;
-    if (span_is(name, "region") && a->verb >= REGIONS_CONFLICTS && a->verb <= REGIONS_DISCARD)
-        return parse_scope(r, value);
-    if (a->verb == REGIONS_CONFLICTS)
-        return parse_conflicts_param(r, name, value);
     if (a->verb == REGIONS_EXPLAIN && (span_is(name, "address") || span_is(name, "service"))) {
         *(span_is(name, "address") ? &a->address : &a->service) = value;
         return ERR_OK;
@@ -143,6 +139,17 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         return http_refuse(r->detail, ERR_BAD_REQUEST, "this action does not take that parameter");
     *r->detail = "force must be true or false";
     return query_bool(value, &a->force);
+}
+
+static enum err parse_query_param(void *context, struct span name, struct span value)
+{
+    const struct request_parser *r = context;
+    const struct region_rest_request *a = r->ask;
+    if (span_is(name, "region") && a->verb >= REGIONS_CONFLICTS && a->verb <= REGIONS_DISCARD)
+        return parse_scope(r, value);
+    if (a->verb == REGIONS_CONFLICTS)
+        return parse_conflicts_param(r, name, value);
+    return parse_action_param(r, name, value);
 }
 
 /* ---- the body ---- */
