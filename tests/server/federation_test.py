@@ -245,7 +245,7 @@ class Doors(ThreeRegions):
                          ("10.1.0.1", "us"))
         self.assertCountEqual(request(self.eu.consul, "GET", "/v1/catalog/datacenters").json,
                               ["eu", "us", "ap"])
-        self.assertEqual(request(self.eu.consul, "PUT", "/v1/kv/a?dc=us", "x").status, 500)
+        self.assertEqual(request(self.eu.consul, "PUT", "/v1/kv/a?dc=us", "x").status, 200)
 
 
 @confman_only
