@@ -55,8 +55,8 @@ typedef size_t flagset_chain(const struct kv *kv, struct span environment, struc
 struct flagsets *flagsets_open(struct alloc *alloc, size_t bytes_max, struct flagset_counts counts,
                                flagset_chain *chain);
 /* From now on the definition of a flag is the one that serve gives in place of the stored one. When
- * its answer changes, flagsets_changed has to be told of the flag. It is asked for the flag's key in
- * each environment, nearest first, with stored NULL where the flag is only inherited. */
+ * its answer changes, flagsets_changed has to be told of the flag. It is asked for the flag's key
+ * in each environment, nearest first, with stored NULL where the flag is only inherited. */
 typedef const struct kv_version *flagset_serve(const void *context, const struct kv *kv,
                                                struct span key, const struct kv_version *stored);
 void flagsets_serve(struct flagsets *f, flagset_serve *serve, const void *context);
