@@ -1,0 +1,49 @@
+/* table: the output of every command that lists something. A terminal gets headings, aligned
+ * columns, and readable times and sizes. A pipe gets each cell unchanged, in a layout that scripts
+ * depend on and that the columns therefore declare. */
+#pragma once
+#include "base/buf.h"
+#include "wire/json/json.h"
+
+enum {
+    TABLE_COLUMNS_MAX = 16,
+    TABLE_WIDTH_MAX = 160, /* a wider cell is printed whole, but does not widen its column */
+};
+
+enum column_kind {
+    COLUMN_TEXT,
+    COLUMN_NUMBER, /* a missing field counts as 0 */
+    COLUMN_TIME,   /* RFC 3339 or Unix milliseconds; a terminal shows local time */
+    COLUMN_SIZE,   /* a terminal shows each number in the cell as a size, such as 1.5 MiB */
+};
+
+struct column {
+    const char *heading; /* NULL: only for a pipe */
+    const char *pipe;    /* text around one %s, %9s or %-9s; NULL: only for a terminal */
+    const char *field;   /* of the row's JSON object; NULL: table_cell supplies the cell */
+    enum column_kind kind;
+    const char *otherwise; /* replaces a missing field */
+    /* An empty cell is omitted in a pipe, with the text around it. A terminal omits the column if
+     * all its cells are empty. */
+    bool optional;
+    bool last; /* a terminal shows it after the other columns, because it can be long */
+};
+
+struct table;
+
+/* `columns` ends with an empty one. A pipe first gets the line pipe_heading, unless it is NULL. */
+struct table *table_open(const struct column *columns, const char *pipe_heading);
+/* Each of these supplies the next cell that has no field. Cells that are not supplied are empty. */
+void table_cell(struct table *t, const char *format, ...) __attribute__((format(printf, 2, 3)));
+void table_bytes(struct table *t, struct span bytes);
+struct buf *table_buffer(struct table *t); /* for the caller to append the cell's text to */
+/* Ends a row, whose other cells are the fields of `item`. The item may be NULL. */
+void table_row(struct table *t, const json_t *item);
+/* Prints what a terminal has not yet got, and frees the table. It may be NULL. */
+void table_close(struct table *t);
+/* Prints a table with a row for each item of a JSON array. `cells` may be NULL. */
+void table_print(const struct column *columns, const char *pipe_heading, const json_t *items,
+                 void (*cells)(struct table *t, const json_t *item));
+
+/* Appends a size such as "512 B" or "1.5 MiB". */
+void table_format_size(int64_t bytes, struct buf *out);
