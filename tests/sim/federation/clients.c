@@ -26,7 +26,8 @@ static void begin_operation(void *context, uint64_t unused)
 {
     struct client *c = context;
     CHECK(!unused);
-    if (!running)
+    c->parked = !running;
+    if (c->parked)
         return;
     if (c->workload->roams)
         c->region = (int)world_below(REGIONS);
@@ -75,6 +76,14 @@ void workloads_stop(void)
     for (size_t i = 0; i < CLIENTS; i++)
         while (clients[i].exchange.open)
             run_for(10 * MS, 10 * MS);
+}
+
+void workloads_resume(void)
+{
+    running = true;
+    for (struct client *c = clients; c < clients + CLIENTS; c++)
+        if (c->parked)
+            begin_operation(c, 0);
 }
 
 void workloads_on_conflict(const struct jdoc *conflict)

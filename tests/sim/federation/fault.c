@@ -259,15 +259,10 @@ static void move_home_by_force(int a, int b)
     maybe_restore_all(old);
 }
 
-/* The manual asks for one change of the regions at a time, without lag in between. */
-static void expel_and_rejoin(int a, int b)
+/* Region a is cut off already. The manual asks for one change of the regions at a time, without lag
+ * in between. */
+static void remove_and_rejoin(int a, int b)
 {
-    if (!await_replication(ALL_REGIONS))
-        return;
-    int home = find_home(a);
-    if (home != b && world_chance(50))
-        a = home;
-    isolate(a);
     run_for(4 * SECOND, 6 * SECOND);
     if (!expel(b, a)) {
         report("expel", "%s cannot remove %s by force", region_names[b], region_names[a]);
@@ -278,6 +273,58 @@ static void expel_and_rejoin(int a, int b)
     complicate_healing();
     rejoin(a);
     maybe_restore_all(a);
+}
+
+static void expel_and_rejoin(int a, int b)
+{
+    if (!await_replication(ALL_REGIONS))
+        return;
+    int home = find_home(a);
+    if (home != b && world_chance(50))
+        a = home;
+    isolate(a);
+    remove_and_rejoin(a, b);
+}
+
+/* Stops all members of the region at once, as a snapshot of their machines needs it. */
+static void kill_region(int region)
+{
+    for (int i = 0; i < members; i++)
+        kill_member(member_of(region, i));
+}
+
+/* The disks of a region are replaced by older copies while it is cut off. The others have all its
+ * writes by then, so no loss is excused. */
+static void set_disks_back(int a, int b)
+{
+    struct disk *copies[NODES_MAX];
+    if (!await_replication(ALL_REGIONS))
+        return;
+    if (find_home(a) == a)
+        a = third(a, b);
+    kill_region(a);
+    for (int i = 0; i < members; i++)
+        copies[i] = disk_copy(member_of(a, i)->disk);
+    start_members(a);
+    run_for(2 * SECOND, 5 * SECOND);
+    workloads_stop();
+    if (!await_replication(ALL_REGIONS))
+        report("stall", "the regions do not catch up although all links work");
+    (void)read_conflicts(a);
+    isolate(a);
+    kill_region(a);
+    for (int i = 0; i < members; i++) {
+        struct host *h = member_of(a, i);
+        disk_close(h->disk);
+        h->disk = copies[i];
+        h->set_backs++;
+    }
+    start_members(a);
+    workloads_resume();
+    if (world_chance(40))
+        remove_and_rejoin(a, b);
+    else
+        run_for(0, 6 * SECOND);
 }
 
 static struct episode {
@@ -297,9 +344,17 @@ static struct episode {
     { "move", move_home_gently, 0 },
     { "force", move_home_by_force, 0 },
     { "expel", expel_and_rejoin, 0 },
+    { "set-back", set_disks_back, 0 },
 };
 enum { EPISODES = sizeof(episodes) / sizeof(*episodes) };
 static unsigned named; /* one bit for each episode on the command line */
+
+/* Disks are set back only on request, because the manual excepts that from the guarantees of
+ * sessions and GLOBAL_QUORUM. */
+static bool is_enabled(size_t episode)
+{
+    return named ? named >> episode & 1 : episodes[episode].play != set_disks_back;
+}
 
 /* ---- faults in the middle of episodes ---- */
 
@@ -344,7 +399,7 @@ void faults_run(int64_t for_us)
     for (int64_t end_us = world_us + for_us; world_us < end_us;) {
         size_t i = (size_t)world_below(EPISODES);
         int a = (int)world_below(REGIONS), b = (a + 1 + (int)world_below(2)) % REGIONS;
-        if (named && !(named >> i & 1))
+        if (!is_enabled(i))
             continue;
         trace("FAULT: %s %s %s", episodes[i].name, region_names[a], region_names[b]);
         episodes[i].count++;

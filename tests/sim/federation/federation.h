@@ -102,6 +102,7 @@ struct client {
     struct exchange exchange;
     const struct workload *workload;
     int region; /* of its current operation */
+    bool parked; /* until the workloads resume */
     void (*then)(struct client *c, const struct response *r);
     int64_t sent_us;
     void *operation; /* belongs to the workload */
@@ -125,6 +126,7 @@ void client_send(struct client *c, struct query q,
                  void (*then)(struct client *c, const struct response *r));
 void workloads_start(void);
 void workloads_stop(void); /* waits for the operations in progress */
+void workloads_resume(void);
 void workloads_on_conflict(const struct jdoc *conflict);
 void workloads_on_restore(const struct jdoc *conflict);
 void workloads_check(void);

@@ -36,7 +36,7 @@ struct lease {
 };
 
 static struct arena arena;
-static struct map applied; /* by index and cluster */
+static struct map applied; /* by index, set_backs and cluster */
 static VEC(struct key_change *) changes;
 static struct map by_revision;
 static VEC(struct read) reads;
@@ -64,7 +64,7 @@ void check_close(void)
 static void check_digest(const struct host *h)
 {
     const struct machine *m = &h->node->machine;
-    uint64_t key = m->applied_index * NODES_MAX + (uint64_t)h->cluster;
+    uint64_t key = (m->applied_index << 16 | h->set_backs) * NODES_MAX + (uint64_t)h->cluster;
     struct applied *a = m->applied_index ? map_get(&applied, key) : NULL;
     if (!m->applied_index)
         return;

@@ -282,6 +282,26 @@ void disk_remove_matching(struct disk *d, const char *part_of_name)
     d->changes.n = 0;
 }
 
+struct disk *disk_copy(const struct disk *d)
+{
+    struct disk *copy = disk_open();
+    CHECK(d->files.next == &d->files);
+    for (size_t i = 0; i < d->now.list.n; i++) {
+        struct name name = d->now.list.items[i];
+        const struct inode *from = name.inode;
+        name.inode = mem_zero(&world_heap, sizeof(*name.inode));
+        for (uint64_t at = 0; at < from->now_len; at += PAGE) {
+            size_t len = from->now_len - at < PAGE ? (size_t)(from->now_len - at) : PAGE;
+            put(name.inode, at, span_of(page_bytes(&from->pages.items[at / PAGE]), len));
+        }
+        sync_pages(name.inode, 0, from->now_len);
+        VEC_PUSH(&copy->inodes, &world_heap, name.inode);
+        VEC_PUSH(&copy->now.list, &world_heap, name);
+    }
+    names_copy(&copy->synced, &copy->now);
+    return copy;
+}
+
 void disk_close(struct disk *d)
 {
     disk_ended(d, false);

@@ -70,6 +70,7 @@ struct host {
     struct disk *disk;
     bool is_node;
     int cluster; /* nodes with the same number form one cluster */
+    uint16_t set_backs; /* how often the disks of that cluster were replaced by older copies */
 
     /* clocks */
     int64_t rate_ppm;         /* of the monotonic one */
@@ -183,6 +184,7 @@ void disk_bound(struct disk *d, uint64_t more_bytes); /* room left; UINT64_MAX: 
 void disk_calm(struct disk *d);                       /* nothing more fails */
 bool disk_was_hit(const struct disk *d); /* by a fault, since the process before began, or full */
 void disk_wipe(struct disk *d);
+struct disk *disk_copy(const struct disk *d); /* of a host that is down; all of it is synced */
 void disk_remove_matching(struct disk *d, const char *part_of_name); /* while the host is down */
 /* Flips a bit of something that was on disk before the newest write. False: nothing there. */
 bool disk_rot(struct disk *d, char what[WHY_MAX]);
