@@ -226,7 +226,7 @@ sim:
 mutants:
 	@tools/deps.sh build
 	@tests/py tests/sim/raft/mutants.py $(T)
-	@for sim in world region partition service rollout; do \
+	@for sim in world region partition service rollout federation; do \
 		tests/py tests/sim/world/mutants.py --$$sim $(T) || exit 1; done
 race: libconfman
 	@tools/deps.sh check
@@ -247,8 +247,9 @@ soak: all
 	@tools/deps.sh soak
 	@tests/formal/run
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/sim_raft build/asan/sim_world
-	+@$(MAKE) --no-print-directory $(JOBS) build/release/sim_region
+	+@$(MAKE) --no-print-directory $(JOBS) build/release/sim_region build/release/sim_federation
 	@build/release/sim_region --seeds 10000
+	@build/release/sim_federation --first $$(date +%s) --seconds $(or $(SECONDS),600)
 	@tests/sim/soak.sh $(or $(SECONDS),600)
 	+@$(MAKE) --no-print-directory mutants
 	+@$(MAKE) --no-print-directory $(JOBS) build/release/linear build/release/perf build/release/subscribers \
