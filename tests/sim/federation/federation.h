@@ -101,7 +101,7 @@ void faults_print(void);
 struct client {
     struct exchange exchange;
     const struct workload *workload;
-    int region; /* of its current operation */
+    int region;  /* of its current operation */
     bool parked; /* until the workloads resume */
     void (*then)(struct client *c, const struct response *r);
     int64_t sent_us;

@@ -23,6 +23,7 @@ static struct {
     const char *property, *text;
 } broken[PROPERTIES_MAX]; /* the first violation of each property */
 static size_t n_broken;
+static char replay_command[256] = "sim_federation";
 
 void report(const char *property, const char *format, ...)
 {
@@ -81,6 +82,14 @@ static void run(const struct options *o, uint64_t seed)
     world_close();
 }
 
+/* A seed replays a run only with the same --faults and --members. */
+static void add_to_replay_command(const char *name, const char *value)
+{
+    size_t len = strlen(replay_command);
+    if (strcmp(name, "--faults") == 0 || strcmp(name, "--members") == 0)
+        snprintf(replay_command + len, sizeof(replay_command) - len, " %s %s", name, value);
+}
+
 static bool read_option(struct options *o, const char *name, const char *value)
 {
     uint64_t number = strtoull(value, NULL, 10);
@@ -106,11 +115,12 @@ int main(int argc, char **argv)
     struct options o = { .first = 1, .seeds = 10 };
     time_t begun = time(NULL);
     uint64_t done = 0;
-    world_program = "sim_federation";
+    world_program = replay_command;
     for (int i = 1; i < argc; i++) {
         if (strcmp(argv[i], "--trace") == 0) {
             o.trace = true;
         } else if (i + 1 < argc && read_option(&o, argv[i], argv[i + 1])) {
+            add_to_replay_command(argv[i], argv[i + 1]);
             i++;
         } else {
             fprintf(stderr, "usage: sim_federation [--seed N | --first N] [--seeds COUNT] "

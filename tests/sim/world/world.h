@@ -69,7 +69,7 @@ struct host {
     char name[HOST_TEXT_MAX], address[HOST_TEXT_MAX];
     struct disk *disk;
     bool is_node;
-    int cluster; /* nodes with the same number form one cluster */
+    int cluster;        /* nodes with the same number form one cluster */
     uint16_t set_backs; /* how often the disks of that cluster were replaced by older copies */
 
     /* clocks */
