@@ -9,6 +9,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/refusal.h"
 #include "io/tcp/tcp.h"
 #include "io/tls/tls.h"
 #include "wire/grpc/grpc.h"
@@ -317,12 +318,7 @@ static int ended(struct client *c, struct span *message)
         return cli_complain(EXIT_UNREACHABLE, "%s: the call was cut off", c->endpoint);
     int status = c->code == 14 || c->code == 4 ? EXIT_UNREACHABLE : EXIT_REFUSED;
     c->came = c->expected && span_starts(buf_all(&c->text), span_text(err_text(c->expected)));
-    if (c->came)
-        return status;
-    buf_u8(&c->text, 0);
-    cli_complain(status, "%s", (const char *)c->text.data);
-    cli_hint((const char *)c->text.data);
-    return status;
+    return c->came ? status : refusal_report(c->options, status, buf_all(&c->text));
 }
 
 /* A login's answer is a token; with authentication off none is needed, as for etcd's clients. */
@@ -562,14 +558,14 @@ static void complain_of_errors(const json_t *errors, const char *headline)
                     strncmp(headline + n, ": ", 2) == 0 && strcmp(headline + n + 2, what) == 0;
         const char *key = json_string_value(json_object_get(one, "key"));
         if (what && !told)
-            fprintf(stderr, "  %s%s%s: %s\n", key ? key : "", key && n ? " " : "", at ? at : "",
-                    what);
+            fprintf(stderr, "  %s%s%s%s%s\n", key ? key : "", key && n ? " " : "", at ? at : "",
+                    key || n ? ": " : "", what);
     }
 }
 
 /* What the problem says (RFC 9457), the door for Vault's clients ({"errors": [...]}), or all of an
  * answer that is neither. A list with nothing in it is 404 without errors there: that is done. */
-static int complain_of_problem(int http, struct span *answer)
+static int complain_of_problem(const struct options *o, int http, struct span *answer)
 {
     char why[JSONR_WHY_MAX];
     json_t *json = NULL;
@@ -578,11 +574,12 @@ static int complain_of_problem(int http, struct span *answer)
                             SPAN_ARG(*answer));
     const json_t *errors = json_object_get(json, "errors");
     const char *detail = json_string_value(json_object_get(json, "detail"));
+    const char *code = json_string_value(json_object_get(json, "code"));
     int status = EXIT_DONE;
     if (!detail)
         detail = json_string_value(json_array_get(errors, 0));
     if (detail)
-        status = cli_complain(EXIT_REFUSED, "%s", detail);
+        status = refusal_print(o, EXIT_REFUSED, code, detail);
     else if (http == 404 && json_is_array(errors) && !json_array_size(errors))
         *answer = SPAN("{}");
     else
@@ -591,7 +588,7 @@ static int complain_of_problem(int http, struct span *answer)
     if (detail) {
         complain_of_errors(errors, detail);
         print_reach(stderr, json);
-        cli_hint(detail);
+        refusal_print_hint(o, code, detail);
     }
     json_decref(json);
     return status;
@@ -614,7 +611,7 @@ int client_http(struct client *c, const char *method, const char *path, struct s
     *answer = buf_all(&c->in);
     if (c->http >= 300 && c->options->quiet)
         return EXIT_REFUSED;
-    return c->http < 300 ? EXIT_DONE : complain_of_problem(c->http, answer);
+    return c->http < 300 ? EXIT_DONE : complain_of_problem(c->options, c->http, answer);
 }
 
 static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(void *, struct span),
@@ -627,7 +624,7 @@ static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(v
         return status;
     struct span answer = buf_all(&c->in);
     if (c->http != 200 && c->http != 0)
-        return complain_of_problem(c->http, &answer);
+        return complain_of_problem(c->options, c->http, &answer);
     return c->whole ? EXIT_DONE
                     : cli_complain(EXIT_UNREACHABLE, "%s: the answer was cut off", c->endpoint);
 }

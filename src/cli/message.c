@@ -20,6 +20,11 @@ void cli_about(const char *what)
     subject = what;
 }
 
+bool cli_has_subject(void)
+{
+    return subject != NULL;
+}
+
 int cli_complain(int status, const char *format, ...)
 {
     va_list args;

@@ -39,8 +39,19 @@ void http_answer_set_deferred(struct http_answer *a, int status, const char *typ
     http_answer_add_header(a, "content-type", span_text(type));
 }
 
-void http_build_error_begin(struct jsonw *w, struct buf *b, enum err e, const char *detail,
-                            struct arena *arena)
+void http_put_error_detail(struct jsonw *w, enum err e, const char *detail)
+{
+    struct buf text;
+    buf_open(&text, w->out->alloc);
+    if (detail && detail != err_text(e))
+        err_translate(detail, &text);
+    else
+        buf_text(&text, err_native_text(e));
+    jsonw_put_text(w, "detail", buf_all(&text));
+    buf_close(&text);
+}
+
+static void begin_problem(struct jsonw *w, struct buf *b, enum err e, struct arena *arena)
 {
     struct buf urn;
     buf_open(b, arena->alloc);
@@ -52,11 +63,14 @@ void http_build_error_begin(struct jsonw *w, struct buf *b, enum err e, const ch
     jsonw_put_string(w, "title", http_status_text(err_http(e)));
     jsonw_put_number(w, "status", err_http(e));
     jsonw_put_string(w, "code", err_code(e));
-    jsonw_name(w, "detail");
-    if (!detail && e == ERR_COMPACTED)
-        detail = "what was there at that revision is no longer kept";
-    jsonw_text(w, span_text(detail ? detail : err_text(e)));
     buf_close(&urn);
+}
+
+void http_build_error_begin(struct jsonw *w, struct buf *b, enum err e, const char *detail,
+                            struct arena *arena)
+{
+    begin_problem(w, b, e, arena);
+    http_put_error_detail(w, e, detail);
 }
 
 void http_build_error_end(struct jsonw *w, struct buf *b, enum err e, const char *detail,
@@ -76,6 +90,16 @@ void http_build_error(enum err e, const char *detail, struct arena *arena, struc
     struct buf b;
     struct jsonw w;
     http_build_error_begin(&w, &b, e, detail, arena);
+    http_build_error_end(&w, &b, e, detail, arena, out);
+}
+
+void http_build_compatible_error(enum err e, const char *detail, struct arena *arena,
+                                 struct http_answer *out)
+{
+    struct buf b;
+    struct jsonw w;
+    begin_problem(&w, &b, e, arena);
+    jsonw_put_string(&w, "detail", detail ? detail : err_text(e));
     http_build_error_end(&w, &b, e, detail, arena, out);
 }
 

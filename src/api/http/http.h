@@ -42,6 +42,11 @@ void http_answer_set_deferred(struct http_answer *a, int status, const char *typ
 /* Builds an error response. detail is a human-readable message, or NULL for the error's default
  * text. For ERR_METHOD_NOT_ALLOWED it is the list of allowed methods. */
 void http_build_error(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
+/* The same with err_text instead of the native text, for Eureka's API. */
+void http_build_compatible_error(enum err e, const char *detail, struct arena *arena,
+                                 struct http_answer *out);
+/* Writes the field "detail" of an error of the REST API, which never has etcd's wording. */
+void http_put_error_detail(struct jsonw *w, enum err e, const char *detail);
 /* Builds an error response that also contains the resource's current version. */
 void http_error_with_version(enum err e, const char *detail, int64_t version, struct arena *arena,
                              struct http_answer *out);

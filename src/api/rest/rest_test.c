@@ -542,7 +542,7 @@ TEST(rest_problems)
     EXPECT(span_is(a.body, "{\"type\":\"urn:confman:error:overloaded\","
                            "\"title\":\"Service Unavailable\",\"status\":503,"
                            "\"code\":\"overloaded\",\"detail\":"
-                           "\"the server has more work than it takes at once\"}"));
+                           "\"the server is overloaded; try again later\"}"));
     for (int e = ERR_OK + 1; e < ERR_COUNT; e++) {
         http_build_error((enum err)e, "\xff\"", &d.arena, &a);
         if (e != ERR_METHOD_NOT_ALLOWED) /* whose detail is the header */

@@ -23,6 +23,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/refusal.h"
 
 enum {
     PAGE_KEYS = 200,
@@ -409,7 +410,7 @@ static int take_message(struct mirror *m, struct span message, int64_t *open)
     if (r.canceled && r.compact_revision)
         return NOT_THERE;
     if (r.canceled)
-        return cli_complain(EXIT_REFUSED, "%.*s", SPAN_ARG(r.cancel_reason));
+        return refusal_report(m->o, EXIT_REFUSED, r.cancel_reason);
     for (size_t i = 0; i < r.n_events && status == EXIT_DONE; i++)
         status = take_event(m, &r.events[i], open);
     if (status != EXIT_DONE)

@@ -7,6 +7,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/refusal.h"
 
 /* Every event was flushed when it came, so nothing is lost here. */
 static void on_interrupt(int signal_number)
@@ -70,7 +71,7 @@ static int follow(const struct options *o, struct client *c, int64_t *next)
                                         "revision %lld is compacted; the oldest that "
                                         "can be watched is %lld",
                                         (long long)*next, (long long)r.compact_revision)
-                         : cli_complain(EXIT_REFUSED, "%.*s", SPAN_ARG(r.cancel_reason));
+                         : refusal_report(o, EXIT_REFUSED, r.cancel_reason);
             break;
         }
         for (size_t i = 0; i < r.n_events; i++)

@@ -49,7 +49,7 @@ const char *change_parse_flag(struct span name, const struct jdoc *value, struct
     char *why = arena_alloc(arena, FLAG_WHY_MAX);
     x->type = KV_JSON;
     enum err e = flag_validate(name, x->value, arena, why);
-    return e == ERR_OK ? NULL : e == ERR_BODY_TOO_LARGE ? err_text(e) : why;
+    return e == ERR_OK ? NULL : e == ERR_BODY_TOO_LARGE ? err_native_text(e) : why;
 }
 
 const char *flagset_validation_error(struct span text, struct arena *arena)
@@ -60,7 +60,7 @@ const char *flagset_validation_error(struct span text, struct arena *arena)
     enum err e = fval_read(text, arena, &all, why);
     const struct fval *rules = e == ERR_OK ? fval_find(&all, SPAN("$evaluators")) : NULL;
     if (e != ERR_OK)
-        return e == ERR_BODY_TOO_LARGE ? err_text(e) : why;
+        return e == ERR_BODY_TOO_LARGE ? err_native_text(e) : why;
     if (!rules || rules->type != FVAL_OBJECT)
         return "must be {\"$evaluators\": {name: rule}}";
     struct shared_rules *shared = shared_rules_open(rules, arena);
@@ -195,7 +195,7 @@ static void read_key(struct change_parser *r, const struct kind *k)
         detail = environment_name_is_valid(r->name) ? NULL : ENVIRONMENT_RULE;
         r->x->key = environment_key(r->arena, r->name);
         if (r->c->world && !r->c->world->guards_11)
-            change_error(r->c, ERR_LEVEL, r->x->pointer, err_text(ERR_LEVEL));
+            change_error(r->c, ERR_LEVEL, r->x->pointer, err_native_text(ERR_LEVEL));
     } else if (k->flagset) {
         r->x->key = flag_key(KEYS_FLAGSET, r->environment, SPAN_NONE, r->arena);
     } else if (k->flag) {

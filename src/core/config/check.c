@@ -100,7 +100,7 @@ static bool check_schema_match(struct validator *c, struct config *config, struc
     if (e == ERR_SCHEMA_STEPS) {
         c->err = e;
         f.pointer = f.schema_pointer = SPAN_NONE;
-        f.message = span_text(err_text(e));
+        f.message = span_text(err_native_text(e));
         add_error(c, e, &f);
     }
     return e != ERR_SCHEMA_STEPS && !c->faults->more;
@@ -226,7 +226,7 @@ static bool check_config(struct validator *c, struct config *config)
 
 static void check_count(struct validator *c, enum keys_name rules, struct span key)
 {
-    struct config_fault f = { .message = span_text(err_text(ERR_RULES_TOO_MANY)) };
+    struct config_fault f = { .message = span_text(err_native_text(ERR_RULES_TOO_MANY)) };
     if (!kv_get(c->kv, key, 0) && config_rule_count(c->kv, rules, c->scratch) >= RULES_MAX)
         add_error(c, ERR_RULES_TOO_MANY, &f);
 }
@@ -281,7 +281,7 @@ static void check_guard(struct validator *c, const struct kv_put *put)
              (!c->world->reporters && any.names_reporters) ||
              (!c->world->guards_11 && any.needs_version_11))
         add_error(c, ERR_LEVEL,
-                  &(struct config_fault){ .message = span_text(err_text(ERR_LEVEL)) });
+                  &(struct config_fault){ .message = span_text(err_native_text(ERR_LEVEL)) });
     else if (any.flags && name.len && memchr(name.data, '/', name.len))
         on_guard_error(c, SPAN("/flags"),
                        "flag names have no slash, so this guard would cover no flag: give the "
@@ -337,7 +337,7 @@ static bool can_roll_out(const struct validator *c, const struct impact_value *v
 static void require_rollout(struct validator *c, const struct guard_walk *w)
 {
     const struct impact_value *v = w->value;
-    const char *why = err_text(ERR_GUARD_ROLLOUT);
+    const char *why = err_native_text(ERR_GUARD_ROLLOUT);
     if (c->consent->rollout || c->consent->as_draft ||
         (c->consent->now && draft_may_approve_key(c->world, impact_value_key(v, c->scratch))))
         return;
@@ -365,13 +365,13 @@ static void enforce_guard(struct validator *c, const struct guard_walk *w)
     if (w->invalid)
         add_guard_error(c, w, ERR_GUARD_INVALID, "what stands under this name is not a guard");
     if (is_new && g->value_bytes_max >= 0 && (int64_t)stored.len > g->value_bytes_max)
-        add_guard_error(c, w, ERR_GUARD_SIZE, err_text(ERR_GUARD_SIZE));
+        add_guard_error(c, w, ERR_GUARD_SIZE, err_native_text(ERR_GUARD_SIZE));
     if (g->approvals > c->consent->approvals && !c->consent->as_draft)
         add_guard_error(c, w, ERR_GUARD_APPROVALS,
                         span_starts(v->cause, keys_prefix(KEYS_ENV))
                             ? "a guard asks for approvals: propose it as a draft, with a change of "
                               "the kind \"environment\""
-                            : err_text(ERR_GUARD_APPROVALS));
+                            : err_native_text(ERR_GUARD_APPROVALS));
     if (g->rollout)
         require_rollout(c, w);
     if (v->lost && g->deleted_percent_max >= 0 && !c->consent->confirmed)

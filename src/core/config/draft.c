@@ -314,7 +314,7 @@ static void add_error(struct change_set *c, enum err e, const char *why)
 static void add_error_if_failed(struct change_set *c, enum err e)
 {
     if (e != ERR_OK)
-        add_error(c, e, err_text(e));
+        add_error(c, e, err_native_text(e));
 }
 
 /* Returns a copy of the set without the items that would change nothing. */
@@ -370,7 +370,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     enum err e = kv_range(kv, &all, arena, &r);
     CHECK(e == ERR_OK);
     if (!old && r.count >= DRAFT_KEYS_MAX)
-        add_error(c, ERR_DRAFTS, err_text(ERR_DRAFTS));
+        add_error(c, ERR_DRAFTS, err_native_text(ERR_DRAFTS));
     if (!old)
         check_share(c, kv, arena);
     if (old)

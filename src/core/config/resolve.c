@@ -245,7 +245,7 @@ static bool resolve_secret(struct resolving *r, const struct reference *ref, str
     else if (r->world->secret)
         e = r->world->secret(r->world->context, ref->name_space, ref->key, &data);
     if (e != ERR_OK)
-        return fail_reference(r, e, why ? why : err_text(e), reference);
+        return fail_reference(r, e, why ? why : err_native_text(e), reference);
     r->revealed = true;
     struct arena scratch;
     arena_open(&scratch, r->arena->alloc);

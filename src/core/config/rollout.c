@@ -335,7 +335,7 @@ static const char *build_final_txn(const struct rollout *r, struct change_set *c
     *txn = c->txn;
     enum err e = config_validate_txn(c->world, &consent, kv, txn, arena, &guards, &out.faults);
     if (e == ERR_OK || !out.faults.n)
-        return e == ERR_OK ? NULL : err_text(e);
+        return e == ERR_OK ? NULL : err_native_text(e);
     return arena_format(arena, "%.*s cannot be written: %.*s", SPAN_ARG(out.faults.items->key),
                         SPAN_ARG(out.faults.items->message));
 }

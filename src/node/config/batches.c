@@ -93,7 +93,7 @@ static const char *rejection_text(struct node *n, const struct outcome *out)
 {
     char text[ERROR_TEXT_MAX];
     if (!out->faults.n)
-        return err_text(out->err);
+        return err_native_text(out->err);
     const struct config_fault *f = &out->faults.items[0];
     snprintf(text, sizeof(text), "%.*s in %.*s: %.*s", SPAN_ARG(f->key), SPAN_ARG(f->environment),
              SPAN_ARG(f->message));
@@ -130,7 +130,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     unconditional.txn.n_compares = 0;
     enum err e = authorize_as_author(&asker, &unconditional);
     if (e != ERR_OK)
-        return err_text(e);
+        return err_native_text(e);
     config_validate_request(&world, &consent, NULL, false, n->machine.kv, r, &n->turn, &guards,
                             &out);
     if (out.kind != OUTCOME_WRITES)
@@ -146,7 +146,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     r->author = asker.author;
     r->auth_revision = REQUEST_BY_NODE;
     e = request_check(r, &n->turn);
-    return e == ERR_OK ? NULL : err_text(e);
+    return e == ERR_OK ? NULL : err_native_text(e);
 }
 
 /* Proposes the batch's final state. No reply is needed, because the outcome is visible in the
@@ -200,7 +200,7 @@ static void on_step_reply(struct waiter *t, const struct reply *reply)
     if (reply->err != ERR_OK && is_transient(reply->err))
         b->again_ms = loop_now_ms(n->loop) + RETRY_MS;
     else if (reply->err != ERR_OK)
-        stop_batch(n, id, err_text(reply->err));
+        stop_batch(n, id, err_native_text(reply->err));
     node_request_iteration(n);
 }
 

@@ -35,7 +35,7 @@ static const char *prepare_publish(struct node *n, struct change_set *c,
     if (e == ERR_OK)
         e = authorize_as_author(asker, r);
     if (e != ERR_OK)
-        return err_text(e);
+        return err_native_text(e);
     config_validate_request(c->world, c->consent, c, false, kv, r, &n->turn, &guards, &out);
     if (out.kind != OUTCOME_WRITES && out.err == ERR_GUARD_ROLLOUT)
         return "a guard now requires a rollout: start one with confman rollout start --draft";
@@ -44,7 +44,7 @@ static const char *prepare_publish(struct node *n, struct change_set *c,
                    ? "one of its keys is being rolled out"
                    : "what it would write is refused by a schema or a guard";
     e = authorize_as_author(asker, r);
-    return e == ERR_OK ? NULL : err_text(e);
+    return e == ERR_OK ? NULL : err_native_text(e);
 }
 
 /* Builds the request that records on the draft why it was not published. */

@@ -196,7 +196,9 @@ static void decode(struct call *call)
 
 void eureka_handle_request(struct call *call, const struct http_request *r)
 {
-    static const struct work_ops protocol = { .protocol = "eureka", .decode = decode };
+    static const struct work_ops protocol = { .protocol = "eureka",
+                                              .decode = decode,
+                                              .problem = http_build_compatible_error };
     struct eureka_query *q = ARENA_NEW(&call->arena, struct eureka_query);
     call->protocol = q;
     q->owner = call;

@@ -263,7 +263,7 @@ static void change_confirm(struct region *r, struct region_task_run *t)
         if (t->step == change_confirm)
             report_stuck_proposal(r, t);
     } else if (refused != ERR_OK) {
-        EXPLAIN(t, "%.*s has refused: %s", SPAN_ARG(by), err_text(refused));
+        EXPLAIN(t, "%.*s has refused: %s", SPAN_ARG(by), err_native_text(refused));
         end_task(t, refused);
     } else if (epoch_of(r) > t->epoch) { /* another region's change came first */
         set_step(r, t, change_begin);
@@ -338,7 +338,7 @@ static void change_logged(struct region *r, struct region_task_run *t)
     } else if (e == ERR_REGION_SELF && !regions_is_drained(r->n->machine.regions)) {
         propose(r, t, REGION_DO_DRAIN, true, change_begin);
     } else if (e == ERR_REGION_SELF || (early && (e == ERR_REGION_PENDING || e == ERR_LEVEL))) {
-        EXPLAIN(t, "%s; run the command again", err_text(e));
+        EXPLAIN(t, "%s; run the command again", err_native_text(e));
         t->not_before_ms = region_now_ms(r) + 2 * TICK_MS;
         set_step(r, t, change_begin);
     } else {
@@ -604,7 +604,7 @@ static void begin_on_standby(struct region *r, struct region_task_run *t)
         t->proposed = standby_take_over(r, &t->proposer.waiter);
         set_step(r, t, rejoins ? takeover_wait : begin_task);
     } else {
-        EXPLAIN(t, "%s", err_text(ERR_REGION_STANDBY));
+        EXPLAIN(t, "%s", err_native_text(ERR_REGION_STANDBY));
     }
 }
 

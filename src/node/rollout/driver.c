@@ -51,7 +51,7 @@ const char *rollout_build_step_request(struct node *n, const struct rollout *r,
     if (!why && e == ERR_OK)
         e = replica_dry_run(n, out);
     if (next->phase != ROLLOUT_UNDONE)
-        return e == ERR_OK ? why : err_text(e);
+        return e == ERR_OK ? why : err_native_text(e);
     if (e == ERR_NOSPACE || e == ERR_QUOTA_EXCEEDED)
         rollout_build_discard_txn(r, arena, &out->txn);
     return NULL;

@@ -52,7 +52,7 @@ static const char *propose_merged_value(struct merging *m)
     struct jdoc *body;
     struct buf b;
     if (m->err)
-        return m->fetch.why[0] ? m->fetch.why : err_text(m->err);
+        return m->fetch.why[0] ? m->fetch.why : err_native_text(m->err);
     if (m->fetch.status != 200 || jdoc_read(buf_all(&m->answer), &m->arena, &body, &fault) ||
         body->type != JDOC_OBJECT || !jdoc_member(body, SPAN("value")))
         return "the answer must be 200 with a JSON object that has a value";
@@ -67,7 +67,7 @@ static const char *propose_merged_value(struct merging *m)
     txn_if_revision(&t, m->key, m->revision);
     txn_put(&t, m->key, &b);
     enum err e = replica_propose_txn(m->node, &t);
-    return e ? err_text(e) : NULL;
+    return e ? err_native_text(e) : NULL;
 }
 
 static bool visit(void *context, struct span key, const struct kv_version *v)

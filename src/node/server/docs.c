@@ -21,10 +21,12 @@ static void print_rest(void)
 static void print_errors(void)
 {
     printf("# Errors\n\nMade from `src/base/err.def` by `make docs`. `code` is the stable name in "
-           "a REST problem; gRPC clients get the number and the text.\n\n"
-           "| code | HTTP | gRPC | text |\n|---|---|---|---|\n");
+           "a REST problem; gRPC clients get the number. The APIs of etcd, Consul, Vault and "
+           "Eureka return the compatible text if there is one.\n\n"
+           "| code | HTTP | gRPC | text | compatible text |\n|---|---|---|---|---|\n");
     for (enum err e = ERR_OK + 1; e < ERR_COUNT; e++)
-        printf("| `%s` | %d | %d | %s |\n", err_code(e), err_http(e), err_grpc(e), err_text(e));
+        printf("| `%s` | %d | %d | %s | %s |\n", err_code(e), err_http(e), err_grpc(e),
+               err_native_text(e), err_text(e) == err_native_text(e) ? "" : err_text(e));
 }
 
 static void print_peer_frames(void)

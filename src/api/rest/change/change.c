@@ -130,7 +130,7 @@ void change_problem(const struct change_set *c, struct arena *arena, struct http
     for (size_t i = 0; i < c->n_faults; i++) {
         jsonw_object(&w);
         jsonw_put_text(&w, "pointer", c->faults[i].pointer);
-        jsonw_put_string(&w, "detail", c->faults[i].detail);
+        http_put_error_detail(&w, c->faults[i].err, c->faults[i].detail);
         if (c->faults[i].version >= 0)
             jsonw_put_number(&w, "version", c->faults[i].version);
         jsonw_object_end(&w);

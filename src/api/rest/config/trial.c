@@ -61,7 +61,7 @@ void trial_answer(const struct rest_call *call, struct arena *arena, struct http
     report->arena = arena;
     enum err e = schemas_validate_definition(call->world->schemas, t->schema, report);
     if (e != ERR_OK) {
-        tell(e, report, err_text(e), call->key, arena, out);
+        tell(e, report, err_native_text(e), call->key, arena, out);
         return;
     }
     e = config_value_parse(t->value, t->type, arena, &tree, &fault);
@@ -75,7 +75,7 @@ void trial_answer(const struct rest_call *call, struct arena *arena, struct http
     e = schema_validate(schema, tree, report);
     schema_free(schema);
     if (e != ERR_OK) {
-        tell(e, report, err_text(e), call->key, arena, out);
+        tell(e, report, err_native_text(e), call->key, arena, out);
         return;
     }
     struct jsonw *w = http_json_begin(arena);

@@ -434,7 +434,7 @@ static void ofrep_missing(struct answering *a, struct http_answer *out)
     struct jsonw *w = open_body(a->arena);
     jsonw_put_text(w, "key", a->flag->name);
     jsonw_put_text(w, "errorCode", SPAN("FLAG_NOT_FOUND"));
-    jsonw_put_string(w, "errorDetails", err_text(ERR_FLAG_NOT_FOUND));
+    jsonw_put_string(w, "errorDetails", err_native_text(ERR_FLAG_NOT_FOUND));
     http_json_end(w, 404, a->arena, out);
 }
 
@@ -448,7 +448,7 @@ bool flag_refusal(const struct flag_call *f, enum err e, const char *detail, str
     jsonw_put_text_if_set(w, "key", f->name);
     jsonw_put_text(w, "errorCode",
                    e == ERR_BODY_NOT_JSON ? SPAN("PARSE_ERROR") : SPAN("INVALID_CONTEXT"));
-    jsonw_put_string(w, "errorDetails", detail ? detail : err_text(e));
+    jsonw_put_string(w, "errorDetails", detail ? detail : err_native_text(e));
     http_json_end(w, 400, arena, out);
     return true;
 }

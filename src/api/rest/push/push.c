@@ -641,7 +641,7 @@ void push_encode_error(enum push_server_type tell, const int64_t *id, enum err e
     open_tell(&w, tell, id, out);
     if (tell == PUSH_ERROR)
         jsonw_put_string(&w, "code", err_code(e));
-    jsonw_put_string(&w, "detail", detail ? detail : err_text(e));
+    http_put_error_detail(&w, e, detail);
     jsonw_object_end(&w);
 }
 

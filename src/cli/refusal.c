@@ -1,0 +1,186 @@
+/* Prints an error that the server returned: what was requested, what is wrong, and what to do. */
+#include "cli/refusal.h"
+#include <string.h>
+#include "base/buf.h"
+#include "base/err.h"
+#include "cli/message.h"
+#include "cli/output.h"
+
+/* In a hint, "#" stands for the given options that select an environment or a namespace. */
+static const char *const hints[ERR_COUNT] = {
+    [ERR_USER_EMPTY] = "log in with `confman login`, or give --user NAME",
+    [ERR_AUTH_TOKEN] = "the session has ended: run `confman login`, or correct --token",
+    [ERR_AUTH_OLD_REVISION] = "run `confman login`",
+    [ERR_PERMISSION_DENIED] =
+        "`confman whoami` shows your roles; root grants more with `confman role grant`",
+    [ERR_AUTH_ROOT_USER] = "run `confman user add root` and `confman user grant-role root root`",
+    [ERR_AUTH_ROOT_ROLE] = "run `confman user grant-role root root`",
+    [ERR_USER_NOT_FOUND] = "`confman user list` shows the users; `confman user add` creates one",
+    [ERR_ROLE_NOT_FOUND] = "`confman role list` shows the roles; `confman role add` creates one",
+    [ERR_ROLE_NOT_GRANTED] = "`confman user get NAME` shows the roles of a user",
+    [ERR_PERMISSION_NOT_GRANTED] = "`confman role get NAME` shows the permissions of a role",
+    [ERR_NO_LEADER] = "`confman status` shows which members are down",
+    [ERR_UNHEALTHY] = "`confman status` shows which members are down or still starting",
+    [ERR_MEMBER_NOT_FOUND] = "`confman member list` shows the members",
+    [ERR_BAD_TRANSFEREE] = "`confman member list` shows the members",
+    [ERR_CORRUPT_CLUSTER] = "`confman alarm list` names the member to replace",
+    [ERR_NOSPACE] = "`confman compact REVISION` frees the space of old revisions",
+    [ERR_REVISION_FUTURE] = "`confman status` shows the current revision",
+    [ERR_LEASE_NOT_FOUND] = "`confman lease list` shows the leases; `confman lease grant` adds one",
+    [ERR_QUOTA_EXCEEDED] = "`confman quota list` shows the quotas and their use",
+    [ERR_RATE_LIMITED] = "`confman quota list` shows the quotas and their use",
+    [ERR_LIMIT_NOT_FOUND] = "`confman quota list` shows the quotas",
+    [ERR_CONFIG_NOT_FOUND] = "`confman config list#` shows the configs",
+    [ERR_FLAG_NOT_FOUND] = "`confman flag list#` shows the flags",
+    [ERR_SECRET_NOT_FOUND] = "`confman secret list#` shows the secrets",
+    [ERR_SECRET_VERSION] = "`confman secret versions PATH#` shows its versions",
+    [ERR_REASON_REQUIRED] = "add --reason TEXT",
+    [ERR_SEALED] = "`confman seal status` shows what it waits for; a server reads its key from "
+                   "--seal-key-file",
+    [ERR_SCHEMA_NOT_FOUND] = "`confman schema list` shows the schemas",
+    [ERR_SCHEMA_VIOLATED] = "correct the value or its --type; `confman schema list` shows the "
+                            "schemas",
+    [ERR_GUARD_NOT_FOUND] = "`confman guard list` shows the guards",
+    [ERR_GUARD_INVALID] = "`confman help guard` lists the fields of a guard",
+    [ERR_GUARD_SIZE] = "shorten the value; `confman guard list` shows the guards",
+    [ERR_GUARD_APPROVALS] = "use `confman draft propose FILE`",
+    [ERR_GUARD_RAW] = "`confman config set` and `confman flag set` apply the guard",
+    [ERR_GUARD_DELETES] = "add --confirm to delete them anyway",
+    [ERR_DRAFT_NOT_FOUND] = "`confman draft list` shows the drafts",
+    [ERR_DRAFT_STATE] = "`confman draft show ID` shows its state",
+    [ERR_ROLLOUT_NOT_FOUND] = "`confman rollout list` shows the rollouts",
+    [ERR_ROLLOUT_STATE] = "`confman rollout status ID` shows its state",
+    [ERR_ROLLOUT_UNDER_WAY] = "--now writes it for everybody, and ends the rollout",
+    [ERR_BATCH_NOT_FOUND] = "`confman batch list` shows the batches",
+    [ERR_INSTANCE_NOT_FOUND] = "`confman service list NAME --all#` shows the IDs of the instances",
+    [ERR_REFERRED] = "add --force to make the change anyway",
+};
+
+/* The words of a usage whose arguments identify something. Other arguments may be secret. */
+static const char identifiers[] = "KEY NAME PATH PREFIX ID ROLE USER SERVICE REGION REVISION FILE "
+                                  "TTL SERIAL KIND FROM TO";
+
+static const char *const scopes[] = { "environment", "namespace", "ns" };
+
+static const char *scope_value(const struct options *o, const char *name)
+{
+    int i = verb_find_option(o->verb, name);
+    return i >= 0 && o->values[i].given.n ? o->values[i].given.items[0] : NULL;
+}
+
+static bool is_identifier(const char *usage_word)
+{
+    char word[16];
+    usage_word += *usage_word == '[';
+    snprintf(word, sizeof(word), "%.*s", (int)strcspn(usage_word, " ].|"), usage_word);
+    return word_is_listed(identifiers, word);
+}
+
+/* The length of an argument without the password or value that a user may have attached to it. */
+static int public_length(const struct options *o, const char *argument)
+{
+    enum { ARGUMENT_SHOWN_MAX = 200 };
+    const char *ends = "\n";
+    if (strcmp(o->of->name, "user") == 0)
+        ends = ":\n";
+    else if (strcmp(o->of->name, "secret") == 0)
+        ends = "=\n";
+    size_t n = strcspn(argument, ends);
+    return n < ARGUMENT_SHOWN_MAX ? (int)n : ARGUMENT_SHOWN_MAX;
+}
+
+void refusal_write_subject(const struct options *o, struct buf *out)
+{
+    int n = verb_name_length(o->verb);
+    buf_format(out, "%s%s%.*s", o->of->name, n ? " " : "", n, o->verb->usage);
+    for (int i = 0; i < o->n_args; i++)
+        if (is_identifier(verb_word(o->verb, i)))
+            buf_format(out, " %.*s", public_length(o, o->args[i]), o->args[i]);
+    for (size_t i = 0; i < sizeof(scopes) / sizeof(*scopes); i++) {
+        const char *value = scope_value(o, scopes[i]);
+        if (value)
+            buf_format(out, " in %s %s", i ? "namespace" : "environment", value);
+    }
+    /* A forgotten --environment is a common cause of "not found". */
+    if (word_is_listed("config flag", o->of->name) && !scope_value(o, "environment"))
+        buf_text(out, " in environment default");
+}
+
+static void write_hint(const struct options *o, const char *hint, struct buf *out)
+{
+    for (; *hint; hint++) {
+        if (*hint != '#') {
+            buf_u8(out, (uint8_t)*hint);
+            continue;
+        }
+        for (size_t i = 0; o->verb && i < sizeof(scopes) / sizeof(*scopes); i++)
+            if (scope_value(o, scopes[i]))
+                buf_format(out, " --%s %s", scopes[i], scope_value(o, scopes[i]));
+    }
+}
+
+/* The next step for an error that has no hint of its own, from the command's table. */
+static void write_general_hint(const struct options *o, enum err e, struct buf *out)
+{
+    static const char *const list[] = { "list" };
+    int n = verb_name_length(o->verb);
+    const struct cli_verb *lists = command_find_verb(o->of, list, 1);
+    if (e == ERR_NOT_FOUND && lists && verb_name_length(lists) && lists != o->verb)
+        buf_format(out, "; see confman %s list", o->of->name);
+    else if (e == ERR_BAD_REQUEST || e == ERR_BODY_NOT_JSON || err_http(e) == 422)
+        buf_format(out, "; see confman help %s%s%.*s", o->of->name, n ? " " : "", n,
+                   o->verb->usage);
+}
+
+static enum err find_error(const char *code, const char *text)
+{
+    return code ? err_from_code(code) : err_from_text(text);
+}
+
+void refusal_print_hint(const struct options *o, const char *code, const char *text)
+{
+    struct buf b;
+    const char *hint = hints[find_error(code, text)];
+    if (strstr(text, "confirm_deletions="))
+        hint = "add --confirm-deletions with that number to delete them";
+    if (!hint)
+        return;
+    buf_open(&b, &cli_heap);
+    write_hint(o, hint, &b);
+    cli_complain(EXIT_DONE, "%.*s", SPAN_ARG(buf_all(&b)));
+    buf_close(&b);
+}
+
+int refusal_print(const struct options *o, int status, const char *code, const char *text)
+{
+    struct buf b;
+    enum err e = find_error(code, text);
+    buf_open(&b, &cli_heap);
+    if (o->verb && !cli_has_subject()) {
+        refusal_write_subject(o, &b);
+        /* The bare name of the command would add nothing. */
+        if (span_is(buf_all(&b), o->of->name))
+            buf_reset(&b);
+        else
+            buf_text(&b, ": ");
+    }
+    /* A validation error of the whole document has an empty JSON pointer before its colon. */
+    err_translate(strncmp(text, ": ", 2) == 0 ? text + 2 : text, &b);
+    if (o->verb && !hints[e])
+        write_general_hint(o, e, &b);
+    cli_complain(status, "%.*s", SPAN_ARG(buf_all(&b)));
+    buf_close(&b);
+    return status;
+}
+
+int refusal_report(const struct options *o, int status, struct span text)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_span(&b, text);
+    buf_u8(&b, 0);
+    refusal_print(o, status, NULL, (const char *)b.data);
+    refusal_print_hint(o, NULL, (const char *)b.data);
+    buf_close(&b);
+    return status;
+}

@@ -1,0 +1,55 @@
+"""Error messages of the command line and the REST API name the subject and the next step, and only
+the compatible APIs use etcd's wording."""
+import json
+import unittest
+
+from lib.command import run
+from lib.node import Node, confman_only
+from lib.web import curl
+
+
+@confman_only
+class Messages(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.node = cls.enterClassContext(Node())
+
+    def refused(self, *words, status=1, node=None):
+        node = node or self.node
+        done = run(node.endpoint, node.folder, *words)
+        self.assertEqual(done.returncode, status, done)
+        self.assertNotRegex(done.stderr, "etcdserver|mvcc|rpc error")
+        return done.stderr
+
+    def test_the_subject_and_the_next_step_are_named(self):
+        self.assertEqual(self.refused("config", "get", "a/b", "-e", "prod"),
+                         "confman: config get a/b in environment prod: there is no config with "
+                         "this key\nconfman: `confman config list --environment prod` shows the "
+                         "configs\n")
+        self.assertIn("flag get f in environment default: ", self.refused("flag", "get", "f"))
+        self.assertIn("lease revoke 7b: requested lease not found",
+                      self.refused("lease", "revoke", "7b"))
+        self.assertIn("rollback 999 k: ", self.refused("rollback", "999", "k"))
+
+    def test_values_and_passwords_are_not_repeated(self):
+        run(self.node.endpoint, self.node.folder, "user", "add", "ann:first")
+        for words in (("user", "add", "ann:hidden"), ("put", "k", "hidden", "--lease", "7b"),
+                      ("secret", "put", "a=hidden", "b=hidden")):
+            self.assertNotIn("hidden", self.refused(*words))
+
+    def test_only_compatible_apis_use_the_texts_of_etcd(self):
+        with Node() as node:
+            for words in (("user", "add", "root:pw"), ("user", "grant-role", "root", "root"),
+                          ("user", "add", "ann:pw"), ("auth", "enable")):
+                self.assertEqual(run(node.endpoint, node.folder, *words).returncode, 0)
+            problem = curl(node.url + "/v1/config/k").json
+            self.assertEqual((problem["status"], problem["code"]), (401, "user_empty"))
+            self.assertIn("authentication is required", problem["detail"])
+            self.assertNotIn("etcdserver", problem["detail"])
+            gateway = curl(node.url + "/v3/kv/range", body=json.dumps({"key": "aw=="}).encode())
+            self.assertEqual(gateway.json["message"], "etcdserver: user name is empty")
+            self.assertEqual(curl(node.url + "/eureka/apps/A").json["detail"],
+                             "etcdserver: user name is empty")
+            self.assertIn("confman login", self.refused("get", "k", node=node))
+            self.assertIn("watch k: permission denied",
+                          self.refused("watch", "k", "--user", "ann:pw", node=node))
