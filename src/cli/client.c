@@ -5,7 +5,10 @@
 #include "base/check.h"
 #include "cli/changes.h"
 #include "cli/client.h"
+#include "cli/connection.h"
+#include "cli/contexts.h"
 #include "cli/door.h"
+#include "cli/endpoints.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -36,6 +39,7 @@ struct client {
     bool whole;        /* and the server said so */
     enum err expected; /* see client_expect */
     bool came;
+    bool logging_in;
     int http; /* status; 0: none yet */
 };
 
@@ -157,9 +161,7 @@ static int turn(struct client *c, bool for_ever)
     enum err e = n > 0 && plain.len ? h2_feed(c->h2, buf_all(&plain)) : ERR_OK;
     buf_close(&plain);
     if (n == TCP_AGAIN)
-        return for_ever ? EXIT_DONE
-                        : cli_complain(EXIT_UNREACHABLE, "%s: no answer in time; see --timeout",
-                                       c->endpoint);
+        return for_ever ? EXIT_DONE : timeout_explain(c->options, c->endpoint, c->logging_in);
     return n <= 0 || e != ERR_OK ? broke(c) : EXIT_DONE;
 }
 
@@ -241,7 +243,8 @@ static bool open_one(struct client *c, const struct options *o, const char *endp
 
 struct client *client_open(const struct options *o)
 {
-    char list[1024], why[TCP_WHY_MAX + TLS_WHY_MAX], *rest = list;
+    char one[TCP_ADDRESS_MAX], why[TCP_WHY_MAX + TLS_WHY_MAX] = "";
+    const char *rest = o->endpoint;
     struct client *c = mem_zero(&cli_heap, sizeof(*c));
     struct h2_limits limits;
     bool connected = false;
@@ -253,14 +256,12 @@ struct client *client_open(const struct options *o)
     buf_open(&c->token, &cli_heap);
     c->options = o;
     grpc_reader_open(&c->reader, &cli_heap);
-    snprintf(list, sizeof(list), "%s", o->endpoint);
-    if (has_user_information(list)) {
+    if (has_user_information(rest)) {
         cli_complain(EXIT_USAGE, "an endpoint must not contain a user or a password: use --user "
                                  "or `confman login`");
-        why[0] = 0;
-        rest = NULL;
+        rest = "";
     }
-    for (char *one; !connected && (one = strsep(&rest, ",;")) != NULL;) {
+    while (!connected && endpoints_next(&rest, one)) {
         connected = open_one(c, o, one, why);
         if (!connected)
             cli_complain(EXIT_UNREACHABLE, "%s: cannot connect: %s", one, why);
@@ -358,6 +359,7 @@ static int prove(struct client *c)
 {
     struct buf request;
     struct pb_authenticate_request r = { .name = SPAN_NONE };
+    const struct options *o = c->options;
     if (c->proven)
         return EXIT_DONE;
     c->proven = true;
@@ -365,7 +367,9 @@ static int prove(struct client *c)
         buf_text(&c->token, c->options->token);
         return EXIT_DONE;
     }
-    if (!c->options->user && session_token(c->options, &c->token))
+    if (!o->user && login_find(o, c->endpoint, &c->token))
+        return EXIT_DONE;
+    if (o->context && o->user == o->context->user && !connection_trusts(o, c->endpoint))
         return EXIT_DONE;
     int status = credentials_read(c->options, &r.name, &r.password);
     if (status != EXIT_DONE || !r.name.len)
@@ -375,8 +379,10 @@ static int prove(struct client *c)
     status = client_ask(c, "/etcdserverpb.Auth/Authenticate", &request);
     explicit_bzero(request.data, request.cap);
     buf_close(&request);
+    c->logging_in = true;
     while (!c->over && status == EXIT_DONE)
         status = turn(c, false);
+    c->logging_in = false;
     return status == EXIT_DONE ? take_token(c) : status;
 }
 

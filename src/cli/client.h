@@ -48,6 +48,12 @@ bool client_expect(struct client *c, enum err e);
 int grpc_once(const struct options *o, const char *path, const struct buf *request,
               struct arena *arena, struct span *response);
 
+/* ---- timeout.c ---- */
+
+/* Reports that the server did not answer in time, with the cause if the server knows it. Returns
+ * EXIT_UNREACHABLE. */
+int timeout_explain(const struct options *o, const char *endpoint, bool logging_in);
+
 /* ---- own_keys.c: the server's own keys ---- */
 
 #define OWN_PREFIX SPAN("confman/")
@@ -66,12 +72,8 @@ void region_session_hear(const struct options *o, const struct http_header *head
 /* In steps, if the range has too many shared keys for one transaction. */
 int delete_range(const struct options *o, const struct pb_delete_range_request *m,
                  struct arena *arena, struct pb_delete_range_response *out);
-bool cli_replace_file(const char *path, struct span text); /* atomically, for its owner alone */
 
 /* ---- who we are ---- */
-
-/* The token that `confman login` has kept for the endpoint, appended; false: there is none. */
-bool session_token(const struct options *o, struct buf *out);
 
 /* The user and password that the options name, read once; "" no user. EXIT_USAGE: no password can
  * be had (then told). */

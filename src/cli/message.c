@@ -8,9 +8,11 @@
 
 static bool hushed;
 
-void cli_hush(bool hush)
+bool cli_hush(bool hush)
 {
+    bool before = hushed;
     hushed = hush;
+    return before;
 }
 
 static const char *subject;

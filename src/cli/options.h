@@ -24,13 +24,19 @@ struct options {
     char **command;                               /* what follows "--", or NULL; ends with NULL */
     struct option_value values[VERB_OPTIONS_MAX]; /* in the order of verb->options */
 
-    /* The global options. */
+    /* The global options. The parser sets what was typed, and connection_resolve the rest. */
     const char *endpoint, *cacert, *cert, *key;
     const char *user, *password_file, *token;
     const char *session, *consistency;
     int64_t timeout; /* seconds */
     int64_t confirm_deletions;
     bool insecure_skip_verify, json, help;
+    bool insecure_given, timeout_given;
+    const char *context_name;      /* of --context */
+    const struct context *context; /* NULL if none applies */
+    /* The endpoint as the user chose it. A copy whose endpoint is another member of that cluster
+     * keeps this, and so the login. For another cluster, use connection_resolve_source. */
+    const char *named_endpoint;
 
     bool quiet;   /* a refusal by the server is not printed */
     bool patient; /* a request may take minutes */

@@ -2,7 +2,6 @@
  * first split into arguments and options; then each option is checked against the verb. */
 #include <ctype.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 #include "base/nearest.h"
 #include "cli/message.h"
@@ -15,17 +14,22 @@ enum { TYPED_MAX = 512, NAME_BYTES = 128 };
 static const struct cli_option globals[] = {
     { "endpoint", OPTION_TEXT, "HOST:PORT|unix:PATH,...",
       .text = "servers to try in turn (CONFMAN_ENDPOINT)" },
+    { "context", OPTION_TEXT, "NAME",
+      .text = "use this context instead of the current one (CONFMAN_CONTEXT)" },
     { "output", OPTION_TEXT, "table|json", .text = "for people or for programs" },
     { "json", OPTION_FLAG, .text = "the same as --output json" },
-    { "timeout", OPTION_SECONDS, "DURATION", .text = "how long to wait for the server (5s)" },
-    { "cacert", OPTION_TEXT, "FILE", .text = "CA certificates to trust (PEM); turns TLS on" },
-    { "cert", OPTION_TEXT, "FILE", .text = "client certificate (PEM)" },
-    { "key", OPTION_TEXT, "FILE", .text = "its private key (PEM)" },
-    { "insecure-skip-tls-verify", OPTION_FLAG, .text = "use TLS, but trust any server" },
+    { "timeout", OPTION_SECONDS, "DURATION",
+      .text = "how long to wait for the server (CONFMAN_TIMEOUT; 5s)" },
+    { "cacert", OPTION_TEXT, "FILE",
+      .text = "CA certificates to trust (PEM); turns TLS on (CONFMAN_CACERT)" },
+    { "cert", OPTION_TEXT, "FILE", .text = "client certificate in PEM (CONFMAN_CERT)" },
+    { "key", OPTION_TEXT, "FILE", .text = "its private key in PEM (CONFMAN_KEY)" },
+    { "insecure-skip-tls-verify", OPTION_FLAG,
+      .text = "use TLS, but trust any server (CONFMAN_INSECURE_SKIP_TLS_VERIFY)" },
     { "user", OPTION_TEXT, "NAME[:PASSWORD]",
       .text = "log in as this user (CONFMAN_USER); prompts if there is no PASSWORD" },
     { "password-file", OPTION_TEXT, "FILE",
-      .text = "the password of --user is its first line; - is standard input" },
+      .text = "has the password of --user; - is standard input (CONFMAN_PASSWORD_FILE)" },
     { "token", OPTION_TEXT, "TOKEN", .text = "a token to authenticate with (CONFMAN_TOKEN)" },
     { "session", OPTION_TEXT, "FILE",
       .text = "keeps a token to read your own writes in any region (CONFMAN_SESSION)" },
@@ -40,27 +44,21 @@ const struct cli_verb cli_globals = {
     .usage = "",
     .options = { &globals[0], &globals[1], &globals[2], &globals[3], &globals[4], &globals[5],
                  &globals[6], &globals[7], &globals[8], &globals[9], &globals[10], &globals[11],
-                 &globals[12], &globals[13], &globals[14] },
+                 &globals[12], &globals[13], &globals[14], &globals[15] },
 };
-
-static const char *text_or_variable(const struct options *g, const char *name, const char *variable)
-{
-    const char *value = getenv(variable);
-    if (option_given(g, name))
-        return option_text(g, name);
-    return value && value[0] ? value : NULL;
-}
 
 /* Copies the global options from g, whose verb is cli_globals, to the fields of out. */
 static int apply_globals(const struct options *g, struct options *out)
 {
-    const char *endpoint = text_or_variable(g, "endpoint", "CONFMAN_ENDPOINT");
     const char *output = option_text(g, "output");
-    out->endpoint = endpoint ? endpoint : "127.0.0.1:2379";
-    out->user = text_or_variable(g, "user", "CONFMAN_USER");
-    out->token = text_or_variable(g, "token", "CONFMAN_TOKEN");
-    out->session = text_or_variable(g, "session", "CONFMAN_SESSION");
-    out->timeout = option_given(g, "timeout") ? option_number(g, "timeout") : 5;
+    out->endpoint = option_text(g, "endpoint");
+    out->context_name = option_text(g, "context");
+    out->user = option_text(g, "user");
+    out->token = option_text(g, "token");
+    out->session = option_text(g, "session");
+    out->timeout_given = option_given(g, "timeout");
+    out->timeout = out->timeout_given ? option_number(g, "timeout") : 5;
+    out->insecure_given = option_given(g, "insecure-skip-tls-verify");
     out->cacert = option_text(g, "cacert");
     out->cert = option_text(g, "cert");
     out->key = option_text(g, "key");

@@ -5,6 +5,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/user_file.h"
 #include "wire/http/http.h"
 
 enum {

@@ -69,6 +69,7 @@ struct cli_command {
      * warning. The list is for options that a release has accepted and that cannot do harm. */
     const char *ignores;
     bool offline;  /* connects to no server, so --help is its only global option */
+    bool local;    /* gets the global options as typed, without variables and the context */
     bool embedded; /* is a line of a file, and has neither global nor short options */
 };
 

@@ -7,6 +7,7 @@
 #include "base/backoff.h"
 #include "base/check.h"
 #include "cli/client.h"
+#include "cli/connection.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -411,7 +412,7 @@ int run_run(const struct options *o, struct arena *arena)
         options.password = arena_text(arena, password);
     }
     buf_open(&kept, &cli_heap);
-    if (!o->token && !user.len && session_token(o, &kept))
+    if (!o->token && !user.len && login_find(o, o->endpoint, &kept))
         options.token = arena_text(arena, buf_all(&kept));
     buf_close(&kept);
     options.timeout_ms = o->timeout * 1000;

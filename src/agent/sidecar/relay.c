@@ -8,6 +8,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "cli/client.h"
+#include "cli/connection.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -540,7 +541,7 @@ static int relay_run(void *sidecar)
     if (s->options->token)
         buf_text(&r.token, s->options->token);
     else
-        session_token(s->options, &r.token);
+        login_find(s->options, s->options->endpoint, &r.token);
     relay_load_xds_cache(&r);
     loop_on_signal(r.loop, on_signal, r.loop);
     loop_watch(r.loop, s->xds_fd, LOOP_READ, guest_open, &r);

@@ -73,8 +73,7 @@ static int gather_all(const struct options *o, json_t *all, struct arena *arena)
     json_array_foreach(json_object_get(a, "members"), i, m)
     {
         const char *url = json_string_value(json_object_get(m, "client"));
-        const char *scheme = url ? strstr(url, "://") : NULL;
-        quiet.endpoint = scheme ? scheme + 3 : url;
+        quiet.endpoint = url;
         int one = url && url[0] ? gather(&quiet, all, arena) : EXIT_UNREACHABLE;
         if (one != EXIT_DONE) {
             const char *name = json_string_value(json_object_get(m, "name"));

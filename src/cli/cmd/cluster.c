@@ -8,6 +8,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/user_file.h"
 #include "io/cipher/cipher.h"
 #include "io/file/file.h"
 #include "io/process/process.h"

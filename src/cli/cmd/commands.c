@@ -2,6 +2,7 @@
 #include <string.h>
 #include "base/nearest.h"
 #include "cli/cmd/cmd.h"
+#include "cli/connection.h"
 #include "cli/help.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -18,62 +19,27 @@ static const struct cli_command version_command = { .name = "version",
                                                     .summary = "print the version" };
 
 /* In the order of the overview, and so by group. */
-const struct cli_command *const cli_commands[] = { &config_command,
-                                                   &environment_command,
-                                                   &run_command,
-                                                   &deliveries_command,
-                                                   &diff_command,
-                                                   &apply_command,
-                                                   &rollback_command,
-                                                   &draft_command,
-                                                   &rollout_command,
-                                                   &import_command,
-                                                   &export_command,
-                                                   &batch_command,
-                                                   &schema_command,
-                                                   &guard_command,
-                                                   &flag_command,
-                                                   &secret_command,
-                                                   &service_command,
-                                                   &mesh_command,
-                                                   &put_command,
-                                                   &get_command,
-                                                   &del_command,
-                                                   &watch_command,
-                                                   &txn_command,
-                                                   &lease_command,
-                                                   &lock_command,
-                                                   &elect_command,
-                                                   &compact_command,
-                                                   &login_command,
-                                                   &logout_command,
-                                                   &whoami_command,
-                                                   &passwd_command,
-                                                   &auth_command,
-                                                   &user_command,
-                                                   &role_command,
-                                                   &service_account_command,
-                                                   &approle_command,
-                                                   &quota_command,
-                                                   &server_command,
-                                                   &cluster_command,
-                                                   &status_command,
-                                                   &member_command,
-                                                   &value_command,
-                                                   &region_command,
-                                                   &snapshot_command,
-                                                   &seal_command,
-                                                   &timeline_command,
-                                                   &audit_command,
-                                                   &alarm_command,
-                                                   &hash_command,
-                                                   &defrag_command,
-                                                   &sink_command,
-                                                   &mirror_command,
-                                                   &etcd_command,
-                                                   &completion_command,
-                                                   &version_command,
-                                                   NULL };
+const struct cli_command *const cli_commands[] = {
+    &config_command,     &environment_command, &run_command,
+    &deliveries_command, &diff_command,        &apply_command,
+    &rollback_command,   &draft_command,       &rollout_command,
+    &import_command,     &export_command,      &batch_command,
+    &schema_command,     &guard_command,       &flag_command,
+    &secret_command,     &service_command,     &mesh_command,
+    &put_command,        &get_command,         &del_command,
+    &watch_command,      &txn_command,         &lease_command,
+    &lock_command,       &elect_command,       &compact_command,
+    &context_command,    &login_command,       &logout_command,
+    &whoami_command,     &passwd_command,      &auth_command,
+    &user_command,       &role_command,        &service_account_command,
+    &approle_command,    &quota_command,       &server_command,
+    &cluster_command,    &status_command,      &member_command,
+    &value_command,      &region_command,      &snapshot_command,
+    &seal_command,       &timeline_command,    &audit_command,
+    &alarm_command,      &hash_command,        &defrag_command,
+    &sink_command,       &mirror_command,      &etcd_command,
+    &completion_command, &version_command,     NULL
+};
 enum { COMMANDS = sizeof(cli_commands) / sizeof(cli_commands[0]) - 1 };
 
 const struct cli_command *cli_find(const char *name)
@@ -146,7 +112,10 @@ static int run(const struct cli_command *c, int argc, char **argv)
         return EXIT_DONE;
     }
     arena_open(&arena, &cli_heap);
-    status = o.verb->run(&o, &arena);
+    if (!c->offline && !c->local)
+        status = connection_resolve(&o, &arena);
+    if (status == EXIT_DONE)
+        status = o.verb->run(&o, &arena);
     arena_close(&arena);
     if (fflush(stdout) != 0)
         return cli_complain(EXIT_REFUSED, "standard output cannot be written");

@@ -3,6 +3,8 @@
  * Nothing is printed where a file is wanted, so that the shell offers files. */
 #include <string.h>
 #include "cli/cmd/cmd.h"
+#include "cli/connection.h"
+#include "cli/contexts.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -72,6 +74,7 @@ struct typed {
     const char *args[VERB_ARGS_MAX]; /* the arguments before the last word */
     int n_args;
     struct options o;
+    struct arena *arena;
 };
 
 static const char *last(const struct typed *t)
@@ -143,8 +146,35 @@ static void offer_item(const json_t *item, const char *member, const char *below
     buf_close(&b);
 }
 
+static void offer_contexts(const struct typed *t)
+{
+    struct contexts all;
+    const char *name;
+    json_t *one;
+    if (contexts_open(&all, false, t->arena) == EXIT_DONE)
+        json_object_foreach(all.all, name, one) offer_text(name, last(t));
+    contexts_close(&all);
+}
+
+/* Completion waits only briefly, and never prompts for a password. */
+static bool resolve_connection(const struct typed *t, struct options *o)
+{
+    *o = t->o;
+    o->timeout = WAIT_S;
+    o->timeout_given = o->quiet = true;
+    if (o->context_name) /* checking an --endpoint against it could prompt */
+        o->endpoint = NULL;
+    if (connection_resolve(o, t->arena) != EXIT_DONE)
+        return false;
+    bool has_file = o->password_file && strcmp(o->password_file, "-") != 0;
+    if (o->user && !strchr(o->user, ':') && !has_file)
+        o->user = NULL;
+    return true;
+}
+
 static void offer_names(const struct typed *t, const char *of)
 {
+    struct options o;
     const struct source *s = sources, *end = s + sizeof(sources) / sizeof(sources[0]);
     const char *slash = strrchr(last(t), '/');
     char below[1024] = "";
@@ -152,7 +182,9 @@ static void offer_names(const struct typed *t, const char *of)
     json_t *answer = NULL;
     while (s < end && strcmp(s->of, of) != 0)
         s++;
-    if (s == end)
+    if (strcmp(of, "context") == 0)
+        offer_contexts(t);
+    if (s == end || !resolve_connection(t, &o))
         return;
     buf_open(&path, &cli_heap);
     buf_text(&path, s->path);
@@ -161,7 +193,7 @@ static void offer_names(const struct typed *t, const char *of)
     if (s->path[strlen(s->path) - 1] == '=')
         path_add(&path, strcmp(of, "secret") == 0 ? below : last(t), "/");
     path_query(&path, "environment", option_text(&t->o, "environment"));
-    if (door_read(&t->o, "GET", &path, SPAN_NONE, &answer) == EXIT_DONE) {
+    if (door_read(&o, "GET", &path, SPAN_NONE, &answer) == EXIT_DONE) {
         const json_t *list = s->list ? json_object_get(answer, s->list) : answer, *item;
         size_t i;
         const char *name;
@@ -235,18 +267,20 @@ static void complete(const struct typed *t)
     }
 }
 
-/* Collects the arguments, and the options that say which server is asked and as whom. Nobody is
- * asked for a password here. */
+/* Collects the arguments, and the options that say which server is asked and as whom. */
 static int read_words(struct typed *t)
 {
+    static const char names[] =
+        "endpoint context cacert cert key insecure-skip-tls-verify token environment";
     char *kept[32];
     int n = 0;
     for (int i = 0; i < t->n - 1; i++) {
         const struct cli_option *option = option_before_value(t, t->words[i]);
-        if (option && i + 2 < t->n && n + 2 < 32 &&
-            word_is_listed("endpoint cacert cert key token environment", option->name)) {
+        const char *name = option_name_of(t->words[i]);
+        if (word_is_listed(names, name ? name : "") && (!option || i + 2 < t->n) && n + 2 < 32) {
             kept[n++] = t->words[i];
-            kept[n++] = t->words[i + 1];
+            if (option)
+                kept[n++] = t->words[i + 1];
         }
         if (option)
             i++;
@@ -255,12 +289,7 @@ static int read_words(struct typed *t)
     }
     if (t->n_args)
         t->args[0] = command_resolve_alias(t->c, t->args[0]);
-    int status = options_read(&export_command, n, kept, &t->o);
-    t->o.timeout = WAIT_S;
-    t->o.quiet = true;
-    if (t->o.user && !strchr(t->o.user, ':') && !t->o.password_file)
-        t->o.user = NULL;
-    return status;
+    return options_read(&export_command, n, kept, &t->o);
 }
 
 int cli_complete(int argc, char **argv)
@@ -268,6 +297,13 @@ int cli_complete(int argc, char **argv)
     if (argc < 1)
         return EXIT_USAGE;
     int leading = options_count_leading(argc - 1, argv);
+    if (argc > 1 && leading == argc - 1 && strcmp(argv[argc - 2], "--context") == 0) {
+        struct arena arena;
+        arena_open(&arena, &cli_heap);
+        offer_contexts(&(struct typed){ .words = argv, .n = argc, .arena = &arena });
+        arena_close(&arena);
+        return EXIT_DONE;
+    }
     if (leading == argc - 1) {
         for (const struct cli_command *const *c = cli_commands; *c; c++)
             offer_text((*c)->name, argv[leading]);
@@ -275,11 +311,14 @@ int cli_complete(int argc, char **argv)
         return EXIT_DONE;
     }
     move_command_first(argv, leading);
-    struct typed t = { .c = cli_find(argv[0]), .words = argv + 1, .n = argc - 1 };
+    struct arena arena;
+    struct typed t = { .c = cli_find(argv[0]), .words = argv + 1, .n = argc - 1, .arena = &arena };
     if (!t.c || !t.c->verbs)
         return EXIT_DONE;
+    arena_open(&arena, &cli_heap);
     if (read_words(&t) == EXIT_DONE)
         complete(&t);
+    arena_close(&arena);
     return EXIT_DONE;
 }
 

@@ -1,137 +1,13 @@
 /* `confman login`, `logout`, `whoami`: a session with a server, kept in a file that only its owner
  * reads; every other command uses it when nothing else says who asks. */
-#include <errno.h>
-#include <fcntl.h>
-#include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
-#include <unistd.h>
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/connection.h"
+#include "cli/contexts.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
-
-enum {
-    PATH_BYTES = 4096,
-    SESSIONS_BYTES_MAX = 1 << 20,
-};
-
-/* ---- the file: a line for each server: endpoint, blank, token ---- */
-
-static bool sessions_path(char path[PATH_BYTES], bool make)
-{
-    const char *named = getenv("CONFMAN_SESSIONS"), *base = getenv("XDG_CONFIG_HOME");
-    const char *home = getenv("HOME");
-    if (named && named[0])
-        return snprintf(path, PATH_BYTES, "%s", named) < PATH_BYTES;
-    if (!(base && base[0]) && !(home && home[0]))
-        return false;
-    bool own = base && base[0];
-    int n = snprintf(path, PATH_BYTES, "%s%s", own ? base : home, own ? "" : "/.config");
-    if (n + 20 >= PATH_BYTES)
-        return false;
-    if (make)
-        (void)mkdir(path, 0700); /* what fails shows when the file is written */
-    strcat(path, "/confman");
-    if (make)
-        (void)mkdir(path, 0700);
-    strcat(path, "/sessions");
-    return true;
-}
-
-static void read_sessions(const char *path, struct buf *out)
-{
-    char part[4096];
-    size_t n;
-    FILE *f = fopen(path, "r");
-    while (f && (n = fread(part, 1, sizeof(part), f)) > 0 && out->len < SESSIONS_BYTES_MAX)
-        buf_put(out, part, n);
-    if (f)
-        fclose(f);
-}
-
-/* The line of this endpoint; *token: what stands in it. */
-static bool find_line(struct span all, const char *endpoint, struct span *line, struct span *token)
-{
-    while (all.len) {
-        const uint8_t *end = memchr(all.data, '\n', all.len);
-        size_t len = end ? (size_t)(end - all.data) : all.len;
-        const uint8_t *blank = len ? memchr(all.data, ' ', len) : NULL;
-        *line = span_of(all.data, len + (end != NULL));
-        if (blank && span_is(span_of(all.data, (size_t)(blank - all.data)), endpoint)) {
-            *token = span_from(span_of(all.data, len), (size_t)(blank - all.data) + 1);
-            return token->len > 0;
-        }
-        all = span_from(all, line->len);
-    }
-    return false;
-}
-
-bool session_token(const struct options *o, struct buf *out)
-{
-    char path[PATH_BYTES];
-    struct buf all;
-    struct span line, token;
-    if (!sessions_path(path, false))
-        return false;
-    buf_open(&all, &cli_heap);
-    read_sessions(path, &all);
-    bool found = find_line(buf_all(&all), o->endpoint, &line, &token);
-    if (found)
-        buf_span(out, token);
-    if (all.data)
-        explicit_bzero(all.data, all.cap);
-    buf_close(&all);
-    return found;
-}
-
-bool cli_replace_file(const char *path, struct span text)
-{
-    char fresh[PATH_BYTES + 8];
-    snprintf(fresh, sizeof(fresh), "%s.new", path);
-    (void)unlink(fresh);
-    int fd = open(fresh, O_CREAT | O_EXCL | O_WRONLY | O_CLOEXEC, 0600);
-    bool ok = fd >= 0 && write(fd, text.data, text.len) == (ssize_t)text.len;
-    if (fd >= 0)
-        ok = close(fd) == 0 && ok;
-    return ok && rename(fresh, path) == 0;
-}
-
-/* token empty: the session is forgotten. */
-static int keep_session(const struct options *o, struct span token)
-{
-    char path[PATH_BYTES];
-    struct buf all, next;
-    struct span line, old;
-    if (!sessions_path(path, true))
-        return cli_complain(EXIT_REFUSED, "there is no HOME to keep the session in");
-    buf_open(&all, &cli_heap);
-    buf_open(&next, &cli_heap);
-    read_sessions(path, &all);
-    struct span rest = buf_all(&all);
-    if (find_line(rest, o->endpoint, &line, &old)) {
-        size_t at = (size_t)(line.data - rest.data);
-        buf_span(&next, span_of(rest.data, at));
-        buf_span(&next, span_from(rest, at + line.len));
-    } else {
-        buf_span(&next, rest);
-    }
-    if (token.len) {
-        buf_format(&next, "%s ", o->endpoint);
-        buf_span(&next, token);
-        buf_u8(&next, '\n');
-    }
-    bool ok = cli_replace_file(path, buf_all(&next));
-    if (next.data)
-        explicit_bzero(next.data, next.cap);
-    buf_close(&all);
-    buf_close(&next);
-    return ok ? EXIT_DONE
-              : cli_complain(EXIT_REFUSED, "%s cannot be written: %s", path, strerror(errno));
-}
-
-/* ---- commands ---- */
 
 static int ask(const struct options *o, const char *method, const char *path, json_t **out)
 {
@@ -181,14 +57,17 @@ static int run_whoami(const struct options *o, struct arena *arena);
 
 static int run_login(const struct options *o, struct arena *arena)
 {
-    struct options nobody = *o;
+    struct options nobody = *o, user = *o;
     struct span token = SPAN_NONE;
     json_t *ways = NULL;
     int status = EXIT_DONE;
     nobody.user = NULL;
     nobody.token = "";
-    if (o->user) {
-        status = login_by_password(o, arena, &token);
+    user.token = NULL;
+    if (!o->user && o->context && !option_flag(o, "device"))
+        user.user = o->context->user;
+    if (user.user) {
+        status = login_by_password(&user, arena, &token);
     } else {
         status = ask(&nobody, "GET", "/v1/login", &ways);
         const json_t *oidc = method_of(ways, "oidc");
@@ -203,14 +82,18 @@ static int run_login(const struct options *o, struct arena *arena)
         return status;
     nobody.token = arena_text(arena, token);
     status = run_whoami(&nobody, arena); /* what does not work takes no other's place */
-    return status == EXIT_DONE ? keep_session(o, token) : status;
+    if (status != EXIT_DONE)
+        return status;
+    return login_store(o, nobody.token, connection_list_members(&nobody, arena), arena);
 }
 
 static int run_logout(const struct options *o, struct arena *arena)
 {
+    struct options session = *o;
     json_t *answer;
-    (void)arena;
-    int status = ask(o, "POST", "/v1/logout", &answer);
+    if (o->context && o->user == o->context->user)
+        session.user = NULL; /* do not log in just to log out */
+    int status = ask(&session, "POST", "/v1/logout", &answer);
     const char *there = json_string_value(json_object_get(answer, "issuer_logout_url"));
     if (there)
         fprintf(stderr, "The issuer still knows you. To sign out there, too, open\n%s\n",
@@ -219,7 +102,7 @@ static int run_logout(const struct options *o, struct arena *arena)
     if (detail && json_is_false(json_object_get(answer, "logged_out")))
         status = cli_complain(EXIT_REFUSED, "%s", terminal_escape(detail));
     json_decref(answer);
-    int kept = keep_session(o, SPAN_NONE); /* also when the server is away */
+    int kept = login_forget(o, arena); /* also when the server is away */
     return status == EXIT_DONE ? kept : status;
 }
 

@@ -212,14 +212,9 @@ static int lead(const struct options *o, struct arena *arena)
     struct pb_move_leader_request m = { .target_id = id };
     struct options *there = ARENA_NEW(c->arena, struct options);
     char *address = leader_address(c);
-    struct buf kept; /* a session that was begun here */
-    buf_open(&kept, &cli_heap);
     *there = *c->o;
     if (address)
         there->endpoint = address;
-    if (!there->user && !there->token && session_token(c->o, &kept))
-        there->token = arena_text(c->arena, buf_all(&kept));
-    buf_close(&kept);
     c->o = there;
     pb_move_leader_request_encode(&m, &c->request);
     return call(c, "/etcdserverpb.Maintenance/MoveLeader");

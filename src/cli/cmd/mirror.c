@@ -20,6 +20,7 @@
 #include "base/crc.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/connection.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -686,9 +687,11 @@ static int run_mirror(const struct options *o, struct arena *arena)
     arena_open(&m->arena, &cli_heap);
     arena_open(&m->page, &cli_heap);
     name_all(m);
+    int status = connection_resolve_source(&m->source_options, arena);
     signal(SIGINT, on_interrupt);
     signal(SIGTERM, on_interrupt);
-    int status = go_on(m);
+    if (status == EXIT_DONE)
+        status = go_on(m);
     while (status == NOT_THERE || (status == EXIT_UNREACHABLE && m->cluster)) {
         if (status == EXIT_UNREACHABLE) /* it was there before: wait for it to come back */
             nanosleep(&(struct timespec){ RETRY_S, 0 }, NULL);
@@ -722,9 +725,11 @@ const struct cli_command mirror_command = {
     .name = "mirror",
     .group = GROUP_OPERATIONS,
     .summary = "copy another etcd server's keys, and follow it",
-    .text = "keep keys of another etcd v3 server (HOST:PORT) the same here, each of its revisions "
-            "in one transaction, until interrupted; goes on where it was. Revisions are the "
-            "target's own; leases stay at the source",
+    .text =
+        "keep keys of another etcd v3 server (HOST:PORT, or the name of a context) the same here, "
+        "each of its revisions "
+        "in one transaction, until interrupted; goes on where it was. Revisions are the "
+        "target's own; leases stay at the source",
     .example = "confman mirror 10.0.0.1:2379 --endpoint 127.0.0.1:2379 --until-caught-up",
     .verbs = mirror_verbs,
 };

@@ -1,8 +1,10 @@
 /* `confman snapshot save`: the file comes from the server as it is. What reads or restores one has
  * to know the store: main.c gives it to node; and so what an import makes of an etcd. */
+#include <stdlib.h>
 #include <string.h>
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/endpoints.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -109,11 +111,28 @@ static int save_as(const struct options *o, const char *path)
 
 /* ---- for an import ---- */
 
+/* The source is not a confman cluster, so no context applies, and of the variables only those of
+ * the login. */
+static int read_source_options(int argc, char **argv, struct options *o)
+{
+    const char *user = getenv("CONFMAN_USER"), *token = getenv("CONFMAN_TOKEN");
+    int status = options_read(&status_command, argc, argv, o);
+    if (status != EXIT_DONE)
+        return status;
+    if (o->context_name)
+        return cli_complain(EXIT_USAGE, "import etcd does not support --source-context");
+    if (!o->user && !o->token) {
+        o->user = user && user[0] ? user : NULL;
+        o->token = token && token[0] ? token : NULL;
+    }
+    return endpoints_check(o->endpoint, "--from-endpoint");
+}
+
 int cli_etcd_snapshot(int argc, char **argv, const char *path)
 {
     struct options o;
     alloc_heap(&cli_heap);
-    int status = options_read(&status_command, argc, argv, &o);
+    int status = read_source_options(argc, argv, &o);
     if (status != EXIT_DONE)
         return status;
     o.verb = &snapshot_command.verbs[0]; /* the rest is `snapshot save --etcd` */
@@ -128,7 +147,7 @@ int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64
     struct buf request;
     struct span message;
     struct pb_hash_kv_response r = { .hash = 0 };
-    int status = options_read(&status_command, argc, argv, &o);
+    int status = read_source_options(argc, argv, &o);
     if (status != EXIT_DONE)
         return status;
     o.timeout = o.timeout < QUIET_S ? QUIET_S : o.timeout;

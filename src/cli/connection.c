@@ -1,0 +1,266 @@
+/* Combines options, variables and the context into the settings of a connection. */
+#include "cli/connection.h"
+#include <stdlib.h>
+#include <string.h>
+#include "base/format.h"
+#include "cli/client.h"
+#include "cli/contexts.h"
+#include "cli/door.h"
+#include "cli/endpoints.h"
+#include "cli/message.h"
+
+/* ---- variables ---- */
+
+/* The server must know each name too: see has_other_use in node/params/param.c. */
+static const char *variable(const char *name)
+{
+    const char *value = getenv(name);
+    return value && value[0] ? value : NULL;
+}
+
+static void default_to(const char **setting, const char *value)
+{
+    if (!*setting)
+        *setting = value;
+}
+
+static bool needs_password(const struct options *o)
+{
+    return !o->user || !strchr(o->user, ':');
+}
+
+/* Settings that belong together come from one level: --user overrides CONFMAN_TOKEN, and --cacert
+ * overrides CONFMAN_INSECURE_SKIP_TLS_VERIFY. */
+static int read_credential_variables(struct options *o)
+{
+    const char *insecure = variable("CONFMAN_INSECURE_SKIP_TLS_VERIFY");
+    if (!o->user)
+        default_to(&o->token, variable("CONFMAN_TOKEN"));
+    default_to(&o->user, variable("CONFMAN_USER"));
+    if (needs_password(o))
+        default_to(&o->password_file, variable("CONFMAN_PASSWORD_FILE"));
+    default_to(&o->cert, variable("CONFMAN_CERT"));
+    default_to(&o->key, variable("CONFMAN_KEY"));
+    if (insecure && !word_is_listed("true false 1 0", insecure))
+        return cli_complain(EXIT_USAGE,
+                            "CONFMAN_INSECURE_SKIP_TLS_VERIFY must be true or false, not \"%s\"",
+                            insecure);
+    if (insecure && !o->insecure_given && !o->cacert) {
+        o->insecure_skip_verify = word_is_listed("true 1", insecure);
+        o->insecure_given = true;
+    }
+    default_to(&o->cacert, variable("CONFMAN_CACERT"));
+    return EXIT_DONE;
+}
+
+static int read_timeout_variable(struct options *o)
+{
+    const char *text = variable("CONFMAN_TIMEOUT");
+    if (!text || o->timeout_given)
+        return EXIT_DONE;
+    o->timeout_given = true;
+    if (option_parse(OPTION_SECONDS, text, &o->timeout))
+        return EXIT_DONE;
+    return cli_complain(
+        EXIT_USAGE, "CONFMAN_TIMEOUT must be a duration in whole seconds, such as 30s, not \"%s\"",
+        text);
+}
+
+/* ---- the context ---- */
+
+static bool covers(const struct context *c, const char *endpoints, struct arena *arena)
+{
+    const char *known = arena_format(arena, "%s,%s", c->endpoint, c->members ? c->members : "");
+    return endpoints_include_all(known, endpoints, c->cacert || c->insecure_skip_verify);
+}
+
+static void apply_context(struct options *o, const struct context *c)
+{
+    o->context = c;
+    default_to(&o->endpoint, c->endpoint);
+    if (!o->insecure_given && !o->cacert)
+        o->insecure_skip_verify = c->insecure_skip_verify;
+    default_to(&o->cacert, c->cacert);
+    if (c->insecure_skip_verify && !o->insecure_skip_verify)
+        default_to(&o->cacert, ""); /* TLS stays on, with the system's CAs */
+    if (!o->cert) {
+        o->cert = c->cert;
+        default_to(&o->key, c->key);
+    }
+    if (!o->timeout_given && c->timeout)
+        o->timeout = c->timeout;
+    if (!o->token && !c->token)
+        default_to(&o->user, c->user);
+    if (c->user && (!o->user || strcmp(o->user, c->user) == 0))
+        default_to(&o->password_file, c->password_file);
+}
+
+/* Loads the context of that name, or the current one for NULL. *out is NULL if none is current. */
+static int load_context(const char *name, struct arena *arena, struct context **out)
+{
+    struct contexts all;
+    int status = contexts_open(&all, false, arena);
+    *out = NULL;
+    default_to(&name, contexts_current(&all));
+    if (status == EXIT_DONE && name && !(*out = contexts_get(&all, name, arena)))
+        status = EXIT_USAGE;
+    contexts_close(&all);
+    return status;
+}
+
+/* Both --context and --endpoint are given, so the cluster is asked about an unknown address. */
+static int confirm_member(const struct options *o, struct context *c, struct arena *arena)
+{
+    struct options known = *o;
+    known.endpoint = known.named_endpoint = c->endpoint;
+    apply_context(&known, c);
+    c->members = connection_list_members(&known, arena);
+    if (covers(c, o->endpoint, arena))
+        return EXIT_DONE;
+    return cli_complain(EXIT_USAGE,
+                        "%s is not a known member of context \"%s\" (%s); leave out --context or "
+                        "--endpoint",
+                        o->endpoint, c->name, c->endpoint);
+}
+
+static int resolve_named(struct options *o, struct arena *arena)
+{
+    struct context *c;
+    const char *other = variable("CONFMAN_ENDPOINT");
+    int status = load_context(o->context_name, arena, &c);
+    /* --context overrides CONFMAN_ENDPOINT, and with it the credentials for that other cluster. */
+    if (status == EXIT_DONE && (!other || covers(c, other, arena)))
+        status = read_credential_variables(o);
+    if (status == EXIT_DONE && o->endpoint && !covers(c, o->endpoint, arena))
+        status = confirm_member(o, c, arena);
+    if (status == EXIT_DONE)
+        apply_context(o, c);
+    return status;
+}
+
+static int resolve_current(struct options *o, struct arena *arena)
+{
+    struct context *c;
+    int status = load_context(NULL, arena, &c);
+    if (c && (!o->endpoint || covers(c, o->endpoint, arena)))
+        apply_context(o, c);
+    /* A damaged file is reported, but does not stop a command that names its server. */
+    return o->endpoint && status == EXIT_REFUSED ? EXIT_DONE : status;
+}
+
+int connection_resolve(struct options *o, struct arena *arena)
+{
+    const char *origin = o->endpoint ? "--endpoint" : "CONFMAN_ENDPOINT";
+    if (o->endpoint && strcmp(o->endpoint, CLIENT_PARENT) == 0)
+        return EXIT_DONE;
+    default_to(&o->session, variable("CONFMAN_SESSION"));
+    if (!o->context_name)
+        default_to(&o->endpoint, variable("CONFMAN_ENDPOINT"));
+    int status = o->endpoint ? endpoints_check(o->endpoint, origin) : EXIT_DONE;
+    if (status == EXIT_DONE)
+        status = read_timeout_variable(o);
+    if (status == EXIT_DONE && !o->context_name)
+        status = read_credential_variables(o);
+    if (status == EXIT_DONE)
+        status = o->context_name ? resolve_named(o, arena) : resolve_current(o, arena);
+    default_to(&o->endpoint, "127.0.0.1:2379");
+    o->named_endpoint = o->endpoint;
+    return status;
+}
+
+int connection_resolve_source(struct options *o, struct arena *arena)
+{
+    const struct context *target = o->context;
+    struct context *c = NULL;
+    int status;
+    o->context = NULL;
+    o->insecure_given = o->insecure_skip_verify;
+    if (strchr(o->endpoint, ':')) {
+        status = endpoints_check(o->endpoint, "the source");
+        if (target && covers(target, o->endpoint, arena))
+            apply_context(o, target);
+    } else if ((status = load_context(o->endpoint, arena, &c)) == EXIT_DONE) {
+        o->endpoint = NULL;
+        apply_context(o, c);
+    } else {
+        cli_complain(status, "the source must be HOST:PORT or the name of a context");
+    }
+    o->named_endpoint = o->endpoint;
+    return status;
+}
+
+/* ---- members ---- */
+
+bool connection_forces_tls(const struct options *o)
+{
+    return o->cacert || o->insecure_skip_verify;
+}
+
+bool connection_trusts(const struct options *o, const char *endpoint)
+{
+    const char *named = o->named_endpoint;
+    bool tls = connection_forces_tls(o);
+    if (!named || endpoints_include_all(named, endpoint, tls))
+        return true;
+    return (tls || endpoints_use_tls(endpoint) || !endpoints_use_tls(named)) &&
+           (!endpoints_are_local(endpoint) || endpoints_are_local(named));
+}
+
+/* True if the member that answered runs on this machine, at the port that it advertises. Behind a
+ * tunnel or on another host, the cluster's loopback addresses lead to other servers. */
+static bool is_reached_locally(const struct options *o, const json_t *members)
+{
+    char one[TCP_ADDRESS_MAX];
+    struct tcp_address own, used;
+    const json_t *m;
+    size_t i;
+    json_array_foreach(members, i, m)
+    {
+        const char *urls = jsonr_get_string(m, "client");
+        if (!jsonr_get_bool(m, "self") || !endpoints_next(&urls, one) ||
+            tcp_parse(one, &own, NULL) != ERR_OK)
+            continue;
+        for (const char *rest = o->endpoint; endpoints_next(&rest, one);)
+            if (tcp_parse(one, &used, NULL) == ERR_OK && strcmp(used.port, own.port) == 0)
+                return endpoints_are_local(one);
+    }
+    return false;
+}
+
+static void add_addresses(struct buf *list, const char *urls, bool tls, bool local_too)
+{
+    char url[TCP_ADDRESS_MAX];
+    struct tcp_address a;
+    while (endpoints_next(&urls, url)) {
+        if (tcp_parse(url, &a, NULL) != ERR_OK || !a.port[0] || strpbrk(a.host, " \r\n@") ||
+            (!local_too && endpoints_are_local(url)))
+            continue;
+        buf_format(list, "%s%s", list->len ? "," : "", tls ? "https://" : "");
+        buf_format(list, strchr(a.host, ':') ? "[%s]:%s" : "%s:%s", a.host, a.port);
+    }
+}
+
+const char *connection_list_members(const struct options *o, struct arena *arena)
+{
+    struct options quiet = *o;
+    struct buf path, list;
+    json_t *answer = NULL, *m;
+    size_t i;
+    quiet.quiet = true;
+    quiet.consistency = NULL;
+    quiet.confirm_deletions = 0;
+    buf_open(&path, arena->alloc);
+    buf_open(&list, arena->alloc);
+    buf_text(&path, "/v1/cluster");
+    int status = door_read(&quiet, "GET", &path, SPAN_NONE, &answer);
+    const json_t *members = status == EXIT_DONE ? json_object_get(answer, "members") : NULL;
+    bool tls = connection_forces_tls(o) || endpoints_use_tls(o->endpoint);
+    bool local = is_reached_locally(o, members);
+    json_array_foreach(members, i, m)
+        add_addresses(&list, jsonr_get_string(m, "client"), tls, local);
+    const char *text = arena_text(arena, buf_all(&list));
+    json_decref(answer);
+    buf_close(&list);
+    buf_close(&path);
+    return text;
+}

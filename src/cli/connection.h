@@ -1,0 +1,33 @@
+/* connection: which servers a command talks to, and with which stored credentials.
+ *
+ * A setting comes from an option, or else a variable, or else the context. Stored credentials go
+ * only to addresses that the user gave with them, or that the cluster listed as its members. What
+ * a server says about itself, such as its cluster ID, never earns it a token. */
+#pragma once
+#include "base/buf.h"
+#include "cli/options.h"
+
+/* ---- connection.c ---- */
+
+/* Completes the options from variables and the context. Prints an error and returns an exit
+ * status. The strings are in the arena. */
+int connection_resolve(struct options *o, struct arena *arena);
+/* The same for a second cluster, whose o->endpoint is a list of addresses or a context's name.
+ * Variables do not apply. */
+int connection_resolve_source(struct options *o, struct arena *arena);
+
+bool connection_forces_tls(const struct options *o); /* also for an address without https:// */
+/* False if the cluster has referred the command to an address that must not get stored
+ * credentials: one without TLS, or a local one that a remote member advertises. */
+bool connection_trusts(const struct options *o, const char *endpoint);
+/* Asks the cluster for its members' addresses. Returns "" if it does not answer. */
+const char *connection_list_members(const struct options *o, struct arena *arena);
+
+/* ---- logins.c ---- */
+
+/* Appends the stored token that holds for all of the endpoints. Returns false if there is none. */
+bool login_find(const struct options *o, const char *endpoints, struct buf *out);
+/* These print an error and return an exit status. */
+int login_store(const struct options *o, const char *token, const char *members,
+                struct arena *arena);
+int login_forget(const struct options *o, struct arena *arena);

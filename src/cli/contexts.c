@@ -1,0 +1,152 @@
+/* Reads and writes the file of contexts. */
+#include "cli/contexts.h"
+#include <stddef.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include "base/format.h"
+#include "cli/message.h"
+
+static const struct {
+    const char *name;
+    size_t offset;
+} texts[] = {
+    { "endpoint", offsetof(struct context, endpoint) },
+    { "cacert", offsetof(struct context, cacert) },
+    { "cert", offsetof(struct context, cert) },
+    { "key", offsetof(struct context, key) },
+    { "user", offsetof(struct context, user) },
+    { "password_file", offsetof(struct context, password_file) },
+    { "token", offsetof(struct context, token) },
+    { "members", offsetof(struct context, members) },
+};
+enum { TEXTS = sizeof(texts) / sizeof(texts[0]) };
+
+static bool is_valid_field(const char *name, const json_t *value)
+{
+    for (int i = 0; i < TEXTS; i++)
+        if (strcmp(name, texts[i].name) == 0)
+            return json_is_string(value);
+    if (strcmp(name, "timeout") == 0)
+        return json_is_integer(value) && json_integer_value(value) > 0 &&
+               json_integer_value(value) <= INT32_MAX;
+    return strcmp(name, "insecure_skip_tls_verify") == 0 && json_is_boolean(value);
+}
+
+/* A misspelt "cacert" must not turn TLS off, so unknown fields are refused. */
+static bool is_valid(const json_t *root, char why[JSONR_WHY_MAX])
+{
+    json_t *all = json_object_get(root, "contexts"), *one, *value;
+    const json_t *current = json_object_get(root, "current");
+    const char *name, *field;
+    snprintf(why, JSONR_WHY_MAX, "\"contexts\" must be an object, and \"current\" a name");
+    if (!json_is_object(all) || (current && !json_is_string(current)))
+        return false;
+    json_object_foreach(all, name, one)
+    {
+        snprintf(why, JSONR_WHY_MAX, "context \"%.64s\" has no endpoint", name);
+        if (!json_object_get(one, "endpoint"))
+            return false;
+        json_object_foreach(one, field, value)
+        {
+            snprintf(why, JSONR_WHY_MAX,
+                     "\"%.40s\" of context \"%.64s\" is unknown or has an invalid value", field,
+                     name);
+            if (!is_valid_field(field, value))
+                return false;
+        }
+    }
+    return true;
+}
+
+int contexts_open(struct contexts *c, bool to_change, struct arena *arena)
+{
+    char why[JSONR_WHY_MAX] = "it is too large";
+    const char *path = c->file.path;
+    struct span text = SPAN_NONE;
+    struct stat s;
+    c->root = c->all = NULL;
+    user_file_find(&c->file, "contexts", "CONFMAN_CONTEXTS");
+    int status = to_change ? user_file_lock(&c->file) : EXIT_DONE;
+    if (status == EXIT_DONE)
+        status = user_file_read(&c->file, arena, &text);
+    if (status != EXIT_DONE)
+        return status;
+    /* Whoever can change an endpoint receives the password. */
+    if (text.len && stat(path, &s) == 0 && s.st_mode & (S_IWGRP | S_IWOTH))
+        return cli_complain(
+            EXIT_REFUSED, "other users can write %s; check it, then run chmod 600 %s", path, path);
+    if (jsonr_read(text.len ? text : SPAN("{\"contexts\":{}}"), &c->root, why) != ERR_OK ||
+        !is_valid(c->root, why))
+        return cli_complain(EXIT_REFUSED, "%s is not a file of contexts: %s; correct or remove it",
+                            path, why);
+    c->all = json_object_get(c->root, "contexts");
+    return EXIT_DONE;
+}
+
+int contexts_save(const struct contexts *c, struct arena *arena)
+{
+    struct buf compact, lines;
+    buf_open(&compact, arena->alloc);
+    buf_open(&lines, arena->alloc);
+    jsonr_write(c->root, &compact);
+    jsonw_indent(buf_all(&compact), 2, &lines);
+    buf_u8(&lines, '\n');
+    int status = user_file_write(&c->file, buf_all(&lines));
+    buf_close(&compact);
+    buf_close(&lines);
+    return status;
+}
+
+void contexts_close(struct contexts *c)
+{
+    json_decref(c->root);
+    user_file_unlock(&c->file);
+}
+
+const char *contexts_current(const struct contexts *c)
+{
+    const char *name = getenv("CONFMAN_CONTEXT");
+    return name && name[0] ? name : json_string_value(json_object_get(c->root, "current"));
+}
+
+struct context *contexts_get(const struct contexts *c, const char *name, struct arena *arena)
+{
+    const json_t *stored = json_object_get(c->all, name);
+    if (!stored) {
+        cli_complain(EXIT_USAGE,
+                     "there is no context \"%s\"; see `confman context list`, or add it with "
+                     "`confman context add`",
+                     name);
+        return NULL;
+    }
+    struct context *one = ARENA_NEW(arena, struct context);
+    *one = (struct context){
+        .name = arena_text(arena, span_text(name)),
+        .timeout = jsonr_get_integer(stored, "timeout"),
+        .insecure_skip_verify = jsonr_get_bool(stored, "insecure_skip_tls_verify"),
+    };
+    for (int i = 0; i < TEXTS; i++) {
+        const char *text = json_string_value(json_object_get(stored, texts[i].name));
+        const char *copy = text ? arena_text(arena, span_text(text)) : NULL;
+        memcpy((char *)one + texts[i].offset, &copy, sizeof(copy));
+    }
+    return one;
+}
+
+bool contexts_put(struct contexts *c, const struct context *one)
+{
+    json_t *stored = json_object();
+    bool ok = true;
+    for (int i = 0; i < TEXTS; i++) {
+        const char *text;
+        memcpy(&text, (const char *)one + texts[i].offset, sizeof(text));
+        if (text && json_object_set_new(stored, texts[i].name, json_string(text)) != 0)
+            ok = false;
+    }
+    if (one->timeout)
+        json_object_set_new(stored, "timeout", json_integer(one->timeout));
+    if (one->insecure_skip_verify)
+        json_object_set_new(stored, "insecure_skip_tls_verify", json_true());
+    return json_object_set_new(c->all, one->name, stored) == 0 && ok;
+}

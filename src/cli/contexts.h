@@ -1,0 +1,31 @@
+/* contexts: the stored connection settings and login of each cluster, by name. */
+#pragma once
+#include "cli/user_file.h"
+#include "wire/json/json.h"
+
+/* What is not set is NULL or 0. */
+struct context {
+    const char *name, *endpoint, *cacert, *cert, *key, *user, *password_file;
+    const char *token;   /* of the login */
+    const char *members; /* the addresses that the cluster listed at that login */
+    int64_t timeout;     /* seconds */
+    bool insecure_skip_verify;
+};
+
+/* The file is {"current": NAME, "contexts": {NAME: {...}}}. */
+struct contexts {
+    struct user_file file;
+    json_t *root, *all; /* `all` is the object "contexts" */
+};
+
+/* Reads the file, under its lock if it is to be changed. Prints an error and returns an exit
+ * status. Call contexts_close in either case. */
+int contexts_open(struct contexts *c, bool to_change, struct arena *arena);
+int contexts_save(const struct contexts *c, struct arena *arena);
+void contexts_close(struct contexts *c);
+
+/* CONFMAN_CONTEXT, or else the one that `context use` chose, or NULL. */
+const char *contexts_current(const struct contexts *c);
+/* A copy in the arena. Prints an error and returns NULL if there is none of that name. */
+struct context *contexts_get(const struct contexts *c, const char *name, struct arena *arena);
+bool contexts_put(struct contexts *c, const struct context *one); /* false if a text is not UTF-8 */

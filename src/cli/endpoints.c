@@ -1,0 +1,108 @@
+/* Splits, compares and checks lists of server addresses. */
+#include "cli/endpoints.h"
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <strings.h>
+#include "cli/message.h"
+#include "cli/verb.h"
+
+bool endpoints_next(const char **list, char one[TCP_ADDRESS_MAX])
+{
+    *list += strspn(*list, ",;");
+    size_t n = strcspn(*list, ",;");
+    snprintf(one, TCP_ADDRESS_MAX, "%.*s", (int)n, *list);
+    *list += n;
+    return n > 0;
+}
+
+static bool same_address(const struct tcp_address *a, const struct tcp_address *b)
+{
+    if (!a->port[0] || !b->port[0])
+        return !a->port[0] && !b->port[0] && strcmp(a->host, b->host) == 0;
+    return atoi(a->port) == atoi(b->port) &&
+           strcasecmp(a->host[0] ? a->host : "127.0.0.1", b->host[0] ? b->host : "127.0.0.1") == 0;
+}
+
+bool endpoints_include(const char *list, const char *one, bool tls)
+{
+    char entry[TCP_ADDRESS_MAX];
+    struct tcp_address a, b;
+    bool has_tls, needs_tls;
+    if (tcp_parse(one, &a, &has_tls) != ERR_OK)
+        return false;
+    while (endpoints_next(&list, entry))
+        if (tcp_parse(entry, &b, &needs_tls) == ERR_OK && same_address(&a, &b) &&
+            (tls || has_tls || !needs_tls))
+            return true;
+    return false;
+}
+
+bool endpoints_include_all(const char *list, const char *others, bool tls)
+{
+    char one[TCP_ADDRESS_MAX];
+    bool any = false;
+    for (; endpoints_next(&others, one); any = true)
+        if (!endpoints_include(list, one, tls))
+            return false;
+    return any;
+}
+
+bool endpoints_overlap(const char *list, const char *others)
+{
+    char one[TCP_ADDRESS_MAX];
+    while (endpoints_next(&others, one))
+        if (endpoints_include(list, one, true))
+            return true;
+    return false;
+}
+
+bool endpoints_use_tls(const char *list)
+{
+    char one[TCP_ADDRESS_MAX];
+    struct tcp_address a;
+    bool tls;
+    while (endpoints_next(&list, one))
+        if (tcp_parse(one, &a, &tls) == ERR_OK && tls)
+            return true;
+    return false;
+}
+
+bool endpoints_are_local(const char *list)
+{
+    char one[TCP_ADDRESS_MAX];
+    struct tcp_address a;
+    while (endpoints_next(&list, one))
+        if (tcp_parse(one, &a, NULL) == ERR_OK && a.port[0] && a.host[0] &&
+            strncmp(a.host, "127.", 4) != 0 && !word_is_listed("localhost ::1 0.0.0.0 ::", a.host))
+            return false;
+    return true;
+}
+
+int endpoint_check(const char *one, const char *origin)
+{
+    char with_port[TCP_ADDRESS_MAX + 8];
+    struct tcp_address a;
+    if (strncmp(one, "unix", 4) != 0 && strchr(one, '@'))
+        return cli_complain(EXIT_USAGE, "an endpoint must not contain a user or a password: use "
+                                        "--user or `confman login`");
+    if (tcp_parse(one, &a, NULL) == ERR_OK)
+        return EXIT_DONE;
+    snprintf(with_port, sizeof(with_port), "%s:2379", one);
+    if (one[0] && tcp_parse(with_port, &a, NULL) == ERR_OK && a.port[0] && !strchr(a.host, '/'))
+        return cli_complain(EXIT_USAGE, "%s: \"%s\" has no port; write HOST:PORT, such as %s",
+                            origin, one, with_port);
+    return cli_complain(EXIT_USAGE, "%s: \"%s\" is not HOST:PORT, https://HOST:PORT or unix:PATH",
+                        origin, one);
+}
+
+int endpoints_check(const char *list, const char *origin)
+{
+    char one[TCP_ADDRESS_MAX];
+    struct tcp_address a;
+    for (const char *rest = list; endpoints_next(&rest, one);)
+        if (tcp_parse(one, &a, NULL) == ERR_OK)
+            return EXIT_DONE;
+    endpoints_next(&list, one);
+    return endpoint_check(one, origin);
+}

@@ -1,0 +1,148 @@
+/* Stores the tokens of `confman login`: in the context if one applies, and otherwise in the file
+ * of sessions. Each line of that file is a list of addresses, a space and a token. A login has a
+ * line for --endpoint as it was typed, which earlier releases look for, and one for the members. */
+#include <string.h>
+#include "base/format.h"
+#include "cli/connection.h"
+#include "cli/contexts.h"
+#include "cli/endpoints.h"
+#include "cli/message.h"
+#include "cli/output.h"
+
+struct session_line {
+    const char *endpoints, *token;
+    struct session_line *next;
+};
+
+static int read_sessions(struct user_file *f, bool to_change, struct arena *arena,
+                         struct session_line **out)
+{
+    struct span text = SPAN_NONE;
+    *out = NULL;
+    user_file_find(f, "sessions", "CONFMAN_SESSIONS");
+    int status = to_change ? user_file_lock(f) : EXIT_DONE;
+    if (status == EXIT_DONE)
+        status = user_file_read(f, arena, &text);
+    for (char *rest = arena_text(arena, text), *token; (token = strsep(&rest, "\n")) != NULL;) {
+        const char *endpoints = strsep(&token, " ");
+        if (!token || !token[0])
+            continue;
+        *out = ARENA_NEW(arena, struct session_line);
+        **out = (struct session_line){ endpoints, token, NULL };
+        out = &(*out)->next;
+    }
+    return status;
+}
+
+/* The newest token that is stored for every one of the endpoints, or NULL. */
+static const char *find_token(const struct session_line *lines, const char *endpoints, bool tls)
+{
+    char one[TCP_ADDRESS_MAX];
+    const char *common = NULL, *exact = NULL;
+    for (const struct session_line *l = lines; l; l = l->next)
+        if (strcmp(l->endpoints, endpoints) == 0)
+            exact = l->token;
+    while (endpoints_next(&endpoints, one)) {
+        const char *token = NULL;
+        for (const struct session_line *l = lines; l; l = l->next)
+            if (endpoints_include(l->endpoints, one, tls))
+                token = l->token;
+        if (!token || (common && strcmp(common, token) != 0))
+            return exact;
+        common = token;
+    }
+    return common;
+}
+
+bool login_find(const struct options *o, const char *endpoints, struct buf *out)
+{
+    const char *token = o->context ? o->context->token : NULL, *named = o->named_endpoint;
+    bool tls = connection_forces_tls(o);
+    struct session_line *lines = NULL;
+    struct user_file file;
+    struct arena arena;
+    if (!connection_trusts(o, endpoints))
+        return false;
+    arena_open(&arena, &cli_heap);
+    if (!token && read_sessions(&file, false, &arena, &lines) == EXIT_DONE) {
+        /* An address that the user did not name is a member that the named servers listed. */
+        bool referred = named && !endpoints_overlap(named, endpoints);
+        token = find_token(lines, referred ? named : endpoints, tls);
+        if (!token && referred)
+            token = find_token(lines, endpoints, tls);
+    }
+    if (token)
+        buf_text(out, token);
+    arena_close(&arena);
+    return token != NULL;
+}
+
+/* A NULL token logs out. */
+static int store_in_context(const struct context *used, const char *token, const char *members,
+                            struct arena *arena)
+{
+    struct contexts all;
+    int status = contexts_open(&all, true, arena);
+    struct context *c = status == EXIT_DONE ? contexts_get(&all, used->name, arena) : NULL;
+    if (c && strcmp(c->endpoint, used->endpoint) != 0) {
+        status =
+            cli_complain(EXIT_REFUSED, "context \"%s\" was changed meanwhile; try again", c->name);
+    } else if (c) {
+        c->token = token;
+        c->members = members && members[0] ? members : NULL;
+        status = contexts_put(&all, c) ? contexts_save(&all, arena)
+                                       : cli_complain(EXIT_REFUSED, "the token is not UTF-8");
+    }
+    contexts_close(&all);
+    return c ? status : EXIT_REFUSED;
+}
+
+static bool is_token_of(const struct session_line *lines, const char *endpoints, const char *token)
+{
+    for (const struct session_line *l = lines; l; l = l->next)
+        if (strcmp(l->token, token) == 0 && endpoints_overlap(l->endpoints, endpoints))
+            return true;
+    return false;
+}
+
+/* A login replaces the lines of its addresses. A logout, with a NULL token, also removes the other
+ * lines of the same login. */
+static int store_in_sessions(const char *endpoints, const char *token, const char *members,
+                             struct arena *arena)
+{
+    struct session_line *lines;
+    struct user_file file;
+    struct buf text;
+    int status = read_sessions(&file, true, arena, &lines);
+    buf_open(&text, &cli_heap);
+    for (const struct session_line *l = lines; l; l = l->next) {
+        bool replaced = token ? endpoints_overlap(l->endpoints, endpoints) ||
+                                    endpoints_overlap(l->endpoints, members)
+                              : is_token_of(lines, endpoints, l->token);
+        if (!replaced)
+            buf_format(&text, "%s %s\n", l->endpoints, l->token);
+    }
+    if (token)
+        buf_format(&text, "%s %s\n", endpoints, token);
+    if (token && members[0] && strcmp(members, endpoints) != 0)
+        buf_format(&text, "%s %s\n", members, token);
+    if (status == EXIT_DONE)
+        status = user_file_write(&file, buf_all(&text));
+    user_file_unlock(&file);
+    buf_close(&text);
+    return status;
+}
+
+int login_store(const struct options *o, const char *token, const char *members,
+                struct arena *arena)
+{
+    return o->context ? store_in_context(o->context, token, members, arena)
+                      : store_in_sessions(o->endpoint, token, members, arena);
+}
+
+int login_forget(const struct options *o, struct arena *arena)
+{
+    return o->context && o->context->token
+               ? store_in_context(o->context, NULL, o->context->members, arena)
+               : store_in_sessions(o->endpoint, NULL, NULL, arena);
+}

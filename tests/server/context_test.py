@@ -1,0 +1,219 @@
+"""Contexts, the variables of connection options, and where a stored login is sent."""
+import concurrent.futures
+import json
+import os
+import pathlib
+import subprocess
+import tempfile
+import unittest
+
+import pytest
+
+from lib.cluster import Cluster
+from lib.node import Node, confman_bin, confman_only, wait_until
+
+
+class Home(unittest.TestCase):
+    def setUp(self):
+        self.home = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.folder = self.home / ".config" / "confman"
+
+    def attempt(self, *words, cwd=None, **variables):
+        env = {k: v for k, v in os.environ.items() if not k.startswith(("CONFMAN_", "XDG_"))}
+        env.update({"CONFMAN_" + k: v for k, v in variables.items()}, HOME=str(self.home))
+        return subprocess.run([os.path.abspath(confman_bin()), *words], env=env, text=True,
+                              cwd=cwd or self.home, stdin=subprocess.DEVNULL, capture_output=True,
+                              start_new_session=True, timeout=120, check=False)
+
+    def cli(self, *words, status=0, **more):
+        done = self.attempt(*words, **more)
+        self.assertEqual(done.returncode, status, done)
+        return done.stderr if status else done.stdout
+
+    def enable_auth(self, *options):
+        for words in ("user add root:pw", "user grant-role root root", "user add ann:pw",
+                      "auth enable"):
+            self.cli(*words.split(), *options)
+
+    def who(self, *words, **more):
+        """The user's name; None if no credentials were sent."""
+        done = self.attempt("whoami", "--json", *words, **more)
+        if done.returncode:
+            self.assertIn("log in with", done.stderr)
+            return None
+        return json.loads(done.stdout).get("user")
+
+
+@confman_only
+class File(Home):
+    def names(self):
+        return [c["name"] for c in json.loads(self.cli("context", "ls", "--json"))["items"]]
+
+    def test_add_use_delete(self):
+        (self.home / "ca.pem").write_text("")
+        self.cli("context", "add", "a", "--endpoint", "unix:sock", "--cacert", "ca.pem",
+                 "--token", "hidden")
+        self.assertEqual(self.folder.stat().st_mode & 0o777, 0o700)
+        self.assertEqual((self.folder / "contexts").stat().st_mode & 0o777, 0o600)
+        self.cli("context", "show", status=1)
+        self.cli("context", "use", "a")
+        self.assertEqual(json.loads(self.cli("context", "show", "--json")), {
+            "name": "a", "current": True, "logged_in": True,
+            "endpoint": "unix:%s/sock" % self.home, "cacert": "%s/ca.pem" % self.home})
+        self.assertNotIn("hidden", self.cli("context", "show") + self.cli("context", "list"))
+        again = ("context", "add", "a", "--endpoint", "unix:other")
+        self.assertIn("--overwrite", self.cli(*again, status=1))
+        self.cli(*again, "--overwrite")
+        self.assertNotIn("hidden", (self.folder / "contexts").read_text())
+        for words in (("context", "use", ""), ("get", "--context", ""), ("--context", "")):
+            self.assertEqual(self.cli("__complete", *words), "a\n")
+        self.assertIn("no context is current", self.cli("context", "rm", "a"))
+        self.assertEqual(self.names(), [])
+
+    def test_mistakes_store_nothing(self):
+        for words, said in (("add a", "--endpoint"), ("add a/b --endpoint unix:s", "a name has"),
+                            ("add a --endpoint localhost", "has no port"),
+                            ("add a --endpoint unix:s --user ann:pw", "stores no password"),
+                            ("add a --endpoint unix:s --cacert none", "cannot be read"),
+                            ("add a --endpoint unix:s --cert c", "--cert and --key"),
+                            ("add a --endpoint unix:s --consistency home", "does not store"),
+                            ("use a --endpoint unix:s", "does not support")):
+            self.assertIn(said, self.cli("context", *words.split(), status=2))
+        self.assertIn('no context "a"', self.cli("context", "use", "a", status=1))
+        self.assertIn('no context "a"', self.cli("get", "k", "--context", "a", status=2))
+        self.assertIn('no context "a"', self.cli("get", "k", CONTEXT="a", status=2))
+        self.assertIn("CONFMAN_TIMEOUT", self.cli("get", "k", TIMEOUT="soon", status=2))
+        self.assertIn("localhost:2379", self.cli("get", "k", "--endpoint", "localhost", status=2))
+        self.assertIn("CONFMAN_ENDPOINT", self.cli("get", "k", ENDPOINT="localhost", status=2))
+        self.assertFalse(self.folder.exists())
+
+    def test_concurrent_changes_are_all_kept(self):
+        names = ["c%02d" % i for i in range(16)]
+        with concurrent.futures.ThreadPoolExecutor(len(names)) as pool:
+            list(pool.map(lambda n: self.cli("context", "add", n, "--endpoint", "unix:s"), names))
+        self.assertEqual(sorted(self.names()), names)
+
+    def test_a_damaged_or_unsafe_file_is_refused(self):
+        self.cli("context", "add", "a", "--endpoint", "unix:s")
+        self.cli("context", "use", "a")
+        path = self.folder / "contexts"
+        path.chmod(0o666)
+        self.assertIn("chmod 600", self.cli("get", "k", status=1))
+        path.chmod(0o600)
+        for text in ("{", "[]", '{"contexts":{"a":{"endpoint":"unix:s","cacrt":"x"}}}'):
+            path.write_text(text)
+            self.assertIn(str(path), self.cli("get", "k", status=1))
+            self.cli("context", "add", "b", "--endpoint", "unix:s", status=1)
+            self.assertEqual(path.read_text(), text)
+
+
+@confman_only
+@pytest.mark.check
+class TwoServers(Home):
+    """Both have the same cluster ID, users and passwords; `secure` has TLS."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.secure = cls.enterClassContext(Node(tls=True))
+        cls.plain = cls.enterClassContext(Node())
+        cls.prepared = False
+
+    def setUp(self):
+        super().setUp()
+        self.cli("context", "add", "secure", "--endpoint", self.secure.endpoint,
+                 "--cacert", "cert.pem", cwd=self.secure.folder)
+        self.cli("context", "add", "plain", "--endpoint", self.plain.endpoint)
+        if not self.prepared:
+            for name in ("secure", "plain"):
+                self.cli("config", "set", "where", name, "--context", name)
+                self.cli("put", name + "/k", "v", "--context", name)
+                self.enable_auth("--context", name)
+            type(self).prepared = True
+        self.cli("context", "use", "secure")
+        self.cli("login", "--user", "root:pw")
+
+    def test_precedence(self):
+        self.cli("login", "--user", "ann:pw", "--context", "plain")
+        self.assertEqual(self.who(), "root")
+        self.assertEqual(self.who(CONTEXT="plain"), "ann")
+        self.assertEqual(self.who("--context", "secure", CONTEXT="plain"), "root")
+        self.assertEqual(self.who(USER="ann:pw"), "ann")
+        self.assertEqual(self.who("--user", "root:pw", USER="ann:pw", TOKEN="bad"), "root")
+        self.assertEqual(self.who("--context", "secure", ENDPOINT=self.plain.endpoint,
+                                  USER="ann:pw"), "root")
+        self.cli("logout")
+        self.assertEqual((self.who(), self.who(CONTEXT="plain")), (None, "ann"))
+
+    def test_credentials_stay_with_their_cluster(self):
+        (self.home / "pw").write_text("pw\n")
+        self.cli("context", "add", "ann", "--endpoint", self.secure.endpoint, "--cacert",
+                 self.secure.cert, "--user", "ann", "--password-file", "pw")
+        for name, user in (("secure", "root"), ("ann", "ann")):
+            self.assertEqual(self.who("--endpoint", self.secure.url, CONTEXT=name), user)
+            self.assertIsNone(self.who("--endpoint", self.plain.endpoint, CONTEXT=name))
+            self.assertIsNone(self.who(ENDPOINT=self.plain.endpoint + "," + self.secure.endpoint,
+                                       CONTEXT=name))
+            self.assertIn("not a known member", self.cli(
+                "whoami", "--context", name, "--endpoint", self.plain.endpoint, status=2))
+
+    def test_variables(self):
+        self.cli("context", "unset")
+        (self.home / "pw").write_text("pw\n")
+        login = {"ENDPOINT": self.secure.endpoint, "USER": "ann", "PASSWORD_FILE": "pw"}
+        self.assertEqual(self.who(CACERT=self.secure.cert, TIMEOUT="1m", **login), "ann")
+        self.assertEqual(self.who(INSECURE_SKIP_TLS_VERIFY="true", **login), "ann")
+        self.assertIn("no-cert", self.cli("whoami", CACERT=self.secure.cert, CERT="no-cert",
+                                          KEY=self.secure.key, status=3, **login))
+
+    def test_a_session_of_an_earlier_release(self):
+        self.cli("login", "--user", "ann:pw", "--endpoint", self.plain.endpoint)
+        sessions = self.folder / "sessions"
+        sessions.write_text("%s %s\n" % (self.plain.endpoint, sessions.read_text().split()[1]))
+        self.assertEqual(self.who(ENDPOINT=self.plain.endpoint), "ann")
+        self.assertEqual(self.who(ENDPOINT="unix:none," + self.plain.url), "ann")
+        self.assertEqual(self.who(CONTEXT="plain"), "ann")
+        self.cli("context", "unset")
+        self.assertIsNone(self.who(ENDPOINT=self.secure.endpoint + "," + self.plain.endpoint,
+                                   CACERT=self.secure.cert))
+
+    def test_run_completion_and_mirror(self):
+        self.cli("login", "--user", "root:pw", "--context", "plain")
+        self.assertEqual(self.cli("run", "--", "printenv", "WHERE"), "secure\n")
+        self.assertEqual(self.cli("run", "--context", "plain", "--", "printenv", "WHERE"),
+                         "plain\n")
+        self.assertEqual(self.cli("__complete", "config", "get", "--context=plain", "wh"),
+                         "where\n")
+        mirror = ("--source-prefix", "plain/", "--until-caught-up")
+        self.assertIn("log in with", self.cli("mirror", self.plain.endpoint, *mirror, status=1))
+        self.cli("mirror", "plain", *mirror)
+        self.assertIn("plain/k", self.cli("get", "plain/k"))
+
+
+@confman_only
+@pytest.mark.check
+class Members(Home):
+    def test_a_login_holds_for_all_members_and_without_a_leader(self):
+        cluster = self.enterContext(Cluster(3))
+        one, two, three = cluster.members.values()
+        self.enable_auth("--endpoint", one.endpoint)
+        self.cli("login", "--user", "ann:pw", "--endpoint", one.endpoint)
+        self.assertEqual(self.who("--endpoint", two.endpoint), "ann")
+        self.cli("logout", "--endpoint", three.endpoint)
+        self.assertEqual((self.folder / "sessions").read_text(), "")
+
+        self.cli("context", "add", "c", "--endpoint", one.endpoint)
+        self.cli("context", "use", "c")
+        self.assertEqual(self.who("--context", "c", "--endpoint", two.endpoint,
+                                  "--user", "ann:pw"), "ann")
+        self.cli("login", "--user", "root:pw")
+        self.cli("put", "k", "v", "--endpoint", three.endpoint)
+        self.cli("get", "k")
+
+        two.kill()
+        three.kill()
+        stale = ("get", "k", "--consistency", "serializable")
+        wait_until(lambda: "has no leader" in self.attempt("put", "k", "w", TIMEOUT="2").stderr,
+                   60, "a write names the cause")
+        self.assertIn("password needs a leader",
+                      self.cli(*stale, "--user", "root:pw", TIMEOUT="2", status=3))
+        self.assertEqual(self.cli(*stale), "k\nv\n")
