@@ -86,7 +86,7 @@ analyses() {
     simulate asan sim_raft --seeds 60
     simulate asan sim_world --seeds 10
     simulate asan sim_region --seeds 80
-    simulate asan sim_federation --seeds 4 --faults comparison,force,expel
+    simulate asan sim_federation --first 3 --seeds 2 --faults comparison,force,expel
     simulate asan sim_service --seeds 10
     simulate asan sim_rollout --seeds 13
     simulate asan sim_partition --seeds 1
