@@ -39,6 +39,17 @@ static void redirect_help(int argc, char **argv)
     }
 }
 
+static int run_offline(int argc, char **argv)
+{
+    int status = cli_take_globals(&argc, argv);
+    if (status != 0)
+        return status;
+    if (strcmp(argv[0], "snapshot") == 0)
+        return node_snapshot(argc - 1, argv + 1);
+    return node_import(argc - 2, argv + 2,
+                       &(struct import_source){ cli_etcd_snapshot, cli_etcd_hash });
+}
+
 int main(int argc, char **argv)
 {
     if (argc > 0 && is_called(argv[0], "etcd"))
@@ -48,14 +59,8 @@ int main(int argc, char **argv)
         return node_run_etcd(argc - 2, argv + 2);
     if (argc > 1 && strcmp(argv[1], "server") == 0)
         return node_run(argc - 2, argv + 2);
-    if (argc > 2 && strcmp(argv[1], "snapshot") == 0 &&
-        (strcmp(argv[2], "status") == 0 || strcmp(argv[2], "restore") == 0) &&
-        !wants_help(argc, argv))
-        return node_snapshot(argc - 2, argv + 2);
-    if (argc > 3 && strcmp(argv[1], "import") == 0 && strcmp(argv[2], "etcd") == 0 &&
-        !wants_help(argc, argv))
-        return node_import(argc - 3, argv + 3,
-                           &(struct import_source){ cli_etcd_snapshot, cli_etcd_hash });
+    if (cli_is_offline_verb(argc - 1, argv + 1) && !wants_help(argc, argv))
+        return run_offline(argc - 1, argv + 1);
     if (argc > 2 && strcmp(argv[1], "docs") == 0)
         return docs(argv[2]);
     return cli_run(argc - 1, argv + 1);

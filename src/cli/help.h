@@ -3,7 +3,7 @@
 #include <stdio.h>
 #include "cli/verb.h"
 
-int cli_version(void);
+int cli_version(bool json);
 /* `all` ends with NULL. */
 void help_overview(const struct cli_command *const *all);
 void help_markdown(const struct cli_command *const *all);

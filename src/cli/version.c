@@ -5,8 +5,11 @@
 #include "cli/help.h"
 #include "cli/message.h"
 
-int cli_version(void)
+int cli_version(bool json)
 {
-    printf("confman %s (commit %s)\n", CONFMAN_VERSION, CONFMAN_COMMIT);
+    if (json)
+        printf("{\"version\":\"%s\",\"commit\":\"%s\"}\n", CONFMAN_VERSION, CONFMAN_COMMIT);
+    else
+        printf("confman %s (commit %s)\n", CONFMAN_VERSION, CONFMAN_COMMIT);
     return EXIT_DONE;
 }

@@ -61,6 +61,7 @@ class File(Home):
             "name": "a", "current": True, "logged_in": True,
             "endpoint": "unix:%s/sock" % self.home, "cacert": "%s/ca.pem" % self.home})
         self.assertNotIn("hidden", self.cli("context", "show") + self.cli("context", "list"))
+        self.assertEqual(self.cli("context", "list"), "a\t*\tyes\tunix:%s/sock\n" % self.home)
         again = ("context", "add", "a", "--endpoint", "unix:other")
         self.assertIn("--overwrite", self.cli(*again, status=1))
         self.cli(*again, "--overwrite")

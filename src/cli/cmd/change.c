@@ -188,10 +188,13 @@ static int put_out(void *context, struct span s)
 
 static int run_export(const struct options *o, struct arena *arena)
 {
+    const char *format = option_text_or(o, "format", o->json ? "json" : "yaml");
     struct buf path;
+    if (o->json && strcmp(format, "json") != 0)
+        return cli_complain(EXIT_USAGE, "--output json and --format %s exclude each other", format);
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/export");
-    path_query(&path, "format", option_text_or(o, "format", "yaml"));
+    path_query(&path, "format", format);
     path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "own", option_flag(o, "inherited") ? "false" : NULL);

@@ -10,6 +10,12 @@ int cli_run(int argc, char **argv);
 int cli_docs(void); /* prints docs/reference/cli.md */
 int cli_man(void);  /* prints the commands' part of the man page */
 
+/* True for `snapshot status`, `snapshot restore` and `import etcd` with its options. */
+bool cli_is_offline_verb(int argc, char **argv);
+/* Removes the global options from such a command line, and appends --json if one asks for JSON.
+ * Prints errors and warnings, and returns an exit status. */
+int cli_take_globals(int *argc, char **argv);
+
 /* What an import asks a live etcd for. argv has global options; errors are printed, and the result
  * is an exit status. snapshot writes the database to a new file; hash fills in HashKV at a revision
  * and the compacted revision. */

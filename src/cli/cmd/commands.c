@@ -14,9 +14,27 @@ static const struct cli_command server_command = { .name = "server",
 static const struct cli_command etcd_command = {
     .name = "etcd", .group = GROUP_OTHERS, .summary = "run a server that takes etcd's flags"
 };
-static const struct cli_command version_command = { .name = "version",
-                                                    .group = GROUP_OTHERS,
-                                                    .summary = "print the version" };
+
+static int run_version(const struct options *o, struct arena *arena)
+{
+    (void)arena;
+    return cli_version(o->json);
+}
+
+static const struct cli_verb version_verbs[] = {
+    { "", VERB_READS, .run = run_version },
+    { 0 },
+};
+
+static const struct cli_command version_command = {
+    .name = "version",
+    .group = GROUP_OTHERS,
+    .summary = "print the version",
+    .text = "the version of this program; `confman status` shows those of the servers",
+    .example = "confman version --json",
+    .verbs = version_verbs,
+    .local = true,
+};
 
 /* In the order of the overview, and so by group. */
 const struct cli_command *const cli_commands[] = {
@@ -136,8 +154,8 @@ int cli_run(int argc, char **argv)
     if (is_help(name))
         return help(argc - leading - 1, argv + leading + 1);
     move_command_first(argv, leading);
-    if (word_is_listed("version --version", name))
-        return argc > 1 && is_help(argv[1]) ? help(1, argv) : cli_version();
+    if (strcmp(name, "--version") == 0)
+        name = "version";
     if (strcmp(name, "__complete") == 0)
         return cli_complete(argc - 1, argv + 1);
     if (strcmp(name, "__pkcs11") == 0)

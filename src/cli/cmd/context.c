@@ -9,6 +9,7 @@
 #include "cli/door.h"
 #include "cli/endpoints.h"
 #include "cli/message.h"
+#include "cli/table.h"
 
 enum { CONTEXT_NAME_MAX = 64 };
 
@@ -252,18 +253,18 @@ static json_t *describe(const struct contexts *all, const char *name)
     return shown;
 }
 
-static void print_table(const json_t *items)
+static const struct column columns[] = {
+    { "NAME", "%s", .field = "name" },
+    { "CURRENT", .pipe = "\t%s" },
+    { "LOGIN", .pipe = "\t%s" },
+    { "ENDPOINT", "\t%s", .field = "endpoint" },
+    { 0 },
+};
+
+static void add_cells(struct table *t, const json_t *one)
 {
-    const json_t *one;
-    size_t i;
-    terminal_print_heading("CURRENT  NAME                 LOGIN  ENDPOINT");
-    json_array_foreach(items, i, one)
-    {
-        printf("%-8s %-20s ", jsonr_get_bool(one, "current") ? "*" : "-",
-               terminal_escape(jsonr_get_string(one, "name")));
-        printf("%-6s %s\n", jsonr_get_bool(one, "logged_in") ? "yes" : "no",
-               terminal_escape(jsonr_get_string(one, "endpoint")));
-    }
+    table_cell(t, "%s", jsonr_get_bool(one, "current") ? "*" : "-");
+    table_cell(t, "%s", jsonr_get_bool(one, "logged_in") ? "yes" : "no");
 }
 
 static int run_list(const struct options *o, struct arena *arena)
@@ -280,7 +281,7 @@ static int run_list(const struct options *o, struct arena *arena)
         door_print(result, false);
         putchar('\n');
     } else if (status == EXIT_DONE) {
-        print_table(items);
+        table_print(columns, NULL, items, add_cells);
     }
     json_decref(result);
     contexts_close(&all);

@@ -114,20 +114,11 @@ static void print_status(const struct machine *m, const struct snapshot_info *in
     buf_close(&out);
 }
 
-static bool asks_for_json(int argc, char **argv)
-{
-    if (argc == 1)
-        return strcmp(argv[0], "--json") == 0 || strcmp(argv[0], "--output=json") == 0 ||
-               strcmp(argv[0], "-o=json") == 0;
-    return argc == 2 && (strcmp(argv[0], "--output") == 0 || strcmp(argv[0], "-o") == 0) &&
-           strcmp(argv[1], "json") == 0;
-}
-
 static int status(struct machine *m, int argc, char **argv)
 {
     char why[STORAGE_WHY_MAX];
     struct snapshot_info info;
-    bool json = asks_for_json(argc - 2, argv + 2);
+    bool json = argc == 3 && strcmp(argv[2], "--json") == 0;
     if (argc != 2 && !json)
         return print_error(2, "usage: confman snapshot status FILE [--output json]");
     if (read_any(argv[1], m, false, &info, why) != ERR_OK)

@@ -1,0 +1,84 @@
+/* Global options for the verbs that main.c hands to the node: `snapshot status`, `snapshot restore`
+ * and `import etcd`. They take the server's parameters, so the tables cannot parse them. */
+#include <string.h>
+#include "cli/cmd/cmd.h"
+#include "cli/message.h"
+
+/* The global options that `import etcd` has for its source, as --source-NAME. */
+static const char source_options[] =
+    "cacert cert key insecure-skip-tls-verify user password-file token timeout";
+
+/* The number of words of the global option at the start; 0 if there is none. */
+static int global_length(int argc, char **argv)
+{
+    const char *name = option_name_of(argv[0]);
+    if (!name || !(word_is_listed(source_options, name) ||
+                   word_is_listed("endpoint context output json session consistency", name)))
+        return 0;
+    bool is_flag = option_lookup(&status_command, name)->type == OPTION_FLAG;
+    return is_flag || strchr(argv[0], '=') || argc == 1 ? 1 : 2;
+}
+
+bool cli_is_offline_verb(int argc, char **argv)
+{
+    const char *words[3];
+    int n = 0;
+    for (int i = 0; i < argc && n < 3;) {
+        int length = global_length(argc - i, argv + i);
+        if (!length)
+            words[n++] = argv[i];
+        i += length ? length : 1;
+    }
+    if (n >= 2 && strcmp(words[0], "snapshot") == 0)
+        return word_is_listed("status restore", words[1]);
+    return n == 3 && strcmp(words[0], "import") == 0 && strcmp(words[1], "etcd") == 0;
+}
+
+static bool has_live_source(int argc, char **argv)
+{
+    for (int i = 0; i < argc; i++)
+        if (strncmp(argv[i], "--from-endpoint", strlen("--from-endpoint")) == 0)
+            return true;
+    return false;
+}
+
+static int check_global(int length, char **words, bool live_source, bool *json)
+{
+    struct options o;
+    int status = options_read(&status_command, length, words, &o);
+    const char *name = option_name_of(words[0]);
+    if (status != EXIT_DONE)
+        return status;
+    *json = *json || o.json;
+    if (word_is_listed("output json", name))
+        return EXIT_DONE;
+    if (live_source && word_is_listed(source_options, name))
+        return cli_complain(EXIT_USAGE, "import etcd does not support --%s; use --source-%s", name,
+                            name);
+    return cli_complain(EXIT_DONE,
+                        "warning: --%s has no effect: this command asks no confman server", name);
+}
+
+int cli_take_globals(int *argc, char **argv)
+{
+    static char json_option[] = "--json";
+    bool json = false, live_source = has_live_source(*argc, argv);
+    int n = 0;
+    for (int i = 0; i < *argc;) {
+        int length = global_length(*argc - i, argv + i);
+        int status = length ? check_global(length, argv + i, live_source, &json) : EXIT_DONE;
+        if (status != EXIT_DONE)
+            return status;
+        if (!length)
+            argv[n++] = argv[i];
+        i += length ? length : 1;
+    }
+    if (json && strcmp(argv[1], "status") != 0)
+        return cli_complain(EXIT_USAGE, "%s %s has no JSON output; nothing was done", argv[0],
+                            argv[1]);
+    if (json)
+        argv[n++] = json_option;
+    argv[n] = NULL;
+    *argc = n;
+    return EXIT_DONE;
+}
