@@ -38,6 +38,14 @@ static void print_for_pipe(const char *layout, struct span cell)
     printf("%*s%s", width < 0 ? padding : 0, "", rest + 1);
 }
 
+static void print_pipe_heading(const struct column *columns, const char *line)
+{
+    for (const struct column *c = columns; !line[0] && (c->heading || c->pipe); c++)
+        if (c->heading && c->pipe && !c->optional)
+            print_for_pipe(c->pipe, span_text(c->heading));
+    puts(line);
+}
+
 /* ---- a terminal ---- */
 
 void table_format_size(int64_t bytes, struct buf *out)
@@ -181,7 +189,7 @@ struct table *table_open(const struct column *columns, const char *pipe_heading)
     buf_open(&t->cells, &cli_heap);
     if (!terminal_stdout_is_tty()) {
         if (pipe_heading)
-            puts(pipe_heading);
+            print_pipe_heading(columns, pipe_heading);
         return t;
     }
     t->utf8 = newlocale(LC_CTYPE_MASK, "C.UTF-8", (locale_t)0);
@@ -203,6 +211,15 @@ void table_bytes(struct table *t, struct span bytes)
     buf_span(table_buffer(t), bytes);
 }
 
+void table_words(struct table *t, const json_t *strings)
+{
+    struct buf *cell = table_buffer(t);
+    for (size_t i = 0; i < json_array_size(strings); i++) {
+        const char *word = json_string_value(json_array_get(strings, i));
+        buf_format(cell, "%s%s", i ? " " : "", word ? word : "");
+    }
+}
+
 void table_cell(struct table *t, const char *format, ...)
 {
     va_list args;
@@ -218,9 +235,9 @@ void table_cell(struct table *t, const char *format, ...)
 static void append_field(const struct column *c, const json_t *item, struct buf *out)
 {
     const json_t *v = json_object_get(item, c->field);
-    if (json_is_string(v))
+    if (json_string_length(v))
         buf_span(out, jsonr_span(v));
-    else if (v && !json_is_null(v))
+    else if (v && !json_is_null(v) && !json_is_string(v))
         jsonr_write_exact(v, out);
     else if (c->otherwise)
         buf_text(out, c->otherwise);
@@ -270,5 +287,15 @@ void table_print(const struct column *columns, const char *pipe_heading, const j
             cells(t, json_array_get(items, i));
         table_row(t, json_array_get(items, i));
     }
+    table_close(t);
+}
+
+void table_print_one(const struct column *columns, const json_t *item,
+                     void (*cells)(struct table *t, const json_t *item))
+{
+    struct table *t = table_open(columns, NULL);
+    if (cells)
+        cells(t, item);
+    table_row(t, item);
     table_close(t);
 }

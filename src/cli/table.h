@@ -22,7 +22,7 @@ struct column {
     const char *pipe;    /* text around one %s, %9s or %-9s; NULL: only for a terminal */
     const char *field;   /* of the row's JSON object; NULL: table_cell supplies the cell */
     enum column_kind kind;
-    const char *otherwise; /* replaces a missing field */
+    const char *otherwise; /* replaces a missing or empty field */
     /* An empty cell is omitted in a pipe, with the text around it. A terminal omits the column if
      * all its cells are empty. */
     bool optional;
@@ -31,11 +31,14 @@ struct column {
 
 struct table;
 
+#define TABLE_HEADINGS "" /* as pipe_heading: the columns' headings, laid out like a row */
+
 /* `columns` ends with an empty one. A pipe first gets the line pipe_heading, unless it is NULL. */
 struct table *table_open(const struct column *columns, const char *pipe_heading);
 /* Each of these supplies the next cell that has no field. Cells that are not supplied are empty. */
 void table_cell(struct table *t, const char *format, ...) __attribute__((format(printf, 2, 3)));
 void table_bytes(struct table *t, struct span bytes);
+void table_words(struct table *t, const json_t *strings); /* an array, joined by spaces */
 struct buf *table_buffer(struct table *t); /* for the caller to append the cell's text to */
 /* Ends a row, whose other cells are the fields of `item`. The item may be NULL. */
 void table_row(struct table *t, const json_t *item);
@@ -44,6 +47,9 @@ void table_close(struct table *t);
 /* Prints a table with a row for each item of a JSON array. `cells` may be NULL. */
 void table_print(const struct column *columns, const char *pipe_heading, const json_t *items,
                  void (*cells)(struct table *t, const json_t *item));
+/* The same for a single item. */
+void table_print_one(const struct column *columns, const json_t *item,
+                     void (*cells)(struct table *t, const json_t *item));
 
 /* Appends a size such as "512 B" or "1.5 MiB". */
 void table_format_size(int64_t bytes, struct buf *out);

@@ -8,10 +8,11 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 enum { PATH_BYTES = 256 };
 
-static void print_time(const json_t *key, const char *name)
+static void time_cell(struct table *t, const json_t *key, const char *name)
 {
     const json_t *v = json_object_get(key, name);
     time_t at = (time_t)(json_integer_value(v) / 1000);
@@ -19,49 +20,56 @@ static void print_time(const json_t *key, const char *name)
     char text[32] = "never";
     if (v && gmtime_r(&at, &tm))
         strftime(text, sizeof(text), "%Y-%m-%dT%H:%M:%SZ", &tm);
-    printf("  %s", text);
+    table_cell(t, "%s", text);
 }
 
-static void print_account(const json_t *a, bool whole)
+static void key_cells(struct table *t, const json_t *key)
 {
-    const json_t *v, *keys = json_object_get(a, "keys");
-    size_t i;
-    printf("%-30s %-8s %2zu keys ", terminal_escape(jsonr_get_string(a, "name")),
-           jsonr_get_bool(a, "disabled") ? "disabled" : "enabled", json_array_size(keys));
-    json_array_foreach(json_object_get(a, "roles"), i, v)
-    {
-        printf(" %s", json_string_value(v));
-    }
-    puts("");
-    if (whole && json_array_size(keys))
-        printf("  %-8s  %-20s  %s\n", "KEY", "MADE", "ENDS");
-    json_array_foreach(keys, i, v)
-    {
-        if (!whole)
-            break;
-        printf("  %-8s", jsonr_get_string(v, "id"));
-        print_time(v, "created_at_ms");
-        print_time(v, "expires_at_ms");
-        puts("");
-    }
+    time_cell(t, key, "created_at_ms");
+    time_cell(t, key, "expires_at_ms");
+}
+
+static const struct column account_columns[] = {
+    { "NAME", "%-30s", "name" },
+    { "STATE", " %-8s" },
+    { "KEYS", " %2s keys " },
+    { "ROLES", " %s", .optional = true },
+    { 0 },
+};
+
+static void account_cells(struct table *t, const json_t *a)
+{
+    table_cell(t, "%s", jsonr_get_bool(a, "disabled") ? "disabled" : "enabled");
+    table_cell(t, "%zu", json_array_size(json_object_get(a, "keys")));
+    table_words(t, json_object_get(a, "roles"));
+}
+
+static void print_account(const json_t *a)
+{
+    static const struct column columns[] = {
+        { "KEY", "  %-8s", "id" },
+        { "CREATED", "  %s", .kind = COLUMN_TIME },
+        { "EXPIRES", "  %s", .kind = COLUMN_TIME },
+        { 0 },
+    };
+    const json_t *keys = json_object_get(a, "keys");
+    table_print_one(account_columns, a, account_cells);
+    if (json_array_size(keys))
+        table_print(columns, "  KEY       MADE                  ENDS", keys, key_cells);
 }
 
 static int print_answer(struct span answer, const char *verb)
 {
     char why[JSONR_WHY_MAX];
-    json_t *json, *a;
-    size_t i;
+    json_t *json;
     if (jsonr_read(answer, &json, why) != ERR_OK)
         return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
     if (*jsonr_get_string(json, "key"))
         puts(jsonr_get_string(json, "key")); /* this once */
     else if (strcmp(verb, "list") == 0)
-        json_array_foreach(json_object_get(json, "service_accounts"), i, a)
-        {
-            print_account(a, false);
-        }
+        table_print(account_columns, NULL, json_object_get(json, "service_accounts"), account_cells);
     else if (strcmp(verb, "show") == 0)
-        print_account(json, true);
+        print_account(json);
     else
         puts("OK");
     json_decref(json);

@@ -6,14 +6,16 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
+#include "cli/moment.h"
 
-static void path_of(const struct options *o, struct buf *path)
+static void path_of(const struct options *o, struct buf *path, struct arena *arena)
 {
     buf_text(path, "/v1/audit");
     path_query(path, "prefix", o->n_args ? o->args[0] : NULL);
     path_query(path, "user", option_text(o, "by"));
-    path_query(path, "since", option_text(o, "since"));
-    path_query(path, "until", option_text(o, "until"));
+    path_query(path, "since", moment_resolve(option_text(o, "since"), arena));
+    path_query(path, "until", moment_resolve(option_text(o, "until"), arena));
     path_number(path, "limit", option_number(o, "limit"));
 }
 
@@ -27,8 +29,34 @@ static int newer_first(const void *a, const void *b)
     return strcmp(time_of(b), time_of(a));
 }
 
-static void print_newest(json_t *all, int64_t limit)
+/* A pipe gets each record as a line of JSON. */
+static const struct column columns[] = {
+    { NULL, "%s" },
+    { "TIME", NULL, "time", COLUMN_TIME },
+    { "USER", NULL, "user" },
+    { "API", NULL, "door" },
+    { "REQUEST", NULL, "request" },
+    { "RESULT", NULL, "result" },
+    { "DETAILS" },
+    { 0 },
+};
+
+/* The details are all fields without a column of their own. */
+static void add_record(struct table *t, json_t *record)
 {
+    json_t *details = json_copy(record);
+    for (const struct column *c = columns; c->heading || c->pipe; c++)
+        if (c->field)
+            json_object_del(details, c->field);
+    jsonr_write_exact(record, table_buffer(t));
+    jsonr_write_exact(details, table_buffer(t));
+    table_row(t, record);
+    json_decref(details);
+}
+
+static void print_newest(const struct options *o, json_t *all)
+{
+    int64_t limit = option_number(o, "limit");
     size_t n = json_array_size(all);
     json_t **items = calloc(n + 1, sizeof(json_t *));
     if (!items)
@@ -36,10 +64,16 @@ static void print_newest(json_t *all, int64_t limit)
     for (size_t i = 0; i < n; i++)
         items[i] = json_array_get(all, i);
     qsort(items, n, sizeof(json_t *), newer_first);
+    struct table *t = n && !o->json ? table_open(columns, NULL) : NULL;
     for (size_t i = 0; i < n && (!limit || (int64_t)i < limit); i++) {
+        if (t) {
+            add_record(t, items[i]);
+            continue;
+        }
         door_print(items[i], false);
         putchar('\n');
     }
+    table_close(t);
     free(items);
 }
 
@@ -50,7 +84,7 @@ static int gather(const struct options *o, json_t *all, struct arena *arena)
     struct buf path;
     json_t *a;
     buf_open(&path, arena->alloc);
-    path_of(o, &path);
+    path_of(o, &path, arena);
     int status = door_read(&quiet, "GET", &path, SPAN_NONE, &a);
     if (status == EXIT_DONE && a)
         json_array_extend(all, json_object_get(a, "items"));
@@ -88,7 +122,7 @@ static int run_audit(const struct options *o, struct arena *arena)
 {
     json_t *all = json_array();
     int status = option_flag(o, "all-members") ? gather_all(o, all, arena) : gather(o, all, arena);
-    print_newest(all, option_number(o, "limit"));
+    print_newest(o, all);
     json_decref(all);
     return status;
 }
@@ -108,8 +142,8 @@ const struct cli_command audit_command = {
     .name = "audit",
     .group = GROUP_OPERATIONS,
     .summary = "see who changed what",
-    .text = "who changed which keys, newest first, as the audit log of the server has it: lines of "
+    .text = "who changed which keys, newest first, as the audit log of the server has it; a pipe gets lines of "
             "JSON; keys of configs begin with confman/config/",
-    .example = "confman audit confman/config/prod/ --by ann --since 2026-11-20T00:00:00Z",
+    .example = "confman audit confman/config/prod/ --by ann --since 2d",
     .verbs = audit_verbs,
 };

@@ -6,6 +6,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 struct auth_call {
     const struct options *o;
@@ -62,10 +63,16 @@ static void print_names(const struct auth_call *c, const char *title, const stru
 {
     struct buf b;
     struct jsonw w;
-    for (size_t i = 0; i < n && !c->o->json; i++)
-        print_name(names[i]);
-    if (!c->o->json)
+    if (!c->o->json) {
+        const struct column columns[] = { { strcmp(title, "users") == 0 ? "USER" : "ROLE", "%s" }, { 0 } };
+        struct table *t = table_open(columns, NULL);
+        for (size_t i = 0; i < n; i++) {
+            table_bytes(t, names[i]);
+            table_row(t, NULL);
+        }
+        table_close(t);
         return;
+    }
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);

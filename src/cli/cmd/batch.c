@@ -6,34 +6,41 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
-static void print_batch(const json_t *b)
+static const struct column columns[] = {
+    { "ID", "%s", "id", COLUMN_NUMBER },
+    { "STATE", "  %s", "state" },
+    { "KIND", "  %s" },
+    { "SCOPE", "  %s" },
+    { "CHANGED", "  %s" },
+    { "STARTED", "  %s", "began_at", COLUMN_TIME },
+    { "BY", "  by %s", "by" },
+    { "REASON", "  %s", "why", .optional = true },
+    { 0 },
+};
+
+static void batch_cells(struct table *t, const json_t *b)
 {
     long long n = jsonr_get_integer(b, "changed"), left = jsonr_get_integer(b, "left");
-    printf("%lld  %s  %s", jsonr_get_integer(b, "id"), jsonr_get_string(b, "state"),
-           jsonr_get_string(b, "kind"));
+    const char *prefix = jsonr_get_string(b, "prefix");
+    struct buf *kind = table_buffer(t);
+    buf_text(kind, jsonr_get_string(b, "kind"));
     if (jsonr_get_integer(b, "undoes"))
-        printf(" of %lld", jsonr_get_integer(b, "undoes"));
-    printf("  %s%s%s  %lld of %lld  %s  by %s", jsonr_get_string(b, "environment"),
-           jsonr_get_string(b, "prefix")[0] ? "/" : "",
-           terminal_escape(jsonr_get_string(b, "prefix")), n, n + left,
-           jsonr_get_string(b, "began_at"), terminal_escape(jsonr_get_string(b, "by")));
-    printf("%s%s\n", jsonr_get_string(b, "why")[0] ? "  " : "",
-           terminal_escape(jsonr_get_string(b, "why")));
+        buf_format(kind, " of %lld", jsonr_get_integer(b, "undoes"));
+    table_cell(t, "%s%s%s", jsonr_get_string(b, "environment"), prefix[0] ? "/" : "", prefix);
+    table_cell(t, "%lld of %lld", n, n + left);
 }
 
 static int list_batches(const struct options *o)
 {
     struct buf path;
-    json_t *a, *b;
-    size_t i;
+    json_t *a;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/batches");
     int status = door_ask(o, "GET", &path, SPAN_NONE, &a);
-    json_array_foreach(json_object_get(a, "items"), i, b)
-    {
-        print_batch(b);
-    }
+    if (a)
+        table_print(columns, NULL, json_object_get(a, "items"), batch_cells);
     json_decref(a);
     buf_close(&path);
     return status;
@@ -81,7 +88,7 @@ static int run_batch(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE && a && (resume || o->json))
         batch_print_result(o, a);
     else if (status == EXIT_DONE && a)
-        print_batch(a);
+        table_print_one(columns, a, batch_cells);
     json_decref(a);
     return status;
 }

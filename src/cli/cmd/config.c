@@ -7,6 +7,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 #include "wire/jdoc/jdoc.h"
 
 static void path_of(struct buf *path, const struct options *o, const char *door, const char *key)
@@ -40,45 +41,58 @@ static struct span text_of(const struct jdoc *item, const char *name)
     return v && (v->type == JDOC_STRING || v->type == JDOC_NUMBER) ? v->text : SPAN_NONE;
 }
 
-static void put_text(const struct jdoc *item, const char *name, const char *behind)
-{
-    write_name(text_of(item, name));
-    fputs(behind, stdout);
-}
-
-/* A string as it is, everything else as JSON. row: in a line with others. */
-static void put_value(const struct jdoc *item, bool row)
+/* Appends a string as it is, and any other value as JSON. */
+static void append_value(const struct jdoc *item, struct buf *out)
 {
     const struct jdoc *value = jdoc_member(item, SPAN("value"));
+    if (value && value->type == JDOC_STRING)
+        buf_span(out, value->text);
+    else if (value)
+        jdoc_write(value, out);
+}
+
+static void put_value(const struct jdoc *item)
+{
     struct buf b;
     buf_open(&b, &cli_heap);
-    if (value && value->type == JDOC_STRING)
-        (row ? write_name(value->text) : (void)write_bytes(value->text));
-    else if (value)
-        jdoc_write(value, &b);
+    append_value(item, &b);
     write_bytes(buf_all(&b));
     buf_close(&b);
 }
 
-static void put_line(const struct jdoc *item, bool history)
+static const struct column list_columns[] = {
+    { "KEY", "%s" },
+    { "VALUE", "\t%s", .last = true },
+    { "FROM", "\t(from %s)", .optional = true },
+    { "ROLLOUT", "\t(rollout %s)", .optional = true },
+    { 0 },
+};
+
+static const struct column history_columns[] = {
+    { "REVISION", "%s" },
+    { "VERSION" },
+    { "UPDATED", "\t%s", .kind = COLUMN_TIME },
+    { "BY", "\t%s" },
+    { "CHANGE LOG", .optional = true },
+    { "VALUE", "\t%s", .last = true },
+    { "FROM", "\t(from %s)", .optional = true },
+    { "ROLLOUT", "\t(rollout %s)", .optional = true },
+    { 0 },
+};
+
+static void add_row(struct table *t, const struct jdoc *item, bool history)
 {
-    struct span from = text_of(item, "from");
-    put_text(item, history ? "revision" : "key", "\t");
-    if (history) {
-        put_text(item, "updated_at", "\t");
-        put_text(item, "updated_by", "\t");
-    }
+    static const char *const of_version[] = { "version", "updated_at", "updated_by", "change_log" };
+    table_bytes(t, text_of(item, history ? "revision" : "key"));
+    for (size_t i = 0; history && i < sizeof(of_version) / sizeof(of_version[0]); i++)
+        table_bytes(t, text_of(item, of_version[i]));
     if (jdoc_member(item, SPAN("deleted")))
-        fputs("(deleted)", stdout);
+        table_cell(t, "(deleted)");
     else
-        put_value(item, true);
-    if (from.len)
-        printf("\t(from %.*s)", SPAN_ARG(from));
-    if (text_of(item, "rollout").len) {
-        fputs("\t(rollout ", stdout);
-        put_text(item, "rollout", ")");
-    }
-    putchar('\n');
+        append_value(item, table_buffer(t));
+    table_bytes(t, text_of(item, "from"));
+    table_bytes(t, text_of(item, "rollout"));
+    table_row(t, NULL);
 }
 
 /* The request for one config; --output json has the answer as it is. */
@@ -99,7 +113,7 @@ static int one(const struct options *o, const char *method, struct span body, st
     if (o->json)
         write_bytes(text);
     else if (strcmp(method, "GET") == 0)
-        put_value(item, false);
+        put_value(item);
     else
         fputs("OK", stdout);
     putchar('\n');
@@ -200,13 +214,13 @@ static int set(const struct options *o, struct arena *arena)
 
 /* ---- lists ---- */
 
-static void put_items(const struct options *o, const struct jdoc *items, bool first)
+static void put_items(const struct options *o, struct table *t, const struct jdoc *items, bool first)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
     for (uint32_t i = 0; items && i < items->n; i++) {
         if (!o->json) {
-            put_line(&items->items[i], strcmp(o->args[0], "history") == 0);
+            add_row(t, &items->items[i], strcmp(o->args[0], "history") == 0);
             continue;
         }
         buf_text(&b, first && !i ? "" : ",");
@@ -242,6 +256,7 @@ static int pages(const struct options *o, struct arena *arena)
     bool history = strcmp(o->args[0], "history") == 0, first = true, again;
     struct arena of_page;
     struct jdoc *answer;
+    struct table *t = NULL;
     struct buf path, token;
     int status;
     arena_open(&of_page, &cli_heap);
@@ -258,7 +273,9 @@ static int pages(const struct options *o, struct arena *arena)
             break;
         if (o->json && first)
             fputs("{\"items\":[", stdout);
-        put_items(o, jdoc_member(answer, SPAN("items")), first);
+        else if (first)
+            t = table_open(history ? history_columns : list_columns, NULL);
+        put_items(o, t, jdoc_member(answer, SPAN("items")), first);
         if (jdoc_get(answer, "filtered"))
             note_filtered_list();
         struct span next = text_of(answer, "next_page_token"),
@@ -274,6 +291,7 @@ static int pages(const struct options *o, struct arena *arena)
         if (o->json && !again)
             put_rest(answer);
     } while (again);
+    table_close(t);
     arena_close(&of_page);
     buf_close(&path);
     buf_close(&token);

@@ -6,35 +6,42 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 static const char *text_of(const json_t *object, const char *name)
 {
     const char *text = json_string_value(json_object_get(object, name));
-    return text ? terminal_escape(text) : "-";
+    return text ? text : "-";
 }
 
-static void print_subscription(const json_t *client, const json_t *s)
+static const struct column columns[] = {
+    { "CLIENT", "%-20s" },
+    { "INSTANCE", " %-20s" },
+    { "STATE", " %-8s", "state", .otherwise = "-" },
+    { "REVISION", " %-9s", "revision", .otherwise = "-" },
+    { "WANTED", " %-9s", "wanted_revision", COLUMN_NUMBER },
+    { "SINCE", " %-25s", "revision_since", COLUMN_TIME, .otherwise = "-" },
+    { "SUBSCRIPTION", " %s" },
+    { "ERROR", "  (%s)", .optional = true },
+    { 0 },
+};
+
+static void add_subscription(struct table *t, const json_t *client, const json_t *s)
 {
     static const char *const kinds[] = { "key", "prefix", "flags" };
-    const json_t *revision = json_object_get(s, "revision"), *error = json_object_get(s, "error");
-    printf("%-20s %-20s %-8s ", text_of(client, "client"), text_of(client, "instance"),
-           text_of(s, "state"));
-    if (revision)
-        printf("%-9lld ", (long long)json_integer_value(revision));
-    else
-        printf("%-9s ", "-");
-    printf("%-9lld %-25s ", jsonr_get_integer(s, "wanted_revision"), text_of(s, "revision_since"));
+    table_cell(t, "%s", text_of(client, "client"));
+    table_cell(t, "%s", text_of(client, "instance"));
+    struct buf *what = table_buffer(t);
     for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++)
         if (json_object_get(s, kinds[i]))
-            printf("%s:%s=%s", text_of(s, "environment"), kinds[i], text_of(s, kinds[i]));
-    if (error)
-        printf("  (failed at %lld: %s)", jsonr_get_integer(s, "failed_revision"),
-               terminal_escape(json_string_value(error)));
-    putchar('\n');
+            buf_format(what, "%s:%s=%s", text_of(s, "environment"), kinds[i], text_of(s, kinds[i]));
+    if (json_object_get(s, "error"))
+        table_cell(t, "failed at %lld: %s", jsonr_get_integer(s, "failed_revision"), text_of(s, "error"));
+    table_row(t, s);
 }
 
 /* A page; *next is where the one behind it begins, or NULL. */
-static int print_page(struct span answer, struct arena *arena, const char **next)
+static int print_page(struct table *t, struct span answer, struct arena *arena, const char **next)
 {
     char why[JSONR_WHY_MAX];
     json_t *json, *client, *s, *member;
@@ -45,7 +52,7 @@ static int print_page(struct span answer, struct arena *arena, const char **next
     {
         json_array_foreach(json_object_get(client, "subscriptions"), k, s)
         {
-            print_subscription(client, s);
+            add_subscription(t, client, s);
         }
     }
     const char *token = json_string_value(json_object_get(json, "next_page_token"));
@@ -65,9 +72,7 @@ static int ask(const struct options *o, const char *query, struct arena *arena)
     struct client *c = client_open(o);
     int status = c ? EXIT_DONE : EXIT_UNREACHABLE;
     const char *next = "";
-    if (c && !o->json)
-        printf("%-20s %-20s %-8s %-9s %-9s %-25s %s\n", "CLIENT", "INSTANCE", "STATE", "REVISION",
-               "WANTED", "SINCE", "SUBSCRIPTION");
+    struct table *t = c && !o->json ? table_open(columns, TABLE_HEADINGS) : NULL;
     while (status == EXIT_DONE && next) {
         struct span answer;
         struct buf path;
@@ -79,11 +84,12 @@ static int ask(const struct options *o, const char *query, struct arena *arena)
         if (status == EXIT_DONE && o->json)
             printf("%.*s\n", SPAN_ARG(answer));
         else if (status == EXIT_DONE)
-            status = print_page(answer, arena, &next);
+            status = print_page(t, answer, arena, &next);
         if (option_number(o, "limit"))
             next = NULL;
         buf_close(&path);
     }
+    table_close(t);
     if (c)
         client_close(c);
     return status;

@@ -7,17 +7,21 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 static const char *text_in(const json_t *o, const char *name)
 {
     return terminal_escape(jsonr_get_string(o, name));
 }
 
-static void print_line(const json_t *d)
-{
-    printf("%lld\t%s\t%s\t%lld changes\t%s\n", jsonr_get_integer(d, "id"), text_in(d, "state"),
-           text_in(d, "author"), jsonr_get_integer(d, "change_count"), text_in(d, "title"));
-}
+static const struct column draft_columns[] = {
+    { "ID", "%s", "id", COLUMN_NUMBER },
+    { "STATE", "\t%s", "state" },
+    { "AUTHOR", "\t%s", "author" },
+    { "CHANGES", "\t%s changes", "change_count", COLUMN_NUMBER },
+    { "TITLE", "\t%s", "title" },
+    { 0 },
+};
 
 static void print_draft(const json_t *d)
 {
@@ -25,7 +29,7 @@ static void print_draft(const json_t *d)
     const json_t *approvals = json_object_get(d, "approvals");
     const json_t *conflicts = json_object_get(d, "conflicts");
     size_t i;
-    print_line(d);
+    table_print_one(draft_columns, d, NULL);
     printf("edit %lld, of revision %lld\n", jsonr_get_integer(d, "edit"),
            jsonr_get_integer(d, "revision"));
     if (text_in(d, "publish_at")[0])
@@ -55,18 +59,15 @@ static void print_draft(const json_t *d)
 
 static void print_answer(const json_t *a)
 {
-    const json_t *items = json_object_get(a, "items"), *d;
-    size_t i;
+    const json_t *items = json_object_get(a, "items");
     if (json_object_get(a, "id")) {
         print_draft(a);
         return;
     }
     if (json_object_get(a, "deleted"))
         puts("OK");
-    json_array_foreach(items, i, d)
-    {
-        print_line(d);
-    }
+    if (items)
+        table_print(draft_columns, NULL, items, NULL);
 }
 
 /* {"text": ...} or {"at": ...}; empty: no body. */

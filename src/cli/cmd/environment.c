@@ -8,23 +8,20 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
-
-static void print_line(const json_t *item)
-{
-    const char *parent = json_string_value(json_object_get(item, "parent"));
-    printf("%s\t%s\n", json_string_value(json_object_get(item, "name")), parent ? parent : "-");
-}
+#include "cli/table.h"
 
 static void print(const json_t *answer)
 {
-    size_t i;
-    json_t *item, *items = json_object_get(answer, "items");
-    json_array_foreach(items, i, item)
-    {
-        print_line(item);
-    }
-    if (!items)
-        print_line(answer);
+    static const struct column columns[] = {
+        { "NAME", "%s", "name" },
+        { "PARENT", "\t%s", "parent", .otherwise = "-" },
+        { 0 },
+    };
+    const json_t *items = json_object_get(answer, "items");
+    if (items)
+        table_print(columns, NULL, items, NULL);
+    else
+        table_print_one(columns, answer, NULL);
     if (jsonr_get_bool(answer, "more"))
         fputs("confman: there are more environments than are listed\n", stderr);
 }

@@ -7,6 +7,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 struct lease_call {
     const struct options *o;
@@ -115,13 +116,20 @@ static int list(const struct options *o, struct arena *arena)
         return status;
     if (pb_lease_leases_response_decode(c->answer, c->arena, &r) != ERR_OK)
         return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
-    if (c->o->json)
+    if (c->o->json) {
         fputs("{\"leases\":[", stdout);
-    for (size_t i = 0; i < r.n_leases; i++)
-        printf(c->o->json ? "%s\"%llx\"" : "%s%llx\n", c->o->json && i ? "," : "",
-               (unsigned long long)r.leases[i].id);
-    if (c->o->json)
+        for (size_t i = 0; i < r.n_leases; i++)
+            printf("%s\"%llx\"", i ? "," : "", (unsigned long long)r.leases[i].id);
         puts("]}");
+        return EXIT_DONE;
+    }
+    static const struct column columns[] = { { "ID", "%s" }, { 0 } };
+    struct table *t = table_open(columns, NULL);
+    for (size_t i = 0; i < r.n_leases; i++) {
+        table_cell(t, "%llx", (unsigned long long)r.leases[i].id);
+        table_row(t, NULL);
+    }
+    table_close(t);
     return EXIT_DONE;
 }
 

@@ -6,6 +6,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 static int bad_answer(void)
 {
@@ -35,14 +36,22 @@ static int ask_alarm(const struct options *o, struct arena *arena, const struct 
 
 static void print_alarms(const struct options *o, const struct pb_alarm_response *r)
 {
-    if (o->json)
+    static const struct column columns[] = { { "MEMBER", "%-16s" }, { "ALARM", " %s" }, { 0 } };
+    if (o->json) {
         fputs("{\"alarms\":[", stdout);
-    for (size_t i = 0; i < r->n_alarms; i++)
-        printf(o->json ? "%s{\"member\":\"%llx\",\"alarm\":\"%s\"}" : "%s%-16llx %s\n",
-               o->json && i ? "," : "", (unsigned long long)r->alarms[i].member_id,
-               name_of(r->alarms[i].alarm));
-    if (o->json)
+        for (size_t i = 0; i < r->n_alarms; i++)
+            printf("%s{\"member\":\"%llx\",\"alarm\":\"%s\"}", i ? "," : "",
+                   (unsigned long long)r->alarms[i].member_id, name_of(r->alarms[i].alarm));
         puts("]}");
+        return;
+    }
+    struct table *t = table_open(columns, NULL);
+    for (size_t i = 0; i < r->n_alarms; i++) {
+        table_cell(t, "%llx", (unsigned long long)r->alarms[i].member_id);
+        table_cell(t, "%s", name_of(r->alarms[i].alarm));
+        table_row(t, NULL);
+    }
+    table_close(t);
 }
 
 static int run_alarm(const struct options *o, struct arena *arena)

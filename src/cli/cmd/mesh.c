@@ -9,6 +9,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 /* Prints a template in which {name} stands for a field of the object. Some of the values come from
  * clients, so they are sanitized for the terminal. */
@@ -30,6 +31,20 @@ static void show_each(const char *template, const json_t *object, const char *li
     const json_t *all = json_object_get(object, list);
     for (size_t i = 0; i < json_array_size(all); i++)
         show(template, json_array_get(all, i));
+}
+
+static const struct column caller_columns[] = {
+    { "FROM", "%s", "from" },
+    { "RESULT", "  %s", "result" },
+    { "COUNT", "  %s x", "count", .optional = true },
+    { "REQUEST", " %s", .optional = true },
+    { 0 },
+};
+
+static void request_cell(struct table *t, const json_t *caller)
+{
+    if (json_object_get(caller, "count"))
+        table_cell(t, "%s %s", jsonr_get_string(caller, "method"), jsonr_get_string(caller, "path"));
 }
 
 static void show_config(const json_t *config)
@@ -120,15 +135,13 @@ static int show_callers(const struct options *o, struct buf *path, struct arena 
         if (!service || !span_is(mesh_format_name("", name, arena), service))
             continue;
         json_array_append(own, one);
-        if (!o->json)
-            show(json_object_get(one, "count") ? "{from}  {result}  {count} x {method} {path}\n"
-                                               : "{from}  {result}\n",
-                 one);
     }
     if (result == EXIT_DONE && o->json)
         door_print(own, false);
     else if (result == EXIT_DONE && !json_array_size(own))
         puts("No running sidecar of this service has seen a call.");
+    else if (result == EXIT_DONE)
+        table_print(caller_columns, NULL, own, request_cell);
     json_decref(own);
     return result;
 }

@@ -6,6 +6,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 enum { PATH_BYTES = 4096 };
 
@@ -20,7 +21,7 @@ static bool path_of(const char *kind, const char *name, char *out)
     return n < PATH_BYTES;
 }
 
-static void print_max(const json_t *quota, const char *name, const char *used)
+static void limit_cell(struct table *t, const json_t *quota, const char *name, const char *used)
 {
     long long max = jsonr_get_integer(quota, name);
     char text[64] = "-";
@@ -31,35 +32,34 @@ static void print_max(const json_t *quota, const char *name, const char *used)
         snprintf(text, sizeof(text), "%lld", (long long)json_integer_value(now));
     else if (max)
         snprintf(text, sizeof(text), "%lld", max);
-    printf(" %-22s", text);
+    table_cell(t, "%s", text);
 }
 
-static void print_quota(const json_t *quota)
+static void quota_cells(struct table *t, const json_t *quota)
 {
     const json_t *user = json_object_get(quota, "user"), *prefix = json_object_get(quota, "prefix");
     const json_t *name = user ? user : prefix;
     const char *text =
         json_string_value(json_is_object(name) ? json_object_get(name, "base64") : name);
-    printf("%-7s", user ? "user" : "prefix");
-    print_max(quota, "max_keys", "keys");
-    print_max(quota, "max_bytes", "bytes");
-    print_max(quota, "rate", NULL);
-    print_max(quota, "burst", NULL);
-    printf(" %s%s\n", json_is_object(name) ? "base64:" : "", text ? terminal_escape(text) : "");
+    table_cell(t, "%s", user ? "user" : "prefix");
+    limit_cell(t, quota, "max_keys", "keys");
+    limit_cell(t, quota, "max_bytes", "bytes");
+    limit_cell(t, quota, "rate", NULL);
+    limit_cell(t, quota, "burst", NULL);
+    table_cell(t, "%s%s", json_is_object(name) ? "base64:" : "", text ? text : "");
 }
 
 static int print_list(struct span answer)
 {
     char why[JSONR_WHY_MAX];
-    json_t *json, *quota;
-    size_t i;
+    static const struct column columns[] = {
+        { "KIND", "%-7s" }, { "KEYS", " %-22s" }, { "BYTES", " %-22s", .kind = COLUMN_SIZE },
+        { "RATE", " %-22s" }, { "BURST", " %-22s" }, { "NAME", " %s" }, { 0 },
+    };
+    json_t *json;
     if (jsonr_read(answer, &json, why) != ERR_OK)
         return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
-    printf("%-7s %-22s %-22s %-22s %-22s %s\n", "KIND", "KEYS", "BYTES", "RATE", "BURST", "NAME");
-    json_array_foreach(json_object_get(json, "quotas"), i, quota)
-    {
-        print_quota(quota);
-    }
+    table_print(columns, TABLE_HEADINGS, json_object_get(json, "quotas"), quota_cells);
     json_decref(json);
     return EXIT_DONE;
 }

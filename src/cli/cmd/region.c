@@ -4,6 +4,7 @@
 #include "cli/door.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 static const char *cell(const json_t *o, const char *name)
 {
@@ -19,34 +20,47 @@ static void print_each(const json_t *a, const char *list, void (*print)(const js
 
 /* ---- printing responses ---- */
 
-static void print_region(const json_t *r)
+static const struct column region_columns[] = {
+    { "REGION", "%-12s ", "name" },
+    { "STATE", "%-11s" },
+    { "ROUND TRIP", " %10s", .optional = true },
+    { "LAG", " %10s", .optional = true },
+    { "BEHIND", " %8s", .optional = true },
+    { "UNCONFIRMED", " %11s ", .optional = true },
+    { "NOTE", " %s" },
+    { 0 },
+};
+
+static void region_cells(struct table *t, const json_t *r)
 {
-    printf("%-12s ", cell(r, "name"));
-    printf("%-11s", cell(r, strcmp(cell(r, "state"), "up") == 0 ? "health" : "state"));
-    if (jsonr_get_bool(r, "self"))
-        puts(" (this region)");
-    else
-        printf(" %7lld ms %7lld ms %8lld %11lld  %s\n", jsonr_get_integer(r, "round_trip_ms"),
-               jsonr_get_integer(r, "lag_ms"), jsonr_get_integer(r, "behind"),
-               jsonr_get_integer(r, "unconfirmed"), cell(r, "error"));
+    bool self = jsonr_get_bool(r, "self");
+    const char *note = self ? "(this region)" : jsonr_get_string(r, "error");
+    table_cell(t, "%s", jsonr_get_string(r, strcmp(cell(r, "state"), "up") == 0 ? "health" : "state"));
+    static const char *const figures[][2] = {
+        { "round_trip_ms", " ms" }, { "lag_ms", " ms" }, { "behind", "" }, { "unconfirmed", "" }
+    };
+    for (size_t i = 0; i < sizeof(figures) / sizeof(figures[0]); i++) {
+        struct buf *figure = table_buffer(t);
+        if (!self)
+            buf_format(figure, "%lld%s", jsonr_get_integer(r, figures[i][0]), figures[i][1]);
+    }
+    table_cell(t, "%s", note);
 }
 
-static void print_word(const json_t *word)
-{
-    printf(" %s", terminal_escape(json_is_string(word) ? json_string_value(word) : ""));
-}
+static const struct column prefix_columns[] = {
+    { "PREFIX", "%-24s ", "prefix" },
+    { "POLICY", "%-15s ", "policy" },
+    { "HOME", "%-12s", "home" },
+    { "REGIONS", " %s", .optional = true },
+    { "STATE", " (%s)", .optional = true },
+    { "MOVING TO", " (moving to %s)", "moving_to", .optional = true },
+    { 0 },
+};
 
-static void print_prefix(const json_t *p)
+static void prefix_cells(struct table *t, const json_t *p)
 {
-    printf("%-24s ", cell(p, "prefix"));
-    printf("%-15s ", cell(p, "policy"));
-    printf("%-12s", cell(p, "home"));
-    print_each(p, "regions", print_word);
-    if (json_object_get(p, "changing"))
-        fputs(" (being changed)", stdout);
-    if (json_object_get(p, "moving_to"))
-        printf(" (moving to %s)", cell(p, "moving_to"));
-    putchar('\n');
+    table_words(t, json_object_get(p, "regions"));
+    table_cell(t, "%s", json_object_get(p, "changing") ? "being changed" : "");
 }
 
 static void print_alarm(const json_t *a)
@@ -62,10 +76,11 @@ static void print_status(const json_t *a)
         puts("This cluster is not a region. Name it with: confman region add NAME");
         return;
     }
-    puts("REGION       STATE       ROUND TRIP        LAG   BEHIND UNCONFIRMED");
-    print_each(a, "regions", print_region);
-    puts("\nPREFIX                   POLICY          HOME         REGIONS");
-    print_each(a, "prefixes", print_prefix);
+    table_print(region_columns, "REGION       STATE       ROUND TRIP        LAG   BEHIND UNCONFIRMED",
+                json_object_get(a, "regions"), region_cells);
+    putchar('\n');
+    table_print(prefix_columns, "PREFIX                   POLICY          HOME         REGIONS",
+                json_object_get(a, "prefixes"), prefix_cells);
     printf("\nepoch %lld%s, conflicts: %lld\n", jsonr_get_integer(a, "epoch"),
            json_is_true(pending) ? " (a change waits for other regions)" : "",
            jsonr_get_integer(a, "conflicts"));
@@ -85,17 +100,14 @@ static void print_done(const json_t *a)
         puts(cell(a, "detail")[0] ? cell(a, "detail") : "OK");
 }
 
-static void print_write(const json_t *w)
-{
-    printf("%s  ", cell(w, "time"));
-    printf("%-6s  ", cell(w, "kind"));
-    printf("%s  ", cell(w, "key"));
-    printf("by %s\n", cell(w, "author"));
-}
-
 static void print_exposure(const json_t *a)
 {
-    print_each(a, "writes", print_write);
+    static const struct column columns[] = {
+        { "TIME", "%s  ", "time", COLUMN_TIME }, { "KIND", "%-6s  ", "kind" }, { "KEY", "%s  ", "key" },
+        { "BY", "by %s", "author" }, { 0 },
+    };
+    if (json_array_size(json_object_get(a, "writes")))
+        table_print(columns, NULL, json_object_get(a, "writes"), NULL);
     printf("transactions that only %s has: %lld", cell(a, "region"),
            jsonr_get_integer(a, "records"));
     if (jsonr_get_integer(a, "age_ms"))
@@ -105,47 +117,47 @@ static void print_exposure(const json_t *a)
     putchar('\n');
 }
 
-static void print_side(const char *label, const json_t *side)
+static void conflict_cells(struct table *t, const json_t *c)
 {
-    printf("  %-5s %s", label, cell(side, "time"));
-    printf(" in %s", cell(side, "region"));
-    printf(" by %s", cell(side, "author"));
-}
-
-static void print_conflict(const json_t *c)
-{
-    printf("%s  ", cell(c, "id"));
-    printf("%s  ", cell(c, "key"));
-    printf("(%s)\n", cell(c, "why"));
-    print_side("lost", json_object_get(c, "lost"));
-    fputs(jsonr_get_bool(c, "deleted") ? ": a deletion" : ": ", stdout);
-    door_print(json_object_get(c, "value"), false);
-    putchar('\n');
-    if (json_object_get(c, "won")) {
-        print_side("won", json_object_get(c, "won"));
-        putchar('\n');
-    }
-    if (json_object_get(c, "would_keep"))
-        printf("  the other policy would keep: %s\n", cell(c, "would_keep"));
+    const json_t *lost = json_object_get(c, "lost"), *won = json_object_get(c, "won");
+    table_cell(t, "%s", jsonr_get_string(lost, "time"));
+    table_cell(t, "%s", jsonr_get_string(lost, "region"));
+    table_cell(t, "%s", jsonr_get_string(lost, "author"));
+    struct buf *value = table_buffer(t);
+    buf_text(value, jsonr_get_bool(c, "deleted") ? "a deletion" : "");
+    if (json_object_get(c, "value"))
+        jsonr_write_exact(json_object_get(c, "value"), value);
+    if (!won)
+        return;
+    table_cell(t, "%s", jsonr_get_string(won, "time"));
+    table_cell(t, "%s by %s", jsonr_get_string(won, "region"), jsonr_get_string(won, "author"));
 }
 
 static void print_conflicts(const json_t *a)
 {
-    print_each(a, "items", print_conflict);
-}
-
-static void print_candidate(const json_t *c)
-{
-    printf("  %-12s ", cell(c, "region"));
-    puts(cell(c, "why"));
+    static const struct column columns[] = {
+        { "ID", "%s  ", "id" },
+        { "KEY", "%s  ", "key" },
+        { "REASON", "(%s)", "why" },
+        { "LOST", "\n  lost  %s", .kind = COLUMN_TIME },
+        { "IN", " in %s" },
+        { "BY", " by %s" },
+        { "LOST VALUE", ": %s", .last = true },
+        { "WON", "\n  won   %s", .kind = COLUMN_TIME, .optional = true },
+        { "WON IN", " in %s", .optional = true },
+        { "OTHER POLICY KEEPS", "\n  the other policy would keep: %s", "would_keep", .optional = true },
+        { 0 },
+    };
+    table_print(columns, NULL, json_object_get(a, "items"), conflict_cells);
 }
 
 static void print_route(const json_t *a)
 {
+    static const struct column columns[] = { { "REGION", "  %-12s ", "region" }, { "REASON", "%s", "why" }, { 0 } };
     printf("goes to %s, by line %lld of the map, like all of its /%lld\n",
            cell(a, "region")[0] ? cell(a, "region") : "no region", jsonr_get_integer(a, "line"),
            jsonr_get_integer(a, "scope"));
-    print_each(a, "candidates", print_candidate);
+    table_print(columns, NULL, json_object_get(a, "candidates"), NULL);
 }
 
 /* ---- requests ---- */

@@ -8,6 +8,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 enum {
     VALUE_SHOWN_MAX = 40, /* longer values are truncated to this many bytes when printed */
@@ -143,30 +144,38 @@ static void print_status(const json_t *r)
     }
 }
 
+static void rollout_cells(struct table *t, const json_t *r)
+{
+    const json_t *changes = json_object_get(r, "changes"), *first = json_array_get(changes, 0);
+    table_cell(t, "%lld of %lld", jsonr_get_integer(r, "wave"), jsonr_get_integer(r, "wave_count"));
+    struct buf *keys = table_buffer(t);
+    buf_format(keys, "%s/%s", jsonr_get_string(first, "environment"), jsonr_get_string(first, "key"));
+    if (json_array_size(changes) > 1)
+        buf_format(keys, " and %zu more", json_array_size(changes) - 1);
+}
+
 static void print_list(const json_t *answer)
 {
-    const json_t *items = json_object_get(answer, "items");
-    for (size_t i = 0; i < json_array_size(items); i++) {
-        const json_t *r = json_array_get(items, i), *changes = json_object_get(r, "changes");
-        const json_t *first = json_array_get(changes, 0);
-        printf("%lld\t%s\twave %lld of %lld\t", jsonr_get_integer(r, "id"), cell(r, "state"),
-               jsonr_get_integer(r, "wave"), jsonr_get_integer(r, "wave_count"));
-        printf("%s/%s", cell(first, "environment"), cell(first, "key"));
-        if (json_array_size(changes) > 1)
-            printf(" and %zu more", json_array_size(changes) - 1);
-        printf("\t%s\t%s\n", cell(r, "started_by"), cell(r, "why"));
-    }
+    static const struct column columns[] = {
+        { "ID", "%s", "id", COLUMN_NUMBER },
+        { "STATE", "\t%s", "state" },
+        { "WAVE", "\twave %s" },
+        { "KEYS", "\t%s" },
+        { "BY", "\t%s", "started_by" },
+        { "REASON", "\t%s", "why" },
+        { 0 },
+    };
+    table_print(columns, NULL, json_object_get(answer, "items"), rollout_cells);
 }
 
 static void print_clients(const json_t *answer)
 {
-    static const char *const columns[] = { "client", "instance", "zone", "has", "state" };
+    static const struct column columns[] = {
+        { "CLIENT", "%s", "client" }, { "INSTANCE", "\t%s", "instance" }, { "ZONE", "\t%s", "zone" },
+        { "HAS", "\t%s", "has" }, { "STATE", "\t%s", "state" }, { "ERROR", "\t%s", "error" }, { 0 },
+    };
     const json_t *items = json_object_get(answer, "items");
-    for (size_t i = 0; i < json_array_size(items); i++) {
-        for (size_t k = 0; k < sizeof(columns) / sizeof(*columns); k++)
-            printf("%s\t", cell(json_array_get(items, i), columns[k]));
-        puts(cell(json_array_get(items, i), "error"));
-    }
+    table_print(columns, NULL, items, NULL);
     if (jsonr_get_integer(answer, "total") > (long long)json_array_size(items))
         printf("and %lld more\n",
                jsonr_get_integer(answer, "total") - (long long)json_array_size(items));

@@ -5,6 +5,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 struct rule_kind {
     const char *path, *member;
@@ -69,23 +70,18 @@ static int list(const struct options *o, struct arena *arena)
 {
     const struct rule_kind *kind = kind_of(o);
     (void)arena;
-    json_t *answer, *one;
-    size_t i;
+    const struct column columns[] = {
+        { "NAME", "%s", "key" },
+        { "VERSION", "\tversion %s", "version", COLUMN_NUMBER },
+        { "UPDATED", "\t%s", "updated_at", COLUMN_TIME },
+        { "BY", "\t%s", "updated_by" },
+        { "DEFINITION", "\t%s", kind->member, .optional = true },
+        { 0 },
+    };
+    json_t *answer;
     int status = ask(o, "GET", kind, NULL, SPAN_NONE, false, &answer);
-    json_array_foreach(json_object_get(answer, "items"), i, one)
-    {
-        const json_t *whole = json_object_get(one, kind->member);
-        printf("%s\tversion %lld\t%s\t%s",
-               terminal_escape(json_string_value(json_object_get(one, "key"))),
-               jsonr_get_integer(one, "version"),
-               json_string_value(json_object_get(one, "updated_at")),
-               terminal_escape(json_string_value(json_object_get(one, "updated_by"))));
-        if (whole) {
-            putchar('\t');
-            door_print(whole, false);
-        }
-        putchar('\n');
-    }
+    if (answer)
+        table_print(columns, NULL, json_object_get(answer, "items"), NULL);
     json_decref(answer);
     return status;
 }

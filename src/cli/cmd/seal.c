@@ -6,6 +6,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 /* ---- the seal ---- */
 
@@ -177,15 +178,18 @@ static const struct verb {
     { "delete", "DELETE", "", true },
 };
 
+static void name_cell(struct table *t, const json_t *name)
+{
+    table_bytes(t, jsonr_span(name));
+}
+
 static void print_data(const json_t *a)
 {
+    static const struct column columns[] = { { "NAME", "%s" }, { 0 } };
     const char *name;
-    size_t i;
     json_t *value, *data = json_object_get(a, "data");
-    json_array_foreach(json_object_get(data, "keys"), i, value)
-    {
-        puts(json_string_value(value));
-    }
+    if (json_object_get(data, "keys"))
+        table_print(columns, NULL, json_object_get(data, "keys"), name_cell);
     json_object_foreach(data, name, value)
     {
         if (json_is_string(value))

@@ -6,6 +6,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 /* ---- request bodies ---- */
 
@@ -78,22 +79,29 @@ static void print_cell(const char *value)
     write_name(span_text(value));
 }
 
+static void count_cells(struct table *t, const json_t *service)
+{
+    static const char *const counts[] = { "instances", "passing", "warning", "critical",
+                                          "maintenance" };
+    for (size_t i = 0; i < sizeof(counts) / sizeof(counts[0]); i++) {
+        struct buf *cell = table_buffer(t);
+        if (jsonr_get_integer(service, counts[i]))
+            buf_format(cell, "%lld", jsonr_get_integer(service, counts[i]));
+    }
+}
+
 static void print_names(const json_t *answer)
 {
-    static const char *const columns[] = { "instances", "passing", "warning", "critical",
-                                           "maintenance" };
-    json_t *item;
-    size_t i;
-    json_array_foreach(answer, i, item)
-    {
-        print_cell(jsonr_get_string(item, "name"));
-        for (size_t k = 0; k < sizeof(columns) / sizeof(columns[0]); k++) {
-            json_int_t n = jsonr_get_integer(item, columns[k]);
-            if (n)
-                printf("\t%lld %s", (long long)n, columns[k]);
-        }
-        putchar('\n');
-    }
+    static const struct column columns[] = {
+        { "NAME", "%s", "name" },
+        { "INSTANCES", "\t%s instances", .optional = true },
+        { "PASSING", "\t%s passing", .optional = true },
+        { "WARNING", "\t%s warning", .optional = true },
+        { "CRITICAL", "\t%s critical", .optional = true },
+        { "MAINTENANCE", "\t%s maintenance", .optional = true },
+        { 0 },
+    };
+    table_print(columns, NULL, answer, count_cells);
 }
 
 void service_print(const json_t *instance)
@@ -112,14 +120,23 @@ void service_print(const json_t *instance)
     print_name(span_text(notice[0] ? notice : jsonr_get_string(instance, "id")));
 }
 
+static void address_cell(struct table *t, const json_t *instance)
+{
+    const char *host = jsonr_get_string(instance, "host");
+    table_cell(t, strchr(host, ':') ? "[%s]:%lld" : "%s:%lld", host,
+               jsonr_get_integer(instance, "port"));
+}
+
 static void print_instances(const json_t *answer)
 {
-    json_t *item;
-    size_t i;
-    json_array_foreach(answer, i, item)
-    {
-        service_print(item);
-    }
+    static const struct column columns[] = {
+        { "ADDRESS", "%s" },
+        { "HEALTH", "\t%s", "health" },
+        { "ID", "\t%s", "id" },
+        { "NOTICE", "\t%s", "notice", .optional = true },
+        { 0 },
+    };
+    table_print(columns, NULL, answer, address_cell);
 }
 
 /* Prints the history of an instance's checks, oldest first. */

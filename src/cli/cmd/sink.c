@@ -6,6 +6,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 #include "wire/text/text.h"
 #include "wire/yaml/yaml.h"
 
@@ -61,26 +62,17 @@ static int run(const struct options *o, struct arena *arena)
                  : sink_run(o, &s, arena);
 }
 
-static void print_sink(const json_t *sink)
-{
-    static const struct {
-        const char *name;
-        int width;
-    } columns[] = { { "name", 16 },    { "state", 9 },   { "revision", 10 }, { "lag_revisions", 8 },
-                    { "changes", 10 }, { "runner", 20 }, { "target", 0 } };
-    const char *error = json_string_value(json_object_get(sink, "error"));
-    for (size_t i = 0; i < sizeof(columns) / sizeof(*columns); i++) {
-        const json_t *v = json_object_get(sink, columns[i].name);
-        if (json_is_integer(v))
-            printf("%-*lld", columns[i].width, (long long)json_integer_value(v));
-        else
-            printf("%-*s", columns[i].width,
-                   json_string_length(v) ? terminal_escape(json_string_value(v)) : "-");
-        putchar(columns[i].width ? ' ' : '\n');
-    }
-    if (error && error[0])
-        printf("  %s\n", terminal_escape(error));
-}
+static const struct column sink_columns[] = {
+    { "NAME", "%-16s", "name", .otherwise = "-" },
+    { "STATE", " %-9s", "state", .otherwise = "-" },
+    { "REVISION", " %-10s", "revision", .otherwise = "-" },
+    { "BEHIND", " %-8s", "lag_revisions", .otherwise = "-" },
+    { "CHANGES", " %-10s", "changes", .otherwise = "-" },
+    { "RUNNER", " %-20s", "runner", .otherwise = "-" },
+    { "TARGET", " %s", "target", .otherwise = "-" },
+    { "ERROR", "\n  %s", "error", .optional = true },
+    { 0 },
+};
 
 static int run_sink(const struct options *o, struct arena *arena)
 {
@@ -94,12 +86,9 @@ static int run_sink(const struct options *o, struct arena *arena)
     int status = door_ask(o, lists ? "GET" : "DELETE", &path, SPAN_NONE, &answer);
     const json_t *items = json_object_get(answer, "items");
     if (items)
-        puts("NAME             STATE     REVISION   BEHIND   CHANGES    RUNNER               "
-             "TARGET");
+        table_print(sink_columns, TABLE_HEADINGS, items, NULL);
     else if (answer)
         puts("deleted; its data and its position stay at the target");
-    for (size_t i = 0; i < json_array_size(items); i++)
-        print_sink(json_array_get(items, i));
     json_decref(answer);
     buf_close(&path);
     return status;

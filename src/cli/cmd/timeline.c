@@ -7,38 +7,19 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
+#include "cli/moment.h"
 
-enum { DAY_S = 24 * 3600 };
+static const struct column columns[] = {
+    { "TIME", "%-19s" },
+    { "CHANGE", "  %s", .last = true },
+    { "BY", "  by %s", "by", .optional = true },
+    { "CHANGE LOG", "  (%s)", "change_log", .optional = true },
+    { 0 },
+};
 
-/* Converts "03:12" or "03:12:30" to the most recent such local time, in Unix milliseconds. Any
- * other text is returned unchanged. */
-static const char *resolve_time_of_day(const char *said, char *out, size_t size)
-{
-    int hour, minute, second = 0, end = 0, longer = 0;
-    time_t now = time(NULL), at;
-    struct tm day;
-    if (!said || sscanf(said, "%2d:%2d%n:%2d%n", &hour, &minute, &end, &second, &longer) < 2 ||
-        said[longer ? longer : end])
-        return said;
-    if (hour < 0 || hour > 23 || minute < 0 || minute > 59 || second < 0 || second > 60 ||
-        !localtime_r(&now, &day))
-        return said;
-    day.tm_hour = hour;
-    day.tm_min = minute;
-    day.tm_sec = second;
-    day.tm_isdst = -1;
-    at = mktime(&day);
-    if (at > now) {
-        day.tm_mday--;
-        day.tm_isdst = -1;
-        at = mktime(&day);
-    }
-    snprintf(out, size, "%lld000", (long long)at);
-    return out;
-}
-
-/* Prints a UTC timestamp as local time. Text that cannot be parsed is printed unchanged. */
-static void print_time(const char *utc)
+/* Appends a UTC timestamp as local time. Text that cannot be parsed is appended unchanged. */
+static void append_time(const char *utc, struct buf *out)
 {
     struct tm t = { .tm_isdst = 0 };
     char text[40];
@@ -46,49 +27,49 @@ static void print_time(const char *utc)
     struct tm here;
     if (sscanf(utc, "%4d-%2d-%2dT%2d:%2d:%2d", &t.tm_year, &t.tm_mon, &t.tm_mday, &t.tm_hour,
                &t.tm_min, &t.tm_sec) != 6) {
-        printf("%-19s", terminal_escape(utc));
+        buf_text(out, utc);
         return;
     }
     t.tm_year -= 1900;
     t.tm_mon--;
     at = timegm(&t);
     strftime(text, sizeof(text), "%Y-%m-%d %H:%M:%S", localtime_r(&at, &here));
-    fputs(text, stdout);
+    buf_text(out, text);
 }
 
-static void print_change(const json_t *c)
+static void append_change(const json_t *c, struct buf *out)
 {
     const char *scope = jsonr_get_string(c, "environment"), *about = jsonr_get_string(c, "about");
     json_t *version = json_object_get(c, "version");
     scope = scope[0] ? scope : jsonr_get_string(c, "namespace");
-    printf("%s ", jsonr_get_string(c, "kind"));
+    buf_format(out, "%s ", jsonr_get_string(c, "kind"));
     if (scope[0])
-        printf("%s/", terminal_escape(scope));
+        buf_format(out, "%s/", scope);
     if (jsonr_get_string(c, "name")[0])
-        printf("%s ", terminal_escape(jsonr_get_string(c, "name")));
-    fputs(jsonr_get_string(c, "action"), stdout);
+        buf_format(out, "%s ", jsonr_get_string(c, "name"));
+    buf_text(out, jsonr_get_string(c, "action"));
     if (about[0])
-        printf(": %s", terminal_escape(about));
+        buf_format(out, ": %s", about);
     if (version)
-        printf(", version %lld", (long long)json_integer_value(version));
+        buf_format(out, ", version %lld", (long long)json_integer_value(version));
 }
 
-/* Prints a shell argument, in single quotes if a shell would otherwise interpret it. */
-static void print_shell_word(const char *text)
+/* Appends a shell argument, in single quotes if a shell would otherwise interpret it. */
+static void append_shell_word(const char *text, struct buf *out)
 {
     static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
                                 "-_./:@%+=,";
     if (text[0] && text[0] != '-' && strspn(text, plain) == strlen(text)) {
-        fputs(text, stdout);
+        buf_text(out, text);
         return;
     }
-    putchar('\'');
+    buf_u8(out, '\'');
     for (const char *s = text; *s; s++)
         if (*s == '\'')
-            fputs("'\\''", stdout);
+            buf_text(out, "'\\''");
         else
-            putchar(*s);
-    putchar('\'');
+            buf_u8(out, (uint8_t)*s);
+    buf_u8(out, '\'');
 }
 
 /* False if a key contains control characters, which cannot be copied from a terminal. */
@@ -102,51 +83,50 @@ static bool can_be_typed(const json_t *keys)
     return true;
 }
 
-static void print_undo(const json_t *undo)
+static void add_undo(struct table *t, const json_t *undo)
 {
     const json_t *keys = json_object_get(undo, "keys");
     size_t i;
     json_t *key;
     if (!undo || strcmp(jsonr_get_string(undo, "kind"), "config") != 0 || !can_be_typed(keys))
         return;
-    printf("%21sundo: confman rollback %lld", "", jsonr_get_integer(undo, "revision"));
+    table_bytes(t, SPAN_NONE);
+    struct buf *out = table_buffer(t);
+    buf_format(out, "undo: confman rollback %lld", jsonr_get_integer(undo, "revision"));
     json_array_foreach(keys, i, key)
     {
-        putchar(' ');
-        print_shell_word(json_string_value(key));
+        buf_u8(out, ' ');
+        append_shell_word(json_string_value(key), out);
     }
     if (strcmp(jsonr_get_string(undo, "environment"), "default") != 0) {
-        printf(" --environment ");
-        print_shell_word(jsonr_get_string(undo, "environment"));
+        buf_format(out, " --environment ");
+        append_shell_word(jsonr_get_string(undo, "environment"), out);
     }
-    putchar('\n');
+    table_row(t, NULL);
 }
 
-static void print_event(const json_t *e)
+static void add_event(struct table *t, const json_t *e)
 {
-    const char *by = jsonr_get_string(e, "by"), *why = jsonr_get_string(e, "change_log");
     json_t *c;
     size_t i;
     json_array_foreach(json_object_get(e, "changes"), i, c)
     {
+        struct buf *time_cell = table_buffer(t);
         if (i == 0)
-            print_time(jsonr_get_string(e, "time"));
-        printf(i ? "%21s" : "%2s", "");
-        print_change(c);
-        if (i == 0 && by[0])
-            printf("  by %s", terminal_escape(by));
-        if (i == 0 && why[0])
-            printf("  (%s)", terminal_escape(why));
-        putchar('\n');
+            append_time(jsonr_get_string(e, "time"), time_cell);
+        append_change(c, table_buffer(t));
+        table_row(t, i ? NULL : e);
     }
-    if (json_object_get(e, "more"))
-        printf("%21sand %lld more\n", "", jsonr_get_integer(e, "more"));
-    print_undo(json_object_get(e, "undo"));
+    if (json_object_get(e, "more")) {
+        table_bytes(t, SPAN_NONE);
+        table_cell(t, "and %lld more", jsonr_get_integer(e, "more"));
+        table_row(t, NULL);
+    }
+    add_undo(t, json_object_get(e, "undo"));
 }
 
 static int run_timeline(const struct options *o, struct arena *arena)
 {
-    char around[32], since[32], until[32];
     struct buf path;
     json_t *a, *e;
     size_t i;
@@ -156,10 +136,10 @@ static int run_timeline(const struct options *o, struct arena *arena)
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "by", option_text(o, "by"));
     path_query(&path, "around",
-               resolve_time_of_day(option_text(o, "around"), around, sizeof(around)));
+               moment_resolve(option_text(o, "around"), arena));
     path_number(&path, "minutes", option_number(o, "minutes"));
-    path_query(&path, "since", resolve_time_of_day(option_text(o, "since"), since, sizeof(since)));
-    path_query(&path, "until", resolve_time_of_day(option_text(o, "until"), until, sizeof(until)));
+    path_query(&path, "since", moment_resolve(option_text(o, "since"), arena));
+    path_query(&path, "until", moment_resolve(option_text(o, "until"), arena));
     path_number(&path, "limit", option_number(o, "limit"));
     int status = door_read(o, "GET", &path, SPAN_NONE, &a);
     buf_close(&path);
@@ -169,7 +149,9 @@ static int run_timeline(const struct options *o, struct arena *arena)
         door_print(a, false);
         putchar('\n');
     } else {
-        json_array_foreach(json_object_get(a, "items"), i, e) print_event(e);
+        struct table *t = table_open(columns, NULL);
+        json_array_foreach(json_object_get(a, "items"), i, e) add_event(t, e);
+        table_close(t);
         if (!i)
             puts("nothing was changed then, as far as it is kept and may be seen");
         if (json_object_get(a, "next_before"))
@@ -183,7 +165,7 @@ static int run_timeline(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_around = {
     "around", OPTION_TEXT, "TIME",
-    .text = "half an hour before and after it: 03:12, or 2026-11-21T09:00:00Z"
+    .text = "half an hour before and after it: 03:12, 2h (ago), or 2026-11-21T09:00:00Z"
 };
 static const struct cli_option opt_minutes = {
     "minutes", OPTION_MINUTES, "DURATION",
