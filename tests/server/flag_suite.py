@@ -171,8 +171,11 @@ def schemas(node, folder):
             document = json.load(f)
         if kind == "targeting":
             document.pop("$schema", None)
+            # The file is only a rule, so each of its strings may be a variant's name.
+            names = [json.loads(s) for s in re.findall(r'"(?:[^"\\]|\\.)*"', json.dumps(document))]
+            variants = dict.fromkeys(["true", "false", *names], "A")
             document = {"$evaluators": {"some-ref": {"==": [1, 1]}},
-                        "flags": {"f": {"state": "ENABLED", "variants": {"a": "A"},
+                        "flags": {"f": {"state": "ENABLED", "variants": variants,
                                         "targeting": document}}}
         same = takes(node, document) == (sign == "positive")
         held, counted = counts.get(sign, (0, 0))

@@ -117,7 +117,7 @@ class FlagdTest(ServerTest):
         self.assertEqual(self.refused("Int", "half"), "INVALID_ARGUMENT")
         self.assertEqual(self.refused("Boolean", "yes", 2, "source=%s"), "INVALID_ARGUMENT")
         self.assertEqual(self.refused("Boolean", "yes", big="x" * 300000), "RESOURCE_EXHAUSTED")
-        self.put("bad", {"variants": {"a": True}, "targeting": {"if": [True, "b"]}})
+        self.put("bad", {"variants": {"a": True}, "targeting": {"cat": ["b"]}})
         self.assertEqual(self.refused("Boolean", "bad"), "UNKNOWN")
         self.put_key("confman/flag/%s/broken" % self.environment, "{")
         self.assertEqual(self.refused("Boolean", "broken"), "DATA_LOSS")

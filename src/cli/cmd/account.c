@@ -30,9 +30,9 @@ static void key_cells(struct table *t, const json_t *key)
 }
 
 static const struct column account_columns[] = {
-    { "NAME", "%-30s", "name" },
-    { "STATE", " %-8s" },
-    { "KEYS", " %2s keys " },
+    { "NAME", "%-30s", .field = "name" },
+    { "STATE", .pipe = " %-8s" },
+    { "KEYS", .pipe = " %2s keys " },
     { "ROLES", " %s", .optional = true },
     { 0 },
 };
@@ -47,7 +47,7 @@ static void account_cells(struct table *t, const json_t *a)
 static void print_account(const json_t *a)
 {
     static const struct column columns[] = {
-        { "KEY", "  %-8s", "id" },
+        { "KEY", "  %-8s", .field = "id" },
         { "CREATED", "  %s", .kind = COLUMN_TIME },
         { "EXPIRES", "  %s", .kind = COLUMN_TIME },
         { 0 },
@@ -67,7 +67,8 @@ static int print_answer(struct span answer, const char *verb)
     if (*jsonr_get_string(json, "key"))
         puts(jsonr_get_string(json, "key")); /* this once */
     else if (strcmp(verb, "list") == 0)
-        table_print(account_columns, NULL, json_object_get(json, "service_accounts"), account_cells);
+        table_print(account_columns, NULL, json_object_get(json, "service_accounts"),
+                    account_cells);
     else if (strcmp(verb, "show") == 0)
         print_account(json);
     else

@@ -31,13 +31,13 @@ static int newer_first(const void *a, const void *b)
 
 /* A pipe gets each record as a line of JSON. */
 static const struct column columns[] = {
-    { NULL, "%s" },
-    { "TIME", NULL, "time", COLUMN_TIME },
-    { "USER", NULL, "user" },
-    { "API", NULL, "door" },
-    { "REQUEST", NULL, "request" },
-    { "RESULT", NULL, "result" },
-    { "DETAILS" },
+    { NULL, .pipe = "%s" },
+    { "TIME", NULL, .field = "time", .kind = COLUMN_TIME },
+    { "USER", NULL, .field = "user" },
+    { "API", NULL, .field = "door" },
+    { "REQUEST", NULL, .field = "request" },
+    { "RESULT", NULL, .field = "result" },
+    { .heading = "DETAILS" },
     { 0 },
 };
 
@@ -142,7 +142,8 @@ const struct cli_command audit_command = {
     .name = "audit",
     .group = GROUP_OPERATIONS,
     .summary = "see who changed what",
-    .text = "who changed which keys, newest first, as the audit log of the server has it; a pipe gets lines of "
+    .text = "who changed which keys, newest first, as the audit log of the server has it; a pipe "
+            "gets lines of "
             "JSON; keys of configs begin with confman/config/",
     .example = "confman audit confman/config/prod/ --by ann --since 2d",
     .verbs = audit_verbs,

@@ -64,7 +64,9 @@ static void print_names(const struct auth_call *c, const char *title, const stru
     struct buf b;
     struct jsonw w;
     if (!c->o->json) {
-        const struct column columns[] = { { strcmp(title, "users") == 0 ? "USER" : "ROLE", "%s" }, { 0 } };
+        const struct column columns[] = {
+            { strcmp(title, "users") == 0 ? "USER" : "ROLE", .pipe = "%s" }, { 0 }
+        };
         struct table *t = table_open(columns, NULL);
         for (size_t i = 0; i < n; i++) {
             table_bytes(t, names[i]);
@@ -258,15 +260,15 @@ static void write_permission(struct jsonw *w, const struct pb_permission *p, con
     jsonw_object_end(w);
 }
 
-static void print_permission(const struct pb_permission *p, const char *right)
+static void add_permission(struct table *t, const struct pb_permission *p, const char *right)
 {
-    bool on = p->range_end.len == 1 && p->range_end.data[0] == 0;
-    printf("%-9s  %.*s", right, SPAN_ARG(p->key));
-    if (on)
-        printf("  and all keys behind it");
+    table_cell(t, "%s", right);
+    table_cell(t, "%.*s", SPAN_ARG(p->key));
+    if (p->range_end.len == 1 && p->range_end.data[0] == 0)
+        table_cell(t, "and all keys behind it");
     else if (p->range_end.len)
-        printf("  to before  %.*s", SPAN_ARG(p->range_end));
-    putchar('\n');
+        table_cell(t, "to before  %.*s", SPAN_ARG(p->range_end));
+    table_row(t, NULL);
 }
 
 static int role_get(const struct options *o, struct arena *arena)
@@ -286,13 +288,19 @@ static int role_get(const struct options *o, struct arena *arena)
     jsonw_open(&w, &b);
     jsonw_object(&w);
     jsonw_put_array(&w, "permissions");
+    static const struct column columns[] = { { "PERMISSION", .pipe = "%-9s" },
+                                             { "KEY", .pipe = "  %s" },
+                                             { "RANGE", "  %s", .optional = true },
+                                             { 0 } };
+    struct table *t = c->o->json ? NULL : table_open(columns, NULL);
     for (size_t i = 0; i < r.n_perm; i++) {
         int32_t type = r.perm[i].perm_type;
         const char *right = type >= 0 && type < 3 ? rights[type] : "unknown";
         write_permission(&w, &r.perm[i], right);
-        if (!c->o->json)
-            print_permission(&r.perm[i], right);
+        if (t)
+            add_permission(t, &r.perm[i], right);
     }
+    table_close(t);
     jsonw_array_end(&w);
     jsonw_object_end(&w);
     if (c->o->json)

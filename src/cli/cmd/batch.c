@@ -9,14 +9,14 @@
 #include "cli/table.h"
 
 static const struct column columns[] = {
-    { "ID", "%s", "id", COLUMN_NUMBER },
-    { "STATE", "  %s", "state" },
-    { "KIND", "  %s" },
-    { "SCOPE", "  %s" },
-    { "CHANGED", "  %s" },
-    { "STARTED", "  %s", "began_at", COLUMN_TIME },
-    { "BY", "  by %s", "by" },
-    { "REASON", "  %s", "why", .optional = true },
+    { "ID", "%s", .field = "id", .kind = COLUMN_NUMBER },
+    { "STATE", "  %s", .field = "state" },
+    { "KIND", .pipe = "  %s" },
+    { "SCOPE", .pipe = "  %s" },
+    { "CHANGED", .pipe = "  %s" },
+    { "STARTED", "  %s", .field = "began_at", .kind = COLUMN_TIME },
+    { "BY", "  by %s", .field = "by" },
+    { "REASON", "  %s", .field = "why", .optional = true },
     { 0 },
 };
 

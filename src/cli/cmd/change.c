@@ -1,5 +1,6 @@
 /* `confman diff`, `rollback`, `import` of a file and `export`: several configs at once, over the
  * REST door. */
+#include <ctype.h>
 #include <stdlib.h>
 #include <string.h>
 #include "base/format.h"
@@ -11,16 +12,26 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/moment.h"
 
 /* ---- diff ---- */
 
-static int run_diff(const struct options *o, struct arena *arena)
+/* `flag diff` and `flag rollback` share these handlers; their arguments start with the verb. */
+static bool is_about_flags(const struct options *o)
 {
+    return o->of == &flag_command;
+}
+
+int run_diff(const struct options *o, struct arena *arena)
+{
+    int first = is_about_flags(o);
+    bool all = option_flag(o, "prefix") || (is_about_flags(o) && o->n_args == first);
     struct buf path;
     json_t *a;
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/diff");
-    path_query(&path, option_flag(o, "prefix") ? "prefix" : "key", o->n_args ? o->args[0] : "");
+    path_query(&path, all ? "prefix" : "key", o->n_args > first ? o->args[first] : "");
+    path_query(&path, "kind", is_about_flags(o) ? "flag" : NULL);
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "to_environment", option_text(o, "to-environment"));
     path_query(&path, "own", option_flag(o, "inherited") ? "false" : NULL);
@@ -36,13 +47,14 @@ static int run_diff(const struct options *o, struct arena *arena)
 
 /* ---- rollback ---- */
 
-/* A revision, a version as v3, or a time, which the server reads. */
-static bool rollback_target(struct jsonw *w, const char *word)
+/* A revision, a version as v3, a duration as 1h, or a time, which the server reads. */
+static bool rollback_target(struct jsonw *w, const char *word, struct arena *arena)
 {
     int64_t number;
     bool version = word[0] == 'v';
-    if (strchr(word, '-')) {
-        jsonw_put_string_if_set(w, "time", word);
+    const char *moment = moment_resolve(word, arena);
+    if (moment != word || (isdigit((unsigned char)word[0]) && strchr(word, '-'))) {
+        jsonw_put_string_if_set(w, "time", moment);
         return true;
     }
     if (!options_number(word + version, &number) || number < 1)
@@ -51,16 +63,18 @@ static bool rollback_target(struct jsonw *w, const char *word)
     return true;
 }
 
-static bool rollback_body(const struct options *o, struct buf *b)
+static bool rollback_body(const struct options *o, struct buf *b, struct arena *arena)
 {
     struct jsonw w;
     jsonw_open(&w, b);
     jsonw_object(&w);
-    if (!rollback_target(&w, o->args[0]))
+    if (!rollback_target(&w, o->args[0], arena))
         return false;
+    if (is_about_flags(o))
+        jsonw_put_string(&w, "kind", "flag");
     jsonw_put_string_if_set(&w, "environment", option_text(o, "environment"));
     jsonw_put_string_if_set(&w, "change_log", option_text(o, "change-log"));
-    if (option_flag(o, "everything")) {
+    if (option_flag_if_declared(o, "everything")) {
         jsonw_put_bool(&w, "everything", true);
     } else if (option_flag(o, "prefix")) {
         jsonw_put_string_if_set(&w, "prefix", o->n_args > 1 ? o->args[1] : "");
@@ -79,9 +93,9 @@ static bool rollback_body(const struct options *o, struct buf *b)
 static int run_rollback(const struct options *o, struct arena *arena)
 {
     struct buf path, body;
-    if (!option_flag(o, "everything") && !option_flag(o, "prefix") && o->n_args < 2)
+    if (!option_flag_if_declared(o, "everything") && !option_flag(o, "prefix") && o->n_args < 2)
         return cli_complain(EXIT_USAGE, "rollback: which keys? or --prefix, or --everything");
-    if (option_flag(o, "everything") &&
+    if (option_flag_if_declared(o, "everything") &&
         (option_flag(o, "prefix") || option_text(o, "environment") || o->n_args > 1))
         return cli_complain(EXIT_USAGE, "rollback: --everything covers all environments, so it "
                                         "excludes keys, --prefix and --environment; for one "
@@ -94,18 +108,30 @@ static int run_rollback(const struct options *o, struct arena *arena)
     path_query(&path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
     path_query(&path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
     path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
-    if (!rollback_body(o, &body)) {
+    if (!rollback_body(o, &body, arena)) {
         buf_close(&path);
         buf_close(&body);
-        return cli_complain(EXIT_USAGE,
-                            "rollback: \"%s\" is no revision, time or version: 120, "
-                            "2026-12-01T04:00:00Z, v3",
-                            o->args[0]);
+        return cli_complain(
+            EXIT_USAGE,
+            "rollback: \"%s\" is no revision, time or version: 120, "
+            "2026-12-01T04:00:00Z, 1h, v3; it comes first, as in: confman %srollback v3 NAME",
+            o->args[0], is_about_flags(o) ? "flag " : "");
     }
     int status = change_many(o, &path, buf_all(&body));
     buf_close(&path);
     buf_close(&body);
     return status;
+}
+
+int flag_rollback(const struct options *o, struct arena *arena)
+{
+    struct options without_verb = *o;
+    without_verb.n_args--;
+    memcpy(without_verb.args, o->args + 1, (size_t)o->n_args * sizeof(o->args[0]));
+    if (o->n_args == 2 && !option_flag(o, "prefix"))
+        return cli_complain(EXIT_USAGE, "flag rollback: name the flags after the target, as in "
+                                        "confman flag rollback v3 NAME, or use --prefix");
+    return run_rollback(&without_verb, arena);
 }
 
 /* ---- files ---- */
@@ -210,18 +236,18 @@ static int run_export(const struct options *o, struct arena *arena)
 
 /* ---- confman diff ---- */
 
-static const struct cli_option opt_from = { "from", OPTION_NUMBER, "N",
-                                            .text = "the revision that is compared (the newest)" };
-static const struct cli_option opt_to = { "to", OPTION_NUMBER, "N",
-                                          .text = "with this one (the newest)" };
-static const struct cli_option opt_to_environment = { "to-environment", OPTION_TEXT, "NAME",
-                                                      .text = "with this environment (the same)" };
-static const struct cli_option opt_inherited = { "inherited", OPTION_FLAG,
-                                                 .text = "what the environment inherits, too" };
+const struct cli_option opt_diff_from = { "from", OPTION_NUMBER, "N",
+                                          .text = "the revision that is compared (the newest)" };
+const struct cli_option opt_diff_to = { "to", OPTION_NUMBER, "N",
+                                        .text = "with this one (the newest)" };
+const struct cli_option opt_to_environment = { "to-environment", OPTION_TEXT, "NAME",
+                                               .text = "with this environment (the same)" };
+const struct cli_option opt_inherited = { "inherited", OPTION_FLAG,
+                                          .text = "what the environment inherits, too" };
 
 static const struct cli_verb diff_verbs[] = {
     { "[KEY]", VERB_READS, run_diff,
-      .options = { &opt_prefix, &opt_from, &opt_to, &opt_environment, &opt_to_environment,
+      .options = { &opt_prefix, &opt_diff_from, &opt_diff_to, &opt_environment, &opt_to_environment,
                    &opt_inherited } },
     { 0 },
 };
@@ -255,7 +281,8 @@ const struct cli_command rollback_command = {
     .group = GROUP_CONFIGS,
     .summary = "restore configs as they were",
     .text = "configs as they were at a revision or a time, written anew: these keys, all below a "
-            "prefix, or everything; or one key as version 3 of it was: v3",
+            "prefix, or everything; or one key as version 3 of it was: v3. A duration such as 1h "
+            "means that long ago. For flags, see confman flag rollback",
     .example = "confman rollback 120 app/ --prefix --environment prod --dry-run",
     .verbs = rollback_verbs,
 };

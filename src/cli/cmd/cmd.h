@@ -47,10 +47,16 @@ extern const struct cli_option opt_lease, opt_prev_kv, opt_ignore_value, opt_ign
     opt_source_cacert, opt_source_token, opt_source_user, opt_source_cert, opt_source_key,
     opt_source_insecure_skip_tls_verify, opt_by, opt_since, opt_until;
 
+/* change.c */
+extern const struct cli_option opt_diff_from, opt_diff_to, opt_to_environment, opt_inherited;
+
 /* ---- handlers and helpers that are used outside their files ---- */
 
 int cli_pkcs11(int argc, char **argv);
 int cli_complete(int argc, char **argv);
+int run_diff(const struct options *o, struct arena *arena); /* `diff` and `flag diff` */
+int flag_rollback(const struct options *o, struct arena *arena);
+int flag_export(const struct options *o, struct arena *arena);
 int cli_can_i(const struct options *o, struct arena *arena);
 int cli_grant(const struct options *o, struct arena *arena); /* `role grant` and `role revoke` */
 /* Names the regions that did not answer a request about conflicts. */

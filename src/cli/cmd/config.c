@@ -61,7 +61,7 @@ static void put_value(const struct jdoc *item)
 }
 
 static const struct column list_columns[] = {
-    { "KEY", "%s" },
+    { "KEY", .pipe = "%s" },
     { "VALUE", "\t%s", .last = true },
     { "FROM", "\t(from %s)", .optional = true },
     { "ROLLOUT", "\t(rollout %s)", .optional = true },
@@ -69,10 +69,10 @@ static const struct column list_columns[] = {
 };
 
 static const struct column history_columns[] = {
-    { "REVISION", "%s" },
-    { "VERSION" },
+    { "REVISION", .pipe = "%s" },
+    { .heading = "VERSION" },
     { "UPDATED", "\t%s", .kind = COLUMN_TIME },
-    { "BY", "\t%s" },
+    { "BY", .pipe = "\t%s" },
     { "CHANGE LOG", .optional = true },
     { "VALUE", "\t%s", .last = true },
     { "FROM", "\t(from %s)", .optional = true },
@@ -214,7 +214,8 @@ static int set(const struct options *o, struct arena *arena)
 
 /* ---- lists ---- */
 
-static void put_items(const struct options *o, struct table *t, const struct jdoc *items, bool first)
+static void put_items(const struct options *o, struct table *t, const struct jdoc *items,
+                      bool first)
 {
     struct buf b;
     buf_open(&b, &cli_heap);

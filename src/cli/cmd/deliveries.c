@@ -15,13 +15,13 @@ static const char *text_of(const json_t *object, const char *name)
 }
 
 static const struct column columns[] = {
-    { "CLIENT", "%-20s" },
-    { "INSTANCE", " %-20s" },
-    { "STATE", " %-8s", "state", .otherwise = "-" },
-    { "REVISION", " %-9s", "revision", .otherwise = "-" },
-    { "WANTED", " %-9s", "wanted_revision", COLUMN_NUMBER },
-    { "SINCE", " %-25s", "revision_since", COLUMN_TIME, .otherwise = "-" },
-    { "SUBSCRIPTION", " %s" },
+    { "CLIENT", .pipe = "%-20s" },
+    { "INSTANCE", .pipe = " %-20s" },
+    { "STATE", " %-8s", .field = "state", .otherwise = "-" },
+    { "REVISION", " %-9s", .field = "revision", .otherwise = "-" },
+    { "WANTED", " %-9s", .field = "wanted_revision", .kind = COLUMN_NUMBER },
+    { "SINCE", " %-25s", .field = "revision_since", .kind = COLUMN_TIME, .otherwise = "-" },
+    { "SUBSCRIPTION", .pipe = " %s" },
     { "ERROR", "  (%s)", .optional = true },
     { 0 },
 };
@@ -36,7 +36,8 @@ static void add_subscription(struct table *t, const json_t *client, const json_t
         if (json_object_get(s, kinds[i]))
             buf_format(what, "%s:%s=%s", text_of(s, "environment"), kinds[i], text_of(s, kinds[i]));
     if (json_object_get(s, "error"))
-        table_cell(t, "failed at %lld: %s", jsonr_get_integer(s, "failed_revision"), text_of(s, "error"));
+        table_cell(t, "failed at %lld: %s", jsonr_get_integer(s, "failed_revision"),
+                   text_of(s, "error"));
     table_row(t, s);
 }
 

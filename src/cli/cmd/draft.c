@@ -15,11 +15,11 @@ static const char *text_in(const json_t *o, const char *name)
 }
 
 static const struct column draft_columns[] = {
-    { "ID", "%s", "id", COLUMN_NUMBER },
-    { "STATE", "\t%s", "state" },
-    { "AUTHOR", "\t%s", "author" },
-    { "CHANGES", "\t%s changes", "change_count", COLUMN_NUMBER },
-    { "TITLE", "\t%s", "title" },
+    { "ID", "%s", .field = "id", .kind = COLUMN_NUMBER },
+    { "STATE", "\t%s", .field = "state" },
+    { "AUTHOR", "\t%s", .field = "author" },
+    { "CHANGES", "\t%s changes", .field = "change_count", .kind = COLUMN_NUMBER },
+    { "TITLE", "\t%s", .field = "title" },
     { 0 },
 };
 

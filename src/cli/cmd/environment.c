@@ -13,8 +13,8 @@
 static void print(const json_t *answer)
 {
     static const struct column columns[] = {
-        { "NAME", "%s", "name" },
-        { "PARENT", "\t%s", "parent", .otherwise = "-" },
+        { "NAME", "%s", .field = "name" },
+        { "PARENT", "\t%s", .field = "parent", .otherwise = "-" },
         { 0 },
     };
     const json_t *items = json_object_get(answer, "items");

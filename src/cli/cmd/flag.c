@@ -1,6 +1,7 @@
 /* `confman flag`: over the REST door. */
 #include <stdlib.h>
 #include <string.h>
+#include "base/text.h"
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
@@ -8,6 +9,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 static void path_of(struct buf *path, const struct options *o, const char *name, const char *verb)
 {
@@ -22,6 +24,16 @@ static void path_of(struct buf *path, const struct options *o, const char *name,
 
 /* ---- reading and writing ---- */
 
+static const struct column list_columns[] = {
+    { "NAME", "%-32s", .field = "name" },
+    { "VERSION", " %-8s", .field = "version", .kind = COLUMN_NUMBER },
+    { "STATE", .pipe = " %-9s" },
+    { "DEFAULT", .pipe = " %s" },
+    { "UPDATED", NULL, .field = "updated_at", .kind = COLUMN_TIME },
+    { "FROM", "\t(from %s)", .field = "from", .optional = true },
+    { 0 },
+};
+
 static int run_list(const struct options *o, struct arena *arena)
 {
     struct buf path;
@@ -29,8 +41,7 @@ static int run_list(const struct options *o, struct arena *arena)
     char *after = NULL;
     size_t i;
     int status;
-    if (!o->json)
-        printf("%-32s %-8s %-9s %s\n", "NAME", "VERSION", "STATE", "DEFAULT");
+    struct table *t = o->json ? NULL : table_open(list_columns, TABLE_HEADINGS);
     do {
         buf_open(&path, arena->alloc);
         path_of(&path, o, NULL, "");
@@ -44,16 +55,63 @@ static int run_list(const struct options *o, struct arena *arena)
             const json_t *d = json_object_get(f, "definition");
             const char *state = jsonr_get_string(d, "state");
             const char *shown = jsonr_get_bool(d, "kill") ? "KILLED" : *state ? state : "ENABLED";
-            printf("%-32s %-8lld %-9s %s", terminal_escape(jsonr_get_string(f, "name")),
-                   jsonr_get_integer(f, "version"), shown,
-                   terminal_escape(jsonr_get_string(d, "defaultVariant")));
-            printf(json_object_get(f, "from") ? "\t(from %s)\n" : "\n",
-                   jsonr_get_string(f, "from"));
+            table_cell(t, "%s", shown);
+            table_cell(t, "%s", jsonr_get_string(d, "defaultVariant"));
+            table_row(t, f);
         }
         if (json_object_get(page, "next"))
             after = arena_text(arena, span_text(jsonr_get_string(page, "next")));
         json_decref(page);
     } while (status == EXIT_DONE && after);
+    table_close(t);
+    return status;
+}
+
+static void definition_cell(struct table *t, const json_t *version)
+{
+    if (jsonr_get_bool(version, "deleted"))
+        table_cell(t, "(deleted)");
+    else
+        jsonr_write_exact(json_object_get(version, "definition"), table_buffer(t));
+}
+
+static int run_history(const struct options *o, struct arena *arena)
+{
+    static const struct column columns[] = {
+        { "REVISION", "%s", .field = "revision" },
+        { "VERSION", "\t%s", .field = "version" },
+        { "UPDATED", "\t%s", .field = "updated_at", .kind = COLUMN_TIME },
+        { "BY", "\t%s", .field = "updated_by" },
+        { "DEFINITION", "\t%s", .last = true },
+        { "CHANGE LOG", "\t%s", .field = "change_log", .optional = true },
+        { 0 },
+    };
+    json_t *items = json_array(), *all = json_pack("{s:o}", "items", items), *page;
+    int64_t revision = option_number(o, "revision");
+    int status;
+    do {
+        struct buf path;
+        buf_open(&path, arena->alloc);
+        path_of(&path, o, o->args[1], "?history=true");
+        path_number(&path, "revision", revision);
+        status = door_read(o, "GET", &path, SPAN_NONE, &page);
+        buf_close(&path);
+        json_array_extend(items, json_object_get(page, "items"));
+        revision = jsonr_get_integer(page, "next_revision");
+        json_decref(page);
+    } while (status == EXIT_DONE && revision);
+    if (status == EXIT_DONE && !json_array_size(items)) {
+        status = cli_complain(EXIT_REFUSED,
+                              "flag %s has no history in environment %s; confman flag list shows "
+                              "where an inherited flag comes from",
+                              o->args[1], option_text_or(o, "environment", "default"));
+    } else if (status == EXIT_DONE && o->json) {
+        door_print(all, false);
+        putchar('\n');
+    } else if (status == EXIT_DONE) {
+        table_print(columns, NULL, items, definition_cell);
+    }
+    json_decref(all);
     return status;
 }
 
@@ -101,11 +159,25 @@ static bool report_local_override(const json_t *answer)
     return true;
 }
 
+/* Shows the command for a word such as "true" or "on", given in place of a definition. */
+static int suggest_definition(const struct options *o, const char *word)
+{
+    const char *environment = option_text(o, "environment");
+    bool off = word_is_listed("false off no 0 disabled", word);
+    return cli_complain(EXIT_USAGE,
+                        "flag set: \"%s\" is not a definition, which is a JSON object. To turn the "
+                        "flag %s for everybody: confman flag set %s '{\"enabled\": %s}'%s%s",
+                        word, off ? "off" : "on", o->args[1], off ? "false" : "true",
+                        environment ? " --environment " : "", environment ? environment : "");
+}
+
 static int run_set(const struct options *o, struct arena *arena)
 {
     struct buf path, body;
     json_t *f;
     const char *given = o->n_args > 2 ? o->args[2] : "-";
+    if (strcmp(given, "-") != 0 && !strchr(given, '{'))
+        return suggest_definition(o, given);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     int status = EXIT_DONE;
@@ -114,6 +186,7 @@ static int run_set(const struct options *o, struct arena *arena)
     else
         buf_text(&body, given);
     path_of(&path, o, o->args[1], "");
+    path_query(&path, "change_log", option_text(o, "change-log"));
     if (status == EXIT_DONE)
         status = environment_check(o);
     if (status == EXIT_DONE)
@@ -134,6 +207,7 @@ static int run_delete(const struct options *o, struct arena *arena)
     json_t *f;
     buf_open(&path, arena->alloc);
     path_of(&path, o, o->args[1], "");
+    path_query(&path, "change_log", option_text(o, "change-log"));
     path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
     int status = door_ask(o, "DELETE", &path, SPAN_NONE, &f);
     buf_close(&path);
@@ -236,7 +310,13 @@ static int send_changes(const struct options *o, struct arena *arena, json_t *ch
     buf_text(&path, "/v1/txn");
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "dry_run", dry ? "true" : NULL);
-    jsonr_write_exact(changes, &body);
+    json_t *request = json_pack("{s:O}", "changes", changes);
+    const char *why = option_text(o, "change-log");
+    if (why) /* The server refuses the false that stands for text which is not UTF-8. */
+        json_object_set_new(request, "change_log",
+                            utf8_valid(span_text(why)) ? json_string(why) : json_false());
+    jsonr_write_exact(request, &body);
+    json_decref(request);
     int status = door_read(o, "POST", &path, buf_all(&body), out);
     buf_close(&path);
     buf_close(&body);
@@ -282,6 +362,12 @@ static int run_disable(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_delete_force = { "force", OPTION_FLAG,
                                                     .text = "also if other flags depend on it" };
+static const struct cli_option opt_name_prefix = { "prefix", OPTION_FLAG,
+                                                   .text =
+                                                       "all flags whose names begin with NAME" };
+static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBER, "N",
+                                                        .text =
+                                                            "start at this revision, and go back" };
 static const struct cli_option opt_format = { "format", OPTION_TEXT,
                                               "flagd|launchdarkly|unleash|growthbook|goff",
                                               .text = "the system that wrote the file (flagd)" };
@@ -292,21 +378,35 @@ static const struct cli_verb flag_verbs[] = {
     { "get NAME", VERB_READS, run_get_one, .text = "print a definition",
       .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },
     { "set NAME [DEFINITION|-]", VERB_WRITES, run_set, .text = "write a definition, in JSON",
-      .options = { &opt_environment, &opt_now } },
+      .options = { &opt_environment, &opt_change_log, &opt_now } },
     { "delete NAME", VERB_WRITES, run_delete, .text = "delete a flag",
-      .options = { &opt_environment, &opt_delete_force, &opt_now }, .ignores = "format" },
+      .options = { &opt_environment, &opt_delete_force, &opt_change_log, &opt_now },
+      .ignores = "format" },
     { "eval NAME [MEMBER=VALUE...]", VERB_READS, run_eval,
       .text = "print what somebody gets, such as targetingKey=ann", .options = { &opt_environment },
       .ignores = "dry-run format" },
     { "explain NAME [MEMBER=VALUE...]", VERB_READS, run_explain, .text = "say why",
       .options = { &opt_environment }, .ignores = "dry-run format" },
     { "enable NAME", VERB_WRITES, run_enable, .text = "turn it on",
-      .options = { &opt_environment, &opt_own, &opt_now }, .ignores = "format" },
+      .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now }, .ignores = "format" },
     { "disable NAME", VERB_WRITES, run_disable, .text = "turn it off: everybody gets the default",
-      .options = { &opt_environment, &opt_own, &opt_now }, .ignores = "format" },
+      .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now }, .ignores = "format" },
+    { "history NAME", VERB_READS, run_history, .text = "list its versions, newest first",
+      .options = { &opt_environment, &opt_history_revision } },
+    { "diff [NAME]", VERB_READS, run_diff,
+      .text = "compare revisions or environments; without NAME, all flags",
+      .options = { &opt_name_prefix, &opt_diff_from, &opt_diff_to, &opt_environment,
+                   &opt_to_environment, &opt_inherited } },
+    { "rollback REVISION|TIME|vVERSION [NAME...]", VERB_WRITES, flag_rollback,
+      .text = "restore flags as they were, such as v3 or 1h (ago)",
+      .options = { &opt_name_prefix, &opt_environment, &opt_change_log, &opt_dry_run, &opt_confirm,
+                   &opt_delete_force, &opt_now } },
+    { "export [PREFIX]", VERB_READS, flag_export,
+      .text = "print flags as a file for import; without PREFIX also shared rules",
+      .options = { &opt_environment, &opt_inherited, &opt_revision } },
     { "import [FILE|-]", VERB_WRITES, flag_import,
       .text = "read a file of flagd, or an export of another system",
-      .options = { &opt_environment, &opt_format, &opt_dry_run, &opt_now } },
+      .options = { &opt_environment, &opt_format, &opt_dry_run, &opt_change_log, &opt_now } },
     { 0 },
 };
 

@@ -123,7 +123,7 @@ static int list(const struct options *o, struct arena *arena)
         puts("]}");
         return EXIT_DONE;
     }
-    static const struct column columns[] = { { "ID", "%s" }, { 0 } };
+    static const struct column columns[] = { { "ID", .pipe = "%s" }, { 0 } };
     struct table *t = table_open(columns, NULL);
     for (size_t i = 0; i < r.n_leases; i++) {
         table_cell(t, "%llx", (unsigned long long)r.leases[i].id);

@@ -36,7 +36,9 @@ static int ask_alarm(const struct options *o, struct arena *arena, const struct 
 
 static void print_alarms(const struct options *o, const struct pb_alarm_response *r)
 {
-    static const struct column columns[] = { { "MEMBER", "%-16s" }, { "ALARM", " %s" }, { 0 } };
+    static const struct column columns[] = { { "MEMBER", .pipe = "%-16s" },
+                                             { "ALARM", .pipe = " %s" },
+                                             { 0 } };
     if (o->json) {
         fputs("{\"alarms\":[", stdout);
         for (size_t i = 0; i < r->n_alarms; i++)

@@ -34,9 +34,9 @@ static void show_each(const char *template, const json_t *object, const char *li
 }
 
 static const struct column caller_columns[] = {
-    { "FROM", "%s", "from" },
-    { "RESULT", "  %s", "result" },
-    { "COUNT", "  %s x", "count", .optional = true },
+    { "FROM", "%s", .field = "from" },
+    { "RESULT", "  %s", .field = "result" },
+    { "COUNT", "  %s x", .field = "count", .optional = true },
     { "REQUEST", " %s", .optional = true },
     { 0 },
 };
@@ -44,7 +44,8 @@ static const struct column caller_columns[] = {
 static void request_cell(struct table *t, const json_t *caller)
 {
     if (json_object_get(caller, "count"))
-        table_cell(t, "%s %s", jsonr_get_string(caller, "method"), jsonr_get_string(caller, "path"));
+        table_cell(t, "%s %s", jsonr_get_string(caller, "method"),
+                   jsonr_get_string(caller, "path"));
 }
 
 static void show_config(const json_t *config)

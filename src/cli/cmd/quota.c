@@ -53,8 +53,13 @@ static int print_list(struct span answer)
 {
     char why[JSONR_WHY_MAX];
     static const struct column columns[] = {
-        { "KIND", "%-7s" }, { "KEYS", " %-22s" }, { "BYTES", " %-22s", .kind = COLUMN_SIZE },
-        { "RATE", " %-22s" }, { "BURST", " %-22s" }, { "NAME", " %s" }, { 0 },
+        { "KIND", .pipe = "%-7s" },
+        { "KEYS", .pipe = " %-22s" },
+        { "BYTES", " %-22s", .kind = COLUMN_SIZE },
+        { "RATE", .pipe = " %-22s" },
+        { "BURST", .pipe = " %-22s" },
+        { "NAME", .pipe = " %s" },
+        { 0 },
     };
     json_t *json;
     if (jsonr_read(answer, &json, why) != ERR_OK)

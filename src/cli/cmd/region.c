@@ -21,13 +21,13 @@ static void print_each(const json_t *a, const char *list, void (*print)(const js
 /* ---- printing responses ---- */
 
 static const struct column region_columns[] = {
-    { "REGION", "%-12s ", "name" },
-    { "STATE", "%-11s" },
+    { "REGION", "%-12s ", .field = "name" },
+    { "STATE", .pipe = "%-11s" },
     { "ROUND TRIP", " %10s", .optional = true },
     { "LAG", " %10s", .optional = true },
     { "BEHIND", " %8s", .optional = true },
     { "UNCONFIRMED", " %11s ", .optional = true },
-    { "NOTE", " %s" },
+    { "NOTE", .pipe = " %s" },
     { 0 },
 };
 
@@ -35,7 +35,8 @@ static void region_cells(struct table *t, const json_t *r)
 {
     bool self = jsonr_get_bool(r, "self");
     const char *note = self ? "(this region)" : jsonr_get_string(r, "error");
-    table_cell(t, "%s", jsonr_get_string(r, strcmp(cell(r, "state"), "up") == 0 ? "health" : "state"));
+    table_cell(t, "%s",
+               jsonr_get_string(r, strcmp(cell(r, "state"), "up") == 0 ? "health" : "state"));
     static const char *const figures[][2] = {
         { "round_trip_ms", " ms" }, { "lag_ms", " ms" }, { "behind", "" }, { "unconfirmed", "" }
     };
@@ -48,12 +49,12 @@ static void region_cells(struct table *t, const json_t *r)
 }
 
 static const struct column prefix_columns[] = {
-    { "PREFIX", "%-24s ", "prefix" },
-    { "POLICY", "%-15s ", "policy" },
-    { "HOME", "%-12s", "home" },
+    { "PREFIX", "%-24s ", .field = "prefix" },
+    { "POLICY", "%-15s ", .field = "policy" },
+    { "HOME", "%-12s", .field = "home" },
     { "REGIONS", " %s", .optional = true },
     { "STATE", " (%s)", .optional = true },
-    { "MOVING TO", " (moving to %s)", "moving_to", .optional = true },
+    { "MOVING TO", " (moving to %s)", .field = "moving_to", .optional = true },
     { 0 },
 };
 
@@ -76,7 +77,8 @@ static void print_status(const json_t *a)
         puts("This cluster is not a region. Name it with: confman region add NAME");
         return;
     }
-    table_print(region_columns, "REGION       STATE       ROUND TRIP        LAG   BEHIND UNCONFIRMED",
+    table_print(region_columns,
+                "REGION       STATE       ROUND TRIP        LAG   BEHIND UNCONFIRMED",
                 json_object_get(a, "regions"), region_cells);
     putchar('\n');
     table_print(prefix_columns, "PREFIX                   POLICY          HOME         REGIONS",
@@ -103,8 +105,11 @@ static void print_done(const json_t *a)
 static void print_exposure(const json_t *a)
 {
     static const struct column columns[] = {
-        { "TIME", "%s  ", "time", COLUMN_TIME }, { "KIND", "%-6s  ", "kind" }, { "KEY", "%s  ", "key" },
-        { "BY", "by %s", "author" }, { 0 },
+        { "TIME", "%s  ", .field = "time", .kind = COLUMN_TIME },
+        { "KIND", "%-6s  ", .field = "kind" },
+        { "KEY", "%s  ", .field = "key" },
+        { "BY", "by %s", .field = "author" },
+        { 0 },
     };
     if (json_array_size(json_object_get(a, "writes")))
         table_print(columns, NULL, json_object_get(a, "writes"), NULL);
@@ -136,16 +141,17 @@ static void conflict_cells(struct table *t, const json_t *c)
 static void print_conflicts(const json_t *a)
 {
     static const struct column columns[] = {
-        { "ID", "%s  ", "id" },
-        { "KEY", "%s  ", "key" },
-        { "REASON", "(%s)", "why" },
+        { "ID", "%s  ", .field = "id" },
+        { "KEY", "%s  ", .field = "key" },
+        { "REASON", "(%s)", .field = "why" },
         { "LOST", "\n  lost  %s", .kind = COLUMN_TIME },
-        { "IN", " in %s" },
-        { "BY", " by %s" },
+        { "IN", .pipe = " in %s" },
+        { "BY", .pipe = " by %s" },
         { "LOST VALUE", ": %s", .last = true },
         { "WON", "\n  won   %s", .kind = COLUMN_TIME, .optional = true },
         { "WON IN", " in %s", .optional = true },
-        { "OTHER POLICY KEEPS", "\n  the other policy would keep: %s", "would_keep", .optional = true },
+        { "OTHER POLICY KEEPS", "\n  the other policy would keep: %s", .field = "would_keep",
+          .optional = true },
         { 0 },
     };
     table_print(columns, NULL, json_object_get(a, "items"), conflict_cells);
@@ -153,7 +159,9 @@ static void print_conflicts(const json_t *a)
 
 static void print_route(const json_t *a)
 {
-    static const struct column columns[] = { { "REGION", "  %-12s ", "region" }, { "REASON", "%s", "why" }, { 0 } };
+    static const struct column columns[] = { { "REGION", "  %-12s ", .field = "region" },
+                                             { "REASON", "%s", .field = "why" },
+                                             { 0 } };
     printf("goes to %s, by line %lld of the map, like all of its /%lld\n",
            cell(a, "region")[0] ? cell(a, "region") : "no region", jsonr_get_integer(a, "line"),
            jsonr_get_integer(a, "scope"));

@@ -149,7 +149,8 @@ static void rollout_cells(struct table *t, const json_t *r)
     const json_t *changes = json_object_get(r, "changes"), *first = json_array_get(changes, 0);
     table_cell(t, "%lld of %lld", jsonr_get_integer(r, "wave"), jsonr_get_integer(r, "wave_count"));
     struct buf *keys = table_buffer(t);
-    buf_format(keys, "%s/%s", jsonr_get_string(first, "environment"), jsonr_get_string(first, "key"));
+    buf_format(keys, "%s/%s", jsonr_get_string(first, "environment"),
+               jsonr_get_string(first, "key"));
     if (json_array_size(changes) > 1)
         buf_format(keys, " and %zu more", json_array_size(changes) - 1);
 }
@@ -157,12 +158,12 @@ static void rollout_cells(struct table *t, const json_t *r)
 static void print_list(const json_t *answer)
 {
     static const struct column columns[] = {
-        { "ID", "%s", "id", COLUMN_NUMBER },
-        { "STATE", "\t%s", "state" },
-        { "WAVE", "\twave %s" },
-        { "KEYS", "\t%s" },
-        { "BY", "\t%s", "started_by" },
-        { "REASON", "\t%s", "why" },
+        { "ID", "%s", .field = "id", .kind = COLUMN_NUMBER },
+        { "STATE", "\t%s", .field = "state" },
+        { "WAVE", .pipe = "\twave %s" },
+        { "KEYS", .pipe = "\t%s" },
+        { "BY", "\t%s", .field = "started_by" },
+        { "REASON", "\t%s", .field = "why" },
         { 0 },
     };
     table_print(columns, NULL, json_object_get(answer, "items"), rollout_cells);
@@ -171,8 +172,13 @@ static void print_list(const json_t *answer)
 static void print_clients(const json_t *answer)
 {
     static const struct column columns[] = {
-        { "CLIENT", "%s", "client" }, { "INSTANCE", "\t%s", "instance" }, { "ZONE", "\t%s", "zone" },
-        { "HAS", "\t%s", "has" }, { "STATE", "\t%s", "state" }, { "ERROR", "\t%s", "error" }, { 0 },
+        { "CLIENT", "%s", .field = "client" },
+        { "INSTANCE", "\t%s", .field = "instance" },
+        { "ZONE", "\t%s", .field = "zone" },
+        { "HAS", "\t%s", .field = "has" },
+        { "STATE", "\t%s", .field = "state" },
+        { "ERROR", "\t%s", .field = "error" },
+        { 0 },
     };
     const json_t *items = json_object_get(answer, "items");
     table_print(columns, NULL, items, NULL);

@@ -71,11 +71,11 @@ static int list(const struct options *o, struct arena *arena)
     const struct rule_kind *kind = kind_of(o);
     (void)arena;
     const struct column columns[] = {
-        { "NAME", "%s", "key" },
-        { "VERSION", "\tversion %s", "version", COLUMN_NUMBER },
-        { "UPDATED", "\t%s", "updated_at", COLUMN_TIME },
-        { "BY", "\t%s", "updated_by" },
-        { "DEFINITION", "\t%s", kind->member, .optional = true },
+        { "NAME", "%s", .field = "key" },
+        { "VERSION", "\tversion %s", .field = "version", .kind = COLUMN_NUMBER },
+        { "UPDATED", "\t%s", .field = "updated_at", .kind = COLUMN_TIME },
+        { "BY", "\t%s", .field = "updated_by" },
+        { "DEFINITION", "\t%s", .field = kind->member, .optional = true },
         { 0 },
     };
     json_t *answer;

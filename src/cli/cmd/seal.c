@@ -185,7 +185,7 @@ static void name_cell(struct table *t, const json_t *name)
 
 static void print_data(const json_t *a)
 {
-    static const struct column columns[] = { { "NAME", "%s" }, { 0 } };
+    static const struct column columns[] = { { "NAME", .pipe = "%s" }, { 0 } };
     const char *name;
     json_t *value, *data = json_object_get(a, "data");
     if (json_object_get(data, "keys"))

@@ -2,12 +2,14 @@
 #include <stdlib.h>
 #include <string.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/import/import.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/table.h"
 
 enum { READ_MAX = 1 << 20 };
 
@@ -126,34 +128,60 @@ static void print_data(const json_t *answer)
     }
 }
 
+static void state_cell(struct table *t, const json_t *version)
+{
+    if (jsonr_get_bool(version, "destroyed"))
+        table_cell(t, "destroyed");
+    else if (json_object_get(version, "deleted_at_ms"))
+        table_cell(t, "deleted");
+}
+
 static void print_versions(const json_t *answer)
 {
-    size_t i;
-    json_t *v;
-    printf("%-8s %-14s %s\n", "VERSION", "CREATED (MS)", "STATE");
-    json_array_foreach(json_object_get(answer, "versions"), i, v)
-    {
-        const char *state = jsonr_get_bool(v, "destroyed")        ? "destroyed"
-                            : json_object_get(v, "deleted_at_ms") ? "deleted"
-                                                                  : "";
-        printf("%-8lld %-14lld %s\n", jsonr_get_integer(v, "version"),
-               jsonr_get_integer(v, "created_at_ms"), state);
+    static const struct column columns[] = {
+        { "VERSION", "%-8s", .field = "version", .kind = COLUMN_NUMBER },
+        { "CREATED", " %-14s", .field = "created_at_ms", .kind = COLUMN_TIME, .otherwise = "0" },
+        { "STATE", .pipe = " %s" },
+        { 0 },
+    };
+    table_print(columns, "VERSION  CREATED (MS)   STATE", json_object_get(answer, "versions"),
+                state_cell);
+}
+
+/* A pipe gets exactly the value's bytes, without a newline after them. */
+static int print_field(const struct options *o, const json_t *answer, const char *field)
+{
+    json_t *data = json_object_get(answer, "data"), *value = json_object_get(data, field);
+    const char *name;
+    struct buf b;
+    int status = EXIT_DONE;
+    buf_open(&b, &cli_heap);
+    if (!value) {
+        json_object_foreach(data, name, value) buf_format(&b, "%s%s", b.len ? ", " : "", name);
+        status = cli_complain(EXIT_REFUSED, "secret %s has no field \"%s\"; its fields are: %.*s",
+                              o->args[1], field, SPAN_ARG(b.len ? buf_all(&b) : SPAN("(none)")));
+    } else {
+        if (o->json)
+            jsonr_write_exact(value, &b);
+        else
+            jsonr_plain(value, &b);
+        if (o->json || terminal_stdout_is_tty())
+            buf_u8(&b, '\n');
+        if (!write_bytes(buf_all(&b)) || fflush(stdout) != 0)
+            status = cli_complain(EXIT_REFUSED, "standard output cannot be written");
     }
+    if (b.cap)
+        explicit_bzero(b.data, b.cap);
+    buf_close(&b);
+    return status;
 }
 
 static void print_answer(const char *verb, const json_t *answer)
 {
-    size_t i;
-    json_t *name;
     if (strcmp(verb, "get") == 0) {
         print_data(answer);
     } else if (strcmp(verb, "versions") == 0) {
         print_versions(answer);
-    } else if (strcmp(verb, "list") == 0) {
-        json_array_foreach(json_object_get(answer, "names"), i, name)
-        {
-            puts(terminal_escape(json_string_value(name)));
-        }
     } else if (takes_data(verb)) {
         printf("version %lld\n", jsonr_get_integer(answer, "version"));
     } else {
@@ -168,7 +196,6 @@ static const struct verb {
     { "get", "GET", "", true, false },
     { "put", "PUT", "", true, false },
     { "patch", "POST", "?action=patch", true, false },
-    { "list", "GET", "", false, false },
     { "versions", "GET", "?metadata=true", true, false },
     { "delete", "DELETE", "", true, false },
     { "undelete", "POST", "?action=undelete", true, true },
@@ -182,6 +209,7 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
                     struct buf *body)
 {
     bool put = takes_data(v->name);
+    const char *field = option_text_if_declared(o, "field");
     json_t *answer;
     buf_text(path, "/v1/secrets");
     bool named = v->wants_path ||
@@ -191,8 +219,6 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
         path_add(path, o->args[1], "/");
     }
     buf_text(path, v->query);
-    if (!v->wants_path && o->n_args > 1 && strcmp(v->name, "list") == 0)
-        path_query(path, "prefix", o->args[1]);
     path_query(path, "namespace", option_text(o, "namespace"));
     path_query(path, "version", option_text_if_declared(o, "version"));
     path_query(path, "versions", option_text_if_declared(o, "versions"));
@@ -202,9 +228,12 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
     if (strcmp(v->name, "configure") == 0)
         status = settings_body(o, body);
     if (status == EXIT_DONE)
-        status = door_ask(o, v->method, path, buf_all(body), &answer);
+        status = (field ? door_read : door_ask)(o, v->method, path, buf_all(body), &answer);
     if (status == EXIT_DONE && answer) {
-        print_answer(v->name, answer);
+        if (field)
+            status = print_field(o, answer, field);
+        else
+            print_answer(v->name, answer);
         json_decref(answer);
     }
     return status;
@@ -230,8 +259,85 @@ static int run_secret(const struct options *o, struct arena *arena)
     return status;
 }
 
+/* ---- listing ---- */
+
+/* Appends a page's names. A recursive list has whole paths, which `secret get` accepts. */
+static void add_names(const json_t *page, const char *prefix, const char *search, json_t *names)
+{
+    const json_t *listed = json_object_get(page, "names");
+    for (size_t i = 0; i < json_array_size(listed); i++) {
+        json_t *name = json_sprintf("%s%s", prefix, json_string_value(json_array_get(listed, i)));
+        /* A folder can continue on the next page. */
+        bool repeated = json_equal(name, json_array_get(names, json_array_size(names) - 1));
+        if (name && !repeated && strcasestr(json_string_value(name), search))
+            json_array_append(names, name);
+        json_decref(name);
+    }
+}
+
+static void name_cell(struct table *t, const json_t *name)
+{
+    table_bytes(t, jsonr_span(name));
+}
+
+static void print_list(const struct options *o, json_t *last_page, json_t *names)
+{
+    static const struct column columns[] = { { "NAME", .pipe = "%s" }, { 0 } };
+    if (o->json) {
+        json_object_set(last_page, "names", names);
+        door_print(last_page, false);
+        putchar('\n');
+        return;
+    }
+    table_print(columns, NULL, names, name_cell);
+    if (jsonr_get_bool(last_page, "filtered"))
+        note_filtered_list();
+    if (jsonr_get_bool(last_page, "more"))
+        cli_complain(EXIT_DONE, "this list is incomplete; upgrade the server to get all of it");
+}
+
+static int run_list(const struct options *o, struct arena *arena)
+{
+    const char *folder = o->n_args > 1 ? o->args[1] : NULL, *prefix = "", *after = NULL;
+    bool recursive = option_flag(o, "recursive") || option_text(o, "search");
+    json_t *page = NULL, *names = json_array();
+    int status;
+    if (recursive && folder && folder[0])
+        prefix = arena_format(arena, "%s%s", folder, folder[strlen(folder) - 1] == '/' ? "" : "/");
+    do {
+        struct buf path;
+        buf_open(&path, arena->alloc);
+        buf_text(&path, "/v1/secrets");
+        path_query(&path, "prefix", folder);
+        path_query(&path, "namespace", option_text(o, "namespace"));
+        path_query(&path, "recursive", recursive ? "true" : NULL);
+        path_query(&path, "after", after);
+        json_t *before = page; /* owns `after` */
+        status = door_read(o, "GET", &path, SPAN_NONE, &page);
+        json_decref(before);
+        buf_close(&path);
+        add_names(page, prefix, option_text_or(o, "search", ""), names);
+        after = json_string_value(json_object_get(page, "next"));
+    } while (status == EXIT_DONE && after);
+    if (status == EXIT_DONE)
+        print_list(o, page, names);
+    json_decref(page);
+    json_decref(names);
+    return status;
+}
+
 /* ---- confman secret ---- */
 
+static const struct cli_option opt_field = {
+    "field", OPTION_TEXT, "NAME", .text = "print only this field's value, with no newline in a pipe"
+};
+static const struct cli_option opt_recursive = {
+    "recursive", OPTION_FLAG, .text = "list the whole path of every secret below PATH"
+};
+static const struct cli_option opt_search = {
+    "search", OPTION_TEXT, "TEXT",
+    .text = "list recursively the paths that contain TEXT, in any letter case"
+};
 static const struct cli_option opt_version = { "version", OPTION_TEXT, "N",
                                                .text = "read this version (the newest)" };
 static const struct cli_option opt_reason = { "reason", OPTION_TEXT, "TEXT",
@@ -258,7 +364,7 @@ static const struct cli_option opt_import_overwrite = {
 
 static const struct cli_verb secret_verbs[] = {
     { "get PATH", VERB_READS, run_secret, .text = "print a secret",
-      .options = { &opt_namespace, &opt_version, &opt_reason }, .ignores = "dry-run" },
+      .options = { &opt_namespace, &opt_version, &opt_field, &opt_reason }, .ignores = "dry-run" },
     { "put PATH NAME=VALUE...", VERB_WRITES, run_secret,
       .text =
           "write a new version; NAME=- reads the value from standard input, - alone a JSON object",
@@ -266,8 +372,8 @@ static const struct cli_verb secret_verbs[] = {
     { "patch PATH NAME=VALUE...", VERB_WRITES, run_secret,
       .text = "as put, but the other fields keep their values",
       .options = { &opt_namespace, &opt_put_version } },
-    { "list [PATH]", VERB_READS, run_secret, .text = "list names", .options = { &opt_namespace },
-      .ignores = "dry-run" },
+    { "list [PATH]", VERB_READS, run_list, .text = "list the secrets and folders in a folder",
+      .options = { &opt_namespace, &opt_recursive, &opt_search }, .ignores = "dry-run" },
     { "versions PATH", VERB_READS, run_secret, .text = "list versions",
       .options = { &opt_namespace }, .ignores = "dry-run" },
     { "delete PATH", VERB_WRITES, run_secret, .text = "delete the newest version, or --versions",

@@ -93,7 +93,7 @@ static void count_cells(struct table *t, const json_t *service)
 static void print_names(const json_t *answer)
 {
     static const struct column columns[] = {
-        { "NAME", "%s", "name" },
+        { "NAME", "%s", .field = "name" },
         { "INSTANCES", "\t%s instances", .optional = true },
         { "PASSING", "\t%s passing", .optional = true },
         { "WARNING", "\t%s warning", .optional = true },
@@ -130,10 +130,10 @@ static void address_cell(struct table *t, const json_t *instance)
 static void print_instances(const json_t *answer)
 {
     static const struct column columns[] = {
-        { "ADDRESS", "%s" },
-        { "HEALTH", "\t%s", "health" },
-        { "ID", "\t%s", "id" },
-        { "NOTICE", "\t%s", "notice", .optional = true },
+        { "ADDRESS", .pipe = "%s" },
+        { "HEALTH", "\t%s", .field = "health" },
+        { "ID", "\t%s", .field = "id" },
+        { "NOTICE", "\t%s", .field = "notice", .optional = true },
         { 0 },
     };
     table_print(columns, NULL, answer, address_cell);

@@ -78,5 +78,7 @@ const struct cli_option opt_source_insecure_skip_tls_verify = {
 };
 const struct cli_option opt_by = { "by", OPTION_TEXT, "USER", .text = "only what this user did" };
 const struct cli_option opt_since = { "since", OPTION_TEXT, "TIME",
-                                      .text = "not before: 1h (ago), 03:12 or 2026-11-21T09:00:00Z" };
-const struct cli_option opt_until = { "until", OPTION_TEXT, "TIME", .text = "before this time, written like --since" };
+                                      .text =
+                                          "not before: 1h (ago), 03:12 or 2026-11-21T09:00:00Z" };
+const struct cli_option opt_until = { "until", OPTION_TEXT, "TIME",
+                                      .text = "before this time, written like --since" };

@@ -63,14 +63,14 @@ static int run(const struct options *o, struct arena *arena)
 }
 
 static const struct column sink_columns[] = {
-    { "NAME", "%-16s", "name", .otherwise = "-" },
-    { "STATE", " %-9s", "state", .otherwise = "-" },
-    { "REVISION", " %-10s", "revision", .otherwise = "-" },
-    { "BEHIND", " %-8s", "lag_revisions", .otherwise = "-" },
-    { "CHANGES", " %-10s", "changes", .otherwise = "-" },
-    { "RUNNER", " %-20s", "runner", .otherwise = "-" },
-    { "TARGET", " %s", "target", .otherwise = "-" },
-    { "ERROR", "\n  %s", "error", .optional = true },
+    { "NAME", "%-16s", .field = "name", .otherwise = "-" },
+    { "STATE", " %-9s", .field = "state", .otherwise = "-" },
+    { "REVISION", " %-10s", .field = "revision", .otherwise = "-" },
+    { "BEHIND", " %-8s", .field = "lag_revisions", .otherwise = "-" },
+    { "CHANGES", " %-10s", .field = "changes", .otherwise = "-" },
+    { "RUNNER", " %-20s", .field = "runner", .otherwise = "-" },
+    { "TARGET", " %s", .field = "target", .otherwise = "-" },
+    { "ERROR", "\n  %s", .field = "error", .optional = true },
     { 0 },
 };
 

@@ -11,10 +11,10 @@
 #include "cli/moment.h"
 
 static const struct column columns[] = {
-    { "TIME", "%-19s" },
+    { "TIME", .pipe = "%-19s" },
     { "CHANGE", "  %s", .last = true },
-    { "BY", "  by %s", "by", .optional = true },
-    { "CHANGE LOG", "  (%s)", "change_log", .optional = true },
+    { "BY", "  by %s", .field = "by", .optional = true },
+    { "CHANGE LOG", "  (%s)", .field = "change_log", .optional = true },
     { 0 },
 };
 
@@ -135,8 +135,7 @@ static int run_timeline(const struct options *o, struct arena *arena)
     path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "by", option_text(o, "by"));
-    path_query(&path, "around",
-               moment_resolve(option_text(o, "around"), arena));
+    path_query(&path, "around", moment_resolve(option_text(o, "around"), arena));
     path_number(&path, "minutes", option_number(o, "minutes"));
     path_query(&path, "since", moment_resolve(option_text(o, "since"), arena));
     path_query(&path, "until", moment_resolve(option_text(o, "until"), arena));

@@ -5,6 +5,7 @@
 
 /* One flag on its way. */
 struct convert {
+    const json_t *known_rules; /* by name, those that a $ref in a flagd file may use */
     const char *name;
     const json_t *file;
     json_t *flags, *shared; /* what is made */

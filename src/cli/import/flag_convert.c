@@ -172,8 +172,7 @@ static const char *missing_rule(const json_t *v, const json_t *rules)
 static void take_flag(struct convert *c, const char *name, const json_t *flag)
 {
     json_t *own = json_copy((json_t *)(uintptr_t)flag);
-    const json_t *rules = json_object_get(c->file, "$evaluators");
-    const char *missing = missing_rule(json_object_get(flag, "targeting"), rules);
+    const char *missing = missing_rule(json_object_get(flag, "targeting"), c->known_rules);
     c->name = name;
     json_object_del(own, "key");
     json_object_del(own, "$schema");
@@ -215,9 +214,10 @@ static const struct format {
     { "goff", NULL, convert_goff },
 };
 
-int flag_convert(const char *format, const json_t *file, json_t *flags, json_t **shared)
+int flag_convert(const char *format, const json_t *file, const json_t *known_rules, json_t *flags,
+                 json_t **shared)
 {
-    struct convert c = { .file = file, .flags = flags };
+    struct convert c = { .file = file, .known_rules = known_rules, .flags = flags };
     const struct format *f = NULL;
     for (size_t i = 0; i < sizeof(formats) / sizeof(formats[0]); i++)
         if (strcmp(formats[i].name, format) == 0)

@@ -11,6 +11,7 @@ static void build_path(struct buf *path, const struct options *o, bool dry_run)
 {
     buf_text(path, "/v1/import?format=flags");
     path_query(path, "environment", option_text(o, "environment"));
+    path_query(path, "change_log", option_text(o, "change-log"));
     path_query(path, "dry_run", dry_run ? "true" : NULL);
 }
 
@@ -50,6 +51,8 @@ static size_t remove_named_flags(const json_t *problem, json_t *flags, json_t *g
     {
         const char *name =
             flag_in_pointer(json_string_value(json_object_get(fault, "pointer")), arena);
+        if (!name && strcmp(jsonr_get_string(fault, "pointer"), "/targeting") == 0)
+            name = json_string_value(json_object_get(fault, "key"));
         const char *why = json_string_value(json_object_get(fault, "detail"));
         json_t *flag = name ? json_object_get(flags, name) : NULL;
         if (!flag)
@@ -128,11 +131,37 @@ static int write_flags(const struct options *o, json_t *flags, const json_t *sha
     return status;
 }
 
+/* Returns the shared rules that the environment will have after the import: those of the file, which
+ * replace the environment's own, and those that it inherits. */
+static json_t *rules_after_import(const struct options *o, const json_t *file)
+{
+    struct options quiet = *o;
+    json_t *rules = json_object(), *answer = NULL;
+    struct buf path;
+    json_object_update(rules, json_object_get(file, "$evaluators"));
+    quiet.quiet = true;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/flags?rules=true");
+    path_query(&path, "environment", option_text(o, "environment"));
+    cli_hush(true); /* The import itself reports a server that cannot be reached. */
+    (void)door_read(&quiet, "GET", &path, SPAN_NONE, &answer);
+    cli_hush(false);
+    const json_t *levels = json_object_get(answer, "rules");
+    for (size_t i = json_object_size(rules) ? 1 : 0; i < json_array_size(levels); i++)
+        json_object_update_missing(rules,
+                                   json_object_get(json_array_get(levels, i), "$evaluators"));
+    json_decref(answer);
+    buf_close(&path);
+    return rules;
+}
+
 static int import(const struct options *o, struct arena *arena, const json_t *file,
                   const char *format)
 {
     json_t *flags = json_object(), *gone = json_object(), *shared = NULL;
-    int left_out = flag_convert(format, file, flags, &shared);
+    json_t *known = strcmp(format, "flagd") == 0 ? rules_after_import(o, file) : NULL;
+    int left_out = flag_convert(format, file, known, flags, &shared);
+    json_decref(known);
     int status = left_out < 0 ? EXIT_USAGE : EXIT_DONE;
     if (status == EXIT_DONE) {
         drop_rejected_flags(o, arena, flags, shared, gone);

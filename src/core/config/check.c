@@ -9,6 +9,7 @@
 #include "wire/protobuf/protobuf.h"
 
 struct validator {
+    struct variant_check *variants; /* NULL until a flag or shared rule is written */
     const struct config_callbacks *world;
     const struct config_write_options *consent;
     const struct kv *kv;
@@ -620,6 +621,19 @@ static void check_prerequisites(struct validator *c, const struct kv_put *put)
     add_error(c, ERR_PERMISSION_DENIED, &f);
 }
 
+static void check_variants(struct validator *c, const struct kv_put *put)
+{
+    struct config_fault f;
+    if (c->consent->judged || c->consent->accepted ||
+        !(span_starts(put->key, keys_prefix(KEYS_FLAG)) ||
+          span_starts(put->key, keys_prefix(KEYS_FLAGSET))))
+        return;
+    if (!c->variants)
+        c->variants = variant_check_open(c->world, c->kv, c->resolving.txn, &c->kept);
+    if (variant_check_find_error(c->variants, put, c->scratch, c->arena, &f))
+        add_error(c, ERR_FLAG_INVALID, &f);
+}
+
 /* Sets *configs if guards can apply to the operation. Returns false to stop checking. */
 static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
 {
@@ -628,8 +642,10 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     if (op->type != KV_OP_PUT && !deletes)
         return true;
     check_active_rollout(c, op, key);
-    if (!deletes)
+    if (!deletes) {
         check_prerequisites(c, &op->put);
+        check_variants(c, &op->put);
+    }
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))
         check_still_referenced(c, key, deletes ? SPAN_NONE : op->put.value);
     if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !deletes)
@@ -666,6 +682,9 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
 
 static void validator_close(struct validator *c)
 {
+    if (c->variants)
+        variant_check_close(c->variants);
+    c->variants = NULL;
     arena_close(c->scratch);
     arena_close(&c->kept);
 }

@@ -171,6 +171,19 @@ struct fval prerequisites_of(struct span definition, struct arena *arena);
 bool prerequisites_find_denied(const struct config_callbacks *world, const struct kv *kv,
                                const struct kv_put *put, struct arena *arena, struct span *denied);
 
+/* ---- variants.c ---- */
+
+/* Roughly the bytes that one write may examine to follow shared rules. Beyond it, a missing variant
+ * in a shared rule is reported only by evaluation. */
+enum { VARIANT_WORK_MAX = 16 << 20 };
+struct variant_check *variant_check_open(const struct config_callbacks *world, const struct kv *kv,
+                                         const struct kv_txn *txn, struct arena *arena);
+void variant_check_close(struct variant_check *c);
+/* True if the put, of a flag or of shared rules, makes a rule name a variant that its flag lacks.
+ * The error's message is allocated in `arena`. */
+bool variant_check_find_error(struct variant_check *c, const struct kv_put *put,
+                              struct arena *scratch, struct arena *arena, struct config_fault *out);
+
 /* ---- referrers.c ---- */
 
 /* State of the search for references that a transaction would leave dangling. */

@@ -1,6 +1,7 @@
 /* Rollback rewrites keys with the values that they had at an earlier revision, in one transaction.
  * This file also has the merged scan of two states that rollbacks, diffs and imports use. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/config/config_int.h"
 
 /* ---- merged scan of two states ---- */
@@ -139,6 +140,50 @@ static enum err undo_keys(struct rollback_context *u, const struct kv *kv)
     return e;
 }
 
+/* True if the key names a config that has no history, while the caller can read a flag of that
+ * name. The error then says how to roll that flag back. */
+static bool report_flag_as_config(struct change_set *c, const struct kv *kv, struct span key,
+                                  struct arena *arena)
+{
+    const struct kv_version *newest;
+    struct request read = { .type = REQUEST_RANGE };
+    struct span environment, name;
+    enum link_kind kind;
+    if (!link_parse_store_key(key, &kind, &environment, &name) || kind != LINK_CONFIG ||
+        kv_versions(kv, key, 0, &newest, 1))
+        return false;
+    read.range.key = flag_key(KEYS_FLAG, environment, name, arena);
+    if (!kv_versions(kv, read.range.key, 0, &newest, 1) ||
+        (c->world && c->world->permits && c->world->permits(c->world->context, &read) != ERR_OK))
+        return false;
+    change_error(c, ERR_CONFIG_NOT_FOUND, SPAN_NONE,
+                 arena_format(arena,
+                              "%.*s is a flag in environment %.*s, not a config; use confman flag "
+                              "rollback, or \"kind\": \"flag\" over REST",
+                              SPAN_ARG(name), SPAN_ARG(environment)));
+    return true;
+}
+
+static void report_missing_version(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    const struct kv_version *newest;
+    struct span environment = c->environment, name = c->keys[0];
+    enum link_kind kind = LINK_CONFIG;
+    (void)link_parse_store_key(c->keys[0], &kind, &environment, &name);
+    const char *what = kind == LINK_FLAG ? "flag" : "config";
+    const char *detail =
+        kv_versions(kv, c->keys[0], 0, &newest, 1)
+            ? arena_format(arena,
+                           "version %lld is not in the history of %s %.*s in environment %.*s; "
+                           "confman %s history lists the versions that are kept",
+                           (long long)c->version, what, SPAN_ARG(name), SPAN_ARG(environment), what)
+            : arena_format(arena,
+                           "%s %.*s has no history in environment %.*s; check the name, and "
+                           "whether it is inherited",
+                           what, SPAN_ARG(name), SPAN_ARG(environment));
+    change_error(c, ERR_COMPACTED, SPAN_NONE, detail);
+}
+
 /* Converts a rollback's target time or version to a revision. For a time, this is the latest write
  * up to then among all affected keys. If there is no such write, the result is revision 1, which
  * may have been compacted. */
@@ -146,7 +191,9 @@ static enum err find_revision(struct change_set *c, const struct kv *kv, struct 
 {
     if (c->has_version) {
         c->revision = kv_revision_of(kv, c->keys[0], c->version);
-        return c->revision ? ERR_OK : ERR_COMPACTED;
+        if (!c->revision)
+            report_missing_version(c, kv, arena);
+        return ERR_OK;
     }
     if (!c->has_time)
         return ERR_OK;
@@ -163,9 +210,12 @@ static enum err find_revision(struct change_set *c, const struct kv *kv, struct 
 enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     struct rollback_context u = { c, arena };
-    c->n = 0;
+    c->n = c->n_faults = 0;
+    /* Among several keys, one that never existed is no mistake. */
+    if (c->n_keys == 1 && report_flag_as_config(c, kv, c->keys[0], arena))
+        return ERR_OK;
     enum err e = find_revision(c, kv, arena);
-    if (e == ERR_OK && c->n_keys)
+    if (e == ERR_OK && c->n_keys && !c->n_faults)
         e = undo_keys(&u, kv);
     for (size_t i = 0; i < c->n_scopes && e == ERR_OK; i++) {
         struct change_walk then = { { c->scopes[i] }, 1, c->revision };

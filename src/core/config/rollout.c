@@ -324,6 +324,7 @@ static const char *build_final_txn(const struct rollout *r, struct change_set *c
     struct config_write_options consent = { .confirmed = r->plan.confirmed,
                                             .forced = r->plan.forced,
                                             .approvals = r->plan.approvals,
+                                            .accepted = true,
                                             .rollout = true };
     struct outcome out;
     struct kv_txn guards;

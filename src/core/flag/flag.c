@@ -20,6 +20,7 @@ struct flag {
     int first; /* variant to give without a rule; -1: the caller's own */
     bool disabled, killed, shorthand;
     bool enabled;            /* told, and nothing else may say for whom */
+    bool everybody;          /* "enabled" is the only field that says who gets "on" */
     const struct rule *rule; /* NULL: none */
     enum flag_bucketing bucketing;
     double percentage;
@@ -290,8 +291,7 @@ static enum err finish(struct making *m, const struct fval *def)
     struct flag *f = m->flag;
     const struct fval *first = fval_find(def, SPAN("defaultVariant"));
     if (f->enabled && !f->shorthand && !f->n_variants && !f->rule) {
-        f->shorthand = true;
-        f->percentage = 100;
+        f->shorthand = f->everybody = true;
     }
     if (f->shorthand && !f->n_variants) {
         f->variants = on_off;
@@ -351,7 +351,7 @@ enum err flag_compile(struct span name, struct span json, struct shared_rules *s
     arena_open(&values, arena->alloc);
     enum err e = fval_read(json, &values, &def, why);
     if (e == ERR_OK && def.type != FVAL_OBJECT)
-        e = refuse(&m, ": a flag is an object");
+        e = refuse(&m, "a flag is a JSON object, such as {\"enabled\": true}");
     if (e == ERR_OK && keeps_values(json, &def))
         e = fval_read(json, arena, &def, why);
     for (uint32_t i = 0; e == ERR_OK && i < def.n; i++)
@@ -469,6 +469,11 @@ static void by_shorthand(const struct flag *f, const struct flag_context *c,
     const struct fval *key = fval_find(c->values, SPAN("targetingKey"));
     struct span user = key ? fval_span(key) : SPAN_NONE;
     int on = find_variant(f, SPAN("on"));
+    if (f->everybody) {
+        tell(c, "the flag is enabled for everybody");
+        give(f, on, FLAG_SPLIT, out); /* the reason that "percentage": 100 gives */
+        return;
+    }
     for (uint32_t i = 0; user.len && f->users && i < f->users->n; i++)
         if (span_equal(fval_span(&f->users->items[i]), user)) {
             tell(c, "the targeting key is one of target_users");

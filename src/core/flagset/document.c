@@ -95,8 +95,9 @@ static bool has(const struct fval *def, const char *name)
 /* Only "enabled" stands there. */
 static bool for_all(const struct fval *def)
 {
+    const struct fval *targeting = fval_find(def, SPAN("targeting"));
     return has(def, "enabled") && !has(def, "percentage") && !has(def, "target_users") &&
-           !has(def, "variants") && !has(def, "targeting");
+           !has(def, "variants") && !(targeting && targeting->n);
 }
 
 static bool is_short(const struct fval *def)
@@ -114,8 +115,6 @@ bool flagset_is_killed(const struct fval *def)
 static double percentage_of(const struct fval *def)
 {
     const struct fval *v = fval_find(def, SPAN("percentage"));
-    if (for_all(def))
-        return 100;
     return v && v->type == FVAL_NUMBER ? v->number : 0;
 }
 
@@ -158,6 +157,10 @@ static void share_write(const struct fval *def, struct buf *out)
 static void shorthand_write(const struct fval *def, struct buf *out)
 {
     const struct fval_member *users = flagset_member(def, "target_users");
+    if (for_all(def)) { /* A split would need a targeting key. */
+        buf_text(out, "{\"if\":[true,\"on\",null]}");
+        return;
+    }
     if (!users) {
         share_write(def, out);
         return;

@@ -251,7 +251,7 @@ TEST(flagset_document_says_what_flagd_can)
           "{\"if\":[true,\"a\"]},null]}}" },
         { "{\"enabled\":true}",
           "{\"state\":\"ENABLED\",\"variants\":{\"on\":true,\"off\":false},\"defaultVariant\":"
-          "\"off\",\"targeting\":{\"fractional\":[[\"on\",10000],[\"off\",0]]}}" },
+          "\"off\",\"targeting\":{\"if\":[true,\"on\",null]}}" },
         { "{\"enabled\":false,\"percentage\":5}",
           "{\"state\":\"ENABLED\",\"variants\":{\"on\":true,\"off\":false},\"defaultVariant\":"
           "\"off\"}" },

@@ -186,6 +186,8 @@ enum secret_verb {
 struct secret_ask {
     enum secret_verb verb;
     struct span name_space, path; /* LIST: path is a prefix */
+    struct span after;            /* LIST: start after this path, relative to the prefix */
+    bool recursive;               /* LIST: return all paths below the prefix, not its children */
     int64_t version;              /* GET: 0 is the newest */
     bool has_check;
     bool unversioned; /* PUT: earlier versions are dropped, as in Vault's KV version 1 */
@@ -218,6 +220,7 @@ struct secret_answer {
     const struct span *names; /* LIST: those with more below them end with "/" */
     size_t n_names;
     bool more;                /* LIST: there are more than SECRET_LIST_MAX keys */
+    struct span next;         /* LIST: if so, the `after` of the next page */
     bool filtered;            /* LIST: the caller may read only a part of the prefix */
     int64_t key;              /* ROTATE: number of the new one */
     bool sealed, initialized; /* of STATUS, UNSEAL, SEAL_UP; INIT: names are the shares */

@@ -66,18 +66,21 @@ static void respond_status(struct call *call)
     respond(call, &a);
 }
 
-/* Lists the direct children of the path. Keys arrive sorted, so the duplicates of a child that has
+/* Lists the direct children of the path, or all descendants. Keys arrive sorted, so the duplicates of a child that has
  * several descendants are adjacent. */
 static void respond_list(struct call *call, const struct kv_range_result *range)
 {
     struct node *n = call->node;
     struct secret_answer a = { .more = range->more, .filtered = call->rest->filter != NULL };
     struct span *names = ARENA_ARRAY(&n->turn, struct span, range->n + 1);
-    size_t skip = call->rest->request.range.key.len;
+    const struct secret_ask *ask = call->rest->secret;
+    size_t skip = secret_store_key(ask->name_space, ask->path, &n->turn).len;
     for (size_t i = 0; i < range->n; i++) {
         struct span rest = span_from(kv_key(range->items[i]), skip);
         const uint8_t *slash = memchr(rest.data, '/', rest.len);
-        if (slash)
+        if (range->more)
+            a.next = rest;
+        if (slash && !ask->recursive)
             rest.len = (size_t)(slash - rest.data) + 1;
         if (rest.len && (!a.n_names || !span_equal(names[a.n_names - 1], rest)))
             names[a.n_names++] = rest;

@@ -138,6 +138,7 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
     struct change_set *c = call->change;
     struct jdoc *body;
     c->plan = change_set_plan_rollback;
+    call->consent.accepted = true;
     enum err e = change_body(arena_copy(arena, http->body), arena, &body, detail);
     if (e == ERR_OK)
         e = change_members(body, members, arena, detail);

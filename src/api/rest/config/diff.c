@@ -1,6 +1,7 @@
-/* Comparing: a config, or all below a prefix, between two revisions or two environments. What an
+/* Comparing: a config or flag, or all below a prefix, between two revisions or two environments. What an
  * environment inherits counts only with own=false. */
 #include "api/rest/change/change.h"
+#include "core/flagset/flagset.h"
 
 enum { DIFF_ITEMS_MAX = 1000 };
 
@@ -13,7 +14,7 @@ struct diff_side {
 struct diff_call {
     struct diff_side from, to;
     struct span name; /* a key, or a prefix */
-    bool prefix, key, has_to_environment, linearizable, inherited;
+    bool prefix, key, has_to_environment, linearizable, inherited, flags;
 };
 
 /* ---- what is asked ---- */
@@ -56,6 +57,11 @@ static enum err take_pair(void *context, struct span name, struct span value)
         d->key = d->key || span_is(name, "key");
         return ERR_OK;
     }
+    if (span_is(name, "kind")) {
+        d->flags = span_is(value, "flag");
+        *a->detail = "kind must be config or flag";
+        return d->flags || span_is(value, "config") ? ERR_OK : ERR_BAD_REQUEST;
+    }
     if (span_is(name, "own")) {
         d->inherited = span_is(value, "false");
         *a->detail = "own must be true or false";
@@ -67,7 +73,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return d->linearizable || span_is(value, "serializable") ? ERR_OK : ERR_BAD_REQUEST;
     }
     *a->detail = "unknown query parameter; known are: key prefix environment to_environment from "
-                 "to own consistency";
+                 "to own kind consistency";
     return ERR_BAD_REQUEST;
 }
 
@@ -128,7 +134,7 @@ enum err rest_plan_diff(struct rest_call *c, const struct kv *kv, struct arena *
             !environment_chain_is_retained(kv, s->revision, arena, chain, s->walk.n))
             return ERR_COMPACTED;
         for (size_t i = 0; i < s->walk.n; i++) {
-            s->walk.prefixes[i] = config_key(arena, chain[i], d->name);
+            s->walk.prefixes[i] = (d->flags ? flagset_key : config_key)(arena, chain[i], d->name);
             ops[n++] = look_at(d, s, i, arena);
         }
     }
@@ -182,7 +188,10 @@ static void item(void *context, struct span rest, const struct kv_version *from,
         g->truncated = true;
         return;
     }
-    config_split_key(kv_key(from ? from : to), &environment, &key);
+    if (!g->d->flags)
+        config_split_key(kv_key(from ? from : to), &environment, &key);
+    else if (!flagset_key_split(kv_key(from ? from : to), &environment, &key))
+        return;
     jsonw_object(w);
     jsonw_put_text(w, "key", key);
     jsonw_put_text(w, "change", !from ? SPAN("added") : !to ? SPAN("removed") : SPAN("changed"));

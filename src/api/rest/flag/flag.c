@@ -35,7 +35,9 @@ struct flag_call {
     enum flag_ask ask;
     struct span environment, name, if_version, tag, after, prefix;
     bool create_only, own; /* own: without what is inherited */
-    bool usage, history;
+    bool usage, history, rules;
+    int64_t revision; /* of a list, or where a history starts; 0: the newest */
+    struct span change_log;
     struct span definition; /* to explain instead of the stored one */
     struct fval context;
     struct span levels[ENVIRONMENT_LEVELS_MAX]; /* environments looked through, own one first */
@@ -52,31 +54,48 @@ struct asking {
     const char **detail;
 };
 
+/* Returns false if a list or a read of one flag has no such parameter. */
+static bool take_read_parameter(struct asking *a, struct span name, struct span value)
+{
+    struct flag_call *f = a->flag;
+    bool lists = f->ask == FLAG_LIST, yes = span_is(value, "true");
+    if (span_is(name, "own"))
+        f->own = yes;
+    else if (span_is(name, "stable"))
+        a->call->stable = yes;
+    else if (span_is(name, "after") && lists)
+        f->after = value;
+    else if (span_is(name, "prefix") && lists)
+        f->prefix = value;
+    else if (span_is(name, "usage") && lists)
+        f->usage = yes;
+    else if (span_is(name, "rules") && lists)
+        f->rules = yes;
+    else if (span_is(name, "history") && !lists)
+        f->history = yes;
+    else
+        return span_is(name, "revision") && number_read(value, &f->revision);
+    return true;
+}
+
 static enum err take_pair(void *context, struct span name, struct span value)
 {
     struct asking *a = context;
-    bool ofrep = a->flag->ask >= OFREP_ONE;
+    enum flag_ask what = a->flag->ask;
     if (span_is(name, "environment"))
         a->flag->environment = value;
-    else if (span_is(name, "after") && a->flag->ask == FLAG_LIST)
-        a->flag->after = value;
-    else if (span_is(name, "own") && (a->flag->ask == FLAG_LIST || a->flag->ask == FLAG_GET))
-        a->flag->own = span_is(value, "true");
-    else if (span_is(name, "prefix") && a->flag->ask == FLAG_LIST)
-        a->flag->prefix = value;
-    else if (span_is(name, "usage") && a->flag->ask == FLAG_LIST)
-        a->flag->usage = span_is(value, "true");
-    else if (span_is(name, "history") && a->flag->ask == FLAG_GET)
-        a->flag->history = span_is(value, "true");
-    else if (span_is(name, "stable") && a->flag->ask <= FLAG_GET)
-        a->call->stable = span_is(value, "true");
-    else if (span_is(name, "force") && a->flag->ask == FLAG_DELETE)
+    else if (what <= FLAG_GET && take_read_parameter(a, name, value))
+        return ERR_OK;
+    else if (span_is(name, "force") && what == FLAG_DELETE)
         a->call->consent.forced = span_is(value, "true");
-    else if (!ofrep) /* OFREP: what a later version adds is passed over */
-        return http_refuse(a->detail, ERR_BAD_REQUEST,
-                           "unknown query parameter; known are environment, own, stable and "
-                           "history to read, prefix, after and usage for lists, and force to "
-                           "delete");
+    else if (span_is(name, "change_log") && (what == FLAG_PUT || what == FLAG_DELETE))
+        a->flag->change_log = arena_copy(a->arena, value);
+    else if (what < OFREP_ONE) /* OFREP: what a later version adds is passed over */
+        return http_refuse(
+            a->detail, ERR_BAD_REQUEST,
+            "unknown query parameter; known are environment, own, stable and "
+            "history to read, prefix, after, rules and usage for lists, a numeric "
+            "revision for lists and history, change_log to write, and force to delete");
     return ERR_OK;
 }
 
@@ -103,6 +122,13 @@ static enum err read_environment(struct asking *a)
         e = http_refuse(a->detail, ERR_BAD_REQUEST,
                         "an environment's name has 1 to 50 bytes, none of them a "
                         "blank or slash");
+    if (e == ERR_OK && (f->change_log.len > CHANGE_LOG_MAX || !utf8_valid(f->change_log)))
+        e = http_refuse(a->detail, ERR_BAD_REQUEST, "change_log has at most 1000 bytes of UTF-8");
+    if (e == ERR_OK && f->revision && f->ask == FLAG_GET && !f->history)
+        e = http_refuse(a->detail, ERR_BAD_REQUEST, "revision needs history=true");
+    /* The permission to read all flags is what entitles to the shared rules. */
+    if (e == ERR_OK && f->rules && (f->prefix.len || f->after.len))
+        e = http_refuse(a->detail, ERR_BAD_REQUEST, "rules=true excludes prefix and after");
     return e;
 }
 
@@ -152,7 +178,7 @@ static enum err refuse_served_tag(struct asking *a, struct span tag)
 static enum err write_txn(struct asking *a, struct kv_op write, struct span key)
 {
     struct kv_compare *compares = ARENA_ARRAY(a->arena, struct kv_compare, 3);
-    struct kv_op *success = ARENA_ARRAY(a->arena, struct kv_op, 2);
+    struct kv_op *success = ARENA_ARRAY(a->arena, struct kv_op, 3);
     struct kv_op *failure = ARENA_NEW(a->arena, struct kv_op);
     struct span match;
     size_t n = 0;
@@ -184,8 +210,11 @@ static enum err write_txn(struct asking *a, struct kv_op write, struct span key)
     success[0] = write;
     success[1] = (struct kv_op){ .type = KV_OP_RANGE, .range = { .key = key } };
     *failure = success[1];
+    size_t n_success = 2;
+    if (a->flag->change_log.len)
+        success[n_success++] = change_log_build_put_op(key, a->flag->change_log, a->arena);
     a->call->request.type = REQUEST_TXN;
-    a->call->request.txn = (struct kv_txn){ compares, success, failure, n, 2, 1 };
+    a->call->request.txn = (struct kv_txn){ compares, success, failure, n, n_success, 1 };
     return ERR_OK;
 }
 
@@ -253,6 +282,7 @@ static struct kv_range level_range(const struct flag_call *f, size_t level, stru
 {
     struct span key = flagset_key(arena, f->levels[level], f->prefix);
     struct kv_range r = { .key = key, .range_end = kv_prefix_end(key, arena) };
+    r.revision = f->revision;
     r.count_only = f->ask != FLAG_LIST; /* whether they may be read; the rest is kept */
     r.limit = r.count_only ? 0 : FLAG_LIST_MAX + 1;
     if (!f->after.len || span_compare(f->after, f->prefix) < 0)
@@ -315,10 +345,12 @@ enum err rest_plan_flag(struct rest_call *c, const struct kv *kv, struct arena *
     if (f->ask == FLAG_PUT || f->ask == FLAG_DELETE)
         return ERR_OK;
     f->levels[0] = f->environment;
-    f->n_levels =
-        f->own || f->history ? 1 : environment_load_chain(kv, f->environment, 0, arena, f->levels);
+    f->n_levels = f->own || f->history
+                      ? 1
+                      : environment_load_chain(kv, f->environment, f->revision, arena, f->levels);
     memcpy(c->chain, f->levels, f->n_levels * sizeof(*c->chain));
     c->levels = f->n_levels;
+    c->revision = f->history ? 0 : f->revision;
     c->n_also = 0;
     /* A definition can name any flag as a prerequisite, so trying one takes the right to all. */
     if (f->ask == FLAG_LIST || f->ask == OFREP_ALL || f->definition.len)
@@ -684,12 +716,12 @@ static void item(struct answering *a, const struct kv_version *v, int status,
 /* The versions that the environment itself has had, newest first. */
 static void history_answer(struct answering *a, struct http_answer *out)
 {
-    const struct kv_version *items[FLAG_HISTORY_MAX];
+    const struct kv_version *items[FLAG_HISTORY_MAX + 1];
     struct span key = flagset_key(a->arena, a->flag->environment, a->flag->name);
-    size_t n = kv_versions(a->kv, key, 0, items, FLAG_HISTORY_MAX);
+    size_t i = 0, n = kv_versions(a->kv, key, a->flag->revision, items, FLAG_HISTORY_MAX + 1);
     struct jsonw *w = open_body(a->arena);
     jsonw_put_array(w, "items");
-    for (size_t i = 0; i < n && w->out->len < FLAG_HISTORY_BYTES; i++) {
+    for (; i < n && i < FLAG_HISTORY_MAX && w->out->len < FLAG_HISTORY_BYTES; i++) {
         struct span why = change_log_of_version(a->kv, items[i]);
         jsonw_object(w);
         flag_definition_write(w, a->kv, NULL, items[i]);
@@ -698,6 +730,8 @@ static void history_answer(struct answering *a, struct http_answer *out)
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
+    if (i < n)
+        jsonw_put_number(w, "next_revision", items[i]->mod_revision);
     http_json_end(w, 200, a->arena, out);
 }
 
@@ -788,6 +822,21 @@ static bool may_read_shared_rules(const struct answering *a)
     return true;
 }
 
+/* The shared rules that each environment of the chain has itself, nearest first. */
+static void rules_write(const struct answering *a, struct jsonw *w)
+{
+    jsonw_put_array(w, "rules");
+    for (size_t i = 0; i < a->flag->n_levels; i++) {
+        const struct kv_version *v =
+            kv_get(a->kv, flagset_shared_key(a->arena, a->flag->levels[i]), a->flag->revision);
+        char why[FLAG_WHY_MAX];
+        struct fval any;
+        jsonw_raw(w, v && fval_read(kv_value(v), a->arena, &any, why) == ERR_OK ? kv_value(v)
+                                                                                : SPAN("{}"));
+    }
+    jsonw_array_end(w);
+}
+
 static void list(struct answering *a, const struct reply *reply, struct http_answer *out)
 {
     const struct kv_range_result *levels[ENVIRONMENT_LEVELS_MAX] = { &reply->range };
@@ -813,7 +862,11 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
     if (v)
         jsonw_put_text(w, "next", name_of(last));
     filter_write_mark(w, a->call);
-    if (!a->flag->own && !a->flag->after.len && !a->flag->prefix.len && may_read_shared_rules(a)) {
+    bool merged =
+        !a->flag->own && !a->flag->after.len && !a->flag->prefix.len && !a->flag->revision;
+    if (a->flag->rules && !a->call->filter) {
+        rules_write(a, w);
+    } else if (merged && may_read_shared_rules(a)) {
         open_answering(a);
         jsonw_name(w, "$evaluators");
         fval_write(flagset_shared(a->set), w->out);
@@ -825,7 +878,7 @@ void rest_answer_flag(const struct rest_call *call, const struct kv *kv, const s
                       struct arena *arena, struct http_answer *out)
 {
     struct answering a = { .call = call, .flag = call->flag, .kv = kv, .arena = arena };
-    if (a.flag->ask <= FLAG_GET)
+    if (a.flag->ask <= FLAG_GET && !a.flag->revision)
         a.view = view_of_call(call, kv, arena);
     if (a.flag->ask == FLAG_PUT || a.flag->ask == FLAG_DELETE)
         written(&a, &reply->txn, reply->revision, out);

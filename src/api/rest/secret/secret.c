@@ -41,6 +41,10 @@ static enum err take_pair(void *context, struct span name, struct span value)
         r->ask->name_space = value;
     else if (span_is(name, "prefix"))
         r->ask->path = value;
+    else if (span_is(name, "after"))
+        r->ask->after = value;
+    else if (span_is(name, "recursive"))
+        r->ask->recursive = span_is(value, "true");
     else if (span_is(name, "reason"))
         r->ask->reason = value;
     else if (span_is(name, "action"))
@@ -56,7 +60,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
     else if (!span_is(name, "version"))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "unknown query parameter; known are: namespace prefix version versions "
-                           "reason action metadata all force");
+                           "reason action metadata all force recursive after");
     else if (!number_read(value, &r->ask->version))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "version must be a whole number, 0 or more");
     else
@@ -333,6 +337,8 @@ void rest_build_secret_request(const struct secret_ask *a, struct arena *arena, 
     if (a->verb != SECRET_LIST)
         return;
     range->range_end = kv_prefix_end(range->key, arena);
+    if (a->after.len)
+        range->key = ARENA_JOIN(arena, range->key, a->after, SPAN("\0"));
     range->keys_only = true;
     range->limit = SECRET_LIST_MAX;
 }
@@ -361,6 +367,7 @@ static void keep(struct reading *r)
     struct secret_ask *a = r->ask;
     size_t reason = a->reason.len < SECRET_REASON_MAX ? a->reason.len : SECRET_REASON_MAX;
     a->path = arena_copy(r->arena, a->path);
+    a->after = arena_copy(r->arena, a->after);
     a->name_space = arena_copy(r->arena, a->name_space);
     a->reason = arena_copy(r->arena, span_of(a->reason.data, reason));
     rest_build_secret_request(a, r->arena, &r->call->request);
@@ -392,6 +399,8 @@ static enum err read_secret(struct reading *r, bool of_one)
     if (e == ERR_OK && !secret_namespace_good(a->name_space))
         e = http_refuse(r->detail, ERR_BAD_REQUEST,
                         "a namespace has 1 to 64 bytes, no slash, no control characters");
+    if (e == ERR_OK && a->verb != SECRET_LIST && (a->recursive || a->after.len))
+        e = http_refuse(r->detail, ERR_BAD_REQUEST, "recursive and after are only for lists");
     if (e != ERR_OK)
         return e;
     if (a->verb == SECRET_LIST) {
@@ -507,6 +516,7 @@ static void write_names(struct jsonw *w, const struct secret_answer *a)
 {
     jsonw_put_texts(w, "names", a->names, a->n_names);
     jsonw_put_bool(w, "more", a->more);
+    jsonw_put_text_if_set(w, "next", a->next);
     if (a->filtered)
         jsonw_put_bool(w, "filtered", true);
 }

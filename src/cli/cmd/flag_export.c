@@ -1,0 +1,72 @@
+/* `confman flag export`: writes an environment's flags as a file that `flag import` reads. */
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+
+/* Reads the stored definitions, not those that a rollout serves. */
+static int read_page(const struct options *o, const char *after, int64_t revision, json_t **out)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/flags?stable=true");
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "prefix", o->n_args > 1 ? o->args[1] : NULL);
+    path_query(&path, "own", option_flag(o, "inherited") ? NULL : "true");
+    path_query(&path, "after", after);
+    path_query(&path, "rules", after || (o->n_args > 1 && o->args[1][0]) ? NULL : "true");
+    path_number(&path, "revision", revision);
+    int status = door_read(o, "GET", &path, SPAN_NONE, out);
+    buf_close(&path);
+    if (status == EXIT_DONE && jsonr_get_bool(*out, "filtered"))
+        return cli_complain(EXIT_REFUSED, "flag export: you are not permitted to read all these "
+                                          "flags; give a PREFIX that you may read");
+    return status;
+}
+
+static int add_page(const json_t *page, json_t *flags, json_t *rules)
+{
+    json_t *item;
+    size_t i;
+    json_array_foreach(json_object_get(page, "rules"), i, item)
+    {
+        json_object_update_missing(rules, json_object_get(item, "$evaluators"));
+    }
+    json_array_foreach(json_object_get(page, "flags"), i, item)
+    {
+        json_t *definition = json_object_get(item, "definition");
+        if (!json_is_object(definition))
+            return cli_complain(EXIT_REFUSED,
+                                "flag export: the definition of %s is damaged; set or delete it",
+                                jsonr_get_string(item, "name"));
+        json_object_set(flags, jsonr_get_string(item, "name"), definition);
+    }
+    return EXIT_DONE;
+}
+
+int flag_export(const struct options *o, struct arena *arena)
+{
+    json_t *flags = json_object(), *rules = json_object(), *page;
+    json_t *file = json_pack("{s:o}", "flags", flags);
+    int64_t revision = option_number(o, "revision");
+    const char *after = NULL;
+    int status;
+    do {
+        status = read_page(o, after, revision, &page);
+        if (status == EXIT_DONE)
+            status = add_page(page, flags, rules);
+        if (!revision) /* All pages show the same revision. */
+            revision = jsonr_get_integer(page, "revision");
+        after = arena_text(arena, span_text(jsonr_get_string(page, "next")));
+        json_decref(page);
+    } while (status == EXIT_DONE && after[0]);
+    if (json_object_size(rules))
+        json_object_set(file, "$evaluators", rules);
+    if (status == EXIT_DONE) {
+        door_print(file, true);
+        if (fflush(stdout) != 0 || ferror(stdout))
+            status = cli_complain(EXIT_REFUSED, "standard output cannot be written");
+    }
+    json_decref(file);
+    json_decref(rules);
+    return status;
+}

@@ -1,0 +1,312 @@
+/* Finds targeting rules that name a variant which their flag lacks. Only literal results count, so a
+ * computed name is never refused; evaluation reports those. */
+#include "base/format.h"
+#include "core/config/config_int.h"
+#include "core/flag/flag.h"
+
+enum { PAGE_KEYS = 500 };
+
+/* The shared rules that one environment sees, parsed when a rule first needs them. */
+struct rule_scope {
+    const struct kv_txn *txn; /* NULL: the state before the write */
+    struct arena arena;
+    struct span environment;
+    size_t n_levels;
+    struct {
+        struct fval rules;
+        const struct shared_rules *index;
+        uint64_t *seen_in; /* for each rule, the last search that visited it */
+    } levels[ENVIRONMENT_LEVELS_MAX];
+};
+
+struct variant_check {
+    const struct config_callbacks *world;
+    const struct kv *kv;
+    struct rule_scope before, after;
+    uint64_t searches;
+    size_t work; /* bytes parsed and rules visited on behalf of shared rules */
+};
+
+struct search {
+    struct variant_check *check;
+    struct rule_scope *scope; /* NULL: every $ref counts as a missing variant */
+    struct span environment, missing;
+    const struct shared_rules *variants; /* used as an index of the variants' names */
+};
+
+/* Returns null if the text is not a JSON object with that field. */
+static struct fval field_of(struct span json, const char *name, struct arena *arena)
+{
+    struct fval all;
+    char why[FLAG_WHY_MAX];
+    const struct fval *v =
+        fval_read(json, arena, &all, why) == ERR_OK ? fval_find(&all, span_text(name)) : NULL;
+    return v ? *v : (struct fval){ .type = FVAL_NULL };
+}
+
+static bool lookup(const struct kv *kv, const struct kv_txn *txn, struct span key, struct span *out)
+{
+    struct found found = { .value = SPAN_NONE };
+    bool written;
+    bool there = config_lookup_after_txn(kv, txn, NULL, key, 0, &written, &found);
+    *out = found.value;
+    return there;
+}
+
+static void scope_load(struct variant_check *c, struct rule_scope *s, struct span environment)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX], text;
+    if (span_equal(s->environment, environment))
+        return;
+    arena_reset(&s->arena);
+    s->environment = arena_copy(&s->arena, environment);
+    s->n_levels = environment_chain_after(c->kv, s->txn, s->environment, 0, &s->arena, chain);
+    for (size_t i = 0; i < s->n_levels; i++) {
+        struct fval *rules = &s->levels[i].rules;
+        *rules = (struct fval){ .type = FVAL_NULL };
+        if (lookup(c->kv, s->txn, flag_key(KEYS_FLAGSET, chain[i], SPAN_NONE, &s->arena), &text))
+            *rules = field_of(text, "$evaluators", &s->arena);
+        c->work += text.len;
+        s->levels[i].index = shared_rules_open(rules, &s->arena);
+        s->levels[i].seen_in = ARENA_ARRAY(&s->arena, uint64_t, rules->n + 1);
+    }
+}
+
+/* ---- the results of a rule ---- */
+
+/* Each of these returns true if a literal result is not a variant, and sets s->missing. With
+ * `truthy`, a false result is not the flag's result, because an enclosing "or" skips it. */
+static bool search_rule(struct search *s, const struct fval *rule, bool truthy, int depth);
+
+static bool search_shared(struct search *s, struct span name, bool truthy, int depth)
+{
+    struct variant_check *c = s->check;
+    if (!s->scope)
+        return true;
+    if (c->work > VARIANT_WORK_MAX)
+        return false;
+    scope_load(c, s->scope, s->environment);
+    for (size_t i = 0; i < s->scope->n_levels; i++) {
+        long at = shared_rules_find(s->scope->levels[i].index, name);
+        if (at < 0)
+            continue;
+        const struct fval_member *m = &s->scope->levels[i].rules.members[at];
+        if (s->scope->levels[i].seen_in[at] == c->searches)
+            return false;
+        s->scope->levels[i].seen_in[at] = c->searches;
+        c->work += m->raw.len / 16;
+        return search_rule(s, &m->value, truthy, depth);
+    }
+    return false;
+}
+
+/* Returns argument i of an operation if it can become the operation's result, else NULL. */
+static const struct fval *result_argument(struct span op, const struct fval *args, uint32_t i)
+{
+    const struct fval *arg = &args->items[i];
+    bool last = i + 1 == args->n;
+    if (span_is(op, "if") || span_is(op, "?:"))
+        return i % 2 || last ? arg : NULL;
+    if (span_is(op, "fractional")) { /* Its first argument may be the value to split by. */
+        if (arg->type == FVAL_LIST)
+            return arg->n ? &arg->items[0] : NULL;
+        return i ? arg : NULL;
+    }
+    bool any = span_is(op, "or") || span_is(op, "??") || span_is(op, "try");
+    return any || (last && span_is(op, "and")) ? arg : NULL;
+}
+
+static bool search_literal(struct search *s, const struct fval *v, bool truthy)
+{
+    if (v->type == FVAL_TEXT && (v->n || !truthy))
+        s->missing = fval_span(v);
+    else if (v->type == FVAL_TRUE)
+        s->missing = SPAN("true");
+    else if (v->type == FVAL_FALSE && !truthy)
+        s->missing = SPAN("false");
+    else
+        return false;
+    return shared_rules_find(s->variants, s->missing) < 0;
+}
+
+static bool search_rule(struct search *s, const struct fval *rule, bool truthy, int depth)
+{
+    if (rule->type != FVAL_OBJECT || rule->n != 1 || depth > FLAG_DEPTH_MAX)
+        return search_literal(s, rule, truthy);
+    struct span op = rule->members[0].name;
+    const struct fval *args = &rule->members[0].value;
+    if (span_is(op, "$ref"))
+        return search_shared(s, fval_span(args), truthy, depth + 1);
+    for (uint32_t i = 0; args->type == FVAL_LIST && i < args->n; i++) {
+        const struct fval *result = result_argument(op, args, i);
+        bool skips_false = truthy || (span_is(op, "or") && i + 1 < args->n);
+        if (result && search_rule(s, result, skips_false, depth + 1))
+            return true;
+    }
+    return false;
+}
+
+/* ---- one flag ---- */
+
+struct verdict {
+    const struct fval *targeting;
+    struct span missing; /* valid until the scope is used again */
+};
+
+static bool is_broken(struct variant_check *c, struct rule_scope *scope, struct span environment,
+                      struct span definition, struct arena *arena, struct verdict *out)
+{
+    struct fval all;
+    char why[FLAG_WHY_MAX];
+    if (fval_read(definition, arena, &all, why) != ERR_OK)
+        return false;
+    const struct fval *variants = fval_find(&all, SPAN("variants"));
+    out->targeting = fval_find(&all, SPAN("targeting"));
+    if (!variants || !out->targeting)
+        return false;
+    struct search s = { c, scope, environment, SPAN_NONE, shared_rules_open(variants, arena) };
+    c->searches++;
+    bool broken = search_rule(&s, out->targeting, false, 0);
+    out->missing = s.missing;
+    return broken;
+}
+
+/* Finds the definition that the environment has or inherits. */
+static bool find_definition(const struct kv *kv, const struct kv_txn *txn, struct span environment,
+                            struct span name, struct arena *arena, struct span *out)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    size_t n = environment_chain_after(kv, txn, environment, 0, arena, chain);
+    for (size_t i = 0; i < n; i++)
+        if (lookup(kv, txn, flag_key(KEYS_FLAG, chain[i], name, arena), out))
+            return true;
+    return false;
+}
+
+/* A flag that already has this error may keep it while its rule stays the same, so that it can
+ * still be switched off and on. */
+static bool becomes_broken(struct variant_check *c, struct span environment, struct span name,
+                           struct span definition, struct arena *arena, struct span *missing)
+{
+    struct verdict now, old;
+    struct span stored;
+    if (!is_broken(c, &c->after, environment, definition, arena, &now))
+        return false;
+    *missing = utf8_truncate(now.missing, FLAG_WHY_MAX);
+    return !find_definition(c->kv, NULL, environment, name, arena, &stored) ||
+           !is_broken(c, &c->before, environment, stored, arena, &old) ||
+           !fval_same(old.targeting, now.targeting) || !span_equal(old.missing, now.missing);
+}
+
+/* ---- a change of shared rules ---- */
+
+/* Most shared rules are conditions, which name no variant. Changing those needs no search. */
+static bool may_name_variants(struct variant_check *c, struct span flagset, struct arena *arena)
+{
+    struct fval rules = field_of(flagset, "$evaluators", arena);
+    struct search s = { .check = c };
+    for (uint32_t i = 0; rules.type == FVAL_OBJECT && i < rules.n; i++)
+        if (search_rule(&s, &rules.members[i].value, false, 0))
+            return true;
+    return false;
+}
+
+static bool inherits(const struct variant_check *c, struct span heir, struct span ancestor,
+                     struct arena *arena)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    size_t n = environment_chain_after(c->kv, c->after.txn, heir, 0, arena, chain);
+    for (size_t i = 0; i < n; i++)
+        if (span_equal(chain[i], ancestor))
+            return true;
+    return false;
+}
+
+/* True if the shared rules of the environment `written` break this stored flag. */
+static bool breaks_flag(struct variant_check *c, struct span written, const struct kv_version *v,
+                        struct arena *scratch, struct arena *arena, struct config_fault *out)
+{
+    struct request read = { .type = REQUEST_RANGE, .range = { .key = kv_key(v) } };
+    struct span environment, name, definition, missing;
+    enum link_kind kind;
+    c->work += 16 + kv_value(v).len;
+    if (!link_flag_may_refer(kv_value(v)) ||
+        !link_parse_store_key(kv_key(v), &kind, &environment, &name))
+        return false;
+    if (inherits(c, written, environment, scratch))
+        environment = written;
+    else if (!inherits(c, environment, written, scratch))
+        return false;
+    if (!find_definition(c->kv, c->after.txn, environment, name, scratch, &definition) ||
+        !becomes_broken(c, environment, name, definition, scratch, &missing))
+        return false;
+    if (c->world->permits && c->world->permits(c->world->context, &read) != ERR_OK) {
+        environment = written;
+        name = SPAN("(not readable)");
+    }
+    *out = (struct config_fault){ .pointer = SPAN("/$evaluators") };
+    out->message =
+        arena_format_span(arena,
+                          "a shared rule gives the variant \"%.*s\" to flag %.*s in %.*s, "
+                          "which lacks it; add the variant or correct the rule",
+                          SPAN_ARG(missing), SPAN_ARG(name), SPAN_ARG(environment));
+    return true;
+}
+
+static bool breaks_any_flag(struct variant_check *c, struct span written, struct arena *pages,
+                            struct arena *arena, struct config_fault *out)
+{
+    struct kv_page page = { .next = keys_prefix(KEYS_FLAG) };
+    struct arena scratch;
+    bool found = false;
+    arena_open(&scratch, arena->alloc);
+    while (!found && !page.over && c->work <= VARIANT_WORK_MAX &&
+           kv_page(c->kv, page.next, keys_prefix_end(KEYS_FLAG), kv_revision(c->kv), PAGE_KEYS,
+                   pages, &page) == ERR_OK)
+        for (size_t i = 0; i < page.n && !found && c->work <= VARIANT_WORK_MAX; i++) {
+            found = breaks_flag(c, written, page.items[i], &scratch, arena, out);
+            arena_reset(&scratch);
+        }
+    arena_close(&scratch);
+    return found;
+}
+
+/* ---- for the validator ---- */
+
+struct variant_check *variant_check_open(const struct config_callbacks *world, const struct kv *kv,
+                                         const struct kv_txn *txn, struct arena *arena)
+{
+    struct variant_check *c = ARENA_NEW(arena, struct variant_check);
+    *c = (struct variant_check){ .world = world, .kv = kv, .after.txn = txn };
+    arena_open(&c->before.arena, arena->alloc);
+    arena_open(&c->after.arena, arena->alloc);
+    return c;
+}
+
+void variant_check_close(struct variant_check *c)
+{
+    arena_close(&c->before.arena);
+    arena_close(&c->after.arena);
+}
+
+bool variant_check_find_error(struct variant_check *c, const struct kv_put *put,
+                              struct arena *scratch, struct arena *arena, struct config_fault *out)
+{
+    enum link_kind kind;
+    struct span environment, name, missing;
+    if (!link_parse_store_key(put->key, &kind, &environment, &name))
+        return false;
+    if (kind == LINK_RULE)
+        return may_name_variants(c, put->value, scratch) &&
+               breaks_any_flag(c, environment, scratch, arena, out);
+    if (kind != LINK_FLAG || !becomes_broken(c, environment, name, put->value, scratch, &missing))
+        return false;
+    *out = (struct config_fault){ .environment = environment,
+                                  .key = name,
+                                  .pointer = SPAN("/targeting") };
+    out->message = arena_format_span(arena,
+                                     "the rule gives the variant \"%.*s\", which the flag lacks; "
+                                     "add it to /variants or correct the rule",
+                                     SPAN_ARG(missing));
+    return true;
+}

@@ -1,0 +1,160 @@
+"""History, diff, rollback and export of flags, and the refusal of rules with a missing variant."""
+import json
+import subprocess
+
+from lib.node import ServerTest, confman_bin, confman_only
+from lib.web import curl
+
+WHO = {"var": "who"}
+
+
+def flag(rule, **more):
+    return {"variants": {"on": True, "off": False}, "defaultVariant": "off", "targeting": rule,
+            **more}
+
+
+@confman_only
+class FlagCommandsTest(ServerTest):
+    def cli(self, *words, status=0, stdin=None):
+        done = subprocess.run([confman_bin(), *words, "--endpoint", self.node.endpoint], text=True,
+                              input=stdin or "", capture_output=True, check=False, timeout=120)
+        self.assertEqual(done.returncode, status, done.stdout + done.stderr)
+        return done.stderr if status else done.stdout
+
+    def http(self, method, path, body=None):
+        return curl(self.node.url + path, "-X", method, "-H", "Content-Type: application/json",
+                    body=None if body is None else json.dumps(body).encode())
+
+    def put(self, env, name, definition):
+        return self.http("PUT", f"/v1/flags/{name}?environment={env}", definition)
+
+    def share(self, env, rules):
+        change = {"kind": "flagset", "environment": env, "value": {"$evaluators": rules}}
+        return self.http("POST", "/v1/txn", [change])
+
+    def history(self, env, name):
+        return json.loads(self.cli("flag", "history", name, "-e", env, "--json"))["items"]
+
+    def test_history_diff_and_rollback(self):
+        self.cli("flag", "set", "a-b", '{"percentage": 10}', "-e", "h", "--change-log", "start")
+        self.cli("flag", "disable", "a-b", "-e", "h", "--change-log", "stop")
+        first = str(self.history("h", "a-b")[1]["revision"])
+        self.assertIn('~ a-b\n  /state\n  + "DISABLED"',
+                      self.cli("flag", "diff", "-e", "h", "--from", first))
+        for target in "v1", first:
+            self.assertIn("confman flag rollback",
+                          self.cli("rollback", target, "a-b", "-e", "h", status=1))
+        self.assertIn("version 9 is not in the history of flag a-b",
+                      self.cli("flag", "rollback", "v9", "a-b", "-e", "h", status=1))
+        self.assertIn("confman flag rollback v3 NAME",
+                      self.cli("flag", "rollback", "a-b", "v1", "-e", "h", status=2))
+        self.cli("flag", "rollback", "v1", "a-b", "-e", "h", "--dry-run")
+        self.cli("flag", "rollback", "v1", "a-b", "-e", "h", "--change-log", "back")
+        self.assertEqual(self.cli("flag", "diff", "a-b", "-e", "h", "--from", first), "")
+        self.cli("flag", "delete", "a-b", "-e", "h", "--change-log", "end")
+        self.assertEqual([v["change_log"] for v in self.history("h", "a-b")],
+                         ["end", "back", "stop", "start"])
+        self.assertEqual(len(json.loads(self.cli(
+            "flag", "history", "a-b", "-e", "h", "--json", "--revision", "999999"))["items"]), 4)
+        self.assertIn("no history", self.cli("flag", "history", "none", status=1))
+
+    def test_long_history(self):
+        for i in range(102):
+            self.put("long", "f", {"percentage": i / 2})
+        self.assertEqual([v["version"] for v in self.history("long", "f")], list(range(102, 0, -1)))
+
+    def test_guards_hold(self):
+        self.put("guarded", "f", {"percentage": 1})
+        self.put("guarded", "f", {"percentage": 2})
+        guard = {"approvals": 1, "environments": ["guarded"], "flags": True}
+        self.cli("guard", "set", "f", "-", stdin=json.dumps(guard))
+        self.addCleanup(self.cli, "guard", "delete", "f")
+        for words in ("rollback", "v1", "f"), ("set", "f", '{"percentage": 3}'), ("import", "-"):
+            self.assertIn("approval", self.cli("flag", *words, "-e", "guarded", "--change-log", "x",
+                                               stdin='{"flags": {"f": {"percentage": 4}}}',
+                                               status=1))
+        self.assertEqual(len(self.history("guarded", "f")), 2)
+
+    def test_export_and_import(self):
+        self.cli("environment", "set", "child", "--parent", "base")
+        self.share("base", {"staff": {"==": [WHO, "ann"]}})
+        self.share("child", {"beta": {"==": [WHO, "bob"]}})
+        self.put("base", "inherited", {"enabled": True})
+        self.put("child", "both", flag({"if": [{"$ref": "staff"}, "on", {"$ref": "beta"}, "on"]}))
+        self.cli("flag", "set", "exact", '{"variants": {"a": 1.10, "b": 12345678901234567890}}',
+                 "-e", "child")
+        many = {"flags": {f"f{i}": {"percentage": 5} for i in range(1001)}}
+        self.cli("flag", "import", "-e", "child", stdin=json.dumps(many))
+        text = self.cli("flag", "export", "-e", "child")
+        self.assertEqual(len(json.loads(text)["flags"]), 1003)
+        self.assertEqual(list(json.loads(text)["$evaluators"]), ["beta"])
+        self.assertIn("12345678901234567890", text)
+        result = json.loads(self.cli("flag", "import", "-e", "child", "--json", stdin=text))
+        self.assertEqual(result["changed"], 0)
+        whole = self.cli("flag", "export", "-e", "child", "--inherited")
+        self.cli("flag", "import", "-e", "copy", stdin=whole)
+        self.assertEqual(self.cli("flag", "export", "-e", "copy"), whole)
+        revision = str(self.history("child", "both")[0]["revision"])
+        old = json.loads(self.cli("flag", "export", "-e", "child", "--revision", revision))
+        self.assertEqual(list(old["flags"]), ["both"])
+        self.cli("flag", "export", "--inherited", "--revision", "999999", status=1)
+        self.assertEqual(self.http("GET", "/v1/flags?rules=true&prefix=a").status, 400)
+
+    def test_missing_variants(self):
+        for rule in ({"if": [WHO, "onn"]}, {"if": [WHO, "on", {"?:": [WHO, "off", "onn"]}]},
+                     {"fractional": [["on", 1], ["onn", 1]]}, {"fractional": [WHO, ["onn"]]},
+                     {"or": [{"if": [WHO, "onn"]}, "off"]}, {"and": [WHO, "onn"]},
+                     {"if": [WHO, True, False]}):
+            answer = self.put("v", "bad", flag(rule))
+            self.assertEqual(answer.status, 422, rule)
+            self.assertRegex(answer.json["errors"][0]["detail"], '"onn"|"true"')
+        for i, rule in enumerate((
+                {"if": [{"==": [WHO, "x"]}, {"cat": ["o", "n"]}, None]}, WHO, {"if": ["x", "on"]},
+                {"fractional": ["seed", ["on", 1], [{"var": "v"}, 1]]}, {"and": ["x", "on"]},
+                {"or": [{"if": [WHO, "on", False]}, "", "off"]}, {"$ref": "not-yet"})):
+            self.assertEqual(self.put("v", f"good{i}", flag(rule)).status, 201, rule)
+
+    def test_every_way_of_writing(self):
+        bad = flag({"if": [WHO, "onn"]})
+        self.put("w", "f", flag({}))
+        changes = [{"kind": "flag", "environment": "w", "key": "f", "value": bad}]
+        for path, body in (("/v1/txn", changes), ("/v1/drafts", {"title": "t", "changes": changes}),
+                           ("/v1/import?format=flags&environment=w", {"flags": {"f": bad}})):
+            self.assertEqual(self.http("POST", path, body).status, 422, path)
+        self.assertIn("onn", self.cli("rollout", "start", "f", json.dumps(bad), "--flag", "-e", "w",
+                                      status=1))
+        for count in 1, 200:
+            file = {"flags": {"f": bad, **{f"g{i}": flag({}) for i in range(count)}}}
+            self.assertIn("f is left out", self.cli("flag", "import", "-e", "w", status=1,
+                                                    stdin=json.dumps(file)))
+        self.assertEqual(len(self.history("w", "f")), 1)
+        self.assertEqual(len(self.history("w", "g199")), 1)
+
+    def test_shared_rules(self):
+        self.cli("environment", "set", "heir", "--parent", "s")
+        rules = {"pick": {"$ref": "inner"}, "inner": {"if": [WHO, "on"]}, "x": {"if": [WHO, "x"]}}
+        self.assertEqual(self.share("s", rules).status, 200)
+        self.assertEqual(self.put("heir", "f", flag({"$ref": "x"})).status, 422)
+        self.assertEqual(self.put("heir", "g", flag({"if": [{"$ref": "x"}, "on"]})).status, 201)
+        self.assertEqual(self.put("heir", "f", flag({"$ref": "pick"})).status, 201)
+        answer = self.share("s", {**rules, "inner": {"if": [WHO, "onn"]}})
+        self.assertEqual(answer.status, 422)
+        self.assertIn('"onn" to flag f in heir', answer.json["errors"][0]["detail"])
+        self.assertEqual(self.share("s", {**rules, "inner": {"if": [WHO, "off"]}}).status, 200)
+
+    def test_stored_flag_with_a_missing_variant(self):
+        self.cli("put", "confman/flag/old/f", json.dumps(flag({"if": [WHO, "onn"]})))
+        self.assertEqual(self.cli("flag", "eval", "f", "-e", "old"), "false\toff\tDEFAULT\n")
+        self.cli("flag", "disable", "f", "-e", "old")
+        self.cli("flag", "enable", "f", "-e", "old")
+        self.assertEqual(self.put("old", "f", flag({"if": [WHO, "of"]})).status, 422)
+        self.assertEqual(self.put("old", "f", flag({"if": [WHO, "on"]})).status, 200)
+        self.cli("flag", "rollback", "v1", "f", "-e", "old")
+
+    def test_enabled_needs_no_targeting_key(self):
+        for word, shown in ("true", "true"), ("on", "true"), ("off", "false"):
+            self.assertIn(f"""confman flag set x '{{"enabled": {shown}}}'""",
+                          self.cli("flag", "set", "x", word, status=2))
+        self.cli("flag", "set", "x", '{"enabled": true}')
+        self.assertRegex(self.cli("flag", "eval", "x"), "^true\ton\t")
+        self.assertIs(self.http("POST", "/ofrep/v1/evaluate/flags/x", {}).json["value"], True)
