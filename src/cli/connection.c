@@ -8,6 +8,9 @@
 #include "cli/door.h"
 #include "cli/endpoints.h"
 #include "cli/message.h"
+#include "cli/output.h"
+
+enum { LOCAL_LIST_BYTES = 4096 }; /* holds several loopback addresses for each of 32 members */
 
 /* ---- variables ---- */
 
@@ -196,14 +199,36 @@ bool connection_forces_tls(const struct options *o)
     return o->cacert || o->insecure_skip_verify;
 }
 
+/* A local endpoint may be a tunnel or a container's port, which only the cluster's answer shows. It
+ * is asked once, since a command may visit every member. */
+static bool is_local_member(const struct options *o, const char *endpoint)
+{
+    static char asked[LOCAL_LIST_BYTES], members[LOCAL_LIST_BYTES];
+    if (!members[0] || strcmp(asked, o->named_endpoint) != 0) {
+        struct options named = *o;
+        struct arena arena;
+        bool hushed = cli_hush(true);
+        named.endpoint = o->named_endpoint;
+        arena_open(&arena, &cli_heap);
+        const char *list = connection_list_members(&named, &arena);
+        snprintf(members, sizeof(members), "%s", strlen(list) < sizeof(members) ? list : "");
+        snprintf(asked, sizeof(asked), "%s", o->named_endpoint);
+        arena_close(&arena);
+        cli_hush(hushed);
+    }
+    return endpoints_overlap(members, endpoint);
+}
+
 bool connection_trusts(const struct options *o, const char *endpoint)
 {
     const char *named = o->named_endpoint;
     bool tls = connection_forces_tls(o);
-    if (!named || endpoints_include_all(named, endpoint, tls))
+    if (!named || strcmp(named, endpoint) == 0 || endpoints_include_all(named, endpoint, tls))
         return true;
-    return (tls || endpoints_use_tls(endpoint) || !endpoints_use_tls(named)) &&
-           (!endpoints_are_local(endpoint) || endpoints_are_local(named));
+    if (!tls && endpoints_use_tls(named) && !endpoints_use_tls(endpoint))
+        return false;
+    return !endpoints_are_local(endpoint) ||
+           (endpoints_are_local(named) && is_local_member(o, endpoint));
 }
 
 /* True if the member that answered runs on this machine, at the port that it advertises. Behind a
@@ -221,7 +246,8 @@ static bool is_reached_locally(const struct options *o, const json_t *members)
             tcp_parse(one, &own, NULL) != ERR_OK)
             continue;
         for (const char *rest = o->endpoint; endpoints_next(&rest, one);)
-            if (tcp_parse(one, &used, NULL) == ERR_OK && strcmp(used.port, own.port) == 0)
+            if (tcp_parse(one, &used, NULL) == ERR_OK &&
+                (!used.port[0] || strcmp(used.port, own.port) == 0))
                 return endpoints_are_local(one);
     }
     return false;

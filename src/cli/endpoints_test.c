@@ -32,6 +32,4 @@ TEST(cli_endpoints_of_members_are_trusted_unless_local_or_plain)
     EXPECT(!connection_trusts(&o, "https://127.0.0.1:1") && !connection_trusts(&o, "unixs:/s"));
     o.named_endpoint = "a:1";
     EXPECT(connection_trusts(&o, "http://b:1") && !connection_trusts(&o, "http://0.0.0.0:1"));
-    o.named_endpoint = "localhost:1";
-    EXPECT(connection_trusts(&o, "http://127.0.0.1:2"));
 }

@@ -157,6 +157,16 @@ class TwoServers(Home):
             self.assertIn("not a known member", self.cli(
                 "whoami", "--context", name, "--endpoint", self.plain.endpoint, status=2))
 
+    def test_a_loopback_address_of_a_tunnelled_server_gets_no_login(self):
+        """The server advertises a port at which this machine has another server."""
+        far = self.enterContext(Node(args=["--advertise-client", self.plain.url]))
+        self.enable_auth("--endpoint", far.endpoint)
+        self.cli("context", "add", "far", "--endpoint", far.endpoint)
+        self.cli("context", "use", "far")
+        self.cli("login", "--user", "root:pw")
+        self.assertIsNone(self.who("--endpoint", self.plain.endpoint))
+        self.assertIn("log in with", self.cli("audit", "--all-members", status=1))
+
     def test_variables(self):
         self.cli("context", "unset")
         (self.home / "pw").write_text("pw\n")
@@ -199,6 +209,8 @@ class Members(Home):
         self.enable_auth("--endpoint", one.endpoint)
         self.cli("login", "--user", "ann:pw", "--endpoint", one.endpoint)
         self.assertEqual(self.who("--endpoint", two.endpoint), "ann")
+        self.assertNotIn("log in with",
+                         self.attempt("audit", "--all-members", ENDPOINT=one.endpoint).stderr)
         self.cli("logout", "--endpoint", three.endpoint)
         self.assertEqual((self.folder / "sessions").read_text(), "")
 
