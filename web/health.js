@@ -1,5 +1,5 @@
 // Polls the server for problems, which appear in the overview and as badges in the side bar.
-import { findings } from "./findings.js";
+import { findings, gaps } from "./findings.js";
 import { peek, queryOf, who } from "./http.js";
 import { sample } from "./metrics.js";
 import { mayAll } from "./rights.js";
@@ -8,9 +8,10 @@ const EVERY_MS = 4000;
 
 /**
  * @typedef {object} Problem
- * @property {string} tone bad, warn or hold
+ * @property {string} tone bad, warn or hold; idle for a note
  * @property {string} title
  * @property {string} more the cause, and what to do
+ * @property {string} [about] the name of the check that found it
  * @property {string} [href]
  * @property {string} [action] the text of the link
  * @property {string} [since] when the problem began
@@ -19,10 +20,19 @@ const EVERY_MS = 4000;
  */
 
 /**
- * @type {{known: boolean, cluster: any, clients: any, problems: Problem[],
- *   waiting: Record<string, number>}}
+ * The notes are advice, and the checks that could not be made.
+ * @type {{known: boolean, cluster: any, clients: any, problems: Problem[], notes: Problem[],
+ *   report: import("./findings.js").Report | null, waiting: Record<string, number>}}
  */
-export const health = { known: false, cluster: null, clients: null, problems: [], waiting: {} };
+export const health = {
+  known: false,
+  cluster: null,
+  clients: null,
+  report: null,
+  problems: [],
+  notes: [],
+  waiting: {},
+};
 
 /** @type {Set<() => any>} */
 const listeners = new Set();
@@ -32,8 +42,7 @@ const listeners = new Set();
  */
 export const onHealth = (f) => (listeners.add(f), () => listeners.delete(f));
 
-// This request fans out to every member, so even a follower can report which members are down.
-function askMembers() {
+function askClients() {
   const grants = who().roles.flatMap((/** @type {any} */ r) => r.grants);
   const own = !mayAll() && grants.find((/** @type {any} */ g) => g.environment);
   const scope = own
@@ -54,13 +63,19 @@ async function check(views) {
       : [];
     return found.map((p) => ({ ...p, view }));
   });
-  const [cluster, clients] = await Promise.all([peek("/v1/cluster"), askMembers(), sample()]);
-  const signedOut = !cluster && Boolean(await peek("/v1/login"));
+  const [cluster, report, clients] = await Promise.all([
+    peek("/v1/cluster"),
+    peek("/v1/doctor"),
+    askClients(),
+    sample(),
+  ]);
+  const signedOut = !report && Boolean(await peek("/v1/login"));
   /** @type {(more: Problem[]) => void} */
   const announce = (more) => {
-    const all = [...findings(cluster, clients, signedOut), ...more];
+    const all = [...findings(report, clients, signedOut), ...more];
     const problems = ["bad", "warn", "hold"].flatMap((tone) => all.filter((p) => p.tone === tone));
-    Object.assign(health, { known: true, cluster, clients, problems });
+    const notes = [...all.filter((p) => p.tone === "idle"), ...gaps(report)];
+    Object.assign(health, { known: true, cluster, clients, report, problems, notes });
     for (const f of listeners) f();
   };
   if (!cluster || !cluster.leader) announce([]); // the other reads may block without a leader

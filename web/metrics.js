@@ -21,7 +21,6 @@ function parse(text) {
 }
 
 export const now = (name) => last()?.values.get(name);
-export const grown = (name) => now(name) - samples[0]?.values.get(name);
 
 // Of each pair of neighbours: how much it grew in a second. A restart begins anew.
 export function rates(...names) {

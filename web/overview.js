@@ -1,7 +1,6 @@
 // The verdict first: problems with their cause and way out, then the last hour.
 import { chart } from "./chart.js";
 import { h, button, bytes, clock, complain, count, plural, rate, seconds, since } from "./dom.js";
-import { isAway, isBehind } from "./findings.js";
 import { firstSteps } from "./first_steps.js";
 import { health, onHealth, recheck } from "./health.js";
 import { peek } from "./http.js";
@@ -50,9 +49,20 @@ const problemRow = (p) =>
     ),
   );
 
-function memberState(x) {
-  if (isAway(x, health.clients)) return ["warn", "does not answer"];
-  if (isBehind(x)) return ["warn", `${count(x.lag)} entries behind`];
+const noteRow = (p) =>
+  h(
+    "li",
+    {},
+    h("div", { class: "grow" }, h("b", {}, p.title), h("p", { class: "hint" }, p.more)),
+    p.href && link(p.action, p.href, "button"),
+  );
+
+function memberState({ id }) {
+  const x = health.report?.members.find((y) => y.id === id);
+  if (!x || x.state === "unknown") return ["idle", "not checked"];
+  if (x.state !== "up") return ["warn", x.state === "down" ? "does not answer" : "not started"];
+  if (health.report.findings.some((f) => f.check === "lag" && f.member === x.name))
+    return ["warn", `${count(x.lag)} entries behind`];
   return ["good", x.role !== "voter" ? x.role : x.lag === undefined ? "up" : "in sync"];
 }
 
@@ -82,14 +92,14 @@ function checked() {
     m.now("confman_disk_free_bytes") !== undefined && [
       row(
         "Store",
-        toneOf("store"),
+        toneOf("space"),
         plural(m.now("etcd_debugging_mvcc_keys_total"), "key"),
         bytes(m.now("etcd_mvcc_db_total_size_in_bytes")),
       ),
-      row("Disk", toneOf("disk"), `${bytes(m.now("confman_disk_free_bytes"))} free`),
+      row("Disk", toneOf("space"), `${bytes(m.now("confman_disk_free_bytes"))} free`),
       row(
         "Certificate",
-        end ? toneOf("certificate") : "idle",
+        end ? toneOf("certificates") : "idle",
         end ? `valid until ${clock(end * 1000)}` : "none: no TLS",
       ),
     ],
@@ -130,6 +140,7 @@ const details = (c) => [
 export function overview(view) {
   const title = h("div", { class: "head", role: "status" }, h("h1", {}, "Overview"));
   const problems = h("ul", { class: "card rows problems", "aria-label": "Problems", hidden: true });
+  const notes = h("ul", { class: "card rows advice", "aria-label": "Advice", hidden: true });
   const [recent, cluster, members] = [h("div"), h("div"), h("div", { class: "stack" })];
   const charts = CHARTS.map(([name, , format, least]) => chart(view, name, format, least));
   const steps = firstSteps(view, draw);
@@ -150,6 +161,7 @@ export function overview(view) {
         rowButton("Details", () => view.go({ members: 1 })),
       ),
     ),
+    notes,
   );
 
   // The server's hour, continued by what the page has sampled since.
@@ -185,21 +197,21 @@ export function overview(view) {
         n
           ? plural(n, "problem")
           : steps.hidden
-            ? mayAll()
+            ? mayAll() && !health.report?.not_checked.length
               ? "All is well"
               : "No problems in what you can see"
             : "confman is running",
       ),
       hint(
         leader &&
-          !m.now("confman_nospace") &&
-          !m.now("confman_corrupt") &&
-          !isAway(leader, health.clients) &&
+          health.report?.writable &&
           `Reads and writes work.${c.members.length > 1 ? ` ${leader.name} leads.` : ""}`,
       ),
     );
     problems.hidden = !n;
     update(problems, health.problems.map(problemRow));
+    notes.hidden = !health.notes.length;
+    update(notes, health.notes.map(noteRow));
     update(cluster, c && checked());
     update(members, c && details(c));
     drawCharts();

@@ -565,20 +565,14 @@ export function regions(view) {
 /** Returns the problems to show in the overview and in the side bar's badge. */
 export async function regionProblems() {
   const status = await peek("/v1/regions");
-  const where = { href: "#/regions", action: "See regions" };
-  const problems = (status?.alarms || []).map((/** @type {any} */ a) => ({
-    ...where,
-    tone: "bad",
-    title: `Region ${a.region || status.self} needs attention`,
-    more: sentence(a.text),
-    since: a.since,
-  }));
-  if (status?.conflicts)
-    problems.push({
-      ...where,
+  if (!status?.conflicts) return [];
+  return [
+    {
+      href: "#/regions",
+      action: "See regions",
       tone: "warn",
       title: `${plural(status.conflicts, "conflict")} between regions`,
       more: "The replaced values can be restored.",
-    });
-  return problems;
+    },
+  ];
 }

@@ -13,7 +13,7 @@ import {
   refill,
   since,
 } from "./dom.js";
-import { call, get, peek, queryOf, who } from "./http.js";
+import { call, get, queryOf, who } from "./http.js";
 import { List, marked } from "./list.js";
 import {
   addButton,
@@ -50,21 +50,6 @@ const randomText = () =>
   btoa(String.fromCharCode(...crypto.getRandomValues(new Uint8Array(RANDOM_BYTES))))
     .replace(/\+/g, "-")
     .replace(/\//g, "_");
-
-export async function sealProblems() {
-  const seal = await peek("/v1/seal");
-  return seal?.sealed && seal.initialized
-    ? [
-        {
-          tone: "warn",
-          title: "This member is sealed",
-          more: "It cannot read or write secrets until it is unsealed.",
-          href: "#/secrets",
-          action: "Unseal",
-        },
-      ]
-    : [];
-}
 
 // Old values are never put into the document. A field that is left empty keeps its own.
 function fieldRow(oldName, oldValue) {

@@ -14,7 +14,6 @@ import {
   sentence,
   since,
 } from "./dom.js";
-import { isAway } from "./findings.js";
 import { health, onHealth, recheck } from "./health.js";
 import { call, get, peek, queryOf } from "./http.js";
 import {
@@ -282,7 +281,7 @@ function instanceRow(x) {
 }
 
 function partition() {
-  const { cluster, clients } = health;
+  const { cluster, report } = health;
   if (!cluster) return null;
   if (!cluster.leader)
     return banner(
@@ -290,7 +289,7 @@ function partition() {
       "This member is cut off from its cluster and shows its own view. " +
         "What registers here now is provisional.",
     );
-  const away = /** @type {any[]} */ (cluster.members).filter((x) => isAway(x, clients));
+  const away = (report?.members || []).filter((x) => x.state === "down");
   return (
     away.length > 0 &&
     banner(

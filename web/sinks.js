@@ -1,6 +1,6 @@
 // The sinks view: the systems that changes are copied to, and how far each copy lags.
 import { h, dialog, note, plural } from "./dom.js";
-import { get, call, peek } from "./http.js";
+import { get, call } from "./http.js";
 import { head, card, table, stated, empty, failure, update, rowButton } from "./parts.js";
 import { mayBelow } from "./rights.js";
 
@@ -82,19 +82,4 @@ export function sinks(view) {
       update(body, card("", failure(e, "the sinks")));
     }
   });
-}
-
-/** @returns {Promise<import("./health.js").Problem[]>} */
-export async function sinkProblems() {
-  /** @type {Sink[]} */
-  const all = (maySeeSinks() && (await peek("/v1/sinks"))?.items) || [];
-  return all
-    .filter((s) => ["warn", "bad"].includes(stateOf(s)[0]))
-    .map((s) => ({
-      tone: "warn",
-      title: `The sink ${s.name} is ${stateOf(s)[1].toLowerCase()}`,
-      more: s.error || s.target || "",
-      href: "#/sinks",
-      action: "See sinks",
-    }));
 }

@@ -5,7 +5,7 @@ import { timeline } from "./timeline.js";
 import { configs } from "./configs.js";
 import { flags } from "./flags.js";
 import { flag } from "./flag.js";
-import { secrets, sealProblems } from "./secrets.js";
+import { secrets } from "./secrets.js";
 import { vault } from "./vault.js";
 import { drafts, draftsWaiting } from "./drafts.js";
 import { rollouts, rolloutProblems } from "./rollouts.js";
@@ -13,7 +13,7 @@ import { services, serviceProblems } from "./services.js";
 import { regions, regionProblems } from "./regions.js";
 import { mesh, meshProblems } from "./mesh.js";
 import { deliveries } from "./deliveries.js";
-import { sinks, sinkProblems, maySeeSinks } from "./sinks.js";
+import { sinks, maySeeSinks } from "./sinks.js";
 import { keys } from "./keys.js";
 import { rules } from "./rules.js";
 import { quotas } from "./quotas.js";
@@ -42,13 +42,7 @@ export const VIEWS = {
   configs: { title: "Configs", group: "Configure", letter: "c", open: configs },
   flags: { title: "Flags", group: "Configure", letter: "f", open: flags },
   flag: { title: "Flag", under: "flags", open: flag },
-  secrets: {
-    title: "Secrets",
-    group: "Configure",
-    letter: "x",
-    open: secrets,
-    problems: sealProblems,
-  },
+  secrets: { title: "Secrets", group: "Configure", letter: "x", open: secrets },
   vault: { title: "Vault policies and mounts", under: "secrets", open: vault },
   drafts: {
     title: "Drafts",
@@ -81,14 +75,7 @@ export const VIEWS = {
   mesh: { title: "Mesh", group: "Operate", letter: "m", open: mesh, problems: meshProblems },
   deliveries: { title: "Who runs what", group: "Operate", letter: "w", open: deliveries },
   keys: { title: "Keys", group: "Operate", letter: "k", open: keys },
-  sinks: {
-    title: "Sinks",
-    group: "Operate",
-    letter: "i",
-    open: sinks,
-    problems: sinkProblems,
-    may: maySeeSinks,
-  },
+  sinks: { title: "Sinks", group: "Operate", letter: "i", open: sinks, may: maySeeSinks },
   rules: {
     title: "Schemas and guards",
     group: "Govern",

@@ -58,6 +58,34 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the certificate that clients are shown ends soon"
+      - alert: ConfmanClientCaEnds
+        expr: >
+          confman_client_ca_end_seconds{job="confman"} > 0
+          and confman_client_ca_end_seconds{job="confman"} - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a certificate in trusted-ca-file expires soon"
+      - alert: ConfmanPeerCertificateEnds
+        expr: >
+          confman_peer_certificate_end_seconds{job="confman"} > 0
+          and confman_peer_certificate_end_seconds{job="confman"} - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a certificate in peer-cert-file expires soon"
+      - alert: ConfmanPeerClientCertificateEnds
+        expr: >
+          confman_peer_client_certificate_end_seconds{job="confman"} > 0
+          and confman_peer_client_certificate_end_seconds{job="confman"} - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a certificate in peer-client-cert-file expires soon"
+      - alert: ConfmanPeerCaEnds
+        expr: >
+          confman_peer_ca_end_seconds{job="confman"} > 0
+          and confman_peer_ca_end_seconds{job="confman"} - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a certificate in peer-trusted-ca-file expires soon"
       - alert: ConfmanMemoryLow
         expr: >
           etcd_mvcc_db_total_size_in_bytes{job="confman"}

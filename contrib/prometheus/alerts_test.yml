@@ -124,3 +124,38 @@ tests:
       - eval_time: 9m
         alertname: ConfmanAuditLost
         exp_alerts: []
+  - interval: 30s
+    input_series:
+      - {series: 'confman_client_ca_end_seconds{job="confman", instance="a"}', values: '1000000x4'}
+      - {series: 'confman_client_ca_end_seconds{job="confman", instance="b"}', values: '0x4'}
+      - {series: 'confman_client_ca_end_seconds{job="confman", instance="c"}', values: '9000000x4'}
+      - {series: 'confman_peer_certificate_end_seconds{job="confman", instance="a"}', values: '1000000x4'}
+      - {series: 'confman_peer_certificate_end_seconds{job="confman", instance="b"}', values: '0x4'}
+      - {series: 'confman_peer_certificate_end_seconds{job="confman", instance="c"}', values: '9000000x4'}
+      - {series: 'confman_peer_client_certificate_end_seconds{job="confman", instance="a"}', values: '1000000x4'}
+      - {series: 'confman_peer_client_certificate_end_seconds{job="confman", instance="b"}', values: '0x4'}
+      - {series: 'confman_peer_client_certificate_end_seconds{job="confman", instance="c"}', values: '9000000x4'}
+      - {series: 'confman_peer_ca_end_seconds{job="confman", instance="a"}', values: '1000000x4'}
+      - {series: 'confman_peer_ca_end_seconds{job="confman", instance="b"}', values: '0x4'}
+      - {series: 'confman_peer_ca_end_seconds{job="confman", instance="c"}', values: '9000000x4'}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: ConfmanClientCaEnds
+        exp_alerts:
+          - exp_labels: {severity: warning, job: confman, instance: a}
+            exp_annotations: {summary: "a: a certificate in trusted-ca-file expires soon"}
+      - eval_time: 1m
+        alertname: ConfmanPeerCertificateEnds
+        exp_alerts:
+          - exp_labels: {severity: warning, job: confman, instance: a}
+            exp_annotations: {summary: "a: a certificate in peer-cert-file expires soon"}
+      - eval_time: 1m
+        alertname: ConfmanPeerClientCertificateEnds
+        exp_alerts:
+          - exp_labels: {severity: warning, job: confman, instance: a}
+            exp_annotations: {summary: "a: a certificate in peer-client-cert-file expires soon"}
+      - eval_time: 1m
+        alertname: ConfmanPeerCaEnds
+        exp_alerts:
+          - exp_labels: {severity: warning, job: confman, instance: a}
+            exp_annotations: {summary: "a: a certificate in peer-trusted-ca-file expires soon"}

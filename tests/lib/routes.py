@@ -160,6 +160,7 @@ REST = [
     *of_rest("SAY", "POST", "/v1/subscribe/none", dict(type="ping"), KNOWN),
     *of_rest("DELIVERIES", "GET HEAD", "/v1/deliveries?key={t}&" + E, None, READ),
     *of_rest("CLUSTER", "GET HEAD", "/v1/cluster", None, KNOWN),
+    *of_rest("DOCTOR", "GET HEAD", "/v1/doctor", None, KNOWN),
     *of_rest("CLUSTER_CHANGE", "DELETE", "/v1/cluster/change", None, ROOT_ONLY),
     *of_rest("SNAPSHOT", "GET", "/v1/snapshot", None, ROOT_ONLY),
     *of_rest("QUOTAS", "GET HEAD", "/v1/quotas", None, ROOT_ONLY),
@@ -703,7 +704,7 @@ LOCKS = Selection(etcd="/lock/lock /election/campaign")
 # an overload: watches, renewals, status, health, logins, members, regions, users and quotas.
 NOT_RATE_LIMITED = Selection(
     rest="WATCH SUBSCRIBE OFREP_EVENTS SAY HEARTBEAT STATUS CLUSTER.* QUOTA.* LOG(IN|OUT).* "
-         "SEAL:GET USERS? ROLES? ME ACCOUNT:(PUT|POST|DELETE) SNAPSHOT "
+         "DOCTOR SEAL:GET USERS? ROLES? ME ACCOUNT:(PUT|POST|DELETE) SNAPSHOT "
          "MESH_(TRUST|CERTIFICATE) REGIONS? REGIONS_ACTION:POST ROLLOUT:POST",
     etcd="/watch .*/lease/(revoke|keepalive) /cluster/.* /auth/.* /lock/unlock "
          "/election/(observe|resign) "

@@ -103,7 +103,9 @@ class ClusterLinesTest(unittest.TestCase):
         subprocess.run([confman_bin(), *words], check=True, stdout=subprocess.DEVNULL, timeout=30)
 
     def test_members_and_a_restore(self):
-        with tempfile.TemporaryDirectory() as folder, Node() as node, Node() as other:
+        node = Node()
+        node.args += ["--listen-peers", "127.0.0.1:%d" % node.peer_port]
+        with tempfile.TemporaryDirectory() as folder, node, Node() as other:
             backup = os.path.join(folder, "backup")
             self.run_cli("config", "set", "a", "1", "--endpoint", node.endpoint)
             self.run_cli("member", "add", "b", "--peer", "127.0.0.1:1", "--learner", "--endpoint",

@@ -15,6 +15,7 @@ module.exports = {
     await page.getByRole("img", { name: "Done" }).waitFor();
     await page.hit("Hide");
     await page.see("All is well");
+    await page.getByRole("list", { name: "Advice" }).getByText("Authentication is off").waitFor();
     await until(
       page,
       () =>
@@ -70,10 +71,12 @@ module.exports = {
 
   async an_overdue_backup_is_a_problem() {
     const page = await open("");
-    await page.route("**/metrics", async (route) => {
+    await page.route("**/v1/doctor", async (route) => {
       const response = await route.fetch();
-      const body = (await response.text()).replace(/^(confman_backup_overdue) 0$/m, "$1 1");
-      await route.fulfill({ response, body });
+      const json = await response.json();
+      const overdue = { title: "The backup is overdue", action: "Check --backup-dir." };
+      json.findings.unshift({ check: "backups", severity: "warning", ...overdue });
+      await route.fulfill({ response, json });
     });
     await page.see("The backup is overdue");
     await page.unrouteAll({ behavior: "ignoreErrors" });

@@ -625,6 +625,8 @@ bool guard_raw_write_is_guardable(const struct kv *kv, const struct request *r);
  * "refuse_raw" set.
  */
 bool guard_raw_write_needs_check(const struct kv *kv, const struct request *r, struct arena *arena);
+/* Returns the names of the guards that lack "refuse_raw", which point into the store. */
+const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *arena, size_t *n);
 enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFUSED };
 /*
  * Checks a raw (key-value API) write against the guards that have "refuse_raw" set. If the

@@ -265,22 +265,42 @@ bool guard_walk_next(struct guard_walk *w)
     return false;
 }
 
-bool guard_any_refuses_raw(const struct kv *kv, struct arena *arena)
+static struct kv_range_result read_all_guards(const struct kv *kv, struct arena *arena)
 {
     struct kv_range all = { .key = keys_prefix(KEYS_GUARD),
                             .range_end = keys_prefix_end(KEYS_GUARD) };
     struct kv_range_result found;
     enum err e = kv_range(kv, &all, arena, &found);
     CHECK(e == ERR_OK);
-    for (size_t i = 0; i < found.n; i++) {
-        struct span text = kv_value(found.items[i]);
-        struct guard g;
-        if (text.len &&
-            (memmem(text.data, text.len, "refuse_raw", 10) || memchr(text.data, '\\', text.len)) &&
-            guard_read(text, arena, &g, ignore_error, NULL) && g.refuse_raw)
+    return found;
+}
+
+static bool refuses_raw(struct span text, struct arena *arena)
+{
+    struct guard g;
+    return text.len &&
+           (memmem(text.data, text.len, "refuse_raw", 10) || memchr(text.data, '\\', text.len)) &&
+           guard_read(text, arena, &g, ignore_error, NULL) && g.refuse_raw;
+}
+
+bool guard_any_refuses_raw(const struct kv *kv, struct arena *arena)
+{
+    struct kv_range_result found = read_all_guards(kv, arena);
+    for (size_t i = 0; i < found.n; i++)
+        if (refuses_raw(kv_value(found.items[i]), arena))
             return true;
-    }
     return false;
+}
+
+const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *arena, size_t *n)
+{
+    struct kv_range_result found = read_all_guards(kv, arena);
+    struct span *names = ARENA_ARRAY(arena, struct span, found.n + 1);
+    *n = 0;
+    for (size_t i = 0; i < found.n; i++)
+        if (!refuses_raw(kv_value(found.items[i]), arena))
+            names[(*n)++] = span_from(kv_key(found.items[i]), keys_prefix(KEYS_GUARD).len);
+    return names;
 }
 
 /* ---- approvals ---- */

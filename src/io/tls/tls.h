@@ -57,8 +57,10 @@ void tls_peer_certificate(const struct tls *t, struct buf *out);
  * NULL, names it. */
 int64_t tls_certificate_ends_s(const struct tls_context *c, struct span der);
 
-/* When the certificate that is shown ends, in seconds since 1970; 0: there is none. */
+/* The earliest expiry in cert_file (with its chain) and in ca_file, in seconds since 1970. Both
+ * return 0 if there is no such file, or if c is NULL. */
 int64_t tls_context_ends_s(const struct tls_context *c);
+int64_t tls_context_ca_ends_s(const struct tls_context *c);
 
 /* Leaves alone a pair of files that is good for another day; else makes a key and a certificate
  * that signs itself, for these names and addresses and for localhost. The key is its owner's alone

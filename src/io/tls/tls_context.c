@@ -265,13 +265,6 @@ static enum err load_own(SSL_CTX *ctx, const struct tls_options *o, char *why)
     return ERR_OK;
 }
 
-int64_t tls_context_ends_s(const struct tls_context *c)
-{
-    struct tm t;
-    X509 *own = SSL_CTX_get0_certificate(c->ctx);
-    return own && ASN1_TIME_to_tm(X509_get0_notAfter(own), &t) == 1 ? timegm(&t) : 0;
-}
-
 /* Whoever signed a certificate is found by that, not by name alone: an authority and its successor
  * may have the same, and no key identifiers (RFC 5280 4.2.1.1). */
 static int find_issuer(X509 **out, X509_STORE_CTX *store, X509 *cert)
@@ -395,6 +388,7 @@ enum err tls_context_open(const struct tls_options *o, struct tls_context **out,
     c->o.version_min = copy_of(o->version_min);
     c->o.version_max = copy_of(o->version_max);
     memcpy(c->stamps, stamps, sizeof(stamps));
+    tls_context_find_expiry(c);
     *out = c;
     return ERR_OK;
 }
@@ -434,6 +428,7 @@ enum err tls_context_refresh(struct tls_context *c, bool *again, char *why)
         return e;
     SSL_CTX_free(c->ctx);
     c->ctx = ctx;
+    tls_context_find_expiry(c);
     *again = true;
     return ERR_OK;
 }

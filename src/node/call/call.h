@@ -223,4 +223,6 @@ int64_t listen_certificate_expiry_ms(struct node *n, struct span der);
 /* Called when the mesh CA changes. TLS listeners then request certificates issued by these roots
  * (PEM), and connections with a mesh certificate are verified again. */
 void listen_set_mesh_ca_roots(struct node *n, struct span roots);
+/* Sets the gauges for the expiry of all certificates, those for peers too. */
+void listen_measure_certificates(const struct node *n, struct gauges *g);
 bool listen_has_port(const struct node *n, uint16_t port); /* true if a client listener uses port */

@@ -83,6 +83,13 @@ static void log_suppressed_refusals(struct node *n)
     n->state.serve->refusals_untold = n->state.serve->refusals_told = 0;
 }
 
+void listen_measure_certificates(const struct node *n, struct gauges *g)
+{
+    g->certificate_end_seconds = (double)tls_context_ends_s(n->state.serve->tls);
+    g->client_ca_end_seconds = (double)tls_context_ca_ends_s(n->state.serve->tls);
+    peers_measure_certificates(n, g);
+}
+
 void listen_tick(struct node *n)
 {
     log_suppressed_refusals(n);

@@ -190,8 +190,7 @@ static void connections_measure(struct node *n, struct gauges *g)
 {
     net_collect_metrics(n->state.serve->net, &n->metrics, g);
     g->connections = (double)n->state.serve->conn_count;
-    g->certificate_end_seconds =
-        n->state.serve->tls ? (double)tls_context_ends_s(n->state.serve->tls) : 0;
+    listen_measure_certificates(n, g);
     g->queue_bytes_max = (double)n->state.serve->queue_bytes_max;
     g->pool_kept_bytes = (double)n->mem.pool.kept_bytes;
 }

@@ -180,6 +180,7 @@ struct states {
     struct dns_server *dns; /* NULL if DNS is not enabled */
     struct geo_files *geo;  /* NULL without --geo-map */
     struct mesh *mesh;
+    struct doctor *doctor;
     bool stopping;
     bool again; /* the next loop iteration must run without waiting */
     bool room;  /* output was sent, so waiters for send buffer space may proceed */

@@ -115,11 +115,16 @@ static int64_t held_by_sinks(struct node *n, int64_t revision)
     return held < revision ? held : revision;
 }
 
+bool replica_compacts_automatically(const struct node *n)
+{
+    return n->state.replica->compactor.keep_ms || n->state.replica->compactor.keep_revisions;
+}
+
 void compactor_tick(struct node *n)
 {
     struct compactor *c = &n->state.replica->compactor;
     int64_t now = loop_now_ms(n->loop), done = kv_compact_revision(n->machine.kv);
-    if ((!c->keep_ms && !c->keep_revisions) || now < c->next_ms || transfer_is_loading_snapshot(n))
+    if (!replica_compacts_automatically(n) || now < c->next_ms || transfer_is_loading_snapshot(n))
         return;
     if (c->asked < done)
         c->asked = done;

@@ -148,6 +148,17 @@ static enum err open_tls(struct peers *p, char *why)
     return e == ERR_OK ? e : config_error(why, "TLS between members", tls_why);
 }
 
+void peers_measure_certificates(const struct node *n, struct gauges *g)
+{
+    const struct peers *p = n->state.replica->peers;
+    if (!p)
+        return;
+    g->peer_certificate_end_seconds = (double)tls_context_ends_s(p->server_tls);
+    g->peer_ca_end_seconds = (double)tls_context_ca_ends_s(p->server_tls);
+    if (n->params.peer_client_cert_file[0])
+        g->peer_client_certificate_end_seconds = (double)tls_context_ends_s(p->client_tls);
+}
+
 void peers_tick(struct node *n)
 {
     if (!n->state.replica->peers)

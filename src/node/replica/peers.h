@@ -15,6 +15,7 @@
 #include "core/raft/raft.h"
 #include "link/peer/peer.h"
 
+struct gauges;
 struct node;
 
 enum {
@@ -85,6 +86,7 @@ enum err peers_request_join(struct node *n, const char *url) MUST_CHECK;
  * the queue is full. A full queue also closes the connection. */
 bool peers_send(struct node *n, uint64_t to, const struct peer_frame *f);
 void peers_tick(struct node *n); /* called every second; reloads changed certificates */
+void peers_measure_certificates(const struct node *n, struct gauges *g);
 void peers_record_round_trips(struct node *n); /* called every second */
 /* Sends the queued frames. Called at the end of a loop iteration, after the proposer. */
 void peers_flush(struct node *n);

@@ -82,6 +82,8 @@ static enum err build_with_added(struct node *n, struct reconfigure *x, struct w
         learners += n->state.replica->cluster.members[i].votes == 0;
     if (!url_is_valid(r->member.peer_url))
         return ERR_MEMBER_BAD_URLS;
+    if (!n->params.listen_peers[0])
+        return ERR_MEMBER_NO_PEER_ADDRESS;
     if (x->member && cluster_find_member(n, x->member))
         return ERR_MEMBER_EXISTS; /* added by an earlier attempt */
     if (url_taken(n, r->member.peer_url, 0))

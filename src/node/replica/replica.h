@@ -161,6 +161,7 @@ const char *replica_peer_url(const struct node *n); /* the address that other me
 /* True if writes are refused for lack of disk or memory. */
 bool replica_is_out_of_space(const struct node *n);
 int64_t replica_store_bytes_max(const struct node *n);
+bool replica_compacts_automatically(const struct node *n);
 bool replica_has_pending_entries(const struct node *n); /* true if a proposal waits to be applied */
 /* Blocks until a received checkpoint that is being verified or loaded has replaced the state. Call
  * this before the subsystems end, because they are notified of the replacement. */

@@ -4,6 +4,7 @@
 #include "api/mcp/mcp.h"
 #include "api/rest/rest.h"
 #include "api/vault/vault.h"
+#include "node/doctor/doctor.h"
 #include "node/eureka/eureka.h"
 #include "node/explain/explain.h"
 #include "node/mesh/mesh.h"
@@ -34,6 +35,7 @@ static const struct rest_handler
     on_access      = { .start = access_handle_rest, .replied = access_on_rest_reply },
     on_batches     = { .start = batches_handle_rest },
     on_figures     = { .start = figures_handle_rest },
+    on_doctor      = { .start = doctor_handle_rest },
     on_explain     = { .start = explain_handle_rest },
     on_timeline    = { .start = timeline_handle_rest },
     on_rollouts    = { .start = rollout_handle_rest },

@@ -12,6 +12,7 @@
 #include "node/consul/consul.h"
 #include "node/registry/registry.h"
 #include "node/dns/dns.h"
+#include "node/doctor/doctor.h"
 #include "node/eureka/eureka.h"
 #include "node/health/health.h"
 #include "node/resolver/resolver.h"
@@ -105,6 +106,7 @@ static const struct subsystem *const subsystems[] = {
     &consul_subsystem,
     &remote_catalogs_subsystem,
     &eureka_subsystem,
+    &doctor_subsystem,
     &calls_subsystem,
     &connections_subsystem,
     &backups_subsystem,

@@ -29,6 +29,14 @@ enum err rest_read_cluster(const struct http_request *http, struct arena *arena,
     return e;
 }
 
+enum err rest_read_doctor(const struct http_request *http, struct arena *arena, struct rest_call *c,
+                          const char **detail)
+{
+    (void)arena, (void)c;
+    *detail = "this route has no parameters";
+    return http->query.len ? ERR_BAD_REQUEST : ERR_OK;
+}
+
 enum err rest_read_cluster_change(const struct http_request *http, struct arena *arena,
                                   struct rest_call *c, const char **detail)
 {

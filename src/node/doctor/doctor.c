@@ -1,0 +1,355 @@
+/* Serves GET /v1/doctor: asks the other members for their facts, adds what the replicated state
+ * says, and responds with the findings. */
+#include "node/doctor/doctor.h"
+#include <string.h>
+#include "api/http/http.h"
+#include "base/check.h"
+#include "base/format.h"
+#include "core/config/config.h"
+#include "core/keys/keys.h"
+#include "node/call/pipeline.h"
+#include "node/doctor/facts.h"
+#include "node/replication/replication.h"
+
+enum {
+    DOCTOR_WAIT_MS = 2000, /* a member that has not answered by then counts as down */
+    DOCTOR_REQUESTS_MAX = 256,
+    DOCTOR_REGION_ALARMS_MAX = 256, /* per response */
+};
+
+/* The state of one request, in the call's arena. */
+struct survey {
+    struct call_request request;
+    uint64_t id; /* 0 until the members have been asked */
+    uint64_t barrier;
+    int64_t asked_us, asked_wall_ms;
+    size_t waiting; /* members that were asked and have not answered */
+    bool finished;
+    struct loop_timer timer;
+    struct doctor_cluster cluster;
+    struct peer_region_alarm alarms[DOCTOR_REGION_ALARMS_MAX];
+};
+
+struct doctor {
+    struct facts_history history;
+    uint64_t last_id;
+    VEC(struct survey *) surveys;
+};
+
+/* ---- answering another member ---- */
+
+static struct span at_most(struct span s, size_t max)
+{
+    return span_of(s.data, s.len < max ? s.len : max);
+}
+
+static struct peer_region_alarm to_frame(const struct region_alarm *a, uint64_t id)
+{
+    return (struct peer_region_alarm){ .id = id,
+                                       .kind = span_text(a->kind),
+                                       .region = at_most(a->region, PEER_NAME_MAX),
+                                       .text = at_most(span_text(a->text), PEER_QUERY_MAX),
+                                       .since_ms = a->since_ms };
+}
+
+static void send_facts(struct node *n, uint64_t to, uint64_t id)
+{
+    struct peer_frame f = { .type = PEER_REGION_ALARM };
+    struct region_status regions;
+    region_status(n, &n->turn, &regions);
+    for (size_t i = 0; i < regions.n_alarms; i++) {
+        f.region_alarm = to_frame(&regions.alarms[i], id);
+        peers_send(n, to, &f);
+    }
+    f.type = PEER_FACTS;
+    facts_collect(n, &n->state.doctor->history, &f.facts);
+    f.facts.id = id;
+    peers_send(n, to, &f);
+}
+
+/* ---- collecting the answers ---- */
+
+static struct survey *find_survey(struct node *n, uint64_t id)
+{
+    for (size_t i = 0; i < n->state.doctor->surveys.n; i++)
+        if (n->state.doctor->surveys.items[i]->id == id)
+            return n->state.doctor->surveys.items[i];
+    return NULL;
+}
+
+/* Adds an alarm, unless another member has reported it. */
+static void add_region_alarm(struct survey *s, const struct peer_region_alarm *a)
+{
+    struct arena *arena = &s->request.call->arena;
+    size_t *count = &s->cluster.n_region_alarms;
+    for (size_t i = 0; i < *count; i++)
+        if (span_equal(a->kind, s->alarms[i].kind) && span_equal(a->region, s->alarms[i].region))
+            return;
+    if (*count < DOCTOR_REGION_ALARMS_MAX)
+        s->alarms[(*count)++] = (struct peer_region_alarm){ .kind = arena_copy(arena, a->kind),
+                                                       .region = arena_copy(arena, a->region),
+                                                       .text = arena_copy(arena, a->text),
+                                                       .since_ms = a->since_ms };
+}
+
+static void add_facts(struct survey *s, uint64_t from, const struct peer_facts *f)
+{
+    for (size_t i = 0; i < s->cluster.n_members; i++) {
+        struct doctor_member *m = &s->cluster.members[i];
+        if (m->id != from || m->reported || m->version < peer_since(PEER_FACTS) || f->wall_ms < 0)
+            continue;
+        m->reported = true;
+        m->state = DOCTOR_UP;
+        m->version = f->version;
+        m->facts = *f;
+        m->facts.release = arena_copy(&s->request.call->arena, f->release);
+        /* The member read its clock at some moment of the round trip. */
+        m->clock_error_ms = (loop_clock_us() - s->asked_us) / 2000;
+        m->clock_offset_ms = f->wall_ms - (s->asked_wall_ms + m->clock_error_ms);
+        s->waiting--;
+    }
+}
+
+static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+{
+    struct survey *s;
+    switch (f->type) {
+    case PEER_FACTS_ASK:
+        send_facts(n, from, f->facts_ask.id);
+        return true;
+    case PEER_REGION_ALARM:
+        if ((s = find_survey(n, f->region_alarm.id)) != NULL)
+            add_region_alarm(s, &f->region_alarm);
+        return true;
+    case PEER_FACTS:
+        if ((s = find_survey(n, f->facts.id)) != NULL)
+            add_facts(s, from, &f->facts);
+        return true;
+    default:
+        return false;
+    }
+}
+
+static void finish_waiting(void *context)
+{
+    struct survey *s = context;
+    s->finished = true;
+    call_resume(&s->request);
+}
+
+/* Finishes the surveys that have all their answers. */
+static bool on_iteration(struct node *n)
+{
+    struct doctor *d = n->state.doctor;
+    for (size_t i = 0; i < d->surveys.n; i++) {
+        struct survey *s = d->surveys.items[i];
+        if (!s->finished && !s->waiting && (read_barrier_has_passed(n, s->barrier) || cluster_is_leaderless(n)))
+            loop_timer_set(n->loop, &s->timer, loop_now_ms(n->loop));
+    }
+    return false;
+}
+
+/* ---- asking ---- */
+
+/* A frozen process keeps its connections, so a member that cannot be asked counts as up only if
+ * Raft has heard from it. */
+static enum doctor_state state_before_answer(const struct node *n, const struct member *member,
+                                             const struct doctor_member *m)
+{
+    if (!m->version)
+        return member->info.incarnation ? DOCTOR_DOWN : DOCTOR_UNSTARTED;
+    if (m->version >= peer_since(PEER_FACTS))
+        return DOCTOR_DOWN;
+    if (m->tracked)
+        return m->silent_ms > DOCTOR_WAIT_MS ? DOCTOR_DOWN : DOCTOR_UP;
+    return m->id == replica_leader_id(n) ? DOCTOR_UP : DOCTOR_UNKNOWN;
+}
+
+static void add_member(struct survey *s, const struct member *member)
+{
+    struct node *n = s->request.call->node;
+    struct arena *arena = &s->request.call->arena;
+    struct doctor_member *m = &s->cluster.members[s->cluster.n_members++];
+    struct peer_frame f = { .type = PEER_FACTS_ASK, .facts_ask = { .id = s->id } };
+    struct raft_progress progress;
+    *m = (struct doctor_member){ .id = member->id,
+                                 .name = arena_text(arena, member->info.name),
+                                 .peer = arena_text(arena, member->info.peer_url),
+                                 .client = arena_text(arena, member->info.client_url),
+                                 .voter = member->votes & RAFT_VOTER };
+    if (m->id == n->header.member_id) {
+        m->name = n->params.name;
+        s->cluster.self = m;
+        return;
+    }
+    if (!m->name[0])
+        m->name = arena_format(arena, "%llx", (unsigned long long)m->id);
+    m->version = peers_protocol_version(n, m->id);
+    m->tracked = replica_get_follower_progress(n, m->id, &progress);
+    if (m->tracked) {
+        m->match_index = progress.match;
+        m->silent_ms = loop_lasting_ms() - progress.heard_ms;
+    }
+    m->state = state_before_answer(n, member, m);
+    if (m->version >= peer_since(PEER_FACTS)) {
+        peers_send(n, m->id, &f);
+        s->waiting++;
+    }
+}
+
+static void ask_members(struct survey *s)
+{
+    struct node *n = s->request.call->node;
+    struct doctor *d = n->state.doctor;
+    s->id = ++d->last_id;
+    s->barrier = read_barrier_request(n);
+    s->asked_us = loop_clock_us();
+    s->asked_wall_ms = loop_wall_now_ms();
+    s->timer = (struct loop_timer){ .callback = finish_waiting, .context = s };
+    VEC_PUSH(&d->surveys, &n->alloc, s);
+    for (size_t i = 0; i < replica_cluster(n)->n; i++)
+        add_member(s, &replica_cluster(n)->members[i]);
+    if (!s->cluster.self) /* it has been removed, and has not stopped yet */
+        add_member(s, &(struct member){ .id = n->header.member_id });
+    loop_timer_set(n->loop, &s->timer, loop_now_ms(n->loop) + DOCTOR_WAIT_MS);
+    node_request_iteration(n);
+}
+
+/* ---- responding ---- */
+
+static bool may_read(struct survey *s, enum keys_name prefix)
+{
+    return call_allows(&s->request,
+                       call_prefix(CALL_READ, keys_prefix(prefix), &s->request.call->arena));
+}
+
+static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena *arena)
+{
+    struct doctor_cluster *c = &s->cluster;
+    c->sinks_hidden = !may_read(s, KEYS_SINK);
+    c->guards_hidden = !may_read(s, KEYS_GUARD);
+    if (!c->sinks_hidden)
+        c->sinks = facts_list_sinks(n, arena, &c->n_sinks);
+    if (!c->guards_hidden)
+        c->open_guards = guard_list_allowing_raw(n->machine.kv, arena, &c->n_open_guards);
+}
+
+static void add_regions(struct survey *s, struct node *n, struct arena *arena)
+{
+    struct region_status regions;
+    region_status(n, arena, &regions);
+    for (size_t i = 0; i < regions.n_alarms; i++) {
+        struct peer_region_alarm a = to_frame(&regions.alarms[i], s->id);
+        add_region_alarm(s, &a);
+    }
+    struct doctor_region *list = ARENA_ARRAY(arena, struct doctor_region, regions.n_regions + 1);
+    for (size_t i = 0; i < regions.n_regions; i++)
+        list[i] = (struct doctor_region){ regions.regions[i].name, regions.regions[i].lag_ms };
+    s->cluster.region_alarms = s->alarms;
+    s->cluster.regions = list;
+    s->cluster.n_regions = regions.n_regions;
+}
+
+static void respond(struct survey *s)
+{
+    struct call *call = s->request.call;
+    struct node *n = call->node;
+    struct doctor_cluster *c = &s->cluster;
+    struct doctor_member *self = &c->members[c->self - c->members];
+    struct doctor_report report;
+    struct http_answer answer;
+    facts_collect(n, &n->state.doctor->history, &self->facts);
+    self->reported = true;
+    self->state = DOCTOR_UP;
+    self->version = self->facts.version;
+    c->now_ms = loop_wall_ms(n->loop);
+    c->leader = replica_leader_id(n);
+    c->quorum_confirmed = read_barrier_has_passed(n, s->barrier);
+    c->version = n->machine.level;
+    c->revision = kv_revision(n->machine.kv);
+    c->auth_enabled = s->request.auth_enabled;
+    c->alarms = &n->machine.alarms;
+    add_sinks_and_guards(s, n, &n->turn);
+    add_regions(s, n, &n->turn);
+    doctor_apply_rules(c, &n->turn, &report);
+    struct jsonw *w = http_json_begin(&call->arena);
+    doctor_write_report(&report, w);
+    http_json_end(w, 200, &call->arena, &answer);
+    call_leave(&s->request);
+    call_answer_http(call, &answer);
+}
+
+static void run(struct call_request *request)
+{
+    struct survey *s = request->context;
+    if (s->finished)
+        respond(s);
+    else if (!s->id && request->call->node->state.doctor->surveys.n >= DOCTOR_REQUESTS_MAX)
+        call_refuse(request, ERR_OVERLOADED);
+    else if (!s->id)
+        ask_members(s);
+}
+
+static void end_survey(struct call_request *request)
+{
+    struct survey *s = request->context;
+    struct node *n = request->call->node;
+    struct doctor *d = n->state.doctor;
+    if (!s->id)
+        return;
+    loop_timer_clear(n->loop, &s->timer);
+    size_t i = 0;
+    while (d->surveys.items[i] != s)
+        i++;
+    d->surveys.items[i] = d->surveys.items[--d->surveys.n];
+}
+
+static void refused(struct call_request *request, enum err e)
+{
+    call_leave(request);
+    call_end(request->call, e);
+}
+
+/* Rate limits do not apply, because an operator needs this most during an overload. */
+void doctor_handle_rest(struct call *call)
+{
+    static const struct call_ops ops = { .run = run, .refused = refused, .gone = end_survey };
+    static const struct call_resource any_user = { .verb = CALL_USER };
+    struct survey *s = ARENA_NEW(&call->arena, struct survey);
+    memset(s, 0, sizeof(*s));
+    s->request = (struct call_request){ .ops = &ops,
+                                        .context = s,
+                                        .resources = &any_user,
+                                        .n_resources = 1,
+                                        .consistency = CALL_LOCAL,
+                                        .unmetered = true };
+    call_submit(call, &s->request);
+}
+
+/* ---- the subsystem ---- */
+
+static void on_tick(struct node *n)
+{
+    facts_tick(n, &n->state.doctor->history);
+}
+
+static bool open_subsystem(struct node *n)
+{
+    n->state.doctor = mem_zero(&n->alloc, sizeof(*n->state.doctor));
+    return true;
+}
+
+static void close_subsystem(struct node *n)
+{
+    CHECK(n->state.doctor->surveys.n == 0);
+    VEC_CLOSE(&n->state.doctor->surveys, &n->alloc);
+    mem_free(&n->alloc, n->state.doctor, sizeof(*n->state.doctor));
+}
+
+const struct subsystem doctor_subsystem = { .name = "doctor",
+                                            .open = open_subsystem,
+                                            .close = close_subsystem,
+                                            .runs_while_loading = true,
+                                            .iteration = on_iteration,
+                                            .tick = on_tick,
+                                            .frame = on_frame };

@@ -1,0 +1,24 @@
+/* facts: what this member reports about itself. */
+#pragma once
+#include "link/peer/peer.h"
+#include "node/doctor/rules.h"
+#include "node/host/host.h"
+
+/* The counters whose recent growth is reported. */
+struct facts_counters {
+    uint64_t elections, overloaded, audit_dropped, syncs;
+    double sync_seconds;
+};
+
+struct facts_history {
+    struct facts_counters older, newer; /* growth is measured from the older sample */
+    unsigned ticks;
+    struct {
+        int64_t end_s, at_ms;
+    } warned[DOCTOR_CERTIFICATE_KINDS]; /* the last warning about each certificate */
+};
+
+/* Samples the counters, and logs certificates that are about to expire. Call it every second. */
+void facts_tick(struct node *n, struct facts_history *h);
+void facts_collect(struct node *n, const struct facts_history *h, struct peer_facts *out);
+const struct doctor_sink *facts_list_sinks(struct node *n, struct arena *arena, size_t *count);

@@ -1,0 +1,108 @@
+/* Encodes the response of GET /v1/doctor. */
+#include "base/format.h"
+#include "node/doctor/rules.h"
+
+static const char *const check_names[DOCTOR_CHECKS] = {
+    [DOCTOR_QUORUM] = "quorum",
+    [DOCTOR_MEMBERS] = "members",
+    [DOCTOR_LAG] = "lag",
+    [DOCTOR_VERSIONS] = "versions",
+    [DOCTOR_INTEGRITY] = "integrity",
+    [DOCTOR_SPACE] = "space",
+    [DOCTOR_CERTIFICATES] = "certificates",
+    [DOCTOR_CLOCKS] = "clocks",
+    [DOCTOR_LOAD] = "load",
+    [DOCTOR_SEAL] = "seal",
+    [DOCTOR_COMPACTION] = "compaction",
+    [DOCTOR_BACKUPS] = "backups",
+    [DOCTOR_AUTHENTICATION] = "authentication",
+    [DOCTOR_SINKS] = "sinks",
+    [DOCTOR_REGIONS] = "regions",
+    [DOCTOR_GUARDS] = "guards",
+};
+
+static void write_checks(struct jsonw *w, const char *name, unsigned checks)
+{
+    jsonw_put_array(w, name);
+    for (int i = 0; i < DOCTOR_CHECKS; i++)
+        if (checks & 1u << i)
+            jsonw_text(w, span_text(check_names[i]));
+    jsonw_array_end(w);
+}
+
+static void write_member(const struct doctor_report *r, const struct doctor_member *m,
+                         struct jsonw *w)
+{
+    static const char *const states[] = { [DOCTOR_UP] = "up",
+                                          [DOCTOR_DOWN] = "down",
+                                          [DOCTOR_UNSTARTED] = "unstarted",
+                                          [DOCTOR_UNKNOWN] = "unknown" };
+    const char *role = m->voter ? "voter" : "learner";
+    int64_t lag = doctor_member_lag(r->cluster, m);
+    jsonw_object(w);
+    jsonw_put_string(w, "id", arena_format(r->arena, "%016llx", (unsigned long long)m->id));
+    jsonw_put_string(w, "name", m->name);
+    jsonw_put_string(w, "role", m->id == r->cluster->leader ? "leader" : role);
+    jsonw_put_string(w, "state", states[m->state]);
+    jsonw_put_bool(w, "self", m == r->cluster->self);
+    jsonw_put_string(w, "peer", m->peer);
+    jsonw_put_string(w, "client", m->client);
+    if (lag >= 0)
+        jsonw_put_number(w, "lag", lag);
+    jsonw_put_number_if_set(w, "version", m->version);
+    if (m->reported) {
+        jsonw_put_text(w, "release", m->facts.release);
+        jsonw_put_number(w, "disk_free_bytes", (int64_t)m->facts.disk_free_bytes);
+        jsonw_put_number(w, "store_bytes", (int64_t)m->facts.store_bytes);
+    }
+    jsonw_object_end(w);
+}
+
+static void write_finding(const struct doctor_finding *f, struct jsonw *w)
+{
+    static const char *const severities[DOCTOR_SEVERITIES] = { "error", "warning", "advice" };
+    jsonw_object(w);
+    jsonw_put_string(w, "check", check_names[f->check]);
+    jsonw_put_string(w, "severity", severities[f->severity]);
+    if (f->member)
+        jsonw_put_string(w, "member", f->member->name);
+    jsonw_put_string(w, "title", f->title);
+    jsonw_put_string(w, "action", f->action);
+    if (f->since_ms)
+        jsonw_put_time(w, "since", f->since_ms);
+    jsonw_object_end(w);
+}
+
+void doctor_write_report(const struct doctor_report *r, struct jsonw *w)
+{
+    unsigned passed = (1u << DOCTOR_CHECKS) - 1;
+    const char *without_problems = r->gaps ? "incomplete" : "healthy";
+    bool problems = r->findings && r->findings->severity != DOCTOR_ADVICE;
+    jsonw_put_string(w, "status", problems ? "problems" : without_problems);
+    jsonw_put_bool(w, "writable", !r->unwritable);
+    if (r->unwritable)
+        jsonw_put_string(w, "unwritable_reason", r->unwritable);
+    jsonw_put_number(w, "revision", r->cluster->revision);
+    jsonw_put_array(w, "members");
+    for (size_t i = 0; i < r->cluster->n_members; i++)
+        write_member(r, &r->cluster->members[i], w);
+    jsonw_array_end(w);
+    jsonw_put_array(w, "findings");
+    for (const struct doctor_finding *f = r->findings; f; f = f->next) {
+        write_finding(f, w);
+        passed &= ~(1u << f->check);
+    }
+    jsonw_array_end(w);
+    jsonw_put_array(w, "not_checked");
+    for (const struct doctor_gap *g = r->gaps; g; g = g->next) {
+        jsonw_object(w);
+        write_checks(w, "checks", g->checks);
+        if (g->member)
+            jsonw_put_string(w, "member", g->member->name);
+        jsonw_put_string(w, "reason", g->reason);
+        jsonw_object_end(w);
+        passed &= ~g->checks;
+    }
+    jsonw_array_end(w);
+    write_checks(w, "passed", passed);
+}

@@ -1,0 +1,546 @@
+/* The rules of `confman doctor`: what counts as a problem, and what to do about it. */
+#include "node/doctor/rules.h"
+#include <stdlib.h>
+#include <string.h>
+#include "base/check.h"
+#include "base/format.h"
+
+enum {
+    LAG_ENTRIES_MAX = 1000,
+    CLOCK_SKEW_MS_MAX = 1000,
+    FULL_PERCENT = 80, /* of the store's limit, and of the limit on file descriptors */
+    SYNC_MS_MAX = 250,
+    ELECTIONS_MAX = 3,
+    SINK_LAG_MS_MAX = 30000,
+    REGION_LAG_MS_MAX = 10000,
+};
+#define DISK_FREE_BYTES_MIN (UINT64_C(2) << 30)
+
+/* The checks that need the facts of every member. */
+#define MEMBER_CHECKS                                                                              \
+    (1u << DOCTOR_SPACE | 1u << DOCTOR_CERTIFICATES | 1u << DOCTOR_CLOCKS | 1u << DOCTOR_LOAD |    \
+     1u << DOCTOR_SEAL | 1u << DOCTOR_COMPACTION)
+
+#define FOR_MEMBERS(m, c)                                                                          \
+    for (const struct doctor_member *m = (c)->members; m < (c)->members + (c)->n_members; m++)
+
+/* ---- building the report ---- */
+
+__attribute__((format(printf, 5, 6))) static struct doctor_finding *
+add(struct doctor_report *r, enum doctor_check check, enum doctor_severity severity,
+    const struct doctor_member *m, const char *title, ...)
+{
+    struct doctor_finding *f = ARENA_NEW(r->arena, struct doctor_finding), **at = &r->findings;
+    va_list args;
+    va_start(args, title);
+    *f = (struct doctor_finding){ .check = check, .severity = severity, .member = m };
+    f->title = (const char *)arena_vformat(r->arena, title, args).data;
+    va_end(args);
+    while (*at && (*at)->severity <= severity)
+        at = &(*at)->next;
+    f->next = *at;
+    return *at = f;
+}
+
+static void add_gap(struct doctor_report *r, unsigned checks, const struct doctor_member *m,
+                    const char *reason)
+{
+    struct doctor_gap **at = &r->gaps;
+    while (*at)
+        at = &(*at)->next;
+    *at = ARENA_NEW(r->arena, struct doctor_gap);
+    **at = (struct doctor_gap){ .checks = checks, .member = m, .reason = reason };
+}
+
+static void block_writes(struct doctor_report *r, const struct doctor_finding *f)
+{
+    if (!r->unwritable)
+        r->unwritable = f->title;
+}
+
+static const char *format_duration(struct doctor_report *r, int64_t ms)
+{
+    static const struct {
+        const char *name;
+        int64_t ms;
+    } units[] = { { "days", 86400000 }, { "hours", 3600000 }, { "minutes", 60000 } };
+    for (size_t i = 0; i < sizeof(units) / sizeof(*units); i++)
+        if (ms >= 2 * units[i].ms)
+            return arena_format(r->arena, "%.0f %s", (double)ms / (double)units[i].ms,
+                                units[i].name);
+    return arena_format(r->arena, "%.1f seconds", (double)ms / 1000);
+}
+
+static const char *format_size(struct doctor_report *r, uint64_t bytes)
+{
+    bool large = bytes >= 1 << 30;
+    return arena_format(r->arena, "%.1f %s", (double)bytes / (large ? 1 << 30 : 1 << 20),
+                        large ? "GiB" : "MiB");
+}
+
+static const struct doctor_member *find_member(const struct doctor_cluster *c, uint64_t id)
+{
+    FOR_MEMBERS(m, c)
+    {
+        if (m->id == id)
+            return m;
+    }
+    return NULL;
+}
+
+/* ---- quorum, members and versions ---- */
+
+struct votes {
+    size_t all, needed, reachable, following, full;
+};
+
+static struct votes count_votes(const struct doctor_cluster *c)
+{
+    struct votes v = { 0 };
+    FOR_MEMBERS(m, c)
+    {
+        if (!m->voter)
+            continue;
+        v.all++;
+        v.reachable += m->state == DOCTOR_UP || m->state == DOCTOR_UNKNOWN;
+        v.following += m->reported && m->facts.leader == c->leader;
+        v.full += m->reported && m->facts.nospace;
+    }
+    v.needed = v.all / 2 + 1;
+    return v;
+}
+
+/* A member that lags gets no read index in time, so the members' own reports count too. */
+static bool has_quorum(const struct doctor_cluster *c)
+{
+    const struct doctor_member *leader = find_member(c, c->leader);
+    struct votes v = count_votes(c);
+    return leader && (c->quorum_confirmed || (leader->reported && v.following >= v.needed &&
+                                              leader->facts.leader == leader->id));
+}
+
+static void check_quorum(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    struct votes v = count_votes(c);
+    if (has_quorum(c))
+        return;
+    struct doctor_finding *f =
+        add(r, DOCTOR_QUORUM, DOCTOR_ERROR, NULL,
+            "No %s: %s reaches %zu of %zu voting members, and writes need %zu",
+            v.reachable < v.needed ? "quorum" : "working leader", c->self->name, v.reachable, v.all,
+            v.needed);
+    f->action = v.reachable < v.needed
+                    ? "Start the members that are down, or repair the network. If they are lost "
+                      "for good, restore a snapshot: confman snapshot restore"
+                    : "An election may be under way. If this lasts, check the network between the "
+                      "members, and their logs.";
+    block_writes(r, f);
+}
+
+int64_t doctor_member_lag(const struct doctor_cluster *c, const struct doctor_member *m)
+{
+    uint64_t committed = 0, has = m->reported ? m->facts.applied_index : m->match_index;
+    if (!m->reported && !m->tracked)
+        return -1;
+    FOR_MEMBERS(x, c)
+    {
+        if (x->reported && x->facts.commit_index > committed)
+            committed = x->facts.commit_index;
+    }
+    return committed > has ? (int64_t)(committed - has) : 0;
+}
+
+static void report_down(struct doctor_report *r, const struct doctor_member *m)
+{
+    const struct doctor_cluster *c = r->cluster;
+    struct votes v = count_votes(c);
+    bool unstarted = m->state == DOCTOR_UNSTARTED;
+    struct doctor_finding *f = add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m, "%s %s", m->name,
+                                   unstarted ? "has never joined the cluster" : "does not answer");
+    f->action = arena_format(
+        r->arena,
+        "%sCheck that it runs and that %s can reach %s. If it is gone for good: confman member "
+        "remove %s",
+        m->voter && v.reachable == v.needed ? "If one more member fails, writes stop. " : "",
+        c->self->name, m->peer, m->name);
+    f->since_ms = m->silent_ms && !unstarted ? c->now_ms - m->silent_ms : 0;
+}
+
+static void check_member(struct doctor_report *r, const struct doctor_member *m)
+{
+    const struct doctor_cluster *c = r->cluster;
+    int64_t lag = doctor_member_lag(c, m);
+    bool down = m->state == DOCTOR_DOWN || m->state == DOCTOR_UNSTARTED;
+    if (down) {
+        report_down(r, m);
+        add_gap(r, MEMBER_CHECKS | 1u << DOCTOR_LAG | 1u << DOCTOR_VERSIONS, m,
+                "it does not answer");
+        return;
+    }
+    if (!m->reported)
+        add_gap(r,
+                MEMBER_CHECKS | (lag < 0 ? 1u << DOCTOR_LAG : 0) |
+                    (m->state == DOCTOR_UNKNOWN ? 1u << DOCTOR_MEMBERS : 0),
+                m, "its release is too old to report; upgrade it");
+    if (m->reported && m->facts.loading)
+        add_gap(r, 1u << DOCTOR_SEAL, m, "it is loading its state");
+    if (m->reported && !m->facts.leader && has_quorum(c))
+        add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m, "%s has lost contact with the leader", m->name)
+            ->action = "It serves old values. Check the network between it and the leader.";
+    if (lag > LAG_ENTRIES_MAX)
+        add(r, DOCTOR_LAG, DOCTOR_WARNING, m, "%s is %lld entries behind", m->name, (long long)lag)
+            ->action = "It serves old values until it catches up. Check its disk and network.";
+}
+
+static void check_versions(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    const struct doctor_member *self = c->self;
+    bool all_same = true;
+    FOR_MEMBERS(m, c)
+    {
+        bool other_release = m->reported && !span_equal(m->facts.release, self->facts.release);
+        all_same = all_same && m->version == self->version;
+        if (m->version && m->version != self->version)
+            add(r, DOCTOR_VERSIONS, DOCTOR_WARNING, m,
+                "Mixed versions: %s supports cluster version %u, and %s version %u", m->name,
+                m->version, self->name, self->version)
+                ->action = "Finish the upgrade. New features stay off until all members have them.";
+        else if (other_release)
+            add(r, DOCTOR_VERSIONS, DOCTOR_WARNING, m,
+                "Mixed versions: %s runs confman %.*s, and %s runs %.*s", m->name,
+                SPAN_ARG(m->facts.release), self->name, SPAN_ARG(self->facts.release))
+                ->action = "Finish the upgrade.";
+    }
+    if (all_same && c->version < self->version)
+        add(r, DOCTOR_VERSIONS, DOCTOR_ADVICE, NULL,
+            "The cluster version is %u, although all members support %u", c->version, self->version)
+            ->action = "Restart the members without --hold-level once you need no way back.";
+}
+
+/* ---- alarms and space ---- */
+
+static void check_alarms(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    for (const struct alarm *a = c->alarms->items; a < c->alarms->items + c->alarms->n; a++) {
+        const struct doctor_member *m = find_member(c, a->member);
+        const char *name =
+            m ? m->name : arena_format(r->arena, "member %llx", (unsigned long long)a->member);
+        bool corrupt = a->type == ALARM_CORRUPT;
+        struct doctor_finding *f =
+            add(r, corrupt ? DOCTOR_INTEGRITY : DOCTOR_SPACE, DOCTOR_ERROR, m,
+                corrupt ? "The CORRUPT alarm is raised: the data of %s differs from the leader's"
+                        : "The NOSPACE alarm is raised: the store of %s has reached its quota",
+                name);
+        f->action = corrupt ? "Remove that member and add it again with an empty data directory. "
+                              "Then run: confman alarm disarm"
+                            : "Delete keys and compact, or raise --quota-backend-bytes. Then run: "
+                              "confman alarm disarm";
+        block_writes(r, f);
+    }
+}
+
+static void check_space(struct doctor_report *r, const struct doctor_member *m)
+{
+    static const char shrink[] = "Delete keys and compact, or raise --store-bytes-max or "
+                                 "--quota-backend-bytes.";
+    static const char free_disk[] = "Free space on the disk of its data directory, or enlarge it.";
+    const struct doctor_cluster *c = r->cluster;
+    const struct peer_facts *f = &m->facts;
+    double percent = 100 * (double)f->store_bytes / (double)f->store_bytes_max;
+    bool disk_low = f->disk_free_bytes < DISK_FREE_BYTES_MIN;
+    if (f->nospace) {
+        struct votes v = count_votes(c);
+        struct doctor_finding *x =
+            add(r, DOCTOR_SPACE, DOCTOR_ERROR, m,
+                "%s has no space and refuses writes: its disk has %s free, and its store uses %s "
+                "of %s",
+                m->name, format_size(r, f->disk_free_bytes), format_size(r, f->store_bytes),
+                format_size(r, f->store_bytes_max));
+        x->action = disk_low && percent < FULL_PERCENT ? free_disk : shrink;
+        if (m == c->self || m->id == c->leader || v.reachable < v.needed + v.full)
+            block_writes(r, x);
+        return;
+    }
+    if (disk_low)
+        add(r, DOCTOR_SPACE, DOCTOR_WARNING, m, "The disk of %s has only %s free", m->name,
+            format_size(r, f->disk_free_bytes))
+            ->action = free_disk;
+    if (percent >= FULL_PERCENT)
+        add(r, DOCTOR_SPACE, DOCTOR_WARNING, m, "The store of %s is %.0f%% full", m->name, percent)
+            ->action = shrink;
+}
+
+/* ---- certificates, clocks and load ---- */
+
+void doctor_list_certificates(const struct peer_facts *f,
+                              struct doctor_certificate out[DOCTOR_CERTIFICATE_KINDS])
+{
+    const struct doctor_certificate all[DOCTOR_CERTIFICATE_KINDS] = {
+        { "server certificate", "cert-file", f->certificate_end_s },
+        { "client CA certificate", "trusted-ca-file", f->client_ca_end_s },
+        { "peer certificate", "peer-cert-file", f->peer_certificate_end_s },
+        { "peer client certificate", "peer-client-cert-file", f->peer_client_certificate_end_s },
+        { "peer CA certificate", "peer-trusted-ca-file", f->peer_ca_end_s },
+    };
+    memcpy(out, all, sizeof(all));
+}
+
+static void check_certificates(struct doctor_report *r, const struct doctor_member *m)
+{
+    struct doctor_certificate all[DOCTOR_CERTIFICATE_KINDS];
+    doctor_list_certificates(&m->facts, all);
+    for (const struct doctor_certificate *x = all; x < all + DOCTOR_CERTIFICATE_KINDS; x++) {
+        int64_t now_s = r->cluster->now_ms / 1000;
+        if (x->end_s <= 0 || x->end_s - now_s >= DOCTOR_CERTIFICATE_WARNING_S)
+            continue;
+        bool expired = x->end_s <= now_s;
+        add(r, DOCTOR_CERTIFICATES, expired ? DOCTOR_ERROR : DOCTOR_WARNING, m,
+            expired ? "The %s of %s expired %s ago" : "The %s of %s expires in %s", x->name,
+            m->name, format_duration(r, llabs(x->end_s - now_s) * 1000))
+            ->action = arena_format(
+            r->arena, "Replace it in the file that --%s names. No restart is needed.", x->option);
+    }
+}
+
+/* Returns the member with the median clock, so that one wrong clock is blamed on its own member,
+ * whichever member answers. */
+static const struct doctor_member *find_median_clock(const struct doctor_cluster *c)
+{
+    FOR_MEMBERS(m, c)
+    {
+        size_t all = 0, earlier = 0, later = 0;
+        FOR_MEMBERS(x, c)
+        {
+            all += x->reported;
+            earlier += x->reported && x->clock_offset_ms < m->clock_offset_ms;
+            later += x->reported && x->clock_offset_ms > m->clock_offset_ms;
+        }
+        if (m->reported && earlier <= all / 2 && later <= all / 2)
+            return m;
+    }
+    UNREACHABLE("the answering member has reported, so there is a median");
+}
+
+static void check_clock(struct doctor_report *r, const struct doctor_member *m,
+                        const struct doctor_member *median)
+{
+    int64_t skew_ms = m->clock_offset_ms - median->clock_offset_ms;
+    if (llabs(skew_ms) - m->clock_error_ms - median->clock_error_ms > CLOCK_SKEW_MS_MAX)
+        add(r, DOCTOR_CLOCKS, DOCTOR_WARNING, m, "The clock of %s is %s %s that of %s", m->name,
+            format_duration(r, llabs(skew_ms)), skew_ms > 0 ? "ahead of" : "behind", median->name)
+            ->action = "Synchronize the clocks with NTP. Tokens, certificates and scheduled "
+                       "changes depend on them.";
+}
+
+static void check_load(struct doctor_report *r, const struct doctor_member *m)
+{
+    const struct peer_facts *f = &m->facts;
+    if (f->sync_ms > SYNC_MS_MAX)
+        add(r, DOCTOR_LOAD, DOCTOR_WARNING, m, "The disk of %s is slow: a write takes %llu ms",
+            m->name, (unsigned long long)f->sync_ms)
+            ->action = "Give its data directory a faster disk, or one of its own.";
+    if (f->elections > ELECTIONS_MAX)
+        add(r, DOCTOR_LOAD, DOCTOR_WARNING, m, "%s saw %llu leader changes in the last minutes",
+            m->name, (unsigned long long)f->elections)
+            ->action = "Check the network between the members, and their disks.";
+    if (f->overloaded)
+        add(r, DOCTOR_LOAD, DOCTOR_WARNING, m,
+            "%s was overloaded in the last minutes (requests refused: %llu)", m->name,
+            (unsigned long long)f->overloaded)
+            ->action = "Limit the user or prefix that sends too many: confman quota set";
+    if (f->audit_dropped)
+        add(r, DOCTOR_LOAD, DOCTOR_WARNING, m,
+            "%s could not write its audit log in the last minutes (records lost: %llu)", m->name,
+            (unsigned long long)f->audit_dropped)
+            ->action = "Check the disk that --audit-log is written to.";
+    if (f->files_max && (double)f->files * 100 > (double)f->files_max * FULL_PERCENT)
+        add(r, DOCTOR_LOAD, DOCTOR_WARNING, m, "%s uses %llu of its %llu file descriptors", m->name,
+            (unsigned long long)f->files, (unsigned long long)f->files_max)
+            ->action = "Raise the limit (ulimit -n, or LimitNOFILE with systemd).";
+}
+
+static void check_seal(struct doctor_report *r, const struct doctor_member *m)
+{
+    if (m->facts.sealed)
+        add(r, DOCTOR_SEAL, DOCTOR_WARNING, m, "%s is sealed", m->name)->action =
+            arena_format(r->arena,
+                         "It cannot read or write secrets. To see which key it lacks: confman seal "
+                         "status --endpoint %.*s",
+                         (int)strcspn(m->client, ","), m->client);
+}
+
+/* ---- settings ---- */
+
+/* Returns the names of the members that have reported and lack a setting, or NULL. */
+static const char *list_lacking(struct doctor_report *r, bool (*has)(const struct peer_facts *))
+{
+    const char *names = NULL;
+    FOR_MEMBERS(m, r->cluster)
+    {
+        if (m->reported && !has(&m->facts))
+            names = names ? arena_format(r->arena, "%s, %s", names, m->name) : m->name;
+    }
+    return names;
+}
+
+static bool has_compaction(const struct peer_facts *f)
+{
+    return f->compacts;
+}
+
+static bool has_backups(const struct peer_facts *f)
+{
+    return f->backup_interval_s != 0;
+}
+
+static void check_settings(struct doctor_report *r)
+{
+    const char *names = list_lacking(r, has_compaction);
+    if (names)
+        add(r, DOCTOR_COMPACTION, DOCTOR_ADVICE, NULL, "Automatic compaction is off on %s", names)
+            ->action = "Memory grows with every write. Set --auto-compaction-retention on every "
+                       "member, for example to 24h.";
+    if (!r->cluster->auth_enabled)
+        add(r, DOCTOR_AUTHENTICATION, DOCTOR_ADVICE, NULL, "Authentication is off")->action =
+            "Anyone who can connect can read and change everything. Before production, add the "
+            "user root and run: confman auth enable";
+}
+
+/* Only the leader writes backups, and a member knows of those that it saw while it led. */
+static void check_backups(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    const struct doctor_member *leader = find_member(c, c->leader);
+    const char *lacking = list_lacking(r, has_backups);
+    bool any = false, recent = false, known = leader && leader->reported;
+    FOR_MEMBERS(m, c)
+    {
+        const struct peer_facts *f = &m->facts;
+        if (!m->reported || !has_backups(f))
+            continue;
+        any = true;
+        recent = recent || (double)f->wall_ms / 1000 - (double)f->backup_newest_s <=
+                               2 * (double)f->backup_interval_s;
+    }
+    if (known && leader->facts.backup_overdue)
+        add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader, "The backup is overdue")->action =
+            arena_format(r->arena, "Check --backup-dir on %s. Its log says why the backup failed.",
+                         leader->name);
+    else if (any && known && !has_backups(&leader->facts))
+        add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader,
+            "No backups are written, because the leader %s has no backup directory", leader->name)
+            ->action = "Set --backup-dir on every member.";
+    else if (lacking)
+        add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "Scheduled backups are off on %s", lacking)
+            ->action = "Set --backup-dir on every member, unless you run confman snapshot save "
+                       "regularly.";
+    if (any && !recent && !(known && (leader->facts.backup_overdue || !has_backups(&leader->facts))))
+        add_gap(r, 1u << DOCTOR_BACKUPS, NULL,
+                known ? "the leader has not finished its first backup"
+                      : "only the leader knows of them, and it has not reported");
+}
+
+/* ---- sinks, regions and guards ---- */
+
+static void check_sinks(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    if (c->sinks_hidden)
+        add_gap(r, 1u << DOCTOR_SINKS, NULL, "you need permission to read confman/sink/");
+    for (size_t i = 0; i < c->n_sinks; i++) {
+        const struct doctor_sink *s = &c->sinks[i];
+        const char *name = arena_text(r->arena, s->name);
+        if (span_is(s->state, "stopped"))
+            add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is stopped", name)->action =
+                arena_format(r->arena, "Start it, or remove it: confman sink delete %s", name);
+        else if (span_is(s->state, "failing"))
+            add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is failing", name)->action =
+                "Check its target. To see the error: confman sink list";
+        else if (s->lag_ms > SINK_LAG_MS_MAX)
+            add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is %s behind", name,
+                format_duration(r, s->lag_ms))
+                ->action = "Check the load on its target. To see its progress: confman sink list";
+    }
+}
+
+static bool region_is_away(const struct doctor_cluster *c, struct span name)
+{
+    for (size_t i = 0; i < c->n_region_alarms; i++)
+        if (span_is(c->region_alarms[i].kind, "away") &&
+            span_equal(c->region_alarms[i].region, name))
+            return true;
+    return false;
+}
+
+static void check_regions(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    const struct doctor_member *leader = find_member(c, c->leader);
+    for (size_t i = 0; i < c->n_region_alarms; i++) {
+        const struct peer_region_alarm *a = &c->region_alarms[i];
+        struct doctor_finding *f =
+            a->region.len ? add(r, DOCTOR_REGIONS, DOCTOR_ERROR, NULL,
+                                "Region %.*s needs attention (%.*s)", SPAN_ARG(a->region), SPAN_ARG(a->kind))
+                          : add(r, DOCTOR_REGIONS, DOCTOR_ERROR, NULL,
+                                "This region needs attention (%.*s)", SPAN_ARG(a->kind));
+        f->action = arena_text(r->arena, a->text);
+        f->since_ms = a->since_ms;
+    }
+    for (size_t i = 0; i < c->n_regions; i++) {
+        const struct doctor_region *o = &c->regions[i];
+        if (o->lag_ms > REGION_LAG_MS_MAX && !region_is_away(c, o->name))
+            add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL, "This region is %s behind region %.*s",
+                format_duration(r, o->lag_ms), SPAN_ARG(o->name))
+                ->action = "Check the link between them: confman region status";
+    }
+    if (c->n_regions && !(leader && leader->reported))
+        add_gap(r, 1u << DOCTOR_REGIONS, NULL,
+                "only the leader knows all alarms, and it has not reported");
+}
+
+static void check_guards(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    if (c->guards_hidden)
+        add_gap(r, 1u << DOCTOR_GUARDS, NULL, "you need permission to read confman/guard/");
+    if (!c->n_open_guards)
+        return;
+    add(r, DOCTOR_GUARDS, DOCTOR_ADVICE, NULL, "Raw writes can bypass the guard on \"%.*s\"%s",
+        SPAN_ARG(c->open_guards[0]),
+        c->n_open_guards > 1 ? arena_format(r->arena, " and %zu more", c->n_open_guards - 1) : "")
+        ->action = "Writes through etcd's API are checked only by guards that have \"refuse_raw\": "
+                   "true. To see the guards: confman guard list";
+}
+
+void doctor_apply_rules(const struct doctor_cluster *c, struct arena *arena,
+                        struct doctor_report *out)
+{
+    CHECK(c->self && c->self->reported);
+    const struct doctor_member *median = find_median_clock(c);
+    *out = (struct doctor_report){ .cluster = c, .arena = arena };
+    check_quorum(out);
+    check_alarms(out);
+    if (!has_quorum(c))
+        add_gap(out, 1u << DOCTOR_INTEGRITY | 1u << DOCTOR_LAG, NULL,
+                "members can be compared only while there is a leader");
+    FOR_MEMBERS(m, c)
+    {
+        check_member(out, m);
+        if (!m->reported)
+            continue;
+        check_space(out, m);
+        check_certificates(out, m);
+        check_clock(out, m, median);
+        check_load(out, m);
+        check_seal(out, m);
+    }
+    check_versions(out);
+    check_settings(out);
+    check_backups(out);
+    check_sinks(out);
+    check_regions(out);
+    check_guards(out);
+}

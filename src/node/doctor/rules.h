@@ -1,0 +1,124 @@
+/* rules: turns the facts about a cluster into findings. It uses no clock and no node. */
+#pragma once
+#include "base/arena.h"
+#include "core/alarm/alarm.h"
+#include "link/peer/peer.h"
+#include "wire/json/json.h"
+
+enum { DOCTOR_CERTIFICATE_WARNING_S = 14 * 86400, DOCTOR_CERTIFICATE_KINDS = 5 };
+
+enum doctor_check {
+    DOCTOR_QUORUM,
+    DOCTOR_MEMBERS,
+    DOCTOR_LAG,
+    DOCTOR_VERSIONS,
+    DOCTOR_INTEGRITY,
+    DOCTOR_SPACE,
+    DOCTOR_CERTIFICATES,
+    DOCTOR_CLOCKS,
+    DOCTOR_LOAD,
+    DOCTOR_SEAL,
+    DOCTOR_COMPACTION,
+    DOCTOR_BACKUPS,
+    DOCTOR_AUTHENTICATION,
+    DOCTOR_SINKS,
+    DOCTOR_REGIONS,
+    DOCTOR_GUARDS,
+    DOCTOR_CHECKS
+};
+
+/* Advice is about a setting that is fine for a trial, and does not count as a problem. */
+enum doctor_severity { DOCTOR_ERROR, DOCTOR_WARNING, DOCTOR_ADVICE, DOCTOR_SEVERITIES };
+
+enum doctor_state {
+    DOCTOR_UP,
+    DOCTOR_DOWN,
+    DOCTOR_UNSTARTED, /* it was added, and has never connected */
+    DOCTOR_UNKNOWN,   /* it is connected, but its release cannot be asked */
+};
+
+struct doctor_member {
+    uint64_t id;
+    const char *name, *peer, *client; /* the name is the ID if the member has none yet */
+    bool voter;
+    enum doctor_state state;
+    unsigned version; /* the cluster version that it supports; 0 if unknown */
+    int64_t silent_ms; /* known only to the leader, else 0 */
+    bool tracked;      /* the answering member leads, and knows match_index */
+    uint64_t match_index;
+    bool reported; /* the remaining fields are set */
+    struct peer_facts facts;
+    /* Its clock minus that of the answering member, and how far off that measurement may be. */
+    int64_t clock_offset_ms, clock_error_ms;
+};
+
+struct doctor_sink {
+    struct span name, state;
+    int64_t lag_ms;
+};
+
+struct doctor_region {
+    struct span name;
+    int64_t lag_ms; /* how far this region is behind that one */
+};
+
+struct doctor_cluster {
+    int64_t now_ms;
+    struct doctor_member members[RAFT_MEMBERS_MAX + 1];
+    size_t n_members;
+    const struct doctor_member *self; /* the answering member, which has always reported */
+    uint64_t leader;                  /* as the answering member knows it, or 0 */
+    bool quorum_confirmed;            /* a read index has arrived since the request began */
+    unsigned version;
+    int64_t revision;
+    bool auth_enabled;
+    const struct alarms *alarms;
+    bool sinks_hidden, guards_hidden; /* the caller is not allowed to read them */
+    const struct doctor_sink *sinks;
+    const struct span *open_guards; /* names of the guards without "refuse_raw" */
+    const struct doctor_region *regions;
+    const struct peer_region_alarm *region_alarms; /* of all members that have reported */
+    size_t n_sinks, n_open_guards, n_regions, n_region_alarms;
+};
+
+struct doctor_finding {
+    enum doctor_check check;
+    enum doctor_severity severity;
+    const struct doctor_member *member; /* NULL if it concerns the whole cluster */
+    const char *title, *action;
+    int64_t since_ms; /* 0 if unknown */
+    struct doctor_finding *next;
+};
+
+/* Checks that could not be made. */
+struct doctor_gap {
+    unsigned checks;                    /* one bit for each enum doctor_check */
+    const struct doctor_member *member; /* NULL if they concern the whole cluster */
+    const char *reason;
+    struct doctor_gap *next;
+};
+
+struct doctor_report {
+    const struct doctor_cluster *cluster;
+    struct arena *arena;
+    struct doctor_finding *findings; /* the most severe first */
+    struct doctor_gap *gaps;
+    const char *unwritable; /* why writes fail, or NULL */
+};
+
+struct doctor_certificate {
+    const char *name, *option;
+    int64_t end_s; /* 0 if the member has none */
+};
+
+void doctor_list_certificates(const struct peer_facts *f,
+                              struct doctor_certificate out[DOCTOR_CERTIFICATE_KINDS]);
+/* The number of committed entries that the member has not applied, or -1 if that is unknown. */
+int64_t doctor_member_lag(const struct doctor_cluster *c, const struct doctor_member *m);
+void doctor_apply_rules(const struct doctor_cluster *c, struct arena *arena,
+                        struct doctor_report *out);
+
+/* ---- report.c ---- */
+
+/* Writes the fields of the response. */
+void doctor_write_report(const struct doctor_report *r, struct jsonw *w);

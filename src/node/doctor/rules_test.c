@@ -1,0 +1,220 @@
+/* Tests the rules: each starts from a healthy cluster of three, and breaks one thing. */
+#include "node/doctor/rules.h"
+#include <string.h>
+#include "base/test.h"
+
+enum { NOW_S = 1800000000, DAY_S = 86400 };
+
+static struct doctor_cluster c;
+static struct alarms alarms;
+static struct doctor_member *const a = &c.members[0], *const b = &c.members[1],
+                                   *const z = &c.members[2];
+static char json[8192];
+
+/* The member a answers, and b leads. */
+static void reset(void)
+{
+    static const char *const names[] = { "a", "b", "z" };
+    alarms = (struct alarms){ .n = 0 };
+    c = (struct doctor_cluster){ .now_ms = NOW_S * INT64_C(1000),
+                                 .n_members = 3,
+                                 .self = a,
+                                 .leader = 2,
+                                 .quorum_confirmed = true,
+                                 .version = 12,
+                                 .auth_enabled = true,
+                                 .alarms = &alarms };
+    for (size_t i = 0; i < 3; i++) {
+        c.members[i] = (struct doctor_member){ .id = i + 1,
+                                               .name = names[i],
+                                               .peer = "host:1",
+                                               .client = "host:2",
+                                               .voter = true,
+                                               .version = 12,
+                                               .reported = true };
+        c.members[i].facts = (struct peer_facts){ .wall_ms = c.now_ms,
+                                                  .release = SPAN("1"),
+                                                  .leader = 2,
+                                                  .commit_index = 5000,
+                                                  .applied_index = 5000,
+                                                  .compacts = true,
+                                                  .disk_free_bytes = UINT64_C(9) << 30,
+                                                  .store_bytes_max = 100 << 20,
+                                                  .backup_interval_s = 3600 };
+    }
+    b->facts.backup_newest_s = NOW_S - 3000;
+}
+
+static void silence(struct doctor_member *m, enum doctor_state state, unsigned version)
+{
+    m->reported = false;
+    m->facts = (struct peer_facts){ .id = 0 };
+    m->state = state;
+    m->version = version;
+}
+
+/* Applies the rules, and looks for the text in the response. */
+static bool says(const char *text)
+{
+    struct alloc heap;
+    struct arena arena;
+    struct buf out;
+    struct jsonw w;
+    struct doctor_report report;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    buf_open(&out, &heap);
+    jsonw_open(&w, &out);
+    doctor_apply_rules(&c, &arena, &report);
+    jsonw_object(&w);
+    doctor_write_report(&report, &w);
+    jsonw_object_end(&w);
+    size_t len = out.len < sizeof(json) ? out.len : sizeof(json) - 1;
+    memcpy(json, out.data, len);
+    json[len] = 0;
+    buf_close(&out);
+    arena_close(&arena);
+    return strstr(json, text) != NULL;
+}
+
+#define HEALTHY "\"status\":\"healthy\""
+#define INCOMPLETE "\"status\":\"incomplete\""
+#define PROBLEMS "\"status\":\"problems\""
+#define WRITABLE "\"writable\":true"
+
+TEST(doctor_advice_is_no_problem)
+{
+    struct span guard = SPAN("shop/");
+    reset();
+    EXPECT(says(HEALTHY) && says(WRITABLE) && says("\"findings\":[],\"not_checked\":[]"));
+    c.auth_enabled = a->facts.compacts = z->facts.compacts = false;
+    a->facts.backup_interval_s = b->facts.backup_interval_s = z->facts.backup_interval_s = 0;
+    c.open_guards = &guard;
+    c.n_open_guards = 1;
+    c.version = 11;
+    EXPECT(says(HEALTHY) && says("Authentication is off") && says("compaction is off on a, z"));
+    EXPECT(says("backups are off on a, b, z") && says("shop/") && says("cluster version is 11"));
+}
+
+TEST(doctor_quorum)
+{
+    reset();
+    silence(z, DOCTOR_DOWN, 0);
+    EXPECT(says(PROBLEMS) && says(WRITABLE) && says("z does not answer") && says("one more"));
+    c.quorum_confirmed = false;
+    EXPECT(says(WRITABLE)); /* a and b both report that b leads */
+    silence(b, DOCTOR_DOWN, 0);
+    EXPECT(!says(WRITABLE) && says("No quorum: a reaches 1 of 3"));
+    c.leader = a->facts.leader = 1; /* a leader that has not noticed yet */
+    EXPECT(!says(WRITABLE));
+    reset();
+    c.leader = 0;
+    EXPECT(!says(WRITABLE) && says("No working leader"));
+    reset();
+    z->facts.leader = 0;
+    z->facts.applied_index = 3999;
+    EXPECT(says("z has lost contact") && says("z is 1001 entries behind"));
+}
+
+TEST(doctor_passes_only_what_it_checked)
+{
+    reset();
+    silence(z, DOCTOR_UNKNOWN, 11);
+    EXPECT(says("z supports cluster version 11") && says("too old to report"));
+    EXPECT(says("\"passed\":[\"quorum\",\"integrity\",\"backups\",\"authentication\",\"sinks\","
+                "\"regions\",\"guards\"]"));
+    reset();
+    c.sinks_hidden = c.guards_hidden = true;
+    EXPECT(says(INCOMPLETE) && says("\"authentication\",\"regions\"]"));
+    reset();
+    z->facts.loading = true;
+    EXPECT(says(INCOMPLETE));
+}
+
+TEST(doctor_space_and_alarms)
+{
+    reset();
+    z->facts.store_bytes = 80 << 20;
+    a->facts.disk_free_bytes = 1 << 30;
+    EXPECT(says("store of z is 80% full") && says("disk of a has only 1.0 GiB") && says(WRITABLE));
+    z->facts.nospace = true;
+    EXPECT(says("z has no space") && says(WRITABLE));
+    b->facts.nospace = true;
+    EXPECT(!says(WRITABLE));
+    for (enum alarm_type type = ALARM_NOSPACE; type < ALARM_TYPES; type++) {
+        reset();
+        EXPECT(alarm_raise(&alarms, (struct alarm){ 99, type }) == ERR_OK);
+        EXPECT(!says(WRITABLE) && says(alarm_name(type)) && says("member 63"));
+    }
+}
+
+TEST(doctor_certificates)
+{
+    reset();
+    a->facts.certificate_end_s = NOW_S + 14 * DAY_S;
+    EXPECT(says(HEALTHY));
+    b->facts.peer_client_certificate_end_s = NOW_S + 3 * DAY_S;
+    z->facts.peer_ca_end_s = NOW_S - 7200;
+    EXPECT(says("peer client certificate of b expires in 3 days"));
+    EXPECT(says("\"findings\":[{\"check\":\"certificates\",\"severity\":\"error\",\"member\":\"z\""));
+    EXPECT(says("expired 2 hours ago") && says("--peer-trusted-ca-file"));
+}
+
+TEST(doctor_clocks)
+{
+    reset();
+    z->clock_offset_ms = 1800;
+    z->clock_error_ms = 900; /* a slow answer is no evidence */
+    EXPECT(says(HEALTHY));
+    z->clock_error_ms = 1;
+    EXPECT(says("clock of z is 1.8 seconds ahead of"));
+    b->clock_offset_ms = z->clock_offset_ms = 300000;
+    EXPECT(says("clock of a is 5 minutes behind") && !says("clock of b") && !says("clock of z"));
+}
+
+TEST(doctor_backups)
+{
+    reset();
+    b->facts.backup_newest_s = 0;
+    EXPECT(says(INCOMPLETE) && says("first backup"));
+    b->facts.backup_overdue = true;
+    EXPECT(says(PROBLEMS) && says("backup is overdue"));
+    reset();
+    b->facts.backup_interval_s = 0;
+    EXPECT(says(PROBLEMS) && says("the leader b has no backup directory"));
+}
+
+TEST(doctor_load_and_seal)
+{
+    reset();
+    z->facts.sync_ms = 300;
+    z->facts.elections = 4;
+    z->facts.overloaded = z->facts.audit_dropped = z->facts.sealed = 1;
+    z->facts.files = 81;
+    z->facts.files_max = 100;
+    EXPECT(says("disk of z is slow") && says("4 leader changes") && says("z was overloaded"));
+    EXPECT(says("audit log") && says("81 of its 100") && says("z is sealed"));
+}
+
+TEST(doctor_sinks_and_regions)
+{
+    const struct doctor_sink sinks[] = {
+        { .name = SPAN("fine"), .state = SPAN("running"), .lag_ms = 30000 },
+        { .name = SPAN("slow"), .state = SPAN("running"), .lag_ms = 31000 },
+        { .name = SPAN("bad"), .state = SPAN("failing") },
+    };
+    const struct doctor_region regions[] = { { .name = SPAN("eu"), .lag_ms = 11000 },
+                                               { .name = SPAN("ap"), .lag_ms = 99000 } };
+    const struct peer_region_alarm away = { .kind = SPAN("away"), .region = SPAN("ap") };
+    reset();
+    c.sinks = sinks;
+    c.n_sinks = 3;
+    c.regions = regions;
+    c.n_regions = 2;
+    c.region_alarms = &away;
+    c.n_region_alarms = 1;
+    EXPECT(!says("sink fine") && says("sink slow is 31.0 seconds") && says("sink bad is failing"));
+    EXPECT(says("behind region eu") && says("Region ap needs attention") && !says("region ap"));
+    silence(b, DOCTOR_DOWN, 0);
+    EXPECT(says("only the leader knows all alarms"));
+}
