@@ -51,7 +51,7 @@ const struct cli_command *const cli_commands[] = {
     &whoami_command,     &passwd_command,      &auth_command,
     &user_command,       &role_command,        &service_account_command,
     &approle_command,    &quota_command,       &server_command,
-    &cluster_command,    &status_command,      &member_command,
+    &cluster_command,    &status_command, &doctor_command,      &member_command,
     &value_command,      &region_command,      &snapshot_command,
     &seal_command,       &timeline_command,    &audit_command,
     &alarm_command,      &hash_command,        &defrag_command,

@@ -2,6 +2,7 @@
 #include <string.h>
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/cmd/health.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -22,16 +23,6 @@ static struct member_call *begin(const struct options *o, struct arena *arena)
     return c;
 }
 
-static bool read_id(const struct options *o, uint64_t *id)
-{
-    int64_t number;
-    bool good = option_parse(OPTION_HEX, o->args[1], &number) && number;
-    if (!good)
-        cli_complain(EXIT_USAGE, "member %s: wants an ID in hexadecimal", o->args[0]);
-    *id = (uint64_t)number;
-    return good;
-}
-
 static int call(struct member_call *c, const char *path)
 {
     int status = grpc_once(c->o, path, &c->request, c->arena, &c->answer);
@@ -49,17 +40,78 @@ static struct span first(const struct span *urls, size_t n)
     return n ? urls[0] : SPAN_NONE;
 }
 
-static void print_member(const struct pb_member *m)
+/* Reads the argument as the ID or the name of a member. An existing ID wins over a name. */
+static int resolve_member(const struct options *o, struct arena *arena, uint64_t *id)
 {
-    struct span peer = first(m->peer_urls, m->n_peer_urls);
-    struct span client = first(m->client_urls, m->n_client_urls);
-    printf("%-16llx %-12.*s %-8s %-24.*s %.*s\n", (unsigned long long)m->id,
-           m->name.len ? (int)m->name.len : 1, m->name.len ? (const char *)m->name.data : "-",
-           m->is_learner ? "learner" : "voter", SPAN_ARG(peer), SPAN_ARG(client));
+    struct pb_member_list_response r;
+    struct member_call *c = begin(o, arena);
+    int64_t number = 0;
+    bool is_hex = option_parse(OPTION_HEX, o->args[1], &number) && number;
+    size_t named = 0;
+    int status = call(c, "/etcdserverpb.Cluster/MemberList");
+    *id = (uint64_t)number;
+    if (status != EXIT_DONE)
+        return status;
+    if (pb_member_list_response_decode(c->answer, arena, &r) != ERR_OK)
+        return senseless();
+    for (size_t i = 0; i < r.n_members; i++) {
+        const struct pb_member *m = &r.members[i];
+        if (is_hex && m->id == (uint64_t)number) {
+            *id = m->id;
+            return EXIT_DONE;
+        }
+        if (m->name.len && span_is(m->name, o->args[1])) {
+            *id = m->id;
+            named++;
+        }
+    }
+    if (named > 1)
+        return cli_complain(EXIT_USAGE, "%zu members are named %s; use an ID from confman member list",
+                            named, o->args[1]);
+    if (!named && !is_hex)
+        return cli_complain(EXIT_USAGE,
+                            "no member is named %s; see confman member list. A member that has "
+                            "never started has only an ID",
+                            o->args[1]);
+    return EXIT_DONE;
 }
 
-static void write_member(struct jsonw *w, const struct pb_member *m)
+/* Returns the member's entry in the health report, or NULL. */
+static const json_t *find_health(const json_t *report, uint64_t id)
 {
+    size_t i;
+    const json_t *m;
+    json_array_foreach(json_object_get(report, "members"), i, m)
+    {
+        if (strtoull(jsonr_get_string(m, "id"), NULL, 16) == id)
+            return m;
+    }
+    return NULL;
+}
+
+static bool is_leader(const json_t *health)
+{
+    return strcmp(jsonr_get_string(health, "role"), "leader") == 0;
+}
+
+static void add_row(struct table *t, const struct pb_member *m, const json_t *health)
+{
+    struct span client = first(m->client_urls, m->n_client_urls);
+    const char *role = m->is_learner ? "learner" : "voter";
+    table_cell(t, "%llx", (unsigned long long)m->id);
+    table_bytes(t, m->name.len ? m->name : SPAN("-"));
+    table_cell(t, "%s", role);
+    table_cell(t, "%s", is_leader(health) ? "leader" : role);
+    table_bytes(t, first(m->peer_urls, m->n_peer_urls));
+    table_bytes(t, health && !client.len ? SPAN("-") : client);
+    health_add_cells(t, health);
+    table_cell(t, "%s", is_leader(health) ? "leader" : "");
+    table_row(t, NULL);
+}
+
+static void write_member(struct jsonw *w, const struct pb_member *m, const json_t *health)
+{
+    static const char *const numbers[] = { "lag", "version", "disk_free_bytes" };
     char id[20];
     snprintf(id, sizeof(id), "%llx", (unsigned long long)m->id);
     jsonw_object(w);
@@ -68,23 +120,44 @@ static void write_member(struct jsonw *w, const struct pb_member *m)
     jsonw_put_bool(w, "learner", m->is_learner);
     jsonw_put_text(w, "peer", first(m->peer_urls, m->n_peer_urls));
     jsonw_put_text(w, "client", first(m->client_urls, m->n_client_urls));
+    jsonw_put_string_if_set(w, "role", jsonr_get_string(health, "role"));
+    jsonw_put_string_if_set(w, "state", jsonr_get_string(health, "state"));
+    for (size_t i = 0; i < sizeof(numbers) / sizeof(*numbers); i++)
+        if (json_object_get(health, numbers[i]))
+            jsonw_put_number(w, numbers[i], jsonr_get_integer(health, numbers[i]));
     jsonw_object_end(w);
 }
 
-static int print_members(const struct member_call *c, const struct pb_member *members, size_t n)
+/* The health report may be NULL. */
+static int print_members(const struct member_call *c, const struct pb_member *members, size_t n,
+                         const json_t *report)
 {
+    static const struct column columns[] = {
+        { "ID", .pipe = "%-16s" },
+        { "NAME", .pipe = " %-12s" },
+        { NULL, .pipe = " %-8s" },
+        { "ROLE", .pipe = NULL },
+        { "PEER", .pipe = " %-24s", .last = true },
+        { "CLIENTS", .pipe = " %s", .last = true },
+        HEALTH_COLUMNS,
+        { NULL, " %s", .optional = true },
+        { 0 },
+    };
     struct buf b;
     struct jsonw w;
-    for (size_t i = 0; i < n && !c->o->json; i++)
-        print_member(&members[i]);
-    if (!c->o->json)
+    if (!c->o->json) {
+        struct table *t = table_open(columns, NULL);
+        for (size_t i = 0; i < n; i++)
+            add_row(t, &members[i], find_health(report, members[i].id));
+        table_close(t);
         return EXIT_DONE;
+    }
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);
     jsonw_put_array(&w, "members");
     for (size_t i = 0; i < n; i++)
-        write_member(&w, &members[i]);
+        write_member(&w, &members[i], find_health(report, members[i].id));
     jsonw_array_end(&w);
     jsonw_object_end(&w);
     print_json(&b);
@@ -100,15 +173,44 @@ static int finish(struct member_call *c, const char *path)
         return status;
     if (pb_member_list_response_decode(c->answer, c->arena, &r) != ERR_OK)
         return senseless();
-    return print_members(c, r.members, r.n_members);
+    return print_members(c, r.members, r.n_members, NULL);
 }
 
 static int list(const struct options *o, struct arena *arena)
 {
     struct member_call *c = begin(o, arena);
-    struct pb_member_list_request m = { .linearizable = false };
-    pb_member_list_request_encode(&m, &c->request);
-    return finish(c, "/etcdserverpb.Cluster/MemberList");
+    struct pb_member_list_response r;
+    struct client *client = client_open(o);
+    if (!client)
+        return EXIT_UNREACHABLE;
+    int status = client_call(client, "/etcdserverpb.Cluster/MemberList", &c->request, &c->answer);
+    if (status == EXIT_DONE &&
+        pb_member_list_response_decode(arena_copy(arena, c->answer), arena, &r) != ERR_OK)
+        status = senseless();
+    if (status == EXIT_DONE) {
+        json_t *report = health_fetch_report(client);
+        status = print_members(c, r.members, r.n_members, report);
+        json_decref(report);
+    }
+    client_close(client);
+    return status;
+}
+
+/* Says which options the printed command still needs. Only the operator knows the files. */
+static void print_tls_options(const struct pb_member_add_response *r)
+{
+    bool peers = false, clients = false;
+    for (const struct pb_member *m = r->members; m < r->members + r->n_members; m++) {
+        peers = peers || span_starts(first(m->peer_urls, m->n_peer_urls), SPAN("https:"));
+        clients = clients || span_starts(first(m->client_urls, m->n_client_urls), SPAN("https:"));
+    }
+    fflush(stdout);
+    if (peers)
+        cli_complain(EXIT_DONE, "members use TLS, so add: --peer-cert-file FILE --peer-key-file "
+                                "FILE --peer-trusted-ca-file FILE (or --peer-auto-tls, if they do)");
+    if (clients)
+        cli_complain(EXIT_DONE, "clients use TLS, so add: --cert-file FILE --key-file FILE, and "
+                                "--trusted-ca-file FILE if the other members have it");
 }
 
 static int add(const struct options *o, struct arena *arena)
@@ -132,26 +234,28 @@ static int add(const struct options *o, struct arena *arena)
     if (pb_member_add_response_decode(c->answer, c->arena, &r) != ERR_OK || !r.member)
         return senseless();
     if (c->o->json)
-        return print_members(c, r.member, 1);
+        return print_members(c, r.member, 1, NULL);
     printf("member %llx is added; start it with an empty data directory:\n"
            "  confman server --name %s --listen-peers %s --data-dir DIR --listen HOST:PORT --join ",
            (unsigned long long)r.member->id, name, option_text(c->o, "peer"));
     for (size_t i = 0; i < r.n_members; i++) {
         struct span url = first(r.members[i].peer_urls, r.members[i].n_peer_urls);
-        if (r.members[i].id == r.member->id)
+        if (r.members[i].id == r.member->id || !url.len)
             continue;
         printf("%s%.*s", comma, SPAN_ARG(url));
         comma = ",";
     }
-    puts("");
+    puts(*comma ? "" : "PEER-ADDRESS-OF-THIS-SERVER");
+    print_tls_options(&r);
     return EXIT_DONE;
 }
 
 static int remove_member(const struct options *o, struct arena *arena)
 {
     uint64_t id;
-    if (!read_id(o, &id))
-        return EXIT_USAGE;
+    int resolved = resolve_member(o, arena, &id);
+    if (resolved != EXIT_DONE)
+        return resolved;
     struct member_call *c = begin(o, arena);
     struct pb_member_remove_request m = { .id = id };
     pb_member_remove_request_encode(&m, &c->request);
@@ -161,8 +265,9 @@ static int remove_member(const struct options *o, struct arena *arena)
 static int promote(const struct options *o, struct arena *arena)
 {
     uint64_t id;
-    if (!read_id(o, &id))
-        return EXIT_USAGE;
+    int resolved = resolve_member(o, arena, &id);
+    if (resolved != EXIT_DONE)
+        return resolved;
     struct member_call *c = begin(o, arena);
     struct pb_member_promote_request m = { .id = id };
     pb_member_promote_request_encode(&m, &c->request);
@@ -172,8 +277,9 @@ static int promote(const struct options *o, struct arena *arena)
 static int update(const struct options *o, struct arena *arena)
 {
     uint64_t id;
-    if (!read_id(o, &id))
-        return EXIT_USAGE;
+    int resolved = resolve_member(o, arena, &id);
+    if (resolved != EXIT_DONE)
+        return resolved;
     struct member_call *c = begin(o, arena);
     struct span peer = span_text(option_text_or(c->o, "peer", ""));
     struct pb_member_update_request m = { .id = id, .peer_urls = &peer, .n_peer_urls = 1 };
@@ -206,8 +312,9 @@ static char *leader_address(struct member_call *c)
 static int lead(const struct options *o, struct arena *arena)
 {
     uint64_t id;
-    if (!read_id(o, &id))
-        return EXIT_USAGE;
+    int resolved = resolve_member(o, arena, &id);
+    if (resolved != EXIT_DONE)
+        return resolved;
     struct member_call *c = begin(o, arena);
     struct pb_move_leader_request m = { .target_id = id };
     struct options *there = ARENA_NEW(c->arena, struct options);
@@ -247,15 +354,15 @@ static const struct cli_option opt_learner = { "learner", OPTION_FLAG,
                                                .text = "without a vote, until it is promoted" };
 
 static const struct cli_verb member_verbs[] = {
-    { "list", VERB_READS, list, .text = "list members with their IDs and addresses" },
+    { "list", VERB_READS, list, .text = "list members with their IDs, addresses and state" },
     { "add NAME", VERB_WRITES, add, .text = "add a member; prints how to start it",
       .options = { &opt_peer, &opt_learner } },
-    { "remove ID", VERB_DESTROYS, remove_member, .text = "remove it" },
-    { "promote ID", VERB_WRITES, promote,
+    { "remove MEMBER", VERB_DESTROYS, remove_member, .text = "remove it" },
+    { "promote MEMBER", VERB_WRITES, promote,
       .text = "give a learner its vote, once it has caught up" },
-    { "update ID", VERB_WRITES, update, .text = "change its peer address",
+    { "update MEMBER", VERB_WRITES, update, .text = "change its peer address",
       .options = { &opt_peer } },
-    { "lead ID", VERB_WRITES, lead, .text = "hand leadership over to it" },
+    { "lead MEMBER", VERB_WRITES, lead, .text = "hand leadership over to it" },
     { "cancel", VERB_WRITES, cancel,
       .text = "take back a change that cannot complete because too few members are up" },
     { 0 },
@@ -265,7 +372,7 @@ const struct cli_command member_command = {
     .name = "member",
     .group = GROUP_OPERATIONS,
     .summary = "add, remove and list members",
-    .text = "the cluster's members: IDs in hexadecimal, as list prints them; lead hands leadership "
+    .text = "the cluster's members: MEMBER is a name or an ID from list; lead hands leadership "
             "over; cancel takes a change back that cannot go through, since too few members are up",
     .example = "confman member add n4 --peer 10.0.0.4:2380 --learner",
     .verbs = member_verbs,

@@ -160,10 +160,12 @@ static void report_down(struct doctor_report *r, const struct doctor_member *m)
                                    unstarted ? "has never joined the cluster" : "does not answer");
     f->action = arena_format(
         r->arena,
-        "%sCheck that it runs and that %s can reach %s. If it is gone for good: confman member "
-        "remove %s",
+        "%sCheck that it runs and that %s can reach %s.",
         m->voter && v.reachable == v.needed ? "If one more member fails, writes stop. " : "",
-        c->self->name, m->peer, m->name);
+        c->self->name, m->peer);
+    if (has_quorum(c))
+        f->action = arena_format(r->arena, "%s If it is gone for good: confman member remove %s",
+                                 f->action, m->name);
     f->since_ms = m->silent_ms && !unstarted ? c->now_ms - m->silent_ms : 0;
 }
 

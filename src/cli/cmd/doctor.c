@@ -1,0 +1,112 @@
+/* `confman doctor`: prints the findings that the server has computed. */
+#include <string.h>
+#include "cli/cmd/cmd.h"
+#include "cli/cmd/health.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/output.h"
+
+enum { EXIT_INCOMPLETE = 4 };
+
+static void print_list(const json_t *words)
+{
+    for (size_t i = 0; i < json_array_size(words); i++) {
+        const char *word = json_string_value(json_array_get(words, i));
+        printf("%s%s", i ? ", " : "", terminal_escape(word ? word : ""));
+    }
+}
+
+static void print_report(const json_t *report)
+{
+    const json_t *gaps = json_object_get(report, "not_checked"), *item;
+    const json_t *passed = json_object_get(report, "passed");
+    size_t i, problems = 0;
+    json_array_foreach(json_object_get(report, "findings"), i, item)
+    {
+        const char *severity = jsonr_get_string(item, "severity");
+        problems += strcmp(severity, "advice") != 0;
+        printf("%-12s ", terminal_escape(severity));
+        printf("%s\n", terminal_escape(jsonr_get_string(item, "title")));
+        printf("%-12s %s\n", "", terminal_escape(jsonr_get_string(item, "action")));
+    }
+    json_array_foreach(gaps, i, item)
+    {
+        const char *member = jsonr_get_string(item, "member");
+        printf("%-12s ", "not checked");
+        print_list(json_object_get(item, "checks"));
+        printf("%s%s", *member ? " on " : "", terminal_escape(member));
+        printf(": %s\n", terminal_escape(jsonr_get_string(item, "reason")));
+    }
+    if (json_array_size(passed)) {
+        printf("%-12s ", "passed");
+        print_list(passed);
+        puts("");
+    }
+    if (problems)
+        printf("\n%zu problem%s. Writes %s.\n", problems, problems == 1 ? "" : "s",
+               jsonr_get_bool(report, "writable") ? "work" : "fail");
+    else if (json_array_size(gaps))
+        puts("\nNo problems found, but some checks could not be made.");
+    else
+        puts("\nThe cluster is healthy.");
+}
+
+/* The report for a caller who cannot log in, or a member that is not ready to make one. */
+static json_t *report_only(const char *reason)
+{
+    return json_pack("{s:s, s:b, s:s, s:[], s:[{s:s, s:s, s:s, s:s}], s:[{s:[s], s:s}], s:[]}",
+                     "status", "problems", "writable", false, "unwritable_reason", reason,
+                     "members", "findings", "check", "writes", "severity", "error", "title", reason,
+                     "action",
+                     "Check that most members run, and try another one with --endpoint. Without a "
+                     "quorum, use a client certificate or an earlier login: passwords need one.",
+                     "not_checked", "checks", "everything else", "reason",
+                     "the server refused the request", "passed");
+}
+
+static int run_doctor(const struct options *o, struct arena *arena)
+{
+    char why[JSONR_WHY_MAX];
+    struct span body;
+    json_t *report = NULL;
+    struct client *c = client_open(o);
+    if (!c)
+        return EXIT_UNREACHABLE;
+    int status = client_http(c, "GET", "/v1/doctor", SPAN_NONE, &body);
+    if (status == EXIT_DONE && jsonr_read(body, &report, why) != ERR_OK)
+        status = cli_complain(EXIT_UNREACHABLE, "the response is not JSON; is this confman?");
+    client_close(c);
+    const char *reason = report || status == EXIT_USAGE ? NULL : health_ask_anonymously(o, arena);
+    if (reason)
+        report = report_only(reason);
+    if (!report)
+        return cli_complain(status, "nothing was checked; doctor needs a user, and a confman "
+                                    "server that supports cluster version 12");
+    if (o->json) {
+        door_print(report, false);
+        puts("");
+    } else {
+        print_report(report);
+    }
+    const char *verdict = jsonr_get_string(report, "status");
+    status = strcmp(verdict, "incomplete") == 0 ? EXIT_INCOMPLETE : EXIT_REFUSED;
+    if (strcmp(verdict, "healthy") == 0)
+        status = EXIT_DONE;
+    json_decref(report);
+    return status;
+}
+
+static const struct cli_verb doctor_verbs[] = {
+    { "", VERB_READS, .run = run_doctor },
+    { 0 },
+};
+
+const struct cli_command doctor_command = {
+    .name = "doctor",
+    .group = GROUP_OPERATIONS,
+    .summary = "find problems and say what to do",
+    .text = "checks all members of the cluster, also without a quorum. Exits with 0 if it is "
+            "healthy, 1 for errors or warnings, and 4 if some checks could not be made",
+    .example = "confman doctor --json",
+    .verbs = doctor_verbs,
+};

@@ -1,0 +1,62 @@
+/* Fetches the server's health report, and shows its members in tables. */
+#include "cli/cmd/health.h"
+#include <string.h>
+#include "base/format.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/output.h"
+
+json_t *health_fetch_report(struct client *c)
+{
+    char why[JSONR_WHY_MAX];
+    struct span body;
+    json_t *report = NULL;
+    cli_hush(true);
+    int status = client_http(c, "GET", "/v1/doctor", SPAN_NONE, &body);
+    cli_hush(false);
+    if (status != EXIT_DONE || jsonr_read(body, &report, why) != ERR_OK)
+        return NULL;
+    if (json_is_array(json_object_get(report, "members")))
+        return report;
+    json_decref(report);
+    return NULL;
+}
+
+const char *health_ask_anonymously(const struct options *o, struct arena *arena)
+{
+    static const char *const reasons[][2] = {
+        { "RAFT NO LEADER", "No quorum: this member knows no leader" },
+        { "ALARM NOSPACE", "No space: the disk or the store is full" },
+        { "ALARM CORRUPT", "The CORRUPT alarm is raised: the members hold different data" },
+    };
+    struct options anonymous = *o;
+    struct buf path;
+    json_t *answer = NULL;
+    anonymous.token = "";
+    anonymous.quiet = true;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/health");
+    cli_hush(true);
+    (void)door_read(&anonymous, "GET", &path, SPAN_NONE, &answer);
+    cli_hush(false);
+    buf_close(&path);
+    const char *reason = jsonr_get_string(answer, "reason");
+    const char *text = *reason ? arena_format(arena, "This member is not ready: %s", reason) : NULL;
+    for (size_t i = 0; i < sizeof(reasons) / sizeof(*reasons); i++)
+        if (strcmp(reason, reasons[i][0]) == 0)
+            text = reasons[i][1];
+    json_decref(answer);
+    return text;
+}
+
+void health_add_cells(struct table *t, const json_t *member)
+{
+    static const char *const numbers[] = { "lag", "version", "disk_free_bytes" };
+    table_cell(t, "%s", jsonr_get_string(member, "state"));
+    for (size_t i = 0; i < sizeof(numbers) / sizeof(*numbers); i++) {
+        if (json_object_get(member, numbers[i]))
+            table_cell(t, "%lld", jsonr_get_integer(member, numbers[i]));
+        else
+            table_cell(t, "%s", member ? "-" : "");
+    }
+}

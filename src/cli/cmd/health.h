@@ -1,0 +1,21 @@
+/* health: how `status`, `member list` and `doctor` get the server's health report. */
+#pragma once
+#include "cli/client.h"
+#include "cli/table.h"
+
+/* Returns the response of /v1/doctor, or NULL without a message: etcd and older releases have no
+ * such route. The caller releases it with json_decref. */
+json_t *health_fetch_report(struct client *c);
+/* Asks /health why writes fail, and returns NULL if it names no reason. It sends no credentials,
+ * because a password cannot be verified without a quorum. */
+const char *health_ask_anonymously(const struct options *o, struct arena *arena);
+
+/* The columns that health_add_cells fills, from a member of the report or NULL. */
+/* clang-format off */
+#define HEALTH_COLUMNS                                                                             \
+    { "STATE", " state=%s", .optional = true },                                                    \
+    { "LAG", " lag=%s", .optional = true },                                                        \
+    { "VERSION", " version=%s", .optional = true },                                                \
+    { "DISK FREE", " disk_free_bytes=%s", .kind = COLUMN_SIZE, .optional = true }
+/* clang-format on */
+void health_add_cells(struct table *t, const json_t *member);
