@@ -66,8 +66,9 @@ static int resolve_member(const struct options *o, struct arena *arena, uint64_t
         }
     }
     if (named > 1)
-        return cli_complain(EXIT_USAGE, "%zu members are named %s; use an ID from confman member list",
-                            named, o->args[1]);
+        return cli_complain(EXIT_USAGE,
+                            "%zu members are named %s; use an ID from confman member list", named,
+                            o->args[1]);
     if (!named && !is_hex)
         return cli_complain(EXIT_USAGE,
                             "no member is named %s; see confman member list. A member that has "
@@ -206,8 +207,9 @@ static void print_tls_options(const struct pb_member_add_response *r)
     }
     fflush(stdout);
     if (peers)
-        cli_complain(EXIT_DONE, "members use TLS, so add: --peer-cert-file FILE --peer-key-file "
-                                "FILE --peer-trusted-ca-file FILE (or --peer-auto-tls, if they do)");
+        cli_complain(EXIT_DONE,
+                     "members use TLS, so add: --peer-cert-file FILE --peer-key-file "
+                     "FILE --peer-trusted-ca-file FILE (or --peer-auto-tls, if they do)");
     if (clients)
         cli_complain(EXIT_DONE, "clients use TLS, so add: --cert-file FILE --key-file FILE, and "
                                 "--trusted-ca-file FILE if the other members have it");

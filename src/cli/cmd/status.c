@@ -105,7 +105,8 @@ static int run_status(const struct options *o, struct arena *arena)
     int status = client_call(c, "/etcdserverpb.Maintenance/Status", &nothing, &answer);
     if (status == EXIT_DONE &&
         pb_status_response_decode(arena_copy(arena, answer), arena, &r) != ERR_OK)
-        status = cli_complain(EXIT_UNREACHABLE, "the response is invalid; is this confman or etcd?");
+        status =
+            cli_complain(EXIT_UNREACHABLE, "the response is invalid; is this confman or etcd?");
     json_t *report = status == EXIT_DONE ? health_fetch_report(c) : NULL;
     client_close(c);
     if (status != EXIT_DONE) {

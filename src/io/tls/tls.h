@@ -27,10 +27,10 @@ struct tls_options {
     const char *ciphers;
     const char *version_min, *version_max; /* "TLS1.2", "TLS1.3"; "": 1.2, and the newest */
     bool client;
-    bool ask;         /* server: clients must show a certificate, also without ca_file */
+    bool ask;               /* server: clients must show a certificate, also without ca_file */
     enum tls_name named_by; /* which of a certificate's names tls_peer_name tells */
-    bool skip_verify; /* client: trust anybody */
-    bool any_protocol; /* client: does not ask for HTTP/2 */
+    bool skip_verify;       /* client: trust anybody */
+    bool any_protocol;      /* client: does not ask for HTTP/2 */
 };
 
 /* ERR_BAD_REQUEST with the reason, TLS_WHY_MAX bytes. */

@@ -7,8 +7,8 @@
 enum { TLS_FILES = 4 };
 
 struct tls_context {
-    SSL_CTX *ctx;         /* connections hold on to the one that they began with */
-    struct tls_options o; /* our own copies */
+    SSL_CTX *ctx;                     /* connections hold on to the one that they began with */
+    struct tls_options o;             /* our own copies */
     STACK_OF(X509_NAME) * mesh_roots; /* NULL: there is no mesh */
     int64_t end_s, ca_end_s;
     /* When the files were read; zeros: there is none. */
@@ -20,8 +20,8 @@ struct tls_context {
 };
 
 void tls_context_find_expiry(struct tls_context *c); /* sets end_s and ca_end_s */
-void tls_mesh_ask(struct tls_context *c, SSL *ssl); /* of a server's new connection */
-bool tls_mesh_pem(X509 *cert, struct buf *out);     /* false: it is not of the mesh */
+void tls_mesh_ask(struct tls_context *c, SSL *ssl);  /* of a server's new connection */
+bool tls_mesh_pem(X509 *cert, struct buf *out);      /* false: it is not of the mesh */
 void tls_resume_open(SSL_CTX *ctx); /* a server's: which sessions may be taken up again */
 
 /* A text of OpenSSL's last error; ERR_BAD_REQUEST. */

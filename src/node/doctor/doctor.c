@@ -87,9 +87,9 @@ static void add_region_alarm(struct survey *s, const struct peer_region_alarm *a
             return;
     if (*count < DOCTOR_REGION_ALARMS_MAX)
         s->alarms[(*count)++] = (struct peer_region_alarm){ .kind = arena_copy(arena, a->kind),
-                                                       .region = arena_copy(arena, a->region),
-                                                       .text = arena_copy(arena, a->text),
-                                                       .since_ms = a->since_ms };
+                                                            .region = arena_copy(arena, a->region),
+                                                            .text = arena_copy(arena, a->text),
+                                                            .since_ms = a->since_ms };
 }
 
 static void add_facts(struct survey *s, uint64_t from, const struct peer_facts *f)
@@ -113,21 +113,13 @@ static void add_facts(struct survey *s, uint64_t from, const struct peer_facts *
 static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     struct survey *s;
-    switch (f->type) {
-    case PEER_FACTS_ASK:
+    if (f->type == PEER_FACTS_ASK)
         send_facts(n, from, f->facts_ask.id);
-        return true;
-    case PEER_REGION_ALARM:
-        if ((s = find_survey(n, f->region_alarm.id)) != NULL)
-            add_region_alarm(s, &f->region_alarm);
-        return true;
-    case PEER_FACTS:
-        if ((s = find_survey(n, f->facts.id)) != NULL)
-            add_facts(s, from, &f->facts);
-        return true;
-    default:
-        return false;
-    }
+    else if (f->type == PEER_REGION_ALARM && (s = find_survey(n, f->region_alarm.id)) != NULL)
+        add_region_alarm(s, &f->region_alarm);
+    else if (f->type == PEER_FACTS && (s = find_survey(n, f->facts.id)) != NULL)
+        add_facts(s, from, &f->facts);
+    return f->type == PEER_FACTS_ASK || f->type == PEER_REGION_ALARM || f->type == PEER_FACTS;
 }
 
 static void finish_waiting(void *context)
@@ -143,7 +135,8 @@ static bool on_iteration(struct node *n)
     struct doctor *d = n->state.doctor;
     for (size_t i = 0; i < d->surveys.n; i++) {
         struct survey *s = d->surveys.items[i];
-        if (!s->finished && !s->waiting && (read_barrier_has_passed(n, s->barrier) || cluster_is_leaderless(n)))
+        if (!s->finished && !s->waiting &&
+            (read_barrier_has_passed(n, s->barrier) || cluster_is_leaderless(n)))
             loop_timer_set(n->loop, &s->timer, loop_now_ms(n->loop));
     }
     return false;

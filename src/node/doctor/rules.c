@@ -159,8 +159,7 @@ static void report_down(struct doctor_report *r, const struct doctor_member *m)
     struct doctor_finding *f = add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m, "%s %s", m->name,
                                    unstarted ? "has never joined the cluster" : "does not answer");
     f->action = arena_format(
-        r->arena,
-        "%sCheck that it runs and that %s can reach %s.",
+        r->arena, "%sCheck that it runs and that %s can reach %s.",
         m->voter && v.reachable == v.needed ? "If one more member fails, writes stop. " : "",
         c->self->name, m->peer);
     if (has_quorum(c))
@@ -439,7 +438,8 @@ static void check_backups(struct doctor_report *r)
         add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "Scheduled backups are off on %s", lacking)
             ->action = "Set --backup-dir on every member, unless you run confman snapshot save "
                        "regularly.";
-    if (any && !recent && !(known && (leader->facts.backup_overdue || !has_backups(&leader->facts))))
+    if (any && !recent &&
+        !(known && (leader->facts.backup_overdue || !has_backups(&leader->facts))))
         add_gap(r, 1u << DOCTOR_BACKUPS, NULL,
                 known ? "the leader has not finished its first backup"
                       : "only the leader knows of them, and it has not reported");
@@ -484,10 +484,11 @@ static void check_regions(struct doctor_report *r)
     for (size_t i = 0; i < c->n_region_alarms; i++) {
         const struct peer_region_alarm *a = &c->region_alarms[i];
         struct doctor_finding *f =
-            a->region.len ? add(r, DOCTOR_REGIONS, DOCTOR_ERROR, NULL,
-                                "Region %.*s needs attention (%.*s)", SPAN_ARG(a->region), SPAN_ARG(a->kind))
-                          : add(r, DOCTOR_REGIONS, DOCTOR_ERROR, NULL,
-                                "This region needs attention (%.*s)", SPAN_ARG(a->kind));
+            a->region.len
+                ? add(r, DOCTOR_REGIONS, DOCTOR_ERROR, NULL, "Region %.*s needs attention (%.*s)",
+                      SPAN_ARG(a->region), SPAN_ARG(a->kind))
+                : add(r, DOCTOR_REGIONS, DOCTOR_ERROR, NULL, "This region needs attention (%.*s)",
+                      SPAN_ARG(a->kind));
         f->action = arena_text(r->arena, a->text);
         f->since_ms = a->since_ms;
     }

@@ -42,7 +42,7 @@ struct doctor_member {
     const char *name, *peer, *client; /* the name is the ID if the member has none yet */
     bool voter;
     enum doctor_state state;
-    unsigned version; /* the cluster version that it supports; 0 if unknown */
+    unsigned version;  /* the cluster version that it supports; 0 if unknown */
     int64_t silent_ms; /* known only to the leader, else 0 */
     bool tracked;      /* the answering member leads, and knows match_index */
     uint64_t match_index;

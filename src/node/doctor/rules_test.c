@@ -156,7 +156,8 @@ TEST(doctor_certificates)
     b->facts.peer_client_certificate_end_s = NOW_S + 3 * DAY_S;
     z->facts.peer_ca_end_s = NOW_S - 7200;
     EXPECT(says("peer client certificate of b expires in 3 days"));
-    EXPECT(says("\"findings\":[{\"check\":\"certificates\",\"severity\":\"error\",\"member\":\"z\""));
+    EXPECT(
+        says("\"findings\":[{\"check\":\"certificates\",\"severity\":\"error\",\"member\":\"z\""));
     EXPECT(says("expired 2 hours ago") && says("--peer-trusted-ca-file"));
 }
 
@@ -204,7 +205,7 @@ TEST(doctor_sinks_and_regions)
         { .name = SPAN("bad"), .state = SPAN("failing") },
     };
     const struct doctor_region regions[] = { { .name = SPAN("eu"), .lag_ms = 11000 },
-                                               { .name = SPAN("ap"), .lag_ms = 99000 } };
+                                             { .name = SPAN("ap"), .lag_ms = 99000 } };
     const struct peer_region_alarm away = { .kind = SPAN("away"), .region = SPAN("ap") };
     reset();
     c.sinks = sinks;
