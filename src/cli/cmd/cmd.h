@@ -34,9 +34,9 @@ extern const struct cli_command config_command, environment_command, run_command
     del_command, watch_command, txn_command, lease_command, lock_command, elect_command,
     compact_command, context_command, login_command, logout_command, whoami_command, passwd_command,
     auth_command, user_command, role_command, service_account_command, approle_command,
-    quota_command, cluster_command, status_command, doctor_command, member_command, value_command, region_command,
-    snapshot_command, seal_command, timeline_command, audit_command, alarm_command, hash_command,
-    defrag_command, sink_command, mirror_command, completion_command;
+    quota_command, cluster_command, status_command, doctor_command, member_command, value_command,
+    region_command, snapshot_command, seal_command, timeline_command, audit_command, alarm_command,
+    hash_command, defrag_command, sink_command, mirror_command, completion_command;
 
 /* shared_options.c */
 extern const struct cli_option opt_lease, opt_prev_kv, opt_ignore_value, opt_ignore_lease,
