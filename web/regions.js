@@ -257,6 +257,9 @@ const review = (c) =>
             "The key was written again after the conflict. Restoring overwrites that too.",
           )
         : null,
+      c.may_undo_revocation
+        ? banner("warn", "Restoring may bring back something that was revoked or destroyed.")
+        : null,
       h("h3", {}, "Now"),
       h("pre", {}, valueOf(c.current)),
       h("h3", {}, `Replaced: by ${c.lost.author} in ${c.lost.region}`),
@@ -264,7 +267,8 @@ const review = (c) =>
     ],
     action: "Restore",
     submit: async () => {
-      await call("POST", `/v1/conflicts/${c.id}:restore?region=*&force=${c.superseded}`, {});
+      const force = Boolean(c.superseded || c.may_undo_revocation);
+      await call("POST", `/v1/conflicts/${c.id}:restore?region=*&force=${force}`, {});
       note(`${c.key} is restored.`);
     },
     other: { action: "Discard", submit: () => call("DELETE", `/v1/conflicts/${c.id}?region=*`) },
@@ -300,7 +304,8 @@ async function restoreAll(writes) {
     const earlier = restored.get(c.key);
     if (c.kind !== "key" || earlier === false) continue;
     try {
-      await call("POST", `/v1/conflicts/${c.id}:restore?region=*&force=${Boolean(earlier)}`, {});
+      const force = Boolean(earlier) && !c.may_undo_revocation;
+      await call("POST", `/v1/conflicts/${c.id}:restore?region=*&force=${force}`, {});
       restored.set(c.key, true);
       done++;
     } catch (/** @type {any} */ e) {

@@ -308,8 +308,9 @@ static const struct cli_option opt_home_force = {
 static const struct cli_option opt_preview = { "preview", OPTION_TEXT,
                                                "first-writer|siblings|home:REGION",
                                                .text = "show what that policy would have kept" };
-static const struct cli_option opt_restore_force = { "force", OPTION_FLAG,
-                                                     .text = "overwrite a newer value" };
+static const struct cli_option opt_restore_force = {
+    "force", OPTION_FLAG, .text = "overwrite a newer value, or undo a revocation"
+};
 static const struct cli_option opt_from = { "from", OPTION_TEXT, "NAME",
                                             .text = "the same as NAME" };
 static const struct cli_option opt_rejoin_from = { "from", OPTION_TEXT, "NAME",

@@ -79,7 +79,7 @@ static bool restore_write(const struct options *o, const json_t *c, json_t *outc
     const json_t *earlier =
         json_object_getn(outcomes, json_string_value(key), json_string_length(key));
     struct options again = *o;
-    if (json_is_true(earlier))
+    if (json_is_true(earlier) && !jsonr_get_bool(c, "may_undo_revocation"))
         option_set(&again, "force", "true");
     bool done = !json_is_false(earlier) && resolve_conflict(&again, c, true) == 0;
     json_object_setn_new(outcomes, json_string_value(key), json_string_length(key),

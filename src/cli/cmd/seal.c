@@ -42,7 +42,7 @@ static void print_shares(const json_t *a)
          "with them, too.");
 }
 
-/* Only a seal in shares wants one. */
+/* Only a seal in shares wants one, or an open member that waits for a seal that lost. */
 static int share_body(const struct options *o, struct buf *body)
 {
     struct buf share, path;
@@ -52,7 +52,8 @@ static int share_body(const struct options *o, struct buf *body)
     buf_text(&path, "/v1/seal");
     int asked = door_ask(o, "GET", &path, SPAN_NONE, &now);
     const char *type = json_string_value(json_object_get(now, "type"));
-    bool wants = !type || strcmp(type, "shamir") == 0;
+    bool wants = !type || strcmp(type, "shamir") == 0 ||
+                 (!jsonr_get_bool(now, "sealed") && json_object_get(now, "waits_for"));
     json_decref(now);
     buf_close(&path);
     if (asked != EXIT_DONE || !wants)

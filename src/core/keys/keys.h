@@ -51,6 +51,7 @@ static inline struct span keys_prefix(enum keys_name name)
     return keys_rows[name].prefix;
 }
 
+#define KEYS_DELETED_POLICIES "confman/vault/deleted-policy/" /* names that stay reserved */
 #define KEYS_RESERVED SPAN("confman/")
 #define KEYS_RESERVED_END SPAN("confman0")
 

@@ -317,3 +317,18 @@ struct span region_restorable_value(struct span key, struct span lost, struct sp
     grants_close(&now, arena);
     return e.value;
 }
+
+/* The conflict cannot tell whether a credential was revoked: its tombstone may have been dropped,
+ * and the text of a policy does not show whether an edit has narrowed it. */
+bool region_restore_may_undo_revocation(const struct region_conflict *c)
+{
+    int row = row_of(c->space, c->key);
+    if (c->lost.deleted || row < 0)
+        return false;
+    if (row == KEYS_ACCOUNT || row == KEYS_APPROLE || row == KEYS_POLICY ||
+        span_starts(c->key, SPAN("confman/vault/data/")) ||
+        span_starts(c->key, SPAN("confman/vault/secret-id/")) ||
+        span_starts(c->key, SPAN(SECRET_TRANSIT "~auth:")))
+        return true;
+    return (row == KEYS_SECRET || row == KEYS_TRANSIT) && c->won.deleted && c->won.number;
+}

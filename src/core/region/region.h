@@ -301,6 +301,10 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena,
 struct span region_restorable_value(struct span key, struct span lost, struct span current,
                                     struct arena *arena);
 
+/* True if restoring the conflict could bring back a credential, permission, secret or transit key
+ * that was revoked or destroyed. */
+bool region_restore_may_undo_revocation(const struct region_conflict *c);
+
 /* True for the key of a tombstone that only replicates a revocation, and is no write of a user. */
 bool region_is_revocation_marker(struct span key);
 

@@ -8,6 +8,7 @@
  * If an entry has a grant whose marker its writer had not seen, the home writes the entry again
  * without the grant. That is an ordinary write, so regions converge whatever the order of
  * arrival. */
+#include "base/format.h"
 #include "core/region/grant.h"
 
 enum { MARKER_BYTES_MAX = 256 << 10 }; /* of the markers in one record, beyond the first */
@@ -108,12 +109,13 @@ struct change {
 };
 
 /* A grant that is given again needs its markers no more, and they must not be replicated anew if
- * this region is expelled. Those of a deleted role stay for the other users. */
+ * this region is expelled. Those of a deleted role stay for the other users. So does that of a
+ * deletion: the entry that is created again is another one, without the old password or keys. */
 static void note_grant(struct region_state *s, const struct entry *e, uint64_t id)
 {
     struct items found = { 0 };
     find_markers(s, e->space, e->key, &id, &found);
-    for (size_t i = 0; i < found.list.n; i++)
+    for (size_t i = 0; id != GRANT_EXISTS && i < found.list.n; i++)
         non_kv_item_remove(s, found.list.items[i]);
     if (e->space == REGION_USER)
         find_markers(s, REGION_USER, SPAN_NONE, &id, &found);
@@ -219,6 +221,28 @@ static bool applies(const struct region_state *s, const struct entry *e, const s
            !was_regranted(s, e, grant, marker->hlc);
 }
 
+/* The name of a deleted Vault policy must stay reserved, or its tokens would get the permissions of
+ * a role with that name. The write that reserved it may have been discarded in an expulsion. */
+static void reserve_policy_name(struct region_state *s, const struct entry *deletion)
+{
+    struct span name = span_from(deletion->key, keys_prefix(KEYS_POLICY).len);
+    struct entry e = { .key = ARENA_JOIN(&s->out, SPAN(KEYS_DELETED_POLICIES), name),
+                       .there = THERE_VALUE,
+                       .time_ms = deletion->time_ms,
+                       .author = deletion->author };
+    if (kv_get(s->kv, e.key, 0))
+        return;
+    struct kv_counts counts =
+        kv_counts_next((struct kv_counts){ 0 }, regions_version_era(s->table, e.key));
+    e.count = counts.number;
+    e.version = counts.version;
+    write_stamp_next(s, AUTH_GROUP, write_next_timestamp(s), &e);
+    entry_store(s, AUTH_GROUP, &e);
+    struct region_op op = write_op_of(&e);
+    write_record(s, AUTH_GROUP, e.hlc, &op, 1,
+                 &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
+}
+
 /* Writes `next` over `lost` as a write of this region. */
 static void overwrite(struct region_state *s, const struct entry *lost, struct entry *next,
                       const struct entry *cause)
@@ -231,6 +255,8 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
     next->version = counts.version;
     next->time_ms = cause->time_ms;
     next->author = cause->author;
+    if (lost->space == REGION_KEY && keys_find_reserved_prefix(lost->key) == KEYS_POLICY)
+        reserve_policy_name(s, next);
     write_stamp_next(s, AUTH_GROUP, write_next_timestamp(s), next);
     revocation_note_change(s, lost, next);
     entry_store(s, AUTH_GROUP, next);

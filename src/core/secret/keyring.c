@@ -38,6 +38,12 @@ struct keyring_entry keyring_entry(const char *root, struct span at, const struc
     return (struct keyring_entry){ ARENA_JOIN(arena, keyring_prefix(root, at, arena), id), value };
 }
 
+uint64_t keyring_fingerprint(const struct secret_key *k)
+{
+    struct siphash_key key = { (uint64_t)k->number, (uint64_t)k->created_ms };
+    return siphash(key, k->material, SPAN_NONE);
+}
+
 /* A key that was encrypted again with another root key may not be recognized. It is then kept
  * twice, which does no harm. */
 static bool is_same_key(const struct secret_key *a, const struct secret_key *b)

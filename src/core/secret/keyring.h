@@ -15,6 +15,7 @@
 #define KEYRING_KEPT "confman/keyring/"      /* replicated to all regions */
 #define KEYRING_NEW "confman/keyring-new/"   /* local, until the leader moves it to KEYRING_KEPT */
 #define KEYRING_SEALS KEYRING_KEPT "config/" /* the configuration of each seal, by its key's id */
+#define KEYRING_DELETED KEYRING_KEPT "deleted/" /* fingerprints of deleted transit keys */
 
 /* True if the store key holds a key ring. */
 bool keyring_is_ring(struct span key);
@@ -27,6 +28,9 @@ struct keyring_entry {
 /* Encodes keys of the ring `at` as an entry below `root`. */
 struct keyring_entry keyring_entry(const char *root, struct span at, const struct secret_keys *keys,
                                    struct arena *arena);
+
+/* Identifies a version of a transit key, whichever root key encrypts it. */
+uint64_t keyring_fingerprint(const struct secret_key *k);
 
 /* What is lost when one value of a ring gives way to another. */
 struct keyring_loss {

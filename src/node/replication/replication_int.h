@@ -164,6 +164,7 @@ struct region {
     size_t sync_refused; /* proposals that failed; not yet reported to core/region/sync */
     struct region_sync_status synced;
     char sync_source[REGION_NAME_MAX + 1];
+    char scrub_from[128]; /* the key of the next conflict to check for destroyed secrets */
     VEC(struct remote *) remotes;
     struct remote *leader;          /* this cluster's leader, while this member is a follower */
     VEC(struct channel *) channels; /* inbound and outbound */

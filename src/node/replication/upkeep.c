@@ -5,7 +5,7 @@
 #include "core/txn/txn.h"
 #include "node/secrets/secrets.h"
 
-enum { CONFLICTS_STEP = 4000, CONFLICTS_STEPS = 16, HOUR_MS = 3600 * 1000 };
+enum { CONFLICTS_STEP = 4000, CONFLICTS_STEPS = 16, SCRUB_STEP = 500, HOUR_MS = 3600 * 1000 };
 
 /* ---- homes ---- */
 
@@ -114,6 +114,46 @@ static void trim_conflicts(struct region *r)
     }
 }
 
+/* Removes from a conflict the versions of a secret that have been destroyed since. */
+static void scrub_conflict(struct node *n, const struct kv_version *v)
+{
+    struct span bytes = kv_value(v);
+    struct region_conflict c;
+    struct txn t = { .arena = &n->turn };
+    struct buf b;
+    if (!span_starts(bytes, SPAN("{\"key\":\"" SECRET_ROOT)) ||
+        region_conflict_decode(bytes, &n->turn, &c) != ERR_OK)
+        return;
+    const struct kv_version *now = kv_get(n->machine.kv, c.key, 0);
+    struct span value =
+        now ? region_restorable_value(c.key, c.value, kv_value(now), &n->turn) : c.value;
+    if (value.len == c.value.len)
+        return;
+    buf_open(&b, &n->alloc);
+    buf_span(&b, span_of(bytes.data, bytes.len - c.value.len));
+    buf_span(&b, value);
+    txn_if_revision(&t, kv_key(v), v->mod_revision);
+    txn_put(&t, kv_key(v), &b);
+    (void)!replica_propose_txn(n, &t); /* the next pass tries again */
+}
+
+/* Examines the next page of conflicts, and starts again after the last. */
+static void scrub_conflicts(struct region *r)
+{
+    struct node *n = r->n;
+    struct kv_page page;
+    struct span from = r->scrub_from[0] ? span_text(r->scrub_from) : keys_prefix(KEYS_CONFLICT);
+    enum err e = kv_page(n->machine.kv, from, keys_prefix_end(KEYS_CONFLICT),
+                         kv_revision(n->machine.kv), SCRUB_STEP, &n->turn, &page);
+    CHECK(e == ERR_OK);
+    for (size_t i = 0; i < page.n; i++)
+        scrub_conflict(n, page.items[i]);
+    size_t len = page.over || page.next.len >= sizeof(r->scrub_from) ? 0 : page.next.len;
+    if (len)
+        memmove(r->scrub_from, page.next.data, len);
+    r->scrub_from[len] = 0;
+}
+
 /* ---- the periodic entry point ---- */
 
 static void leader_upkeep(struct region *r, const struct region_table *t)
@@ -128,6 +168,7 @@ static void leader_upkeep(struct region *r, const struct region_table *t)
     region_try_upgrade(r);
     home_lease_record_failover(r);
     trim_conflicts(r);
+    scrub_conflicts(r);
 }
 
 void region_run_maintenance(struct region *r)

@@ -23,10 +23,16 @@ static struct span name_of(struct call *call, struct span id)
     return span_of(name, prefix.len + id.len);
 }
 
+/* A conflict shows the raw value, so a hidden key needs the permission to read it raw. */
 static enum err authorize(struct call *call, const struct region_conflict *c, bool writes)
 {
     enum call_verb verb = writes ? CALL_PUT : CALL_READ;
-    return call_authorize(call, call_key(c->space == REGION_KEY ? verb : CALL_ADMIN, c->key));
+    if (c->space != REGION_KEY)
+        return call_authorize(call, call_key(CALL_ADMIN, c->key));
+    enum err e = ERR_OK;
+    if (keys_raw_protection(c->key, SPAN_NONE) == KEYS_RAW_HIDDEN)
+        e = call_authorize(call, call_prefix(CALL_READ, KEYS_RESERVED, &call->arena));
+    return e == ERR_OK ? call_authorize(call, call_key(verb, c->key)) : e;
 }
 
 /* Sends this region's response, or combines it with those of the others. */
@@ -95,6 +101,8 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
     if (is_key && !c->lost.deleted)
         config_write_value_and_type(w, c->value, c->type);
     json_add_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
+    if (region_restore_may_undo_revocation(c))
+        json_add_bool(w, "may_undo_revocation", true);
     const struct kv_version *now = is_key ? kv_get(call->node->machine.kv, c->key, 0) : NULL;
     if (now) {
         jsonw_name(w, "current");
@@ -202,6 +210,10 @@ static void restore(struct call *call, const struct region_conflict *c)
     struct txn *t = ARENA_NEW(&call->arena, struct txn);
     if (c->space != REGION_KEY) {
         call_refuse_http(call, ERR_BAD_REQUEST, "users and roles are not kept: change them again");
+    } else if (!call->rest->regions->force && region_restore_may_undo_revocation(c)) {
+        call_refuse_http(call, ERR_PRECONDITION,
+                         "restoring this write may bring back a credential, permission or key that "
+                         "was revoked or destroyed; review it, and use force to restore it");
     } else if (place.may == REGION_ELSEWHERE) {
         session_track_key(routing_get_call_state(call), c->key, SPAN_NONE);
         forward_call(routing_get_call_state(call), place.home, FORWARD_MS, on_restored_at_home);

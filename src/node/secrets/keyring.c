@@ -1,4 +1,8 @@
 /* Reads and writes the encryption keys that regions keep for good (core/secret/keyring.h). */
+#include <inttypes.h>
+#include "base/siphash.h"
+#include "core/keys/keys.h"
+#include "core/region/era.h"
 #include "core/region/table.h"
 #include "node/secrets/secret_int.h"
 
@@ -27,6 +31,34 @@ static struct kv_range_result entries_below(struct node *n, struct span prefix, 
 
 /* ---- reading ---- */
 
+static bool was_deleted(const struct kv_range_result *deletions, const struct secret_key *k)
+{
+    uint64_t wanted = deletions->n ? keyring_fingerprint(k) : 0, fingerprint;
+    for (size_t i = 0; i < deletions->n; i++)
+        for (struct span rest = kv_value(deletions->items[i]); span_u64(&rest, &fingerprint);)
+            if (fingerprint == wanted)
+                return true;
+    return false;
+}
+
+/* Another home may have delivered its copy of a transit key after that was deleted. */
+static void drop_deleted(struct node *n, struct span at, struct kept_rings *kept)
+{
+    struct kv_range_result deletions =
+        entries_below(n, keyring_prefix(KEYRING_DELETED, at, &n->turn), 0);
+    size_t rings = 0;
+    for (size_t i = 0; i < kept->n; i++) {
+        struct secret_keys ring = kept->items[i];
+        ring.n = 0;
+        for (size_t k = 0; k < kept->items[i].n; k++)
+            if (!was_deleted(&deletions, &ring.items[k]))
+                ring.items[ring.n++] = ring.items[k];
+        if (ring.n)
+            kept->items[rings++] = ring;
+    }
+    kept->n = rings;
+}
+
 struct kept_rings keyring_read(struct node *n, struct span at)
 {
     struct kept_rings out = { 0 };
@@ -41,6 +73,8 @@ struct kept_rings keyring_read(struct node *n, struct span at)
         for (size_t i = 0; i < found[k].n; i++)
             out.n += secret_keys_read(kv_value(found[k].items[i]), &n->turn, &out.items[out.n]) ==
                      ERR_OK;
+    if (out.n)
+        drop_deleted(n, at, &out);
     return out;
 }
 
@@ -63,16 +97,19 @@ static bool open_with(struct node *n, const struct seal_keys *all, enum secret_p
     return false;
 }
 
-/* Returns this node's seal keys and all that they have replaced. The caller wipes them. */
-static struct seal_keys all_seal_keys(struct node *n)
+/* Returns this node's seal keys, or only that with the id `only`, and all that they have replaced.
+ * The caller wipes them. */
+static struct seal_keys all_seal_keys(struct node *n, const uint8_t *only)
 {
     const struct seal *s = seal_of(n);
     struct kept_rings older = keyring_read(n, SPAN(SECRET_SEAL_CONFIG));
     struct seal_keys all = { 0 };
     all.items = arena_zero(&n->turn, (SEAL_KEYS + older.n) * sizeof(*all.items));
-    for (; all.n < s->n_keys; all.n++) {
-        memcpy(all.items[all.n].key, s->keys[all.n], CIPHER_KEY);
-        memcpy(all.items[all.n].id, s->ids[all.n], CIPHER_ID);
+    for (size_t i = 0; i < s->n_keys; i++) {
+        if (only && memcmp(s->ids[i], only, CIPHER_ID) != 0)
+            continue;
+        memcpy(all.items[all.n].key, s->keys[i], CIPHER_KEY);
+        memcpy(all.items[all.n++].id, s->ids[i], CIPHER_ID);
     }
     for (size_t i = 0; i < older.n;) {
         uint8_t *key = all.items[all.n].key;
@@ -90,7 +127,7 @@ static struct seal_keys all_seal_keys(struct node *n)
 enum err keyring_find_root_key(struct node *n, const uint8_t *id, uint8_t root[CIPHER_KEY])
 {
     struct kept_rings kept = keyring_read(n, SPAN(SECRET_SEAL));
-    struct seal_keys seals = all_seal_keys(n);
+    struct seal_keys seals = all_seal_keys(n, NULL);
     bool found = false;
     for (const struct secret_keys *r = kept.items; !found && kept.n; r++, kept.n--)
         for (size_t i = 0; !found && i < r->n; i++)
@@ -100,6 +137,61 @@ enum err keyring_find_root_key(struct node *n, const uint8_t *id, uint8_t root[C
     if (!found)
         cipher_wipe(root, CIPHER_KEY);
     return found ? ERR_OK : ERR_CORRUPT;
+}
+
+/* ---- seals that lost a conflict ----
+ *
+ * A part of a split federation can change its seal and then make a root key. If the other part's
+ * seal wins, it cannot decrypt that root key until the lost seal key is kept under it. */
+
+static bool has_seal(const struct seal_keys *all, const uint8_t *id)
+{
+    for (size_t i = 0; i < all->n; i++)
+        if (memcmp(all->items[i].id, id, CIPHER_ID) == 0)
+            return true;
+    return false;
+}
+
+/* True if the ring has a copy of the root key that one of the seal keys decrypts. */
+static bool has_root(const struct secret_keys *ring, const struct seal_keys *seals,
+                     const struct secret_key *root)
+{
+    for (const struct secret_key *k = ring->items; k < ring->items + ring->n; k++)
+        if (k->number == root->number && k->created_ms == root->created_ms &&
+            has_seal(seals, k->by))
+            return true;
+    return false;
+}
+
+static bool is_reachable(const struct kept_rings *kept, const struct seal_keys *seals,
+                         const struct secret_key *root)
+{
+    bool found = has_seal(seals, root->by);
+    for (size_t i = 0; !found && i < kept->n; i++)
+        found = has_root(&kept->items[i], seals, root);
+    return found;
+}
+
+bool keyring_needs_lost_seal(struct node *n, const uint8_t *id)
+{
+    struct secret_keys roots;
+    bool missing = false, helps = !id;
+    struct kept_rings kept = keyring_read(n, SPAN(SECRET_SEAL));
+    if (!kept.n || !seal_is_unsealed(n) || seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK ||
+        !roots.n)
+        return false;
+    struct seal_keys seals = all_seal_keys(n, roots.items[roots.n - 1].by);
+    for (const struct secret_keys *r = kept.items; r < kept.items + kept.n; r++)
+        for (const struct secret_key *k = r->items; k < r->items + r->n; k++) {
+            missing = missing || (!is_reachable(&kept, &seals, k) && !has_root(&roots, &seals, k));
+            helps = helps || memcmp(k->by, id, CIPHER_ID) == 0;
+        }
+    struct kept_rings older = keyring_read(n, SPAN(SECRET_SEAL_CONFIG));
+    for (size_t i = 0; !helps && i < older.n; i++)
+        helps = memcmp(older.items[i].items[0].by, id, CIPHER_ID) == 0;
+    helps = helps && !(id && has_seal(&seals, id));
+    cipher_wipe(seals.items, seals.n * sizeof(*seals.items));
+    return missing && helps;
 }
 
 /* ---- writing ---- */
@@ -120,26 +212,81 @@ void keyring_keep(struct node *n, struct txn *t, struct span at, const struct se
     put(t, e.name, e.value);
 }
 
-void keyring_keep_seal_key(struct node *n, struct txn *t, const uint8_t *old_id,
-                           const uint8_t by[CIPHER_KEY])
+static void keep_seal_key(struct node *n, struct txn *t, const uint8_t old[CIPHER_KEY],
+                          const uint8_t by[CIPHER_KEY])
 {
-    const struct seal *s = seal_of(n);
     struct secret_key k = { .number = 1, .created_ms = loop_wall_ms(n->loop) };
     struct span aad = seal_build_aad(n, SECRET_OF_SEAL, SPAN_NONE, SPAN_NONE, k.number);
     cipher_id(by, k.by);
-    for (size_t i = 0; i < s->n_keys && keyring_is_enabled(n); i++) {
-        if (memcmp(s->ids[i], old_id, CIPHER_ID) != 0)
-            continue;
-        k.box = seal_encrypt(n, by, aad, span_of(s->keys[i], CIPHER_KEY));
-        keyring_keep(n, t, SPAN(SECRET_SEAL_CONFIG), &(struct secret_keys){ .items = &k, .n = 1 });
-        return;
-    }
+    k.box = seal_encrypt(n, by, aad, span_of(old, CIPHER_KEY));
+    keyring_keep(n, t, SPAN(SECRET_SEAL_CONFIG), &(struct secret_keys){ .items = &k, .n = 1 });
+}
+
+/* Returns this node's seal key with that id, or NULL. */
+static const uint8_t *find_seal_key(const struct node *n, const uint8_t *id)
+{
+    const struct seal *s = seal_of(n);
+    for (size_t i = 0; i < s->n_keys; i++)
+        if (memcmp(s->ids[i], id, CIPHER_ID) == 0)
+            return s->keys[i];
+    return NULL;
+}
+
+void keyring_keep_seal_key(struct node *n, struct txn *t, const uint8_t *old_id,
+                           const uint8_t by[CIPHER_KEY])
+{
+    const uint8_t *old = find_seal_key(n, old_id);
+    if (old && keyring_is_enabled(n))
+        keep_seal_key(n, t, old, by);
+}
+
+enum err keyring_keep_lost_seal(struct node *n, const uint8_t key[CIPHER_KEY])
+{
+    struct txn t = { .arena = &n->turn };
+    struct secret_keys roots;
+    uint8_t id[CIPHER_ID];
+    cipher_id(key, id);
+    if (!keyring_is_enabled(n) || !keyring_needs_lost_seal(n, id) ||
+        seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK)
+        return ERR_NOT_FOUND;
+    if (region_place(n->machine.regions, SPAN(KEYRING_KEPT)).may != REGION_WRITABLE)
+        return ERR_REGION_JOINING;
+    const uint8_t *current = find_seal_key(n, roots.items[roots.n - 1].by);
+    CHECK(current);
+    txn_if_unchanged(&t, n->machine.kv, SPAN(SECRET_SEAL));
+    keep_seal_key(n, &t, key, current);
+    return replica_propose_txn(n, &t);
+}
+
+int64_t keyring_count(struct node *n)
+{
+    return kv_count(n->machine.kv, SPAN(KEYRING_KEPT), keys_prefix_end(KEYS_KEYRING));
 }
 
 void keyring_destroy(struct node *n, struct txn *t, struct span from, struct span end)
 {
     if (keyring_is_enabled(n) && kv_count(n->machine.kv, from, end))
         txn_delete(t, from, end);
+}
+
+/* Only after a forced move can another home have a copy to deliver. */
+void keyring_record_deletion(struct node *n, struct txn *t, struct span at)
+{
+    struct secret_keys ring;
+    struct buf b;
+    if (!regions_version_era(n->machine.regions, at) || seal_read_ring(n, at, &ring) != ERR_OK ||
+        !ring.n)
+        return;
+    struct kept_rings kept = keyring_read(n, at);
+    buf_open(&b, t->arena->alloc);
+    for (size_t i = 0; i <= kept.n; i++) {
+        const struct secret_keys *keys = i < kept.n ? &kept.items[i] : &ring;
+        for (size_t k = 0; k < keys->n; k++)
+            buf_u64(&b, keyring_fingerprint(&keys->items[k]));
+    }
+    uint64_t hash = siphash((struct siphash_key){ 0, 0 }, buf_all(&b), SPAN_NONE);
+    struct span id = arena_format_span(t->arena, "%016" PRIx64, hash);
+    txn_put(t, ARENA_JOIN(t->arena, keyring_prefix(KEYRING_DELETED, at, t->arena), id), &b);
 }
 
 /* Replicates the keys that the state machine has kept in this region. */

@@ -111,6 +111,8 @@ enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHE
     }
     if (by && keyring_find_root_key(n, by, root) == ERR_OK)
         return ERR_OK;
+    if (keyring_needs_lost_seal(n, NULL))
+        return ERR_SEALED;
     return keys.n ? ERR_CORRUPT : ERR_NOT_FOUND;
 }
 
@@ -166,6 +168,8 @@ enum err ring_decrypt(struct node *n, const struct ring *r, int64_t number, stru
     cipher_wipe(key, sizeof(key));
     if (opened)
         return ERR_OK;
+    if (keyring_needs_lost_seal(n, NULL))
+        return ERR_SEALED;
     return e == ERR_OK || e == ERR_NOT_FOUND ? ERR_CORRUPT : e;
 }
 

@@ -26,6 +26,8 @@ struct seal {
     uint8_t keys[SEAL_KEYS][CIPHER_KEY], ids[SEAL_KEYS][CIPHER_ID];
     uint8_t shares[SECRET_SHARES_MAX][SECRET_SHARE_BYTES]; /* unseal shares received so far */
     size_t n_shares;
+    uint8_t lost_shares[SECRET_SHARES_MAX][SECRET_SHARE_BYTES]; /* of a seal that lost a conflict */
+    size_t n_lost_shares;
     bool by_hand;            /* sealed by an operator; stays sealed until an explicit unseal */
     bool look;               /* the seal must be rechecked even though no write was applied */
     bool sealed;             /* secrets exist that this node cannot decrypt */
@@ -96,6 +98,13 @@ enum err keyring_find_root_key(struct node *n, const uint8_t *id,
  * need it, and so do those that another home may still deliver. */
 void keyring_keep_seal_key(struct node *n, struct txn *t, const uint8_t *old_id,
                            const uint8_t by[CIPHER_KEY]);
+/* True if the current seal cannot decrypt a kept root key, because a seal that lost a conflict
+ * encrypts it. With an id, the seal key with that id must also be such a one. */
+bool keyring_needs_lost_seal(struct node *n, const uint8_t *id);
+/* Proposes to keep the key of such a seal, encrypted with the current one. Returns ERR_NOT_FOUND if
+ * the key is not needed. */
+enum err keyring_keep_lost_seal(struct node *n, const uint8_t key[CIPHER_KEY]) MUST_CHECK;
+int64_t keyring_count(struct node *n);
 void keyring_publish(struct node *n);
 
 /* ---- seal_regions.c: one seal for all regions ---- */

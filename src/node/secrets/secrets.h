@@ -103,6 +103,9 @@ struct kept_rings {
 struct kept_rings keyring_read(struct node *n, struct span at);
 /* Adds to t a write that keeps these keys of the ring `at`. Does nothing without regions. */
 void keyring_keep(struct node *n, struct txn *t, struct span at, const struct secret_keys *keys);
+/* Adds to t a record that the versions of this transit key are deleted, so that they are ignored if
+ * they are kept later. */
+void keyring_record_deletion(struct node *n, struct txn *t, struct span at);
 /* Adds to t the deletion of the kept keys in the range, if there are any. */
 void keyring_destroy(struct node *n, struct txn *t, struct span from, struct span end);
 

@@ -59,7 +59,8 @@ bool seal_load_key_file(struct node *n)
 static void forget_shares(struct seal *s)
 {
     cipher_wipe(s->shares, sizeof(s->shares));
-    s->n_shares = 0;
+    cipher_wipe(s->lost_shares, sizeof(s->lost_shares));
+    s->n_shares = s->n_lost_shares = 0;
 }
 
 void seal_wipe_keys(struct node *n)
@@ -169,8 +170,11 @@ static void on_tick(struct node *n)
     if (seal_of(n)->transit && !n->state.stopping)
         transit_tick(n);
     rewrap_tick(n);
-    if (!transfer_is_loading_snapshot(n))
-        seal_share_existing_config(n);
+    if (transfer_is_loading_snapshot(n))
+        return;
+    seal_share_existing_config(n);
+    for (size_t i = 0; seal_of(n)->n_keys > 1 && i < seal_of(n)->n_keys; i++)
+        (void)!keyring_keep_lost_seal(n, seal_of(n)->keys[i]); /* the next tick tries again */
 }
 
 /* ---- status ---- */
@@ -229,6 +233,9 @@ static struct span wait_description(struct node *n)
     struct buf b;
     buf_open(&b, &n->alloc);
     seal_describe_why_sealed(n, &b);
+    if (keyring_needs_lost_seal(n, NULL))
+        buf_text(&b, "the key of a seal that lost a conflict, which some secrets need: give its "
+                     "shares to confman seal unseal, or its file as --seal-key-file-previous");
     struct span out = arena_copy(&n->turn, buf_all(&b));
     buf_close(&b);
     return out;
@@ -352,6 +359,33 @@ static enum err add_share(struct node *n, const struct secret_seal *config, stru
     return good ? ERR_OK : ERR_SHARE;
 }
 
+/* Takes a share of a seal that lost a conflict. Its threshold is unknown and earlier shares may be
+ * wrong, so the newest share is tried alone, then with the one before it, and so on. */
+static enum err add_lost_share(struct node *n, struct span text)
+{
+    struct seal *s = seal_of(n);
+    uint8_t share[SECRET_SHARE_BYTES], key[CIPHER_KEY];
+    enum err e = ERR_NOT_FOUND;
+    size_t kept = 0;
+    if (!read_share(n, text, share))
+        return ERR_SHARE;
+    for (size_t i = s->n_lost_shares == SECRET_SHARES_MAX; i < s->n_lost_shares; i++)
+        if (s->lost_shares[i][SECRET_KEY_BYTES] != share[SECRET_KEY_BYTES])
+            memmove(s->lost_shares[kept++], s->lost_shares[i], sizeof(share));
+    memcpy(s->lost_shares[kept], share, sizeof(share));
+    s->n_lost_shares = kept + 1;
+    for (size_t i = s->n_lost_shares; e == ERR_NOT_FOUND && i-- > 0;) {
+        secret_join((const uint8_t(*)[SECRET_SHARE_BYTES])s->lost_shares + i, s->n_lost_shares - i,
+                    key);
+        e = keyring_keep_lost_seal(n, key);
+    }
+    cipher_wipe(share, sizeof(share));
+    cipher_wipe(key, sizeof(key));
+    if (e == ERR_OK)
+        forget_shares(s);
+    return e == ERR_NOT_FOUND ? ERR_OK : e;
+}
+
 enum err seal_unseal(struct node *n, const struct secret_ask *a)
 {
     struct secret_seal config;
@@ -359,6 +393,8 @@ enum err seal_unseal(struct node *n, const struct secret_ask *a)
     enum err e = seal_read_config(n, &config);
     if (a->reset)
         forget_shares(seal_of(n));
+    if (a->data.len && keyring_needs_lost_seal(n, NULL))
+        return add_lost_share(n, a->data);
     seal_get_status(n, &now);
     if (e == ERR_NOT_FOUND && n->params.seal_key_file[0] && now.sealed) {
         seal_wipe_keys(n);
@@ -463,6 +499,7 @@ static void end(struct node *n)
 static void measure(struct node *n, struct gauges *g)
 {
     g->secrets_rewrap_waiting = (double)rewrap_waiting(n);
+    g->keyring_entries = (double)keyring_count(n);
     g->sealed = n->state.secrets->seal->sealed;
     g->seal_transit_status = seal_transit_status(n);
     g->seal_transit_token_seconds = (double)seal_token_ttl_s(n);

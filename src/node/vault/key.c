@@ -383,6 +383,7 @@ static bool delete_key(struct vault_work *w, const struct vault_key *k)
     bool allowed = jsonr_get_bool(k->settings, "deletion_allowed") ||
                    w->node->machine.level < MACHINE_LEVEL_KEYS;
     vault_remove(w, k->at);
+    keyring_record_deletion(w->node, w->txn, k->ring.at);
     vault_destroy_kept_keys(w, VAULT_TEXT(w, "%s//", k->at));
     return (k->latest && allowed) || VAULT_BAD(w, "error deleting policy %s: %s", k->name,
                                                k->latest ? "deletion is not allowed for this key"

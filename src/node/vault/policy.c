@@ -1,8 +1,8 @@
 /* sys/policies: ACL policies and password policies, stored as their source text. */
+#include "core/keys/keys.h"
 #include "node/vault/vault_int.h"
 
 #define POLICIES "confman/policy/"
-#define DELETED_POLICIES VAULT_RECORDS "deleted-policy/"
 #define PASSWORD_POLICIES VAULT_RECORDS "password-policy/"
 
 /* Returns the policy's text; data is NULL if the policy does not exist. "root" has no rules,
@@ -42,7 +42,7 @@ bool vault_name_means_role(struct vault_work *w, const struct bearer_token *t, c
         if (span_is(bearer_next(&rest, ','), name))
             return false;
     return !text_of(w, name).data &&
-           !vault_store_get(w, VAULT_TEXT(w, DELETED_POLICIES "%s", name));
+           !vault_store_get(w, VAULT_TEXT(w, KEYS_DELETED_POLICIES "%s", name));
 }
 
 bool vault_role_exists(struct vault_work *w, const char *name)
@@ -120,7 +120,7 @@ bool vault_on_policy(struct vault_work *w)
     if (!deletes)
         return write_policy(w, key, "failed to parse policy", policy_parse_acl);
     if (text.data)
-        vault_put(w, VAULT_TEXT(w, DELETED_POLICIES "%s", name), SPAN_NONE);
+        vault_put(w, VAULT_TEXT(w, KEYS_DELETED_POLICIES "%s", name), SPAN_NONE);
     vault_remove(w, key);
     return true;
 }

@@ -1,6 +1,7 @@
 /* Directed cases in which two homes write at once: versions stay unique, and revocations win. */
 #include "base/format.h"
 #include "core/account/account.h"
+#include "core/keys/keys.h"
 #include "core/secret/secret.h"
 #include "sim.h"
 
@@ -353,6 +354,45 @@ static void expelled_home_revokes(void)
     check_outcome(A);
 }
 
+/* A resets a user and an account by deleting and creating them, and deletes a policy. */
+static void expelled_home_creates_again(void)
+{
+    set_up();
+    isolate(A);
+    change_auth(A, REQUEST_USER_DELETE, "ann", "");
+    change_auth(A, REQUEST_USER_ADD, "ann", "second");
+    erase(A, ACCOUNT);
+    store_account(A, false, "3");
+    erase(A, POLICY);
+    store(A, KEYS_DELETED_POLICIES "p", SPAN_NONE);
+    HOLDS(!move_home(B, OWN, B) && !remove_region(B, A, true));
+    run(1000);
+    settle();
+    HOLDS(!change(A, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    settle();
+    for (int i = A; i <= C; i++) {
+        HOLDS(!get(i, POLICY) && get(i, KEYS_DELETED_POLICIES "p"));
+        HOLDS(!auth_who(world.sites[i].machine.auth, SPAN("ann")) && !get(i, ACCOUNT));
+    }
+}
+
+/* What the only home has created again stays when the home moves. */
+static void created_again_before_failover(void)
+{
+    set_up();
+    isolate(C);
+    change_auth(A, REQUEST_USER_DELETE, "ann", "");
+    change_auth(A, REQUEST_USER_ADD, "ann", "second");
+    run(1000);
+    HOLDS(!move_home(B, OWN, B));
+    change_auth(B, REQUEST_USER_GRANT, "ann", "audit");
+    run(1000);
+    HOLDS(!move_home(A, OWN, A));
+    settle();
+    for (int i = A; i <= C; i++)
+        HOLDS(auth_has_role(world.sites[i].machine.auth, SPAN("ann"), SPAN("audit")));
+}
+
 /* B still has the marker, which A has dropped before granting again. */
 static void granted_again_before_failover(void)
 {
@@ -453,6 +493,41 @@ static void equal_values_are_no_conflict(void)
     HOLDS(!count_conflicts(A, NULL) && !count_conflicts(B, NULL));
 }
 
+/* Writes or deletes one of a few keys, after all earlier writes have arrived everywhere. */
+static void write_in_turn(void)
+{
+    int i = pick(3);
+    const char *key = arena_format(&world.scratch, i == A ? OWN "config/e/%d" : "r/%d", pick(4));
+    if (pick(3))
+        store(i, key, arena_format_span(&world.scratch, "%d", pick(1000)));
+    else
+        erase(i, key);
+    if (i == A)
+        store(A, arena_format(&world.scratch, "r/%d", pick(4)), SPAN("a"));
+    settle();
+}
+
+/* No two writes are concurrent, so none may become a conflict. */
+static void restored_backups_cause_no_conflicts(void)
+{
+    federate(3);
+    for (int round = 0; round < 12; round++) {
+        int restored = round % 3;
+        for (int n = pick(6); n > 0; n--)
+            write_in_turn();
+        site_backup(restored);
+        for (int n = pick(8); n > 0; n--)
+            write_in_turn();
+        for (int i = A; i <= C && round % 2; i++)
+            site_empty_outbox(i);
+        site_set_back(restored, true);
+        settle();
+        HOLDS(data_equal());
+        for (int i = A; i <= C; i++)
+            HOLDS(!count_conflicts(i, NULL));
+    }
+}
+
 const struct directed directed_homes[] = {
     CASE(versions_without_force),
     CASE(versions_after_forced_moves),
@@ -462,9 +537,12 @@ const struct directed directed_homes[] = {
     CASE(old_home_revokes_compared),
     CASE(new_home_revokes_compared),
     CASE(expelled_home_revokes),
+    CASE(expelled_home_creates_again),
+    CASE(created_again_before_failover),
     CASE(granted_again_before_failover),
     CASE(random_homes),
     CASE(many_revocations),
     CASE(equal_values_are_no_conflict),
+    CASE(restored_backups_cause_no_conflicts),
     { NULL, NULL },
 };

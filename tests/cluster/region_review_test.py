@@ -1,0 +1,221 @@
+"""Recovery after two homes have written must not undo what either of them revoked or destroyed."""
+import base64
+import contextlib
+import shutil
+import subprocess
+
+import pytest
+
+from lib.cluster import TOKEN
+from lib.node import confman_bin
+from lib.region_secrets import (Readable, decrypts, encrypt, new_shares, put, reads, rotate_all,
+                                transit, unseal, vault)
+from lib.regions import PATIENCE, Federation, eventually, request
+
+pytestmark = pytest.mark.check
+
+
+def conflicts(region, prefix=""):
+    return region.get("conflicts?prefix=" + prefix)["items"]
+
+
+def delete_key(region, name):
+    transit(region, "keys/%s/config" % name, deletion_allowed=True)
+    a = vault(region, "transit/keys/" + name, "DELETE")
+    assert a.status == 204, a
+
+
+class TwoHomes(Readable):
+    @classmethod
+    def setUpClass(cls):
+        cls.all = Federation(eu=1, us=1)
+        cls.addClassCleanup(cls.all.close)
+        cls.eu, cls.us = cls.all.join()
+
+    def setUp(self):
+        if self.eu.ask("POST", "regions:home", dict(prefix="confman/", region="eu")).status == 200:
+            self.all.settle()
+        self.eu.cli("region", "discard-all", "eu")
+
+    @contextlib.contextmanager
+    def two_homes(self):
+        self.all.settle()
+        with self.all.without(self.eu):
+            self.us.cli("region", "home", "confman/", "us", "--force")
+            yield
+
+    def test_mounts_and_keys_are_deleted_outside_the_home(self):
+        eu, us = self.eu, self.us
+        self.assertEqual(vault(eu, "sys/mounts/gone", type="kv-v2").status, 204)
+        put(eu, "db?namespace=gone")
+        with self.two_homes():
+            text = [encrypt(r, "twice") for r in (eu, us)][0]
+        self.expect_readable([eu], [], [text])
+        kept = "get", "confman/keyring/transit/", "--prefix", "--keys-only"
+        eventually(lambda: "twice" in us.cli(*kept))
+        self.all.settle()
+        a = vault(eu, "sys/mounts/gone", "DELETE")
+        self.assertEqual(a.status, 204, a)
+        delete_key(eu, "twice")
+        self.assertNotIn("twice", us.cli(*kept))
+
+    def test_restore_all_undoes_no_revocation(self):
+        eu, us = self.eu, self.us
+        paths = "sys/policies/acl/ops", "auth/approle/role/ci", "transit/keys/leaked"
+
+        def write_all(region, n):
+            vault(region, paths[0], policy='path "%d" { capabilities = ["read"] }' % n)
+            vault(region, paths[1], token_ttl=60 * n)
+            transit(region, "keys/leaked" + "/rotate" * (n - 1))
+            put(region, "removed")
+
+        write_all(eu, 1)
+        with self.two_homes():
+            write_all(eu, 2)
+            delete_key(us, "leaked")
+            for path in paths[:2]:
+                self.assertEqual(vault(us, path, "DELETE").status, 204)
+            us.do("DELETE", "secrets/removed?all=true")
+        self.assertIn("restored: 0, left: 4", us.cli("region", "restore-all", "eu", status=1))
+        self.assertEqual([vault(us, path, "GET").status for path in paths], [404] * 3)
+        self.assertIn("left: 0", us.cli("region", "restore-all", "eu", "--force"))
+        self.assertEqual([vault(us, path, "GET").status for path in paths], [200] * 3)
+
+    def test_a_deleted_transit_key_does_not_return_with_the_other_homes_copy(self):
+        eu, us = self.eu, self.us
+        text = encrypt(eu, "reset")
+        with self.two_homes():
+            transit(eu, "keys/reset/rotate")
+            late = encrypt(eu, "reset")
+            delete_key(us, "reset")
+            transit(us, "keys/reset")
+        self.expect_readable((eu, us), [], [late])
+        self.assertEqual([decrypts(r, *text) for r in (eu, us)], [False, False])
+
+    def test_a_destroyed_version_leaves_the_conflicts(self):
+        eu, us = self.eu, self.us
+        first = eu.do("PUT", "secrets/db", dict(data=dict(p="leaked"))).json["version"]
+        with self.two_homes():
+            put(eu, "db")
+            us.do("PUT", "secrets/db", dict(data=dict(p="new")))
+        [before] = conflicts(us, "confman/secret/")
+        us.cli("secret", "destroy", "db", "--versions", str(first))
+        eventually(lambda: conflicts(us, "confman/secret/")[0]["value"] != before["value"])
+        us.do("DELETE", "secrets/db?all=true")
+        us.cli("region", "restore", before["id"], "--force", "--region", "*")
+        self.assertTrue(reads(us, "db"))
+        self.assertEqual(us.ask("GET", "secrets/db?version=%d" % first).status, 404)
+        self.assertEqual([conflicts(r) for r in (eu, us)], [[], []])
+
+
+class Recovery(Readable):
+    def setUp(self):
+        self.all = self.enterContext(Federation(eu=1, us=1))
+        self.eu, self.us = self.all.join()
+
+    def split_and_change_seals(self):
+        eu, us = self.eu, self.us
+        secrets, shares = [put(eu, "before")], {}
+        self.all.settle()
+        with self.all.without(eu):
+            for r, other in (eu, us), (us, eu):
+                r.cli("region", "remove", other.name, "--force")
+            for r in eu, us:
+                shares[r] = new_shares(r, renew=True)
+                rotate_all(r)
+                secrets.append(put(r, "db?namespace=" + r.name))
+            self.all.proxy.tell("heal")
+            eventually(lambda: any(a["kind"] == "split" for a in eu.get("regions")["alarms"]))
+            eu.cli("region", "rejoin", "--from", "us")
+        return secrets, shares
+
+    @pytest.mark.soak
+    def test_a_member_that_still_has_the_lost_seal_passes_it_on(self):
+        secrets, shares = self.split_and_change_seals()
+        eventually(lambda: self.eu.get("seal")["sealed"])
+        unseal(self.eu, shares[self.us])
+        self.all.settle()
+        self.eu.cli("region", "restore-all", "eu", "confman/se", status=1)
+        self.expect_readable((self.eu, self.us), secrets)
+
+    def test_a_lost_seal_is_recovered_from_its_shares(self):
+        eu, us = self.eu, self.us
+        secrets, shares = self.split_and_change_seals()
+        eu.door.stop()
+        eu.door.start().wait_ready(PATIENCE)
+        self.all.settle()
+        unseal(eu, shares[us])
+        self.all.settle()
+        eu.cli("region", "restore-all", "eu", "confman/se", status=1)
+        eventually(lambda: "a seal that lost" in us.cli("seal", "status"))
+        eventually(lambda: us.ask("GET", "secrets/" + secrets[1]).status == 503)
+        unseal(us, shares[us][:1] + shares[eu])    # a wrong share does no harm
+        self.expect_readable((eu, us), secrets)
+        self.assertNotIn("that lost", eu.cli("seal", "status"))
+        self.assertRegex(request(us.door.port, "GET", "/metrics").body.decode(),
+                         r"\nconfman_keyring_entries [1-9]")
+
+    def test_a_conflict_shows_a_hidden_key_only_to_who_may_read_it_raw(self):
+        eu, us = self.eu, self.us
+        for words in ("user add root:pw", "role add root", "user grant-role root root",
+                      "user add app:pw", "role add app", "user grant-role app app",
+                      "role grant-permission app readwrite confman/transit/k"):
+            eu.cli(*words.split())
+        self.all.settle()
+        with self.all.without(eu):
+            us.cli("region", "home", "confman/", "us", "--force")
+            transit(eu, "keys/k", type="ed25519")
+            transit(us, "keys/k")
+        [c] = conflicts(us)
+        us.cli("auth", "enable")
+        self.assertIn(c["id"], us.cli("region", "conflicts", "--user", "root:pw"))
+        app = "Basic " + base64.b64encode(b"app:pw").decode()
+        self.assertEqual(us.get("conflicts", authorization=app)["items"], [])
+        self.assertEqual(us.ask("GET", "conflicts/" + c["id"], authorization=app).status, 403)
+
+    @pytest.mark.soak
+    def test_a_restored_backup_causes_no_conflicts(self):
+        eu, us, backup = self.eu, self.us, self.all.folder + "/backup.snap"
+        eu.cli("region", "share", "carts/", "replicated")
+        eu.cli("role", "add", "ops")
+
+        def write_all(text):
+            self.all.settle()
+            for r in eu, us:
+                r.do("PUT", "keys/carts/both", text + r.name)
+                self.all.settle()
+                r.do("PUT", "keys/carts/" + r.name, text)
+                r.do("PUT", "keys/carts/" + text + r.name, text)
+                r.do("PUT", "config/k", dict(value=text + r.name))
+                put(r, "db")
+            eu.cli("user", "add", text + ":pw")
+
+        write_all("first")
+        with self.all.without(eu):     # the backup has writes that are still on their way
+            eu.do("PUT", "keys/carts/late", "late")
+            eu.do("PUT", "keys/carts/deleted", "late")
+            eu.cli("snapshot", "save", backup)
+        write_all("second")
+        for key in "firsteu", "firstus", "deleted":
+            us.do("DELETE", "keys/carts/" + key)
+        us.do("PUT", "keys/carts/late", "later")
+        eu.cli("user", "delete", "first")
+        rotate_all(eu)
+        self.all.settle()
+
+        m = eu.door
+        m.stop()
+        shutil.rmtree(m.data)
+        subprocess.run([confman_bin(), "snapshot", "restore", backup, "--data-dir", m.data,
+                        "--name", m.name, "--initial-cluster", "%s=%s" % (m.name, m.peer),
+                        "--initial-cluster-token", TOKEN], check=True, capture_output=True)
+        us.do("PUT", "keys/carts/eu", "meanwhile")
+        m.start().wait_ready(PATIENCE)
+        eu.sees("carts/eu", "meanwhile")
+        eventually(lambda: eu.ask("PUT", "config/k", dict(value="back")).status == 200)
+        write_all("third")
+        self.all.settle()
+        self.assertEqual([conflicts(r) for r in (eu, us)], [[], []])
+        self.assertNotIn("first", eu.cli("user", "list"))
+        self.assertEqual(eu.ask("GET", "keys/carts/deleted").status, 404)
+        self.expect_readable((eu, us), ["db"])
