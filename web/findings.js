@@ -3,7 +3,8 @@ import { plural, sentence } from "./dom.js";
 
 /**
  * @typedef {import("./health.js").Problem} Problem
- * @typedef {{check: string, severity: string, title: string, action: string, since?: string}} Finding
+ * @typedef {{check: string, severity: string, title: string, action: string,
+ *   since?: string}} Finding
  * @typedef {{checks: string[], member?: string, reason: string}} Gap
  * @typedef {{writable: boolean, members: any[], findings: Finding[], not_checked: Gap[]}} Report
  */

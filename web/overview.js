@@ -171,7 +171,7 @@ export function overview(view) {
     CHARTS.forEach(([, name, , , sampled], i) => {
       const past = (figures?.series[name] || []).map((y, k, all) => ({
         x: until - (all.length - 1 - k) * figures.step_ms,
-        y,
+        y: y?.rawJSON ? Number(y.rawJSON) : y, // a number such as 5e-05 arrives as raw JSON
       }));
       charts[i].show(
         [
