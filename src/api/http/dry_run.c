@@ -9,6 +9,14 @@ static enum err note_dry_run(void *context, struct span name, struct span value)
     return ERR_OK;
 }
 
+bool http_strip_dry_run_prefix(struct span *path)
+{
+    bool found = span_starts(*path, SPAN(DRY_RUN_PREFIX "/"));
+    if (found)
+        *path = span_from(*path, sizeof(DRY_RUN_PREFIX) - 1);
+    return found;
+}
+
 bool http_wants_dry_run(const struct http_request *http, struct arena *arena)
 {
     bool wanted = false;

@@ -262,7 +262,12 @@ enum err kv_txn(struct kv *kv, const struct kv_txn *txn,
                 bool (*lease_known)(void *context, int64_t lease), void *context,
                 struct arena *arena, struct kv_txn_result *out) MUST_CHECK;
 
-/* The same for one that writes nothing (kv_txn_writes): outside of any transaction. */
+/* Returns the error that kv_txn would return now, and changes nothing. */
+enum err kv_txn_check(struct kv *kv, const struct kv_txn *txn,
+                      bool (*lease_known)(void *context, int64_t lease), void *context,
+                      struct arena *arena) MUST_CHECK;
+
+/* kv_txn for one that writes nothing (kv_txn_writes): outside of any transaction. */
 enum err kv_txn_read(struct kv *kv, const struct kv_txn *txn, struct arena *arena,
                      struct kv_txn_result *out) MUST_CHECK;
 

@@ -179,6 +179,16 @@ enum err kv_txn(struct kv *kv, const struct kv_txn *txn,
     return e;
 }
 
+enum err kv_txn_check(struct kv *kv, const struct kv_txn *txn,
+                      bool (*lease_known)(void *context, int64_t lease), void *context,
+                      struct arena *arena)
+{
+    struct run run = { kv, arena, lease_known, context };
+    struct kv_txn_result result;
+    choose(&run, txn, &result);
+    return check_taken(&run, txn, &result);
+}
+
 enum err kv_txn_read(struct kv *kv, const struct kv_txn *txn, struct arena *arena,
                      struct kv_txn_result *out)
 {

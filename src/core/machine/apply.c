@@ -265,6 +265,66 @@ static enum err apply_role_revoke(struct apply *a)
     return auth_role_revoke(a->machine->auth, q->role, q->permission.key, q->permission.range_end);
 }
 
+/* Applies a change of users or roles to a copy of them. */
+static enum err check_auth_change(const struct machine *m, const struct request *r,
+                                  struct arena *arena)
+{
+    static enum err (*const changes[])(struct apply *) = {
+        [REQUEST_AUTH_ENABLE] = apply_auth_enable, [REQUEST_USER_ADD] = apply_user_add,
+        [REQUEST_USER_DELETE] = apply_user_delete, [REQUEST_USER_PASSWORD] = apply_user_password,
+        [REQUEST_USER_GRANT] = apply_user_grant,   [REQUEST_USER_REVOKE] = apply_user_revoke,
+        [REQUEST_ROLE_ADD] = apply_role_add,       [REQUEST_ROLE_DELETE] = apply_role_delete,
+        [REQUEST_ROLE_GRANT] = apply_role_grant,   [REQUEST_ROLE_REVOKE] = apply_role_revoke,
+    };
+    if ((size_t)r->type >= sizeof(changes) / sizeof(*changes) || !changes[r->type])
+        return ERR_OK;
+    struct machine copy = { .auth = auth_open(arena->alloc) };
+    struct reply reply;
+    struct buf saved;
+    buf_open(&saved, arena->alloc);
+    auth_save(m->auth, &saved);
+    struct span records = buf_all(&saved);
+    enum err e = auth_load(copy.auth, &records);
+    if (e == ERR_OK)
+        e = changes[r->type](&(struct apply){ .machine = &copy, .request = r, .reply = &reply });
+    buf_close(&saved);
+    auth_close(copy.auth);
+    return e;
+}
+
+static enum err check_limit_exists(const struct limit_table *limits, const struct limit_rule *r)
+{
+    for (size_t i = 0; i < limit_count(limits); i++) {
+        const struct limit_rule *rule = &limit_at(limits, i)->rule;
+        if (rule->kind == r->kind && span_equal(rule->name, r->name))
+            return ERR_OK;
+    }
+    return ERR_LIMIT_NOT_FOUND;
+}
+
+enum err machine_check(const struct machine *m, const struct request *r, struct arena *arena)
+{
+    if (r->type == REQUEST_PUT) {
+        const struct kv_op op = { .type = KV_OP_PUT, .put = r->put };
+        const struct kv_txn txn = { .success = &op, .n_success = 1 };
+        enum err e = kv_txn_check(m->kv, &txn, known, m->lease, arena);
+        return e == ERR_OK ? within_limits(m, &txn, arena) : e;
+    }
+    if (r->type == REQUEST_TXN)
+        return kv_txn_check(m->kv, &r->txn, known, m->lease, arena);
+    if (r->type == REQUEST_COMPACT && r->compact.revision <= kv_compact_revision(m->kv))
+        return ERR_COMPACTED;
+    if (r->type == REQUEST_COMPACT && r->compact.revision > kv_revision(m->kv))
+        return ERR_REVISION_FUTURE;
+    if (r->type == REQUEST_LEASE_REVOKE && !lease_known(m->lease, r->lease.id))
+        return ERR_LEASE_NOT_FOUND;
+    if (r->type == REQUEST_LEASE_GRANT && r->lease.ttl_s > LEASE_TTL_MAX_S)
+        return ERR_LEASE_TTL_TOO_LARGE;
+    if (r->type == REQUEST_LIMIT_DELETE)
+        return check_limit_exists(m->limit, &r->limit);
+    return check_auth_change(m, r, arena);
+}
+
 /* The password was compared outside; if anything of auth has changed since, it may be another one
  * now, and is to be compared again (etcd v3_server.go Authenticate). */
 static enum err apply_authenticate(struct apply *a)

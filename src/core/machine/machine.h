@@ -285,6 +285,10 @@ enum err machine_permits_raw(const struct machine *m, const struct request *r) M
 /* Whether the quotas leave room for a transaction as the state is now: ERR_QUOTA_EXCEEDED. */
 enum err machine_would(const struct machine *m, const struct request *r,
                        struct arena *arena) MUST_CHECK;
+/* Returns the error that applying a permitted request would return now, and changes nothing. Quotas
+ * and regions are left to machine_would and machine_region_verdict, except a put's quota. */
+enum err machine_check(const struct machine *m, const struct request *r,
+                       struct arena *arena) MUST_CHECK;
 
 /* Whether this region may do the request, and which group it writes (core/region/region.h). A read
  * is refused only where the region has no copy. machine_apply and machine_read ask again. */

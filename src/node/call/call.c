@@ -227,6 +227,8 @@ size_t call_build_headers(struct call *call, const struct http_header *own, size
         out[n++] = (struct http_header){ SPAN("cache-control"), SPAN("no-cache") };
     if (call->provisional)
         out[n++] = (struct http_header){ SPAN("x-confman-provisional"), SPAN("true") };
+    else if (call->waiter.dry_run)
+        out[n++] = (struct http_header){ SPAN("x-confman-dry-run"), SPAN("true") };
     if (call->retry_ms)
         out[n++] = call_retry_header(call);
     return n + call_build_state_headers(call, out + n);
@@ -689,7 +691,8 @@ static void dispatch_decoded(struct call *call, struct request *r, struct span m
     if (message.len > (size_t)n->params.request_bytes_max && r->type != REQUEST_NONE &&
         request_writes(r))
         call_end(call, ERR_REQUEST_TOO_LARGE);
-    else if (!n->subsystems.hooks->regions->message(call, r, message))
+    else if (!call_stop_unsupported_dry_run(call, r) &&
+             !n->subsystems.hooks->regions->message(call, r, message))
         call_dispatch(call, r, message);
 }
 

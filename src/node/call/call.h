@@ -134,6 +134,9 @@ void call_propose(struct call *call, const struct request *r);
 /* Proposes a transaction with the caller's permissions or, if by_node is set, with the server's
  * own. The call's top work item receives the reply, unless an error ends the call first. */
 void call_propose_txn(struct call *call, const struct txn *t, bool by_node);
+/* Ends a dry run (waiter.dry_run) that has passed its checks. `unchecked` names what a real run
+ * would check besides, and `detail` describes the outcome; both may be NULL. */
+void call_answer_dry_run(struct call *call, const char *unchecked, const char *detail);
 /* Gives call->rest the callbacks, limits and time that it needs from the node. */
 void call_prepare_rest(struct call *call);
 /* Validates a REST write and may rewrite its request. Returns false if the call has been answered

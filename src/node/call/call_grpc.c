@@ -1,4 +1,5 @@
 /* Calls over HTTP/2: gRPC message streams, and complete requests of the other APIs. */
+#include "api/http/dry_run.h"
 #include "node/call/call_int.h"
 #include <stddef.h>
 #include <stdio.h>
@@ -135,6 +136,8 @@ static void open_grpc(struct call *call, const struct http_request *head,
         call->ended = true;
         return;
     }
+    struct span path = head->path;
+    call->waiter.dry_run = http_strip_dry_run_prefix(&path);
     enum err e = call_begin_grpc_method(call, head);
     if (e != ERR_OK) {
         call_end(call, e);

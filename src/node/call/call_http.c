@@ -1,5 +1,6 @@
 /* Routes HTTP calls other than gRPC: origin and host checks, the REST API and its streams, and the
  * status pages. */
+#include "api/http/dry_run.h"
 #include "api/rest/admin/region.h"
 #include "api/rest/push/watch.h"
 #include "api/rest/flag/values.h"
@@ -169,6 +170,15 @@ static bool serve_non_api_path(struct call *call, const struct http_request *r)
 static void open_api(struct call *call, const struct http_request *r)
 {
     struct node *n = call->node;
+    struct http_request *stripped = NULL;
+    struct span path = r->path;
+    call->waiter.dry_run = http_strip_dry_run_prefix(&path);
+    if (call->waiter.dry_run) {
+        stripped = ARENA_NEW(&call->arena, struct http_request);
+        *stripped = *r;
+        stripped->path = path;
+        r = stripped;
+    }
     if (r->body.len > (size_t)n->params.request_bytes_max + SLACK_BYTES &&
         !span_is(r->path, REST_LARGE_PATH)) {
         call_reject_oversized(call);
@@ -177,7 +187,11 @@ static void open_api(struct call *call, const struct http_request *r)
     const struct http_api *api = n->subsystems.hooks->apis;
     while (api->has_path && !api->has_path(r->path))
         api++;
-    if (api->has_path)
+    /* Of the other APIs, only the changes of AppRoles have a dry run. */
+    if (stripped && api->request != call_accept_rest &&
+        !span_starts(path, SPAN("/v1/auth/approle/role/")))
+        call_refuse_http(call, ERR_BAD_REQUEST, "this API has no dry run");
+    else if (api->has_path)
         api->request(call, r);
     else
         call_refuse_http(call, ERR_NOT_FOUND, "no door answers on this path");
@@ -312,7 +326,7 @@ const struct work_ops call_http_ops = { .known = call_dispatch_rest,
 
 static enum err parse_rest(struct call *call, const char **detail)
 {
-    if (call->preparsed && !call->rest) {
+    if (call->preparsed && !call->rest && !call->waiter.dry_run) {
         call->rest = call->preparsed->rest;
         *detail = call->preparsed->detail;
         return call->preparsed->err;
@@ -350,7 +364,8 @@ void call_dispatch_rest(struct call *call)
     call_prepare_rest(call);
     if (e != ERR_OK)
         refuse_rest(call, e, detail);
-    else if (!call->node->subsystems.hooks->regions->rest(call, rest_parsed))
+    else if (!call_stop_unsupported_dry_run(call, NULL) &&
+             !call->node->subsystems.hooks->regions->rest(call, rest_parsed))
         rest_parsed(call);
 }
 

@@ -347,3 +347,11 @@ void call_change_members(struct call *call, const struct request *r);
 /* Wraps a REST response as the tool's result, allocated in the call's arena. */
 const struct http_answer *assistant_wrap_response(struct call *call,
                                                   const struct http_answer *rest_response);
+
+/* ---- dry_run.c ---- */
+
+/* Answers a dry run whose handler could change state, and returns true if it did. r is the gRPC
+ * request, or NULL for call->rest. */
+bool call_stop_unsupported_dry_run(struct call *call, const struct request *r);
+/* Checks a write in place of proposing it. Answers the call unless it returns an error. */
+enum err call_dry_run_proposal(struct call *call, const struct request *r) MUST_CHECK;

@@ -198,8 +198,21 @@ static void on_members_changed(void *context, const struct reconfigured *r)
         call_end(call, r->err);
 }
 
+static void check_member_change(struct call *call, const struct request *r)
+{
+    enum err e = reconfigure_check(call->node, r);
+    if (e == ERR_OK)
+        call_answer_dry_run(call, "whether the other members are up to date and agree", NULL);
+    else
+        call_end(call, e);
+}
+
 void call_change_members(struct call *call, const struct request *r)
 {
+    if (call->waiter.dry_run) {
+        check_member_change(call, r);
+        return;
+    }
     struct member_change *c = ARENA_NEW(&call->arena, struct member_change);
     call->proposed = true;
     work_push(call, &c->work, &change_work);

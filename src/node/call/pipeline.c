@@ -270,6 +270,8 @@ static enum err propose(struct call *call, const struct request *r)
         if (n->subsystems.hooks->regions->propose(call, &shared))
             return ERR_OK;
     }
+    if (call->waiter.dry_run && r->type != REQUEST_AUTHENTICATE)
+        return call_dry_run_proposal(call, r);
     if (refuse_over_quota(call, r))
         return ERR_OK;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
@@ -648,8 +650,10 @@ static void store_read(struct call *call, const struct request *r, struct span m
 static void store_write(struct call *call, const struct request *r, struct span message)
 {
     struct node *n = call->node;
-    if (r->plain && n->machine.level >= MACHINE_LEVEL_GUARDS &&
-        guard_raw_write_is_guardable(n->machine.kv, r) && !replica_can_skip_read_index(n))
+    bool needs_current_state =
+        r->plain && (call->waiter.dry_run || (n->machine.level >= MACHINE_LEVEL_GUARDS &&
+                                              guard_raw_write_is_guardable(n->machine.kv, r)));
+    if (needs_current_state && !replica_can_skip_read_index(n))
         store_barrier(call, message);
     else if (call_validate_write(call))
         call_propose(call, r);
@@ -663,8 +667,8 @@ static void change_members(struct call *call, const struct request *r, struct sp
         store_barrier(call, message);
         return;
     }
-    audit_log_rejected_request(call, r,
-                               ERR_OK); /* With ERR_OK, the audit record's result is "asked". */
+    if (!call->waiter.dry_run) /* With ERR_OK, the audit record's result is "asked". */
+        audit_log_rejected_request(call, r, ERR_OK);
     call_change_members(call, r);
 }
 

@@ -1,5 +1,6 @@
 /* Turns input bytes into events. The first bytes select the protocol, whose parser gets the
  * rest. */
+#include "api/http/dry_run.h"
 #include "api/http/http.h"
 #include "base/check.h"
 #include "node/net/net_int.h"
@@ -88,7 +89,11 @@ static void on_request(void *context, struct h2_stream *h2, const struct http_re
     struct transport *t = context;
     struct net_head head = { .http = http, .grpc = grpc_is(http) };
     struct net_stream *s = t->on->events->stream(t->conn);
-    head.method = head.grpc ? grpc_method_find(http->path) : NULL;
+    struct span path = http->path;
+    bool dry_run = http_strip_dry_run_prefix(&path);
+    head.method = head.grpc ? grpc_method_find(path) : NULL;
+    if (dry_run && head.method && (head.method->api != GRPC_ETCD || head.method->kind != GRPC_UNARY))
+        head.method = NULL;
     s->conn = t->conn;
     s->h2 = h2;
     s->has_messages = head.method != NULL;

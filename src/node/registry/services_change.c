@@ -74,7 +74,7 @@ static enum err plan_one(struct call *call, const struct service_request *s, str
     if (!x.catalog)
         return ERR_UNHEALTHY;
     if (s->verb == SERVICE_REGISTER)
-        return plan_register(n, &x, s, call->rest->change->dry_run, out);
+        return plan_register(n, &x, s, call->rest->change->dry_run || call->waiter.dry_run, out);
     return s->verb == SERVICE_MAINTAIN ? catalog_set_maintenance(&x, s->id, s->on, s->text, out)
                                        : catalog_deregister(&x, s->id, out);
 }

@@ -77,7 +77,7 @@ static void cancel_waits(struct call_request *request)
 static void finish(struct registry_work *w, enum err e)
 {
     call_leave(w->request);
-    if (e == ERR_OK)
+    if (e == ERR_OK && !w->call->waiter.dry_run)
         record_heartbeat(w->call->node, &w->ask);
     w->done(w->call, e);
 }
@@ -211,7 +211,8 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
-    if (w->ask.op != CATALOG_CHECK_UPDATE && partition_allows_provisional(n) && registry_catalog(n))
+    if (w->ask.op != CATALOG_CHECK_UPDATE && partition_allows_provisional(n) && registry_catalog(n) &&
+ !w->call->waiter.dry_run)
         partition_record_quorum_write(n, w->ask.op, &w->place, w->accepted_ms, repeat);
     finish(w, ERR_OK);
 }
@@ -245,7 +246,7 @@ static bool heartbeat_is_current(struct registry_work *w)
     struct node *n = w->call->node;
     if (w->call->current || (w->ask.status == CATALOG_PASSING && read_barrier_is_unnecessary(n)))
         return true;
-    if (authorize_instance(w) == ERR_OK)
+    if (authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)
         record_heartbeat(n, &w->ask);
     return call_read_barrier(&w->commit, CALL_AVAILABLE);
 }
@@ -298,6 +299,7 @@ void registry_write(struct call *call, const struct catalog_write *ask, registry
     struct registry_work *w = ARENA_NEW(&call->arena, struct registry_work);
     w->call = call;
     w->ask = *ask;
+    w->ask.strict |= call->waiter.dry_run;
     w->done = done;
     w->timer = (struct loop_timer){ .callback = accept_provisionally, .context = w };
     w->began_ms = loop_now_ms(call->node->loop);

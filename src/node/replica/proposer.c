@@ -115,6 +115,8 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
     struct proposal p = {
         .waiter = t, .own = is_leader_only(r), .lease = lease, .since_ms = loop_now_ms(n->loop)
     };
+    if (t && t->dry_run && r->type != REQUEST_AUTHENTICATE)
+        return ERR_NOT_BUILT;
     if (t && t->ops->unconfirmed && t->ops->unconfirmed(t))
         p.fence = FENCE_DUE;
     try_confirm(n, &p);

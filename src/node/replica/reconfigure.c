@@ -242,6 +242,8 @@ static enum err cancel_change(struct node *n, struct reconfigure *x)
         return ERR_LEVEL;
     if (!before)
         return ERR_CHANGE_NONE;
+    if (x->waiter.dry_run)
+        return ERR_OK;
     enum err e = cluster_propose_members(
         n, raft_members_digest(n->state.replica->raft), before, count,
         (struct proposal){ .waiter = &x->waiter, .since_ms = loop_now_ms(n->loop) });
@@ -277,13 +279,16 @@ static enum err try_change(struct node *n, struct reconfigure *x)
                                &n->state.replica->cluster.members[i].info);
     enum err e =
         type == REQUEST_MEMBER_ADD ? build_with_added(n, x, &w) : build_with_changed(n, x, &w);
-    if (e == ERR_OK)
+    if (e == ERR_OK && x->waiter.dry_run)
+        e = !replica_is_leader(n) || reconfigure_keeps_quorum(n, w.members, w.n) ? ERR_OK
+                                                                                : ERR_UNHEALTHY;
+    else if (e == ERR_OK)
         e = send_change(n, x, &w);
     buf_close(&w.infos);
     return e;
 }
 
-static enum err move_leader(struct node *n, uint64_t to)
+static enum err check_new_leader(const struct node *n, uint64_t to)
 {
     const struct member *m = cluster_find_member(n, to);
     if (!n->state.replica->update.leader)
@@ -292,10 +297,25 @@ static enum err move_leader(struct node *n, uint64_t to)
         return ERR_NOT_LEADER;
     if (!m || !(m->votes & RAFT_VOTER))
         return ERR_BAD_TRANSFEREE;
-    if (!is_alive(n, to))
-        return ERR_UNHEALTHY;
+    return is_alive(n, to) ? ERR_OK : ERR_UNHEALTHY;
+}
+
+static enum err move_leader(struct node *n, uint64_t to)
+{
     struct raft_event event = { .type = RAFT_TRANSFER, .transfer_to = to };
-    return proposer_step_raft_and_update(n, &event);
+    enum err e = check_new_leader(n, to);
+    return e == ERR_OK ? proposer_step_raft_and_update(n, &event) : e;
+}
+
+enum err reconfigure_check(struct node *n, const struct request *r)
+{
+    struct reconfigure x = { .waiter.dry_run = true, .node = n, .request = *r };
+    if (r->type == REQUEST_MOVE_LEADER)
+        return check_new_leader(n, r->member.id);
+    arena_open(&x.arena, &n->alloc);
+    enum err e = try_change(n, &x);
+    arena_close(&x.arena);
+    return e == ERR_CHANGE_PENDING ? ERR_OK : e; /* A real change would wait. */
 }
 
 /* ---- request life cycle ---- */

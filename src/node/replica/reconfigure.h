@@ -46,6 +46,8 @@ struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
                                       reconfigure_done *done, void *context);
 /* The request's completion callback will not be called. */
 void reconfigure_cancel_callback(struct reconfigure *x);
+/* Checks a membership change or leadership transfer as far as this member can, and does nothing. */
+enum err reconfigure_check(struct node *n, const struct request *r) MUST_CHECK;
 void reconfigure_advance_requests(struct node *n);
 void reconfigure_on_timer(void *context); /* only wakes up the event loop */
 void reconfigure_close(struct node *n);   /* frees all requests without answering them */

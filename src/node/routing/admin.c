@@ -177,6 +177,16 @@ static struct span actor_of(const struct regions *regions, const struct region_r
     return regions_own_name(regions);
 }
 
+static void answer_dry_run(struct call *call)
+{
+    const struct region_rest_request *a = call->rest->regions;
+    const struct region_table *t = regions_current_table(call->node->machine.regions);
+    if (t && a->name.len && a->verb != REGIONS_ADD && region_find(t, a->name) < 0)
+        routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(a->name));
+    else
+        call_answer_dry_run(call, "whether the state of the regions allows the change", NULL);
+}
+
 static void dispatch(struct call *call)
 {
     const struct region_rest_request *a = call->rest->regions;
@@ -186,6 +196,8 @@ static void dispatch(struct call *call)
     bool here = span_equal(actor, regions_own_name(n->machine.regions));
     if (!here && region_find(regions_current_table(n->machine.regions), actor) < 0)
         routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(actor));
+    else if (call->waiter.dry_run)
+        answer_dry_run(call);
     else if (here && (replica_is_leader(n) || !replica_leader_id(n)))
         run_here(call);
     else
@@ -219,6 +231,8 @@ static void run(struct call_request *request)
         conflicts_handle_request(call);
     else if (regions_current_table(call->node->machine.regions))
         dispatch(call);
+    else if (verb == REGIONS_ADD && call->waiter.dry_run)
+        answer_dry_run(call);
     else if (verb == REGIONS_STATUS || verb == REGIONS_ADD)
         run_here(call);
     else

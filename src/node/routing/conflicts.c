@@ -254,7 +254,11 @@ void conflicts_handle_request(struct call *call)
     struct span sent = call->regional ? call->regional->conflict : SPAN_NONE;
     struct span bytes = v ? arena_copy(&call->arena, kv_value(v)) : sent;
     if (!bytes.len && ask->scope != CONFLICTS_HERE) {
-        conflicts_ask_other_regions(call, SPAN_NONE);
+        if (call->waiter.dry_run && call->node->machine.regions)
+            call_answer_dry_run(call, "whether another region has the conflict; this one has not",
+                                NULL);
+        else
+            conflicts_ask_other_regions(call, SPAN_NONE);
         return;
     }
     if (!bytes.len || region_conflict_decode(bytes, &call->arena, &c->of) != ERR_OK) {
@@ -265,6 +269,8 @@ void conflicts_handle_request(struct call *call)
     work_push(call, &c->work, &restoring);
     if (e != ERR_OK) {
         call_end(call, e);
+    } else if (call->waiter.dry_run) {
+        call_answer_dry_run(call, "the present value of the key, and the other regions", NULL);
     } else if (ask->verb == REGIONS_RESTORE) {
         struct span unused; /* The home only writes the value, and may be an older release. */
         while (query_remove_param(&call->http.query, "region", &call->arena, &unused))

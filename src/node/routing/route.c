@@ -54,7 +54,9 @@ static void run_here(struct regional *x)
 {
     const struct region_state *s = x->call->node->machine.region;
     int64_t revision = x->has_id && !x->reads ? region_find_request_revision(s, x->id) : 0;
-    if (quorum_is_requested(x->call))
+    if (quorum_is_requested(x->call) && x->call->waiter.dry_run)
+        call_answer_dry_run(x->call, "permissions and state, for a GLOBAL_QUORUM write", NULL);
+    else if (quorum_is_requested(x->call))
         quorum_begin_request(x);
     else if (revision)
         routing_reject_call(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);

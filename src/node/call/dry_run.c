@@ -1,0 +1,101 @@
+/* Dry runs of writes, which a client requests by putting DRY_RUN_PREFIX before the path. The call
+ * takes its usual steps up to its first proposal, which is checked and answered instead. Only the
+ * requests listed here get that far, because other handlers change state without a proposal. */
+#include "api/http/dry_run.h"
+#include "api/rest/admin/region.h"
+#include "base/check.h"
+#include "core/secret/secret.h"
+#include "node/call/call_int.h"
+
+void call_answer_dry_run(struct call *call, const char *unchecked, const char *detail)
+{
+    struct http_answer a = { .status = 200 };
+    struct jsonw w;
+    struct buf b;
+    CHECK(call->waiter.dry_run);
+    buf_open(&b, &call->node->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_bool(&w, "dry_run", true);
+    jsonw_put_string_if_set(&w, "detail", detail);
+    jsonw_put_string_if_set(&w, "unchecked", unchecked);
+    jsonw_object_end(&w);
+    a.body = arena_take(&call->arena, &b);
+    if (call->method) {
+        buf_span(call_message_begin(call), a.body);
+        call_message_end(call);
+        call_end(call, ERR_OK);
+    } else {
+        http_answer_add_header(&a, "content-type", SPAN("application/json"));
+        call_answer_http(call, &a);
+    }
+}
+
+static bool takes_several_steps(const struct call *call)
+{
+    int route = call->rest && !call_vault(call) ? call->rest->route : -1;
+    return route == ROUTE_ACCOUNT || route == ROUTE_ROLE || route == ROUTE_MESH_ADMIT;
+}
+
+enum err call_dry_run_proposal(struct call *call, const struct request *r)
+{
+    struct node *n = call->node;
+    int64_t cost = request_cost(r), quota = n->params.quota_backend_bytes;
+    const char *branch = NULL;
+    enum err e = machine_permits(&n->machine, r);
+    if (e == ERR_OK && quota && cost && (int64_t)kv_used_bytes(n->machine.kv) + cost >= quota)
+        e = ERR_NOSPACE;
+    if (e == ERR_OK)
+        e = replica_dry_run(n, r);
+    if (e == ERR_OK)
+        e = machine_check(&n->machine, r, &n->turn);
+    if (e != ERR_OK)
+        return e;
+    if (r->type == REQUEST_TXN && r->plain)
+        branch = kv_compares_hold(n->machine.kv, &r->txn)
+                     ? "the compares hold, so the success branch would run"
+                     : "a compare fails, so the failure branch would run";
+    call_answer_dry_run(call, takes_several_steps(call) ? "the steps after the first write" : NULL,
+                        branch);
+    return ERR_OK;
+}
+
+static bool supports_route(const struct rest_call *c)
+{
+    static const int routes[] = { ROUTE_KEY,         ROUTE_FLAG,         ROUTE_BATCH,
+                                  ROUTE_ROLLOUT,     ROUTE_DRAFTS,       ROUTE_DRAFT,
+                                  ROUTE_REGION,      ROUTE_CONFLICT,     ROUTE_REGIONS_ACTION,
+                                  ROUTE_QUOTA_USER,  ROUTE_QUOTA_PREFIX, ROUTE_CLUSTER_CHANGE,
+                                  ROUTE_SECRETS,     ROUTE_SECRET,       ROUTE_ACCOUNT,
+                                  ROUTE_USER,        ROUTE_ROLE,         ROUTE_SINK,
+                                  ROUTE_REGISTER,    ROUTE_HEARTBEAT,    ROUTE_DEREGISTER,
+                                  ROUTE_MAINTENANCE, ROUTE_MESH_INIT,    ROUTE_MESH_ADMIT,
+                                  ROUTE_MESH_REMOVE, ROUTE_MESH_REVOKE,  ROUTE_MESH_ROTATE,
+                                  ROUTE_MESH_RENEW };
+    if (c->route == ROUTE_SEAL_ACTION)
+        return c->secret->verb == SECRET_INIT || c->secret->verb == SECRET_ROTATE_ROOT ||
+               c->secret->verb == SECRET_MIGRATE || c->secret->verb == SECRET_REWRAP;
+    for (size_t i = 0; i < sizeof(routes) / sizeof(*routes); i++)
+        if (routes[i] == c->route)
+            return true;
+    return false;
+}
+
+static bool supports_request(const struct request *r)
+{
+    return (r->type != REQUEST_NONE && r->type != REQUEST_AUTHENTICATE && request_writes(r)) ||
+           (r->type >= REQUEST_MEMBER_ADD && r->type <= REQUEST_MOVE_LEADER);
+}
+
+bool call_stop_unsupported_dry_run(struct call *call, const struct request *r)
+{
+    if (!call->waiter.dry_run)
+        return false;
+    if (r ? supports_request(r)
+          : call->rest && supports_route(call->rest) &&
+                rest_request_modifies_state(call->rest, &call->http))
+        return false;
+    call_answer_dry_run(call, "permissions and state; the server cannot check this request",
+                        r && r->type == REQUEST_TXN ? "the transaction only reads" : NULL);
+    return true;
+}
