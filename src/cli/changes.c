@@ -3,6 +3,7 @@
 #include <string.h>
 #include <unistd.h>
 #include "base/nearest.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/output.h"
 
@@ -167,7 +168,7 @@ int environment_check(const struct options *o)
     cli_hush(false);
     told = told && !jsonr_get_bool(list, "filtered"); /* The environment may be a hidden one. */
     const char *near = told ? meant(list, option_text(o, "environment")) : NULL;
-    if (near && isatty(STDIN_FILENO) && isatty(STDERR_FILENO))
+    if (near && !dry_run_is_active() && isatty(STDIN_FILENO) && isatty(STDERR_FILENO))
         status = confirmed(option_text(o, "environment"), near) ? EXIT_DONE : EXIT_USAGE;
     else if (near)
         cli_complain(EXIT_DONE, "this makes the environment \"%s\"; there is a \"%s\"",

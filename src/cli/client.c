@@ -8,6 +8,7 @@
 #include "cli/connection.h"
 #include "cli/contexts.h"
 #include "cli/door.h"
+#include "cli/dry_run.h"
 #include "cli/endpoints.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -40,6 +41,7 @@ struct client {
     enum err expected; /* see client_expect */
     bool came;
     bool logging_in;
+    bool dry_run; /* The response is marked as that of a dry run. */
     int http; /* status; 0: none yet */
 };
 
@@ -51,6 +53,8 @@ static void on_response(void *context, struct h2_stream *s, int status,
     struct client *c = context;
     (void)s;
     c->http = status;
+    for (size_t i = 0; i < n; i++)
+        c->dry_run = c->dry_run || span_is(headers[i].name, "x-confman-dry-run");
     region_session_hear(c->options, headers, n);
     c->code = grpc_status(headers, n, &c->text);
     if (status != 200 && c->code < 0) {
@@ -304,7 +308,7 @@ static void clear(struct client *c)
 {
     c->code = -1;
     c->http = 0;
-    c->over = c->whole = false;
+    c->over = c->whole = c->dry_run = false;
     c->rest = SPAN_NONE;
     buf_reset(&c->in);
     buf_reset(&c->text);
@@ -421,7 +425,7 @@ static struct h2_stream *begin_grpc(struct client *c, const char *path)
                              n);
 }
 
-int client_begin(struct client *c, const char *path)
+static int begin_unchecked(struct client *c, const char *path)
 {
     int status = prove(c);
     if (status != EXIT_DONE)
@@ -430,6 +434,17 @@ int client_begin(struct client *c, const char *path)
     c->stream = begin_grpc(c, path);
     return c->stream ? EXIT_DONE
                      : cli_complain(EXIT_UNREACHABLE, "%s: takes no more calls", c->endpoint);
+}
+
+static int refuse_in_dry_run(const char *path)
+{
+    return cli_complain(EXIT_USAGE, "%s has no dry run; it was not sent", path);
+}
+
+int client_begin(struct client *c, const char *path)
+{
+    return dry_run_grpc_action(path, NULL) == DRY_RUN_SEND ? begin_unchecked(c, path)
+                                                           : refuse_in_dry_run(path);
 }
 
 int client_send(struct client *c, const struct buf *message)
@@ -469,9 +484,9 @@ int client_next(struct client *c, bool for_ever, struct span *message)
     }
 }
 
-int client_ask(struct client *c, const char *path, const struct buf *request)
+static int ask_unchecked(struct client *c, const char *path, const struct buf *request)
 {
-    int status = client_begin(c, path);
+    int status = begin_unchecked(c, path);
     if (status != EXIT_DONE)
         return status;
     struct buf *out = h2_write_begin(c->stream);
@@ -482,12 +497,32 @@ int client_ask(struct client *c, const char *path, const struct buf *request)
     return EXIT_DONE;
 }
 
+int client_ask(struct client *c, const char *path, const struct buf *request)
+{
+    struct span message = buf_all(request);
+    return dry_run_grpc_action(path, &message) == DRY_RUN_SEND ? ask_unchecked(c, path, request)
+                                                               : refuse_in_dry_run(path);
+}
+
+static int report_old_server(void)
+{
+    return dry_run_report("permissions, and whether the server would accept it; this server has "
+                          "no dry run for the request");
+}
+
 int client_call(struct client *c, const char *path, const struct buf *request,
                 struct span *response)
 {
-    int status = client_ask(c, path, request);
+    enum { GRPC_UNIMPLEMENTED = 12 };
+    char marked[128];
+    struct span message = buf_all(request);
+    bool dry_run = dry_run_grpc_action(path, &message) != DRY_RUN_SEND;
+    snprintf(marked, sizeof(marked), "%s%s", dry_run ? DRY_RUN_PATH_PREFIX : "", path);
+    int status = ask_unchecked(c, marked, request);
     while (!c->over && status == EXIT_DONE)
         status = turn(c, false);
+    if (status == EXIT_DONE && dry_run && c->code == GRPC_UNIMPLEMENTED)
+        return report_old_server();
     if (status == EXIT_DONE && c->code != 0)
         status = ended(c, response);
     if (status != EXIT_DONE)
@@ -495,6 +530,8 @@ int client_call(struct client *c, const char *path, const struct buf *request,
     c->rest = buf_all(&c->in);
     bool got;
     enum err e = grpc_reader_next(&c->reader, &c->rest, MESSAGE_MAX, response, &got);
+    if (e == ERR_OK && got && dry_run)
+        return dry_run_report_response(*response);
     return e == ERR_OK && got
                ? EXIT_DONE
                : cli_complain(EXIT_UNREACHABLE, "%s: an answer that makes no sense", c->endpoint);
@@ -600,7 +637,7 @@ static int complain_of_problem(const struct options *o, int http, struct span *a
     return status;
 }
 
-int client_http(struct client *c, const char *method, const char *path, struct span body,
+static int exchange(struct client *c, const char *method, const char *path, struct span body,
                 struct span *answer)
 {
     int status = begin_http(c, method, path, !body.len);
@@ -615,9 +652,27 @@ int client_http(struct client *c, const char *method, const char *path, struct s
     if (!c->whole)
         return cli_complain(EXIT_UNREACHABLE, "%s: the answer was cut off", c->endpoint);
     *answer = buf_all(&c->in);
-    if (c->http >= 300 && c->options->quiet)
-        return EXIT_REFUSED;
-    return c->http < 300 ? EXIT_DONE : complain_of_problem(c->options, c->http, answer);
+    return EXIT_DONE;
+}
+
+int client_http(struct client *c, const char *method, const char *path, struct span body,
+                struct span *answer)
+{
+    enum dry_run_action action = dry_run_http_action(method, path, body);
+    struct buf target;
+    buf_open(&target, &cli_heap);
+    buf_format(&target, "%s%s", action == DRY_RUN_PREFIX ? DRY_RUN_PATH_PREFIX : "", path);
+    path_query(&target, "dry_run", action == DRY_RUN_QUERY ? "true" : NULL);
+    buf_u8(&target, 0);
+    int status = exchange(c, method, (const char *)target.data, body, answer);
+    buf_close(&target);
+    if (status != EXIT_DONE)
+        return status;
+    if (action == DRY_RUN_PREFIX && !c->dry_run && c->http == 404)
+        return report_old_server();
+    if (c->http >= 300)
+        return c->options->quiet ? EXIT_REFUSED : complain_of_problem(c->options, c->http, answer);
+    return action == DRY_RUN_SEND ? EXIT_DONE : dry_run_report_response(*answer);
 }
 
 static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(void *, struct span),

@@ -64,6 +64,10 @@ int timeout_explain(const struct options *o, const char *endpoint, bool logging_
 int own_keys_check(const struct options *o, const struct pb_delete_range_request *m,
                    struct arena *arena);
 
+/* Adds the number of keys in the range to the report of a dry run, if the user may read them. */
+int report_key_count(const struct options *o, const struct pb_delete_range_request *m,
+                     struct arena *arena);
+
 /* ---- region_keys.c: keys that regions share ---- */
 
 struct http_header;

@@ -155,6 +155,21 @@ static void print_options(const char *heading, const struct selection *s)
     putchar('\n');
 }
 
+static void print_globals(const struct selection *s)
+{
+    terminal_print_heading("Options of every command");
+    for (int i = 0; i < VERB_OPTIONS_MAX && cli_globals.options[i]; i++) {
+        const struct cli_option *option = cli_globals.options[i];
+        bool used = false;
+        for (int k = 0; k < s->n; k++)
+            used = used || (verb_uses_global(s->verbs[k], option->name) &&
+                            verb_find_option(s->verbs[k], option->name) < 0);
+        if (used)
+            print_option(option, option->text);
+    }
+    putchar('\n');
+}
+
 static void print_title(const struct cli_command *c, const char *usage, const char *text)
 {
     char line[LINE_BYTES];
@@ -183,7 +198,7 @@ void help_command(const struct cli_command *c, const char *const *words, int n)
         printf("  %s\n\n", c->example);
     }
     if (s.n == 1 && s.verbs[0]->effect == VERB_DESTROYS)
-        puts("  This cannot be undone.\n");
+        puts("  This cannot be undone. On a terminal it asks first.\n");
     if (s.n > 1) {
         terminal_print_heading("Verbs");
         for (int i = 0; i < s.n; i++)
@@ -192,7 +207,7 @@ void help_command(const struct cli_command *c, const char *const *words, int n)
     }
     print_options("Options", &s);
     if (!c->offline)
-        print_options("Options of every command", &globals);
+        print_globals(&s);
 }
 
 /* ---- reference pages ---- */

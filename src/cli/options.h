@@ -30,7 +30,7 @@ struct options {
     const char *session, *consistency;
     int64_t timeout; /* seconds */
     int64_t confirm_deletions;
-    bool insecure_skip_verify, json, help;
+    bool insecure_skip_verify, json, help, dry_run, yes;
     bool insecure_given, timeout_given;
     const char *context_name;      /* of --context */
     const struct context *context; /* NULL if none applies */

@@ -1,6 +1,7 @@
 /* Prevents a range deletion from removing secrets and the keys that encrypt them, which a rollback
  * cannot restore. */
 #include "cli/client.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -9,13 +10,13 @@
 #define SEALED_START SPAN("confman/seal")
 #define SEALED_END SPAN("confman/secret0")
 
-/* Counts the keys in a range. The count is 0 if the caller lacks read permission; the server still
+/* Counts the keys in a range. The count is -1 if the caller lacks read permission; the server still
  * authorizes the deletion itself. */
 static int count_keys(const struct options *o, struct span key, struct span end,
                       struct arena *arena, int64_t *count)
 {
     struct pb_range_request q = { .key = key, .range_end = end, .count_only = true };
-    struct pb_range_response r = { .count = 0 };
+    struct pb_range_response r = { .count = -1 };
     struct buf request;
     struct span answer;
     struct client *c = client_open(o);
@@ -35,6 +36,16 @@ static int count_keys(const struct options *o, struct span key, struct span end,
     return status;
 }
 
+int report_key_count(const struct options *o, const struct pb_delete_range_request *m,
+                     struct arena *arena)
+{
+    int64_t count = -1;
+    int status = count_keys(o, m->key, m->range_end, arena, &count);
+    if (count >= 0)
+        dry_run_detail("keys that match now: %lld", (long long)count);
+    return status;
+}
+
 int own_keys_check(const struct options *o, const struct pb_delete_range_request *m,
                    struct arena *arena)
 {
@@ -46,7 +57,7 @@ int own_keys_check(const struct options *o, const struct pb_delete_range_request
     struct span end =
         open || span_compare(m->range_end, SEALED_END) > 0 ? SEALED_END : m->range_end;
     int status = count_keys(o, SEALED_START, end, arena, &count);
-    if (status != EXIT_DONE || !count)
+    if (status != EXIT_DONE || count <= 0)
         return status;
     return cli_complain(
         EXIT_REFUSED,

@@ -37,6 +37,8 @@ static const struct cli_option globals[] = {
       .text = "linearizable, serializable, session, home or GLOBAL_QUORUM" },
     { "confirm-deletions", OPTION_NUMBER, "N",
       .text = "allow deleting up to N keys that regions share" },
+    { "dry-run", OPTION_FLAG, .text = "check a write and show what it would do; change nothing" },
+    { "yes", OPTION_FLAG, .text = "do not ask before data is destroyed" },
     { "help", OPTION_FLAG, .text = "show this text" },
 };
 
@@ -44,7 +46,7 @@ const struct cli_verb cli_globals = {
     .usage = "",
     .options = { &globals[0], &globals[1], &globals[2], &globals[3], &globals[4], &globals[5],
                  &globals[6], &globals[7], &globals[8], &globals[9], &globals[10], &globals[11],
-                 &globals[12], &globals[13], &globals[14], &globals[15] },
+                 &globals[12], &globals[13], &globals[14], &globals[15], &globals[16], &globals[17] },
 };
 
 /* Copies the global options from g, whose verb is cli_globals, to the fields of out. */
@@ -66,6 +68,8 @@ static int apply_globals(const struct options *g, struct options *out)
     out->password_file = option_text(g, "password-file");
     out->consistency = option_text(g, "consistency");
     out->confirm_deletions = option_number(g, "confirm-deletions");
+    out->dry_run = option_flag(g, "dry-run");
+    out->yes = option_flag(g, "yes");
     out->json = output ? strcmp(output, "json") == 0 : option_flag(g, "json");
     if (output && !out->json && strcmp(output, "table") != 0)
         return cli_complain(EXIT_USAGE, "--output must be table or json, not \"%s\"", output);
@@ -78,6 +82,7 @@ static int apply_globals(const struct options *g, struct options *out)
 
 static const char *const short_forms[][2] = { { "-h", "help" },
                                               { "-o", "output" },
+{ "-y", "yes" },
                                               { "-e", "environment" } };
 enum { SHORT_FORMS = sizeof(short_forms) / sizeof(short_forms[0]) };
 
@@ -280,8 +285,9 @@ static int add_dashed_word(struct parser *p, const char *word)
     const char *name = option_name_of(word);
     bool known = name && option_lookup(o->of, name), help = strcmp(word, "-h") == 0;
     bool value_due = o->verb && verb_takes_value_at(o->verb, o->n_args);
-    bool has_value = !word[2] && p->left && p->words[0][0] != '-';
-    if (known && (!value_due || (has_value && !help)))
+    bool has_value = known && option_lookup(o->of, name)->value && !word[2] && p->left &&
+ p->words[0][0] != '-';
+    if (known && (!value_due || has_value))
         return add_option(p, word);
     if (value_due && !help)
         return add_argument(p->out, word);
@@ -342,13 +348,13 @@ static bool is_off(const struct cli_option *option, const char *text)
     return !text || (option->type == OPTION_FLAG && strcmp(text, "false") == 0);
 }
 
-/* The option belongs to another verb of the command. */
+/* The option belongs to another verb of the command, or is a global one that it has no use for. */
 static int check_undeclared(const struct options *o, const struct typed *t)
 {
     const char *name = t->option->name, *verb = title(o);
     if (is_off(t->option, t->text))
         return EXIT_DONE;
-    if (word_is_listed(o->verb->ignores, name) || word_is_listed(o->of->ignores, name))
+    if (strcmp(name, "yes") == 0 || word_is_listed(o->verb->ignores, name) || word_is_listed(o->of->ignores, name))
         return cli_complain(EXIT_DONE, "warning: --%s has no effect on %s", name, verb);
     return cli_complain(EXIT_USAGE,
                         "%s does not support --%s; nothing was done. See confman help %s", verb,
@@ -373,12 +379,12 @@ static int bind_options(const struct parser *p)
     struct options *o = p->out, global = { .verb = &cli_globals };
     int status = EXIT_DONE;
     for (const struct typed *t = p->typed; t < p->typed + p->n_typed && status == EXIT_DONE; t++) {
-        if (t->option == find_global(t->option->name))
+        const char *name = t->option->name;
+        bool own = verb_find_option(o->verb, name) >= 0; /* --dry-run can be both */
+        bool shared = find_global(name) && verb_uses_global(o->verb, name);
+        status = own ? store(o, t) : shared ? EXIT_DONE : check_undeclared(o, t);
+        if (shared && status == EXIT_DONE)
             status = store(&global, t);
-        else if (verb_find_option(o->verb, t->option->name) >= 0)
-            status = store(o, t);
-        else
-            status = check_undeclared(o, t);
     }
     if (status == EXIT_DONE)
         status = apply_globals(&global, o);

@@ -2,6 +2,7 @@
  * several steps. */
 #include <string.h>
 #include "cli/client.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -39,7 +40,7 @@ void region_session_hear(const struct options *o, const struct http_header *head
         span_is(token, session))
         return;
     snprintf(session, sizeof(session), "%.*s", SPAN_ARG(token));
-    if (o->session && !cli_replace_file(o->session, token))
+    if (o->session && !dry_run_is_active() && !cli_replace_file(o->session, token))
         cli_complain(EXIT_DONE, "the session token cannot be written to %s", o->session);
 }
 

@@ -106,6 +106,13 @@ int verb_find_option(const struct cli_verb *v, const char *name)
     return -1;
 }
 
+bool verb_uses_global(const struct cli_verb *v, const char *name)
+{
+    if (strcmp(name, "dry-run") == 0)
+        return v->would || verb_find_option(v, name) >= 0;
+    return strcmp(name, "yes") != 0 || v->effect == VERB_DESTROYS || v->destroys_with;
+}
+
 /* ---- commands ---- */
 
 bool command_has_verbs(const struct cli_command *c)

@@ -31,7 +31,7 @@ struct cli_option {
 enum verb_effect {
     VERB_READS,
     VERB_WRITES,
-    VERB_DESTROYS, /* removes something that no rollback restores */
+    VERB_DESTROYS, /* removes something that no rollback restores, so it asks on a terminal */
 };
 
 struct options;
@@ -47,6 +47,11 @@ struct cli_verb {
     const char *text; /* NULL in a command without verbs */
     const struct cli_option *options[VERB_OPTIONS_MAX];
     const char *ignores; /* like cli_command.ignores, for this verb only */
+    /* For a verb that writes: what --dry-run and the confirmation say that it would do. $1 stands
+     * for args[1], and @1 for its part before a colon. A verb without it refuses --dry-run, unless
+     * it declares that option and handles it itself (dry_run.h). */
+    const char *would;
+    const char *destroys_with; /* options that make a VERB_WRITES a VERB_DESTROYS */
     bool forwards;       /* its etcd requests go to the home region of their keys */
 };
 
@@ -88,6 +93,9 @@ bool verb_takes_value_at(const struct cli_verb *v, int position);
 bool verb_starts_with(const struct cli_verb *v, const char *const *words, int n);
 /* The index of an option in v->options, or -1. */
 int verb_find_option(const struct cli_verb *v, const char *name);
+
+/* False for --dry-run and --yes if they mean nothing to the verb; true for other global options. */
+bool verb_uses_global(const struct cli_verb *v, const char *name);
 
 bool command_has_verbs(const struct cli_command *c);
 /* The verb that the arguments name, or else the row without a name, or NULL. */

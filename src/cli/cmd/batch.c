@@ -101,7 +101,7 @@ static const struct cli_verb batch_verbs[] = {
       .ignores = "dry-run" },
     { "show ID", VERB_READS, run_batch, .text = "show how far one is", .ignores = "dry-run" },
     { "resume ID", VERB_WRITES, run_batch, .text = "go on with one that was stopped",
-      .options = { &opt_now } },
+      .options = { &opt_now }, .would = "resume batch $1" },
     { "undo ID", VERB_WRITES, run_batch, .text = "take back what one has changed",
       .options = { &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force, &opt_now } },
     { 0 },

@@ -3,6 +3,7 @@
 #include "base/nearest.h"
 #include "cli/cmd/cmd.h"
 #include "cli/connection.h"
+#include "cli/dry_run.h"
 #include "cli/help.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -141,7 +142,7 @@ static int run(const struct cli_command *c, int argc, char **argv)
     if (!c->offline && !c->local)
         status = connection_resolve(&o, &arena);
     if (status == EXIT_DONE)
-        status = o.verb->run(&o, &arena);
+        status = dry_run_dispatch(&o, &arena);
     arena_close(&arena);
     if (fflush(stdout) != 0)
         return cli_complain(EXIT_REFUSED, "standard output cannot be written");

@@ -49,7 +49,8 @@ TEST(cli_tables_are_consistent)
             const struct cli_option *option = v->options[i];
             EXPECT(option->text && (option->type == OPTION_FLAG) == !option->value);
             EXPECT(verb_find_option(v, option->name) == i);
-            EXPECT(verb_find_option(&cli_globals, option->name) < 0);
+            EXPECT(verb_find_option(&cli_globals, option->name) < 0 ||
+                   strcmp(option->name, "dry-run") == 0);
             EXPECT(command_find_option(*c, option->name)->type == option->type);
         }
     }
@@ -68,6 +69,8 @@ static bool none_is_ignored(const struct cli_command *c, const struct cli_verb *
                 strstr(drive_text, status == EXIT_DONE ? "has no effect" : "does not support");
             if (verb_find_option(v, name) >= 0)
                 good = status == EXIT_DONE && !drive_text[0] && option_given(&o, name);
+            else if (strcmp(name, "dry-run") == 0 && v->would)
+                good = status == EXIT_DONE && o.dry_run;
             if (!good)
                 return false;
         }
@@ -81,8 +84,31 @@ TEST(cli_no_option_is_ignored)
     {
         EXPECT(drive_parse(*c, sample(v, NULL), &o) == EXIT_DONE && o.verb == v);
         EXPECT(none_is_ignored(*c, v));
-        if (v->effect != VERB_READS && verb_find_option(v, "dry-run") < 0)
-            EXPECT(drive_parse(*c, sample(v, &opt_dry_run), &o) == EXIT_USAGE);
+        if (v->effect == VERB_READS)
+            continue;
+        int status = drive_parse(*c, sample(v, &opt_dry_run), &o);
+        EXPECT(verb_uses_global(v, "dry-run") ? status == EXIT_DONE && o.dry_run
+                                              : status == EXIT_USAGE);
+    }
+}
+
+/* The template names only arguments that are required. */
+static bool template_fits(const struct cli_verb *v)
+{
+    int min, max;
+    verb_count_args(v, &min, &max);
+    for (const char *at = v->would; at && (at = strpbrk(at, "$@")) != NULL; at++)
+        if (at[1] < '0' || at[1] - '0' >= min)
+            return false;
+    return true;
+}
+
+TEST(cli_verbs_that_destroy_say_what)
+{
+    EACH_VERB(c, v)
+    {
+        EXPECT(template_fits(v) && (!v->would || v->effect != VERB_READS));
+        EXPECT(v->would || !verb_uses_global(v, "yes"));
     }
 }
 

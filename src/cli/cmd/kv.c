@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -224,6 +225,8 @@ static int run_del(const struct options *o, struct arena *arena)
     struct buf b;
     struct jsonw w;
     int status = option_flag(o, "force") ? EXIT_DONE : own_keys_check(o, &m, arena);
+    if (status == EXIT_DONE && dry_run_is_active())
+        status = report_key_count(o, &m, arena);
     if (status == EXIT_DONE)
         status = delete_range(o, &m, arena, &r);
     if (status != EXIT_DONE)
@@ -277,7 +280,7 @@ static int run_compact(const struct options *o, struct arena *arena)
 static const struct cli_verb put_verbs[] = {
     { "KEY [VALUE|-]", VERB_WRITES, run_put,
       .options = { &opt_lease, &opt_prev_kv, &opt_ignore_value, &opt_ignore_lease },
-      .forwards = true },
+      .forwards = true, .would = "put key $0" },
     { 0 },
 };
 
@@ -323,7 +326,7 @@ const struct cli_command get_command = {
 static const struct cli_verb del_verbs[] = {
     { "KEY", VERB_WRITES, run_del,
       .options = { &opt_prefix, &opt_from_key, &opt_range_end, &opt_prev_kv, &opt_del_force },
-      .forwards = true },
+      .forwards = true, .would = "delete key \"$0\"", .destroys_with = "prefix from-key range-end" },
     { 0 },
 };
 
@@ -342,7 +345,7 @@ static const struct cli_option opt_physical = { "physical", OPTION_FLAG,
                                                 .text = "wait until the memory is freed" };
 
 static const struct cli_verb compact_verbs[] = {
-    { "REVISION", VERB_DESTROYS, run_compact, .options = { &opt_physical } },
+    { "REVISION", VERB_DESTROYS, run_compact, .options = { &opt_physical }, .would = "discard the history before revision $0" },
     { 0 },
 };
 

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -71,11 +72,31 @@ static int grant(const struct options *o, struct arena *arena)
     return status;
 }
 
+/* Adds the number of the lease's keys to the report of a dry run, if the user may list them. */
+static void report_keys(const struct options *o, struct arena *arena, int64_t id)
+{
+    struct lease_call *c = begin(o, arena);
+    struct pb_lease_time_to_live_request m = { .id = id, .keys = true };
+    struct pb_lease_time_to_live_response r;
+    pb_lease_time_to_live_request_encode(&m, &c->request);
+    cli_hush(true);
+    int status = call(c, "/etcdserverpb.Lease/LeaseTimeToLive");
+    cli_hush(false);
+    if (status != EXIT_DONE || pb_lease_time_to_live_response_decode(c->answer, arena, &r) != ERR_OK)
+        return;
+    if (r.ttl < 0)
+        dry_run_detail("the lease does not exist now");
+    else
+        dry_run_detail("keys of the lease: %zu", r.n_keys);
+}
+
 static int revoke(const struct options *o, struct arena *arena)
 {
     int64_t id;
     if (!read_id(o, &id))
         return EXIT_USAGE;
+    if (dry_run_is_active())
+        report_keys(o, arena, id);
     struct lease_call *c = begin(o, arena);
     struct pb_lease_revoke_request m = { .id = id };
     pb_lease_revoke_request_encode(&m, &c->request);
@@ -177,8 +198,8 @@ static const struct cli_option opt_keys = { "keys", OPTION_FLAG,
 
 static const struct cli_verb lease_verbs[] = {
     { "grant TTL", VERB_WRITES, grant,
-      .text = "make a lease of so many seconds, or of a duration such as 1h; prints its ID" },
-    { "revoke ID", VERB_DESTROYS, revoke, .text = "end it, with all its keys" },
+      .text = "make a lease of so many seconds, or of a duration such as 1h; prints its ID", .would = "grant a lease with the TTL $1" },
+    { "revoke ID", VERB_DESTROYS, revoke, .text = "end it, with all its keys", .would = "revoke lease $1 and delete its keys" },
     { "keep-alive ID", VERB_WRITES, keep_alive, .text = "renew it until interrupted",
       .options = { &opt_once } },
     { "timetolive ID", VERB_READS, time_to_live, .text = "show how long it lasts",

@@ -5,6 +5,7 @@
 #include "cli/cmd/cmd.h"
 #include "cli/connection.h"
 #include "cli/contexts.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -74,6 +75,8 @@ static int run_login(const struct options *o, struct arena *arena)
         if (status == EXIT_DONE && !oidc)
             status = cli_complain(EXIT_USAGE, "login: this server has no issuer of logins; give "
                                               "--user NAME");
+        if (status == EXIT_DONE && dry_run_is_active())
+            status = dry_run_report("the login at the issuer");
         if (status == EXIT_DONE)
             status = login_by_issuer(o, oidc, arena, &token);
     }
@@ -142,7 +145,7 @@ static const struct cli_option opt_device = {
 };
 
 static const struct cli_verb login_verbs[] = {
-    { "", VERB_WRITES, run_login, .options = { &opt_device } },
+    { "", VERB_WRITES, run_login, .options = { &opt_device }, .would = "save a login for this cluster" },
     { 0 },
 };
 
@@ -159,7 +162,7 @@ const struct cli_command login_command = {
 /* ---- confman logout ---- */
 
 static const struct cli_verb logout_verbs[] = {
-    { "", VERB_WRITES, .run = run_logout },
+    { "", VERB_WRITES, .run = run_logout, .would = "end and forget the saved login for this cluster" },
     { 0 },
 };
 

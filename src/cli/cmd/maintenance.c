@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -61,6 +62,10 @@ static int run_alarm(const struct options *o, struct arena *arena)
     struct pb_alarm_response r, gone;
     bool disarm = strcmp(o->args[0], "disarm") == 0;
     int status = ask_alarm(o, arena, &(struct pb_alarm_request){ .action = 0 }, &r);
+    if (status == EXIT_DONE && dry_run_is_active()) {
+        dry_run_detail("alarms that are raised now: %zu", r.n_alarms);
+        status = r.n_alarms ? EXIT_DONE : dry_run_report(NULL);
+    }
     for (size_t i = 0; status == EXIT_DONE && disarm && i < r.n_alarms; i++) {
         struct pb_alarm_request m = { .action = PB_ALARM_REQUEST_DEACTIVATE,
                                       .member_id = r.alarms[i].member_id,
@@ -121,7 +126,7 @@ static int run_hash(const struct options *o, struct arena *arena)
 
 static const struct cli_verb alarm_verbs[] = {
     { "list", VERB_READS, run_alarm, .text = "list alarms, with the member that raised them" },
-    { "disarm", VERB_WRITES, run_alarm, .text = "end all of them" },
+    { "disarm", VERB_WRITES, run_alarm, .text = "end all of them", .would = "disarm all alarms" },
     { 0 },
 };
 
@@ -137,7 +142,7 @@ const struct cli_command alarm_command = {
 /* ---- confman defrag ---- */
 
 static const struct cli_verb defrag_verbs[] = {
-    { "", VERB_WRITES, .run = run_defrag },
+    { "", VERB_WRITES, .run = run_defrag, .would = "defragment the server" },
     { 0 },
 };
 

@@ -4,6 +4,7 @@
 #include <string.h>
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
+#include "cli/dry_run.h"
 #include "cli/options.h"
 #include "cli/output.h"
 
@@ -92,6 +93,10 @@ static int review(const struct options *o, bool restore)
     json_t *found = json_array(), *outcomes = json_object();
     int status = fetch_conflicts(o, found);
     size_t left = 0, all = json_array_size(found);
+    if (!status && dry_run_is_active()) {
+        dry_run_detail("writes that await review: %zu", all);
+        status = dry_run_report("permissions, and the present values of the keys");
+    }
     for (size_t i = 0; !status && i < all; i++) {
         const json_t *c = json_array_get(found, i);
         if (restore ? restore_write(o, c, outcomes) : resolve_conflict(o, c, false) == 0)

@@ -290,7 +290,7 @@ static int run_txn(const struct options *o, struct arena *arena)
 /* ---- confman txn ---- */
 
 static const struct cli_verb txn_verbs[] = {
-    { "[FILE]", VERB_WRITES, .run = run_txn },
+    { "[FILE]", VERB_WRITES, .run = run_txn, .would = "run the transaction" },
     { 0 },
 };
 

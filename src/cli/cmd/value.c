@@ -126,17 +126,17 @@ static int run_value(const struct options *o, struct arena *arena)
 
 static const struct cli_verb value_verbs[] = {
     { "get KEY", VERB_READS, run_value, .text = "print the merged value" },
-    { "increase KEY [N]", VERB_WRITES, run_value, .text = "add N, or 1, to a counter" },
+    { "increase KEY [N]", VERB_WRITES, run_value, .text = "add N, or 1, to a counter", .would = "increase counter $1" },
     { "decrease KEY [N]", VERB_WRITES, run_value,
-      .text = "subtract it; from a bounded counter, out of this region's share" },
+      .text = "subtract it; from a bounded counter, out of this region's share", .would = "decrease counter $1" },
     { "give KEY N REGION", VERB_WRITES, run_value,
-      .text = "move N of this region's share to another region" },
+      .text = "move N of this region's share to another region", .would = "give $2 of counter $1 to region $3" },
     { "reclaim KEY N REGION", VERB_WRITES, run_value,
-      .text = "take N of a removed region's share; N may be oversold" },
-    { "add KEY ELEMENT...", VERB_WRITES, run_value, .text = "add elements to a set" },
-    { "remove KEY ELEMENT...", VERB_WRITES, run_value, .text = "remove elements from a set" },
+      .text = "take N of a removed region's share; N may be oversold", .would = "reclaim $2 of counter $1 from region $3" },
+    { "add KEY ELEMENT...", VERB_WRITES, run_value, .text = "add elements to a set", .would = "add elements to set $1" },
+    { "remove KEY ELEMENT...", VERB_WRITES, run_value, .text = "remove elements from a set", .would = "remove elements from set $1" },
     { "write KEY JSON [ID...]", VERB_WRITES, run_value,
-      .text = "write a sibling in place of those with these IDs" },
+      .text = "write a sibling in place of those with these IDs", .would = "write a value of $1" },
     { 0 },
 };
 

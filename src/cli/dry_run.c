@@ -1,0 +1,253 @@
+/* Classifies requests during a dry run, reports its result, and asks before data is destroyed. */
+#include "cli/dry_run.h"
+#include <stdarg.h>
+#include <string.h>
+#include <strings.h>
+#include <unistd.h>
+#include "base/check.h"
+#include "base/redact.h"
+#include "cli/changes.h"
+#include "cli/message.h"
+#include "cli/output.h"
+
+enum { DETAIL_BYTES = 512 };
+
+/* This belongs to the process, so that no copy of the options can lose it. */
+static struct {
+    const struct options *options; /* NULL unless a dry run is active */
+    bool confirming;               /* The report is for the question, not for --dry-run. */
+    bool reported;
+    char detail[DETAIL_BYTES];
+} state;
+
+bool dry_run_is_active(void)
+{
+    return state.options != NULL;
+}
+
+/* ---- requests: whatever is not listed counts as a write ---- */
+
+static bool starts_with_one_of(const char *path, const char *const *prefixes)
+{
+    for (; *prefixes; prefixes++)
+        if (strncmp(path, *prefixes, strlen(*prefixes)) == 0)
+            return true;
+    return false;
+}
+
+static bool has_dry_run_parameter(const char *path)
+{
+    static const char wanted[] = "dry_run=true";
+    for (const char *at = strchr(path, '?'); at; at = strchr(at + 1, '&'))
+        if (strcspn(at + 1, "&") == strlen(wanted) && strncmp(at + 1, wanted, strlen(wanted)) == 0)
+            return true;
+    return false;
+}
+
+static bool has_dry_run_field(struct span body)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *json = NULL;
+    bool has = jsonr_read_exact(body, &json, why) == ERR_OK && jsonr_get_bool(json, "dry_run");
+    json_decref(json);
+    return has;
+}
+
+enum dry_run_action dry_run_http_action(const char *method, const char *path, struct span body)
+{
+    /* Every release makes a dry run of these, and responds with the changes. */
+    static const char *const with_changes[] = { "/v1/config/", "/v1/schemas/", "/v1/guards/",
+                                                "/v1/txn", NULL };
+    /* Every release honors or refuses the parameter on these. */
+    static const char *const honored[] = { "/v1/rollback",      "/v1/import",   "/v1/rollouts?",
+                                           "/v1/environments/", "/v1/regions/", NULL };
+    static const char *const with_field[] = { "/v1/vault/sys/import/", NULL };
+    if (!state.options || word_is_listed("GET HEAD LIST", method))
+        return DRY_RUN_SEND;
+    bool asked = has_dry_run_parameter(path);
+    if (starts_with_one_of(path, with_changes))
+        return asked ? DRY_RUN_SEND : DRY_RUN_QUERY;
+    if ((asked && starts_with_one_of(path, honored)) ||
+        (starts_with_one_of(path, with_field) && has_dry_run_field(body)))
+        return DRY_RUN_SEND;
+    return DRY_RUN_PREFIX;
+}
+
+enum dry_run_action dry_run_grpc_action(const char *path, const struct span *request)
+{
+    const char *method = strrchr(path, '/') + 1;
+    bool reads = word_is_listed("Authenticate Range Status MemberList LeaseTimeToLive", method);
+    bool lists_alarms = strcmp(method, "Alarm") == 0 && request && request->len == 0;
+    return !state.options || reads || lists_alarms ? DRY_RUN_SEND : DRY_RUN_PREFIX;
+}
+
+/* ---- the report ---- */
+
+void dry_run_detail(const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    vsnprintf(state.detail, sizeof(state.detail), format, args);
+    va_end(args);
+}
+
+static void append_options(const struct options *o, struct buf *out)
+{
+    const char *separator = " (";
+    for (int i = 0; i < VERB_OPTIONS_MAX && o->verb->options[i]; i++) {
+        const struct cli_option *option = o->verb->options[i];
+        for (int k = 0; k < o->values[i].given.n; k++) {
+            if (option->type == OPTION_FLAG && !o->values[i].number)
+                continue;
+            buf_format(out, "%s--%s", separator, option->name);
+            if (option->type != OPTION_FLAG)
+                buf_format(out, " %s", o->values[i].given.items[k]);
+            separator = " ";
+        }
+    }
+    buf_text(out, separator[1] ? ")" : "");
+}
+
+/* Fills in the verb's template (see cli_verb.would), and ends it with a zero byte. */
+static void describe(const struct options *o, struct buf *out)
+{
+    for (const char *at = o->verb->would ? o->verb->would : "make a change"; *at; at++) {
+        if (*at != '$' && *at != '@') {
+            buf_u8(out, (uint8_t)*at);
+            continue;
+        }
+        const char *stop = *at++ == '@' ? ":" : "";
+        CHECK(*at >= '0' && *at - '0' < o->n_args);
+        const char *arg = o->args[*at - '0'];
+        buf_put(out, arg, strcspn(arg, stop));
+    }
+    append_options(o, out);
+    buf_u8(out, 0);
+    redact_urls((char *)out->data);
+}
+
+static void print_as_json(const char *would, const char *unchecked, json_t *response)
+{
+    struct buf b;
+    struct jsonw w;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_bool(&w, "dry_run", true);
+    write_bytes_json(&w, "would", span_text(would));
+    if (state.detail[0])
+        write_bytes_json(&w, "detail", span_text(state.detail));
+    jsonw_put_string_if_set(&w, "unchecked", unchecked);
+    if (response) {
+        struct buf text;
+        buf_open(&text, &cli_heap);
+        jsonr_write_exact(response, &text);
+        jsonw_name(&w, "response");
+        jsonw_raw(&w, buf_all(&text));
+        buf_close(&text);
+    }
+    jsonw_object_end(&w);
+    print_json(&b);
+}
+
+static int report(const char *unchecked, json_t *changes)
+{
+    struct buf b;
+    CHECK(state.options);
+    if (state.reported)
+        return EXIT_DRY_RUN;
+    buf_open(&b, &cli_heap);
+    describe(state.options, &b);
+    const char *would = (const char *)b.data;
+    FILE *to = state.confirming ? stderr : stdout;
+    if (state.options->json && !state.confirming) {
+        print_as_json(would, unchecked, changes);
+    } else {
+        fprintf(to, "%s %s\n", state.confirming ? "This will" : "dry run: would",
+                terminal_escape(would));
+        if (state.detail[0])
+            fprintf(to, "%s\n", terminal_escape(state.detail));
+        if (changes && !state.confirming)
+            print_changes(changes);
+        if (unchecked && !state.confirming)
+            printf("not checked: %s\n", terminal_escape(unchecked));
+    }
+    buf_close(&b);
+    state.reported = true;
+    cli_hush(true); /* The verb takes EXIT_DRY_RUN for a failure. */
+    return EXIT_DRY_RUN;
+}
+
+int dry_run_report(const char *unchecked)
+{
+    return report(unchecked, NULL);
+}
+
+int dry_run_report_response(struct span json)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *response = NULL;
+    if (json.len && jsonr_read_exact(json, &response, why) != ERR_OK)
+        return cli_complain(EXIT_UNREACHABLE, "the response to the dry run cannot be decoded");
+    /* A request that has nothing to write gets its usual response. */
+    bool checked = jsonr_get_bool(response, "dry_run");
+    const json_t *unchecked = checked ? json_object_get(response, "unchecked") : NULL;
+    if (checked && jsonr_get_string(response, "detail")[0])
+        dry_run_detail("%s", jsonr_get_string(response, "detail"));
+    bool has_changes = checked && json_object_size(response) > 1 && !unchecked &&
+                       !json_object_get(response, "detail");
+    int status = report(json_string_value(unchecked), has_changes ? response : NULL);
+    json_decref(response);
+    return status;
+}
+
+/* ---- running a verb ---- */
+
+/* Returns EXIT_DRY_RUN if the verb got as far as a write. */
+static int run_dry(const struct options *o, struct arena *arena, bool confirming)
+{
+    state.options = o;
+    state.confirming = confirming;
+    state.reported = false;
+    state.detail[0] = 0;
+    int status = o->verb->run(o, arena);
+    state.options = NULL;
+    cli_hush(false);
+    return state.reported ? EXIT_DRY_RUN : status;
+}
+
+static bool destroys(const struct options *o)
+{
+    const struct cli_verb *v = o->verb;
+    for (int i = 0; v->destroys_with && i < VERB_OPTIONS_MAX && v->options[i]; i++)
+        if (word_is_listed(v->destroys_with, v->options[i]->name) && o->values[i].given.n &&
+            (v->options[i]->type != OPTION_FLAG || o->values[i].number))
+            return true;
+    return v->effect == VERB_DESTROYS;
+}
+
+static bool user_agrees(void)
+{
+    char answer[16] = "";
+    fputs("This cannot be undone. Continue? [y/N] ", stderr);
+    fflush(stderr);
+    if (!fgets(answer, sizeof(answer), stdin))
+        fputc('\n', stderr);
+    answer[strcspn(answer, "\r\n")] = 0;
+    return strcasecmp(answer, "y") == 0 || strcasecmp(answer, "yes") == 0;
+}
+
+int dry_run_dispatch(const struct options *o, struct arena *arena)
+{
+    bool asks = destroys(o) && !o->yes && isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
+    if (!o->dry_run && !asks)
+        return o->verb->run(o, arena);
+    /* A dry run comes before the question too, so that a request that would fail is not asked. */
+    int status = run_dry(o, arena, !o->dry_run);
+    if (status != EXIT_DRY_RUN)
+        return status;
+    if (o->dry_run)
+        return EXIT_DONE;
+    return user_agrees() ? o->verb->run(o, arena)
+                         : cli_complain(EXIT_REFUSED, "cancelled; nothing was changed");
+}

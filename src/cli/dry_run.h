@@ -1,0 +1,38 @@
+/* dry_run: --dry-run, and the question before a verb destroys data.
+ *
+ * A verb runs as usual in a dry run, but the connection code sends none of its writes as they are.
+ * At the first write it has the server check the request, prints what the verb would do, and
+ * returns EXIT_DRY_RUN, which ends the verb like an error. A verb that declares --dry-run itself
+ * asks for the server's dry run of each request, and so runs to its end. */
+#pragma once
+#include "base/span.h"
+#include "cli/options.h"
+
+enum { EXIT_DRY_RUN = 64 }; /* never the exit status of the process */
+
+/* Servers know this prefix of a path from cluster version 12 on; all others refuse such a path. */
+#define DRY_RUN_PATH_PREFIX "/dry-run"
+
+/* Runs the verb: as a dry run, after a confirmation, or at once. Returns the exit status. */
+int dry_run_dispatch(const struct options *o, struct arena *arena);
+bool dry_run_is_active(void);
+
+/* ---- for the connection code ---- */
+
+enum dry_run_action {
+    DRY_RUN_SEND,   /* no dry run is active, or the request changes nothing */
+    DRY_RUN_QUERY,  /* add ?dry_run=true, which every release honors on this route */
+    DRY_RUN_PREFIX, /* put DRY_RUN_PATH_PREFIX before the path */
+};
+enum dry_run_action dry_run_http_action(const char *method, const char *path, struct span body);
+/* request is NULL for a stream. */
+enum dry_run_action dry_run_grpc_action(const char *path, const struct span *request);
+
+/* Both print what the verb would do, and return EXIT_DRY_RUN. */
+int dry_run_report_response(struct span json); /* the server has accepted the dry run */
+int dry_run_report(const char *unchecked);     /* what a real run would check besides, or NULL */
+
+/* ---- for verbs ---- */
+
+/* Adds a line about the present state to the report, such as the number of keys. */
+void dry_run_detail(const char *format, ...) __attribute__((format(printf, 1, 2)));
