@@ -22,6 +22,8 @@ static bool wants_help(int argc, char **argv)
 
 static int docs(const char *what)
 {
+    if (strcmp(what, "verbs") == 0)
+        return cli_tables();
     if (strcmp(what, "cli") == 0)
         return cli_docs();
     int status = node_docs(what);

@@ -105,7 +105,7 @@ static void append_options(const struct options *o, struct buf *out)
             separator = " ";
         }
     }
-    buf_text(out, separator[1] ? ")" : "");
+    buf_text(out, separator[1] ? "" : ")");
 }
 
 /* Fills in the verb's template (see cli_verb.would), and ends it with a zero byte. */

@@ -290,3 +290,19 @@ void help_man(const struct cli_command *const *all)
         for (const struct cli_verb *v = (*all)->verbs; v && v->usage; v++)
             man_entry((*all)->name, v->usage, v->text ? v->text : (*all)->text);
 }
+
+/* ---- the tables, for tests ---- */
+
+void help_tables(const struct cli_command *const *all)
+{
+    static const char *const effects[] = { "reads", "writes", "destroys" };
+    for (; *all; all++)
+        for (const struct cli_verb *v = (*all)->verbs; v && v->usage; v++) {
+            printf("%s%s%.*s\t%s\t%d\t%d\t", (*all)->name, verb_name_length(v) ? " " : "",
+                   verb_name_length(v), v->usage, effects[v->effect],
+                   verb_uses_global(v, "dry-run"), verb_uses_global(v, "yes"));
+            for (int i = 0; i < VERB_OPTIONS_MAX && v->options[i]; i++)
+                printf(" %s%s", v->options[i]->name, v->options[i]->value ? "=" : "");
+            putchar('\n');
+        }
+}

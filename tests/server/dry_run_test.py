@@ -10,11 +10,7 @@ from lib.command import CommandTest, run
 from lib.node import ROOT, confman_only
 
 FLAG = '{"variants": {"on": true, "off": false}, "defaultVariant": "%s"}'
-# These change nothing, so they accept --dry-run without listing it.
-READS = {"flag list", "flag get", "flag eval", "flag explain", "secret get", "secret list",
-         "secret versions", "batch list", "batch show", "rollout list", "rollout status",
-         "rollout clients"}
-# A verb that lists --dry-run needs a test that it changes nothing: here, or in the file named.
+# These declare --dry-run themselves.
 DRY_RUNS = {
     "apply": ("apply", "changes.json"),
     "rollback": ("rollback", "v1", "k"),
@@ -22,15 +18,6 @@ DRY_RUNS = {
     "import spring": ("import", "spring", "spring"),
     "flag import": ("flag", "import", "flags.json"),
     "rollout start": ("rollout", "start", "f", FLAG % "on", "--flag"),
-}
-TESTED_ELSEWHERE = {
-    "environment set": "guard_reach_test.py",
-    "environment delete": "guard_reach_test.py",
-    "batch undo": "batch_test.py",
-    "region add": "../cluster/region_table_test.py",
-    "secret import": "vault_access_test.py",
-    **{"import " + kind: "sources_test.py"
-       for kind in ("postgres", "redis", "consul", "apollo", "nacos")},
 }
 
 
@@ -54,26 +41,6 @@ class Refusals(unittest.TestCase):
         self.assertEqual(done.returncode, 2, done)
         self.assertIn(reason, done.stderr)
         self.assert_did_nothing(done)
-
-    def verbs(self):
-        """Yields the name of every verb, sample words for it, and whether help lists --dry-run."""
-        for section in self.run_command("docs", "cli").stdout.split("\n## confman ")[1:]:
-            for usage in re.findall(r"^\| `([^`]+)`", section, re.M) or [section.split("\n")[0]]:
-                words = re.sub(r"\[.*|-- .*", "", usage).split()
-                name = re.match(r"[a-z-]+( [a-z][a-z-]*)*", usage).group()
-                listed = "`--dry-run`" in section and re.search(
-                    r"^  --dry-run", self.run_command("help", *words[:2]).stdout, re.M)
-                yield name, [w if w.islower() else "1" for w in words], bool(listed)
-
-    def test_every_verb_lists_dry_run_or_refuses_it(self):
-        verbs = list(self.verbs())
-        self.assertGreater(len(verbs), 150)
-        self.assertEqual({name for name, _, listed in verbs if listed},
-                         {*DRY_RUNS, *TESTED_ELSEWHERE})
-        for name, words, listed in verbs:
-            if not listed and name not in READS:
-                with self.subTest(name):
-                    self.refused([*words, "--dry-run"], "")
 
     def test_options_that_would_be_ignored(self):
         for line in ("config set k v --revision 3", "config set k v --revision 0",

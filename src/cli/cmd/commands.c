@@ -83,6 +83,12 @@ int cli_docs(void)
     return EXIT_DONE;
 }
 
+int cli_tables(void)
+{
+    help_tables(cli_commands);
+    return EXIT_DONE;
+}
+
 int cli_man(void)
 {
     help_man(cli_commands);

@@ -1,0 +1,301 @@
+"""The verbs of the command line as its tables declare them, a sample invocation of each, and a
+server with the data that the samples refer to."""
+import collections
+import json
+import os
+import re
+import shlex
+import subprocess
+
+from lib.node import confman_bin
+
+Verb = collections.namedtuple("Verb", "name effect dry_run yes options")
+FLAG = '{"variants": {"on": true, "off": false}, "defaultVariant": "%s"}'
+FILES = {
+    "changes.json": '[{"key": "a", "value": 1}]', "configs.json": '{"b": 1, "c": {"d": 2}}',
+    "draft.json": '{"title": "t", "changes": [{"key": "d", "value": 1}]}',
+    "flags.json": '{"flags": {"g": %s}}' % (FLAG % "on"), "flag.json": FLAG % "on",
+    "schema.json": '{"type": "number"}', "guard.json": '{"approvals": 1}', "password": "p\n",
+    "txn.txt": "\nput t 1\n\n", "spring/shop-prod.properties": "c=1\n",
+}
+SETUP = """
+config set k 1
+config set k 2
+config set old 1
+schema set typed schema.json
+guard set guarded guard.json
+environment set child --parent default
+flag set f '%s'
+put raw 1
+secret put s a=1
+secret put s a=2
+user add root:p
+user grant-role root root
+user add ann:p
+role add r
+user grant-role ann r
+role grant r --verbs read --environment default
+role grant-permission r read raw
+approle put ann
+quota set prefix q/ --max-keys 1
+quota set user ann --rate 1000
+put q/1 1
+draft propose draft.json
+service-account set robot
+""" % (FLAG % "off")
+# One line for each verb; the longest verb name that a line starts with is its verb. Run in this
+# order, the writes succeed, except those that need a cluster, regions or a KMS.
+SAMPLES = """
+config get k
+config set k 3
+config list
+config history k
+config delete old
+environment list
+environment get child
+environment set other --parent default
+environment delete child
+deliveries
+diff k --from 1
+apply changes.json
+rollback v1 k
+draft list
+draft propose draft.json
+draft show {draft}
+draft edit {draft} draft.json
+draft comment {draft} text
+draft schedule {draft} 2099-01-01T00:00:00Z
+draft cancel {draft}
+draft approve {draft}
+draft reject {draft}
+draft publish {draft}
+draft delete {draft}
+import configs.json
+import spring spring
+export
+batch list
+batch show 1
+batch resume 1
+batch undo 1
+schema get typed
+schema set other schema.json
+schema list
+schema check other schema.json
+schema delete typed
+guard get guarded
+guard set other guard.json
+guard list
+guard delete guarded
+flag list
+flag get f
+flag set h '{flag}'
+flag eval f
+flag explain f
+flag disable f
+flag enable f
+flag import flags.json
+flag delete f
+rollout start k 4
+rollout list
+rollout status 1
+rollout clients 1
+rollout pause 1
+rollout resume 1
+rollout approve 1
+rollout next 1
+rollout abort 1
+secret get s
+secret put s a=3
+secret patch s b=1
+secret list
+secret versions s
+secret delete s
+secret undelete s --versions 1
+secret destroy s --versions 1
+secret configure s max_versions=5
+secret rotate
+secret remove s
+service register web 127.0.0.1:2
+service list web
+service explain web
+service maintenance {instance} on
+service heartbeat {instance}
+service deregister {instance}
+mesh init
+mesh status
+mesh admit web
+mesh explain a b
+mesh callers web
+mesh remove web
+mesh revoke 01
+mesh renew
+mesh rotate
+put raw 2
+get raw
+del raw
+txn txn.txt
+lease grant 600
+lease timetolive {lease}
+lease list
+lease revoke {lease}
+compact 2
+whoami
+auth status
+auth can-i ann read k
+user add bob --new-password-file password
+user get ann
+user list
+user passwd ann --new-password-file password
+user grant-role ann root
+user revoke-role ann r
+role add other
+role get r
+role list
+role grant r --verbs write --environment default
+role revoke r --verbs read --environment default
+role grant-permission r write raw
+role revoke-permission r raw
+role delete r
+service-account list
+service-account show robot
+service-account set other
+service-account key add robot
+service-account key revoke robot {key}
+service-account key rotate robot
+service-account delete robot
+approle list
+approle put root
+approle get ann
+approle role-id ann
+approle secret-id ann
+approle delete ann
+quota set prefix p/ --max-keys 5
+quota set user root --rate 1000
+quota list
+quota delete prefix q/
+quota delete user ann
+user delete ann
+status
+member list
+member promote {member}
+member update {member} --peer 127.0.0.1:{peer}
+member lead {member}
+member cancel
+member remove 1
+member add n2 --peer 127.0.0.1:1 --learner
+value get v
+value increase v
+value decrease v
+value give v 1 eu
+value reclaim v 1 eu
+value add v a
+value remove v a
+value write v 1
+region status
+region remove eu
+region drain eu
+region drill eu
+region share v replicated
+region unshare v
+region home v eu
+region what-if-lost eu
+region conflicts
+region restore 1
+region discard 1
+region restore-all eu
+region discard-all eu
+region repair
+region compare
+region explain 127.0.0.1
+region withdraw
+region accept-clock
+region restamp
+region rejoin
+region add eu
+snapshot save backup
+seal status
+seal rotate
+seal rewrap
+seal export
+seal import x
+seal migrate static
+seal init --renew
+seal seal
+seal unseal --share-file password
+timeline
+audit
+alarm list
+alarm disarm
+hash
+defrag
+sink list
+sink delete none
+completion bash
+auth disable
+auth enable
+passwd --user root:p --new-password-file password
+login --user root:p
+logout
+"""
+
+
+def verbs():
+    """Maps each verb's name to its row; options maps an option's name to whether it has a value."""
+    table = subprocess.run([confman_bin(), "docs", "verbs"], check=True, capture_output=True,
+                           text=True, timeout=60).stdout
+    rows = [line.split("\t") for line in table.splitlines()]
+    return {name: Verb(name, effect, dry_run == "1", yes == "1",
+                       {word.rstrip("="): word.endswith("=") for word in options.split()})
+            for name, effect, dry_run, yes, options in rows}
+
+
+class Fixture:
+    """A folder in which commands run, with a home directory of its own."""
+
+    def __init__(self, node):
+        self.node = node
+        self.folder = os.path.join(node.folder, "work")
+        self.names = {"flag": FLAG % "on", "peer": node.peer_port, "draft": 1, "instance": "i",
+                      "lease": 1, "key": "k", "member": 1}
+        for name, text in FILES.items():
+            os.makedirs(os.path.dirname(os.path.join(self.folder, name)), exist_ok=True)
+            with open(os.path.join(self.folder, name), "w", encoding="utf-8") as f:
+                f.write(text)
+
+    def run(self, words, endpoint=None, **more):
+        env = {name: value for name, value in os.environ.items() if not name.startswith("XDG_")}
+        env.update(HOME=self.folder, CONFMAN_ENDPOINT=endpoint or self.node.endpoint)
+        more = {"stdin": subprocess.DEVNULL, "stderr": subprocess.PIPE, **more}
+        return subprocess.run([confman_bin(), *words], cwd=self.folder, env=env, timeout=60,
+                              stdout=subprocess.PIPE, text=True, errors="replace", check=False,
+                              **more)
+
+    def output(self, line):
+        done = self.run(shlex.split(line))
+        assert done.returncode == 0, done
+        return done.stdout
+
+    def populate(self):
+        for line in SETUP.strip().splitlines():
+            self.output(line)
+        self.names.update(
+            draft=json.loads(self.output("draft list --json"))["items"][0]["id"],
+            lease=json.loads(self.output("lease grant 600 --json"))["id"],
+            instance=json.loads(self.output("service register web 127.0.0.1:1 --ttl 600 --json"))[
+                "instance_id"],
+            key=re.search(r"_robot_([0-9a-f]{8})_",
+                          self.output("service-account key add robot")).group(1),
+            member=json.loads(self.output("member list --json"))["members"][0]["id"])
+        return self
+
+    def words(self, line):
+        return [word.format(**self.names) for word in shlex.split(line)]
+
+    def samples(self, table):
+        """Maps each verb's name to the words of its sample, in the order of SAMPLES."""
+        return {max((name for name in table if (line + " ").startswith(name + " ")), key=len):
+                self.words(line) for line in SAMPLES.strip().splitlines()}
+
+    def files(self):
+        return {os.path.join(folder, name): os.stat(os.path.join(folder, name)).st_size
+                for folder, folders, names in os.walk(self.folder) for name in folders + names}

@@ -1,0 +1,191 @@
+"""--dry-run and the confirmation, for every verb in the tables of the command line."""
+import base64
+import json
+import os
+import pty
+import unittest
+
+import pytest
+
+from lib.node import Node, confman_only
+from lib.seal import sealed_node
+from lib.verbs import Fixture, verbs
+from lib.web import curl
+
+# These run until they are stopped, or work on a server's files.
+REFUSE = {"lock", "elect", "lease keep-alive", "service sidecar", "service certificate", "sink run",
+          "mirror", "cluster up", "snapshot restore", "import etcd"}
+# These need another system. The file named tests their dry run.
+ELSEWHERE = {"secret import": "vault_access_test.py",
+             **{"import " + kind: "sources_test.py"
+                for kind in ("postgres", "redis", "consul", "apollo", "nacos")}}
+DESTROY = {"del", "compact", "lease revoke", "draft delete", "secret destroy", "secret remove",
+           "mesh remove", "mesh revoke", "user delete", "role delete", "service-account delete",
+           "service-account key revoke", "service-account key rotate", "approle delete",
+           "member remove", "region remove", "region discard", "region discard-all", "seal init",
+           "seal migrate", "sink delete"}
+FAILURES = """
+put k v --lease 1
+put none --ignore-value
+put q/2 1
+compact 999999
+lease revoke 1
+config set typed text
+config set guarded 1
+config delete none
+flag set bad []
+secret put s a=1 --version 1
+secret put none a=1 --version 1 --namespace new
+secret destroy none --versions 1
+user add ann:p
+user delete none
+user grant-role ann none
+role add r
+role revoke-permission r none
+quota delete prefix none
+service deregister none
+service-account key revoke robot 00000000
+draft approve 999
+member remove 1
+member promote {member}
+"""
+
+
+def keys(node):
+    """The keys, without those that the server writes some time after a registration."""
+    everything = json.dumps({"key": "AA==", "range_end": "AA=="}).encode()
+    pairs = curl(node.url + "/v3/kv/range", "-X", "POST", body=everything).json.get("kvs", [])
+    found = {base64.b64decode(kv["key"]): kv["mod_revision"] for kv in pairs}
+    return {key: revision for key, revision in found.items()
+            if not key.startswith((b"confman/probes", b"confman/services/"))}
+
+
+def state(fixture):
+    lines = ("auth status", "lease list", "quota list", "seal status", "region status")
+    members = json.loads(fixture.output("member list --json"))["members"]
+    return (keys(fixture.node), [fixture.output(line) for line in lines], fixture.files(),
+            [(member["id"], member["peer"]) for member in members],
+            fixture.output("get k --revision 2 --count-only --from-key"))
+
+
+def writes(fixture):
+    table = verbs()
+    return {name: words for name, words in fixture.samples(table).items()
+            if table[name].effect != "reads"}
+
+
+@confman_only
+class DryRuns(unittest.TestCase):
+    def setUp(self):
+        self.fixture = Fixture(self.enterContext(sealed_node())).populate()
+
+    def test_every_verb_that_writes_has_a_dry_run_or_refuses_it(self):
+        table = verbs()
+        writers = {name for name, verb in table.items() if verb.effect != "reads"}
+        self.assertEqual(writers, {*writes(self.fixture), *REFUSE, *ELSEWHERE})
+        self.assertEqual({name for name, verb in table.items() if verb.dry_run}, writers - REFUSE)
+        self.assertEqual({name for name, verb in table.items() if verb.yes}, DESTROY)
+        before = state(self.fixture)
+        for name, words in writes(self.fixture).items():
+            with self.subTest(name):
+                done = self.fixture.run([*words, "--dry-run"])
+                self.assertIn(done.returncode, (0, 1), done)
+                self.assertRegex(done.stderr if done.returncode else done.stdout,
+                                 "^confman: " if done.returncode else "would|dry run|Nothing was")
+        for name in REFUSE:
+            with self.subTest(name):
+                done = self.fixture.run([*name.split(), "--dry-run"])
+                self.assertEqual(done.returncode, 2, done)
+        self.assertEqual(state(self.fixture), before)
+
+    @pytest.mark.check
+    def test_a_dry_run_predicts_the_real_run(self):
+        for words in map(self.fixture.words, FAILURES.strip().splitlines()):
+            with self.subTest(" ".join(words)):
+                dry, real = self.fixture.run([*words, "--dry-run"]), self.fixture.run(words)
+                self.assertEqual((dry.returncode, dry.stdout), (1, ""), dry)
+                self.assertEqual((real.returncode, real.stderr), (1, dry.stderr))
+        succeeded = 0
+        for name, words in writes(self.fixture).items():
+            with self.subTest(name):
+                dry, real = self.fixture.run([*words, "--dry-run"]), self.fixture.run(words)
+                succeeded += real.returncode == 0
+                if "not checked: " not in dry.stdout:
+                    self.assertEqual(dry.returncode, real.returncode, (dry, real))
+        self.assertGreater(succeeded, 70)
+
+    def test_permissions_are_checked(self):
+        self.fixture.output("auth enable")
+        for line in ("put raw 2", "secret remove s", "user delete ann", "member remove 1",
+                     "flag delete f", "role grant r --verbs write --environment default"):
+            with self.subTest(line):
+                done = self.fixture.run([*line.split(), "--dry-run", "--user", "ann:p"])
+                self.assertEqual(done.returncode, 1, done)
+                self.assertIn("permission", done.stderr)
+
+    def test_reports(self):
+        output = self.fixture.output
+        self.assertEqual(output("del --prefix q/ --dry-run"),
+                         'dry run: would delete key "q/" (--prefix)\nkeys that match now: 1\n')
+        self.assertEqual(output("--dry-run user add bob:hunter2"), "dry run: would add user bob\n")
+        self.assertIn('+ "3"', output("config set k 3 --dry-run"))
+        self.assertIn("the success branch", output("txn txn.txt --dry-run"))
+        self.assertEqual(json.loads(output("role add other --dry-run --json")),
+                         {"dry_run": True, "would": "add role other"})
+
+    def on_terminal(self, line, answer):
+        """Returns the exit status and what the terminal shows."""
+        master, slave = pty.openpty()
+        with open(master, "rb", buffering=0) as screen:
+            os.write(master, answer.encode() + b"\n")
+            done = self.fixture.run(line.split(), stdin=slave, stderr=slave)
+            os.write(slave, b"END")
+            shown = b""
+            while not shown.endswith(b"END"):
+                shown += screen.read(4096)
+            os.close(slave)
+        return done.returncode, shown.decode()
+
+    def test_a_terminal_is_asked_before_data_is_destroyed(self):
+        before = state(self.fixture)
+        for line, loss in (("del --prefix q/", "keys that match now: 1"), ("compact 5", "before"),
+                           ("secret remove s", "secret s with all its versions"),
+                           ("user delete ann", "user ann"), ("seal init --renew", "shares")):
+            with self.subTest(line):
+                status, shown = self.on_terminal(line, "")
+                self.assertEqual(status, 1, shown)
+                self.assertIn(loss, shown)
+                self.assertIn("[y/N]", shown)
+        status, shown = self.on_terminal("user delete none", "y")
+        self.assertEqual((status, "[y/N]" in shown), (1, False), shown)
+        self.assertEqual(state(self.fixture), before)
+        for line, answer, asks in (("secret remove s", "y", True), ("del raw", "n", False),
+                                   ("user delete ann -y", "n", False),
+                                   ("del --prefix q/ --yes", "n", False)):
+            with self.subTest(line):
+                status, shown = self.on_terminal(line, answer)
+                self.assertEqual((status, "[y/N]" in shown), (0, asks), shown)
+                self.assertNotEqual(before, before := state(self.fixture))
+
+
+@confman_only
+@pytest.mark.check
+class ServerWithoutDryRuns(unittest.TestCase):
+    def test_nothing_is_written_to_etcd(self):
+        fixture = Fixture(self.enterContext(Node(kind="etcd")))
+        for line in ("put raw 1", "user add ann:p", "role add r"):
+            fixture.output(line)
+        fixture.names["lease"] = json.loads(fixture.output("lease grant 600 --json"))["id"]
+
+        def index():
+            return curl(fixture.node.url + "/v3/maintenance/status", "-X", "POST",
+                        body=b"{}").json["raftIndex"]
+
+        # etcd logs these requests although they only read: a login, and the list of alarms.
+        samples = [words for name, words in writes(fixture).items()
+                   if name not in ("login", "alarm disarm")]
+        before = index()
+        for words in samples:
+            fixture.run([*words, "--dry-run"])
+        self.assertIn("not checked: ", fixture.output("del raw --dry-run"))
+        self.assertEqual(index(), before)

@@ -1,0 +1,220 @@
+"""Every option that a verb declares changes what the verb sends or prints.
+
+The verbs and options come from the tables of the command line, so one without an expectation fails
+here. src/cli/cmd/commands_test.c shows that a verb refuses, or warns of, all other options."""
+import glob
+import os
+import re
+import select
+import socket
+import threading
+import unittest
+
+import pytest
+
+from lib.node import ROOT, confman_only
+from lib.seal import sealed_node
+from lib.verbs import Fixture, verbs
+
+# What follows an option's name. A flag needs no entry, unless other words must come with it.
+VALUES = dict(line.split(" ", 1) for line in """
+approvals 2
+around 03:12
+away 7
+bake 7
+below p/
+burst 7
+by ann
+change-log why
+client c
+configs p/
+domain example.test
+draft 1
+environment child
+errors-max 7
+format json
+from 2
+grace 7
+hook h
+hours 'mon-fri 08:00-15:00'
+id i7
+key-ttl 7
+kind flag
+lease {lease}
+limit 1
+max 7
+max-bytes 7
+max-keys 7
+metadata a=b
+min 7
+minutes 7
+namespace n
+new-password-file flag.json
+ns n
+order descend
+parent child
+peer 127.0.0.1:7
+preview siblings
+query up
+range-end z
+rate 7
+reason why
+region eu
+reporters ann
+restarts-percent 7
+revision 2
+roles r
+root-key password
+root-key-out root.key
+secrets n/p/
+services n
+shares 7
+since 2020-01-01T00:00:00Z
+sort-by value
+source-prefix p
+source-profiles other
+state failed
+tags t
+threshold 2
+to 2
+to-environment child
+ttl 700
+type json
+unhealthy 7
+until 2020-01-01T00:00:00Z
+uses 7
+verbs put
+version 1
+versions 2
+waves 1,all
+webhook https://example.test/merge
+zone z
+""".strip().splitlines())
+# Where the sample or the value above does not fit: (verb, option): (both runs, the second only).
+CASES = {
+}
+# These run until they are stopped, or need another system or a server's files. Their options must
+# appear in another test.
+ELSEWHERE = {"run", "watch", "lock", "elect", "lease keep-alive", "service watch", "service sidecar",
+             "service certificate", "sink run", "mirror", "cluster up", "snapshot status",
+             "snapshot restore", "secret import",
+             *("import " + kind for kind in "etcd postgres redis consul apollo nacos".split())}
+# No test shows the effect of these.
+UNTESTED = {
+}
+
+
+class Recorder:
+    """Relays connections to a server, and keeps the HEADERS and DATA frames that clients send."""
+
+    def __init__(self, port):
+        self.port = port
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.endpoint = "127.0.0.1:%d" % self.listener.getsockname()[1]
+        self.streams = []
+        self.stop, self.stopped = socket.socketpair()
+        self.thread = threading.Thread(target=self.relay)
+
+    def __enter__(self):
+        self.thread.start()
+        return self
+
+    def __exit__(self, *unused):
+        self.stop.close()
+        self.thread.join()
+        self.stopped.close()
+        self.listener.close()
+
+    def relay(self):
+        peers = {}
+        while (ready := select.select([self.stopped, self.listener, *peers], [], [])[0][0]) \
+                is not self.stopped:
+            if ready is self.listener:
+                client = self.listener.accept()[0]
+                server = socket.create_connection(("127.0.0.1", self.port))
+                for end in (client, server):
+                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                self.streams.append(bytearray())
+                peers.update({client: (server, self.streams[-1]), server: (client, bytearray())})
+                continue
+            other, kept = peers[ready]
+            try:
+                data = ready.recv(65536)
+                kept += data
+                other.sendall(data)
+            except ConnectionError:
+                data = b""
+            if not data:
+                for end in (ready, other):
+                    del peers[end]
+                    end.close()
+        for end in peers:
+            end.close()
+
+    def take(self):
+        frames = []
+        for stream in self.streams:
+            at = len(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+            while at + 9 <= len(stream):
+                end = at + 9 + int.from_bytes(stream[at:at + 3], "big")
+                if stream[at + 3] in (0, 1):
+                    frames.append(bytes(stream[at + 9:end]))
+                at = end
+        self.streams = []
+        return frames
+
+
+@confman_only
+@pytest.mark.check
+class Options(unittest.TestCase):
+    def observe(self, verb, words):
+        done = self.fixture.run([*words, *["--dry-run"] * verb.dry_run], self.recorder.endpoint)
+        self.assertIn(done.returncode, (0, 1), done)
+        # The report of a dry run repeats the options, which is no effect.
+        printed = re.sub(r"^dry run: would .*", "", done.stdout) + done.stderr
+        return self.recorder.take(), printed
+
+    def assert_effect(self, verb, sample, option, baselines):
+        both, second = CASES.get((verb.name, option), (None, None))
+        base = self.fixture.words(both) if both else sample
+        self.assertTrue(second or option in VALUES or not verb.options[option], "add a value")
+        value = VALUES[option] if verb.options[option] and not second else ""
+        words = [*base, *self.fixture.words(second or "--%s %s" % (option, value))]
+        if "--" + option in base and not second:
+            at = base.index("--" + option)
+            words = base[:at] + words[at + 2:]
+        if both not in baselines:
+            baselines[both] = self.observe(verb, base)
+        sent, printed = self.observe(verb, words)
+        if sent == baselines[both][0]:
+            self.assertNotEqual(printed, baselines[both][1], "no effect")
+            self.assertEqual(self.observe(verb, base), baselines[both], "the output varies anyway")
+
+    def test_every_option_has_an_effect(self):
+        self.fixture = Fixture(self.enterContext(sealed_node())).populate()
+        self.recorder = self.enterContext(Recorder(self.fixture.node.port))
+        table = verbs()
+        samples = self.fixture.samples(table)
+        self.assertEqual(set(table), {*samples, *ELSEWHERE})
+        for name, sample in samples.items():
+            baselines = {}
+            for option in table[name].options:
+                if option != "dry-run" and (name, option) not in UNTESTED:
+                    with self.subTest(name, option=option):
+                        self.assert_effect(table[name], sample, option, baselines)
+
+    def test_the_other_options_appear_in_a_test(self):
+        texts = []
+        for path in glob.glob(os.path.join(ROOT, "tests", "*", "*.py")):
+            if os.path.basename(path) not in ("verb_options_test.py", "verbs.py"):
+                with open(path, encoding="utf-8") as f:
+                    texts.append(f.read())
+        table = verbs()
+        missing = set()
+        for name in ELSEWHERE:
+            used = {option for text in texts if re.search(r"\b%s\b" % name.split()[-1], text)
+                    for option in re.findall(r"--([a-z-]+)", text)}
+            missing |= {(name, option) for option in table[name].options if option not in used}
+        self.assertEqual(missing - set(UNTESTED), set())
+        self.assertEqual({pair for pair in (*UNTESTED, *CASES)
+                          if pair[1] not in table[pair[0]].options}, set())
