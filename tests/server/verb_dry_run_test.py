@@ -34,6 +34,8 @@ config set typed text
 config set guarded 1
 config delete none
 flag set bad []
+flag delete none
+sink delete none
 secret put s a=1 --version 1
 secret put none a=1 --version 1 --namespace new
 secret destroy none --versions 1
@@ -65,7 +67,7 @@ def state(fixture):
     members = json.loads(fixture.output("member list --json"))["members"]
     return (keys(fixture.node), [fixture.output(line) for line in lines], fixture.files(),
             [(member["id"], member["peer"]) for member in members],
-            fixture.output("get k --revision 2 --count-only --from-key"))
+            fixture.output("get --prefix confman/ --revision 2 --count-only"))
 
 
 def writes(fixture):

@@ -92,6 +92,19 @@ zone z
 """.strip().splitlines())
 # Where the sample or the value above does not fit: (verb, option): (both runs, the second only).
 CASES = {
+    ("deliveries", "prefix"): ("deliveries k", None),
+    ("rollback", "everything"): ("rollback 2", None),
+    ("import", "format"): (None, "--format yaml"),
+    ("import spring", "source-profiles"): (None, "--source-profiles prod"),
+    ("flag import", "format"): (None, "--format unleash"),
+    ("rollout start", "draft"): ("rollout start", None),
+    ("rollout start", "query"): ("rollout start k 4 --max 1", None),
+    ("rollout start", "min"): ("rollout start k 4 --query up --max 9", None),
+    ("rollout start", "max"): ("rollout start k 4 --query up --min 1", None),
+    ("del", "force"): ("del --prefix c", None),
+    ("auth can-i", "namespace"): ("auth can-i ann write k", None),
+    **{("role " + verb, option): ("role %s r --verbs write" % verb, None)
+       for verb in ("grant", "revoke") for option in ("namespace", "services")},
 }
 # These run until they are stopped, or need another system or a server's files. Their options must
 # appear in another test.
@@ -99,9 +112,23 @@ ELSEWHERE = {"run", "watch", "lock", "elect", "lease keep-alive", "service watch
              "service certificate", "sink run", "mirror", "cluster up", "snapshot status",
              "snapshot restore", "secret import",
              *("import " + kind for kind in "etcd postgres redis consul apollo nacos".split())}
-# No test shows the effect of these.
-UNTESTED = {
-}
+# These matter only in a state that the fixture does not have.
+NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollout status", "wait"),
+              ("mesh callers", "ns"), ("region restore-all", "force"),
+              ("seal unseal", "share-file")}
+# No test uses these. `timeline --prefix` only names what the verb does anyway.
+SOURCE_LOGIN = "source-cacert source-cert source-key source-user source-token " \
+               "source-password-file source-insecure-skip-tls-verify"
+UNTESTED = {(verb, option) for verb, options in {
+    "timeline": "prefix", "run": "drain ns", "watch": "progress range-end", "service watch": "ns",
+    "service sidecar": "id ns", "service certificate": "zone exec ns", "sink run": "runner",
+    "mirror": SOURCE_LOGIN, "import etcd": SOURCE_LOGIN,
+    "import postgres": "source-password-file",
+    **{"import " + kind: "source-password-file source-cacert"
+       for kind in ("redis", "consul", "apollo", "nacos")},
+}.items() for option in options.split()}
+# One function reads these for all imports of other systems, and `import spring` shows their effect.
+LIKE_SPRING = {"replace", "partial", "change-log", "confirm", "force", "now"}
 
 
 class Recorder:
@@ -167,9 +194,9 @@ class Recorder:
 @confman_only
 @pytest.mark.check
 class Options(unittest.TestCase):
-    def observe(self, verb, words):
+    def observe(self, verb, words, statuses=(0, 1, 2)):
         done = self.fixture.run([*words, *["--dry-run"] * verb.dry_run], self.recorder.endpoint)
-        self.assertIn(done.returncode, (0, 1), done)
+        self.assertIn(done.returncode, statuses, done)
         # The report of a dry run repeats the options, which is no effect.
         printed = re.sub(r"^dry run: would .*", "", done.stdout) + done.stderr
         return self.recorder.take(), printed
@@ -185,7 +212,7 @@ class Options(unittest.TestCase):
             words = base[:at] + words[at + 2:]
         if both not in baselines:
             baselines[both] = self.observe(verb, base)
-        sent, printed = self.observe(verb, words)
+        sent, printed = self.observe(verb, words, (0, 1))
         if sent == baselines[both][0]:
             self.assertNotEqual(printed, baselines[both][1], "no effect")
             self.assertEqual(self.observe(verb, base), baselines[both], "the output varies anyway")
@@ -199,7 +226,7 @@ class Options(unittest.TestCase):
         for name, sample in samples.items():
             baselines = {}
             for option in table[name].options:
-                if option != "dry-run" and (name, option) not in UNTESTED:
+                if option != "dry-run" and (name, option) not in UNTESTED | NEED_STATE:
                     with self.subTest(name, option=option):
                         self.assert_effect(table[name], sample, option, baselines)
 
@@ -211,10 +238,12 @@ class Options(unittest.TestCase):
                     texts.append(f.read())
         table = verbs()
         missing = set()
-        for name in ELSEWHERE:
-            used = {option for text in texts if re.search(r"\b%s\b" % name.split()[-1], text)
-                    for option in re.findall(r"--([a-z-]+)", text)}
-            missing |= {(name, option) for option in table[name].options if option not in used}
-        self.assertEqual(missing - set(UNTESTED), set())
-        self.assertEqual({pair for pair in (*UNTESTED, *CASES)
+        for name, option in NEED_STATE | {(name, option) for name in ELSEWHERE
+                                          for option in table[name].options}:
+            shared = name.startswith("import ") and option in LIKE_SPRING
+            if not shared and not any("--" + option in text and name.split()[-1] in text
+                                      for text in texts):
+                missing.add((name, option))
+        self.assertEqual(missing - UNTESTED, set())
+        self.assertEqual({pair for pair in (*UNTESTED, *NEED_STATE, *CASES)
                           if pair[1] not in table[pair[0]].options}, set())

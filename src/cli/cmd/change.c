@@ -185,6 +185,7 @@ static int import_file(const struct options *o, struct arena *arena)
 {
     const char *format = option_text_or(o, "format", format_of(o->args[0]));
     struct buf file;
+    import_warn_of_partial(o);
     if (!format)
         return cli_complain(EXIT_USAGE,
                             "import: --format json, yaml or env? The name of %s does "

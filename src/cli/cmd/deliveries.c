@@ -104,7 +104,7 @@ static int run_deliveries(const struct options *o, struct arena *arena)
     const char *kind = option_flag(o, "flags")    ? "flags"
                        : option_flag(o, "prefix") ? "prefix"
                                                   : "key";
-    path_query(&path, kind, o->n_args ? o->args[0] : NULL);
+    path_query(&path, kind, o->n_args ? o->args[0] : option_flag(o, "flags") ? "" : NULL);
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "client", option_text(o, "client"));
     path_query(&path, "state", option_text(o, "state"));

@@ -64,6 +64,8 @@ static int run_login(const struct options *o, struct arena *arena)
     int status = EXIT_DONE;
     nobody.user = NULL;
     nobody.token = "";
+    if (o->user && option_flag(o, "device"))
+        cli_complain(EXIT_DONE, "warning: --device has no effect on a login with --user");
     user.token = NULL;
     if (!o->user && o->context && !option_flag(o, "device"))
         user.user = o->context->user;

@@ -334,6 +334,8 @@ static int run_rollout(const struct options *o, struct arena *arena)
         path_number(&path, "limit", option_number_if_declared(o, "limit"));
         status = request_and_print(o, &path, SPAN_NONE, print_list);
     } else {
+        if (shows && option_given(o, "limit"))
+            cli_complain(EXIT_DONE, "warning: --limit has no effect on the status of one rollout");
         status = o->n_args > 1 ? run_verb_on_id(o, &path, &body) : cli_usage(o);
     }
     buf_close(&path);

@@ -4,6 +4,7 @@
 #include "wire/json/json.h"
 
 int import_system(const struct options *o, struct arena *arena); /* import KIND SOURCE */
+void import_warn_of_partial(const struct options *o);
 int secret_import(const struct options *o, struct arena *arena);
 /* Of another system's export: flags by name, in our form, into flags, and what they share into
  * *shared (NULL: nothing). How many could not be taken over, each told why; < 0: none, told why. */

@@ -344,9 +344,16 @@ static int prepare(struct import_state *m, struct arena *arena)
     return read_credentials(&m->h, arena);
 }
 
+void import_warn_of_partial(const struct options *o)
+{
+    if (option_flag(o, "partial"))
+        cli_complain(EXIT_DONE, "warning: --partial has no effect; an import is always complete");
+}
+
 int import_system(const struct options *o, struct arena *arena)
 {
     struct import_state m = { .o = o, .h = { .o = o, .address = o->args[1] } };
+    import_warn_of_partial(o);
     int status = prepare(&m, arena);
     if (status != EXIT_DONE)
         return status;

@@ -37,6 +37,30 @@ static bool takes_several_steps(const struct call *call)
     return route == ROUTE_ACCOUNT || route == ROUTE_ROLE || route == ROUTE_MESH_ADMIT;
 }
 
+/* The routes of flags and sinks learn from the reply that their write had no effect. If that would
+ * happen, this gives them such a reply and returns true. */
+static bool answer_if_ineffective(struct call *call, const struct request *r)
+{
+    struct kv *kv = call->node->machine.kv;
+    int route = call->rest && !call_vault(call) ? call->rest->route : -1;
+    if (r->type != REQUEST_TXN || (route != ROUTE_FLAG && route != ROUTE_SINK))
+        return false;
+    struct reply reply = { .type = REQUEST_TXN, .revision = kv_revision(kv) };
+    struct kv_txn reads = r->txn;
+    reads.n_success = 0;
+    if (kv_txn_writes(&reads) || kv_txn_read(kv, &reads, &call->arena, &reply.txn) != ERR_OK)
+        return false;
+    if (reply.txn.succeeded) {
+        const struct kv_op *first = r->txn.success;
+        if (route != ROUTE_SINK || kv_get(kv, first->del.key, 0))
+            return false;
+        reply.txn.ops = ARENA_NEW(&call->arena, struct kv_op_result);
+        reply.txn.n_ops = 1;
+    }
+    call_answer(call, &reply);
+    return true;
+}
+
 enum err call_dry_run_proposal(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
@@ -49,7 +73,7 @@ enum err call_dry_run_proposal(struct call *call, const struct request *r)
         e = replica_dry_run(n, r);
     if (e == ERR_OK)
         e = machine_check(&n->machine, r, &n->turn);
-    if (e != ERR_OK)
+    if (e != ERR_OK || answer_if_ineffective(call, r))
         return e;
     if (r->type == REQUEST_TXN && r->plain)
         branch = kv_compares_hold(n->machine.kv, &r->txn)
