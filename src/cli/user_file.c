@@ -9,6 +9,7 @@
 #include <time.h>
 #include <unistd.h>
 #include "base/check.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "io/file/file.h"
 
@@ -72,6 +73,8 @@ int user_file_lock(struct user_file *f)
     if (!f->path[0])
         return cli_complain(EXIT_REFUSED, "there is no directory for contexts and logins; set HOME "
                                           "or XDG_CONFIG_HOME");
+    if (dry_run_is_active())
+        return dry_run_report("whether the file can be written");
     make_parents(f->path);
     snprintf(path, sizeof(path), "%s.lock", f->path);
     for (int waited_ms = 0; waited_ms < USER_FILE_LOCK_WAIT_S * 1000; waited_ms += LOCK_PAUSE_MS) {
@@ -112,6 +115,7 @@ bool cli_replace_file(const char *path, struct span text)
     char fresh[PATH_MAX + 8];
     struct file *file = NULL;
     struct stat s;
+    CHECK(!dry_run_is_active());
     if (stat(path, &s) == 0 && !S_ISREG(s.st_mode)) { /* such as /dev/null */
         errno = EINVAL;
         return false;

@@ -27,7 +27,7 @@ struct cli_option {
     const char *excludes; /* options that must not be given with it, separated by spaces */
 };
 
-/* What a verb does to the cluster's data. */
+/* What a verb does to the cluster's data, or to the user's contexts and logins. */
 enum verb_effect {
     VERB_READS,
     VERB_WRITES,

@@ -42,6 +42,8 @@ quota set user ann --rate 1000
 put q/1 1
 draft propose draft.json
 service-account set robot
+context add old --endpoint 127.0.0.1:1
+context unset
 """ % (FLAG % "off")
 # One line for each verb; the longest verb name that a line starts with is its verb. Run in this
 # order, the writes succeed, except those that need a cluster, regions or a KMS.
@@ -231,6 +233,12 @@ defrag
 sink list
 sink delete none
 completion bash
+context list
+context show old
+context add new --endpoint 127.0.0.1:1
+context use old
+context unset
+context delete old
 auth disable
 auth enable
 passwd --user root:p --new-password-file password

@@ -101,6 +101,7 @@ CASES = {
     ("rollout start", "query"): ("rollout start k 4 --max 1", None),
     ("rollout start", "min"): ("rollout start k 4 --query up --max 9", None),
     ("rollout start", "max"): ("rollout start k 4 --query up --min 1", None),
+    ("context add", "overwrite"): ("context add old --endpoint 127.0.0.1:1", None),
     ("del", "force"): ("del --prefix c", None),
     ("auth can-i", "namespace"): ("auth can-i ann write k", None),
     **{("role " + verb, option): ("role %s r --verbs write" % verb, None)
