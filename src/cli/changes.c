@@ -112,6 +112,8 @@ void print_changes(const json_t *answer)
     size_t i, n = json_array_size(json_object_get(answer, "items"));
     long long all = jsonr_get_integer(answer, "changed");
     json_t *item;
+    if (json_object_get(answer, "change")) /* the dry run of one config, schema or guard */
+        print_item(answer);
     json_array_foreach(json_object_get(answer, "items"), i, item)
     {
         print_item(item);

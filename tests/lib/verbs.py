@@ -95,6 +95,10 @@ flag eval f
 flag explain f
 flag disable f
 flag enable f
+flag history f
+flag diff f --from 1
+flag export
+flag rollback v1 f
 flag import flags.json
 flag delete f
 rollout start k 4
@@ -233,6 +237,7 @@ defrag
 sink list
 sink delete none
 completion bash
+version
 context list
 context show old
 context add new --endpoint 127.0.0.1:1

@@ -32,6 +32,7 @@ domain example.test
 draft 1
 environment child
 errors-max 7
+field a
 format json
 from 2
 grace 7
@@ -66,6 +67,7 @@ revision 2
 roles r
 root-key password
 root-key-out root.key
+search zz
 secrets n/p/
 services n
 shares 7
@@ -115,13 +117,14 @@ ELSEWHERE = {"run", "watch", "lock", "elect", "lease keep-alive", "service watch
              *("import " + kind for kind in "etcd postgres redis consul apollo nacos".split())}
 # These matter only in a state that the fixture does not have.
 NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollout status", "wait"),
-              ("mesh callers", "ns"), ("region restore-all", "force"),
+              ("region restore-all", "force"),
               ("seal unseal", "share-file")}
 # No test uses these. `timeline --prefix` only names what the verb does anyway.
 SOURCE_LOGIN = "source-cacert source-cert source-key source-user source-token " \
                "source-password-file source-insecure-skip-tls-verify"
 UNTESTED = {(verb, option) for verb, options in {
-    "timeline": "prefix", "run": "drain ns", "watch": "progress range-end", "service watch": "ns",
+    "timeline": "prefix", "mesh callers": "ns",
+    "run": "drain ns", "watch": "progress range-end", "service watch": "ns",
     "service sidecar": "id ns", "service certificate": "zone exec ns", "sink run": "runner",
     "mirror": SOURCE_LOGIN, "import etcd": SOURCE_LOGIN,
     "import postgres": "source-password-file",
