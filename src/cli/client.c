@@ -42,7 +42,7 @@ struct client {
     bool came;
     bool logging_in;
     bool dry_run; /* The response is marked as that of a dry run. */
-    int http; /* status; 0: none yet */
+    int http;     /* status; 0: none yet */
 };
 
 /* ---- events ---- */
@@ -638,7 +638,7 @@ static int complain_of_problem(const struct options *o, int http, struct span *a
 }
 
 static int exchange(struct client *c, const char *method, const char *path, struct span body,
-                struct span *answer)
+                    struct span *answer)
 {
     int status = begin_http(c, method, path, !body.len);
     if (status != EXIT_DONE)

@@ -46,7 +46,8 @@ const struct cli_verb cli_globals = {
     .usage = "",
     .options = { &globals[0], &globals[1], &globals[2], &globals[3], &globals[4], &globals[5],
                  &globals[6], &globals[7], &globals[8], &globals[9], &globals[10], &globals[11],
-                 &globals[12], &globals[13], &globals[14], &globals[15], &globals[16], &globals[17] },
+                 &globals[12], &globals[13], &globals[14], &globals[15], &globals[16],
+                 &globals[17] },
 };
 
 /* Copies the global options from g, whose verb is cli_globals, to the fields of out. */
@@ -80,10 +81,9 @@ static int apply_globals(const struct options *g, struct options *out)
 
 /* ---- names ---- */
 
-static const char *const short_forms[][2] = { { "-h", "help" },
-                                              { "-o", "output" },
-{ "-y", "yes" },
-                                              { "-e", "environment" } };
+static const char *const short_forms[][2] = {
+    { "-h", "help" }, { "-o", "output" }, { "-y", "yes" }, { "-e", "environment" }
+};
 enum { SHORT_FORMS = sizeof(short_forms) / sizeof(short_forms[0]) };
 
 const char *option_name_of(const char *word)
@@ -285,8 +285,8 @@ static int add_dashed_word(struct parser *p, const char *word)
     const char *name = option_name_of(word);
     bool known = name && option_lookup(o->of, name), help = strcmp(word, "-h") == 0;
     bool value_due = o->verb && verb_takes_value_at(o->verb, o->n_args);
-    bool has_value = known && option_lookup(o->of, name)->value && !word[2] && p->left &&
- p->words[0][0] != '-';
+    bool has_value =
+        known && option_lookup(o->of, name)->value && !word[2] && p->left && p->words[0][0] != '-';
     if (known && (!value_due || has_value))
         return add_option(p, word);
     if (value_due && !help)
@@ -354,7 +354,8 @@ static int check_undeclared(const struct options *o, const struct typed *t)
     const char *name = t->option->name, *verb = title(o);
     if (is_off(t->option, t->text))
         return EXIT_DONE;
-    if (strcmp(name, "yes") == 0 || word_is_listed(o->verb->ignores, name) || word_is_listed(o->of->ignores, name))
+    if (strcmp(name, "yes") == 0 || word_is_listed(o->verb->ignores, name) ||
+        word_is_listed(o->of->ignores, name))
         return cli_complain(EXIT_DONE, "warning: --%s has no effect on %s", name, verb);
     return cli_complain(EXIT_USAGE,
                         "%s does not support --%s; nothing was done. See confman help %s", verb,

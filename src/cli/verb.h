@@ -52,7 +52,7 @@ struct cli_verb {
      * it declares that option and handles it itself (dry_run.h). */
     const char *would;
     const char *destroys_with; /* options that make a VERB_WRITES a VERB_DESTROYS */
-    bool forwards;       /* its etcd requests go to the home region of their keys */
+    bool forwards;             /* its etcd requests go to the home region of their keys */
 };
 
 enum command_group {

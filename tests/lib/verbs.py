@@ -182,6 +182,7 @@ quota delete prefix q/
 quota delete user ann
 user delete ann
 status
+doctor
 member list
 member promote {member}
 member update {member} --peer 127.0.0.1:{peer}

@@ -237,12 +237,15 @@ static const struct cli_verb service_account_verbs[] = {
     { "set NAME", VERB_WRITES, run_account,
       .text = "create the user service:NAME, or change what --roles and --disabled name",
       .options = { &opt_roles, &opt_disabled }, .would = "create or change service account $1" },
-    { "delete NAME", VERB_DESTROYS, run_account, .text = "delete it", .would = "delete service account $1 with all its keys" },
+    { "delete NAME", VERB_DESTROYS, run_account, .text = "delete it",
+      .would = "delete service account $1 with all its keys" },
     { "key add NAME", VERB_WRITES, run_account, .text = "make a key; it is printed this once",
       .options = { &opt_key_ttl }, .would = "add a key to service account $2" },
     { "key rotate NAME", VERB_DESTROYS, run_account, .text = "make a new key, and end those before",
-      .options = { &opt_key_ttl, &opt_grace }, .would = "replace all keys of service account $2 with a new one" },
-    { "key revoke NAME ID", VERB_DESTROYS, run_account, .text = "end a key", .would = "revoke key $3 of service account $2" },
+      .options = { &opt_key_ttl, &opt_grace },
+      .would = "replace all keys of service account $2 with a new one" },
+    { "key revoke NAME ID", VERB_DESTROYS, run_account, .text = "end a key",
+      .would = "revoke key $3 of service account $2" },
     { 0 },
 };
 

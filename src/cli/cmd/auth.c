@@ -408,8 +408,10 @@ static const struct cli_option opt_services = {
 
 static const struct cli_verb auth_verbs[] = {
     { "enable", VERB_WRITES, auth_enable,
-      .text = "ask everybody who they are; a user root with the role root must exist", .would = "enable authentication" },
-    { "disable", VERB_WRITES, auth_disable, .text = "let everybody do everything", .would = "disable authentication" },
+      .text = "ask everybody who they are; a user root with the role root must exist",
+      .would = "enable authentication" },
+    { "disable", VERB_WRITES, auth_disable, .text = "let everybody do everything",
+      .would = "disable authentication" },
     { "status", VERB_READS, auth_status, .text = "say which holds" },
     { "can-i USER VERB RESOURCE", VERB_READS, cli_can_i,
       .text = "say whether that is allowed, and which role, policy or guard decides; exits with 0 "
@@ -441,13 +443,17 @@ static const struct cli_verb user_verbs[] = {
     { "add NAME", VERB_WRITES, user_add,
       .text = "make a user; the password comes from NAME:PASSWORD, a file, or a prompt",
       .options = { &opt_no_password, &opt_new_password_file }, .would = "add user @1" },
-    { "delete NAME", VERB_DESTROYS, user_delete, .text = "delete a user", .would = "delete user $1 with its password and role grants" },
+    { "delete NAME", VERB_DESTROYS, user_delete, .text = "delete a user",
+      .would = "delete user $1 with its password and role grants" },
     { "get NAME", VERB_READS, user_get, .text = "show the user's roles" },
     { "list", VERB_READS, user_list, .text = "list users" },
     { "passwd NAME", VERB_WRITES, user_password, .text = "set a new password",
-      .options = { &opt_no_password, &opt_new_password_file }, .would = "change the password of user @1" },
-    { "grant-role NAME ROLE", VERB_WRITES, user_grant, .text = "give a role", .would = "grant role $2 to user $1" },
-    { "revoke-role NAME ROLE", VERB_WRITES, user_revoke, .text = "take it", .would = "revoke role $2 from user $1" },
+      .options = { &opt_no_password, &opt_new_password_file },
+      .would = "change the password of user @1" },
+    { "grant-role NAME ROLE", VERB_WRITES, user_grant, .text = "give a role",
+      .would = "grant role $2 to user $1" },
+    { "revoke-role NAME ROLE", VERB_WRITES, user_revoke, .text = "take it",
+      .would = "revoke role $2 from user $1" },
     { 0 },
 };
 
@@ -482,7 +488,8 @@ static const struct cli_option opt_verbs = {
 
 static const struct cli_verb role_verbs[] = {
     { "add NAME", VERB_WRITES, role_add, .text = "make a role", .would = "add role $1" },
-    { "delete NAME", VERB_DESTROYS, role_delete, .text = "delete it", .would = "delete role $1 with its permissions, and revoke it from all users" },
+    { "delete NAME", VERB_DESTROYS, role_delete, .text = "delete it",
+      .would = "delete role $1 with its permissions, and revoke it from all users" },
     { "get NAME", VERB_READS, role_get, .text = "show what it permits" },
     { "list", VERB_READS, role_list, .text = "list roles" },
     { "grant NAME [PREFIX]", VERB_WRITES, cli_grant,
@@ -495,9 +502,11 @@ static const struct cli_verb role_verbs[] = {
       .ignores = "prefix", .would = "revoke permissions from role $1" },
     { "grant-permission NAME RIGHT KEY", VERB_WRITES, role_grant,
       .text = "permit read, write or readwrite of keys",
-      .options = { &opt_prefix, &opt_from_key, &opt_range_end }, .would = "grant role $1 the permission $2 on key $3" },
+      .options = { &opt_prefix, &opt_from_key, &opt_range_end },
+      .would = "grant role $1 the permission $2 on key $3" },
     { "revoke-permission NAME KEY", VERB_WRITES, role_revoke, .text = "take that",
-      .options = { &opt_prefix, &opt_from_key, &opt_range_end }, .would = "revoke the permission on key $2 from role $1" },
+      .options = { &opt_prefix, &opt_from_key, &opt_range_end },
+      .would = "revoke the permission on key $2 from role $1" },
     { 0 },
 };
 
@@ -515,7 +524,8 @@ const struct cli_command role_command = {
 /* ---- confman passwd ---- */
 
 static const struct cli_verb passwd_verbs[] = {
-    { "", VERB_WRITES, run_passwd, .options = { &opt_new_password_file }, .would = "change your password" },
+    { "", VERB_WRITES, run_passwd, .options = { &opt_new_password_file },
+      .would = "change your password" },
     { 0 },
 };
 

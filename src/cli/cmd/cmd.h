@@ -7,9 +7,9 @@
 
 /* argv is without the program's name. Returns the exit status. */
 int cli_run(int argc, char **argv);
-int cli_docs(void); /* prints docs/reference/cli.md */
+int cli_docs(void);   /* prints docs/reference/cli.md */
 int cli_tables(void); /* prints the verbs and their options, for tests */
-int cli_man(void);  /* prints the commands' part of the man page */
+int cli_man(void);    /* prints the commands' part of the man page */
 
 /* True for `snapshot status`, `snapshot restore` and `import etcd` with its options. */
 bool cli_is_offline_verb(int argc, char **argv);

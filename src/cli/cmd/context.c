@@ -339,11 +339,14 @@ static const struct cli_verb context_verbs[] = {
     { "add NAME", VERB_WRITES, run_add, .would = "store context $1",
       .text = "store --endpoint, the TLS options, --user, --password-file, --token and --timeout",
       .options = { &opt_replace } },
-    { "use NAME", VERB_WRITES, run_use, .would = "make $1 the current context", .text = "make it the current context" },
-    { "unset", VERB_WRITES, run_unset, .would = "unset the current context", .text = "have no current context" },
+    { "use NAME", VERB_WRITES, run_use, .would = "make $1 the current context",
+      .text = "make it the current context" },
+    { "unset", VERB_WRITES, run_unset, .would = "unset the current context",
+      .text = "have no current context" },
     { "list", VERB_READS, run_list, .text = "list the contexts" },
     { "show [NAME]", VERB_READS, run_show, .text = "show its settings, without the token" },
-    { "delete NAME", VERB_WRITES, run_delete, .would = "delete context $1 with its login", .text = "forget it and its login" },
+    { "delete NAME", VERB_WRITES, run_delete, .would = "delete context $1 with its login",
+      .text = "forget it and its login" },
     { 0 },
 };
 

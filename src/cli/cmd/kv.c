@@ -326,7 +326,8 @@ const struct cli_command get_command = {
 static const struct cli_verb del_verbs[] = {
     { "KEY", VERB_WRITES, run_del,
       .options = { &opt_prefix, &opt_from_key, &opt_range_end, &opt_prev_kv, &opt_del_force },
-      .forwards = true, .would = "delete key \"$0\"", .destroys_with = "prefix from-key range-end" },
+      .forwards = true, .would = "delete key \"$0\"",
+      .destroys_with = "prefix from-key range-end" },
     { 0 },
 };
 
@@ -345,7 +346,8 @@ static const struct cli_option opt_physical = { "physical", OPTION_FLAG,
                                                 .text = "wait until the memory is freed" };
 
 static const struct cli_verb compact_verbs[] = {
-    { "REVISION", VERB_DESTROYS, run_compact, .options = { &opt_physical }, .would = "discard the history before revision $0" },
+    { "REVISION", VERB_DESTROYS, run_compact, .options = { &opt_physical },
+      .would = "discard the history before revision $0" },
     { 0 },
 };
 

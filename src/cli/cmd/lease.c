@@ -82,7 +82,8 @@ static void report_keys(const struct options *o, struct arena *arena, int64_t id
     cli_hush(true);
     int status = call(c, "/etcdserverpb.Lease/LeaseTimeToLive");
     cli_hush(false);
-    if (status != EXIT_DONE || pb_lease_time_to_live_response_decode(c->answer, arena, &r) != ERR_OK)
+    if (status != EXIT_DONE ||
+        pb_lease_time_to_live_response_decode(c->answer, arena, &r) != ERR_OK)
         return;
     if (r.ttl < 0)
         dry_run_detail("the lease does not exist now");
@@ -198,8 +199,10 @@ static const struct cli_option opt_keys = { "keys", OPTION_FLAG,
 
 static const struct cli_verb lease_verbs[] = {
     { "grant TTL", VERB_WRITES, grant,
-      .text = "make a lease of so many seconds, or of a duration such as 1h; prints its ID", .would = "grant a lease with the TTL $1" },
-    { "revoke ID", VERB_DESTROYS, revoke, .text = "end it, with all its keys", .would = "revoke lease $1 and delete its keys" },
+      .text = "make a lease of so many seconds, or of a duration such as 1h; prints its ID",
+      .would = "grant a lease with the TTL $1" },
+    { "revoke ID", VERB_DESTROYS, revoke, .text = "end it, with all its keys",
+      .would = "revoke lease $1 and delete its keys" },
     { "keep-alive ID", VERB_WRITES, keep_alive, .text = "renew it until interrupted",
       .options = { &opt_once } },
     { "timetolive ID", VERB_READS, time_to_live, .text = "show how long it lasts",

@@ -147,7 +147,8 @@ static const struct cli_option opt_device = {
 };
 
 static const struct cli_verb login_verbs[] = {
-    { "", VERB_WRITES, run_login, .options = { &opt_device }, .would = "save a login for this cluster" },
+    { "", VERB_WRITES, run_login, .options = { &opt_device },
+      .would = "save a login for this cluster" },
     { 0 },
 };
 
@@ -164,7 +165,8 @@ const struct cli_command login_command = {
 /* ---- confman logout ---- */
 
 static const struct cli_verb logout_verbs[] = {
-    { "", VERB_WRITES, .run = run_logout, .would = "end and forget the saved login for this cluster" },
+    { "", VERB_WRITES, .run = run_logout,
+      .would = "end and forget the saved login for this cluster" },
     { 0 },
 };
 

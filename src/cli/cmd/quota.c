@@ -172,12 +172,16 @@ static const struct cli_option opt_burst = {
 static const struct cli_verb quota_verbs[] = {
     { "set prefix PREFIX", VERB_WRITES, set_limits,
       .text = "bound keys, bytes or requests below a prefix",
-      .options = { &opt_max_keys, &opt_max_bytes, &opt_rate, &opt_burst }, .would = "set the quota of prefix $2" },
+      .options = { &opt_max_keys, &opt_max_bytes, &opt_rate, &opt_burst },
+      .would = "set the quota of prefix $2" },
     { "set user NAME", VERB_WRITES, set_limits, .text = "bound a user's requests",
-      .options = { &opt_max_keys, &opt_max_bytes, &opt_rate, &opt_burst }, .would = "set the quota of user $2" },
+      .options = { &opt_max_keys, &opt_max_bytes, &opt_rate, &opt_burst },
+      .would = "set the quota of user $2" },
     { "list", VERB_READS, list_quotas, .text = "list quotas, and how full they are" },
-    { "delete prefix PREFIX", VERB_WRITES, delete_quota, .text = "remove the bounds of a prefix", .would = "delete the quota of prefix $2" },
-    { "delete user NAME", VERB_WRITES, delete_quota, .text = "remove the bounds of a user", .would = "delete the quota of user $2" },
+    { "delete prefix PREFIX", VERB_WRITES, delete_quota, .text = "remove the bounds of a prefix",
+      .would = "delete the quota of prefix $2" },
+    { "delete user NAME", VERB_WRITES, delete_quota, .text = "remove the bounds of a user",
+      .would = "delete the quota of user $2" },
     { 0 },
 };
 

@@ -144,7 +144,8 @@ static int set(const struct options *o, struct arena *arena)
 static const struct cli_verb schema_verbs[] = {
     { "get NAME", VERB_READS, get, .text = "print a schema" },
     { "set NAME [FILE|-]", VERB_WRITES, set,
-      .text = "write it; says how many existing values violate it", .would = "set the schema of $1" },
+      .text = "write it; says how many existing values violate it",
+      .would = "set the schema of $1" },
     { "list", VERB_READS, list, .text = "list schemas" },
     { "delete NAME", VERB_WRITES, delete, .text = "delete it", .would = "delete the schema of $1" },
     { "check NAME [FILE|-]", VERB_READS, set,
@@ -169,7 +170,8 @@ static const struct cli_verb guard_verbs[] = {
     { "get NAME", VERB_READS, get, .text = "print a guard" },
     { "set NAME [FILE|-]", VERB_WRITES, set,
       .text = "write it: max_value_bytes, max_deleted_percent, approvals, author_may_approve, "
-              "rollout, environments", .would = "set the guard of $1" },
+              "rollout, environments",
+      .would = "set the guard of $1" },
     { "list", VERB_READS, list, .text = "list guards" },
     { "delete NAME", VERB_WRITES, delete, .text = "delete it", .would = "delete the guard of $1" },
     { 0 },

@@ -126,7 +126,8 @@ static const struct cli_verb sink_verbs[] = {
     { "list", VERB_READS, run_sink,
       .text = "list sinks, their state, and how many revisions each is behind" },
     { "delete NAME", VERB_DESTROYS, run_sink,
-      .text = "forget a stopped sink, so that compaction no longer waits for it", .would = "delete sink $1 with its position in the history" },
+      .text = "forget a stopped sink, so that compaction no longer waits for it",
+      .would = "delete sink $1 with its position in the history" },
     { 0 },
 };
 

@@ -38,7 +38,8 @@ static enum err propose(struct call *call, const struct auth_change *c)
     r.auth.has_permission = c->type == AUTH_CHANGE_ROLE_GRANT;
     if (e == ERR_OK && call->waiter.dry_run && !login_is_pending(call))
         call->caller.ops->propose(call, &r);
-    else if (e == ERR_OK && !(n->machine.regions && n->subsystems.hooks->regions->delegate(call, &r)))
+    else if (e == ERR_OK &&
+             !(n->machine.regions && n->subsystems.hooks->regions->delegate(call, &r)))
         e = replica_propose(n, &r, &call->waiter, 0);
     return e;
 }

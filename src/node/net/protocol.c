@@ -92,7 +92,8 @@ static void on_request(void *context, struct h2_stream *h2, const struct http_re
     struct span path = http->path;
     bool dry_run = http_strip_dry_run_prefix(&path);
     head.method = head.grpc ? grpc_method_find(path) : NULL;
-    if (dry_run && head.method && (head.method->api != GRPC_ETCD || head.method->kind != GRPC_UNARY))
+    if (dry_run && head.method &&
+        (head.method->api != GRPC_ETCD || head.method->kind != GRPC_UNARY))
         head.method = NULL;
     s->conn = t->conn;
     s->h2 = h2;

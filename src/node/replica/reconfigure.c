@@ -281,7 +281,7 @@ static enum err try_change(struct node *n, struct reconfigure *x)
         type == REQUEST_MEMBER_ADD ? build_with_added(n, x, &w) : build_with_changed(n, x, &w);
     if (e == ERR_OK && x->waiter.dry_run)
         e = !replica_is_leader(n) || reconfigure_keeps_quorum(n, w.members, w.n) ? ERR_OK
-                                                                                : ERR_UNHEALTHY;
+                                                                                 : ERR_UNHEALTHY;
     else if (e == ERR_OK)
         e = send_change(n, x, &w);
     buf_close(&w.infos);

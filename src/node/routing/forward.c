@@ -95,8 +95,8 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
     struct node *n = x->call->node;
     struct buf headers;
     if (x->call->waiter.dry_run) { /* The other region would make the change. */
-        call_answer_dry_run(x->call, "permissions and state in the region that would make the change",
-                            NULL);
+        call_answer_dry_run(x->call,
+                            "permissions and state in the region that would make the change", NULL);
         return;
     }
     buf_open(&headers, &n->alloc);
