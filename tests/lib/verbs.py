@@ -16,6 +16,7 @@ FILES = {
     "draft.json": '{"title": "t", "changes": [{"key": "d", "value": 1}]}',
     "flags.json": '{"flags": {"g": %s}}' % (FLAG % "on"), "flag.json": FLAG % "on",
     "schema.json": '{"type": "number"}', "guard.json": '{"approvals": 1}', "password": "p\n",
+    "unleash.json": '{"features": [{"name": "u", "enabled": true, "strategies": []}]}',
     "txn.txt": "\nput t 1\n\n", "spring/shop-prod.properties": "c=1\n",
 }
 SETUP = """

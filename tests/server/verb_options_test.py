@@ -98,7 +98,7 @@ CASES = {
     ("rollback", "everything"): ("rollback 2", None),
     ("import", "format"): (None, "--format yaml"),
     ("import spring", "source-profiles"): (None, "--source-profiles prod"),
-    ("flag import", "format"): (None, "--format unleash"),
+    ("flag import", "format"): ("flag import unleash.json", "--format unleash"),
     ("rollout start", "draft"): ("rollout start", None),
     ("rollout start", "query"): ("rollout start k 4 --max 1", None),
     ("rollout start", "min"): ("rollout start k 4 --query up --max 9", None),
