@@ -1,5 +1,5 @@
-/* Finds targeting rules that name a variant which their flag lacks. Only literal results count, so a
- * computed name is never refused; evaluation reports those. */
+/* Finds targeting rules that name a variant which their flag lacks. Only literal results count, so
+ * a computed name is never refused; evaluation reports those. */
 #include "base/format.h"
 #include "core/config/config_int.h"
 #include "core/flag/flag.h"

@@ -66,8 +66,8 @@ static void respond_status(struct call *call)
     respond(call, &a);
 }
 
-/* Lists the direct children of the path, or all descendants. Keys arrive sorted, so the duplicates of a child that has
- * several descendants are adjacent. */
+/* Lists the direct children of the path, or all descendants. Keys arrive sorted, so the duplicates
+ * of a child that has several descendants are adjacent. */
 static void respond_list(struct call *call, const struct kv_range_result *range)
 {
     struct node *n = call->node;

@@ -1,5 +1,5 @@
-/* Comparing: a config or flag, or all below a prefix, between two revisions or two environments. What an
- * environment inherits counts only with own=false. */
+/* Comparing: a config or flag, or all below a prefix, between two revisions or two environments.
+ * What an environment inherits counts only with own=false. */
 #include "api/rest/change/change.h"
 #include "core/flagset/flagset.h"
 
