@@ -26,7 +26,8 @@ class SinkCase(unittest.TestCase):
         self.node = self.enterContext(vault_node())
 
     def sync(self, *more, status=0, node=None, name="one"):
-        return cli(node or self.node, "sink", "run", name, "--to", self.target.url,
+        to = () if "--to" in more else ("--to", self.target.url)
+        return cli(node or self.node, "sink", "run", name, *to,
                    *self.target.options, "--until-caught-up", *more, status=status)
 
     def arrives(self, key, value):
