@@ -4,7 +4,6 @@
 #include "api/http/dry_run.h"
 #include "api/rest/admin/region.h"
 #include "base/check.h"
-#include "core/secret/secret.h"
 #include "node/call/call_int.h"
 
 void call_answer_dry_run(struct call *call, const char *unchecked, const char *detail)
