@@ -1,3 +1,4 @@
+/* `confman put`, `get` and `del`: keys, through etcd's API. */
 #include <string.h>
 #include "base/check.h"
 #include "cli/client.h"
@@ -247,34 +248,6 @@ static int run_del(const struct options *o, struct arena *arena)
     return EXIT_DONE;
 }
 
-/* ---- compact ---- */
-
-static int run_compact(const struct options *o, struct arena *arena)
-{
-    struct pb_compaction_request m = { .physical = option_flag(o, "physical") };
-    struct pb_compaction_response r;
-    struct buf request, b;
-    struct span answer;
-    struct jsonw w;
-    if (!options_number(o->args[0], &m.revision))
-        return cli_complain(EXIT_USAGE, "compact: \"%s\" is not a revision", o->args[0]);
-    buf_open(&request, &cli_heap);
-    pb_compaction_request_encode(&m, &request);
-    int status = grpc_once(o, "/etcdserverpb.KV/Compact", &request, arena, &answer);
-    buf_close(&request);
-    if (status != EXIT_DONE)
-        return status;
-    if (pb_compaction_response_decode(answer, arena, &r) != ERR_OK)
-        return bad_answer();
-    if (!o->json) {
-        printf("compacted revision %lld\n", (long long)m.revision);
-        return EXIT_DONE;
-    }
-    BEGIN_JSON(w, b, r.header);
-    END_JSON(w, b);
-    return EXIT_DONE;
-}
-
 /* ---- confman put ---- */
 
 static const struct cli_verb put_verbs[] = {
@@ -338,24 +311,4 @@ const struct cli_command del_command = {
     .text = "delete a key or a range; prints how many there were",
     .example = "confman del --prefix app/old/",
     .verbs = del_verbs,
-};
-
-/* ---- confman compact ---- */
-
-static const struct cli_option opt_physical = { "physical", OPTION_FLAG,
-                                                .text = "wait until the memory is freed" };
-
-static const struct cli_verb compact_verbs[] = {
-    { "REVISION", VERB_DESTROYS, run_compact, .options = { &opt_physical },
-      .would = "discard the history before revision $0" },
-    { 0 },
-};
-
-const struct cli_command compact_command = {
-    .name = "compact",
-    .group = GROUP_KEYS,
-    .summary = "forget old revisions",
-    .text = "forget what is older than a revision",
-    .example = "confman compact 1000",
-    .verbs = compact_verbs,
 };

@@ -1,4 +1,4 @@
-/* What an operator asks of a server: its alarms, its hashes, to be defragmented. */
+/* `confman alarm`, `hash`, `defrag` and `compact`: maintenance of a server's store. */
 #include <string.h>
 #include "base/check.h"
 #include "cli/client.h"
@@ -175,4 +175,54 @@ const struct cli_command hash_command = {
             "(HashKV), and of everything (Hash: only among members of one cluster)",
     .example = "confman hash --revision 42",
     .verbs = hash_verbs,
+};
+
+/* ---- confman compact ---- */
+
+static int run_compact(const struct options *o, struct arena *arena)
+{
+    struct pb_compaction_request m = { .physical = option_flag(o, "physical") };
+    struct pb_compaction_response r;
+    struct buf request, b;
+    struct span answer;
+    struct jsonw w;
+    if (!options_number(o->args[0], &m.revision))
+        return cli_complain(EXIT_USAGE, "compact: \"%s\" is not a revision", o->args[0]);
+    buf_open(&request, &cli_heap);
+    pb_compaction_request_encode(&m, &request);
+    int status = grpc_once(o, "/etcdserverpb.KV/Compact", &request, arena, &answer);
+    buf_close(&request);
+    if (status != EXIT_DONE)
+        return status;
+    if (pb_compaction_response_decode(answer, arena, &r) != ERR_OK)
+        return bad_answer();
+    if (!o->json) {
+        printf("compacted revision %lld\n", (long long)m.revision);
+        return EXIT_DONE;
+    }
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    write_header_json(&w, r.header);
+    jsonw_object_end(&w);
+    print_json(&b);
+    return EXIT_DONE;
+}
+
+static const struct cli_option opt_physical = { "physical", OPTION_FLAG,
+                                                .text = "wait until the memory is freed" };
+
+static const struct cli_verb compact_verbs[] = {
+    { "REVISION", VERB_DESTROYS, run_compact, .options = { &opt_physical },
+      .would = "discard the history before revision $0" },
+    { 0 },
+};
+
+const struct cli_command compact_command = {
+    .name = "compact",
+    .group = GROUP_KEYS,
+    .summary = "forget old revisions",
+    .text = "forget what is older than a revision",
+    .example = "confman compact 1000",
+    .verbs = compact_verbs,
 };

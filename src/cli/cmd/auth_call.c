@@ -1,0 +1,78 @@
+/* Sends requests of etcd's Auth service, and prints their results. */
+#include <string.h>
+#include "cli/client.h"
+#include "cli/cmd/auth_call.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
+#include "cli/table.h"
+
+struct auth_call *auth_call_begin(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = ARENA_NEW(arena, struct auth_call);
+    *c = (struct auth_call){ .o = o, .arena = arena };
+    if (o->n_args > 1)
+        c->name = span_text(o->args[1]);
+    if (o->n_args > 2)
+        c->second = span_text(o->args[2]);
+    buf_open(&c->request, &cli_heap);
+    return c;
+}
+
+int auth_call_send(struct auth_call *c, const char *path)
+{
+    int status = grpc_once(c->o, path, &c->request, c->arena, &c->answer);
+    if (c->request.data)
+        explicit_bzero(c->request.data, c->request.cap); /* it may hold a password */
+    buf_close(&c->request);
+    return status;
+}
+
+int auth_call_bad_answer(void)
+{
+    return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+}
+
+/* Done: {"done": true} for programs, a sentence for people. */
+static int told(const struct auth_call *c, const char *text)
+{
+    if (c->o->json)
+        puts("{\"done\":true}");
+    else
+        printf("%s\n", text);
+    return EXIT_DONE;
+}
+
+int auth_call_change(struct auth_call *c, const char *path, const char *text)
+{
+    int status = auth_call_send(c, path);
+    return status == EXIT_DONE ? told(c, text) : status;
+}
+
+void auth_call_print_names(const struct auth_call *c, const char *title, const struct span *names,
+                           size_t n)
+{
+    struct buf b;
+    struct jsonw w;
+    if (!c->o->json) {
+        const struct column columns[] = {
+            { strcmp(title, "users") == 0 ? "USER" : "ROLE", .pipe = "%s" }, { 0 }
+        };
+        struct table *t = table_open(columns, NULL);
+        for (size_t i = 0; i < n; i++) {
+            table_bytes(t, names[i]);
+            table_row(t, NULL);
+        }
+        table_close(t);
+        return;
+    }
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_array(&w, title);
+    for (size_t i = 0; i < n; i++)
+        jsonw_text(&w, names[i]);
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    print_json(&b);
+}

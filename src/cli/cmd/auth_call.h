@@ -1,0 +1,22 @@
+/* auth_call: one request of etcd's Auth service, for `confman auth`, `user` and `role`. */
+#pragma once
+#include "base/buf.h"
+#include "cli/options.h"
+
+struct auth_call {
+    const struct options *o;
+    struct arena *arena;
+    struct buf request;
+    struct span answer;
+    struct span name, second; /* behind the verb */
+};
+
+struct auth_call *auth_call_begin(const struct options *o, struct arena *arena);
+/* Sends c->request, wipes and closes it, and sets c->answer. Returns an exit status. */
+int auth_call_send(struct auth_call *c, const char *path);
+/* The same, and prints the text if it succeeds. */
+int auth_call_change(struct auth_call *c, const char *path, const char *text);
+int auth_call_bad_answer(void); /* prints an error and returns its exit status */
+/* `title` is "users" or "roles". */
+void auth_call_print_names(const struct auth_call *c, const char *title, const struct span *names,
+                           size_t n);

@@ -1,0 +1,59 @@
+/* `confman diff`: compares revisions or environments. */
+#include "cli/changes.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
+
+/* `flag diff` shares this handler; its arguments start with the verb. */
+int run_diff(const struct options *o, struct arena *arena)
+{
+    int first = o->of == &flag_command;
+    bool all = option_flag(o, "prefix") || (o->of == &flag_command && o->n_args == first);
+    struct buf path;
+    json_t *a;
+    buf_open(&path, arena->alloc);
+    buf_text(&path, "/v1/diff");
+    path_query(&path, all ? "prefix" : "key", o->n_args > first ? o->args[first] : "");
+    path_query(&path, "kind", o->of == &flag_command ? "flag" : NULL);
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "to_environment", option_text(o, "to-environment"));
+    path_query(&path, "own", option_flag(o, "inherited") ? "false" : NULL);
+    path_number(&path, "from", option_number(o, "from"));
+    path_number(&path, "to", option_number(o, "to"));
+    int status = door_ask(o, "GET", &path, SPAN_NONE, &a);
+    if (status == EXIT_DONE && a)
+        print_changes(a);
+    json_decref(a);
+    buf_close(&path);
+    return status;
+}
+
+/* ---- confman diff ---- */
+
+const struct cli_option opt_diff_from = { "from", OPTION_NUMBER, "N",
+                                          .text = "the revision that is compared (the newest)" };
+const struct cli_option opt_diff_to = { "to", OPTION_NUMBER, "N",
+                                        .text = "with this one (the newest)" };
+const struct cli_option opt_to_environment = { "to-environment", OPTION_TEXT, "NAME",
+                                               .text = "with this environment (the same)" };
+const struct cli_option opt_inherited = { "inherited", OPTION_FLAG,
+                                          .text = "what the environment inherits, too" };
+
+static const struct cli_verb diff_verbs[] = {
+    { "[KEY]", VERB_READS, run_diff,
+      .options = { &opt_prefix, &opt_diff_from, &opt_diff_to, &opt_environment, &opt_to_environment,
+                   &opt_inherited } },
+    { 0 },
+};
+
+const struct cli_command diff_command = {
+    .name = "diff",
+    .group = GROUP_CONFIGS,
+    .summary = "compare revisions or environments",
+    .text = "what differs between two revisions of a config, or of all below a prefix, or between "
+            "two environments",
+    .example = "confman diff app/ --prefix --environment staging --to-environment prod",
+    .verbs = diff_verbs,
+};

@@ -1,0 +1,58 @@
+/* `confman export`: prints configs as a file. */
+#include <string.h>
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
+
+static int put_out(void *context, struct span s)
+{
+    (void)context;
+    return write_bytes(s) ? EXIT_DONE
+                          : cli_complain(EXIT_REFUSED, "standard output cannot be written");
+}
+
+static int run_export(const struct options *o, struct arena *arena)
+{
+    const char *format = option_text_or(o, "format", o->json ? "json" : "yaml");
+    struct buf path;
+    if (o->json && strcmp(format, "json") != 0)
+        return cli_complain(EXIT_USAGE, "--output json and --format %s exclude each other", format);
+    buf_open(&path, arena->alloc);
+    buf_text(&path, "/v1/export");
+    path_query(&path, "format", format);
+    path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "own", option_flag(o, "inherited") ? "false" : NULL);
+    path_number(&path, "revision", option_number(o, "revision"));
+    buf_u8(&path, 0);
+    struct client *c = client_open(o);
+    int status = c ? client_download(c, (const char *)path.data, put_out, NULL) : EXIT_UNREACHABLE;
+    if (c)
+        client_close(c);
+    buf_close(&path);
+    return status;
+}
+
+/* ---- confman export ---- */
+
+static const struct cli_option opt_format = { "format", OPTION_TEXT, "yaml|json|env",
+                                              .text = "of the output (yaml)" };
+
+static const struct cli_verb export_verbs[] = {
+    { "[PREFIX]", VERB_READS, run_export,
+      .options = { &opt_format, &opt_environment, &opt_inherited, &opt_revision } },
+    { 0 },
+};
+
+const struct cli_command export_command = {
+    .name = "export",
+    .group = GROUP_CONFIGS,
+    .summary = "write configs to a file",
+    .text = "configs as a file of YAML (or JSON, or NAME=\"value\" lines), on standard output; "
+            "names are told behind the prefix",
+    .example = "confman export app/ --environment prod > app.yaml",
+    .verbs = export_verbs,
+};

@@ -1,0 +1,179 @@
+/* `confman role`: roles and their permissions. */
+#include "cli/cmd/auth_call.h"
+#include "cli/cmd/cmd.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
+#include "cli/table.h"
+
+static const char *const rights[] = { "read", "write", "readwrite" }; /* authpb.Permission.Type */
+
+static int role_add(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = auth_call_begin(o, arena);
+    struct pb_auth_role_add_request m = { .name = c->name };
+    pb_auth_role_add_request_encode(&m, &c->request);
+    return auth_call_change(c, "/etcdserverpb.Auth/RoleAdd", "the role is added");
+}
+
+static int role_delete(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = auth_call_begin(o, arena);
+    struct pb_auth_role_delete_request m = { .role = c->name };
+    pb_auth_role_delete_request_encode(&m, &c->request);
+    return auth_call_change(c, "/etcdserverpb.Auth/RoleDelete", "the role is deleted");
+}
+
+static int role_list(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = auth_call_begin(o, arena);
+    struct pb_auth_role_list_response r;
+    int status = auth_call_send(c, "/etcdserverpb.Auth/RoleList");
+    if (status != EXIT_DONE)
+        return status;
+    if (pb_auth_role_list_response_decode(c->answer, c->arena, &r) != ERR_OK)
+        return auth_call_bad_answer();
+    auth_call_print_names(c, "roles", r.roles, r.n_roles);
+    return EXIT_DONE;
+}
+
+static void write_permission(struct jsonw *w, const struct pb_permission *p, const char *right)
+{
+    jsonw_object(w);
+    jsonw_put_string(w, "right", right);
+    write_bytes_json(w, "key", p->key);
+    write_bytes_json(w, "range_end", p->range_end);
+    jsonw_object_end(w);
+}
+
+static void add_permission(struct table *t, const struct pb_permission *p, const char *right)
+{
+    table_cell(t, "%s", right);
+    table_cell(t, "%.*s", SPAN_ARG(p->key));
+    if (p->range_end.len == 1 && p->range_end.data[0] == 0)
+        table_cell(t, "and all keys behind it");
+    else if (p->range_end.len)
+        table_cell(t, "to before  %.*s", SPAN_ARG(p->range_end));
+    table_row(t, NULL);
+}
+
+static int role_get(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = auth_call_begin(o, arena);
+    struct pb_auth_role_get_request m = { .role = c->name };
+    struct pb_auth_role_get_response r;
+    struct buf b;
+    struct jsonw w;
+    pb_auth_role_get_request_encode(&m, &c->request);
+    int status = auth_call_send(c, "/etcdserverpb.Auth/RoleGet");
+    if (status != EXIT_DONE)
+        return status;
+    if (pb_auth_role_get_response_decode(c->answer, c->arena, &r) != ERR_OK)
+        return auth_call_bad_answer();
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_array(&w, "permissions");
+    static const struct column columns[] = { { "PERMISSION", .pipe = "%-9s" },
+                                             { "KEY", .pipe = "  %s" },
+                                             { "RANGE", "  %s", .optional = true },
+                                             { 0 } };
+    struct table *t = c->o->json ? NULL : table_open(columns, NULL);
+    for (size_t i = 0; i < r.n_perm; i++) {
+        int32_t type = r.perm[i].perm_type;
+        const char *right = type >= 0 && type < 3 ? rights[type] : "unknown";
+        write_permission(&w, &r.perm[i], right);
+        if (t)
+            add_permission(t, &r.perm[i], right);
+    }
+    table_close(t);
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    if (c->o->json)
+        print_json(&b);
+    else
+        buf_close(&b);
+    return EXIT_DONE;
+}
+
+static int role_grant(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = auth_call_begin(o, arena);
+    struct pb_permission p = { .perm_type = -1, .key = span_text(c->o->args[3]) };
+    struct pb_auth_role_grant_permission_request m = { .name = c->name, .perm = &p };
+    for (int i = 0; i < 3; i++)
+        if (span_is(c->second, rights[i]))
+            p.perm_type = i;
+    if (p.perm_type < 0)
+        return cli_complain(EXIT_USAGE,
+                            "role grant-permission: \"%s\" is not read, write or "
+                            "readwrite",
+                            c->o->args[2]);
+    p.range_end = range_end_of(c->o, &p.key, c->arena);
+    pb_auth_role_grant_permission_request_encode(&m, &c->request);
+    return auth_call_change(c, "/etcdserverpb.Auth/RoleGrantPermission",
+                            "the role has the permission");
+}
+
+static int role_revoke(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = auth_call_begin(o, arena);
+    struct pb_auth_role_revoke_permission_request m = { .role = c->name, .key = c->second };
+    m.range_end = range_end_of(c->o, &m.key, c->arena);
+    pb_auth_role_revoke_permission_request_encode(&m, &c->request);
+    return auth_call_change(c, "/etcdserverpb.Auth/RoleRevokePermission",
+                            "the role has the permission no more");
+}
+
+/* ---- confman role ---- */
+
+static const struct cli_option opt_grant_environment = {
+    "environment", OPTION_TEXT, "NAME",
+    .text = "of the configs and flags of this environment; required unless --namespace or "
+            "--services is given"
+};
+static const struct cli_option opt_grant_namespace = { "namespace", OPTION_TEXT, "NAME",
+                                                       .text = "of the secrets of this namespace" };
+static const struct cli_option opt_grant_services = {
+    "services", OPTION_TEXT, "NAME", .text = "of the services of this namespace, such as default"
+};
+static const struct cli_option opt_verbs = {
+    "verbs", OPTION_TEXT, "VERB,...",
+    .text = "read, propose, approve, put, delete, publish, write, admin (also the schemas of all "
+            "environments), override; of a namespace reveal, write, admin; of services read, write"
+};
+
+static const struct cli_verb role_verbs[] = {
+    { "add NAME", VERB_WRITES, role_add, .text = "make a role", .would = "add role $1" },
+    { "delete NAME", VERB_DESTROYS, role_delete, .text = "delete it",
+      .would = "delete role $1 with its permissions, and revoke it from all users" },
+    { "get NAME", VERB_READS, role_get, .text = "show what it permits" },
+    { "list", VERB_READS, role_list, .text = "list roles" },
+    { "grant NAME [PREFIX]", VERB_WRITES, cli_grant,
+      .text = "permit --verbs for configs and flags of an environment, secrets of a --namespace, "
+              "or --services",
+      .options = { &opt_grant_environment, &opt_grant_namespace, &opt_grant_services, &opt_verbs },
+      .ignores = "prefix", .would = "grant permissions to role $1" },
+    { "revoke NAME [PREFIX]", VERB_WRITES, cli_grant, .text = "take that",
+      .options = { &opt_grant_environment, &opt_grant_namespace, &opt_grant_services, &opt_verbs },
+      .ignores = "prefix", .would = "revoke permissions from role $1" },
+    { "grant-permission NAME RIGHT KEY", VERB_WRITES, role_grant,
+      .text = "permit read, write or readwrite of keys",
+      .options = { &opt_prefix, &opt_from_key, &opt_range_end },
+      .would = "grant role $1 the permission $2 on key $3" },
+    { "revoke-permission NAME KEY", VERB_WRITES, role_revoke, .text = "take that",
+      .options = { &opt_prefix, &opt_from_key, &opt_range_end },
+      .would = "revoke the permission on key $2 from role $1" },
+    { 0 },
+};
+
+const struct cli_command role_command = {
+    .name = "role",
+    .group = GROUP_ACCESS,
+    .summary = "manage roles, and what they permit",
+    .text = "what those may do who have the role: permissions are of keys, to read, write or "
+            "readwrite; grants, with --verbs, of the configs and flags of an environment, the "
+            "secrets of a namespace, or its services (--services), below PREFIX",
+    .example = "confman role grant dev app/ --environment prod --verbs read,write",
+    .verbs = role_verbs,
+};

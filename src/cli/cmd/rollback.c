@@ -1,0 +1,122 @@
+/* `confman rollback`: restores earlier versions of configs and flags. */
+#include <ctype.h>
+#include <string.h>
+#include "cli/changes.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/moment.h"
+#include "cli/options.h"
+#include "cli/output.h"
+
+/* A revision, a version as v3, a duration as 1h, or a time, which the server reads. */
+static bool rollback_target(struct jsonw *w, const char *word, struct arena *arena)
+{
+    int64_t number;
+    bool version = word[0] == 'v';
+    const char *moment = moment_resolve(word, arena);
+    if (moment != word || (isdigit((unsigned char)word[0]) && strchr(word, '-'))) {
+        jsonw_put_string_if_set(w, "time", moment);
+        return true;
+    }
+    if (!options_number(word + version, &number) || number < 1)
+        return false;
+    jsonw_put_number(w, version ? "version" : "revision", number);
+    return true;
+}
+
+static bool rollback_body(const struct options *o, struct buf *b, struct arena *arena)
+{
+    struct jsonw w;
+    jsonw_open(&w, b);
+    jsonw_object(&w);
+    if (!rollback_target(&w, o->args[0], arena))
+        return false;
+    if (o->of == &flag_command)
+        jsonw_put_string(&w, "kind", "flag");
+    jsonw_put_string_if_set(&w, "environment", option_text(o, "environment"));
+    jsonw_put_string_if_set(&w, "change_log", option_text(o, "change-log"));
+    if (option_flag_if_declared(o, "everything")) {
+        jsonw_put_bool(&w, "everything", true);
+    } else if (option_flag(o, "prefix")) {
+        jsonw_put_string_if_set(&w, "prefix", o->n_args > 1 ? o->args[1] : "");
+    } else if (o->n_args == 2) {
+        jsonw_put_string_if_set(&w, "key", o->args[1]);
+    } else {
+        jsonw_put_array(&w, "keys");
+        for (int i = 1; i < o->n_args; i++)
+            jsonw_text(&w, span_text(o->args[i]));
+        jsonw_array_end(&w);
+    }
+    jsonw_object_end(&w);
+    return true;
+}
+
+static int run_rollback(const struct options *o, struct arena *arena)
+{
+    struct buf path, body;
+    if (!option_flag_if_declared(o, "everything") && !option_flag(o, "prefix") && o->n_args < 2)
+        return cli_complain(EXIT_USAGE, "rollback: which keys? or --prefix, or --everything");
+    if (option_flag_if_declared(o, "everything") &&
+        (option_flag(o, "prefix") || option_text(o, "environment") || o->n_args > 1))
+        return cli_complain(EXIT_USAGE, "rollback: --everything covers all environments, so it "
+                                        "excludes keys, --prefix and --environment; for one "
+                                        "whole environment use --prefix without a key");
+    if (option_flag(o, "prefix") && o->n_args > 2)
+        return cli_complain(EXIT_USAGE, "rollback: --prefix takes one prefix");
+    buf_open(&path, arena->alloc);
+    buf_open(&body, arena->alloc);
+    buf_text(&path, "/v1/rollback");
+    path_query(&path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
+    path_query(&path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
+    path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
+    if (!rollback_body(o, &body, arena)) {
+        buf_close(&path);
+        buf_close(&body);
+        return cli_complain(
+            EXIT_USAGE,
+            "rollback: \"%s\" is no revision, time or version: 120, "
+            "2026-12-01T04:00:00Z, 1h, v3; it comes first, as in: confman %srollback v3 NAME",
+            o->args[0], o->of == &flag_command ? "flag " : "");
+    }
+    int status = change_many(o, &path, buf_all(&body));
+    buf_close(&path);
+    buf_close(&body);
+    return status;
+}
+
+int flag_rollback(const struct options *o, struct arena *arena)
+{
+    struct options without_verb = *o;
+    without_verb.n_args--;
+    memcpy(without_verb.args, o->args + 1, (size_t)o->n_args * sizeof(o->args[0]));
+    if (o->n_args == 2 && !option_flag(o, "prefix"))
+        return cli_complain(EXIT_USAGE, "flag rollback: name the flags after the target, as in "
+                                        "confman flag rollback v3 NAME, or use --prefix");
+    return run_rollback(&without_verb, arena);
+}
+
+/* ---- confman rollback ---- */
+
+static const struct cli_option opt_everything = {
+    "everything", OPTION_FLAG,
+    .text = "configs of all environments, what inherits from what, and flags"
+};
+
+static const struct cli_verb rollback_verbs[] = {
+    { "REVISION|TIME|vVERSION [KEY...]", VERB_WRITES, run_rollback,
+      .options = { &opt_prefix, &opt_everything, &opt_environment, &opt_change_log, &opt_dry_run,
+                   &opt_confirm, &opt_force, &opt_now } },
+    { 0 },
+};
+
+const struct cli_command rollback_command = {
+    .name = "rollback",
+    .group = GROUP_CONFIGS,
+    .summary = "restore configs as they were",
+    .text = "configs as they were at a revision or a time, written anew: these keys, all below a "
+            "prefix, or everything; or one key as version 3 of it was: v3. A duration such as 1h "
+            "means that long ago. For flags, see confman flag rollback",
+    .example = "confman rollback 120 app/ --prefix --environment prod --dry-run",
+    .verbs = rollback_verbs,
+};

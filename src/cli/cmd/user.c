@@ -1,0 +1,223 @@
+/* `confman user` and `passwd`: users and their passwords. */
+#include <string.h>
+#include "cli/client.h"
+#include "cli/cmd/auth_call.h"
+#include "cli/cmd/cmd.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/options.h"
+#include "cli/output.h"
+
+/* From NAME:PASSWORD (etcdctl's way, which others can see), a file, or the terminal. */
+static int new_password(struct auth_call *c, struct span *password)
+{
+    char prompt[300];
+    struct buf read;
+    const uint8_t *colon = c->name.len ? memchr(c->name.data, ':', c->name.len) : NULL;
+    *password = SPAN_NONE;
+    if (colon && !option_text(c->o, "new-password-file") && !option_flag(c->o, "no-password")) {
+        *password = span_from(c->name, (size_t)(colon + 1 - c->name.data));
+        c->name.len = (size_t)(colon - c->name.data);
+        return EXIT_DONE;
+    }
+    if (option_flag(c->o, "no-password"))
+        return EXIT_DONE;
+    buf_open(&read, &cli_heap);
+    snprintf(prompt, sizeof(prompt), "new password of %.200s", c->o->args[1]);
+    int status = credentials_password(option_text(c->o, "new-password-file"), prompt, true, &read);
+    if (status == EXIT_DONE)
+        *password = arena_copy(c->arena, buf_all(&read));
+    if (read.data)
+        explicit_bzero(read.data, read.cap);
+    buf_close(&read);
+    return status;
+}
+
+static int user_add(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = auth_call_begin(o, arena);
+    struct pb_user_add_options options = { .no_password = option_flag(c->o, "no-password") };
+    struct pb_auth_user_add_request m = { .options = &options };
+    int status = new_password(c, &m.password);
+    if (status != EXIT_DONE)
+        return status;
+    m.name = c->name;
+    pb_auth_user_add_request_encode(&m, &c->request);
+    return auth_call_change(c, "/etcdserverpb.Auth/UserAdd", "the user is added");
+}
+
+static int user_password(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = auth_call_begin(o, arena);
+    struct pb_auth_user_change_password_request m = { .name = SPAN_NONE };
+    int status = new_password(c, &m.password);
+    if (status != EXIT_DONE)
+        return status;
+    m.name = c->name;
+    pb_auth_user_change_password_request_encode(&m, &c->request);
+    return auth_call_change(c, "/etcdserverpb.Auth/UserChangePassword", "the password is changed");
+}
+
+static int user_delete(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = auth_call_begin(o, arena);
+    struct pb_auth_user_delete_request m = { .name = c->name };
+    pb_auth_user_delete_request_encode(&m, &c->request);
+    return auth_call_change(c, "/etcdserverpb.Auth/UserDelete", "the user is deleted");
+}
+
+static int user_get(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = auth_call_begin(o, arena);
+    struct pb_auth_user_get_request m = { .name = c->name };
+    struct pb_auth_user_get_response r;
+    pb_auth_user_get_request_encode(&m, &c->request);
+    int status = auth_call_send(c, "/etcdserverpb.Auth/UserGet");
+    if (status != EXIT_DONE)
+        return status;
+    if (pb_auth_user_get_response_decode(c->answer, c->arena, &r) != ERR_OK)
+        return auth_call_bad_answer();
+    auth_call_print_names(c, "roles", r.roles, r.n_roles);
+    return EXIT_DONE;
+}
+
+static int user_list(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = auth_call_begin(o, arena);
+    struct pb_auth_user_list_response r;
+    int status = auth_call_send(c, "/etcdserverpb.Auth/UserList");
+    if (status != EXIT_DONE)
+        return status;
+    if (pb_auth_user_list_response_decode(c->answer, c->arena, &r) != ERR_OK)
+        return auth_call_bad_answer();
+    auth_call_print_names(c, "users", r.users, r.n_users);
+    return EXIT_DONE;
+}
+
+static int user_grant(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = auth_call_begin(o, arena);
+    struct pb_auth_user_grant_role_request m = { .user = c->name, .role = c->second };
+    pb_auth_user_grant_role_request_encode(&m, &c->request);
+    return auth_call_change(c, "/etcdserverpb.Auth/UserGrantRole", "the user has the role");
+}
+
+static int user_revoke(const struct options *o, struct arena *arena)
+{
+    struct auth_call *c = auth_call_begin(o, arena);
+    struct pb_auth_user_revoke_role_request m = { .name = c->name, .role = c->second };
+    pb_auth_user_revoke_role_request_encode(&m, &c->request);
+    return auth_call_change(c, "/etcdserverpb.Auth/UserRevokeRole",
+                            "the user has the role no more");
+}
+
+/* ---- one's own password ---- */
+
+static void own_body(struct span old, struct span fresh, struct buf *b)
+{
+    struct jsonw w;
+    jsonw_open(&w, b);
+    jsonw_object(&w);
+    jsonw_put_text(&w, "old_password", old);
+    jsonw_put_text(&w, "password", fresh);
+    jsonw_object_end(&w);
+}
+
+static int own_password(const struct options *o, struct arena *arena, struct buf *fresh,
+                        struct buf *path, struct buf *body)
+{
+    struct options nobody = *o; /* the password of before says who it is */
+    struct span user, old;
+    json_t *answer = NULL;
+    nobody.user = NULL;
+    nobody.token = "";
+    int status = credentials_read(o, &user, &old);
+    if (status == EXIT_DONE)
+        status = credentials_password(option_text(o, "new-password-file"), "the new password", true,
+                                      fresh);
+    if (status != EXIT_DONE)
+        return status;
+    buf_text(path, "/v1/users/");
+    path_add(path, arena_text(arena, user), "");
+    path_query(path, "action", "password");
+    own_body(old, buf_all(fresh), body);
+    status = door_ask(&nobody, "POST", path, buf_all(body), &answer);
+    if (status == EXIT_DONE && answer)
+        puts("the password is changed; log in again where you were logged in");
+    json_decref(answer);
+    return status;
+}
+
+static int run_passwd(const struct options *o, struct arena *arena)
+{
+    struct buf fresh, path, body;
+    if (!o->user)
+        return cli_complain(EXIT_USAGE, "passwd: whose? Give --user NAME");
+    buf_open(&fresh, &cli_heap);
+    buf_open(&path, &cli_heap);
+    buf_open(&body, &cli_heap);
+    int status = own_password(o, arena, &fresh, &path, &body);
+    if (fresh.data)
+        explicit_bzero(fresh.data, fresh.cap);
+    if (body.data)
+        explicit_bzero(body.data, body.cap);
+    buf_close(&fresh);
+    buf_close(&path);
+    buf_close(&body);
+    return status;
+}
+
+/* ---- confman user ---- */
+
+static const struct cli_option opt_no_password = { "no-password", OPTION_FLAG,
+                                                   .text = "may come with a certificate alone" };
+static const struct cli_option opt_new_password_file = {
+    "new-password-file", OPTION_TEXT, "FILE",
+    .text = "the new password is its first line; - is standard input"
+};
+
+static const struct cli_verb user_verbs[] = {
+    { "add NAME", VERB_WRITES, user_add,
+      .text = "make a user; the password comes from NAME:PASSWORD, a file, or a prompt",
+      .options = { &opt_no_password, &opt_new_password_file }, .would = "add user @1" },
+    { "delete NAME", VERB_DESTROYS, user_delete, .text = "delete a user",
+      .would = "delete user $1 with its password and role grants" },
+    { "get NAME", VERB_READS, user_get, .text = "show the user's roles" },
+    { "list", VERB_READS, user_list, .text = "list users" },
+    { "passwd NAME", VERB_WRITES, user_password, .text = "set a new password",
+      .options = { &opt_no_password, &opt_new_password_file },
+      .would = "change the password of user @1" },
+    { "grant-role NAME ROLE", VERB_WRITES, user_grant, .text = "give a role",
+      .would = "grant role $2 to user $1" },
+    { "revoke-role NAME ROLE", VERB_WRITES, user_revoke, .text = "take it",
+      .would = "revoke role $2 from user $1" },
+    { 0 },
+};
+
+const struct cli_command user_command = {
+    .name = "user",
+    .group = GROUP_ACCESS,
+    .summary = "manage users",
+    .text = "who may ask: add and passwd take the password from NAME:PASSWORD, "
+            "--new-password-file, or ask for it",
+    .example = "confman user add ann --user root",
+    .verbs = user_verbs,
+    .ignores = "no-password new-password-file",
+};
+
+/* ---- confman passwd ---- */
+
+static const struct cli_verb passwd_verbs[] = {
+    { "", VERB_WRITES, run_passwd, .options = { &opt_new_password_file },
+      .would = "change your password" },
+    { 0 },
+};
+
+const struct cli_command passwd_command = {
+    .name = "passwd",
+    .group = GROUP_ACCESS,
+    .summary = "change your password",
+    .text = "change your own password: asks for the one you have, then for the new one",
+    .example = "confman passwd --user ann",
+    .verbs = passwd_verbs,
+};
