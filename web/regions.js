@@ -198,12 +198,15 @@ const changePrefix = (p, names) => {
       ),
     ],
     action: "Change",
-    submit: () =>
-      call("POST", "/v1/regions:share", {
+    submit: () => {
+      // An empty list would mean all regions.
+      const force = chosen.size > 0 && [...p.regions].some((x) => !chosen.has(x));
+      return call("POST", `/v1/regions:share?force=${force}`, {
         prefix: p.prefix,
         policy: p.policy,
         regions: [...chosen],
-      }),
+      });
+    },
     other: {
       action: "Stop sharing",
       submit: () => call("POST", "/v1/regions:unshare", { prefix: p.prefix }),

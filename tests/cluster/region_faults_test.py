@@ -504,6 +504,28 @@ class Origins(Regions):
         start(us.door)
         eu.sees("r/old9", "v")
         self.assertEqual(len(self.equal()), 11 + new_writes)
+        self.assertIn("set back", alarm(eu, "lost"))
+
+    def test_a_disk_is_set_back_and_forgets_only_a_deletion_of_another_region(self):
+        eu, us = self.regions(eu=1, us=1)
+        put(eu, "k")
+        self.equal()
+        us.door.stop()
+        shutil.copytree(us.door.data, us.door.data + ".old")
+        start(us.door)
+        eu.do("DELETE", "keys/r/k")
+        self.equal()
+        eventually(lambda: metric(eu, "outbox_bytes") == 0)
+        self.assertNotIn("lost", [a["kind"] for a in us.get("regions")["alarms"]])
+        eu.door.stop()
+        us.door.kill()
+        us.door.wipe()
+        os.rename(us.door.data + ".old", us.door.data)
+        start(us.door)
+        put(us, "k")
+        start(eu.door)
+        self.assertIn("set back", alarm(us, "lost"))
+        self.equal()
 
     def test_a_disk_is_set_back_and_stays_behind(self):
         self.set_back(5)

@@ -20,6 +20,7 @@ pytestmark = pytest.mark.check
 ON = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="off",
           targeting={"if": [True, "on", "off"]})
 KILLED = dict(ON, kill=True)
+ROOT_USER = ("--user", "root:root")
 
 
 def alarms(region):
@@ -101,6 +102,22 @@ class Fencing(ThreeRegions):
         eventually(lambda: eu.ask("GET", "regions:health").status == 503)
 
 
+class StuckMove(ThreeRegions):
+    def test_a_flag_is_switched_off_while_the_new_home_is_unreachable(self):
+        eu, us, ap = self.eu, self.us, self.ap
+        eu.do("PUT", "flags/f", ON)
+        self.all.settle()
+        for other in eu, ap:   # us is still heard, so it is given the home
+            self.all.proxy.tell("delay", other.door.number, us.door.number, 20000)
+        moved = eu.ask("POST", "regions:home?wait_ms=1000", dict(prefix="confman/", region="us"))
+        self.cut(us, eu, ap)
+        stuck = moved.json["code"] == "region_waiting"   # unless us had already fallen silent
+        self.assertEqual(eu.ask("PUT", "flags/f", KILLED).status, 202 if stuck else 200)
+        self.assertFalse(is_on(eu, "f"))
+        self.heal()
+        eventually(lambda: not is_on(ap, "f"))
+
+
 class WithoutFailover(ThreeRegions):
     def test_a_region_switches_flags_off_for_itself(self):
         eu, ap = self.eu, self.ap
@@ -170,6 +187,18 @@ class WithoutFailover(ThreeRegions):
         ap.cli("flag", "enable", "inherited", "--environment", "prod")
         eventually(lambda: is_on(ap, "inherited", "prod"))
 
+    def test_a_write_whose_answer_is_lost_is_not_reported_as_refused(self):
+        eu, ap = self.eu, self.ap
+        self.addCleanup(self.heal)
+        self.all.proxy.tell("cut", eu.door.number, ap.door.number)
+        self.all.proxy.tell("cut", self.us.door.number, ap.door.number)
+        with ThreadPoolExecutor() as pool:
+            sent = pool.submit(ap.ask, "PUT", "flags/unanswered", KILLED)
+            eventually(lambda: sent.done() or eu.ask("GET", "flags/unanswered").status == 200)
+            self.all.proxy.tell("reset", eu.door.number, ap.door.number)
+            written = eu.ask("GET", "flags/unanswered").status == 200
+            self.assertIn(sent.result().status, (504,) if written else (503, 504))
+
     @staticmethod
     def next_change(events):
         while True:
@@ -207,6 +236,7 @@ class WithUsers(ThreeRegions):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
+        cls.restart(cls.ap, "--audit-log", os.path.join(cls.all.folder, "audit"))
         cls.eu.do("PUT", "flags/f", ON)
         for name, prefixes in ("dev", ("confman/flag/", "confman/kv/app/")), ("guest", ()):
             cls.eu.cli("role", "add", name)
@@ -237,6 +267,51 @@ class WithUsers(ThreeRegions):
         self.heal()
         eventually(lambda: not is_on(eu, "f"))
         self.assertEqual(eu.get("flags/f")["updated_by"], "dev")
+
+    def test_an_override_obeys_guards_is_audited_and_outlasts_a_refusal(self):
+        eu, ap = self.eu, self.ap
+        eu.cli("role", "add", "leaver", *ROOT_USER)
+        eu.cli("role", "grant-permission", "leaver", "readwrite", "confman/", "--prefix",
+               *ROOT_USER)
+        eu.do("PUT", "users/leaver", dict(roles=["leaver"]))
+        eu.do("POST", "users/leaver?action=password", dict(password="leaver"))
+        inverted = dict(ON, defaultVariant="on", targeting={"if": [True, "off", "on"]})
+        eu.do("PUT", "flags/g", ON)
+        eu.do("PUT", "flags/g-inverted", inverted)
+        eu.do("PUT", "guards/g", dict(approvals=1, flags=True))
+        self.all.settle()
+        self.cut(ap, eu, self.us)
+        eventually(lambda: "home_away" in alarms(ap))
+        leaver = "Bearer " + self.login(ap, "leaver")
+        self.assertIn("permission denied", ap.cli("put", "confman/pending/flag/default/g", "{}",
+                                                  "--user", "leaver:leaver", status=1))
+        a = ap.ask("PUT", "flags/g-inverted", dict(inverted, kill=True), authorization=leaver)
+        self.assertEqual((a.status, a.json["code"]), (409, "guard_approvals"))   # it would be on
+        self.assertEqual(ap.ask("PUT", "flags/g", KILLED, authorization=leaver).status, 202)
+
+        def audited():
+            with open(os.path.join(self.all.folder, "audit")) as f:
+                return [x for x in map(json.loads, f) if x.get("user") == "leaver"
+                        and "confman/pending/flag/default/g" in x.get("put", ())]
+        self.assertEqual(eventually(audited)[0]["result"], "ok")
+
+        eu.do("PUT", "users/leaver", dict(roles=[]))
+        self.heal()
+        eventually(lambda: ap.door.metrics()["confman_flag_overrides_refused_total"])
+        self.assertEqual((is_on(eu, "g"), is_on(ap, "g")), (True, False))
+        self.assertIn("flag_override", alarms(ap))
+        eu.do("PUT", "flags/g", KILLED)
+        eventually(lambda: "flag_override" not in alarms(ap))
+
+    def test_a_third_region_passes_the_callers_identity_on(self):
+        eu, ap = self.eu, self.ap
+        self.cut(ap, eu)
+        eventually(lambda: "through us" in alarms(ap).get("away", ""))
+        guest, dev = ("Bearer " + self.login(ap, user) for user in ("guest", "dev"))
+        self.assertEqual(ap.ask("PUT", "flags/relayed", ON, authorization=guest).status, 403)
+        self.assertEqual(ap.ask("PUT", "flags/relayed", ON, authorization="").status, 401)
+        ap.do("PUT", "flags/relayed", ON, authorization=dev)
+        self.assertEqual(eu.get("flags/relayed")["updated_by"], "dev")
 
     def test_consuls_keys_in_another_datacenter(self):
         token = {"x-consul-token": self.login(self.ap, "dev")}

@@ -1,7 +1,9 @@
 """Operators correct the region table, and are stopped before they lose data."""
 import contextlib
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
+import grpc
 import pytest
 
 from lib.etcd_api import pb
@@ -35,7 +37,12 @@ class Table(unittest.TestCase):
         eu, us, ap = self.eu, self.us, self.ap
         eu.cli("region", "share", "typo/", "replicated")
         eu.cli("put", "typo/a", "1")
-        eu.cli("region", "share", "typo/", "replicated", "us", "ap")
+        shorter = ("region", "share", "typo/", "replicated", "us", "ap")
+        self.assertIn("needs --force", eu.cli(*shorter, status=1))
+        body = dict(prefix="typo/", policy="replicated", regions=["us", "ap"])
+        self.assertEqual(eu.ask("POST", "regions:share", body).status, 409)
+        eu.sees("typo/a", "1")
+        eu.do("POST", "regions:share", dict(body, force=True))
         self.assertEqual(eu.ask("GET", "keys/typo/a").status, 421)
         with contextlib.closing(eu.door.api()) as api:
             stored = pb.RangeRequest(key=b"t", range_end=b"u")
@@ -51,6 +58,37 @@ class Table(unittest.TestCase):
         eu.cli("put", "typo/a", "local")
         self.assertEqual([r.do("GET", "keys/typo/a").body for r in (eu, us)], [b"local", b"1"])
         self.assertEqual([r.get("regions")["conflicts"] for r in (eu, us, ap)], [0, 0, 0])
+
+    def test_an_added_region_answers_only_from_a_whole_copy(self):
+        eu, us, ap = self.eu, self.us, self.ap
+        eu.cli("region", "share", "whole/", "replicated", "eu")
+        for i in range(20):
+            eu.do("PUT", "keys/whole/%d" % i, "v")
+        api = self.enterContext(contextlib.closing(ap.door.api()))
+        everything = pb.RangeRequest(key=b"whole/", range_end=b"whole0")
+
+        def by_rest():
+            status = ap.ask("GET", "keys/whole/19").status
+            self.assertIn(status, (200, 421, 503))
+            return status == 200
+
+        def by_etcd():
+            try:
+                self.assertEqual(api.Range(everything, timeout=PATIENCE).count, 20)
+            except grpc.RpcError as e:
+                self.assertEqual(e.code(), grpc.StatusCode.UNAVAILABLE)
+                return False
+            return True
+
+        self.addCleanup(self.all.proxy.tell, "heal")
+        self.all.proxy.tell("delay", eu.door.number, ap.door.number, 300)
+        with ThreadPoolExecutor() as pool:
+            added = pool.submit(eu.cli, "region", "share", "whole/", "replicated", "eu", "ap")
+            eventually(lambda: "ap" in prefix(ap, "whole/")["regions"])
+            for reader in [pool.submit(eventually, read) for read in (by_rest, by_etcd)]:
+                reader.result()
+            added.result()
+        self.assertEqual(us.ask("GET", "keys/whole/19").status, 421)
 
     def test_full_sets_are_deleted_in_steps(self):
         self.eu.cli("region", "share", "sets/", "set", "eu")

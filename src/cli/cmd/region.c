@@ -322,7 +322,8 @@ static const struct cli_option opt_drain_force = {
     "force", OPTION_FLAG, .text = "even if it is the last region of a prefix"
 };
 static const struct cli_option opt_share_force = {
-    "force", OPTION_FLAG, .text = "change the policy of a prefix that is shared"
+    "force", OPTION_FLAG,
+    .text = "change a shared prefix's policy, or take regions off its list, deleting their copies"
 };
 static const struct cli_option opt_region = {
     "region", OPTION_TEXT, "NAME",

@@ -118,6 +118,9 @@ static void compare_if_needed(struct region_sync *y, uint32_t group)
             most = points;
         }
     }
+    /* This region once confirmed the records that a peer has as stable. */
+    if (best && !joining && !state_has_applied_vector(s, group, &best->groups[group].heads.stable))
+        y->status.rollbacks++;
     if (best)
         comparison_start(y, best, group, false);
     else if (joining && !source)

@@ -234,6 +234,9 @@ int64_t region_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t 
 uint64_t region_vector_reset_count(const struct region_state *s);
 /* True while the group is catching up, so that its keys may not match its version vector. */
 bool region_is_catching_up(const struct region_state *s, uint32_t group);
+/* True if this region was added to the regions of the key's prefix, and has not yet received all
+ * the keys that they had. */
+bool region_awaits_copy(const struct region_state *s, struct span key);
 /* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. Entries copied
  * by anti-entropy are discarded if their source region is lost, and their keys then need the
  * previous values. Use the limit when proposing, not when applying: members may disagree on it. */

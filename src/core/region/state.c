@@ -228,6 +228,19 @@ const struct region_vector *region_stable_vector(const struct region_state *s, u
     return s && group <= REGION_GROUPS_MAX ? &s->groups[group].stable : &empty;
 }
 
+bool region_awaits_copy(const struct region_state *s, struct span key)
+{
+    const struct region_rule *rule = s ? table_find_rule(s->table, key) : NULL;
+    if (!rule || !state_in_group(s, rule->group))
+        return false;
+    /* A region that catches up after an outage or a restore has a copy, although an old one. */
+    if (regions_is_joining(s->table, rule->group) && !s->groups[rule->group].applied.n)
+        return true;
+    return rule->previous_group && !state_in_group(s, rule->previous_group) &&
+           !span_equal(rule->founder, regions_own_name(s->table)) &&
+           !table_initial_sync_done(s->table, rule);
+}
+
 uint64_t region_last_chain_hash(const struct region_state *s, uint32_t group, uint64_t origin)
 {
     const struct row *row = state_find_stream(s, group, origin);

@@ -19,6 +19,7 @@ static void write_rule(const struct region_table *t, const struct region_rule *r
         return;
     buf_varint(out, rule->since);
     buf_sized(out, rule->heir);
+    buf_varint(out, rule->previous_group);
 }
 
 void region_table_encode(const struct region_table *t, struct buf *out)
@@ -149,6 +150,17 @@ static bool read_groups(struct span *s, struct arena *arena, struct region_table
     return true;
 }
 
+/* Reads the fields that relate a rule to the one that it replaced. */
+static bool read_replacement(struct span *s, struct region_rule *r)
+{
+    uint64_t group;
+    if (!span_varint(s, &r->since) || !span_sized(s, REGION_NAME_MAX, &r->heir) ||
+        (r->heir.len && !region_name_is_valid(r->heir)) || !span_varint(s, &group))
+        return false;
+    r->previous_group = (uint32_t)group;
+    return group <= REGION_GROUPS_MAX;
+}
+
 static bool read_rule(struct span *s, struct arena *arena, const struct region_table *t,
                       struct region_rule *r)
 {
@@ -159,8 +171,7 @@ static bool read_rule(struct span *s, struct arena *arena, const struct region_t
         !span_u8(s, &r->type) || r->type >= REGION_TYPES ||
         !span_sized(s, REGION_URL_MAX, &r->webhook))
         return false;
-    if (t->upgraded && (!span_varint(s, &r->since) || !span_sized(s, REGION_NAME_MAX, &r->heir) ||
-                        (r->heir.len && !region_name_is_valid(r->heir))))
+    if (t->upgraded && !read_replacement(s, r))
         return false;
     r->webhook = arena_copy(arena, r->webhook);
     r->prefix = arena_copy(arena, r->prefix);

@@ -84,6 +84,7 @@ struct region_rule {
     struct span webhook; /* URL of a webhook that merges concurrent values, or empty */
     uint64_t since;      /* entries with timestamps up to this are from an earlier rule, or 0 */
     struct span heir;    /* a region that had them too, and becomes the founder if that is lost */
+    uint32_t previous_group; /* the group of the rule that this one replaced, or 0 */
 };
 
 /* Why an origin (a region's writer id) was retired. Stored: append, never renumber. */

@@ -400,12 +400,13 @@ static enum err change_rule(const struct regions *r, const struct region_change 
     enum err err = check_changeable(t, rule);
     if (err || (err = named_regions(t, c, &regions)))
         return err;
-    if (c->rule_type != rule->type || (!c->force && (!same_policy || regions == was->regions)))
+    bool only_adds = same_policy && regions != was->regions && !(was->regions & ~regions);
+    if (c->rule_type != rule->type || (!c->force && !only_adds))
         return ERR_REGION_INSIDE;
     target.kind = c->rule_kind;
     target.webhook = c->webhook.len ? c->webhook : rule->webhook;
     /* New regions can simply join a group that holds nothing else. */
-    if (!c->force && !c->webhook.len && !(was->regions & ~regions) && is_alone_in_group(t, rule)) {
+    if (!c->force && !c->webhook.len && is_alone_in_group(t, rule)) {
         was->regions = regions;
         return ERR_OK;
     }
@@ -434,6 +435,7 @@ static enum err switch_to_target(const struct region_change *c, struct draft *d)
         return ERR_REGION_NOTHING;
     size_t at = (size_t)(region_find_rule(t, target.prefix) - t->rules);
     target.since = t->cut = c->id > t->cut ? c->id : t->cut + 1;
+    target.previous_group = t->rules[at].group;
     target.heir = SPAN_NONE;
     for (const struct region_info *x = t->regions; x < t->regions + t->n_regions; x++)
         if (!span_equal(x->name, target.founder) && region_in_group(t, x->name, target.group) &&

@@ -230,6 +230,10 @@ static void check_self(struct region *r)
     if (recent(r, r->alarms.repaired_ms))
         alarms_raise(r, TROUBLE_REPAIRED, self, "Repairs have found %llu entries that differed",
                      (unsigned long long)n->metrics.region_repaired);
+    if (recent(r, r->alarms.rolled_back_ms))
+        alarms_raise(r, TROUBLE_ROLLED_BACK, self,
+                     "This cluster lacked records of its region, as after a disk was set back. "
+                     "What it wrote before it noticed may have replaced them without a conflict");
     if (recent(r, r->alarms.outbox_ms))
         alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)", r->alarms.outbox_why);
     if (regions_removal_reason(n->machine.regions))

@@ -141,6 +141,16 @@ enum region_lease region_home_lease(const struct node *n)
                : REGION_LEASE_HELD;
 }
 
+bool home_lease_is_out_of_reach(const struct region *r)
+{
+    const struct region_table *t = region_active_table(r);
+    size_t heard = 1;
+    for (size_t i = 0; i < t->n_regions; i++)
+        heard += remote_is_alive(r, remote_find(r, t->regions[i].name));
+    return heard <= t->n_regions / 2 && can_be_fenced(r) &&
+           (any_region_takes_homes(r) || failover_is_recorded(r));
+}
+
 void home_lease_tick(struct region *r)
 {
     bool held = region_home_lease(r->n) == REGION_LEASE_HELD;

@@ -93,6 +93,8 @@ static void update_sync_metrics(struct region *r)
         x->compared_ms = loop_wall_ms(r->n->loop);
     if (s.comparisons > r->synced.comparisons)
         slog(SLOG_INFO, "caught up by comparison", "region=%s", r->sync_source);
+    if (s.rollbacks > r->synced.rollbacks)
+        r->alarms.rolled_back_ms = region_now_ms(r);
     if (s.source.len)
         snprintf(r->sync_source, sizeof(r->sync_source), "%.*s", SPAN_ARG(s.source));
     r->synced = s;
@@ -273,6 +275,9 @@ static void follow_state(struct region *r)
     if (r->jumps == region_vector_reset_count(m->region) &&
         r->version == regions_version(m->regions))
         return;
+    bool replaying = m->applied_index <= replica_last_index_at_startup(r->n);
+    if (regions_renewal_reason(m->regions) == REGION_END_FORKED && !replaying)
+        r->alarms.rolled_back_ms = region_now_ms(r);
     outbox_rewind(&r->outbox, m->region);
     r->jumps = region_vector_reset_count(m->region);
     r->version = regions_version(m->regions);

@@ -152,7 +152,7 @@ struct home_lease {
 struct alarms_raised {
     VEC(struct raised *) all;
     char outbox_why[DETAIL_BYTES];
-    int64_t outbox_ms, repaired_ms, proposed_ms, sourced_ms;
+    int64_t outbox_ms, repaired_ms, proposed_ms, sourced_ms, rolled_back_ms;
 };
 
 struct region {
@@ -271,7 +271,9 @@ bool heartbeat_drill_is_active(const struct region *r);
 /* ---- home_lease.c: fencing a home that has lost the majority of regions ---- */
 
 void home_lease_tick(struct region *r);
-void home_lease_record_failover(struct region *r); /* on the leader, every second */
+void home_lease_record_failover(struct region *r);
+/* True if this region would be fenced as a home, because it hears no majority of regions. */
+bool home_lease_is_out_of_reach(const struct region *r); /* on the leader, every second */
 void home_lease_request(struct region *r, struct channel *c);
 void home_lease_on_request(struct region *r, struct channel *c, const struct feed_lease *f);
 void home_lease_on_grant(struct region *r, const struct channel *c, const struct feed_grant *g);

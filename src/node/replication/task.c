@@ -299,8 +299,9 @@ static const char *how_to_change(const struct region_table *table, const struct 
         return ", and keeps it";
     if (!table->upgraded)
         return ", and keeps it until all regions have cluster version 12";
-    return ". Name other regions to change its list, use --force to switch between home and "
-           "replicated or to all regions, or end it with: confman region unshare";
+    return ". Add regions by naming the whole list. Taking a region off it deletes that region's "
+           "copy and needs --force, as does a switch between home and replicated or to all "
+           "regions. To end the sharing: confman region unshare";
 }
 
 /* Explains to the operator why a prefix cannot be shared. */
@@ -683,6 +684,14 @@ static void home_begin(struct region *r, struct region_task_run *t)
     }
     if (!here && region_peer_lacks_auth(r, x->name)) {
         end_task(t, ERR_REGION_AUTH_OFF);
+        return;
+    }
+    if (here && t->task.force && home_lease_is_out_of_reach(r)) {
+        EXPLAIN(t, "nothing was changed: with automatic failover a home needs a majority of "
+                   "regions. If the others are lost, remove each with: confman region remove NAME "
+                   "--force");
+        if (region_now_ms(r) - t->begun_ms >= RETRY_MS) /* they may be reconnecting */
+            end_task(t, ERR_REGION_FENCED);
         return;
     }
     if (here && t->task.force)

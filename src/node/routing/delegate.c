@@ -9,7 +9,7 @@
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
 
-static struct span command_of(struct call *call, const struct request *r)
+struct span delegate_encode_write(struct call *call, const struct request *r)
 {
     struct buf b;
     buf_open(&b, &call->node->alloc);
@@ -113,8 +113,9 @@ bool delegate_write_to_home(struct call *call, const struct request *r)
     if (splits && !remote.txn.n_success)
         return false;
     struct http_request request = { .method = SPAN(METHOD_COMMAND),
-                                    .body = command_of(call, &remote) };
-    x->rest_of_command = splits && local.txn.n_success ? command_of(call, &local) : SPAN_NONE;
+                                    .body = delegate_encode_write(call, &remote) };
+    x->rest_of_command =
+        splits && local.txn.n_success ? delegate_encode_write(call, &local) : SPAN_NONE;
     x->target = arena_copy(&call->arena, place.home);
     x->answered = on_home_response;
     session_track_key(x, HOME_KEY, SPAN_NONE);

@@ -54,6 +54,12 @@ static bool is_put_below(const struct kv_op *op, enum keys_name row)
     return op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(row));
 }
 
+/* A 503 promises that nothing was written, which is unknown if the home got the request. */
+static enum err refusal(const struct call *call, enum err e)
+{
+    return call->regional->err == ERR_HOME_SILENT ? ERR_HOME_SILENT : e;
+}
+
 enum err flag_override_check(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
@@ -67,10 +73,10 @@ enum err flag_override_check(struct call *call, const struct request *r)
         const struct kv_version *v =
             is_put_below(op, KEYS_FLAG) ? stored_flag(n, op->put.key) : NULL;
         if (!v || !flagset_only_kills(kv_value(v), op->put.value, &n->turn))
-            return ERR_FLAG_OVERRIDE;
+            return refusal(call, ERR_FLAG_OVERRIDE);
         count += !kv_get(n->machine.kv, rollout_pending_key(op->put.key, &buffer), 0);
     }
-    return count > FLAG_OVERRIDES_MAX ? ERR_FLAG_OVERRIDES_FULL : ERR_OK;
+    return count > FLAG_OVERRIDES_MAX ? refusal(call, ERR_FLAG_OVERRIDES_FULL) : ERR_OK;
 }
 
 enum err flag_override_redirect(struct call *call, struct request *r)
@@ -237,6 +243,14 @@ static bool home_is_back(struct node *n, struct region_place place)
            region_staleness_ms(n, place.home, place.group) < REGION_AWAY_MS;
 }
 
+/* An older copy may show the flag off although the home had switched it on before the override. */
+static bool copy_is_newer(struct node *n, struct region_place place,
+                          const struct kv_version *override)
+{
+    int64_t age_ms = loop_wall_ms(n->loop) - kv_updated_ms(override);
+    return age_ms < 0 || region_staleness_ms(n, place.home, place.group) <= age_ms;
+}
+
 void flag_overrides_tick(struct node *n)
 {
     struct federation *f = n->state.federation;
@@ -253,7 +267,7 @@ void flag_overrides_tick(struct node *n)
     for (size_t i = 0; i < all.n && home_is_back(n, place); i++) {
         const struct kv_version *v = all.items[i];
         struct span key = arena_copy(&n->turn, rollout_overridden_key(kv_key(v), &buffer));
-        if (!key.len)
+        if (!key.len || !copy_is_newer(n, place, v))
             continue;
         if (is_obsolete(n, v, key))
             end_override(n, v, key);

@@ -27,7 +27,7 @@ static void classify(struct regional *x, struct span key, struct span range_end)
 {
     x->key = HOME_KEY; /* prevents a copy of each key that a long-lived stream watches */
     x->groups = x->absent = 0;
-    x->arriving = x->unopened = x->homed_elsewhere = false;
+    x->arriving = x->incomplete = x->unopened = x->homed_elsewhere = false;
     session_track_key(x, key, range_end);
     x->key = SPAN_NONE;
 }

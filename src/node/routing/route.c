@@ -101,6 +101,13 @@ static void on_fenced(struct regional *x)
     call_end(x->call, ERR_REGION_FENCED);
 }
 
+/* A move does not end while the new home is unreachable, and must not block a kill switch. */
+static void on_no_home(struct regional *x, struct region_place place)
+{
+    if (!flag_override_begin(x))
+        call_end(x->call, place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING);
+}
+
 static void forward_home(struct regional *x, struct span home, int64_t timeout_ms)
 {
     enum err e = call_admit_forwarded(x->call);
@@ -119,7 +126,7 @@ static void route(struct regional *x)
     if (place.may == REGION_ABSENT)
         refuse_absent(call, x->key);
     else if (is_moving(x))
-        call_end(call, place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING);
+        on_no_home(x, place);
     else if (lease_for(x) != REGION_LEASE_HELD)
         on_fenced(x);
     else if (!x->go_on || (x->forwardable && place.may == REGION_ELSEWHERE))
@@ -327,6 +334,11 @@ static bool needs_routing(const struct call *call, const struct request *r)
                                 read_barrier_may_be_needed(call));
 }
 
+static bool runs_without_checks(const struct regional *x)
+{
+    return x->groups && !x->forwardable && !x->session.n && !x->call->bounded && !x->incomplete;
+}
+
 static bool route_message(struct call *call, struct request *r, struct span bytes)
 {
     if (!needs_routing(call, r))
@@ -347,12 +359,13 @@ static bool route_message(struct call *call, struct request *r, struct span byte
     x->groups = probe.groups;
     x->absent = probe.absent;
     x->unopened = probe.unopened;
+    x->incomplete = probe.incomplete;
     x->homed_elsewhere = probe.homed_elsewhere;
     x->key = probe.key;
     x->reads = probe.reads;
     x->forwardable = probe.forwardable;
     assign_request_id(x, &(struct http_request){ .path = span_text(call->method->path) });
-    if (!x->forwardable && !x->session.n && !call->bounded && x->groups && !global)
+    if (!global && runs_without_checks(x))
         return false;
     quorum_classify_request(x, r);
     x->message = arena_copy(&call->arena, bytes);
@@ -403,6 +416,34 @@ static bool on_propose_override(struct call *call, struct request *r)
     return true;
 }
 
+static bool lease_is_decided(struct regional *x)
+{
+    return region_home_lease(x->call->node) != REGION_LEASE_AWAITED;
+}
+
+static void propose_held_write(struct regional *x)
+{
+    call_propose(x->call, x->held_write);
+}
+
+/* Holds a write back, once per call, while this home waits for its lease. Returns true if it does.
+ * A home has no lease for a moment after a restart or a move. */
+static bool await_lease(struct regional *x, const struct request *r, const struct region_verdict *v,
+                        enum err refusal)
+{
+    struct call *call = x->call;
+    if (refusal != ERR_OK || !v->needs_home || x->held_write || x->proposed ||
+        lease_is_decided(x) || call->node->state.federation->waiting.n >= CALLS_MAX)
+        return false;
+    x->held_write = ARENA_NEW(&call->arena, struct request);
+    enum err e = machine_command_read(delegate_encode_write(call, r), &call->arena, x->held_write);
+    if (e != ERR_OK)
+        return false;
+    x->held_write->plain = r->plain;
+    routing_wait_until(x, lease_is_decided, MOVE_WAIT_MS, propose_held_write);
+    return true;
+}
+
 static bool on_propose_shared(struct call *call, struct request *r)
 {
     const struct machine *m = &call->node->machine;
@@ -411,6 +452,8 @@ static bool on_propose_shared(struct call *call, struct request *r)
     if (e == ERR_OK && !v.group)
         return false;
     struct regional *x = routing_get_call_state(call);
+    if (await_lease(x, r, &v, e))
+        return true;
     if (call_vault(call)) /* Vault clients can confirm deletions only with a header */
         on_head(call, &call->http);
     session_track_key(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);

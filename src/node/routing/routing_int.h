@@ -54,6 +54,7 @@ struct regional {
     struct span key;      /* a shared key of the request; empty if it has none */
     bool arriving;        /* touches a prefix that another region is about to share */
     bool unopened;        /* touches a prefix whose existing keys have not all arrived */
+    bool incomplete;      /* touches a prefix for which region_awaits_copy was true */
     bool homed_elsewhere; /* touches a key whose home is another region */
     bool anonymous;       /* the response must not have a session token */
     bool reads;
@@ -85,6 +86,7 @@ struct regional {
     enum err err;         /* the error, if there is no response */
     struct http_answer *answer;
     void (*consul_done)(struct call *call, enum err e, const struct http_answer *a);
+    struct request *held_write;  /* a write that has waited for the home's lease */
     struct span rest_of_command; /* the local writes of a transaction split between regions */
 };
 
@@ -186,6 +188,8 @@ void quorum_begin_request(struct regional *x);
 
 bool delegate_write_to_home(struct call *call, const struct request *r);
 void delegate_run_received_write(struct call *call, enum err refusal);
+/* Returns the write as a log command in the call's arena. */
+struct span delegate_encode_write(struct call *call, const struct request *r);
 
 /* ---- flag_override.c ---- */
 

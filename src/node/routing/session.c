@@ -81,6 +81,7 @@ static bool track_one_key(struct regional *x, struct span key)
     }
     *(place.may == REGION_ABSENT ? &x->absent : &x->groups) |= bit_of(x, place.group);
     x->unopened |= session_is_present(x->call) && awaits_existing_keys(x, place);
+    x->incomplete |= region_awaits_copy(m->region, key);
     x->homed_elsewhere |= place.may == REGION_ELSEWHERE;
     return true;
 }
@@ -142,9 +143,23 @@ void session_track_request_keys(struct regional *x, const struct request *r)
 
 /* ---- session tokens ---- */
 
+/* True while the call would see only a part of the keys that a prefix had when this region was
+ * added to it. */
+static bool awaits_copy(const struct regional *x)
+{
+    const struct region_table *t = table_of(x);
+    for (size_t i = 0; x->incomplete && t && i < t->n_rules; i++)
+        if (touches(x, t->rules[i].group) &&
+            region_awaits_copy(x->call->node->machine.region, t->rules[i].prefix))
+            return true;
+    return false;
+}
+
 static enum err coverage(const struct regional *x)
 {
     const struct region_state *s = x->call->node->machine.region;
+    if (awaits_copy(x))
+        return ERR_REGION_JOINING;
     for (size_t i = 0; i < x->session.n; i++) {
         const struct session_token *t = &x->session.items[i];
         if (!touches(x, t->group))

@@ -166,12 +166,13 @@ static void list_changes(void)
     begin(3, "ab");
     world.links[B][A].slow = true;
     delete_key(B, 1);
-    HOLDS(relist(A, "m/", REGION_REPLICATED, "c", false) == ERR_REGION_LAST_COPY);
-    HOLDS(!relist(A, "m/", REGION_REPLICATED, "ac", false));
+    HOLDS(relist(A, "m/", REGION_REPLICATED, "ac", false) == ERR_REGION_INSIDE);
+    HOLDS(relist(A, "m/", REGION_REPLICATED, "c", true) == ERR_REGION_LAST_COPY);
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "ac", true));
     run(5000);
     HOLDS(table(B)->target.prefix.len && put_next(B) == ERR_REGION_JOINING);
     finish();
-    HOLDS(!relist(B, "n/", REGION_REPLICATED, "bc", false));
+    HOLDS(!relist(B, "n/", REGION_REPLICATED, "bc", true));
     check_copies();
     HOLDS(holds(C, "m/") && !holds(B, "m/") && !site_in(C, 2) && !put_next(C));
     count(C);
@@ -212,11 +213,44 @@ static void founder_lost_in_a_list_change(void)
     check_copies();
 }
 
+static bool awaits_copy(int i)
+{
+    return region_awaits_copy(world.sites[i].machine.region, m_key(0));
+}
+
+/* With force the prefix moves to a new group. Without it, the region joins the existing one. */
+static void add_to_list(bool force)
+{
+    int awaited = 0;
+    begin(3, "ab");
+    if (!force) /* the prefix must be alone in its group */
+        HOLDS(!unshare(A, "n/"));
+    finish();
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "abc", force));
+    for (int tick = 0; tick < 1000; tick++) {
+        run(TICK_MS);
+        HOLDS(!awaits_copy(A) && !awaits_copy(B));
+        HOLDS(awaits_copy(C) || !holds(C, "m/") || (has(C, 0) && has(C, 1) && has(C, 2)));
+        awaited += awaits_copy(C);
+    }
+    HOLDS(awaited && holds(C, "m/") && !awaits_copy(C));
+}
+
+static void added_region_awaits_a_comparison(void)
+{
+    add_to_list(false);
+}
+
+static void added_region_awaits_the_founder(void)
+{
+    add_to_list(true);
+}
+
 static void list_change_withdrawn(void)
 {
     begin(3, "ab");
     world.links[B][A].slow = true;
-    HOLDS(!relist(A, "m/", REGION_REPLICATED, "a", false));
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "a", true));
     run(2000);
     HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }));
     run(2000);
@@ -229,7 +263,7 @@ static void set_back_before_a_list_change(void)
     begin(3, "ab");
     settle();
     site_backup(B);
-    HOLDS(!relist(A, "m/", REGION_REPLICATED, "ac", false));
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "ac", true));
     finish();
     site_set_back(B, false);
     isolate(B);
@@ -292,8 +326,8 @@ static void random_list_change(int i, int regions)
     for (int j = 0, n = 0; j < regions; j++)
         if (j == i || pick(2))
             list[n++] = (char)('a' + j);
-    bool force = !pick(4);
-    uint8_t kind = force && prefix[0] == 'm' && pick(2) ? REGION_HOME : REGION_REPLICATED;
+    bool force = pick(4);
+    uint8_t kind = force && prefix[0] == 'm' && !pick(4) ? REGION_HOME : REGION_REPLICATED;
     relist(i, prefix, force ? kind : rule(i, prefix)->kind, list, force);
 }
 
@@ -359,6 +393,8 @@ void random_table_run(uint64_t seed)
 const struct directed directed_table[] = { CASE(list_changes),
                                            CASE(sharing_ends_and_begins_again),
                                            CASE(founder_lost_in_a_list_change),
+                                           CASE(added_region_awaits_a_comparison),
+                                           CASE(added_region_awaits_the_founder),
                                            CASE(list_change_withdrawn),
                                            CASE(set_back_before_a_list_change),
                                            CASE(last_copy),

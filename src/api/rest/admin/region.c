@@ -13,7 +13,7 @@ static const struct action {
     enum rest_route route;
     const char *methods, *suffix;
     enum region_verb verb;
-    const char *members[5]; /* fields allowed in the body */
+    const char *members[6]; /* fields allowed in the body */
 } actions[] = {
     { ROUTE_REGIONS, "GET, HEAD", "", REGIONS_STATUS, { NULL } },
     { ROUTE_REGIONS_ACTION, "GET, HEAD", "health", REGIONS_HEALTH, { NULL } },
@@ -22,7 +22,7 @@ static const struct action {
       "POST",
       "share",
       REGIONS_SHARE,
-      { "prefix", "policy", "regions", "webhook" } },
+      { "prefix", "policy", "regions", "webhook", "force" } },
     { ROUTE_REGIONS_ACTION, "POST", "unshare", REGIONS_UNSHARE, { "prefix" } },
     { ROUTE_REGIONS_ACTION, "POST", "home", REGIONS_HOME, { "prefix", "region", "force" } },
     { ROUTE_REGIONS_ACTION, "POST", "withdraw", REGIONS_WITHDRAW, { NULL } },
