@@ -58,12 +58,13 @@ int batch_wait(const struct options *o, json_t **a)
         *a = batch_request(o, "GET", id, "", &status);
     }
     if (status != EXIT_DONE)
-        return cli_complain(status, "it goes on without us: see confman batch show %lld", id);
+        return cli_complain(status,
+                            "the batch continues on the server; see confman batch show %lld", id);
     if (strcmp(jsonr_get_string(*a, "state"), "stopped") != 0)
         return EXIT_DONE;
     return cli_complain(EXIT_REFUSED,
-                        "%s. %lld of %lld changes are written: confman batch resume %lld goes on, "
-                        "batch undo %lld takes them back",
+                        "%s. %lld of %lld changes are written: confman batch resume %lld "
+                        "continues, batch undo %lld reverts them",
                         jsonr_get_string(*a, "why"), jsonr_get_integer(*a, "changed"),
                         jsonr_get_integer(*a, "changed") + jsonr_get_integer(*a, "left"), id, id);
 }

@@ -121,7 +121,7 @@ void print_changes(const json_t *answer)
     if (all > (long long)n)
         printf("(and %lld more)\n", all - (long long)n);
     else if (jsonr_get_bool(answer, "truncated"))
-        puts("(there is more than is told)");
+        puts("(more changes are not shown)");
     print_reach(stdout, answer);
 }
 

@@ -60,7 +60,10 @@ static void on_response(void *context, struct h2_stream *s, int status,
     if (status != 200 && c->code < 0) {
         c->code = 14;
         buf_reset(&c->text);
-        buf_format(&c->text, "the server answered HTTP %d; is it an etcd door?", status);
+        buf_format(&c->text,
+                   "the server answered HTTP %d instead of gRPC; check that --endpoint names its "
+                   "client port",
+                   status);
     }
 }
 
@@ -345,7 +348,10 @@ static int take_token(struct client *c)
         buf_span(&c->token, r.token);
     arena_close(&arena);
     return ok ? EXIT_DONE
-              : cli_complain(EXIT_UNREACHABLE, "%s: an answer that makes no sense", c->endpoint);
+              : cli_complain(
+                    EXIT_UNREACHABLE,
+                    "%s: the response cannot be decoded; is this a confman or etcd v3 server?",
+                    c->endpoint);
 }
 
 bool client_answered(const struct client *c)
@@ -467,7 +473,10 @@ int client_next(struct client *c, bool for_ever, struct span *message)
         c->rest = buf_all(&c->in);
         enum err e = grpc_reader_next(&c->reader, &c->rest, MESSAGE_MAX, message, &got);
         if (e != ERR_OK)
-            return cli_complain(EXIT_UNREACHABLE, "%s: a message that makes no sense", c->endpoint);
+            return cli_complain(
+                EXIT_UNREACHABLE,
+                "%s: the response cannot be decoded; is this a confman or etcd v3 server?",
+                c->endpoint);
         if (got) {
             buf_reset(&c->given); /* the reader may point into in */
             buf_span(&c->given, *message);
@@ -548,7 +557,8 @@ static int download(struct client *c, time_t quiet_s, int (*take)(void *, struct
         if (c->in.len)
             heard = time(NULL);
         if (status == EXIT_DONE && time(NULL) - heard > quiet_s)
-            return cli_complain(EXIT_UNREACHABLE, "%s: nothing more came", c->endpoint);
+            return cli_complain(EXIT_UNREACHABLE, "%s: the download stalled; try again",
+                                c->endpoint);
         if (c->http != 200) /* why not */
             continue;
         if (status == EXIT_DONE && c->in.len)
@@ -583,8 +593,10 @@ static int begin_http(struct client *c, const char *method, const char *path, bo
     c->stream = h2_request(c->h2, headers, n, over);
     buf_close(&target);
     buf_close(&bearer);
-    return c->stream ? EXIT_DONE
-                     : cli_complain(EXIT_UNREACHABLE, "%s: takes no more calls", c->endpoint);
+    return c->stream
+               ? EXIT_DONE
+               : cli_complain(EXIT_UNREACHABLE,
+                              "%s: the server is closing the connection; try again", c->endpoint);
 }
 
 /* What is wrong and where, but for what the headline has said already. */

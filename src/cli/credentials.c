@@ -31,12 +31,16 @@ static int from_file(const char *file, struct buf *out)
     bool input = strcmp(file, "-") == 0;
     FILE *f = input ? stdin : fopen(file, "r");
     if (!f)
-        return cli_complain(EXIT_USAGE, "%s: the password cannot be read", file);
+        return cli_complain(EXIT_USAGE,
+                            "%s: the password file cannot be read; check its path and permissions",
+                            file);
     bool ok = take_line(f, EOF, out);
     if (!input)
         fclose(f);
     return ok ? EXIT_DONE
-              : cli_complain(EXIT_USAGE, "%s: there is no password in its first line", file);
+              : cli_complain(EXIT_USAGE,
+                             "%s: there is no password in its first line; put the password there",
+                             file);
 }
 
 static bool ask(FILE *terminal, const char *prompt, struct buf *out)
@@ -63,19 +67,22 @@ static int from_terminal(const char *prompt, bool twice, struct buf *out)
     struct buf again;
     FILE *terminal = fopen("/dev/tty", "r+");
     if (!terminal)
-        return cli_complain(EXIT_USAGE, "there is no terminal to ask for a password; give a file "
-                                        "that has it");
+        return cli_complain(
+            EXIT_USAGE,
+            "there is no terminal to ask for a password; give a file with --password-file (for a "
+            "new password --new-password-file, for a seal share --share-file)");
     setbuf(terminal, NULL);
     buf_open(&again, &cli_heap);
-    bool ok = ask(terminal, prompt, out) && (!twice || ask(terminal, "the same again", &again));
+    bool ok = ask(terminal, prompt, out) && (!twice || ask(terminal, "repeat it", &again));
     bool same = !twice || span_equal(buf_all(out), buf_all(&again));
     if (again.data)
         explicit_bzero(again.data, again.cap);
     buf_close(&again);
     fclose(terminal);
     if (!ok)
-        return cli_complain(EXIT_USAGE, "there is no password");
-    return same ? EXIT_DONE : cli_complain(EXIT_USAGE, "the two passwords are not the same");
+        return cli_complain(EXIT_USAGE, "there is no password; enter one that is not empty");
+    return same ? EXIT_DONE
+                : cli_complain(EXIT_USAGE, "the two passwords are not the same; try again");
 }
 
 int credentials_password(const char *file, const char *prompt, bool twice, struct buf *out)

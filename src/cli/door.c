@@ -1,4 +1,5 @@
 /* Requests of the REST door, for the commands that speak to it. */
+#include <errno.h>
 #include <string.h>
 #include "base/text.h"
 #include "cli/client.h"
@@ -61,7 +62,8 @@ static int read_answer(const struct options *o, const char *method, struct buf *
     if (status == EXIT_DONE && print)
         printf("%.*s\n", SPAN_ARG(answer));
     else if (status == EXIT_DONE && answer.len && jsonr_read_exact(answer, out, why) != ERR_OK)
-        status = cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+        status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check "
+                                                "that --endpoint names a confman server");
     else if (status == EXIT_REFUSED && o->quiet && jsonr_read_exact(answer, out, why) != ERR_OK)
         *out = NULL;
     if (c)
@@ -97,13 +99,15 @@ int door_file(const char *name, struct buf *out)
     size_t n;
     FILE *f = strcmp(name, "-") == 0 ? stdin : fopen(name, "rb");
     if (!f)
-        return cli_complain(EXIT_USAGE, "%s cannot be read", name);
+        return cli_complain(EXIT_USAGE, "%s cannot be read: %s; check the path", name,
+                            strerror(errno));
     while (out->len <= DOOR_FILE_MAX && (n = fread(buf_room(out, 65536), 1, 65536, f)) > 0)
         out->len += n;
     if (f != stdin)
         fclose(f);
-    return out->len > DOOR_FILE_MAX ? cli_complain(EXIT_USAGE, "%s is longer than 64 MiB", name)
-                                    : EXIT_DONE;
+    return out->len > DOOR_FILE_MAX
+               ? cli_complain(EXIT_USAGE, "%s is longer than 64 MiB; split it", name)
+               : EXIT_DONE;
 }
 
 void door_print(const json_t *value, bool lines)

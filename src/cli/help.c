@@ -51,7 +51,7 @@ void help_overview(const struct cli_command *const *all)
 {
     static const char *const headings[] = {
         [GROUP_CONFIGS] = "Configs",       [GROUP_FEATURES] = "Flags, secrets, services",
-        [GROUP_KEYS] = "Keys, as in etcd", [GROUP_ACCESS] = "Users and rights",
+        [GROUP_KEYS] = "Keys, as in etcd", [GROUP_ACCESS] = "Users and permissions",
         [GROUP_OPERATIONS] = "Operations", [GROUP_OTHERS] = "Others",
     };
     puts("confman: configs, flags, secrets, coordination and services in one server\n\n"

@@ -62,7 +62,7 @@ static const char identifiers[] = "KEY NAME PATH PREFIX ID ROLE USER SERVICE REG
 
 static const char *const scopes[] = { "environment", "namespace", "ns" };
 
-static const char *scope_value(const struct options *o, const char *name)
+static const char *given_value(const struct options *o, const char *name)
 {
     int i = verb_find_option(o->verb, name);
     return i >= 0 && o->values[i].given.n ? o->values[i].given.items[0] : NULL;
@@ -97,12 +97,12 @@ void refusal_write_subject(const struct options *o, struct buf *out)
         if (is_identifier(verb_word(o->verb, i)))
             buf_format(out, " %.*s", public_length(o, o->args[i]), o->args[i]);
     for (size_t i = 0; i < sizeof(scopes) / sizeof(*scopes); i++) {
-        const char *value = scope_value(o, scopes[i]);
+        const char *value = given_value(o, scopes[i]);
         if (value)
             buf_format(out, " in %s %s", i ? "namespace" : "environment", value);
     }
     /* A forgotten --environment is a common cause of "not found". */
-    if (word_is_listed("config flag", o->of->name) && !scope_value(o, "environment"))
+    if (word_is_listed("config flag", o->of->name) && !given_value(o, "environment"))
         buf_text(out, " in environment default");
 }
 
@@ -114,18 +114,34 @@ static void write_hint(const struct options *o, const char *hint, struct buf *ou
             continue;
         }
         for (size_t i = 0; o->verb && i < sizeof(scopes) / sizeof(*scopes); i++)
-            if (scope_value(o, scopes[i]))
-                buf_format(out, " --%s %s", scopes[i], scope_value(o, scopes[i]));
+            if (given_value(o, scopes[i]))
+                buf_format(out, " --%s %s", scopes[i], given_value(o, scopes[i]));
     }
 }
 
+/* The given option that a message such as "/type: must be ..." is about, or NULL. */
+static const char *find_option_of_pointer(const struct options *o, const char *text)
+{
+    char name[32];
+    if (text[0] != '/')
+        return NULL;
+    snprintf(name, sizeof(name), "%.*s", (int)strcspn(text + 1, ":/"), text + 1);
+    for (char *at = name; (at = strchr(at, '_')) != NULL;)
+        *at = '-';
+    return given_value(o, name) ? o->verb->options[verb_find_option(o->verb, name)]->name : NULL;
+}
+
 /* The next step for an error that has no hint of its own, from the command's table. */
-static void write_general_hint(const struct options *o, enum err e, struct buf *out)
+static void write_general_hint(const struct options *o, enum err e, const char *text,
+                               struct buf *out)
 {
     static const char *const list[] = { "list" };
     int n = verb_name_length(o->verb);
     const struct cli_verb *lists = command_find_verb(o->of, list, 1);
-    if (e == ERR_NOT_FOUND && lists && verb_name_length(lists) && lists != o->verb)
+    const char *option = find_option_of_pointer(o, text);
+    if (option)
+        buf_format(out, "; correct --%s", option);
+    else if (e == ERR_NOT_FOUND && lists && verb_name_length(lists) && lists != o->verb)
         buf_format(out, "; see confman %s list", o->of->name);
     else if (e == ERR_BAD_REQUEST || e == ERR_BODY_NOT_JSON || err_http(e) == 422)
         buf_format(out, "; see confman help %s%s%.*s", o->of->name, n ? " " : "", n,
@@ -167,7 +183,7 @@ int refusal_print(const struct options *o, int status, const char *code, const c
     /* A validation error of the whole document has an empty JSON pointer before its colon. */
     err_translate(strncmp(text, ": ", 2) == 0 ? text + 2 : text, &b);
     if (o->verb && !hints[e])
-        write_general_hint(o, e, &b);
+        write_general_hint(o, e, text, &b);
     cli_complain(status, "%.*s", SPAN_ARG(buf_all(&b)));
     buf_close(&b);
     return status;

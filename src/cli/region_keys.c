@@ -57,7 +57,8 @@ static int delete_once(struct client *c, const struct pb_delete_range_request *m
     buf_close(&request);
     if (status == EXIT_DONE &&
         pb_delete_range_response_decode(arena_copy(arena, answer), arena, out) != ERR_OK)
-        return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+        return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
+                                              "--endpoint names a confman server");
     return status;
 }
 
@@ -103,7 +104,8 @@ static int delete_in_steps(struct client *c, struct pb_delete_range_request rest
             continue;
         }
         if (status != EXIT_DONE)
-            return cli_complain(status, "%lld keys were deleted before that", (long long)deleted);
+            return cli_complain(status, "%lld keys were deleted before the error",
+                                (long long)deleted);
         out->deleted = deleted += out->deleted;
         rest.key = step.range_end;
         limit = 2 * limit < DELETE_STEP_KEYS ? 2 * limit : DELETE_STEP_KEYS;

@@ -9,10 +9,10 @@
 const char *confman_code_name(enum confman_code code)
 {
     static const char *const names[] = {
-        "CONFMAN_OK",      "CONFMAN_NOT_FOUND", "CONFMAN_CONFLICT",    "CONFMAN_DENIED",
-        "CONFMAN_LOGIN",   "CONFMAN_INVALID",   "CONFMAN_BUSY",        "CONFMAN_UNAVAILABLE",
-        "CONFMAN_UNKNOWN", "CONFMAN_SERVER",    "CONFMAN_PROTOCOL",    "CONFMAN_TYPE",
-        "CONFMAN_FILE",    "CONFMAN_NO_MEMORY", "CONFMAN_MISUSE",      "CONFMAN_BUG"
+        "CONFMAN_OK",      "CONFMAN_NOT_FOUND", "CONFMAN_CONFLICT", "CONFMAN_DENIED",
+        "CONFMAN_LOGIN",   "CONFMAN_INVALID",   "CONFMAN_BUSY",     "CONFMAN_UNAVAILABLE",
+        "CONFMAN_UNKNOWN", "CONFMAN_SERVER",    "CONFMAN_PROTOCOL", "CONFMAN_TYPE",
+        "CONFMAN_FILE",    "CONFMAN_NO_MEMORY", "CONFMAN_MISUSE",   "CONFMAN_BUG"
     };
     return (unsigned)code < sizeof(names) / sizeof(names[0]) ? names[code] : "CONFMAN_?";
 }
@@ -222,7 +222,8 @@ static void read_one(struct work *w, const char *environment, const char *key, b
     if (!answered(w, call))
         return;
     if (!decode_one(arena_copy(arena, buf_all(&call->in)), arena, out))
-        error_set(w->error, CONFMAN_PROTOCOL, "the answer makes no sense: is it a confman server?");
+        error_set(w->error, CONFMAN_PROTOCOL,
+                  "the server's response cannot be decoded: is it a confman server?");
     rpc_free(call);
 }
 
@@ -276,7 +277,8 @@ static void read_pages(struct reading *r, struct arena *arena, struct item **ite
                   *n + page.n <= CONFIGS_MAX && (page.n || !page.next.len);
         rpc_free(call);
         if (!ok) {
-            error_set(r->work.error, CONFMAN_PROTOCOL, "the answer makes no sense, or has no end");
+            error_set(r->work.error, CONFMAN_PROTOCOL,
+                      "the server's response cannot be decoded, or has too many pages");
             return;
         }
         if (*n + page.n > room) {
@@ -385,8 +387,8 @@ static void settle(struct writing *p)
     read_one(&p->work, p->environment, p->key, true, &arena, &item);
     const char *own = p->environment ? p->environment : "default";
     bool there = p->work.error->code == CONFMAN_OK && span_is(item.environment, own);
-    bool gone = p->work.error->code == CONFMAN_NOT_FOUND ||
-                (p->work.error->code == CONFMAN_OK && !there);
+    bool gone =
+        p->work.error->code == CONFMAN_NOT_FOUND || (p->work.error->code == CONFMAN_OK && !there);
     if (p->deletes ? gone
                    : there && item.version == p->if_version + 1 &&
                          (item.type == p->type || p->type == CONFMAN_BYTES) &&
@@ -398,7 +400,7 @@ static void settle(struct writing *p)
         *p->work.error = refused;
     } else {
         error_set(p->work.error, CONFMAN_UNKNOWN,
-             "the write was sent and no answer came; the config has changed since");
+                  "the write was sent and no answer came; the config has changed since");
         p->work.error->version = refused.version;
     }
     arena_close(&arena);
@@ -435,7 +437,8 @@ static void do_write(void *context)
     arena_open(&arena, &alloc);
     if (w->error->code == CONFMAN_OK && !p->deletes) {
         if (!decode_one(buf_all(&call->in), &arena, &item))
-            error_set(w->error, CONFMAN_PROTOCOL, "it was written, and the answer makes no sense");
+            error_set(w->error, CONFMAN_PROTOCOL,
+                      "it was written, but the server's response cannot be decoded");
         else if (p->version)
             *p->version = item.version;
     }

@@ -178,7 +178,7 @@ static void got_page(struct confman *c, struct rpc *call)
         (!decode_page(text, arena, &page) || copy->gathered.n + page.n > CONFIGS_MAX ||
          (!page.n && page.next.len)))
         error_set(&call->error, CONFMAN_PROTOCOL,
-                  "the answer makes no sense: is it a confman server?");
+                  "the server's response cannot be decoded: is it a confman server?");
     if (call->error.code != CONFMAN_OK) {
         copy_failed(copy, &call->error);
         rpc_free(call);

@@ -128,7 +128,8 @@ static void on_response(struct confman *c, struct rpc *call)
                       : error_refuses(error.code) ? INSTANCE_REFUSED_MS
                                                   : INSTANCE_RETRY_MS;
     if (ok && !was && !read_id(call, i->id))
-        error_set(&error, CONFMAN_PROTOCOL, "the answer makes no sense: is it a confman server?");
+        error_set(&error, CONFMAN_PROTOCOL,
+                  "the server's response cannot be decoded: is it a confman server?");
     if (was && error.code == CONFMAN_NOT_FOUND) {
         i->id[0] = 0; /* The server no longer knows the instance, so it is registered again. */
         wait_ms = 0;

@@ -189,7 +189,7 @@ static void decode_value(struct merging *m, struct rpc *call)
         if (!decode_merged(buf_all(&call->in), call->writes, m->type, &k->arena, &k->value)) {
             confman_value_free(*m->out);
             *m->out = NULL;
-            error_set(m->work.error, CONFMAN_PROTOCOL, "%sthe answer makes no sense",
+            error_set(m->work.error, CONFMAN_PROTOCOL, "%sthe server's response cannot be decoded",
                       call->writes ? "it was written, and " : "");
         }
     }

@@ -83,7 +83,7 @@ static void on_acquired(struct confman *c, struct rpc *call)
         monitor_leave(c->monitor);
     } else {
         if (call->error.code == CONFMAN_OK)
-            error_set(&call->error, CONFMAN_PROTOCOL, "the answer makes no sense");
+            error_set(&call->error, CONFMAN_PROTOCOL, "the server's response cannot be decoded");
         schedule_retry(t, &call->error);
     }
     arena_close(&arena);
@@ -137,7 +137,7 @@ static void on_granted(struct confman *c, struct rpc *call)
     if (call->error.code == CONFMAN_OK &&
         (!rpc_message(call, &message) ||
          pb_lease_grant_response_decode(message, &arena, &r) != ERR_OK || !r.id || r.ttl <= 0))
-        error_set(&call->error, CONFMAN_PROTOCOL, "the answer makes no sense");
+        error_set(&call->error, CONFMAN_PROTOCOL, "the server's response cannot be decoded");
     if (call->error.code == CONFMAN_OK)
         update_lease(t, r.id, r.ttl);
     else

@@ -217,7 +217,8 @@ static void call_grpc(struct call_args *a, const char *path, const struct buf *b
     arena_open(&scratch, &call->alloc);
     if (error->code == CONFMAN_OK && a->out &&
         (!rpc_message(call, &message) || !take(message, &scratch, a->out)))
-        error_set(error, CONFMAN_PROTOCOL, "the answer makes no sense: is it a confman server?");
+        error_set(error, CONFMAN_PROTOCOL,
+                  "the server's response cannot be decoded: is it a confman server?");
     arena_close(&scratch);
     rpc_free(call);
 }

@@ -31,6 +31,12 @@ class Messages(unittest.TestCase):
                       self.refused("lease", "revoke", "7b"))
         self.assertIn("rollback 999 k: ", self.refused("rollback", "999", "k"))
 
+    def test_the_mistake_is_named_in_the_terms_of_the_command_line(self):
+        self.assertIn("; correct --type", self.refused("config", "set", "n", "5", "--type", "int"))
+        self.assertIn("name a KEY", self.refused("diff", status=2))
+        self.assertIn("version never existed", self.refused("rollback", "v9", "k"))
+        self.assertIn("No such file", self.refused("import", "missing.yaml", status=2))
+
     def test_values_and_passwords_are_not_repeated(self):
         run(self.node.endpoint, self.node.folder, "user", "add", "ann:first")
         for words in (("user", "add", "ann:hidden"), ("put", "k", "hidden", "--lease", "7b"),

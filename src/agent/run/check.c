@@ -35,7 +35,7 @@ int health_check_parse_option(struct look *l, const char *text, int64_t port)
     }
     if (tcp_parse(place, &l->place, &tls) != ERR_OK || !l->place.host[0] ||
         strpbrk(path ? path : "", " \r\n"))
-        return cli_complain(EXIT_USAGE, "run: --check: this is no URL: %s", text);
+        return cli_complain(EXIT_USAGE, "run: --check: this is not a URL: %s", text);
     snprintf(host, sizeof(host), strchr(l->place.host, ':') ? "[%.200s]:%s" : "%.200s:%s",
              l->place.host, l->place.port);
     if (path)
@@ -70,9 +70,9 @@ static void on_timeout(void *context)
 {
     struct look *l = context;
     finish_probe(l, CONFMAN_CRITICAL,
-                 l->command ? "the check's command does not end"
+                 l->command ? "the check's command timed out"
                  : l->asked ? "it does not answer the check in time"
-                            : "it takes no connections on its port");
+                            : "it accepts no connections on its port");
 }
 
 /* ---- TCP and HTTP probes ---- */
@@ -92,7 +92,7 @@ static void on_response(void *context, int fd, int events)
     int status = 0;
     l->answer[l->n] = 0;
     if (sscanf(l->answer, "HTTP/1.%*1[01] %3d", &status) != 1) {
-        finish_probe(l, CONFMAN_CRITICAL, "it does not answer the check by HTTP");
+        finish_probe(l, CONFMAN_CRITICAL, "its response to the check is not HTTP");
         return;
     }
     snprintf(why, sizeof(why), "HTTP status %d", status);
@@ -110,7 +110,7 @@ static void on_connected(void *context, int fd, int events)
     bool refused;
     (void)events;
     if (tcp_connect_done(fd, &refused, why) != ERR_OK) {
-        finish_probe(l, CONFMAN_CRITICAL, "it takes no connections on its port");
+        finish_probe(l, CONFMAN_CRITICAL, "it accepts no connections on its port");
         return;
     }
     if (!l->request[0]) {
@@ -162,7 +162,7 @@ void health_check_start(struct look *l)
     }
     if (tcp_connect_start(&l->place, &l->fd, &refused, why) != ERR_OK) {
         l->fd = -1;
-        finish_probe(l, CONFMAN_CRITICAL, "it takes no connections on its port");
+        finish_probe(l, CONFMAN_CRITICAL, "it accepts no connections on its port");
         return;
     }
     loop_watch(l->loop, l->fd, LOOP_WRITE, on_connected, l);

@@ -84,11 +84,14 @@ static int add_variable(struct rendered *r, const char *name, const char *what, 
 {
     size_t len = strlen(name);
     if (!is_name(name))
-        return cli_complain(EXIT_USAGE, "run: \"%s\" of %s is no name of a variable", name, what);
+        return cli_complain(EXIT_USAGE,
+                            "run: \"%s\" of %s: no name of a variable can have this form; choose "
+                            "another with --map",
+                            name, what);
     if ((value.len && memchr(value.data, 0, value.len)) || value.len + len + 2 > VARIABLE_MAX)
         return cli_complain(EXIT_USAGE,
-                            "run: %s cannot be a variable, for it has a zero byte or "
-                            "is too long: use --file, or leave it out with --map KEY=",
+                            "run: %s cannot be a variable because it has a zero byte or is too "
+                            "long: use --file, or leave it out with --map KEY=",
                             what);
     buf_text(&r->variables, name);
     buf_u8(&r->variables, '=');
@@ -124,7 +127,7 @@ int render_end(const struct rendered *r)
     for (size_t i = 1; i < r->n_variables && status == EXIT_DONE; i++)
         if (by_name(&all[i - 1], &all[i]) == 0)
             status = cli_complain(EXIT_USAGE,
-                                  "run: two would both be the variable %.*s: give one "
+                                  "run: two configs would both be the variable %.*s: give one "
                                   "another name with --map",
                                   (int)strcspn(all[i], "="), all[i]);
     mem_free(&cli_heap, all, (r->n_variables + 1) * sizeof(*all));
@@ -239,8 +242,8 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
         usual_name(k->key + skip, usual);
         if (!name && decides_code(usual))
             cli_complain(EXIT_DONE,
-                         "run: %s is left out, for %s can decide which code a program "
-                         "runs; --map %s=%s lets it",
+                         "run: %s is left out because %s can decide which code a program runs; "
+                         "--map %s=%s allows it",
                          k->key, usual, k->key, usual);
         else if (status == EXIT_DONE && (name || usual[0]))
             status = add_variable(r, name ? name : usual, k->key, value);
@@ -267,7 +270,9 @@ static int take_member(const char *body, size_t size, const char *spec, const ch
         jsonr_plain(v, &text);
     int status = EXIT_DONE;
     if (!v)
-        status = cli_complain(EXIT_REFUSED, "run: the secret of \"%s\" has no such member", spec);
+        status = cli_complain(EXIT_REFUSED,
+                              "run: the secret of \"%s\" has no such field; see confman secret get",
+                              spec);
     else if (strchr(to, '/'))
         add_file(r, to, buf_all(&text));
     else
@@ -362,7 +367,8 @@ static void remove_ours(const char *path)
     if (lstat(path, &s) != 0)
         return;
     if (!S_ISREG(s.st_mode) || s.st_uid != geteuid() || (s.st_mode & 0777) != 0600)
-        cli_complain(EXIT_DONE, "run: %s stays, for confman run has not written it", path);
+        cli_complain(EXIT_DONE, "run: %s is not deleted because confman run did not write it",
+                     path);
     else if (file_remove(path) != ERR_OK)
         cli_complain(EXIT_DONE, "run: %s", file_why());
 }

@@ -110,7 +110,7 @@ static int start(struct running *r)
 static void on_stop_late(void *context)
 {
     struct running *r = context;
-    cli_complain(EXIT_DONE, "run: the program does not end: it is killed");
+    cli_complain(EXIT_DONE, "run: the program did not exit in time and is killed");
     process_kill(r->child);
 }
 
@@ -197,7 +197,8 @@ static void on_due(void *context)
         r->now = next;
         act(r);
     } else {
-        tell(r, good ? NULL : "what the program would get cannot be made: see standard error");
+        tell(r,
+             good ? NULL : "the program's variables or files cannot be built: see standard error");
         rendered_close(&next);
     }
 }
@@ -295,9 +296,9 @@ static int take_action(struct running *r)
                                 list == option_list(r->o, "map") ? "KEY=VARIABLE" : "KEY=PATH",
                                 one);
     }
-    return r->o->command ? EXIT_DONE
-                         : cli_complain(EXIT_USAGE, "run: wants a program behind --; see confman "
-                                                    "run --help");
+    return r->o->command
+               ? EXIT_DONE
+               : cli_complain(EXIT_USAGE, "run: wants a program after --; see confman run --help");
 }
 
 static int follow(struct running *r)

@@ -57,13 +57,13 @@ static void register_instance(struct served *s)
     what.tags = option_text(s->o, "tags");
     what.zone = option_text(s->o, "zone");
     if (confman_instance_open(s->client, &what, &s->instance, &e) != CONFMAN_OK)
-        cli_complain(EXIT_REFUSED, "run: it is not registered: %s", e.text);
+        cli_complain(EXIT_REFUSED, "run: the instance is not registered: %s", e.text);
 }
 
 static void report_health(struct served *s, enum confman_health health, const char *why)
 {
     if (confman_instance_health(s->instance, health, why) != CONFMAN_OK)
-        cli_complain(EXIT_REFUSED, "run: its health cannot be told");
+        cli_complain(EXIT_REFUSED, "run: the instance's health cannot be reported to the server");
 }
 
 /* ---- health probes ---- */

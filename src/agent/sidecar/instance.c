@@ -123,7 +123,7 @@ static const char *unhealthy_reason(struct sidecar *s, bool envoy_runs)
         return "its certificate has expired";
     if (s->app && sidecar_send_http(s->app, path ? "GET" : NULL, path, NULL) / 100 != 2)
         return path ? "the program does not answer its health check with 2xx"
-                    : "the program takes no connection";
+                    : "the program accepts no connections";
     return NULL;
 }
 

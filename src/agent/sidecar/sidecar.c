@@ -91,7 +91,7 @@ static void on_envoy_exit(struct supervisor *v, int status)
     v->envoy_ms = loop_lasting_ms() + v->delay_ms;
     v->sidecar.shared->restarts++;
     SIDECAR_LOG("Envoy ended with status %d; %s", status,
-                v->envoy ? "the one before goes on" : "starting it again");
+                v->envoy ? "the previous one keeps running" : "starting it again");
 }
 
 static void reap(struct supervisor *v)
@@ -139,7 +139,7 @@ static int validate(struct supervisor *v)
     while (v->validator && !v->stops)
         poll_events(v);
     if (v->verdict && v->verdict != EXIT_NO_ENVOY && !v->stops)
-        SIDECAR_LOG("this Envoy does not take %s/envoy.json", v->sidecar.keeper.dir);
+        SIDECAR_LOG("this Envoy rejects %s/envoy.json", v->sidecar.keeper.dir);
     return v->verdict;
 }
 

@@ -221,13 +221,13 @@ static int run_account(const struct options *o, struct arena *arena)
 /* ---- confman service-account ---- */
 
 static const struct cli_option opt_roles = { "roles", OPTION_TEXT, "NAME,...",
-                                             .text = "these roles and no others" };
+                                             .text = "replace its roles with these" };
 static const struct cli_option opt_disabled = {
     "disabled", OPTION_FLAG,
     .text = "refuse all its keys; --disabled=false enables the account again"
 };
 static const struct cli_option opt_key_ttl = { "key-ttl", OPTION_SECONDS, "DURATION",
-                                               .text = "the key expires after so long (never)" };
+                                               .text = "how long the key is valid (forever)" };
 static const struct cli_option opt_grace = { "grace", OPTION_SECONDS, "DURATION",
                                              .text = "how long the previous keys stay valid (0)" };
 
@@ -252,10 +252,10 @@ static const struct cli_verb service_account_verbs[] = {
 const struct cli_command service_account_command = {
     .name = "service-account",
     .group = GROUP_ACCESS,
-    .summary = "manage keys for programs",
-    .text =
-        "programs that prove who they are by a key, which key add and key rotate print this once; "
-        "set creates the account (the user service:NAME), or changes only what its options name",
+    .summary = "manage service accounts and their keys",
+    .text = "service accounts let applications authenticate with a key. key add and key rotate "
+            "print the key only once. set creates the account (the user service:NAME), or changes "
+            "only what its options name",
     .example = "confman service-account set ci --roles dev && confman service-account key add ci "
                "--key-ttl 7776000",
     .verbs = service_account_verbs,

@@ -110,9 +110,9 @@ const struct cli_command apply_command = {
     .name = "apply",
     .group = GROUP_CONFIGS,
     .summary = "change configs, flags and services together",
-    .text = "what a file of JSON changes together: configs, flags, references to secrets, and "
-            "services that are registered, deregistered or in maintenance; all of it or nothing, "
-            "as POST /v1/txn",
+    .text =
+        "apply the changes in a JSON file as one transaction, like POST /v1/txn: configs, flags, "
+        "references to secrets, and the registration, deregistration or maintenance of services",
     .example = "confman apply release-7.json --change-log 'release 7' --dry-run",
     .verbs = apply_verbs,
 };

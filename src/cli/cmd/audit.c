@@ -111,7 +111,9 @@ static int gather_all(const struct options *o, json_t *all, struct arena *arena)
         int one = url && url[0] ? gather(&quiet, all, arena) : EXIT_UNREACHABLE;
         if (one != EXIT_DONE) {
             const char *name = json_string_value(json_object_get(m, "name"));
-            status = cli_complain(one, "audit: nothing from member %s", name ? name : "?");
+            status = cli_complain(
+                one, "audit: member %s did not return its log, so the output is incomplete",
+                name ? name : "?");
         }
     }
     json_decref(a);
@@ -129,8 +131,9 @@ static int run_audit(const struct options *o, struct arena *arena)
 
 /* ---- confman audit ---- */
 
-static const struct cli_option opt_all_members = { "all-members", OPTION_FLAG,
-                                                   .text = "ask every member of the cluster" };
+static const struct cli_option opt_all_members = {
+    "all-members", OPTION_FLAG, .text = "read the log of every member of the cluster"
+};
 
 static const struct cli_verb audit_verbs[] = {
     { "[PREFIX]", VERB_READS, run_audit,

@@ -110,9 +110,9 @@ static const struct cli_verb batch_verbs[] = {
 const struct cli_command batch_command = {
     .name = "batch",
     .group = GROUP_CONFIGS,
-    .summary = "see how far a large import is, or undo it",
-    .text = "imports and rollbacks that take more than one transaction: how far they are; goes on "
-            "with one that was stopped, or takes back what it has changed",
+    .summary = "show, resume or undo a large import or rollback",
+    .text = "a batch is an import or rollback that needs more than one transaction; show its "
+            "progress, resume it after a stop, or revert its changes",
     .example = "confman batch undo 3 --dry-run",
     .verbs = batch_verbs,
     .ignores = "change-log confirm force now",

@@ -175,12 +175,13 @@ static int run_cluster(const struct options *o, struct arena *arena)
     char key[1024], why[CIPHER_WHY_MAX];
     (void)arena;
     if (u.regions < 0 || u.regions > REGIONS_MAX)
-        return cli_complain(EXIT_USAGE, "cluster up: --regions from 1 to %d", REGIONS_MAX);
+        return cli_complain(EXIT_USAGE, "cluster up: --regions must be from 1 to %d", REGIONS_MAX);
     if (u.members < 1 || u.members > NODES_MAX)
-        return cli_complain(EXIT_USAGE, "cluster up: --nodes from 1 to %d", NODES_MAX);
+        return cli_complain(EXIT_USAGE, "cluster up: --nodes must be from 1 to %d", NODES_MAX);
     u.n = u.members * (u.regions ? u.regions : 1);
     if (u.port + 4 * u.n - 1 > PORT_MAX)
-        return cli_complain(EXIT_USAGE, "cluster up: --base-port is too high");
+        return cli_complain(EXIT_USAGE,
+                            "cluster up: --base-port is too high; all ports must stay below 65536");
     if (strlen(u.dir) > 900 || file_make_dir(u.dir) != ERR_OK)
         return cli_complain(EXIT_REFUSED, "cluster up: %s cannot be made: %s", u.dir, file_why());
     seal_key(&u, key, sizeof(key));
@@ -202,15 +203,17 @@ static int run_cluster(const struct options *o, struct arena *arena)
 
 /* ---- confman cluster ---- */
 
-static const struct cli_option opt_nodes = { "nodes", OPTION_NUMBER, "N", .text = "how many (3)" };
+static const struct cli_option opt_nodes = { "nodes", OPTION_NUMBER, "N",
+                                             .text = "the number of members (3)" };
 static const struct cli_option opt_regions = { "regions", OPTION_NUMBER, "N",
                                                .text =
                                                    "start N clusters and join them as regions" };
-static const struct cli_option opt_data_dir = { "data-dir", OPTION_TEXT, "DIR",
-                                                .text =
-                                                    "a directory for each below this one (data)" };
+static const struct cli_option opt_data_dir = {
+    "data-dir", OPTION_TEXT, "DIR", .text = "the parent of the members' data directories (data)"
+};
 static const struct cli_option opt_base_port = { "base-port", OPTION_NUMBER, "PORT",
-                                                 .text = "of the first one's clients (2379)" };
+                                                 .text =
+                                                     "the client port of the first member (2379)" };
 
 static const struct cli_verb cluster_verbs[] = {
     { "up", VERB_WRITES, run_cluster,
@@ -222,7 +225,7 @@ static const struct cli_verb cluster_verbs[] = {
 const struct cli_command cluster_command = {
     .name = "cluster",
     .group = GROUP_OPERATIONS,
-    .summary = "run several on this machine, for trying out",
+    .summary = "run a test cluster on this machine",
     .text = "start a cluster on this machine for trying out, until interrupted: clients on "
             "base-port, +2, +4..., members on the ports between",
     .example = "confman cluster up --nodes 3 --data-dir /tmp/cluster --base-port 2379",

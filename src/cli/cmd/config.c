@@ -31,7 +31,8 @@ static int ask(const struct options *o, const char *method, struct buf *path, st
     struct span text;
     int status = door_text(o, method, path, body, arena, &text);
     if (status == EXIT_DONE && jdoc_read(text, arena, out, &fault) != ERR_OK)
-        status = cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+        status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check "
+                                                "that --endpoint names a confman server");
     return status;
 }
 
@@ -165,8 +166,9 @@ static int read_value(const char *word, struct arena *arena, const char **text)
     buf_open(&b, &cli_heap);
     int status = door_file(word, &b);
     if (status == EXIT_DONE && b.len && memchr(b.data, 0, b.len))
-        status = cli_complain(EXIT_USAGE, "config set: a value with a zero byte is no text: "
-                                          "confman put takes it");
+        status = cli_complain(
+            EXIT_USAGE,
+            "config set: a value with a zero byte is not text; store it with confman put");
     *text = arena_take_text(arena, &b);
     return status;
 }
@@ -185,7 +187,9 @@ int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bo
     type = type ? type : type_of(o, text, arena);
     bool quoted = strcmp(type, "string") == 0 || strcmp(type, "bytes") == 0;
     if (!quoted && jdoc_read(span_text(text), arena, &value, &fault) != ERR_OK)
-        return cli_complain(EXIT_USAGE, "%s %s: the value is not JSON: %s, at byte %zu",
+        return cli_complain(EXIT_USAGE,
+                            "%s %s: the value is not JSON: %s, at byte %zu; correct it, or store "
+                            "it as text with --type string",
                             o->of->name, o->args[0], fault.why, fault.place);
     jsonw_name(w, "value");
     if (quoted)
@@ -303,7 +307,7 @@ static int pages(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_type = {
     "type", OPTION_TEXT, "string|number|boolean|json|bytes",
-    .text = "what the value is (string); all but string and bytes are given as JSON"
+    .text = "the type of the value (string); all but string and bytes are given as JSON"
 };
 static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBER, "N",
                                                         .text =
@@ -329,8 +333,8 @@ const struct cli_command config_command = {
     .name = "config",
     .group = GROUP_CONFIGS,
     .summary = "read, write and list configs",
-    .text = "configs of an environment, with what they inherit; history has the versions that the "
-            "store still keeps, newest first",
+    .text = "read and write the configs of an environment, including inherited ones; history lists "
+            "the versions that are still kept, newest first",
     .example =
         "confman config set app/timeout 30 --environment prod --change-log 'the gateway is slow'",
     .verbs = config_verbs,

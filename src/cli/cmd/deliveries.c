@@ -48,7 +48,8 @@ static int print_page(struct table *t, struct span answer, struct arena *arena, 
     json_t *json, *client, *s, *member;
     size_t i, k;
     if (jsonr_read(answer, &json, why) != ERR_OK)
-        return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+        return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
+                                              "--endpoint names a confman server");
     json_array_foreach(json_object_get(json, "clients"), i, client)
     {
         json_array_foreach(json_object_get(client, "subscriptions"), k, s)
@@ -61,7 +62,7 @@ static int print_page(struct table *t, struct span answer, struct arena *arena, 
     json_array_foreach(json_object_get(json, "members"), i, member)
     {
         if (!*next && !jsonr_get_bool(member, "answered"))
-            fprintf(stderr, "confman: %s did not answer: its clients are not told\n",
+            fprintf(stderr, "confman: %s did not answer: its clients are not listed\n",
                     text_of(member, text_of(member, "name")[0] ? "name" : "id"));
     }
     json_decref(json);
@@ -115,12 +116,12 @@ static int run_deliveries(const struct options *o, struct arena *arena)
 /* ---- confman deliveries ---- */
 
 static const struct cli_option opt_flags = { "flags", OPTION_FLAG,
-                                             .text = "of flags whose names begin with KEY" };
+                                             .text = "show the flags whose names begin with KEY" };
 static const struct cli_option opt_deliveries_environment = {
     "environment", OPTION_TEXT, "NAME", .text = "only clients of this environment"
 };
 static const struct cli_option opt_client = { "client", OPTION_TEXT, "NAME",
-                                              .text = "only this one" };
+                                              .text = "only this client" };
 static const struct cli_option opt_state = { "state", OPTION_TEXT,
                                              "running|behind|failed|silent|gone",
                                              .text = "only those" };
@@ -135,9 +136,9 @@ static const struct cli_verb deliveries_verbs[] = {
 const struct cli_command deliveries_command = {
     .name = "deliveries",
     .group = GROUP_CONFIGS,
-    .summary = "see which programs run which revision",
-    .text = "which clients that subscribe (/v1/subscribe) run which revision, on all members, and "
-            "what they could not use",
+    .summary = "see which clients run which revision",
+    .text = "show which revision each subscribed client (/v1/subscribe) runs, on all members, and "
+            "which changes it rejected",
     .example = "confman deliveries --prefix billing/ --environment prod --state failed",
     .verbs = deliveries_verbs,
 };

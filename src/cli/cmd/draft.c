@@ -108,8 +108,9 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
     int status = EXIT_DONE;
     buf_text(path, "/v1/drafts");
     if (v->of_one && (!options_number(o->args[1], &id) || id < 1))
-        return cli_complain(EXIT_USAGE, "draft %s: \"%s\" is not the number of a draft", v->name,
-                            o->args[1]);
+        return cli_complain(EXIT_USAGE,
+                            "draft %s: \"%s\" is not the number of a draft; see confman draft list",
+                            v->name, o->args[1]);
     if (v->of_one)
         buf_format(path, "/%lld%s", (long long)id, v->action);
     if (strcmp(v->name, "list") == 0)
@@ -158,7 +159,7 @@ static const struct cli_option opt_state = {
 };
 static const struct cli_option opt_show_revision = {
     "revision", OPTION_NUMBER, "N",
-    .text = "only if the draft's text is still that of this revision, as show tells it"
+    .text = "only if the draft is unchanged since this revision, which draft show prints"
 };
 
 static const struct cli_verb draft_verbs[] = {

@@ -73,13 +73,13 @@ static int run_environment(const struct options *o, struct arena *arena)
 /* ---- confman environment ---- */
 
 static const struct cli_option opt_parent = { "parent", OPTION_TEXT, "NAME",
-                                              .text = "which one it inherits from" };
+                                              .text = "the environment to inherit from" };
 
 static const struct cli_verb environment_verbs[] = {
     { "list", VERB_READS, run_environment, .text = "list environments with their parents" },
     { "get NAME", VERB_READS, run_environment, .text = "show one" },
     { "set NAME", VERB_WRITES, run_environment,
-      .text = "say which environment it inherits from; without --parent: none",
+      .text = "set the environment that it inherits from; without --parent, none",
       .options = { &opt_parent, &opt_dry_run, &opt_confirm, &opt_now } },
     { "delete NAME", VERB_WRITES, run_environment, .text = "remove its parent; its configs stay",
       .options = { &opt_dry_run, &opt_confirm, &opt_now } },
@@ -90,9 +90,8 @@ const struct cli_command environment_command = {
     .name = "environment",
     .group = GROUP_CONFIGS,
     .summary = "choose which environment inherits from which",
-    .text =
-        "environments, and which one each inherits from: a config that one does not have is its "
-        "parent's; set without --parent: from none; delete forgets the parent, and no config",
+    .text = "an environment inherits the configs that it lacks from its parent. set without "
+            "--parent removes the parent; delete does too, and deletes no config",
     .example = "confman environment set prod --parent base",
     .verbs = environment_verbs,
     .ignores = "confirm now",

@@ -226,7 +226,9 @@ static int add_member(json_t *context, const char *word)
     char why[JSONR_WHY_MAX];
     json_t *value;
     if (!equals || equals == word)
-        return cli_complain(EXIT_USAGE, "flag: \"%s\" is not MEMBER=VALUE", word);
+        return cli_complain(
+            EXIT_USAGE, "flag: \"%s\" is not MEMBER=VALUE; describe the user like targetingKey=ann",
+            word);
     bool key = strncmp(word, "targetingKey=", (size_t)(equals - word) + 1) == 0;
     if (key || jsonr_read_exact(span_text(equals + 1), &value, why) != ERR_OK)
         value = jsonr_string(span_text(equals + 1));
@@ -329,7 +331,8 @@ static int set_state(const struct options *o, struct arena *arena, const char *s
     int status = read_stored(o, arena, &f);
     json_t *definition = json_object_get(f, "definition");
     if (status == EXIT_DONE && !json_is_object(definition))
-        status = cli_complain(EXIT_REFUSED, "flag: its definition is damaged; set it anew");
+        status = cli_complain(
+            EXIT_REFUSED, "flag: its definition is damaged; write it again with confman flag set");
     if (status == EXIT_DONE) {
         json_object_set_new(definition, "state", json_string(state));
         json_t *changes = json_array(), *change = change_of("flag", o->args[1], definition);

@@ -32,8 +32,8 @@ int cli_grant(const struct options *o, struct arena *arena)
                  (option_text(o, "services") != NULL);
     if (!option_text(o, "verbs") || places != 1)
         return cli_complain(EXIT_USAGE,
-                            "role %s: wants NAME, perhaps PREFIX, --verbs, and --environment, "
-                            "--namespace or --services",
+                            "role %s: requires --verbs, and one of --environment, --namespace and "
+                            "--services; see confman help role",
                             o->args[0]);
     if (!path_of(o->args[1], o->args[0], path))
         return cli_complain(EXIT_USAGE, "role %s: the name is too long", o->args[0]);

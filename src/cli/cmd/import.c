@@ -61,8 +61,8 @@ static int import_file(const struct options *o, struct arena *arena)
     import_warn_of_partial(o);
     if (!format)
         return cli_complain(EXIT_USAGE,
-                            "import: --format json, yaml or env? The name of %s does "
-                            "not say",
+                            "import: the format of %s cannot be derived from its name; give "
+                            "--format json, yaml or env",
                             o->args[0]);
     buf_open(&file, arena->alloc);
     int status = door_file(o->args[0], &file);
@@ -81,16 +81,17 @@ static int import_file(const struct options *o, struct arena *arena)
 
 /* ---- confman import ---- */
 
-static const struct cli_option opt_import_format = { "format", OPTION_TEXT, "json|yaml|env",
-                                                     .text =
-                                                         "of the file (by the end of its name)" };
+static const struct cli_option opt_import_format = {
+    "format", OPTION_TEXT, "json|yaml|env", .text = "the format of the file (from its extension)"
+};
 static const struct cli_option opt_nested = { "nested", OPTION_FLAG,
                                               .text =
-                                                  "objects in one another are keys with slashes" };
+                                                  "turn nested objects into keys with slashes" };
 static const struct cli_option opt_below = { "below", OPTION_TEXT, "PREFIX",
-                                             .text = "what its names stand behind" };
+                                             .text =
+                                                 "the prefix to put before the imported names" };
 static const struct cli_option opt_replace = { "replace", OPTION_FLAG,
-                                               .text = "what the file does not have is deleted" };
+                                               .text = "delete configs that are not in the file" };
 static const struct cli_option opt_partial = {
     "partial", OPTION_FLAG, .text = "accepted for older scripts: an import is always complete"
 };
@@ -105,20 +106,22 @@ static const struct cli_option opt_redis_format = {
     .text = "read the keys config:KEY:ENVIRONMENT that a sink writes"
 };
 static const struct cli_option opt_source_namespace = { "source-namespace", OPTION_TEXT, "ID",
-                                                        .text = "which one (public)" };
+                                                        .text = "the namespace to read (public)" };
 static const struct cli_option opt_source_profiles = {
     "source-profiles", OPTION_TEXT, "NAME,...",
     .text = "the profiles in the names of files (guessed)"
 };
 static const struct cli_option opt_from_endpoint = { "from-endpoint", OPTION_TEXT, "HOST:PORT,...",
-                                                     .text = "live members to ask" };
-static const struct cli_option opt_from_snapshot = { "from-snapshot", OPTION_TEXT, "FILE",
-                                                     .text = "what etcdctl snapshot save wrote" };
+                                                     .text = "the endpoints of a running etcd" };
+static const struct cli_option opt_from_snapshot = {
+    "from-snapshot", OPTION_TEXT, "FILE", .text = "a file written by etcdctl snapshot save"
+};
 static const struct cli_option opt_from_data_dir = { "from-data-dir", OPTION_TEXT, "DIR",
-                                                     .text = "of one that was stopped" };
+                                                     .text =
+                                                         "the data directory of a stopped etcd" };
 
 static const struct cli_verb import_verbs[] = {
-    { "FILE", VERB_WRITES, import_file, .text = "read configs of a YAML, JSON or .env file",
+    { "FILE", VERB_WRITES, import_file, .text = "read configs from a YAML, JSON or .env file",
       .options = { &opt_import_format, &opt_nested, &opt_environment, &opt_below, &opt_replace,
                    &opt_partial, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
                    &opt_now } },
@@ -157,8 +160,8 @@ static const struct cli_verb import_verbs[] = {
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix,
                    &opt_source_profiles } },
     { "etcd", VERB_WRITES, import_etcd,
-      .text = "make a data directory of an etcd, with all its revisions: from a live one, its "
-              "snapshot or its data directory; takes the server's --data-dir, --name, "
+      .text = "create a data directory with all revisions of an etcd, from a running cluster, a "
+              "snapshot or a data directory; accepts the server's --data-dir, --name, "
               "--initial-cluster, --initial-cluster-token",
       .options = { &opt_from_endpoint, &opt_from_snapshot, &opt_from_data_dir, &opt_source_cacert,
                    &opt_source_cert, &opt_source_key, &opt_source_insecure_skip_tls_verify,
@@ -170,12 +173,9 @@ const struct cli_command import_command = {
     .name = "import",
     .group = GROUP_CONFIGS,
     .summary = "read configs from a file or another system",
-    .text =
-        "bring in configs of a YAML, JSON or .env file, whole or not at all; or those of another "
-        "system (docs/migrate/import.md); or (import etcd) make a data directory of all that an "
-        "etcd has, with its revisions: from a live one, its snapshot, or its data directory; with "
-        "the server's --data-dir, --name, --initial-cluster, --initial-cluster-token. For a "
-        "cluster take a snapshot once, and import it once for each member",
+    .text = "import configs from a YAML, JSON or .env file, all or none, or from another system "
+            "(docs/migrate/import.md). import etcd creates a data directory with all revisions of "
+            "an etcd; for a cluster, take one snapshot and import it once for each member",
     .example = "confman import app.yaml --below app/ --environment prod --dry-run",
     .verbs = import_verbs,
 };

@@ -20,7 +20,8 @@
 
 static int bad_answer(void)
 {
-    return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense: is this an etcd v3 server?");
+    return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
+                                          "--endpoint names a confman or etcd v3 server");
 }
 
 static struct span read_input(struct arena *arena)
@@ -269,13 +270,13 @@ const struct cli_command put_command = {
 /* ---- confman get ---- */
 
 static const struct cli_option opt_serializable = {
-    "serializable", OPTION_FLAG, .text = "whatever the asked server has, without a check"
+    "serializable", OPTION_FLAG,
+    .text = "read from this member without asking the leader; may be stale"
 };
 static const struct cli_option opt_print_value_only = { "print-value-only", OPTION_FLAG,
                                                         .text = "no keys" };
-static const struct cli_option opt_stream = {
-    "stream", OPTION_FLAG, .text = "in pieces, as they come: for ranges of any size"
-};
+static const struct cli_option opt_stream = { "stream", OPTION_FLAG,
+                                              .text = "stream the result, for ranges of any size" };
 
 static const struct cli_verb get_verbs[] = {
     { "KEY", VERB_READS, run_get,

@@ -30,7 +30,8 @@ static bool read_id(const struct options *o, int64_t *id)
     int64_t number;
     bool good = option_parse(OPTION_HEX, o->args[1], &number);
     if (!good)
-        cli_complain(EXIT_USAGE, "lease %s: wants an ID in hexadecimal", o->args[0]);
+        cli_complain(EXIT_USAGE, "lease %s: wants an ID in hexadecimal; see confman lease list",
+                     o->args[0]);
     *id = number;
     return good;
 }
@@ -120,9 +121,12 @@ static int time_to_live(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_lease_time_to_live_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+        return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
+                                              "--endpoint names a confman server");
     if (r.ttl < 0)
-        return cli_complain(EXIT_REFUSED, "lease %llx does not live", (unsigned long long)id);
+        return cli_complain(EXIT_REFUSED,
+                            "lease %llx has expired or does not exist; see confman lease list",
+                            (unsigned long long)id);
     tell(c->o, r.id, "ttl", r.ttl, "still lives for");
     for (size_t i = 0; i < r.n_keys && !c->o->json; i++)
         print_name(r.keys[i]);
@@ -177,9 +181,12 @@ static int keep_alive(const struct options *o, struct arena *arena)
         if (status != EXIT_DONE || !message.data)
             break;
         if (pb_lease_keep_alive_response_decode(message, c->arena, &r) != ERR_OK)
-            status = cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+            status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; "
+                                                    "check that --endpoint names a confman server");
         else if (r.ttl <= 0)
-            status = cli_complain(EXIT_REFUSED, "lease %llx does not live", (unsigned long long)id);
+            status = cli_complain(
+                EXIT_REFUSED, "lease %llx has expired or does not exist; see confman lease list",
+                (unsigned long long)id);
         else
             tell(c->o, r.id, "ttl", r.ttl, "renewed for");
         if (status != EXIT_DONE || option_flag(c->o, "once"))
@@ -195,7 +202,7 @@ static int keep_alive(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_once = { "once", OPTION_FLAG, .text = "one renewal" };
 static const struct cli_option opt_keys = { "keys", OPTION_FLAG,
-                                            .text = "the keys that hang on it" };
+                                            .text = "also list the keys that are attached to it" };
 
 static const struct cli_verb lease_verbs[] = {
     { "grant TTL", VERB_WRITES, grant,
@@ -214,8 +221,9 @@ static const struct cli_verb lease_verbs[] = {
 const struct cli_command lease_command = {
     .name = "lease",
     .group = GROUP_KEYS,
-    .summary = "let keys end by themselves",
-    .text = "leases: TTL in seconds, IDs in hexadecimal",
+    .summary = "let keys expire",
+    .text = "keys that are attached to a lease are deleted when it expires; a TTL is in seconds, "
+            "an ID in hexadecimal",
     .example = "confman lease grant 60",
     .verbs = lease_verbs,
     .ignores = "once keys",

@@ -22,7 +22,8 @@ struct turn {
 
 static int bad_answer(void)
 {
-    return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense: is this an etcd v3 server?");
+    return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
+                                          "--endpoint names a confman or etcd v3 server");
 }
 
 static int grant(struct client *c, struct turn *t)
@@ -149,7 +150,8 @@ static int hold(struct turn *t)
     while ((id = process_wait(&how)) >= 0) {
         if (id == t->keeper) {
             t->keeper = 0;
-            status = cli_complain(EXIT_REFUSED, "the lease %llx is lost, and what hung on it",
+            status = cli_complain(EXIT_REFUSED,
+                                  "the lease %llx is lost, so the lock or leadership has ended",
                                   (unsigned long long)t->lease);
             t->lease = 0;
         } else if (id == command && id) {
@@ -287,7 +289,8 @@ static int run_elect(const struct options *o, struct arena *arena)
 /* ---- confman lock ---- */
 
 static const struct cli_option opt_ttl = {
-    "ttl", OPTION_SECONDS, "DURATION", .text = "how long it is kept when this client is lost (60s)"
+    "ttl", OPTION_SECONDS, "DURATION",
+    .text = "how long it is kept after this client disappears (60s)"
 };
 
 static const struct cli_verb lock_verbs[] = {
@@ -299,9 +302,9 @@ const struct cli_command lock_command = {
     .name = "lock",
     .group = GROUP_KEYS,
     .summary = "hold a lock while a command runs",
-    .text =
-        "wait for the lock of that name and hold it while COMMAND runs, or until interrupted; "
-        "prints its key; the exit status is COMMAND's. A holder that is lost loses it after --ttl",
+    .text = "acquire the lock and hold it while COMMAND runs, or until interrupted; prints its "
+            "key, and exits with COMMAND's status. If the holder disappears, the lock is released "
+            "after --ttl",
     .example = "confman lock nightly -- ./backup.sh",
     .verbs = lock_verbs,
 };

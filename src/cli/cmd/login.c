@@ -20,7 +20,8 @@ static int ask(const struct options *o, const char *method, const char *path, js
         return EXIT_UNREACHABLE;
     int status = client_http(c, method, path, SPAN_NONE, &answer);
     if (status == EXIT_DONE && jsonr_read(answer, out, why) != ERR_OK)
-        status = cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+        status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check "
+                                                "that --endpoint names a confman server");
     client_close(c);
     return status;
 }
@@ -142,8 +143,7 @@ static int run_whoami(const struct options *o, struct arena *arena)
 /* ---- confman login ---- */
 
 static const struct cli_option opt_device = {
-    "device", OPTION_FLAG,
-    .text = "login: by a code that is entered on another device, which has a browser"
+    "device", OPTION_FLAG, .text = "log in with a code that you enter on another device"
 };
 
 static const struct cli_verb login_verbs[] = {
@@ -156,8 +156,8 @@ const struct cli_command login_command = {
     .name = "login",
     .group = GROUP_ACCESS,
     .summary = "log in",
-    .text = "log in, and keep the session for the commands that follow: by a page of the issuer "
-            "that the server names, or, with --user, by a password",
+    .text = "log in and store the session for later commands: in a browser by single sign-on "
+            "(OIDC), or with --user by password",
     .example = "confman login --user ann",
     .verbs = login_verbs,
 };
@@ -174,7 +174,7 @@ const struct cli_command logout_command = {
     .name = "logout",
     .group = GROUP_ACCESS,
     .summary = "end the session",
-    .text = "end that session, and forget it",
+    .text = "revoke the session, and delete the stored token",
     .example = "confman logout",
     .verbs = logout_verbs,
 };
@@ -190,7 +190,7 @@ const struct cli_command whoami_command = {
     .name = "whoami",
     .group = GROUP_ACCESS,
     .summary = "show who you are, and your roles",
-    .text = "whom the server takes you for, and your roles",
+    .text = "show the user that you are authenticated as, and its roles",
     .example = "confman whoami --output json",
     .verbs = whoami_verbs,
 };

@@ -64,7 +64,8 @@ static int discover(struct flow *f)
     if (status == EXIT_DONE &&
         (oidc_discovery_read(buf_all(&body), f->arena, &f->discovery) != ERR_OK ||
          !f->discovery.login_url.len || !f->discovery.token_url.len))
-        status = cli_complain(EXIT_REFUSED, "the issuer tells of no login");
+        status = cli_complain(EXIT_REFUSED, "the issuer's discovery document has no login "
+                                            "endpoints; check the server's --oidc-issuer");
     buf_close(&url);
     buf_close(&body);
     return status;
@@ -177,7 +178,9 @@ static int wait_for_code(struct flow *f, struct span *code)
         if (f->refused)
             return EXIT_REFUSED;
     }
-    return cli_complain(EXIT_UNREACHABLE, "nobody came back from the issuer's page");
+    return cli_complain(
+        EXIT_UNREACHABLE,
+        "the login in the browser was not completed in time; run confman login again");
 }
 
 /* Sends POST /v1/login without credentials, and closes body. */
@@ -204,7 +207,9 @@ static int read_token(const json_t *answer, struct arena *arena, struct span *to
 {
     const char *text = string_field(answer, "token");
     if (!text)
-        return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+        return cli_complain(
+            EXIT_UNREACHABLE,
+            "the issuer's response cannot be decoded; check the server's --oidc-issuer");
     *token = arena_copy(arena, span_text(text));
     return EXIT_DONE;
 }
@@ -283,7 +288,9 @@ static int begin_device(const struct options *o, json_t **device)
     if (status != EXIT_DONE)
         return status;
     if (!url || !code || !string_field(*device, "device_code"))
-        return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+        return cli_complain(
+            EXIT_UNREACHABLE,
+            "the issuer's response cannot be decoded; check the server's --oidc-issuer");
     fprintf(stderr, "Open this page on any device, and enter the code %s:\n",
             terminal_escape(code));
     fprintf(stderr, "%s\n", terminal_escape(url));
@@ -316,7 +323,8 @@ static int login_by_device(const struct options *o, struct arena *arena, struct 
         pending = status == EXIT_DONE && jsonr_get_bool(answer, "pending");
         interval += jsonr_get_bool(answer, "slow_down") ? 5 : 0;
         if (pending && waited > most) {
-            status = cli_complain(EXIT_UNREACHABLE, "nobody has entered the code in time");
+            status = cli_complain(EXIT_UNREACHABLE,
+                                  "the code was not entered in time; run confman login again");
             pending = false;
         }
     }
@@ -349,7 +357,9 @@ int login_by_issuer(const struct options *o, const json_t *method, struct arena 
     f.client = json_string_value(json_object_get(method, "client_id"));
     f.scopes = json_string_value(json_object_get(method, "scopes"));
     if (!f.issuer || !f.client || !f.scopes)
-        return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+        return cli_complain(
+            EXIT_UNREACHABLE,
+            "the issuer's response cannot be decoded; check the server's --oidc-issuer");
     const char *url = json_string_value(json_object_get(method, "login_url"));
     /* A server at cluster version 4 sends no login_url; the client then talks to the issuer
      * itself. */
@@ -357,7 +367,8 @@ int login_by_issuer(const struct options *o, const json_t *method, struct arena 
     f.discovery.login_url = url ? span_text(url) : SPAN_NONE;
     bool device = jsonr_get_bool(method, "device");
     if (option_flag(o, "device") && !device)
-        return cli_complain(EXIT_REFUSED, "the issuer has no logins without a browser (RFC 8628)");
+        return cli_complain(EXIT_REFUSED, "the issuer does not support logins without a browser "
+                                          "(RFC 8628); log in with a browser, or with --user");
     if (option_flag(o, "device") || (device && is_headless_ssh()))
         return login_by_device(o, arena, token);
     fetch_prepare();

@@ -11,7 +11,8 @@
 
 static int bad_answer(void)
 {
-    return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense: is this an etcd v3 server?");
+    return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
+                                          "--endpoint names a confman or etcd v3 server");
 }
 
 /* ---- alarms ---- */
@@ -133,8 +134,9 @@ static const struct cli_verb alarm_verbs[] = {
 const struct cli_command alarm_command = {
     .name = "alarm",
     .group = GROUP_OPERATIONS,
-    .summary = "list and end alarms",
-    .text = "what has been raised (NOSPACE, CORRUPT), and by which member; disarm ends all of them",
+    .summary = "list and clear alarms",
+    .text = "list the active alarms (NOSPACE, CORRUPT) and the members that raised them; disarm "
+            "clears them all",
     .example = "confman alarm list",
     .verbs = alarm_verbs,
 };
@@ -150,8 +152,8 @@ const struct cli_command defrag_command = {
     .name = "defrag",
     .group = GROUP_OPERATIONS,
     .summary = "free space of an etcd server; confman frees its own",
-    .text = "a confman server has nothing to do for it: what compaction frees goes back by itself; "
-            "any other etcd v3 server defragments",
+    .text = "defragment an etcd v3 server; a confman server needs none, because compaction frees "
+            "its space",
     .example = "confman defrag",
     .verbs = defrag_verbs,
 };
@@ -171,8 +173,8 @@ const struct cli_command hash_command = {
     .name = "hash",
     .group = GROUP_OPERATIONS,
     .summary = "compare the state of servers",
-    .text = "hashes to compare servers by: of all keys and their versions up to --revision "
-            "(HashKV), and of everything (Hash: only among members of one cluster)",
+    .text = "print hashes for comparing servers: of all keys and their versions up to --revision "
+            "(HashKV), and of the whole state (Hash; comparable only within one cluster)",
     .example = "confman hash --revision 42",
     .verbs = hash_verbs,
 };

@@ -32,7 +32,9 @@ static int call(struct member_call *c, const char *path)
 
 static int senseless(void)
 {
-    return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+    return cli_complain(
+        EXIT_UNREACHABLE,
+        "the server's response cannot be decoded; check that --endpoint names a confman server");
 }
 
 static struct span first(const struct span *urls, size_t n)
@@ -351,7 +353,8 @@ static int cancel(const struct options *o, struct arena *arena)
 /* ---- confman member ---- */
 
 static const struct cli_option opt_peer = { "peer", OPTION_TEXT, "HOST:PORT",
-                                            .text = "where the other members call it" };
+                                            .text =
+                                                "the address at which the other members reach it" };
 static const struct cli_option opt_learner = { "learner", OPTION_FLAG,
                                                .text = "without a vote, until it is promoted" };
 

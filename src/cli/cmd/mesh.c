@@ -295,9 +295,9 @@ static int run_mesh(const struct options *o, struct arena *arena)
 
 /* ---- confman mesh ---- */
 
-static const struct cli_option opt_domain = { "domain", OPTION_TEXT, "NAME",
-                                              .text =
-                                                  "the trust domain (made of the cluster's ID)" };
+static const struct cli_option opt_domain = {
+    "domain", OPTION_TEXT, "NAME", .text = "the trust domain (derived from the cluster's ID)"
+};
 static const struct cli_option opt_ttl = { "ttl", OPTION_SECONDS, "DURATION",
                                            .text = "how long certificates last (24h)" };
 static const struct cli_option opt_root_key_out = {
@@ -309,7 +309,8 @@ static const struct cli_option opt_admit_ttl = { "ttl", OPTION_SECONDS, "DURATIO
 static const struct cli_option opt_uses = { "uses", OPTION_NUMBER, "N",
                                             .text = "instances that the token admits (1)" };
 static const struct cli_option opt_admit_environment = {
-    "environment", OPTION_TEXT, "NAME", .text = "whose configs it may read (default)"
+    "environment", OPTION_TEXT, "NAME",
+    .text = "the environment whose configs it may read (default)"
 };
 static const struct cli_option opt_configs = { "configs", OPTION_TEXT, "PREFIX",
                                                .text = "the configs that it may read (SERVICE/)" };

@@ -83,7 +83,9 @@ static void on_interrupt(int signal_number)
 
 static int senseless(void)
 {
-    return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+    return cli_complain(
+        EXIT_UNREACHABLE,
+        "the server's response cannot be decoded; check that --endpoint names a confman server");
 }
 
 /* ---- names ---- */
@@ -549,7 +551,7 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
     char *scope = text + 17, *revision = strsep(&scope, " "); /* older marks have no scope */
     if (strncmp(text, expected, 17) != 0 || !options_number(revision, &m->done))
         return cli_complain(EXIT_REFUSED,
-                            "the mark %.*s is of another source; delete it to begin anew",
+                            "the mark %.*s belongs to another source; delete it to start again",
                             SPAN_ARG(m->mark));
     if (scope && strcmp(scope, strrchr(expected, ' ') + 1) != 0)
         return cli_complain(EXIT_REFUSED,
@@ -589,7 +591,9 @@ static int connect_all(struct mirror *m)
     if (status != EXIT_DONE)
         return status;
     if (r.header->cluster_id == m->cluster && overlap(m->prefix, m->target_prefix))
-        return cli_complain(EXIT_REFUSED, "source and target are the same keys");
+        return cli_complain(
+            EXIT_REFUSED,
+            "source and target are the same keys; choose another server or another prefix");
     struct pb_range_request of_own = {
         .key = OWN_PREFIX, .range_end = OWN_END, .revision = r.header->revision, .count_only = true
     };
@@ -705,11 +709,13 @@ static int run_mirror(const struct options *o, struct arena *arena)
 
 /* ---- confman mirror ---- */
 
-static const struct cli_option opt_target_prefix = { "target-prefix", OPTION_TEXT, "PREFIX",
-                                                     .text =
-                                                         "what they begin with there (the same)" };
+static const struct cli_option opt_target_prefix = {
+    "target-prefix", OPTION_TEXT, "PREFIX",
+    .text = "the prefix of the keys at the target (the same)"
+};
 static const struct cli_option opt_mark = {
-    "mark", OPTION_TEXT, "KEY", .text = "where the target keeps how far it is (confman/mirror)"
+    "mark", OPTION_TEXT, "KEY",
+    .text = "the key at the target that stores the progress (confman/mirror)"
 };
 
 static const struct cli_verb mirror_verbs[] = {

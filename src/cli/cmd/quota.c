@@ -160,13 +160,15 @@ static int list_quotas(const struct options *o, struct arena *arena)
 /* ---- confman quota ---- */
 
 static const struct cli_option opt_max_keys = { "max-keys", OPTION_NUMBER, "N",
-                                                .text = "keys that may live below the prefix" };
+                                                .text =
+                                                    "the maximum number of keys below the prefix" };
 static const struct cli_option opt_max_bytes = { "max-bytes", OPTION_SIZE, "SIZE",
-                                                 .text = "bytes of their keys and values" };
+                                                 .text =
+                                                     "the maximum size of their keys and values" };
 static const struct cli_option opt_rate = { "rate", OPTION_NUMBER, "N",
                                             .text = "requests a second, on each node" };
 static const struct cli_option opt_burst = {
-    "burst", OPTION_NUMBER, "N", .text = "requests that may come at once (as many as rate)"
+    "burst", OPTION_NUMBER, "N", .text = "requests allowed in a burst (the same as --rate)"
 };
 
 static const struct cli_verb quota_verbs[] = {
@@ -188,9 +190,9 @@ static const struct cli_verb quota_verbs[] = {
 const struct cli_command quota_command = {
     .name = "quota",
     .group = GROUP_ACCESS,
-    .summary = "bound what a prefix or a user may use",
-    .text = "bounds of what a prefix of keys, or a user, may use: they hold on every node at once; "
-            "set takes the place of what was set before",
+    .summary = "limit what a prefix or a user may use",
+    .text = "limit what a key prefix or a user may use. A quota applies on all nodes at once; set "
+            "replaces all previous limits",
     .example = "confman quota set prefix team-a/ --max-keys 10000 --max-bytes 100000000 --rate 500",
     .verbs = quota_verbs,
 };

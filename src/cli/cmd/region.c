@@ -314,7 +314,7 @@ static const struct cli_option opt_restore_force = {
 static const struct cli_option opt_from = { "from", OPTION_TEXT, "NAME",
                                             .text = "the same as NAME" };
 static const struct cli_option opt_rejoin_from = { "from", OPTION_TEXT, "NAME",
-                                                   .text = "the region whose state counts" };
+                                                   .text = "the region whose state wins" };
 static const struct cli_option opt_rejoin_force = {
     "force", OPTION_FLAG, .text = "take over from standby without waiting for the other regions"
 };

@@ -287,8 +287,10 @@ static int run_verb_on_id(const struct options *o, struct buf *path, struct buf 
     struct jsonw w = { body, false };
     int64_t id;
     if (!options_number(o->args[1], &id) || id < 1)
-        return cli_complain(EXIT_USAGE, "rollout %s: \"%s\" is not the number of a rollout", verb,
-                            o->args[1]);
+        return cli_complain(
+            EXIT_USAGE,
+            "rollout %s: \"%s\" is not the number of a rollout; see confman rollout list", verb,
+            o->args[1]);
     buf_format(path, "/%lld", (long long)id);
     if (strcmp(verb, "status") == 0)
         return option_flag_if_declared(o, "wait")
@@ -346,7 +348,7 @@ static int run_rollout(const struct options *o, struct arena *arena)
 /* ---- confman rollout ---- */
 
 static const struct cli_option opt_type = { "type", OPTION_TEXT, "string|number|boolean|json|bytes",
-                                            .text = "what the value is (as it is now)" };
+                                            .text = "the type of the value (unchanged)" };
 static const struct cli_option opt_flag = { "flag", OPTION_FLAG,
                                             .text = "KEY is a flag, and VALUE its new definition" };
 static const struct cli_option opt_draft = { "draft", OPTION_NUMBER, "ID",
@@ -367,9 +369,9 @@ static const struct cli_option opt_max = { "max", OPTION_TEXT, "NUMBER",
                                            .text = "roll back when the query is above it" };
 static const struct cli_option opt_hook = { "hook", OPTION_LIST, "NAME",
                                             .text = "a gate; one of the server's rollout-hooks" };
-static const struct cli_option opt_approvals = { "approvals", OPTION_NUMBER, "N",
-                                                 .text =
-                                                     "a gate; so many people approve each wave" };
+static const struct cli_option opt_approvals = {
+    "approvals", OPTION_NUMBER, "N", .text = "a gate: the number of approvals that each wave needs"
+};
 static const struct cli_option opt_start_by = {
     "by", OPTION_TEXT, "LABEL,...",
     .text = "clients with the same values of these change together (client,host)"
@@ -380,7 +382,8 @@ static const struct cli_option opt_hours = {
 static const struct cli_option opt_beside = { "beside", OPTION_FLAG,
                                               .text = "do not wait for rollouts of related keys" };
 static const struct cli_option opt_errors_max = { "errors-max", OPTION_NUMBER, "N",
-                                                  .text = "so many units may report an error (0)" };
+                                                  .text =
+                                                      "how many units may report an error (0)" };
 static const struct cli_option opt_reporters = {
     "reporters", OPTION_TEXT, "USER,...",
     .text = "only the clients of these users count; a last * matches any ending (all)"
@@ -457,8 +460,8 @@ const struct cli_command rollout_command = {
     .name = "rollout",
     .group = GROUP_CONFIGS,
     .summary = "change configs and flags in waves, behind gates",
-    .text = "change a config or flag in waves: first one program, then more, while gates watch; a "
-            "gate that breaks rolls it back",
+    .text = "change a config or flag in waves, starting with one client; gates monitor each wave, "
+            "and a failed gate rolls the change back",
     .example = "confman rollout start app/timeout 60 --environment prod --wait",
     .verbs = rollout_verbs,
     .ignores = "change-log confirm force",

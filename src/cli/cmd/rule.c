@@ -156,10 +156,10 @@ static const struct cli_verb schema_verbs[] = {
 const struct cli_command schema_command = {
     .name = "schema",
     .group = GROUP_CONFIGS,
-    .summary = "say which values configs may have",
-    .text = "JSON Schemas that configs must hold, in every environment; NAME is a config's key, or "
-            "a prefix of keys that ends with a slash; set and check tell how many of the values "
-            "that stand already are not so, and check writes nothing",
+    .summary = "validate configs with JSON Schemas",
+    .text = "JSON Schemas that configs must match in every environment. NAME is a config's key, or "
+            "a prefix that ends with a slash. set and check report how many existing values "
+            "violate the schema; check writes nothing",
     .example = "confman schema set app/ app.schema.json",
     .verbs = schema_verbs,
 };
@@ -180,10 +180,10 @@ static const struct cli_verb guard_verbs[] = {
 const struct cli_command guard_command = {
     .name = "guard",
     .group = GROUP_CONFIGS,
-    .summary = "say how configs may be changed",
-    .text =
-        "how configs may be changed: an object of max_value_bytes, max_deleted_percent, approvals, "
-        "author_may_approve, rollout, environments, flags, refuse_raw; NAME as for schema",
+    .summary = "restrict how configs may be changed",
+    .text = "a guard restricts how configs may be changed. It is a JSON object with the fields "
+            "max_value_bytes, max_deleted_percent, approvals, author_may_approve, rollout, "
+            "environments, flags, refuse_raw. NAME is a key, or a prefix that ends with a slash",
     .example = "echo '{\"max_deleted_percent\": 20}' | confman guard set app/ -",
     .verbs = guard_verbs,
 };

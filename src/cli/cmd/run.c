@@ -6,17 +6,18 @@
 /* ---- confman run ---- */
 
 static const struct cli_option opt_run_prefix = { "prefix", OPTION_TEXT, "PREFIX",
-                                                  .text = "only configs that begin so" };
+                                                  .text = "only configs with this prefix" };
 static const struct cli_option opt_map = {
     "map", OPTION_LIST, "KEY=VARIABLE",
-    .text = "another name than the usual one; none: leave it out"
+    .text = "use another variable name for a config; an empty name leaves it out"
 };
 static const struct cli_option opt_file = {
-    "file", OPTION_LIST, "KEY=PATH", .text = "write this config to a file, for its owner alone"
+    "file", OPTION_LIST, "KEY=PATH",
+    .text = "write this config to a file that only its owner can read"
 };
 static const struct cli_option opt_secret = {
     "secret", OPTION_LIST, "PATH#NAME=VARIABLE|/FILE",
-    .text = "a member of a secret; a file must be on a file system in memory"
+    .text = "pass a field of a secret; a file must be on an in-memory file system"
 };
 static const struct cli_option opt_on_change = {
     "on-change", OPTION_TEXT, "restart|signal:NAME|exec:COMMAND|none",
@@ -24,24 +25,27 @@ static const struct cli_option opt_on_change = {
 };
 static const struct cli_option opt_cache_file = {
     "cache-file", OPTION_TEXT, "FILE",
-    .text = "keep the last known good here, and start from it when no server answers"
+    .text = "cache the last known good configs here, and start from them when no server answers"
 };
 static const struct cli_option opt_client = {
-    "client", OPTION_TEXT, "NAME", .text = "who this is in confman deliveries (the program's name)"
+    "client", OPTION_TEXT, "NAME",
+    .text = "the client name in confman deliveries (the program's name)"
 };
-static const struct cli_option opt_label = { "label", OPTION_LIST, "NAME=VALUE",
-                                             .text = "for the waves of rollouts (CONFMAN_LABELS)" };
+static const struct cli_option opt_label = {
+    "label", OPTION_LIST, "NAME=VALUE",
+    .text = "labels that select the waves of rollouts (CONFMAN_LABELS)"
+};
 static const struct cli_option opt_service = {
     "service", OPTION_TEXT, "NAME",
-    .text = "register the program as an instance of this service once it takes connections on "
-            "--port, and take it out before it is stopped"
+    .text = "register the program as an instance of this service once it accepts connections on "
+            "--port, and deregister it before it is stopped"
 };
-static const struct cli_option opt_port = { "port", OPTION_NUMBER, "N",
-                                            .text = "of --service: where the program listens" };
+static const struct cli_option opt_port = {
+    "port", OPTION_NUMBER, "N", .text = "with --service: the port that the program listens on"
+};
 static const struct cli_option opt_check = {
     "check", OPTION_TEXT, "/PATH|URL|exec:COMMAND",
-    .text =
-        "of --service: what must answer 2xx, or end with status 0, for it to be well (a connection)"
+    .text = "with --service: a health check that must return 2xx or exit with 0 (a TCP connection)"
 };
 static const struct cli_option opt_drain = {
     "drain", OPTION_SECONDS, "DURATION",
@@ -49,7 +53,7 @@ static const struct cli_option opt_drain = {
 };
 static const struct cli_option opt_host = {
     "host", OPTION_TEXT, "HOST",
-    .text = "of --service: how others reach it (where the server sees this machine)"
+    .text = "with --service: the address to register (this machine's, as the server sees it)"
 };
 
 static const struct cli_verb run_verbs[] = {
@@ -66,8 +70,8 @@ const struct cli_command run_command = {
     .group = GROUP_CONFIGS,
     .summary = "start a program with its configs",
     .text = "start a program with the configs of an environment as variables (key app/db-host "
-            "below --prefix app/ is DB_HOST) or files, and start it again, or tell it, when they "
-            "have changed; signals are passed on, and the exit status is the program's",
+            "below --prefix app/ is DB_HOST) or files, and restart or notify it when they change. "
+            "Signals are forwarded, and the exit status is the program's",
     .example =
         "confman run --environment prod --prefix app/ --cache-file /var/cache/app -- ./server",
     .verbs = run_verbs,

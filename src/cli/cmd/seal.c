@@ -244,13 +244,14 @@ static int run_approle(const struct options *o, struct arena *arena)
 /* ---- confman seal ---- */
 
 static const struct cli_option opt_shares = { "shares", OPTION_NUMBER, "N",
-                                              .text = "into how many the seal's key is cut (5)" };
+                                              .text = "the number of key shares (5)" };
 static const struct cli_option opt_threshold = { "threshold", OPTION_NUMBER, "N",
-                                                 .text = "so many of them open it (3)" };
+                                                 .text =
+                                                     "the number of shares needed to unseal (3)" };
 static const struct cli_option opt_renew = { "renew", OPTION_FLAG,
                                              .text = "replace the existing seal" };
 static const struct cli_option opt_share_file = {
-    "share-file", OPTION_TEXT, "FILE", .text = "the share is its first line; - is standard input"
+    "share-file", OPTION_TEXT, "FILE", .text = "read the share from this file; - is standard input"
 };
 
 static const struct cli_verb seal_verbs[] = {
@@ -285,11 +286,10 @@ static const struct cli_verb seal_verbs[] = {
 const struct cli_command seal_command = {
     .name = "seal",
     .group = GROUP_OPERATIONS,
-    .summary = "manage the key that opens secrets",
-    .text = "whether this server has the key that opens secrets; init cuts a new one into shares, "
-            "unseal takes one of them, seal forgets the key, rotate makes a new root key, rewrap "
-            "has the seal's key sealed by the transit's newest key, migrate goes over to another "
-            "kind of seal: transit, kms, static (a key file) or shamir (shares)",
+    .summary = "manage the key that encrypts secrets",
+    .text = "manage the seal, which protects the keys that encrypt secrets. A sealed member cannot "
+            "read or write secrets. The kinds of seal are transit, kms, static (a key file) and "
+            "shamir (key shares)",
     .example = "confman seal init --shares 5 --threshold 3",
     .verbs = seal_verbs,
 };
@@ -316,7 +316,7 @@ const struct cli_command approle_command = {
     .name = "approle",
     .group = GROUP_ACCESS,
     .summary = "manage logins of Vault's clients",
-    .text = "what programs log in with at the door for Vault's clients, as the user of that name",
+    .text = "AppRoles let Vault clients log in as the confman user of the same name",
     .example = "confman approle secret-id billing",
     .verbs = approle_verbs,
 };

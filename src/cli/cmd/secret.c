@@ -31,9 +31,12 @@ static int object_of_input(json_t **out)
     buf_open(&b, &cli_heap);
     int status = read_input(&b);
     if (status == EXIT_DONE && jsonr_read_exact(buf_all(&b), out, why) != ERR_OK)
-        status = cli_complain(EXIT_USAGE, "secret: standard input is not JSON");
+        status = cli_complain(
+            EXIT_USAGE,
+            "secret: standard input is not JSON; send an object, or use NAME=- for a plain value");
     else if (status == EXIT_DONE && !json_is_object(*out))
-        status = cli_complain(EXIT_USAGE, "secret: standard input is no JSON object");
+        status = cli_complain(EXIT_USAGE, "secret: standard input holds no JSON object; send one "
+                                          "such as {\"password\": \"...\"}");
     explicit_bzero(b.data, b.len);
     buf_close(&b);
     return status;
@@ -45,7 +48,8 @@ static int add_word(json_t *data, const char *word)
     const char *equals = strchr(word, '=');
     struct buf b;
     if (!equals || equals == word)
-        return cli_complain(EXIT_USAGE, "secret: wants NAME=VALUE, NAME=- or -");
+        return cli_complain(
+            EXIT_USAGE, "secret: wants NAME=VALUE, NAME=- or - after the path, such as password=-");
     buf_open(&b, &cli_heap);
     int status = EXIT_DONE;
     if (strcmp(equals + 1, "-") == 0)
@@ -54,7 +58,7 @@ static int add_word(json_t *data, const char *word)
         buf_text(&b, equals + 1);
     json_t *value = jsonr_string(buf_all(&b));
     if (status == EXIT_DONE && !value)
-        status = cli_complain(EXIT_USAGE, "secret: a value is not UTF-8");
+        status = cli_complain(EXIT_USAGE, "secret: a value is not UTF-8; encode it in base64");
     else if (status == EXIT_DONE)
         json_object_setn_new(data, word, (size_t)(equals - word), value);
     else
@@ -248,7 +252,9 @@ static int run_secret(const struct options *o, struct arena *arena)
             v = &verbs[i];
     CHECK(v);
     if (v->wants_versions && !option_text_if_declared(o, "versions"))
-        return cli_complain(EXIT_USAGE, "secret %s: wants --versions N,...", v->name);
+        return cli_complain(EXIT_USAGE,
+                            "secret %s: wants --versions N,...; confman secret versions lists them",
+                            v->name);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     int status = run_verb(o, v, &path, &body);
@@ -341,7 +347,7 @@ static const struct cli_option opt_search = {
 static const struct cli_option opt_version = { "version", OPTION_TEXT, "N",
                                                .text = "read this version (the newest)" };
 static const struct cli_option opt_reason = { "reason", OPTION_TEXT, "TEXT",
-                                              .text = "why, for the audit log" };
+                                              .text = "the reason, for the audit log" };
 static const struct cli_option opt_put_version = {
     "version", OPTION_TEXT, "N",
     .text = "write only if this is the newest version; 0: only if there is none"
@@ -357,7 +363,8 @@ static const struct cli_option opt_from_vault = {
     .text = "the Vault to copy from (with VAULT_TOKEN, VAULT_CACERT, VAULT_NAMESPACE)"
 };
 static const struct cli_option opt_import_dry_run = { "dry-run", OPTION_FLAG,
-                                                      .text = "only report what would come" };
+                                                      .text =
+                                                          "only report what would be imported" };
 static const struct cli_option opt_import_overwrite = {
     "overwrite", OPTION_FLAG, .text = "also replace what was written in confman"
 };
@@ -405,7 +412,7 @@ static const struct cli_verb secret_verbs[] = {
 const struct cli_command secret_command = {
     .name = "secret",
     .group = GROUP_FEATURES,
-    .summary = "keep passwords and keys",
+    .summary = "store passwords and keys",
     .text = "secrets, sealed before they are stored; put takes NAME=VALUE, NAME=- (standard input "
             "is the value) or - (it is a JSON object); patch takes the same and keeps the other "
             "fields (null in the object removes one); delete can be undone, destroy and remove "

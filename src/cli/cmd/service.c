@@ -254,29 +254,31 @@ static int run_service(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_id = {
     "id", OPTION_TEXT, "ID",
-    .text = "tells instances of a host apart (made of service, host and port)"
+    .text = "the instance's ID on its host (derived from service, host and port)"
 };
 static const struct cli_option opt_metadata = { "metadata", OPTION_LIST, "NAME=VALUE",
-                                                .text = "whatever callers may want to know" };
+                                                .text = "metadata for callers" };
 static const struct cli_option opt_ttl = {
     "ttl", OPTION_SECONDS, "DURATION",
-    .text = "it is out when no heartbeat came for so long (it needs none)"
+    .text = "mark it critical after this long without a heartbeat (no heartbeats needed)"
 };
 static const struct cli_option opt_list_tags = { "tags", OPTION_TEXT, "TAG,...",
                                                  .text = "only instances that have these tags" };
 static const struct cli_option opt_any = { "any", OPTION_FLAG,
                                            .text = "also instances that cannot be called" };
-static const struct cli_option opt_region = { "region", OPTION_TEXT, "NAME",
-                                              .text = "of that region; * for all regions" };
+static const struct cli_option opt_region = {
+    "region", OPTION_TEXT, "NAME", .text = "list the instances in this region; * for all regions"
+};
 static const struct cli_option opt_reason = { "reason", OPTION_TEXT, "TEXT", .text = "what for" };
 static const struct cli_option opt_service = { "service", OPTION_TEXT, "NAME",
-                                               .text = "the service that the program is" };
+                                               .text = "the name of the program's service" };
 static const struct cli_option opt_port = {
     "port", OPTION_NUMBER, "N",
     .text = "where the program listens on 127.0.0.1 (it only calls others)"
 };
 static const struct cli_option opt_host = {
-    "host", OPTION_TEXT, "IP", .text = "where others reach it (where the server sees this machine)"
+    "host", OPTION_TEXT, "IP",
+    .text = "the address to register (this machine's, as the server sees it)"
 };
 static const struct cli_option opt_upstream = {
     "upstream", OPTION_LIST, "SERVICE[=IP:PORT]",
@@ -316,9 +318,9 @@ static const struct cli_verb service_verbs[] = {
     { "list [NAME]", VERB_READS, run_service,
       .text = "list services, or the instances of one that can be called",
       .options = { &opt_ns, &opt_list_tags, &opt_any, &opt_region } },
-    { "watch NAME", VERB_READS, service_watch, .text = "print who comes and goes",
-      .options = { &opt_ns } },
-    { "explain NAME", VERB_READS, run_service, .text = "say why each instance is in or out",
+    { "watch NAME", VERB_READS, service_watch,
+      .text = "print instances as they are added and removed", .options = { &opt_ns } },
+    { "explain NAME", VERB_READS, run_service, .text = "show why each instance is available or not",
       .options = { &opt_ns, &opt_list_tags, &opt_region } },
     { "maintenance ID on|off", VERB_WRITES, run_service,
       .text = "take an instance out of all answers, or put it back", .options = { &opt_reason },
@@ -345,9 +347,9 @@ const struct cli_command service_command = {
     .name = "service",
     .group = GROUP_FEATURES,
     .summary = "register and find instances of services",
-    .text = "instances of services: register tells the ID of one, list NAME those that can be "
-            "called, watch who comes and goes, explain why each is in or out; one in maintenance "
-            "is out of all answers until that is off",
+    .text =
+        "register and discover the instances of services. list NAME shows the available instances; "
+        "one in maintenance is excluded from discovery until maintenance is turned off",
     .example = "confman service register web 10.0.0.5:8080 --tags v2",
     .verbs = service_verbs,
     .ignores = "any reason",

@@ -2,28 +2,29 @@
 #include "cli/cmd/cmd.h"
 
 const struct cli_option opt_lease = { "lease", OPTION_HEX, "ID",
-                                      .text = "the lease the key hangs on" };
+                                      .text = "attach the key to this lease" };
 const struct cli_option opt_prev_kv = { "prev-kv", OPTION_FLAG,
-                                        .text = "also what was there before" };
+                                        .text = "also print the previous value" };
 const struct cli_option opt_ignore_value = { "ignore-value", OPTION_FLAG,
-                                             .text = "keep the value that is there" };
+                                             .text = "keep the current value" };
 const struct cli_option opt_ignore_lease = { "ignore-lease", OPTION_FLAG,
-                                             .text = "keep the lease that is there" };
+                                             .text = "keep the current lease" };
 const struct cli_option opt_prefix = { "prefix", OPTION_FLAG,
                                        .text = "all keys that begin with KEY",
                                        .excludes = "from-key range-end" };
 const struct cli_option opt_from_key = { "from-key", OPTION_FLAG,
-                                         .text = "KEY and all keys behind it",
+                                         .text = "KEY and all keys that sort after it",
                                          .excludes = "range-end" };
-const struct cli_option opt_range_end = { "range-end", OPTION_TEXT, "KEY",
-                                          .text = "all keys from KEY to before this one" };
+const struct cli_option opt_range_end = {
+    "range-end", OPTION_TEXT, "KEY", .text = "all keys from KEY up to, but not including, this one"
+};
 const struct cli_option opt_limit = { "limit", OPTION_NUMBER, "N",
                                       .text = "show at most this many" };
 const struct cli_option opt_revision = { "revision", OPTION_NUMBER, "N",
                                          .text = "read as of this revision" };
 const struct cli_option opt_keys_only = { "keys-only", OPTION_FLAG, .text = "no values" };
 const struct cli_option opt_count_only = { "count-only", OPTION_FLAG,
-                                           .text = "only how many there are" };
+                                           .text = "print only the number of keys" };
 const struct cli_option opt_sort_by = { "sort-by", OPTION_TEXT, "key|version|create|mod|value",
                                         .text = "what to sort by" };
 const struct cli_option opt_order = { "order", OPTION_TEXT, "ascend|descend", .text = "which way" };
@@ -38,7 +39,7 @@ const struct cli_option opt_own = {
 const struct cli_option opt_change_log = { "change-log", OPTION_TEXT, "TEXT",
                                            .text = "the reason, which is stored with the change" };
 const struct cli_option opt_now = {
-    "now", OPTION_FLAG, .text = "write for everybody at once, past a rollout or its guard"
+    "now", OPTION_FLAG, .text = "write for all clients at once, bypassing a rollout or its guard"
 };
 const struct cli_option opt_force = { "force", OPTION_FLAG,
                                       .text = "also change or delete what other configs refer to" };
@@ -46,35 +47,40 @@ const struct cli_option opt_dry_run = { "dry-run", OPTION_FLAG,
                                         .text = "show what would change, and change nothing" };
 const struct cli_option opt_confirm = { "confirm", OPTION_FLAG,
                                         .text = "go ahead when a guard asks for confirmation" };
-const struct cli_option opt_namespace = { "namespace", OPTION_TEXT, "NAME",
-                                          .text = "of secrets, with keys of its own (secret)" };
+const struct cli_option opt_namespace = {
+    "namespace", OPTION_TEXT, "NAME",
+    .text = "the namespace of secrets, which has its own keys (secret)"
+};
 const struct cli_option opt_ns = { "ns", OPTION_TEXT, "NAME",
                                    .text = "the namespace of the service (default)" };
 const struct cli_option opt_tags = { "tags", OPTION_TEXT, "TAG,...",
                                      .text = "the tags of the instance" };
-const struct cli_option opt_zone = { "zone", OPTION_TEXT, "NAME", .text = "where it runs" };
+const struct cli_option opt_zone = { "zone", OPTION_TEXT, "NAME",
+                                     .text = "the zone that it runs in" };
 const struct cli_option opt_until_caught_up = {
     "until-caught-up", OPTION_FLAG,
-    .text = "end when all is there, and compare every key: for cut-over"
+    .text = "exit when caught up, after comparing every key; for a cut-over"
 };
 const struct cli_option opt_overwrite = { "overwrite", OPTION_FLAG,
                                           .text = "replace or delete what the target already has" };
 const struct cli_option opt_source_prefix = { "source-prefix", OPTION_TEXT, "PREFIX",
-                                              .text = "only keys that begin so" };
+                                              .text = "only keys with this prefix" };
 const struct cli_option opt_source_password_file = { "source-password-file", OPTION_TEXT, "FILE",
                                                      .text = "its password" };
 const struct cli_option opt_source_cacert = { "source-cacert", OPTION_TEXT, "FILE",
-                                              .text = "authorities to trust there (PEM)" };
+                                              .text =
+                                                  "CA certificates to trust at the source (PEM)" };
 const struct cli_option opt_source_token = { "source-token", OPTION_TEXT, "TOKEN",
-                                             .text = "a token of the source's instead" };
+                                             .text = "a token for the source" };
 const struct cli_option opt_source_user = { "source-user", OPTION_TEXT, "NAME[:PASSWORD]",
-                                            .text = "who asks there" };
+                                            .text = "the user at the source" };
 const struct cli_option opt_source_cert = { "source-cert", OPTION_TEXT, "FILE",
-                                            .text = "certificate to show there (PEM)" };
+                                            .text = "the client certificate for the source (PEM)" };
 const struct cli_option opt_source_key = { "source-key", OPTION_TEXT, "FILE",
                                            .text = "its private key (PEM)" };
 const struct cli_option opt_source_insecure_skip_tls_verify = {
-    "source-insecure-skip-tls-verify", OPTION_FLAG, .text = "TLS, but trust any server there"
+    "source-insecure-skip-tls-verify", OPTION_FLAG,
+    .text = "use TLS at the source, but do not verify its certificate"
 };
 const struct cli_option opt_by = { "by", OPTION_TEXT, "USER", .text = "only what this user did" };
 const struct cli_option opt_since = { "since", OPTION_TEXT, "TIME",

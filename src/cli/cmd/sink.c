@@ -112,11 +112,11 @@ static const struct cli_option opt_run_overwrite = {
 static const struct cli_option opt_resync = { "resync", OPTION_FLAG,
                                               .text = "begin by writing everything again" };
 static const struct cli_option opt_run_until_caught_up = {
-    "until-caught-up", OPTION_FLAG, .text = "end when the target has everything"
+    "until-caught-up", OPTION_FLAG, .text = "exit when the target has caught up"
 };
-static const struct cli_option opt_runner = { "runner", OPTION_TEXT, "NAME",
-                                              .text =
-                                                  "who this is in the list (host and process)" };
+static const struct cli_option opt_runner = {
+    "runner", OPTION_TEXT, "NAME", .text = "the runner's name in sink list (host and process)"
+};
 
 static const struct cli_verb sink_verbs[] = {
     { "run NAME", VERB_WRITES, run,

@@ -58,7 +58,9 @@ static int take_etcd(struct client *c, struct saving *s)
         struct pb_snapshot_response r;
         arena_reset(&arena);
         if (pb_snapshot_response_decode(message, &arena, &r) != ERR_OK)
-            status = cli_complain(EXIT_UNREACHABLE, "a message that makes no sense");
+            status =
+                cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check "
+                                               "that --endpoint names a confman or etcd v3 server");
         else
             status = take(s, r.blob);
         if (s->size_bytes - told >= PROGRESS_BYTES) {
@@ -156,7 +158,9 @@ int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64
     pb_hash_kv_request_encode(&(struct pb_hash_kv_request){ .revision = revision }, &request);
     status = grpc_once(&o, "/etcdserverpb.Maintenance/HashKV", &request, &arena, &message);
     if (status == EXIT_DONE && pb_hash_kv_response_decode(message, &arena, &r) != ERR_OK)
-        status = cli_complain(EXIT_UNREACHABLE, "an answer that makes no sense");
+        status =
+            cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
+                                           "--endpoint names a confman or etcd v3 server");
     *hash = r.hash;
     *compacted = r.compact_revision;
     buf_close(&request);
@@ -187,18 +191,18 @@ static const struct cli_option opt_etcd = { "etcd", OPTION_FLAG,
                                                 "as etcd's database, which etcdctl can restore" };
 static const struct cli_option opt_bump_revision = {
     "bump-revision", OPTION_NUMBER, "N",
-    .text = "go on N revisions later, above all that watchers have seen"
+    .text = "add N to the revision, to exceed all that watchers have seen"
 };
 static const struct cli_option opt_mark_compacted = {
     "mark-compacted", OPTION_FLAG,
-    .text = "restore, with --bump-revision: they are told to read anew"
+    .text = "with --bump-revision: make watchers read everything again"
 };
 static const struct cli_option opt_skip_hash_check = {
-    "skip-hash-check", OPTION_FLAG, .text = "of etcd's form, whatever its checksum says"
+    "skip-hash-check", OPTION_FLAG, .text = "do not verify the checksum of an etcd snapshot"
 };
 static const struct cli_option opt_initial_advertise_peer_urls = {
     "initial-advertise-peer-urls", OPTION_TEXT, "URL",
-    .text = "this member's own of --initial-cluster"
+    .text = "this member's peer address in --initial-cluster"
 };
 
 static const struct cli_verb snapshot_verbs[] = {
@@ -206,8 +210,8 @@ static const struct cli_verb snapshot_verbs[] = {
       .options = { &opt_etcd } },
     { "status FILE", VERB_READS, run_offline, .text = "describe a backup, and verify all of it" },
     { "restore FILE", VERB_WRITES, run_offline,
-      .text = "make the data directory of a new cluster, once for each member; takes the server's "
-              "--data-dir, --name, --initial-cluster, --initial-cluster-token",
+      .text = "create the data directory of a new cluster, once for each member; accepts the "
+              "server's --data-dir, --name, --initial-cluster, --initial-cluster-token",
       .options = { &opt_bump_revision, &opt_mark_compacted, &opt_skip_hash_check,
                    &opt_initial_advertise_peer_urls } },
     { 0 },
@@ -217,9 +221,10 @@ const struct cli_command snapshot_command = {
     .name = "snapshot",
     .group = GROUP_OPERATIONS,
     .summary = "back up and restore",
-    .text = "backups: save all of the store at one revision; status tells what a file has, and "
-            "checks it; restore makes a data directory of a new cluster, with the server's "
-            "--data-dir, --name, --initial-cluster, --initial-cluster-token, once for each member",
+    .text =
+        "save writes a backup of the whole store at one revision; status describes and verifies a "
+        "backup; restore creates the data directory of a new cluster from it, with the server's "
+        "--data-dir, --name, --initial-cluster, --initial-cluster-token, once for each member",
     .example = "confman snapshot save backup.snap",
     .verbs = snapshot_verbs,
 };

@@ -154,7 +154,7 @@ static int run_timeline(const struct options *o, struct arena *arena)
         if (!i)
             puts("nothing was changed then, as far as it is kept and may be seen");
         if (json_object_get(a, "next_before"))
-            puts("there is more: say --limit, or a narrower time");
+            puts("there is more: raise --limit, or narrow the time range");
     }
     json_decref(a);
     return status;
@@ -188,10 +188,9 @@ const struct cli_command timeline_command = {
     .name = "timeline",
     .group = GROUP_OPERATIONS,
     .summary = "see what was changed around a moment, and undo it",
-    .text = "everything that was changed, newest first: configs, flags, versions of secrets, "
-            "schemas, guards, and without a PREFIX of their names also users, roles, members, "
-            "alarms and quotas; who did it, why, and the command that undoes it. How long that is "
-            "kept: docs/configs/history.md",
+    .text = "list all changes, newest first, with the author, the reason, and the command that "
+            "undoes each: configs, flags, versions of secrets, schemas and guards; without PREFIX "
+            "also users, roles, members, alarms and quotas. Retention: docs/configs/history.md",
     .example = "confman timeline --around 03:12 --prefix payments/",
     .verbs = timeline_verbs,
 };

@@ -83,10 +83,10 @@ static int check_policy(const struct options *o, const struct verb *v, struct bu
     }
     json_decref(a);
     if (status == EXIT_DONE && !strstr(v->policies, policy))
-        return cli_complain(
-            EXIT_REFUSED,
-            "the key has the policy%sbut %s needs one of:%s(see confman region share)", policy,
-            v->name, v->policies);
+        return cli_complain(EXIT_REFUSED,
+                            "the key has the policy%sbut %s needs one of:%s(share its prefix with "
+                            "confman region share; for a plain key use confman get or put)",
+                            policy, v->name, v->policies);
     return status;
 }
 

@@ -128,7 +128,7 @@ static int run_watch(const struct options *o, struct arena *arena)
 static const struct cli_option opt_watch_revision = { "revision", OPTION_NUMBER, "N",
                                                       .text = "start at this revision" };
 static const struct cli_option opt_progress = {
-    "progress", OPTION_FLAG, .text = "also tell how far it is when nothing happens"
+    "progress", OPTION_FLAG, .text = "also print the current revision while nothing changes"
 };
 
 static const struct cli_verb watch_verbs[] = {

@@ -39,7 +39,7 @@ static void begin_split(struct convert *c, const json_t *rule, const char *seed,
     json_int_t number = json_is_integer(version) ? json_integer_value(version) : 1;
     bool second = number == 2;
     if (number != 1 && number != 2)
-        convert_refuse(c, "a rule has a hashVersion that is not known here");
+        convert_refuse(c, "a rule has an unsupported hashVersion");
     convert_pin(c, second ? "growthbook2" : "growthbook1", seed, "");
     if (*attribute && strcmp(attribute, "id") != 0)
         json_array_append_new(entries, convert_var(attribute, "id"));
@@ -151,7 +151,7 @@ static json_t *operator_of(struct convert *c, const char *op, const char *attrib
             return json_pack("{s:[s, o, s, O]}", "version", "growthbook", left, versions[i][1],
                              value);
     json_decref(left);
-    return convert_refuse(c, "the operator \"%s\" is not known here", op);
+    return convert_refuse(c, "the operator \"%s\" is not supported", op);
 }
 
 static json_t *attribute_is(struct convert *c, const char *attribute, json_t *value)

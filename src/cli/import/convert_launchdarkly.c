@@ -108,7 +108,7 @@ static json_t *compare(struct convert *c, const char *op, const json_t *value)
         /* What cannot be compared does not match. */
         return json_pack("{s:[o, b]}", "try", is, 0);
     }
-    return convert_refuse(c, "the operation \"%s\" is not known here", op);
+    return convert_refuse(c, "the operation \"%s\" is not supported", op);
 }
 
 static json_t *segments(struct convert *c, const json_t *clause)
@@ -123,7 +123,7 @@ static json_t *segments(struct convert *c, const json_t *clause)
             continue;
         }
         if (!text || !json_object_get(c->shared, text))
-            convert_refuse(c, "the segment \"%s\" could not be taken over", text ? text : "?");
+            convert_refuse(c, "the segment \"%s\" could not be converted", text ? text : "?");
         json_array_append_new(list, json_pack("{s:O}", "$ref", name));
     }
     return convert_any("or", list);
@@ -149,9 +149,11 @@ static json_t *path_of(struct convert *c, const char *reference)
             name[n++] = letter;
         }
         if (!n || wrong)
-            convert_refuse(c, "a clause looks at \"%s\", which is no reference", reference);
+            convert_refuse(c, "a clause uses \"%s\", which is not a valid attribute reference",
+                           reference);
         else if (digits && json_array_size(names))
-            convert_refuse(c, "it looks at \"%s\": lists have numbers here", reference);
+            convert_refuse(c, "it uses \"%s\", whose numeric part would be read as a list index",
+                           reference);
         json_array_append_new(names, json_stringn(name, n));
     }
     mem_free(&cli_heap, name, strlen(reference) + 1);
@@ -188,7 +190,7 @@ static json_t *clause_of(struct convert *c, const json_t *clause)
     size_t i;
     convert_only(c, clause, "a clause", "contextKind attribute op values negate");
     if (!of_users(clause, "contextKind") && strcmp(attribute, "kind") != 0)
-        convert_refuse(c, "a clause is of contexts that are not users");
+        convert_refuse(c, "a clause targets contexts that are not users");
     if (strcmp(op, "segmentMatch") == 0) {
         json_decref(list);
         json_t *any = segments(c, clause);
@@ -231,11 +233,11 @@ static void take_segment(struct convert *c, const char *name, const json_t *s)
                  "unbounded generation");
     if (jsonr_get_bool(s, "unbounded") || json_array_size(json_object_get(s, "includedContexts")) ||
         json_array_size(json_object_get(s, "excludedContexts")))
-        convert_refuse(c, "it is kept elsewhere, or not of users");
+        convert_refuse(c, "it is stored externally, or targets contexts that are not users");
     json_array_foreach(json_object_get(s, "rules"), i, rule)
     {
         if (convert_has(rule, "weight"))
-            convert_refuse(c, "a segment's rule has a share");
+            convert_refuse(c, "a segment's rule has a percentage");
         json_array_append_new(list, clauses_of(c, rule));
     }
     json_t *rules = json_array_size(list) ? convert_any("or", list) : (json_decref(list), NULL);
@@ -262,7 +264,8 @@ static void needs_of(struct convert *c, const json_t *flag, json_t *out)
         const json_t *wanted = json_object_get(one, "variation");
         if (!jsonr_get_bool(other, "on") &&
             json_equal(json_object_get(other, "offVariation"), wanted))
-            convert_refuse(c, "its prerequisite %s is off, and gives what is asked for", key);
+            convert_refuse(
+                c, "its prerequisite %s is off, but its off variation is the required one", key);
         json_array_append_new(
             list, json_pack("{s:s, s:o?}", "flag", key, "variant", variant_of(c, wanted)));
     }

@@ -76,7 +76,7 @@ static json_t *strategy_itself(struct convert *c, const json_t *s)
     if (strcmp(name, "userWithId") == 0)
         return json_pack("{s:[o, o]}", "in", attribute_of("userId"),
                          words_of(jsonr_get_string(p, "userIds")));
-    return convert_refuse(c, "the strategy \"%s\" is not known here", name);
+    return convert_refuse(c, "the strategy \"%s\" is not supported", name);
 }
 
 /* ---- constraints ---- */
@@ -114,7 +114,7 @@ static json_t *one_value(struct convert *c, const char *op, json_t *left, json_t
         return json_pack("{s:[{s:[o, o]}, b]}", "try", ops[i].ours, left, right, 0);
     }
     json_decref(left);
-    return convert_refuse(c, "the operator \"%s\" is not known here", op);
+    return convert_refuse(c, "the operator \"%s\" is not supported", op);
 }
 
 static json_t *constraint_of(struct convert *c, const json_t *k)
@@ -126,7 +126,7 @@ static json_t *constraint_of(struct convert *c, const json_t *k)
     convert_only(c, k, "a constraint",
                  "contextName operator values value inverted caseInsensitive");
     if (jsonr_get_bool(k, "caseInsensitive"))
-        convert_refuse(c, "a constraint does not look at upper and lower case");
+        convert_refuse(c, "a constraint is case-insensitive");
     if (strcmp(op, "IN") == 0 || strcmp(op, "NOT_IN") == 0) {
         out = json_pack("{s:[o, o]}", "in", attribute_of(name),
                         values ? json_incref(values) : json_array());

@@ -45,7 +45,7 @@ void convert_only(struct convert *c, const json_t *part, const char *what, const
     json_object_foreach((json_t *)(uintptr_t)part, name, value)
     {
         if (!is_among(names, name) && !says_nothing(value))
-            convert_refuse(c, "%s has \"%s\", which is not known here", what, name);
+            convert_refuse(c, "%s has \"%s\", which is not supported", what, name);
     }
 }
 
@@ -55,7 +55,7 @@ void convert_pin(struct convert *c, const char *algorithm, const char *seed, con
     if (*salt)
         json_object_set_new(how, "salt", json_string(salt));
     if (c->bucketing && !json_equal(c->bucketing, how))
-        convert_refuse(c, "its splits hash in different ways, and a flag has one");
+        convert_refuse(c, "its splits use different hash methods, but a flag can have only one");
     if (!c->bucketing)
         c->bucketing = json_incref(how);
     json_decref(how);
@@ -177,7 +177,7 @@ static void take_flag(struct convert *c, const char *name, const json_t *flag)
     json_object_del(own, "key");
     json_object_del(own, "$schema");
     if (!json_is_object(flag))
-        convert_refuse(c, "it is no object");
+        convert_refuse(c, "it is not a JSON object");
     else if (missing)
         convert_refuse(c, "there is no shared rule \"%s\" in $evaluators", missing);
     else
@@ -231,8 +231,10 @@ int flag_convert(const char *format, const json_t *file, const json_t *known_rul
         return -1;
     }
     if (!json_is_object(file) || (f->member && !json_object_get(file, f->member))) {
-        cli_complain(EXIT_USAGE, "flag import: the file has no \"%s\", as %s's have",
-                     f->member ? f->member : "{", f->name);
+        cli_complain(
+            EXIT_USAGE,
+            "flag import: the file has no \"%s\", which an export of %s has; check --format",
+            f->member ? f->member : "{", f->name);
         return -1;
     }
     c.shared = json_object();

@@ -32,7 +32,7 @@ static bool expect(struct http_source *s, const struct jdoc *v, enum jdoc_type t
     return !s->h->fault.why[0] &&
            (v->type == type ||
             collector_set_error(s->h, SPAN("the source"),
-                                "its answer has another form; is the URL right?"));
+                                "its response has an unexpected form; is the URL right?"));
 }
 
 static const char *text_of(struct http_source *s, const struct jdoc *v)

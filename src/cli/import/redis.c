@@ -76,7 +76,7 @@ void import_read_redis(struct import_collector *h)
     const struct options *o = h->o;
     struct scan s = { .h = h };
     if (option_text(o, "format") && strcmp(option_text(o, "format"), "cache") != 0)
-        collector_set_error(h, SPAN("--format"), "the only one for Redis is cache");
+        collector_set_error(h, SPAN("--format"), "the only format for Redis is cache");
     else
         s.redis = redis_open_url(&h->url, h->password, option_text(o, "source-cacert"),
                                  IMPORT_TIMEOUT_S, &cli_heap, &h->fault);

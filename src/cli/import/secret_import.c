@@ -120,8 +120,8 @@ static json_t *request_confman(struct import *im, const char *path, const json_t
 static void report_skipped(struct import *im, const char *what, const char *why)
 {
     if (im->status == EXIT_DONE)
-        json_object_set_new_nocheck(im->left, what,
-                                    json_string_nocheck(why[0] ? why : "it has vanished"));
+        json_object_set_new_nocheck(
+            im->left, what, json_string_nocheck(why[0] ? why : "it was deleted during the import"));
 }
 
 static void count(struct import *im, const char *kind, const char *outcome)

@@ -214,7 +214,8 @@ enum err environment_build_put_txn(const struct kv *kv, struct span name, struct
     for (size_t i = 0; i < r.n && !deep; i++)
         deep = too_deep(kv, span_from(kv_key(r.items[i]), keys_prefix(KEYS_ENV).len), name, parent,
                         arena);
-    *detail = "an environment would be its own parent, or have more than 7 above it";
+    *detail = "an environment would be its own ancestor, or have more than 7 ancestors; choose "
+              "another parent";
     if (deep)
         return ERR_CYCLE;
     struct buf b;
@@ -252,7 +253,8 @@ enum err environment_check_record(const struct kv *kv, const struct kv_txn *txn,
     *detail = "there would be more than 200 environments";
     if (count > ENVIRONMENTS_MAX && !kv_get(kv, key, 0))
         return ERR_ENVIRONMENTS;
-    *detail = "an environment would be its own parent, or have more than 7 above it";
+    *detail = "an environment would be its own ancestor, or have more than 7 ancestors; choose "
+              "another parent";
     for (size_t i = 0; i <= r.n; i++) {
         struct span at = span_from(i < r.n ? kv_key(r.items[i]) : key, all.key.len);
         bool concerned = false;

@@ -158,7 +158,7 @@ static const char *why_missing(struct span environment)
         return "is no config here, and this member has no --reference-vault-address";
     if (span_is(environment, "env"))
         return "is no config here, and this member has no --reference-env";
-    return "is no config here; $${ stands for ${ itself";
+    return "is no config here; create it, or write $${ for a literal ${";
 }
 
 static bool resolve_config(struct resolving *r, const struct frame *at, struct span environment,

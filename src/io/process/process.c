@@ -47,7 +47,8 @@ void process_end_at(int64_t lasting_ms)
 void process_missing(const char *name)
 {
     int why = errno;
-    const char *const parts[] = { "confman: ", name, ": ", strerrordesc_np(why), "\n" };
+    const char *const parts[] = { "confman: ", name, ": ", strerrordesc_np(why),
+                                  "; name an executable program by its path, or one in PATH\n" };
     for (size_t i = 0; i < sizeof(parts) / sizeof(parts[0]); i++) {
         ssize_t n = write(2, parts[i], strlen(parts[i])); /* no stdio between fork and exec */
         (void)n;

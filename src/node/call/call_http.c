@@ -211,7 +211,8 @@ void call_route_http_request(struct call *call, const struct http_request *r)
     const struct subsystem *own = call->conn->own;
     call->head_only = span_is(r->method, "HEAD");
     if (!http_is_host(r->authority) && !call->from->local) {
-        call_refuse_http(call, ERR_BAD_REQUEST, "the authority is no host");
+        call_refuse_http(call, ERR_BAD_REQUEST,
+                         "the Host header is not a valid host name or address");
         return;
     }
     if (own) {
@@ -220,13 +221,13 @@ void call_route_http_request(struct call *call, const struct http_request *r)
         return;
     }
     if (!(serves & SERVES_STATUS)) {
-        call_refuse_http(call, ERR_NOT_FOUND, "this address answers gRPC alone");
+        call_refuse_http(call, ERR_NOT_FOUND, "this address serves only gRPC");
         return;
     }
     if (!check_http_access(call, r) || (!rest_takes(r->path) && serve_non_api_path(call, r)))
         return;
     if (!(serves & SERVES_HTTP)) {
-        call_refuse_http(call, ERR_NOT_FOUND, "this address answers /metrics and /health alone");
+        call_refuse_http(call, ERR_NOT_FOUND, "this address serves only /metrics and /health");
         return;
     }
     if (!call_refuse_if_loading(call, r))

@@ -76,7 +76,7 @@ bool web_ui_respond(struct node *n, const struct http_request *r, struct arena *
         *out = (struct http_answer){ .status = 308 };
         add_header(out, "location", ROOT);
     } else if (!f) {
-        http_build_error(ERR_NOT_FOUND, "the page has no such file", arena, out);
+        http_build_error(ERR_NOT_FOUND, "the web UI has no such file", arena, out);
     } else {
         n->metrics.page_files++;
         serve_file(f, fixed, r, out);

@@ -16,6 +16,9 @@ enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info
     struct storage_load l;
     struct span piece;
     enum err e = storage_open_checkpoint_file(&l, file, why);
+    if (e == ERR_CORRUPT)
+        return restore_dir_format_path_error(
+            e, why, file, "is damaged, or is not a backup; use a file from confman snapshot save");
     if (e != ERR_OK)
         return e;
     while ((e = storage_read_checkpoint_piece(&l, &piece, why)) == ERR_OK) {

@@ -159,7 +159,8 @@ void rest_answer_environment(const struct rest_call *call, const struct kv *kv,
     enum err e = find_outcome(call, reply);
     (void)kv;
     if (e != ERR_OK) {
-        http_build_error(e, NULL, arena, out);
+        const char *missing = "there is no such environment, or it has no parent setting";
+        http_build_error(e, e == ERR_NOT_FOUND ? missing : NULL, arena, out);
         return;
     }
     buf_open(&b, arena->alloc);

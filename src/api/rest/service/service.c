@@ -221,7 +221,7 @@ static const struct field {
     { "client", BIT(REGISTER), 0, parse_client, "must be a text" },
     { "instance", BIT(REGISTER), 0, parse_instance, "must be a text" },
     { "instance_id", INSTANCE_VERBS, INSTANCE_VERBS, parse_instance_id,
-      "must be what registering answered, such as default/web/10.0.0.5/web-1" },
+      "must be the ID that the registration returned, such as default/web/10.0.0.5/web-1" },
     { "status", BIT(HEARTBEAT), 0, parse_status, "must be passing, warning or critical" },
     { "output", BIT(HEARTBEAT), 0, parse_message, "must be a text" },
     { "on", BIT(MAINTAIN), 0, parse_on, "must be true or false" },
