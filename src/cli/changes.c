@@ -173,7 +173,7 @@ int environment_check(const struct options *o)
     if (near && !dry_run_is_active() && isatty(STDIN_FILENO) && isatty(STDERR_FILENO))
         status = confirmed(option_text(o, "environment"), near) ? EXIT_DONE : EXIT_USAGE;
     else if (near)
-        cli_complain(EXIT_DONE, "this makes the environment \"%s\"; there is a \"%s\"",
+        cli_complain(EXIT_DONE, "this creates the environment \"%s\"; did you mean \"%s\"?",
                      option_text(o, "environment"), near);
     json_decref(list);
     buf_close(&path);

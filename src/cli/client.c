@@ -323,7 +323,9 @@ static int ended(struct client *c, struct span *message)
     if (c->code == 0)
         return EXIT_DONE;
     if (c->code < 0)
-        return cli_complain(EXIT_UNREACHABLE, "%s: the call was cut off", c->endpoint);
+        return cli_complain(EXIT_UNREACHABLE,
+                            "%s: the call was cut off; a write may still have been applied",
+                            c->endpoint);
     int status = c->code == 14 || c->code == 4 ? EXIT_UNREACHABLE : EXIT_REFUSED;
     c->came = c->expected && span_starts(buf_all(&c->text), span_text(err_text(c->expected)));
     return c->came ? status : refusal_report(c->options, status, buf_all(&c->text));
@@ -439,7 +441,7 @@ static int begin_unchecked(struct client *c, const char *path)
     clear(c);
     c->stream = begin_grpc(c, path);
     return c->stream ? EXIT_DONE
-                     : cli_complain(EXIT_UNREACHABLE, "%s: takes no more calls", c->endpoint);
+                     : cli_complain(EXIT_UNREACHABLE, "%s: the server is closing the connection; try again", c->endpoint);
 }
 
 static int refuse_in_dry_run(const char *path)
@@ -543,7 +545,7 @@ int client_call(struct client *c, const char *path, const struct buf *request,
         return dry_run_report_response(*response);
     return e == ERR_OK && got
                ? EXIT_DONE
-               : cli_complain(EXIT_UNREACHABLE, "%s: an answer that makes no sense", c->endpoint);
+               : cli_complain(EXIT_UNREACHABLE, "%s: the response cannot be decoded; is this a confman or etcd v3 server?", c->endpoint);
 }
 
 /* quiet_s: how long nothing may come. */
@@ -662,7 +664,7 @@ static int exchange(struct client *c, const char *method, const char *path, stru
     if (status != EXIT_DONE)
         return status;
     if (!c->whole)
-        return cli_complain(EXIT_UNREACHABLE, "%s: the answer was cut off", c->endpoint);
+        return cli_complain(EXIT_UNREACHABLE, "%s: the answer was cut off; a write may still have been applied", c->endpoint);
     *answer = buf_all(&c->in);
     return EXIT_DONE;
 }
@@ -698,8 +700,11 @@ static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(v
     struct span answer = buf_all(&c->in);
     if (c->http != 200 && c->http != 0)
         return complain_of_problem(c->options, c->http, &answer);
-    return c->whole ? EXIT_DONE
-                    : cli_complain(EXIT_UNREACHABLE, "%s: the answer was cut off", c->endpoint);
+    return c->whole
+               ? EXIT_DONE
+               : cli_complain(EXIT_UNREACHABLE,
+                              "%s: the answer was cut off; a write may still have been applied",
+                              c->endpoint);
 }
 
 int client_download(struct client *c, const char *path, int (*take)(void *, struct span),

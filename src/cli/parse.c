@@ -16,7 +16,7 @@ static const struct cli_option globals[] = {
       .text = "servers to try in turn (CONFMAN_ENDPOINT)" },
     { "context", OPTION_TEXT, "NAME",
       .text = "use this context instead of the current one (CONFMAN_CONTEXT)" },
-    { "output", OPTION_TEXT, "table|json", .text = "for people or for programs" },
+    { "output", OPTION_TEXT, "table|json", .text = "the output format" },
     { "json", OPTION_FLAG, .text = "the same as --output json" },
     { "timeout", OPTION_SECONDS, "DURATION",
       .text = "how long to wait for the server (CONFMAN_TIMEOUT; 5s)" },

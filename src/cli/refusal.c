@@ -1,6 +1,7 @@
 /* Prints an error that the server returned: what was requested, what is wrong, and what to do. */
 #include "cli/refusal.h"
 #include <string.h>
+#include <unistd.h>
 #include "base/buf.h"
 #include "base/err.h"
 #include "cli/message.h"
@@ -182,7 +183,7 @@ int refusal_print(const struct options *o, int status, const char *code, const c
     }
     /* A validation error of the whole document has an empty JSON pointer before its colon. */
     err_translate(strncmp(text, ": ", 2) == 0 ? text + 2 : text, &b);
-    if (o->verb && !hints[e])
+    if (o->verb && !hints[e] && !strstr(text, "see errors"))
         write_general_hint(o, e, text, &b);
     cli_complain(status, "%.*s", SPAN_ARG(buf_all(&b)));
     buf_close(&b);
@@ -199,4 +200,10 @@ int refusal_report(const struct options *o, int status, struct span text)
     refusal_print_hint(o, NULL, (const char *)b.data);
     buf_close(&b);
     return status;
+}
+
+void refusal_note_empty(const struct options *o, const char *text)
+{
+    if (!o->json && isatty(STDERR_FILENO))
+        refusal_print(o, EXIT_DONE, NULL, text);
 }

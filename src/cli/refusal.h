@@ -13,3 +13,5 @@ int refusal_print(const struct options *o, int status, const char *code, const c
 void refusal_print_hint(const struct options *o, const char *code, const char *text);
 /* Does both, for the text of a gRPC error. */
 int refusal_report(const struct options *o, int status, struct span text);
+/* Explains an empty result, but only on a terminal, because scripts expect no output then. */
+void refusal_note_empty(const struct options *o, const char *text);

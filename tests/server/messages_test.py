@@ -35,6 +35,8 @@ class Messages(unittest.TestCase):
         self.assertIn("; correct --type", self.refused("config", "set", "n", "5", "--type", "int"))
         self.assertIn("name a KEY", self.refused("diff", status=2))
         self.assertIn("version never existed", self.refused("rollback", "v9", "k"))
+        self.assertIn("--nodes must be", self.refused("cluster", "up", "--nodes", "0",
+                                                      "--base-port", "65535", status=2))
         self.assertIn("No such file", self.refused("import", "missing.yaml", status=2))
 
     def test_values_and_passwords_are_not_repeated(self):

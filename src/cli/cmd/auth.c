@@ -45,14 +45,13 @@ static const struct cli_option opt_services = {
 
 static const struct cli_verb auth_verbs[] = {
     { "enable", VERB_WRITES, auth_enable,
-      .text = "ask everybody who they are; a user root with the role root must exist",
+      .text = "require authentication; a user root with the role root must exist",
       .would = "enable authentication" },
-    { "disable", VERB_WRITES, auth_disable, .text = "let everybody do everything",
+    { "disable", VERB_WRITES, auth_disable, .text = "allow all requests without authentication",
       .would = "disable authentication" },
-    { "status", VERB_READS, auth_status, .text = "say which holds" },
+    { "status", VERB_READS, auth_status, .text = "show whether authentication is enabled" },
     { "can-i USER VERB RESOURCE", VERB_READS, cli_can_i,
-      .text = "say whether that is allowed, and which role, policy or guard decides; exits with 0 "
-              "for yes, 1 for no, and 2 or more for an error",
+      .text = "show whether that is allowed, and which role, policy or guard decides; exits with 0 for yes, 1 for no, and 2 or more for an error",
       .options = { &opt_kind, &opt_environment, &opt_can_i_namespace, &opt_services } },
     { 0 },
 };

@@ -7,6 +7,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/refusal.h"
 #include "cli/table.h"
 #include "wire/jdoc/jdoc.h"
 
@@ -263,6 +264,7 @@ static int pages(const struct options *o, struct arena *arena)
     struct jdoc *answer;
     struct table *t = NULL;
     struct buf path, token;
+    size_t found = 0;
     int status;
     arena_open(&of_page, &cli_heap);
     buf_open(&path, arena->alloc);
@@ -281,6 +283,8 @@ static int pages(const struct options *o, struct arena *arena)
         else if (first)
             t = table_open(history ? history_columns : list_columns, NULL);
         put_items(o, t, jdoc_member(answer, SPAN("items")), first);
+        const struct jdoc *items = jdoc_member(answer, SPAN("items"));
+        found += items ? items->n : 0;
         if (jdoc_get(answer, "filtered"))
             note_filtered_list();
         struct span next = text_of(answer, "next_page_token"),
@@ -297,6 +301,8 @@ static int pages(const struct options *o, struct arena *arena)
             put_rest(answer);
     } while (again);
     table_close(t);
+    if (status == EXIT_DONE && !found)
+        refusal_note_empty(o, "nothing found; check the name and --environment");
     arena_close(&of_page);
     buf_close(&path);
     buf_close(&token);

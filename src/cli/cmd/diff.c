@@ -33,13 +33,13 @@ int run_diff(const struct options *o, struct arena *arena)
 /* ---- confman diff ---- */
 
 const struct cli_option opt_diff_from = { "from", OPTION_NUMBER, "N",
-                                          .text = "the revision that is compared (the newest)" };
+                                          .text = "the revision to compare from (the newest)" };
 const struct cli_option opt_diff_to = { "to", OPTION_NUMBER, "N",
-                                        .text = "with this one (the newest)" };
+                                        .text = "the revision to compare to (the newest)" };
 const struct cli_option opt_to_environment = { "to-environment", OPTION_TEXT, "NAME",
-                                               .text = "with this environment (the same)" };
+                                               .text = "the environment to compare to (the same)" };
 const struct cli_option opt_inherited = { "inherited", OPTION_FLAG,
-                                          .text = "what the environment inherits, too" };
+                                          .text = "include inherited configs" };
 
 static const struct cli_verb diff_verbs[] = {
     { "[KEY]", VERB_READS, run_diff,
@@ -52,8 +52,7 @@ const struct cli_command diff_command = {
     .name = "diff",
     .group = GROUP_CONFIGS,
     .summary = "compare revisions or environments",
-    .text = "what differs between two revisions of a config, or of all below a prefix, or between "
-            "two environments",
+    .text = "show the differences between two revisions or two environments, for one config or all below a prefix",
     .example = "confman diff app/ --prefix --environment staging --to-environment prod",
     .verbs = diff_verbs,
 };

@@ -39,7 +39,7 @@ static int run_export(const struct options *o, struct arena *arena)
 /* ---- confman export ---- */
 
 static const struct cli_option opt_format = { "format", OPTION_TEXT, "yaml|json|env",
-                                              .text = "of the output (yaml)" };
+                                              .text = "the output format (yaml)" };
 
 static const struct cli_verb export_verbs[] = {
     { "[PREFIX]", VERB_READS, run_export,
@@ -51,8 +51,7 @@ const struct cli_command export_command = {
     .name = "export",
     .group = GROUP_CONFIGS,
     .summary = "write configs to a file",
-    .text = "configs as a file of YAML (or JSON, or NAME=\"value\" lines), on standard output; "
-            "names are told behind the prefix",
+    .text = "print configs as YAML, JSON or NAME=\"value\" lines; the prefix is removed from their names",
     .example = "confman export app/ --environment prod > app.yaml",
     .verbs = export_verbs,
 };

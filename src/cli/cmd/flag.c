@@ -387,7 +387,7 @@ static const struct cli_verb flag_verbs[] = {
       .options = { &opt_environment, &opt_delete_force, &opt_change_log, &opt_now },
       .ignores = "format" },
     { "eval NAME [MEMBER=VALUE...]", VERB_READS, run_eval,
-      .text = "print what somebody gets, such as targetingKey=ann", .options = { &opt_environment },
+      .text = "evaluate it for a context such as targetingKey=ann", .options = { &opt_environment },
       .ignores = "dry-run format" },
     { "explain NAME [MEMBER=VALUE...]", VERB_READS, run_explain, .text = "say why",
       .options = { &opt_environment }, .ignores = "dry-run format" },

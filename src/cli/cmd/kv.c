@@ -7,6 +7,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/refusal.h"
 
 #define BEGIN_JSON(w, b, header)                                                                   \
     buf_open(&b, &cli_heap);                                                                       \
@@ -212,6 +213,8 @@ static int run_get(const struct options *o, struct arena *arena)
     } else {
         print_range(o, &r);
     }
+    if (!r.count)
+        refusal_note_empty(o, "no key found; try --prefix, or confman config get for a config");
     return r.count > 0 ? EXIT_DONE : EXIT_REFUSED;
 }
 

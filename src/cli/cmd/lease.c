@@ -141,7 +141,7 @@ static int list(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_lease_leases_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+        return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that --endpoint names a confman server");
     if (c->o->json) {
         fputs("{\"leases\":[", stdout);
         for (size_t i = 0; i < r.n_leases; i++)
@@ -206,13 +206,13 @@ static const struct cli_option opt_keys = { "keys", OPTION_FLAG,
 
 static const struct cli_verb lease_verbs[] = {
     { "grant TTL", VERB_WRITES, grant,
-      .text = "make a lease of so many seconds, or of a duration such as 1h; prints its ID",
+      .text = "create a lease with a TTL in seconds, or a duration such as 1h; prints its ID",
       .would = "grant a lease with the TTL $1" },
-    { "revoke ID", VERB_DESTROYS, revoke, .text = "end it, with all its keys",
+    { "revoke ID", VERB_DESTROYS, revoke, .text = "revoke it, and delete its keys",
       .would = "revoke lease $1 and delete its keys" },
     { "keep-alive ID", VERB_WRITES, keep_alive, .text = "renew it until interrupted",
       .options = { &opt_once } },
-    { "timetolive ID", VERB_READS, time_to_live, .text = "show how long it lasts",
+    { "timetolive ID", VERB_READS, time_to_live, .text = "show its remaining time",
       .options = { &opt_keys } },
     { "list", VERB_READS, list, .text = "list all leases" },
     { 0 },

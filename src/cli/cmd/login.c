@@ -76,8 +76,7 @@ static int run_login(const struct options *o, struct arena *arena)
         status = ask(&nobody, "GET", "/v1/login", &ways);
         const json_t *oidc = method_of(ways, "oidc");
         if (status == EXIT_DONE && !oidc)
-            status = cli_complain(EXIT_USAGE, "login: this server has no issuer of logins; give "
-                                              "--user NAME");
+            status = cli_complain(EXIT_USAGE, "login: this server has no single sign-on (OIDC) issuer; give --user NAME");
         if (status == EXIT_DONE && dry_run_is_active())
             status = dry_run_report("the login at the issuer");
         if (status == EXIT_DONE)
@@ -102,8 +101,10 @@ static int run_logout(const struct options *o, struct arena *arena)
     int status = ask(&session, "POST", "/v1/logout", &answer);
     const char *there = json_string_value(json_object_get(answer, "issuer_logout_url"));
     if (there)
-        fprintf(stderr, "The issuer still knows you. To sign out there, too, open\n%s\n",
-                terminal_escape(there));
+        fprintf(
+            stderr,
+            "You are still signed in at the identity provider. To sign out there too, open\n%s\n",
+            terminal_escape(there));
     const char *detail = json_string_value(json_object_get(answer, "detail"));
     if (detail && json_is_false(json_object_get(answer, "logged_out")))
         status = cli_complain(EXIT_REFUSED, "%s", terminal_escape(detail));

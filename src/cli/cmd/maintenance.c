@@ -127,7 +127,7 @@ static int run_hash(const struct options *o, struct arena *arena)
 
 static const struct cli_verb alarm_verbs[] = {
     { "list", VERB_READS, run_alarm, .text = "list alarms, with the member that raised them" },
-    { "disarm", VERB_WRITES, run_alarm, .text = "end all of them", .would = "disarm all alarms" },
+    { "disarm", VERB_WRITES, run_alarm, .text = "clear all alarms", .would = "disarm all alarms" },
     { 0 },
 };
 
@@ -189,7 +189,7 @@ static int run_compact(const struct options *o, struct arena *arena)
     struct span answer;
     struct jsonw w;
     if (!options_number(o->args[0], &m.revision))
-        return cli_complain(EXIT_USAGE, "compact: \"%s\" is not a revision", o->args[0]);
+        return cli_complain(EXIT_USAGE, "compact: \"%s\" is not a revision; give a number, such as the one that confman status shows", o->args[0]);
     buf_open(&request, &cli_heap);
     pb_compaction_request_encode(&m, &request);
     int status = grpc_once(o, "/etcdserverpb.KV/Compact", &request, arena, &answer);
@@ -223,8 +223,8 @@ static const struct cli_verb compact_verbs[] = {
 const struct cli_command compact_command = {
     .name = "compact",
     .group = GROUP_KEYS,
-    .summary = "forget old revisions",
-    .text = "forget what is older than a revision",
+    .summary = "discard old revisions",
+    .text = "discard the history before a revision",
     .example = "confman compact 1000",
     .verbs = compact_verbs,
 };

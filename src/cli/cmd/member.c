@@ -372,7 +372,7 @@ static const struct cli_verb member_verbs[] = {
     { "lead MEMBER", VERB_WRITES, lead, .text = "hand leadership over to it",
       .would = "transfer leadership to member $1" },
     { "cancel", VERB_WRITES, cancel,
-      .text = "take back a change that cannot complete because too few members are up",
+      .text = "cancel a change that cannot complete because too few members are up",
       .would = "cancel the pending membership change" },
     { 0 },
 };

@@ -731,11 +731,9 @@ const struct cli_command mirror_command = {
     .name = "mirror",
     .group = GROUP_OPERATIONS,
     .summary = "copy another etcd server's keys, and follow it",
-    .text =
-        "keep keys of another etcd v3 server (HOST:PORT, or the name of a context) the same here, "
-        "each of its revisions "
-        "in one transaction, until interrupted; goes on where it was. Revisions are the "
-        "target's own; leases stay at the source",
+    .text = "copy the keys of another etcd v3 server (HOST:PORT) and follow its changes until "
+            "interrupted, one transaction for each revision; resumes where it stopped. Revision "
+            "numbers and leases are not copied",
     .example = "confman mirror 10.0.0.1:2379 --endpoint 127.0.0.1:2379 --until-caught-up",
     .verbs = mirror_verbs,
 };

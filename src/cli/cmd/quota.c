@@ -63,7 +63,7 @@ static int print_list(struct span answer)
     };
     json_t *json;
     if (jsonr_read(answer, &json, why) != ERR_OK)
-        return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+        return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that --endpoint names a confman server");
     table_print(columns, TABLE_HEADINGS, json_object_get(json, "quotas"), quota_cells);
     json_decref(json);
     return EXIT_DONE;
@@ -173,16 +173,16 @@ static const struct cli_option opt_burst = {
 
 static const struct cli_verb quota_verbs[] = {
     { "set prefix PREFIX", VERB_WRITES, set_limits,
-      .text = "bound keys, bytes or requests below a prefix",
+      .text = "limit keys, bytes or requests below a prefix",
       .options = { &opt_max_keys, &opt_max_bytes, &opt_rate, &opt_burst },
       .would = "set the quota of prefix $2" },
     { "set user NAME", VERB_WRITES, set_limits, .text = "bound a user's requests",
       .options = { &opt_max_keys, &opt_max_bytes, &opt_rate, &opt_burst },
       .would = "set the quota of user $2" },
     { "list", VERB_READS, list_quotas, .text = "list quotas, and how full they are" },
-    { "delete prefix PREFIX", VERB_WRITES, delete_quota, .text = "remove the bounds of a prefix",
+    { "delete prefix PREFIX", VERB_WRITES, delete_quota, .text = "remove the quota of a prefix",
       .would = "delete the quota of prefix $2" },
-    { "delete user NAME", VERB_WRITES, delete_quota, .text = "remove the bounds of a user",
+    { "delete user NAME", VERB_WRITES, delete_quota, .text = "remove the quota of a user",
       .would = "delete the quota of user $2" },
     { 0 },
 };

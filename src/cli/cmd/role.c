@@ -129,18 +129,16 @@ static int role_revoke(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_grant_environment = {
     "environment", OPTION_TEXT, "NAME",
-    .text = "of the configs and flags of this environment; required unless --namespace or "
-            "--services is given"
+    .text = "for the configs and flags of this environment; required unless --namespace or --services is given"
 };
 static const struct cli_option opt_grant_namespace = { "namespace", OPTION_TEXT, "NAME",
-                                                       .text = "of the secrets of this namespace" };
+                                                       .text = "for the secrets of this namespace" };
 static const struct cli_option opt_grant_services = {
-    "services", OPTION_TEXT, "NAME", .text = "of the services of this namespace, such as default"
+    "services", OPTION_TEXT, "NAME", .text = "for the services of this namespace, such as default"
 };
 static const struct cli_option opt_verbs = {
     "verbs", OPTION_TEXT, "VERB,...",
-    .text = "read, propose, approve, put, delete, publish, write, admin (also the schemas of all "
-            "environments), override; of a namespace reveal, write, admin; of services read, write"
+    .text = "for configs and flags: read, propose, approve, put, delete, publish, write, admin (includes the schemas of all environments), override; for secrets: reveal, write, admin; for services: read, write"
 };
 
 static const struct cli_verb role_verbs[] = {
@@ -158,7 +156,7 @@ static const struct cli_verb role_verbs[] = {
       .options = { &opt_grant_environment, &opt_grant_namespace, &opt_grant_services, &opt_verbs },
       .ignores = "prefix", .would = "revoke permissions from role $1" },
     { "grant-permission NAME RIGHT KEY", VERB_WRITES, role_grant,
-      .text = "permit read, write or readwrite of keys",
+      .text = "grant read, write or readwrite permission on keys",
       .options = { &opt_prefix, &opt_from_key, &opt_range_end },
       .would = "grant role $1 the permission $2 on key $3" },
     { "revoke-permission NAME KEY", VERB_WRITES, role_revoke, .text = "take that",
@@ -171,9 +169,7 @@ const struct cli_command role_command = {
     .name = "role",
     .group = GROUP_ACCESS,
     .summary = "manage roles, and what they permit",
-    .text = "what those may do who have the role: permissions are of keys, to read, write or "
-            "readwrite; grants, with --verbs, of the configs and flags of an environment, the "
-            "secrets of a namespace, or its services (--services), below PREFIX",
+    .text = "manage roles (RBAC). grant-permission allows read, write or readwrite on keys. grant allows --verbs below PREFIX on the configs and flags of an --environment, the secrets of a --namespace, or the --services of a namespace",
     .example = "confman role grant dev app/ --environment prod --verbs read,write",
     .verbs = role_verbs,
 };

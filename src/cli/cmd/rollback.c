@@ -56,7 +56,7 @@ static int run_rollback(const struct options *o, struct arena *arena)
 {
     struct buf path, body;
     if (!option_flag_if_declared(o, "everything") && !option_flag(o, "prefix") && o->n_args < 2)
-        return cli_complain(EXIT_USAGE, "rollback: which keys? or --prefix, or --everything");
+        return cli_complain(EXIT_USAGE, "rollback: which keys should be restored? Name them after the revision, or give --prefix or --everything");
     if (option_flag_if_declared(o, "everything") &&
         (option_flag(o, "prefix") || option_text(o, "environment") || o->n_args > 1))
         return cli_complain(EXIT_USAGE, "rollback: --everything covers all environments, so it "
@@ -100,7 +100,7 @@ int flag_rollback(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_everything = {
     "everything", OPTION_FLAG,
-    .text = "configs of all environments, what inherits from what, and flags"
+    .text = "restore the configs, parents and flags of all environments"
 };
 
 static const struct cli_verb rollback_verbs[] = {

@@ -445,7 +445,7 @@ static const struct cli_verb rollout_verbs[] = {
     { "pause ID [WHY]", VERB_WRITES, run_rollout,
       .text = "begin no further wave; gates can still roll it back", .ignores = "environment",
       .would = "pause rollout $1" },
-    { "resume ID [WHY]", VERB_WRITES, run_rollout, .text = "go on after a pause",
+    { "resume ID [WHY]", VERB_WRITES, run_rollout, .text = "continue after a pause",
       .ignores = "environment", .would = "resume rollout $1" },
     { "approve ID [WHY]", VERB_WRITES, run_rollout, .text = "approve its next wave",
       .ignores = "environment", .would = "approve the next wave of rollout $1" },

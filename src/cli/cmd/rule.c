@@ -144,12 +144,12 @@ static int set(const struct options *o, struct arena *arena)
 static const struct cli_verb schema_verbs[] = {
     { "get NAME", VERB_READS, get, .text = "print a schema" },
     { "set NAME [FILE|-]", VERB_WRITES, set,
-      .text = "write it; says how many existing values violate it",
+      .text = "write it, and report how many existing values violate it",
       .would = "set the schema of $1" },
     { "list", VERB_READS, list, .text = "list schemas" },
     { "delete NAME", VERB_WRITES, delete, .text = "delete it", .would = "delete the schema of $1" },
     { "check NAME [FILE|-]", VERB_READS, set,
-      .text = "say how many existing values would violate it" },
+      .text = "report how many existing values would violate it" },
     { 0 },
 };
 

@@ -6,6 +6,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/refusal.h"
 #include "cli/table.h"
 
 /* ---- request bodies ---- */
@@ -244,6 +245,8 @@ static int run_service(const struct options *o, struct arena *arena)
                               "no instance of %s can be called; see confman service "
                               "explain %s",
                               o->args[1], o->args[1]);
+    if (status == EXIT_DONE && v->print == print_reasons && !json_array_size(answer))
+        refusal_note_empty(o, "no instance is registered; see confman service list");
     json_decref(answer);
     buf_close(&path);
     buf_close(&body);
@@ -323,9 +326,9 @@ static const struct cli_verb service_verbs[] = {
     { "explain NAME", VERB_READS, run_service, .text = "show why each instance is available or not",
       .options = { &opt_ns, &opt_list_tags, &opt_region } },
     { "maintenance ID on|off", VERB_WRITES, run_service,
-      .text = "take an instance out of all answers, or put it back", .options = { &opt_reason },
+      .text = "exclude an instance from discovery, or include it again", .options = { &opt_reason },
       .ignores = "ns", .would = "turn maintenance $2 for instance $1" },
-    { "heartbeat ID", VERB_WRITES, run_service, .text = "say that it lives",
+    { "heartbeat ID", VERB_WRITES, run_service, .text = "send a heartbeat for an instance",
       .ignores = "ns id zone tags metadata", .would = "send a heartbeat for instance $1" },
     { "deregister ID", VERB_WRITES, run_service, .text = "remove it", .ignores = "ns",
       .would = "deregister instance $1" },

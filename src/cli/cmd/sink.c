@@ -23,6 +23,8 @@ static int read_file(const char *path, struct sink_settings *s, struct arena *ar
     buf_open(&room, &cli_heap);
     buf_open(&json, &cli_heap);
     int status = door_file(path, &file);
+    if (status != EXIT_DONE)
+        cli_complain(status, "a sink needs its target: give --to URL, or its settings with --file");
     if (status == EXIT_DONE) {
         if (text_normalize_file(buf_all(&file), &room, &text, &fault, &line) != ERR_OK)
             fault = arena_format(arena, "line %zu: %s", line, fault);
@@ -126,7 +128,7 @@ static const struct cli_verb sink_verbs[] = {
     { "list", VERB_READS, run_sink,
       .text = "list sinks, their state, and how many revisions each is behind" },
     { "delete NAME", VERB_DESTROYS, run_sink,
-      .text = "forget a stopped sink, so that compaction no longer waits for it",
+      .text = "delete a stopped sink, so that compaction no longer waits for it",
       .would = "delete sink $1 with its position in the history" },
     { 0 },
 };

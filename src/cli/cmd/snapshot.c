@@ -78,7 +78,9 @@ static int save(const struct options *o, const char *path, const char *part)
 {
     struct saving s = { .err = file_open(part, FILE_CREATE, &s.file) };
     if (s.err != ERR_OK)
-        return cli_complain(EXIT_REFUSED, "%s", file_why());
+        return cli_complain(EXIT_REFUSED,
+                            "snapshot save: %s; choose a directory that exists and is writable",
+                            file_why());
     struct client *c = client_open(o);
     int status = !c                       ? EXIT_UNREACHABLE
                  : option_flag(o, "etcd") ? take_etcd(c, &s)

@@ -152,7 +152,7 @@ static int run_timeline(const struct options *o, struct arena *arena)
         json_array_foreach(json_object_get(a, "items"), i, e) add_event(t, e);
         table_close(t);
         if (!i)
-            puts("nothing was changed then, as far as it is kept and may be seen");
+            puts("nothing was changed then, in the history that is kept and that you may read");
         if (json_object_get(a, "next_before"))
             puts("there is more: raise --limit, or narrow the time range");
     }

@@ -152,7 +152,7 @@ static int run_passwd(const struct options *o, struct arena *arena)
 {
     struct buf fresh, path, body;
     if (!o->user)
-        return cli_complain(EXIT_USAGE, "passwd: whose? Give --user NAME");
+        return cli_complain(EXIT_USAGE, "passwd: the user is missing; give --user NAME");
     buf_open(&fresh, &cli_heap);
     buf_open(&path, &cli_heap);
     buf_open(&body, &cli_heap);
@@ -170,15 +170,15 @@ static int run_passwd(const struct options *o, struct arena *arena)
 /* ---- confman user ---- */
 
 static const struct cli_option opt_no_password = { "no-password", OPTION_FLAG,
-                                                   .text = "may come with a certificate alone" };
+                                                   .text = "the user authenticates only with a client certificate" };
 static const struct cli_option opt_new_password_file = {
     "new-password-file", OPTION_TEXT, "FILE",
-    .text = "the new password is its first line; - is standard input"
+    .text = "read the new password from this file; - is standard input"
 };
 
 static const struct cli_verb user_verbs[] = {
     { "add NAME", VERB_WRITES, user_add,
-      .text = "make a user; the password comes from NAME:PASSWORD, a file, or a prompt",
+      .text = "create a user; the password comes from NAME:PASSWORD, a file, or a prompt",
       .options = { &opt_no_password, &opt_new_password_file }, .would = "add user @1" },
     { "delete NAME", VERB_DESTROYS, user_delete, .text = "delete a user",
       .would = "delete user $1 with its password and role grants" },
@@ -198,8 +198,7 @@ const struct cli_command user_command = {
     .name = "user",
     .group = GROUP_ACCESS,
     .summary = "manage users",
-    .text = "who may ask: add and passwd take the password from NAME:PASSWORD, "
-            "--new-password-file, or ask for it",
+    .text = "manage users; add and passwd read the password from NAME:PASSWORD, --new-password-file, or a prompt",
     .example = "confman user add ann --user root",
     .verbs = user_verbs,
     .ignores = "no-password new-password-file",
@@ -217,7 +216,7 @@ const struct cli_command passwd_command = {
     .name = "passwd",
     .group = GROUP_ACCESS,
     .summary = "change your password",
-    .text = "change your own password: asks for the one you have, then for the new one",
+    .text = "change your own password; prompts for the current one, then for the new one",
     .example = "confman passwd --user ann",
     .verbs = passwd_verbs,
 };
