@@ -34,7 +34,8 @@ class Messages(unittest.TestCase):
     def test_the_mistake_is_named_in_the_terms_of_the_command_line(self):
         self.assertIn("; correct --type", self.refused("config", "set", "n", "5", "--type", "int"))
         self.assertIn("name a KEY", self.refused("diff", status=2))
-        self.assertIn("version never existed", self.refused("rollback", "v9", "k"))
+        run(self.node.endpoint, self.node.folder, "config", "set", "one", "1")
+        self.assertIn("version never existed", self.refused("rollback", "v9", "one"))
         self.assertIn("--nodes must be", self.refused("cluster", "up", "--nodes", "0",
                                                       "--base-port", "65535", status=2))
         self.assertIn("No such file", self.refused("import", "missing.yaml", status=2))

@@ -282,8 +282,8 @@ static int pages(const struct options *o, struct arena *arena)
             fputs("{\"items\":[", stdout);
         else if (first)
             t = table_open(history ? history_columns : list_columns, NULL);
-        put_items(o, t, jdoc_member(answer, SPAN("items")), first);
         const struct jdoc *items = jdoc_member(answer, SPAN("items"));
+        put_items(o, t, items, first);
         found += items ? items->n : 0;
         if (jdoc_get(answer, "filtered"))
             note_filtered_list();
