@@ -35,7 +35,7 @@ class Messages(unittest.TestCase):
         self.assertIn("; correct --type", self.refused("config", "set", "n", "5", "--type", "int"))
         self.assertIn("name a KEY", self.refused("diff", status=2))
         run(self.node.endpoint, self.node.folder, "config", "set", "one", "1")
-        self.assertIn("version never existed", self.refused("rollback", "v9", "one"))
+        self.assertEqual(self.refused("rollback", "v9", "one").count("version 9 is not"), 1)
         self.assertIn("--nodes must be", self.refused("cluster", "up", "--nodes", "0",
                                                       "--base-port", "65535", status=2))
         self.assertIn("No such file", self.refused("import", "missing.yaml", status=2))

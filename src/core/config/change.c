@@ -271,9 +271,7 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
         return;
     }
     if (e != ERR_OK) {
-        const char *unknown =
-            "that version never existed or is no longer kept; choose one from the history";
-        outcome_refuse(out, e, e == ERR_COMPACTED && c->has_version ? unknown : NULL);
+        outcome_refuse(out, e, NULL);
         return;
     }
     change_drop_unchanged(c, kv, arena);
