@@ -440,8 +440,10 @@ static int begin_unchecked(struct client *c, const char *path)
         return status;
     clear(c);
     c->stream = begin_grpc(c, path);
-    return c->stream ? EXIT_DONE
-                     : cli_complain(EXIT_UNREACHABLE, "%s: the server is closing the connection; try again", c->endpoint);
+    return c->stream
+               ? EXIT_DONE
+               : cli_complain(EXIT_UNREACHABLE,
+                              "%s: the server is closing the connection; try again", c->endpoint);
 }
 
 static int refuse_in_dry_run(const char *path)
@@ -545,7 +547,10 @@ int client_call(struct client *c, const char *path, const struct buf *request,
         return dry_run_report_response(*response);
     return e == ERR_OK && got
                ? EXIT_DONE
-               : cli_complain(EXIT_UNREACHABLE, "%s: the response cannot be decoded; is this a confman or etcd v3 server?", c->endpoint);
+               : cli_complain(
+                     EXIT_UNREACHABLE,
+                     "%s: the response cannot be decoded; is this a confman or etcd v3 server?",
+                     c->endpoint);
 }
 
 /* quiet_s: how long nothing may come. */
@@ -664,7 +669,9 @@ static int exchange(struct client *c, const char *method, const char *path, stru
     if (status != EXIT_DONE)
         return status;
     if (!c->whole)
-        return cli_complain(EXIT_UNREACHABLE, "%s: the answer was cut off; a write may still have been applied", c->endpoint);
+        return cli_complain(EXIT_UNREACHABLE,
+                            "%s: the answer was cut off; a write may still have been applied",
+                            c->endpoint);
     *answer = buf_all(&c->in);
     return EXIT_DONE;
 }

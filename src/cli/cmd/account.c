@@ -63,7 +63,8 @@ static int print_answer(struct span answer, const char *verb)
     char why[JSONR_WHY_MAX];
     json_t *json;
     if (jsonr_read(answer, &json, why) != ERR_OK)
-        return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that --endpoint names a confman server");
+        return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
+                                              "--endpoint names a confman server");
     if (*jsonr_get_string(json, "key"))
         puts(jsonr_get_string(json, "key")); /* this once */
     else if (strcmp(verb, "list") == 0)
@@ -241,8 +242,8 @@ static const struct cli_verb service_account_verbs[] = {
       .would = "delete service account $1 with all its keys" },
     { "key add NAME", VERB_WRITES, run_account, .text = "create a key, and print it once",
       .options = { &opt_key_ttl }, .would = "add a key to service account $2" },
-    { "key rotate NAME", VERB_DESTROYS, run_account, .text = "create a key, and revoke the previous ones",
-      .options = { &opt_key_ttl, &opt_grace },
+    { "key rotate NAME", VERB_DESTROYS, run_account,
+      .text = "create a key, and revoke the previous ones", .options = { &opt_key_ttl, &opt_grace },
       .would = "replace all keys of service account $2 with a new one" },
     { "key revoke NAME ID", VERB_DESTROYS, run_account, .text = "end a key",
       .would = "revoke key $3 of service account $2" },

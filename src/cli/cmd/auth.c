@@ -51,7 +51,8 @@ static const struct cli_verb auth_verbs[] = {
       .would = "disable authentication" },
     { "status", VERB_READS, auth_status, .text = "show whether authentication is enabled" },
     { "can-i USER VERB RESOURCE", VERB_READS, cli_can_i,
-      .text = "show whether that is allowed, and which role, policy or guard decides; exits with 0 for yes, 1 for no, and 2 or more for an error",
+      .text = "show whether that is allowed, and which role, policy or guard decides; exits with 0 "
+              "for yes, 1 for no, and 2 or more for an error",
       .options = { &opt_kind, &opt_environment, &opt_can_i_namespace, &opt_services } },
     { 0 },
 };

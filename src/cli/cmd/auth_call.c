@@ -30,7 +30,9 @@ int auth_call_send(struct auth_call *c, const char *path)
 
 int auth_call_bad_answer(void)
 {
-    return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that --endpoint names a confman server");
+    return cli_complain(
+        EXIT_UNREACHABLE,
+        "the server's response cannot be decoded; check that --endpoint names a confman server");
 }
 
 /* Done: {"done": true} for programs, a sentence for people. */

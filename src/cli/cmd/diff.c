@@ -13,6 +13,9 @@ int run_diff(const struct options *o, struct arena *arena)
     bool all = option_flag(o, "prefix") || (o->of == &flag_command && o->n_args == first);
     struct buf path;
     json_t *a;
+    if (!o->n_args && !all)
+        return cli_complain(EXIT_USAGE,
+                            "diff: name a KEY, or give --prefix to compare all configs");
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/diff");
     path_query(&path, all ? "prefix" : "key", o->n_args > first ? o->args[first] : "");
@@ -52,7 +55,8 @@ const struct cli_command diff_command = {
     .name = "diff",
     .group = GROUP_CONFIGS,
     .summary = "compare revisions or environments",
-    .text = "show the differences between two revisions or two environments, for one config or all below a prefix",
+    .text = "show the differences between two revisions or two environments, for one config or all "
+            "below a prefix",
     .example = "confman diff app/ --prefix --environment staging --to-environment prod",
     .verbs = diff_verbs,
 };

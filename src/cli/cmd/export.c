@@ -6,10 +6,11 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/refusal.h"
 
 static int put_out(void *context, struct span s)
 {
-    (void)context;
+    *(size_t *)context += s.len;
     return write_bytes(s) ? EXIT_DONE
                           : cli_complain(EXIT_REFUSED, "standard output cannot be written");
 }
@@ -28,8 +29,11 @@ static int run_export(const struct options *o, struct arena *arena)
     path_query(&path, "own", option_flag(o, "inherited") ? "false" : NULL);
     path_number(&path, "revision", option_number(o, "revision"));
     buf_u8(&path, 0);
+    size_t size = 0;
     struct client *c = client_open(o);
-    int status = c ? client_download(c, (const char *)path.data, put_out, NULL) : EXIT_UNREACHABLE;
+    int status = c ? client_download(c, (const char *)path.data, put_out, &size) : EXIT_UNREACHABLE;
+    if (status == EXIT_DONE && size <= strlen("{}\n"))
+        refusal_note_empty(o, "nothing found; check the prefix and --environment");
     if (c)
         client_close(c);
     buf_close(&path);
@@ -51,7 +55,8 @@ const struct cli_command export_command = {
     .name = "export",
     .group = GROUP_CONFIGS,
     .summary = "write configs to a file",
-    .text = "print configs as YAML, JSON or NAME=\"value\" lines; the prefix is removed from their names",
+    .text = "print configs as YAML, JSON or NAME=\"value\" lines; the prefix is removed from their "
+            "names",
     .example = "confman export app/ --environment prod > app.yaml",
     .verbs = export_verbs,
 };

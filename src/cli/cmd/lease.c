@@ -141,7 +141,8 @@ static int list(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     if (pb_lease_leases_response_decode(c->answer, c->arena, &r) != ERR_OK)
-        return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that --endpoint names a confman server");
+        return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check that "
+                                              "--endpoint names a confman server");
     if (c->o->json) {
         fputs("{\"leases\":[", stdout);
         for (size_t i = 0; i < r.n_leases; i++)

@@ -76,7 +76,9 @@ static int run_login(const struct options *o, struct arena *arena)
         status = ask(&nobody, "GET", "/v1/login", &ways);
         const json_t *oidc = method_of(ways, "oidc");
         if (status == EXIT_DONE && !oidc)
-            status = cli_complain(EXIT_USAGE, "login: this server has no single sign-on (OIDC) issuer; give --user NAME");
+            status = cli_complain(
+                EXIT_USAGE,
+                "login: this server has no single sign-on (OIDC) issuer; give --user NAME");
         if (status == EXIT_DONE && dry_run_is_active())
             status = dry_run_report("the login at the issuer");
         if (status == EXIT_DONE)

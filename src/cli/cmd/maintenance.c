@@ -189,7 +189,10 @@ static int run_compact(const struct options *o, struct arena *arena)
     struct span answer;
     struct jsonw w;
     if (!options_number(o->args[0], &m.revision))
-        return cli_complain(EXIT_USAGE, "compact: \"%s\" is not a revision; give a number, such as the one that confman status shows", o->args[0]);
+        return cli_complain(EXIT_USAGE,
+                            "compact: \"%s\" is not a revision; give a number, such as the one "
+                            "that confman status shows",
+                            o->args[0]);
     buf_open(&request, &cli_heap);
     pb_compaction_request_encode(&m, &request);
     int status = grpc_once(o, "/etcdserverpb.KV/Compact", &request, arena, &answer);

@@ -129,16 +129,20 @@ static int role_revoke(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_grant_environment = {
     "environment", OPTION_TEXT, "NAME",
-    .text = "for the configs and flags of this environment; required unless --namespace or --services is given"
+    .text = "for the configs and flags of this environment; required unless --namespace or "
+            "--services is given"
 };
 static const struct cli_option opt_grant_namespace = { "namespace", OPTION_TEXT, "NAME",
-                                                       .text = "for the secrets of this namespace" };
+                                                       .text =
+                                                           "for the secrets of this namespace" };
 static const struct cli_option opt_grant_services = {
     "services", OPTION_TEXT, "NAME", .text = "for the services of this namespace, such as default"
 };
 static const struct cli_option opt_verbs = {
     "verbs", OPTION_TEXT, "VERB,...",
-    .text = "for configs and flags: read, propose, approve, put, delete, publish, write, admin (includes the schemas of all environments), override; for secrets: reveal, write, admin; for services: read, write"
+    .text = "for configs and flags: read, propose, approve, put, delete, publish, write, admin "
+            "(includes the schemas of all environments), override; for secrets: reveal, write, "
+            "admin; for services: read, write"
 };
 
 static const struct cli_verb role_verbs[] = {
@@ -169,7 +173,9 @@ const struct cli_command role_command = {
     .name = "role",
     .group = GROUP_ACCESS,
     .summary = "manage roles, and what they permit",
-    .text = "manage roles (RBAC). grant-permission allows read, write or readwrite on keys. grant allows --verbs below PREFIX on the configs and flags of an --environment, the secrets of a --namespace, or the --services of a namespace",
+    .text = "manage roles (RBAC). grant-permission allows read, write or readwrite on keys. grant "
+            "allows --verbs below PREFIX on the configs and flags of an --environment, the secrets "
+            "of a --namespace, or the --services of a namespace",
     .example = "confman role grant dev app/ --environment prod --verbs read,write",
     .verbs = role_verbs,
 };

@@ -56,7 +56,8 @@ static int run_rollback(const struct options *o, struct arena *arena)
 {
     struct buf path, body;
     if (!option_flag_if_declared(o, "everything") && !option_flag(o, "prefix") && o->n_args < 2)
-        return cli_complain(EXIT_USAGE, "rollback: which keys should be restored? Name them after the revision, or give --prefix or --everything");
+        return cli_complain(EXIT_USAGE, "rollback: which keys should be restored? Name them after "
+                                        "the revision, or give --prefix or --everything");
     if (option_flag_if_declared(o, "everything") &&
         (option_flag(o, "prefix") || option_text(o, "environment") || o->n_args > 1))
         return cli_complain(EXIT_USAGE, "rollback: --everything covers all environments, so it "
@@ -75,7 +76,7 @@ static int run_rollback(const struct options *o, struct arena *arena)
         buf_close(&body);
         return cli_complain(
             EXIT_USAGE,
-            "rollback: \"%s\" is no revision, time or version: 120, "
+            "rollback: \"%s\" matches no revision, time or version, such as 120, "
             "2026-12-01T04:00:00Z, 1h, v3; it comes first, as in: confman %srollback v3 NAME",
             o->args[0], o->of == &flag_command ? "flag " : "");
     }
@@ -99,8 +100,7 @@ int flag_rollback(const struct options *o, struct arena *arena)
 /* ---- confman rollback ---- */
 
 static const struct cli_option opt_everything = {
-    "everything", OPTION_FLAG,
-    .text = "restore the configs, parents and flags of all environments"
+    "everything", OPTION_FLAG, .text = "restore the configs, parents and flags of all environments"
 };
 
 static const struct cli_verb rollback_verbs[] = {

@@ -169,8 +169,9 @@ static int run_passwd(const struct options *o, struct arena *arena)
 
 /* ---- confman user ---- */
 
-static const struct cli_option opt_no_password = { "no-password", OPTION_FLAG,
-                                                   .text = "the user authenticates only with a client certificate" };
+static const struct cli_option opt_no_password = {
+    "no-password", OPTION_FLAG, .text = "the user authenticates only with a client certificate"
+};
 static const struct cli_option opt_new_password_file = {
     "new-password-file", OPTION_TEXT, "FILE",
     .text = "read the new password from this file; - is standard input"
@@ -198,7 +199,8 @@ const struct cli_command user_command = {
     .name = "user",
     .group = GROUP_ACCESS,
     .summary = "manage users",
-    .text = "manage users; add and passwd read the password from NAME:PASSWORD, --new-password-file, or a prompt",
+    .text = "manage users; add and passwd read the password from NAME:PASSWORD, "
+            "--new-password-file, or a prompt",
     .example = "confman user add ann --user root",
     .verbs = user_verbs,
     .ignores = "no-password new-password-file",

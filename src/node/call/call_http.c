@@ -194,7 +194,9 @@ static void open_api(struct call *call, const struct http_request *r)
     else if (api->has_path)
         api->request(call, r);
     else
-        call_refuse_http(call, ERR_NOT_FOUND, "there is no API at this path; the REST API is below /v1/, and the web UI at /ui/");
+        call_refuse_http(
+            call, ERR_NOT_FOUND,
+            "there is no API at this path; the REST API is below /v1/, and the web UI at /ui/");
 }
 
 void call_accept_rest(struct call *call, const struct http_request *r)
