@@ -255,6 +255,12 @@ static void put_rest(const struct jdoc *page)
     buf_close(&b);
 }
 
+static void note_if_empty(const struct options *o, int status, size_t found)
+{
+    if (status == EXIT_DONE && !found)
+        refusal_note_empty(o, "nothing found; check the name and --environment");
+}
+
 /* All pages: of a list by their token, of a history by the revision that the next begins at. */
 static int pages(const struct options *o, struct arena *arena)
 {
@@ -301,8 +307,7 @@ static int pages(const struct options *o, struct arena *arena)
             put_rest(answer);
     } while (again);
     table_close(t);
-    if (status == EXIT_DONE && !found)
-        refusal_note_empty(o, "nothing found; check the name and --environment");
+    note_if_empty(o, status, found);
     arena_close(&of_page);
     buf_close(&path);
     buf_close(&token);
