@@ -215,6 +215,13 @@ class Doors(ThreeRegions):
         self.all.settle()
         self.assertEqual(self.ap.get("keys?prefix=orders/m/")["items"], [])
 
+    def test_dry_runs_do_not_count_as_deletions(self):
+        kv = self.kv(self.ap)
+        for i in range(0, 750, 125):
+            kv.Txn(pb.TxnRequest(success=[put(b"carts/d/%03d" % k) for k in range(i, i + 125)]))
+        self.ap.cli("del", "--prefix", "carts/d/", "--dry-run")
+        self.assertEqual(self.ap.cli("del", "--prefix", "carts/d/"), "750\n")
+
     def test_discovery_fails_over_and_comes_back(self):
         def register(region, host):
             return region.do("POST", "register", dict(

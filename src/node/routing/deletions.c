@@ -65,7 +65,8 @@ bool deletion_guard_allows(struct regional *x, struct span user, const struct re
         recent += d->counts[i];
     if (recent + count <= DELETIONS_FREE ||
         recent + count <= (group_size(n, v->group) + recent) / DELETIONS_DIVISOR) {
-        d->counts[d->second % WINDOW_S] += v->err == ERR_OK ? (uint32_t)count : 0;
+        if (v->err == ERR_OK && !x->call->waiter.dry_run)
+            d->counts[d->second % WINDOW_S] += (uint32_t)count;
         return true;
     }
     n->metrics.region_deletions_refused++;
