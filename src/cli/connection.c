@@ -126,13 +126,18 @@ static int confirm_member(const struct options *o, struct context *c, struct are
                         o->endpoint, c->name, c->endpoint);
 }
 
+/* If the variables choose another cluster, their credentials are meant for that one. */
+static bool variables_apply_to(const struct context *c, struct arena *arena)
+{
+    const char *endpoint = variable("CONFMAN_ENDPOINT"), *name = variable("CONFMAN_CONTEXT");
+    return endpoint ? covers(c, endpoint, arena) : !name || strcmp(name, c->name) == 0;
+}
+
 static int resolve_named(struct options *o, struct arena *arena)
 {
     struct context *c;
-    const char *other = variable("CONFMAN_ENDPOINT");
     int status = load_context(o->context_name, arena, &c);
-    /* --context overrides CONFMAN_ENDPOINT, and with it the credentials for that other cluster. */
-    if (status == EXIT_DONE && (!other || covers(c, other, arena)))
+    if (status == EXIT_DONE && variables_apply_to(c, arena))
         status = read_credential_variables(o);
     if (status == EXIT_DONE && o->endpoint && !covers(c, o->endpoint, arena))
         status = confirm_member(o, c, arena);
@@ -177,6 +182,7 @@ int connection_resolve_source(struct options *o, struct arena *arena)
     struct context *c = NULL;
     int status;
     o->context = NULL;
+    o->is_source = true;
     o->insecure_given = o->insecure_skip_verify;
     if (strchr(o->endpoint, ':')) {
         status = endpoints_check(o->endpoint, "the source");

@@ -90,29 +90,44 @@ int credentials_password(const char *file, const char *prompt, bool twice, struc
     return file ? from_file(file, out) : from_terminal(prompt, twice, out);
 }
 
+/* A password is read once, because a command may connect many times. A user of the same name may
+ * have another password at the source, unless both come from one file. */
+static int read_password_once(const struct options *o, struct span *out)
+{
+    static struct known_password {
+        const char *user, *file;
+        struct buf text;
+    } known[2];
+    struct known_password *own = &known[o->is_source];
+    char prompt[300];
+    for (const struct known_password *k = known; k < known + 2; k++) {
+        bool same_file = k->file && o->password_file && strcmp(k->file, o->password_file) == 0;
+        if (k->user && strcmp(k->user, o->user) == 0 && (k == own || same_file)) {
+            *out = buf_all(&k->text);
+            return EXIT_DONE;
+        }
+    }
+    if (!own->text.alloc)
+        buf_open(&own->text, &cli_heap);
+    snprintf(prompt, sizeof(prompt), "password of %.200s%s", o->user,
+             o->is_source ? " at the source" : "");
+    int status = credentials_password(o->password_file, prompt, false, &own->text);
+    own->user = status == EXIT_DONE ? o->user : NULL;
+    own->file = o->password_file;
+    if (status == EXIT_DONE)
+        *out = buf_all(&own->text);
+    return status;
+}
+
 int credentials_read(const struct options *o, struct span *user, struct span *password)
 {
-    static struct buf read; /* once, though connections may break and come again */
-    static const char *read_for;
-    char prompt[300];
     *user = *password = SPAN_NONE;
     if (!o->user)
         return EXIT_DONE;
     const char *colon = strchr(o->user, ':');
     *user = colon ? span_of(o->user, (size_t)(colon - o->user)) : span_text(o->user);
-    if (colon && !o->password_file) {
-        *password = span_text(colon + 1);
-        return EXIT_DONE;
-    }
-    if (!read_for || strcmp(read_for, o->user) != 0) {
-        if (!read.alloc)
-            buf_open(&read, &cli_heap);
-        snprintf(prompt, sizeof(prompt), "password of %.200s", o->user);
-        int status = credentials_password(o->password_file, prompt, false, &read);
-        if (status != EXIT_DONE)
-            return status;
-        read_for = o->user;
-    }
-    *password = buf_all(&read);
+    if (!colon || o->password_file)
+        return read_password_once(o, password);
+    *password = span_text(colon + 1);
     return EXIT_DONE;
 }

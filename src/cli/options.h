@@ -37,6 +37,7 @@ struct options {
     /* The endpoint as the user chose it. A copy whose endpoint is another member of that cluster
      * keeps this, and so the login. For another cluster, use connection_resolve_source. */
     const char *named_endpoint;
+    bool is_source; /* the settings are those of that other cluster */
 
     bool quiet;   /* a refusal by the server is not printed */
     bool patient; /* a request may take minutes */

@@ -142,6 +142,8 @@ class TwoServers(Home):
         self.assertEqual(self.who("--user", "root:pw", USER="ann:pw", TOKEN="bad"), "root")
         self.assertEqual(self.who("--context", "secure", ENDPOINT=self.plain.endpoint,
                                   USER="ann:pw"), "root")
+        self.assertEqual(self.who("--context", "secure", CONTEXT="plain", USER="ann:pw"), "root")
+        self.assertEqual(self.who("--context", "secure", CONTEXT="secure", USER="ann:pw"), "ann")
         self.cli("logout")
         self.assertEqual((self.who(), self.who(CONTEXT="plain")), (None, "ann"))
 
@@ -166,6 +168,16 @@ class TwoServers(Home):
         self.cli("login", "--user", "root:pw")
         self.assertIsNone(self.who("--endpoint", self.plain.endpoint))
         self.assertIn("log in with", self.cli("audit", "--all-members", status=1))
+
+    def test_a_mirror_sends_each_password_to_its_own_cluster(self):
+        for name in "secure", "plain":
+            (self.home / name).write_text(name + "\n")
+            root = ("--context", name, "--user", "root:pw")
+            self.cli("user", "add", "copier:" + name, *root)
+            self.cli("user", "grant-role", "copier", "root", *root)
+        self.cli("mirror", "plain", "--source-user", "copier", "--source-password-file", "plain",
+                 "--user", "copier", "--password-file", "secure", "--source-prefix", "empty/",
+                 "--mark", "mark-of-empty", "--until-caught-up")
 
     def test_variables(self):
         self.cli("context", "unset")
