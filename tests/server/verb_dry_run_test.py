@@ -33,7 +33,7 @@ lease revoke 1
 config set typed text
 config set guarded 1
 config delete none
-flag set bad []
+flag set bad '{{"variants": 1}}'
 flag delete none
 sink delete none
 secret put s a=1 --version 1
@@ -130,6 +130,8 @@ class DryRuns(unittest.TestCase):
         self.assertEqual(output("del --prefix q/ --dry-run"),
                          'dry run: would delete key "q/" (--prefix)\nkeys that match now: 1\n')
         self.assertEqual(output("--dry-run user add bob:hunter2"), "dry run: would add user bob\n")
+        self.assertNotIn("not checked", output("secret put s a=3 --dry-run"))
+        self.assertIn("not checked", output("secret put s a=3 --namespace new --dry-run"))
         self.assertIn('+ "3"', output("config set k 3 --dry-run"))
         self.assertIn("the success branch", output("txn txn.txt --dry-run"))
         self.assertEqual(json.loads(output("role add other --dry-run --json")),

@@ -30,9 +30,16 @@ void call_answer_dry_run(struct call *call, const char *unchecked, const char *d
     }
 }
 
-static bool takes_several_steps(const struct call *call)
+static int rest_route(const struct call *call)
 {
-    int route = call->rest && !call_vault(call) ? call->rest->route : -1;
+    return call->rest && !call_vault(call) ? call->rest->route : -1;
+}
+
+static bool takes_several_steps(const struct call *call, const struct request *r)
+{
+    int route = rest_route(call);
+    if (route == ROUTE_SECRET || route == ROUTE_SECRETS) /* The node creates missing keys first. */
+        return r->auth_revision == REQUEST_BY_NODE;
     return route == ROUTE_ACCOUNT || route == ROUTE_ROLE || route == ROUTE_MESH_ADMIT;
 }
 
@@ -41,7 +48,7 @@ static bool takes_several_steps(const struct call *call)
 static bool answer_if_ineffective(struct call *call, const struct request *r)
 {
     struct kv *kv = call->node->machine.kv;
-    int route = call->rest && !call_vault(call) ? call->rest->route : -1;
+    int route = rest_route(call);
     if (r->type != REQUEST_TXN || (route != ROUTE_FLAG && route != ROUTE_SINK))
         return false;
     struct reply reply = { .type = REQUEST_TXN, .revision = kv_revision(kv) };
@@ -78,8 +85,8 @@ enum err call_dry_run_proposal(struct call *call, const struct request *r)
         branch = kv_compares_hold(n->machine.kv, &r->txn)
                      ? "the compares hold, so the success branch would run"
                      : "a compare fails, so the failure branch would run";
-    call_answer_dry_run(call, takes_several_steps(call) ? "the steps after the first write" : NULL,
-                        branch);
+    call_answer_dry_run(
+        call, takes_several_steps(call, r) ? "the steps after the first write" : NULL, branch);
     return ERR_OK;
 }
 

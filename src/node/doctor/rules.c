@@ -175,8 +175,9 @@ static void check_member(struct doctor_report *r, const struct doctor_member *m)
     bool down = m->state == DOCTOR_DOWN || m->state == DOCTOR_UNSTARTED;
     if (down) {
         report_down(r, m);
-        add_gap(r, MEMBER_CHECKS | 1u << DOCTOR_LAG | 1u << DOCTOR_VERSIONS, m,
-                "it does not answer");
+        add_gap(r,
+                MEMBER_CHECKS | 1u << DOCTOR_LAG | 1u << DOCTOR_VERSIONS | 1u << DOCTOR_INTEGRITY,
+                m, "it does not answer");
         return;
     }
     if (!m->reported)

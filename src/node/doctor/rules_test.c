@@ -124,6 +124,9 @@ TEST(doctor_passes_only_what_it_checked)
     EXPECT(says("\"passed\":[\"quorum\",\"integrity\",\"backups\",\"authentication\",\"sinks\","
                 "\"regions\",\"guards\"]"));
     reset();
+    silence(z, DOCTOR_DOWN, 0);
+    EXPECT(says("\"passed\":[\"quorum\",\"backups\","));
+    reset();
     c.sinks_hidden = c.guards_hidden = true;
     EXPECT(says(INCOMPLETE) && says("\"authentication\",\"regions\"]"));
     reset();
