@@ -58,6 +58,12 @@ class FlagCommandsTest(ServerTest):
             "flag", "history", "a-b", "-e", "h", "--json", "--revision", "999999"))["items"]), 4)
         self.assertIn("no history", self.cli("flag", "history", "none", status=1))
 
+    def test_switching_prints_json(self):
+        self.put("json", "f", {"percentage": 1})
+        for verb in "disable", "enable":
+            self.assertEqual(json.loads(self.cli("flag", verb, "f", "-e", "json", "--json"))[
+                "changed"], 1)
+
     def test_long_history(self):
         for i in range(102):
             self.put("long", "f", {"percentage": i / 2})

@@ -60,5 +60,8 @@ class Messages(unittest.TestCase):
             self.assertEqual(curl(node.url + "/eureka/apps/A").json["detail"],
                              "etcdserver: user name is empty")
             self.assertIn("confman login", self.refused("get", "k", node=node))
+            self.assertIn("confman: the source: ", self.refused(
+                "import", "etcd", "--from-endpoint", node.endpoint, "--data-dir", "imported",
+                node=node))
             self.assertIn("watch k: permission denied",
                           self.refused("watch", "k", "--user", "ann:pw", node=node))

@@ -344,8 +344,12 @@ static int set_state(const struct options *o, struct arena *arena, const char *s
         status = send_changes(o, arena, changes, false, &answer);
         json_decref(changes);
     }
-    if (status == EXIT_DONE && !report_local_override(answer))
+    if (status == EXIT_DONE && o->json) {
+        door_print(answer, false);
+        putchar('\n');
+    } else if (status == EXIT_DONE && !report_local_override(answer)) {
         puts("OK");
+    }
     json_decref(answer);
     json_decref(f);
     return status;

@@ -125,6 +125,7 @@ static int read_source_options(int argc, char **argv, struct options *o)
         return status;
     if (o->context_name)
         return cli_complain(EXIT_USAGE, "import etcd does not support --source-context");
+    cli_about("the source");
     if (!o->user && !o->token) {
         o->user = user && user[0] ? user : NULL;
         o->token = token && token[0] ? token : NULL;
