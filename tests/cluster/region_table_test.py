@@ -152,3 +152,5 @@ class Failures(unittest.TestCase):
         self.assertIn(b"waits for ap, which is away", waiting.body)
         eu.cli("region", "remove", "ap", "--force")
         self.assertEqual([r["name"] for r in eu.get("regions")["regions"]], ["eu"])
+        again = eu.cli("region", "remove", "us", "--force", status=1)
+        self.assertIn("us was removed earlier", again)

@@ -101,6 +101,9 @@ static enum err do_table(struct execution *x)
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
     uint64_t cut = state_table(s)->cut;
     record_cluster_identity(x);
+    struct before_table before = {
+        origin, x->c->number, s->table->renewing == REGION_END_RESTORED && !s->table->reissuing
+    };
     struct regions_context around = { s,          region_prefix_has_keys, last_applied_number,
                                       s->cluster, last_chain_hash,        x->now_ms,
                                       x->c->flag };
@@ -108,7 +111,7 @@ static enum err do_table(struct execution *x)
                        ? apply_table_change(x, &around)
                        : regions_gossip_apply(s->table, x->c->bytes, x->arena, &around);
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
-        origin_on_table_changed(s, s->recovery_rules ? x->c->number : 0);
+        origin_on_table_changed(s, s->recovery_rules ? before : (struct before_table){ 0 });
     if (cut != state_table(s)->cut)
         reshare_regroup_items(s);
     return err;

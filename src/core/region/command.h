@@ -55,7 +55,8 @@ enum region_command_kind {
     REGION_DO_FORKED,
     /*
      * Switches this region to a new writer id. number: regions_version; bytes: the last records
-     * written under the old id; chain: after a restamp, the highest timestamp that remains valid.
+     * written under the old id, and those that may be in both histories; chain: after a restamp,
+     * the highest timestamp that remains valid.
      */
     REGION_DO_ORIGIN,
     /* Resumes writes after the switch to a new writer id, which is in `origin`. */

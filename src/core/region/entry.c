@@ -55,6 +55,8 @@ static void read_stamp(const struct region_state *s, struct kv_stamp stamp, stru
     e->origin = row->origin;
     e->number = stamp.dot >> ROW_BITS;
     e->fate = e->number > row->cut ? row->fate : FATE_VALID;
+    if (e->fate == FATE_REISSUE && entry_is_in_vector(e, &row->seen))
+        e->fate = FATE_REVIEW;
     if (!e->fate && reshare_is_stale(s, row->group, e))
         e->fate = FATE_UNSTAMPED;
 }

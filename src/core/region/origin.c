@@ -38,17 +38,44 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
     s->rewinds++;
 }
 
-/* Discards the unconfirmed end of this region's own stream, if the region was removed and has fewer
- * of its own records than the other regions. Its disk was then rolled back too, and its later
- * writes may reuse record numbers. */
+/* True if this region has just learned that its writer id was retired, and may have written under
+ * that id since its disk was rolled back. A restored region has not, as it stops writing at once. */
+static bool wrote_unaware(const struct region_state *s, const struct region_ended *e,
+                          struct before_table before)
+{
+    return e->origin == before.origin && e->origin != s->table->origin && !before.restored;
+}
+
+/* Discards the unconfirmed end of this region's own stream, if the writer id was retired and the
+ * other regions have more of its records. The disk was then rolled back, and later writes may
+ * reuse record numbers. */
 static void rewind_own_if_rolled_back(struct region_state *s, const struct region_ended *e,
-                                      uint64_t applied)
+                                      uint64_t applied, struct before_table before)
 {
     struct tail stable = { region_vector_get(&s->groups[e->group].stable, e->origin), 0 };
-    if (e->why <= REGION_END_EXPELLED && table_origins_same_region(e->origin, s->table->origin) &&
-        (regions_removal_reason(s->table) || s->table->renewing) && applied < e->last &&
-        applied > stable.number)
+    bool suspect = s->recovery_rules ? wrote_unaware(s, e, before)
+                                     : e->why <= REGION_END_EXPELLED &&
+                                           table_origins_same_region(e->origin, s->table->origin) &&
+                                           (regions_removal_reason(s->table) || s->table->renewing);
+    if (suspect && applied < e->last && applied > stable.number)
         rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
+}
+
+/* Discards the records after a fork point. A region that learns of its own fork only from the table
+ * was rolled back again, perhaps to before that point. If it was restored, the other regions have
+ * both of its histories, so nothing is lost. */
+static void rewind_to_fork(struct region_state *s, const struct region_ended *e,
+                           struct before_table before)
+{
+    struct tail stable = { region_vector_get(&s->groups[e->group].stable, e->origin), 0 };
+    struct tail common = { e->common, e->common_chain };
+    enum fate fate = FATE_REVIEW;
+    if (before.restored || !span_equal(e->name, regions_own_name(s->table)))
+        fate = FATE_DROP;
+    else if (s->table->reissuing)
+        fate = FATE_REISSUE;
+    rewind_to(s, e->group, e->origin,
+              wrote_unaware(s, e, before) && stable.number < common.number ? stable : common, fate);
 }
 
 /* Discards the records after a retired writer's final one. If the earlier ones may belong to
@@ -69,7 +96,8 @@ static bool ends_differently(const struct region_state *s, const struct region_e
            region_vector_get(&s->groups[e->group].stable, e->origin) < e->last;
 }
 
-static void reconcile_row_with_table(struct region_state *s, struct row row, uint64_t unverified)
+static void reconcile_row_with_table(struct region_state *s, struct row row,
+                                     struct before_table before)
 {
     const struct region_table *t = state_table(s);
     const struct region_ended *e = region_find_retired_origin(t, row.group, row.origin);
@@ -82,28 +110,25 @@ static void reconcile_row_with_table(struct region_state *s, struct row row, uin
         return;
     }
     bool forked = e->epoch == t->epoch && (e->rewinds || e->why == REGION_END_FORKED) && self >= 0;
-    enum fate fate = !span_equal(e->name, regions_own_name(s->table)) ? FATE_DROP
-                     : s->table->reissuing                            ? FATE_REISSUE
-                                                                      : FATE_REVIEW;
     if (forked && e->rewinds >> self & 1 && at.number > e->common)
-        rewind_to(s, row.group, row.origin, (struct tail){ e->common, e->common_chain }, fate);
+        rewind_to_fork(s, e, before);
     else if (at.number > e->last)
-        rewind_to_end(s, e, unverified >> row.group & 1);
+        rewind_to_end(s, e, before.unverified >> row.group & 1);
     else if (ends_differently(s, e, at))
         rewind_to_end(s, e, true);
     else if (ahead && (forked || row.ahead.number > e->last))
         rewind_to(s, row.group, row.origin, at, FATE_REVIEW);
     else
-        rewind_own_if_rolled_back(s, e, at.number);
+        rewind_own_if_rolled_back(s, e, at.number, before);
 }
 
-void origin_on_table_changed(struct region_state *s, uint64_t unverified)
+void origin_on_table_changed(struct region_state *s, struct before_table before)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
         merge_abort_comparison(s, group);
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
-            reconcile_row_with_table(s, s->rows.items[i], unverified);
+            reconcile_row_with_table(s, s->rows.items[i], before);
     /* Discarded entries that this region had not yet replicated again when it lost its writer id
      * become conflicts. */
     for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
@@ -133,7 +158,8 @@ void origin_on_fork_detected(struct region_state *s, const struct region_command
 
 /* ---- the new origin ---- */
 
-void origin_encode_end_positions(const struct ending *endings, struct buf *out)
+void origin_encode_end_positions(const struct region_state *s, const struct ending *endings,
+                                 struct buf *out)
 {
     for (const struct ending *e = endings + 1; e <= endings + REGION_GROUPS_MAX; e++) {
         buf_varint(out, e->last.number);
@@ -142,6 +168,8 @@ void origin_encode_end_positions(const struct ending *endings, struct buf *out)
         buf_u64(out, e->common.chain);
         buf_varint(out, e->rewinds);
     }
+    for (uint32_t group = 1; s->recovery_rules && group <= REGION_GROUPS_MAX; group++)
+        buf_varint(out, endings[group].uncertain);
 }
 
 static bool endings_read(struct span bytes, struct ending *endings)
@@ -154,7 +182,22 @@ static bool endings_read(struct span bytes, struct ending *endings)
         e->common.chain = take_id(&in);
         e->rewinds = (uint32_t)take_number(&in);
     }
+    bool more = in.rest.len > 0;
+    for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
+        endings[group].uncertain = more ? take_number(&in) : 0;
     return take_is_complete(&in);
+}
+
+/* Turns the discarded records that may be in both histories into conflicts. Writing them again
+ * could bring back a value whose deletion all regions have applied and forgotten. */
+static void review_uncertain_records(struct region_state *s, uint64_t origin,
+                                     const struct ending *endings)
+{
+    for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
+        if (row->origin == origin && row->fate == FATE_REISSUE && endings[row->group].uncertain) {
+            region_vector_set(&row->seen, s->alloc, origin, endings[row->group].uncertain);
+            s->groups[row->group].voids = true;
+        }
 }
 
 struct first_record {
@@ -206,8 +249,10 @@ enum err origin_switch_to_new_id(struct region_state *s, const struct region_com
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
         if (state_in_group(s, group))
             first[group] = first_record(s, group, &endings[group], arena);
+    uint64_t retired = s->table->origin;
     table_activate_new_origin(s->table, endings, arena);
-    origin_on_table_changed(s, 0);
+    origin_on_table_changed(s, (struct before_table){ 0 });
+    review_uncertain_records(s, retired, endings);
     s->clock_ms = now_ms;
     if (s->table->renewing == REGION_END_RESTAMPED) {
         int64_t accepted_ms = state_table(s)->accepted_ms;

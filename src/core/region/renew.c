@@ -133,7 +133,7 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
         c.chain = complete ? region_sync_restamp_floor(y) : s->last_hlc;
     }
     y->floor_attempts = 0;
-    origin_encode_end_positions(b->endings, sync_bytes(y));
+    origin_encode_end_positions(s, b->endings, sync_bytes(y));
     c.bytes = buf_all(&y->bytes);
     sync_propose(y, c);
 }
@@ -147,23 +147,52 @@ static struct tail own_tail(const struct region_sync *y, uint32_t group)
                           region_last_chain_hash(s, group, s->table->origin) };
 }
 
-static bool on_our_branch(const struct region_sync *y, const struct report *r)
+/* Which history of our stream a region has reported. BRANCH_UNKNOWN: a fork was detected, and the
+ * chain hash that would tell has been lost since. */
+enum branch { BRANCH_OURS, BRANCH_OTHER, BRANCH_UNKNOWN };
+
+static enum branch branch_of(const struct region_sync *y, const struct report *r)
 {
-    return r->tail.number <= own_tail(y, r->group).number &&
-           !sync_chain_differs(y, r->group, (*y->state)->table->origin, r->tail);
+    const struct region_state *s = *y->state;
+    uint64_t origin = s->table->origin, chain;
+    if (r->tail.number > own_tail(y, r->group).number ||
+        sync_chain_differs(y, r->group, origin, r->tail))
+        return BRANCH_OTHER;
+    bool unknown = s->table->renewing == REGION_END_FORKED &&
+                   r->tail.number > region_vector_get(&s->groups[r->group].stable, origin) &&
+                   !sync_lookup_chain(y, r->group, origin, r->tail.number, &chain);
+    return unknown ? BRANCH_UNKNOWN : BRANCH_OURS;
 }
 
-static const struct report *furthest_report(const struct region_sync *y, uint32_t group, bool ours)
+static const struct report *furthest_report(const struct region_sync *y, uint32_t group,
+                                            enum branch branch)
 {
     const struct regions *t = (*y->state)->table;
     const struct report *best = NULL;
     for (size_t i = 0; i < t->reports.n; i++) {
         const struct report *r = &t->reports.items[i];
-        if (r->group == group && on_our_branch(y, r) == ours &&
+        if (r->group == group && branch_of(y, r) == branch &&
             (!best || r->tail.number > best->tail.number))
             best = r;
     }
     return best;
+}
+
+/* Begins to ask the next region that has the surviving history, from the report `from` on. Returns
+ * false if there is none. */
+static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t from)
+{
+    const struct regions *t = (*y->state)->table;
+    struct tail last = b->endings[b->group].last;
+    for (b->report = from; b->report < t->reports.n; b->report++) {
+        const struct report *r = &t->reports.items[b->report];
+        if (r->group == b->group && r->tail.number == last.number && r->tail.chain == last.chain) {
+            b->low = b->common;
+            sync_begin_exchange(y, sync_peer_find(y, t->next.table.regions[r->place].name));
+            return true;
+        }
+    }
+    return false;
 }
 
 /* Begins the search for the fork point in one group. If another region has a diverged history of
@@ -171,32 +200,41 @@ static const struct report *furthest_report(const struct region_sync *y, uint32_
 static void begin_group(struct region_sync *y, struct bisection *b)
 {
     const struct regions *t = (*y->state)->table;
-    const struct report *other = furthest_report(y, b->group, false);
+    const struct report *other = furthest_report(y, b->group, BRANCH_OTHER);
+    if (!other)
+        other = furthest_report(y, b->group, BRANCH_UNKNOWN);
     struct tail mine = own_tail(y, b->group), *last = &b->endings[b->group].last;
     *last = other ? other->tail : mine;
     if (!other && t->renewing == REGION_END_RESTAMPED) {
-        const struct report *taken = furthest_report(y, b->group, true);
+        const struct report *taken = furthest_report(y, b->group, BRANCH_OURS);
         *last = taken ? taken->tail : (struct tail){ 0 };
     }
     b->high = last->number < mine.number ? last->number : mine.number;
-    b->low = other ? 0 : b->high;
+    b->low = b->common = other ? 0 : b->high;
     b->begun = true;
-    sync_begin_exchange(y,
-                        other ? sync_peer_find(y, t->next.table.regions[other->place].name) : NULL);
+    b->diverged = false;
+    sync_begin_exchange(y, NULL);
+    if (other)
+        ask_next_region(y, b, 0);
 }
 
 static void end_group(struct region_sync *y, struct bisection *b)
 {
     const struct regions *t = (*y->state)->table;
     struct ending *e = &b->endings[b->group];
-    e->common = (struct tail){ b->low, e->last.chain };
-    if (b->low != e->last.number)
-        sync_lookup_chain(y, b->group, t->origin, b->low, &e->common.chain);
-    if (own_tail(y, b->group).number > b->low)
+    e->common = (struct tail){ b->common, e->last.chain };
+    e->uncertain = b->high > b->common ? b->high : 0;
+    if (b->common != e->last.number)
+        sync_lookup_chain(y, b->group, t->origin, b->common, &e->common.chain);
+    if (own_tail(y, b->group).number > b->common)
         e->rewinds = UINT32_C(1) << region_find(&t->next.table, regions_own_name(t));
+    bool unknown_survives = !furthest_report(y, b->group, BRANCH_OTHER);
     for (size_t i = 0; i < t->reports.n; i++) {
         const struct report *r = &t->reports.items[i];
-        if (r->group == b->group && r->tail.number > b->low && on_our_branch(y, r))
+        if (r->group != b->group || r->tail.number <= b->common)
+            continue;
+        enum branch branch = branch_of(y, r);
+        if (branch == BRANCH_OURS || (branch == BRANCH_UNKNOWN && !unknown_survives))
             e->rewinds |= UINT32_C(1) << r->place;
     }
     b->group++;
@@ -210,20 +248,25 @@ static uint64_t next_probe(const struct bisection *b, uint64_t serial)
     return serial == 1 ? b->high : b->low + (b->high - b->low + 1) / 2;
 }
 
-/* Narrows the binary search for the fork point by one reply. If a chain hash is no longer stored,
- * the records are assumed to differ, since writing too many again is the lesser harm. */
+/* Narrows the binary search for the fork point by one reply. Regions keep their newest chain
+ * hashes, so the search moves up if one is missing. A restored region has only its last hash, and
+ * its backup is assumed to be part of the surviving history unless that hash differs. */
 static void narrow_bisection(struct region_sync *y, struct bisection *b)
 {
     const struct region_state *s = *y->state;
     uint64_t number = next_probe(b, y->exchange.serial), theirs = take_id(&y->exchange.in), ours;
-    bool same = s->table->renewing == REGION_END_RESTORED ||
-                number <= region_vector_get(&s->groups[b->group].stable, s->table->origin);
-    if (sync_lookup_chain(y, b->group, s->table->origin, number, &ours) && theirs)
-        same = ours == theirs;
-    if (same)
-        b->low = number;
-    else
+    uint64_t stable = region_vector_get(&s->groups[b->group].stable, s->table->origin);
+    bool known = sync_lookup_chain(y, b->group, s->table->origin, number, &ours) && theirs;
+    if (known && ours != theirs) {
         b->high = number - 1;
+        b->diverged = true;
+        return;
+    }
+    b->low = number;
+    if (known || number <= stable || (s->table->renewing == REGION_END_RESTORED && !b->diverged))
+        b->common = number;
+    else if (stable > b->common)
+        b->common = stable;
 }
 
 static void bisect(struct region_sync *y, struct bisection *b)
@@ -235,7 +278,8 @@ static void bisect(struct region_sync *y, struct bisection *b)
         if (x->answered == MESSAGE_CHAIN)
             narrow_bisection(y, b);
         if (b->low == b->high) {
-            end_group(y, b);
+            if (b->common == b->high || !ask_next_region(y, b, b->report + 1))
+                end_group(y, b);
             continue;
         }
         if (!x->peer || (x->answered && x->answered != MESSAGE_CHAIN))

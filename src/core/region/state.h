@@ -17,7 +17,8 @@ void region_command_begin(struct region_state *s);
 /* Enables the rules that members below MACHINE_LEVEL_RECOVERY lack. The entries that a comparison
  * overwrites are kept, and so are conflicts when the region leaves. A lost transfer of a bounded
  * counter's share is a conflict. A repair also compares types and versions. REGION_DO_GOSSIP and
- * REGION_DO_ENTRY use `number`, and REGION_DO_ORIGIN uses `chain`. Call before each
+ * REGION_DO_ENTRY use `number`, and REGION_DO_ORIGIN uses `chain` and lists the records that may
+ * be in both histories. A restored region trusts its own records. Call before each
  * region_execute_command. */
 void region_set_recovery_rules(struct region_state *s, bool enabled);
 

@@ -39,6 +39,8 @@ enum fate {
  * records with equal numbers stay distinct. */
 struct row {
     uint64_t origin, chain;
+    /* The records that the writer had seen. If `fate` is FATE_REISSUE: the discarded records that
+     * the surviving history may contain too, which get FATE_REVIEW instead. */
     struct region_vector seen;
     struct tail ahead; /* the furthest record whose writes were copied here by anti-entropy */
     uint64_t cut;      /* records after this number were discarded, if `fate` is nonzero */
@@ -370,12 +372,18 @@ enum err merge_apply_repair_command(struct region_state *s, const struct region_
 
 /* ---- origin.c ---- */
 
-/* Call when a new version of the region table takes effect. `unverified` is the result of
- * region_sync_unverified_groups for that table. */
-void origin_on_table_changed(struct region_state *s, uint64_t unverified);
+/* What this region knew before a new version of the region table took effect. */
+struct before_table {
+    uint64_t origin;     /* its own writer id */
+    uint64_t unverified; /* the result of region_sync_unverified_groups for the new table */
+    bool restored;       /* it was restored from a backup, and has written nothing since */
+};
+/* Call when a new version of the region table takes effect. */
+void origin_on_table_changed(struct region_state *s, struct before_table before);
 void origin_on_fork_detected(struct region_state *s, const struct region_command *c,
                              int64_t now_ms);
-void origin_encode_end_positions(const struct ending *endings, struct buf *out);
+void origin_encode_end_positions(const struct region_state *s, const struct ending *endings,
+                                 struct buf *out);
 enum err origin_switch_to_new_id(struct region_state *s, const struct region_command *c,
                                  int64_t now_ms, struct arena *arena);
 void origin_resume_writes(struct region_state *s);

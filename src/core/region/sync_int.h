@@ -89,7 +89,10 @@ struct bisection {
     uint64_t version; /* table version when the search began; 0 if none is running */
     uint32_t group;
     bool begun;
-    uint64_t low, high;
+    bool diverged;      /* some hash has differed */
+    uint64_t low, high; /* the records after `high` differ; those up to `low` are not known to */
+    uint64_t common;    /* the records up to this number are the same in both histories */
+    size_t report;      /* the index of the report of the region that is being asked */
     struct ending endings[REGION_GROUPS_MAX + 1];
 };
 

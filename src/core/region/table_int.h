@@ -63,6 +63,8 @@ struct report {
  */
 struct ending {
     struct tail last, common;
+    /* The records after `common` up to this number may be in both histories; 0 if there are none. */
+    uint64_t uncertain;
     uint32_t rewinds;
 };
 

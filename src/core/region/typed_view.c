@@ -224,6 +224,21 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
     return false;
 }
 
+/* True if the lost part was discarded and continues the winner's history, so that the difference
+ * of their amounts is what was lost. */
+static bool continues_winner(const struct region_state *s, const struct entry *lost,
+                             const struct entry *won)
+{
+    if (!s->recovery_rules || lost->fate != FATE_REVIEW || !won->there)
+        return lost->fate != FATE_VALID;
+    uint32_t group = entry_group(s, lost);
+    for (const struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
+        if (row->fate && row->group == group && row->origin == won->origin &&
+            won->number > row->cut)
+            return false;
+    return won->origin == lost->origin;
+}
+
 bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const struct entry *won)
 {
     struct crdt_part p, kept;
@@ -235,6 +250,7 @@ bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const str
     if (p.gone && (kept.gone || was_replaced(s, key, &p, lost)))
         return false;
     uint8_t type = table_key_crdt_type(s->table, key);
+    bool exact = continues_winner(s, lost, won);
     bool deletes = p.tag == TAG_RESET || (p.gone && p.tag != TAG_MEMBER);
     lost->space = REGION_KEY;
     lost->key = key;
@@ -247,8 +263,8 @@ bool crdt_part_to_conflict(struct region_state *s, struct entry *lost, const str
     if (type == REGION_TYPE_MAX || type == REGION_TYPE_MIN)
         jsonw_number(&w, p.amount);
     else
-        write_lost_operation(&p, region_origin_name(state_table(s), p.origin), kept.amount,
-                             lost->fate != FATE_VALID, &w);
+        write_lost_operation(&p, region_origin_name(state_table(s), p.origin), kept.amount, exact,
+                             &w);
     lost->value = arena_copy(&s->out, buf_all(&s->scratch));
     return true;
 }

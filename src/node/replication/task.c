@@ -326,6 +326,16 @@ static void explain_rule(struct region *r, struct region_task_run *t, enum err e
     }
 }
 
+/* A removal may complete after its command has given up, and the operator then repeats it. */
+static void explain_repeated_removal(struct region *r, struct region_task_run *t)
+{
+    const struct region_table *table = region_active_table(r);
+    for (const struct region_ended *e = table->ended; e < table->ended + table->n_ended; e++)
+        if (span_equal(e->name, t->task.change.name))
+            EXPLAIN(t, "%.*s was removed earlier. Nothing was changed, because this is so already",
+                    SPAN_ARG(e->name));
+}
+
 static void change_logged(struct region *r, struct region_task_run *t)
 {
     enum err e = t->proposed;
@@ -343,6 +353,8 @@ static void change_logged(struct region *r, struct region_task_run *t)
         t->not_before_ms = region_now_ms(r) + 2 * TICK_MS;
         set_step(r, t, change_begin);
     } else {
+        if (e == ERR_REGION_UNKNOWN && t->task.change.kind == REGION_CHANGE_REMOVE)
+            explain_repeated_removal(r, t);
         explain_rule(r, t, e);
         end_task(t, e);
     }

@@ -120,7 +120,7 @@ static void fork_without_hashes(void)
     region_sync_schedule_repair(world.sites[A].sync, SPAN_NONE);
 }
 
-/* ---- the source of a comparison is lost ---- */
+/* ---- one recovery after another ---- */
 
 static void add(int i, int amount)
 {
@@ -128,6 +128,200 @@ static void add(int i, int amount)
     snprintf(text, sizeof(text), "{\"add\":%d}", amount);
     HOLDS(!typed_put(i, REGION_TYPE_COUNTER, text, amount));
 }
+
+static struct kv_page conflicts(int i)
+{
+    struct kv *kv = world.sites[i].machine.kv;
+    struct kv_page page;
+    HOLDS(!kv_page(kv, SPAN("confman/conflict/"), SPAN("confman/conflict0"), kv_revision(kv), 9,
+                   &world.scratch, &page));
+    return page;
+}
+
+/* C's backup ends with unconfirmed writes, which C replaces afterwards. */
+static void back_up_unconfirmed_writes(void)
+{
+    world.typed = true;
+    federate(3);
+    put(C, "r/k");
+    add(C, 1);
+    site_backup(C);
+    put(C, "r/k");
+    add(C, 2);
+    settle();
+}
+
+static void restored_after_removal(bool rejoined)
+{
+    back_up_unconfirmed_writes();
+    isolate(C);
+    HOLDS(!remove_region(A, C, true));
+    for (int round = !rejoined; round < 2; round++) {
+        if (round)
+            site_set_back(C, true);
+        settle();
+        if (regions_removal_reason(site_table(C)))
+            HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+        settle();
+    }
+    HOLDS(!conflicts(C).n && !strcmp(typed_shown(C, REGION_TYPE_COUNTER), "3"));
+}
+
+static void restored_while_removed(void)
+{
+    restored_after_removal(false);
+}
+
+static void restored_to_before_a_removal(void)
+{
+    restored_after_removal(true);
+}
+
+/* The backup is from the history that survived the fork. */
+static void restored_to_before_a_fork(void)
+{
+    struct site *c = &world.sites[C];
+    world.typed = true;
+    federate(3);
+    site_backup(C);
+    struct site early = *c;
+    put(C, "r/k");
+    site_backup(C);
+    struct site late = *c;
+    put(C, "r/k");
+    settle();
+    c->backup = early.backup;
+    c->backup_disk = early.backup_disk;
+    isolate(C);
+    site_set_back(C, false);
+    put(C, "r/after");
+    settle();
+    c->backup = late.backup;
+    c->backup_disk = late.backup_disk;
+    site_set_back(C, true);
+    settle();
+    HOLDS(!conflicts(C).n);
+}
+
+/* Nobody has the hashes that would show that C reuses the numbers of its former writer id. */
+static void set_back_to_before_a_restore(void)
+{
+    federate(3);
+    site_backup(C);
+    put(C, "r/k");
+    put(C, "r/k");
+    settle();
+    uint64_t cluster = world.sites[C].cluster;
+    site_set_back(C, true);
+    settle();
+    world.sites[A].disk.n_streams = world.sites[B].disk.n_streams = 0;
+    isolate(C);
+    world.sites[C].cluster = cluster;
+    site_set_back(C, false);
+    int reused = put(C, "r/k");
+    settle();
+    HOLDS(has_conflict(C, reused, "expelled"));
+}
+
+/* The two totals have an unknown part in common, so their difference means nothing. */
+static void counter_removed_and_set_back(void)
+{
+    struct region_conflict c;
+    world.typed = true;
+    federate(3);
+    site_backup(C);
+    add(C, 5);
+    add(C, 5);
+    settle();
+    isolate(C);
+    HOLDS(!remove_region(A, C, true));
+    site_set_back(C, false);
+    add(C, 3);
+    settle();
+    HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    settle();
+    struct kv_page page = conflicts(C);
+    HOLDS(page.n == 1 && !region_conflict_decode(kv_value(page.items[0]), &world.scratch, &c));
+    HOLDS(span_is(c.value, "{\"total_of_lost_branch\":3}"));
+}
+
+/* C's old disk has unconfirmed writes, which are deleted afterwards. The regions in the mask `early`
+ * lose their chain hashes before the fork point, and those in `late` after it. Returns C's first
+ * write after the rollback. */
+static int fork_with_lost_hashes(unsigned early, unsigned late)
+{
+    federate(3);
+    for (int i = 0; i < 8; i++)
+        put(C, "r/deleted");
+    int last = put(C, "r/deleted");
+    site_backup(C);
+    UNTIL(shown(A, "r/deleted") == last && shown(B, "r/deleted") == last);
+    for (int i = A; i <= B; i++) {
+        const struct stored *kept =
+            site_stored(i, 1, world.writes[last].origin, world.writes[last].number, false);
+        if (early >> i & 1)
+            ((struct stored *)(uintptr_t)kept)->before = NULL;
+    }
+    put(C, "-r/deleted");
+    for (int i = 0; i < 3; i++)
+        put(C, "r/before");
+    settle();
+    for (int i = A; i <= B; i++)
+        if (late >> i & 1)
+            world.sites[i].disk.n_streams = 0;
+    isolate(C);
+    site_set_back(C, false);
+    int after = put(C, "r/after");
+    put(C, "r/later");
+    settle();
+    HOLDS(shown(A, "r/deleted") < 0);
+    return after;
+}
+
+static void fork_after_the_oldest_hash(void)
+{
+    int after = fork_with_lost_hashes(1 << A | 1 << B, 0);
+    HOLDS(shown(A, "r/after") == after && !conflicts(C).n);
+}
+
+static void fork_known_to_the_first_region(void)
+{
+    int after = fork_with_lost_hashes(0, 1 << B);
+    HOLDS(shown(A, "r/after") == after && !conflicts(C).n);
+}
+
+static void fork_known_to_the_second_region(void)
+{
+    int after = fork_with_lost_hashes(0, 1 << A);
+    HOLDS(shown(A, "r/after") == after && !conflicts(C).n);
+}
+
+static void fork_known_to_no_region(void)
+{
+    int after = fork_with_lost_hashes(0, 1 << A | 1 << B);
+    HOLDS(has_conflict(C, after, "expelled"));
+}
+
+/* C notices the fork, and loses its own hashes while it waits for B's confirmation. */
+static void fork_noticed_and_hashes_lost(void)
+{
+    federate(3);
+    site_backup(C);
+    int before = put(C, "r/before");
+    settle();
+    isolate(C);
+    isolate(B);
+    site_set_back(C, false);
+    int reused = put(C, "r/reused"), beyond = put(C, "r/beyond");
+    mend(A, C);
+    UNTIL(regions_proposed_table(site_table(C)));
+    world.sites[C].disk.n_streams = 0;
+    settle();
+    HOLDS(shown(A, "r/before") == before && shown(A, "r/beyond") == beyond);
+    HOLDS(has_conflict(C, reused, "expelled"));
+}
+
+/* ---- the source of a comparison is lost ---- */
 
 static void compare_until_shown(int i, const char *key, int write)
 {
@@ -288,6 +482,16 @@ const struct directed directed_repair[] = {
     CASE(removed_with_a_transfer),
     CASE(fork_without_hashes),
     CASE(removed_with_unstable_writes),
+    CASE(restored_while_removed),
+    CASE(restored_to_before_a_removal),
+    CASE(restored_to_before_a_fork),
+    CASE(set_back_to_before_a_restore),
+    CASE(counter_removed_and_set_back),
+    CASE(fork_after_the_oldest_hash),
+    CASE(fork_known_to_the_first_region),
+    CASE(fork_known_to_the_second_region),
+    CASE(fork_known_to_no_region),
+    CASE(fork_noticed_and_hashes_lost),
     CASE(source_lost_without_history),
     CASE(source_lost_after_an_older_record),
     CASE(restamp_after_all_clocks_were_ahead),
