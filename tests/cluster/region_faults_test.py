@@ -563,6 +563,8 @@ class Origins(Regions):
         eu.do("PUT", "config/pool", dict(value=1))
         us.cli("region", "remove", "eu", "--force")
         eventually(lambda: home(us) == "us")
+        alarm(eu, "away")
+        self.assertIn(b"cannot tell", eu.ask("POST", "regions:rejoin?wait_ms=1").body)
         self.all.proxy.tell("heal")
         alarm(eu, "removed")
         eu.cli("region", "rejoin")

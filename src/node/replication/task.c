@@ -564,6 +564,19 @@ static const struct channel *find_split_channel(const struct region *r, struct s
     return NULL;
 }
 
+/* True if this region cannot know whether it was removed, because it hears no region whose table is
+ * as old as its own. */
+static bool may_be_removed(const struct region *r)
+{
+    const struct region_table *table = region_active_table(r);
+    for (size_t i = 0; i < table->n_regions; i++) {
+        const struct remote *x = remote_find(r, table->regions[i].name);
+        if (remote_is_alive(r, x) && x->epoch <= table->epoch)
+            return false;
+    }
+    return table->n_regions > 1;
+}
+
 static void rejoin_propose(struct region *r, struct region_task_run *t)
 {
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_REJOIN };
@@ -571,6 +584,9 @@ static void rejoin_propose(struct region *r, struct region_task_run *t)
         set_step(r, t, change_begin);
     else if (regions_is_drained(r->n->machine.regions))
         propose(r, t, REGION_DO_DRAIN, false, await_adoption);
+    else if (may_be_removed(r))
+        EXPLAIN(t, "no other region is heard, so this one cannot tell whether it was removed. "
+                   "Check the network, then run the command again");
     else
         set_step(r, t, await_adoption);
 }
