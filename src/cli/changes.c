@@ -173,8 +173,10 @@ int environment_check(const struct options *o)
     if (near && !dry_run_is_active() && isatty(STDIN_FILENO) && isatty(STDERR_FILENO))
         status = confirmed(option_text(o, "environment"), near) ? EXIT_DONE : EXIT_USAGE;
     else if (near)
-        cli_complain(EXIT_DONE, "this creates the environment \"%s\"; did you mean \"%s\"?",
-                     option_text(o, "environment"), near);
+        cli_complain(
+            EXIT_DONE,
+            "this creates the environment \"%s\", but there is a \"%s\"; check the spelling",
+            option_text(o, "environment"), near);
     json_decref(list);
     buf_close(&path);
     return status;

@@ -36,11 +36,9 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_SECRET_NOT_FOUND] = "`confman secret list#` shows the secrets",
     [ERR_SECRET_VERSION] = "`confman secret versions PATH#` shows its versions",
     [ERR_REASON_REQUIRED] = "add --reason TEXT",
-    [ERR_SEALED] = "`confman seal status` shows what it waits for; a server reads its key from "
-                   "--seal-key-file",
+    [ERR_SEALED] = "see `confman seal status`; a server reads its key from --seal-key-file",
     [ERR_SCHEMA_NOT_FOUND] = "`confman schema list` shows the schemas",
-    [ERR_SCHEMA_VIOLATED] = "correct the value or its --type; `confman schema list` shows the "
-                            "schemas",
+    [ERR_SCHEMA_VIOLATED] = "correct the value or its --type; see `confman schema list`",
     [ERR_GUARD_NOT_FOUND] = "`confman guard list` shows the guards",
     [ERR_GUARD_INVALID] = "`confman help guard` lists the fields of a guard",
     [ERR_GUARD_SIZE] = "shorten the value; `confman guard list` shows the guards",

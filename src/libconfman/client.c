@@ -256,7 +256,7 @@ static void logged_in(struct confman *c, struct rpc *call)
         if (ok)
             buf_span(&c->token, r.token);
         else
-            error_set(&call->error, CONFMAN_PROTOCOL, "the answer to the login makes no sense");
+            error_set(&call->error, CONFMAN_PROTOCOL, "the login response is malformed");
     } else if (call->status == 9 && span_is(buf_all(&call->text), err_text(ERR_AUTH_NOT_ENABLED))) {
         c->auth_off = true; /* nobody asks who we are */
         call->error = (struct confman_error){ .code = CONFMAN_OK };

@@ -335,7 +335,7 @@ static void on_data(struct confman *c, struct rpc *call)
     buf_consume(&call->in, from);
     c->looked_at = call->in.len;
     if (!sane && call->h2) {
-        error_set(&call->error, CONFMAN_PROTOCOL, "the stream of changes makes no sense");
+        error_set(&call->error, CONFMAN_PROTOCOL, "the stream of changes is malformed");
         h2_reset(call->h2, H2_CANCEL);
     }
 }

@@ -134,7 +134,7 @@ static void got_flags(struct confman *c, struct rpc *call)
     arena_open(&arena, &c->alloc);
     if (call->error.code == CONFMAN_OK && (!decode_flags(buf_all(&call->in), &arena, &page) ||
                                            !take_flags(copy, &page, call->about == 0)))
-        error_set(&call->error, CONFMAN_PROTOCOL, "the answer about flags makes no sense");
+        error_set(&call->error, CONFMAN_PROTOCOL, "the list of flags is malformed");
     if (call->error.code != CONFMAN_OK)
         copy_failed(copy, &call->error);
     else if (page.next.len)

@@ -102,7 +102,7 @@ static void look_up_type(struct merging *m)
         return;
     arena_open(&arena, &call->alloc);
     if (!decode_policy(buf_all(&call->in), span_text(m->key), &arena, &prefix, &m->type))
-        error_set(m->work.error, CONFMAN_PROTOCOL, "the list of shared prefixes makes no sense");
+        error_set(m->work.error, CONFMAN_PROTOCOL, "the list of shared prefixes is malformed");
     else if (!prefix.len)
         error_set(m->work.error, CONFMAN_TYPE,
                   "the key is below no prefix whose values merge: see confman region share");

@@ -271,7 +271,8 @@ static int take_member(const char *body, size_t size, const char *spec, const ch
     int status = EXIT_DONE;
     if (!v)
         status = cli_complain(EXIT_REFUSED,
-                              "run: the secret of \"%s\" has no such field; see confman secret get",
+                              "run: the JSON object in the secret of \"%s\" has no such member; "
+                              "confman secret get shows its fields",
                               spec);
     else if (strchr(to, '/'))
         add_file(r, to, buf_all(&text));

@@ -151,7 +151,7 @@ static void on_device_code(struct oidc_exchange *x)
     if (call && x->fault == OIDC_FINE &&
         oidc_device_read(buf_all(&x->job.body), &call->arena, &d) != ERR_OK) {
         x->fault = OIDC_CODE;
-        x->why = "the issuer's answer to a device makes no sense";
+        x->why = "the issuer's device authorization response is malformed";
     }
     if (call && x->fault != OIDC_FINE) {
         oidc_refused(x->node, call, x->fault, x->why);
