@@ -64,7 +64,8 @@ bool login_find(const struct options *o, const char *endpoints, struct buf *out)
     if (!connection_trusts(o, endpoints))
         return false;
     arena_open(&arena, &cli_heap);
-    if (!token && read_sessions(&file, false, &arena, &lines) == EXIT_DONE) {
+    /* A context without a login must not act as whoever logged in outside of it. */
+    if (!o->context && read_sessions(&file, false, &arena, &lines) == EXIT_DONE) {
         /* An address that the user did not name is a member that the named servers listed. */
         bool referred = named && !endpoints_overlap(named, endpoints);
         token = find_token(lines, referred ? named : endpoints, tls);
@@ -142,7 +143,6 @@ int login_store(const struct options *o, const char *token, const char *members,
 
 int login_forget(const struct options *o, struct arena *arena)
 {
-    return o->context && o->context->token
-               ? store_in_context(o->context, NULL, o->context->members, arena)
-               : store_in_sessions(o->endpoint, NULL, NULL, arena);
+    return o->context ? store_in_context(o->context, NULL, o->context->members, arena)
+                      : store_in_sessions(o->endpoint, NULL, NULL, arena);
 }

@@ -194,10 +194,18 @@ class TwoServers(Home):
         sessions.write_text("%s %s\n" % (self.plain.endpoint, sessions.read_text().split()[1]))
         self.assertEqual(self.who(ENDPOINT=self.plain.endpoint), "ann")
         self.assertEqual(self.who(ENDPOINT="unix:none," + self.plain.url), "ann")
-        self.assertEqual(self.who(CONTEXT="plain"), "ann")
         self.cli("context", "unset")
         self.assertIsNone(self.who(ENDPOINT=self.secure.endpoint + "," + self.plain.endpoint,
                                    CACERT=self.secure.cert))
+
+    def test_a_context_does_not_use_a_login_made_outside_of_it(self):
+        self.cli("login", "--user", "root:pw", "--endpoint", self.plain.endpoint)
+        self.assertIsNone(self.who("--context", "plain"))
+        self.cli("login", "--user", "ann:pw", "--context", "plain")
+        self.cli("logout", "--context", "plain")
+        self.assertIsNone(self.who("--context", "plain"))
+        self.attempt("logout", "--context", "plain")
+        self.assertEqual(self.who("--endpoint", self.plain.endpoint), "root")
 
     def test_run_completion_and_mirror(self):
         self.cli("login", "--user", "root:pw", "--context", "plain")
