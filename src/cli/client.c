@@ -177,6 +177,7 @@ static int turn(struct client *c, bool for_ever)
 static bool shake_hands(struct client *c, char *why)
 {
     bool ok = tls_start(c->tls, &c->wire) == ERR_OK;
+    long received = 0;
     while (ok && !tls_ready(c->tls)) {
         struct buf none;
         buf_open(&none, &cli_heap);
@@ -186,12 +187,17 @@ static bool shake_hands(struct client *c, char *why)
             if (ok)
                 buf_consume(&c->wire, (size_t)n);
         }
-        ok = ok && receive(c, &none) > 0;
+        ok = ok && (received = receive(c, &none)) > 0;
         buf_close(&none);
     }
-    if (!ok)
-        snprintf(why, TCP_WHY_MAX, "TLS: %s", tls_why(c->tls));
-    return ok;
+    if (ok)
+        return true;
+    const char *reason = tls_why(c->tls);
+    if (!reason[0])
+        reason = received == TCP_AGAIN ? "no answer to the handshake in time; see --timeout"
+                                       : "the server closed the connection during the handshake";
+    snprintf(why, TCP_WHY_MAX, "TLS: %s", reason);
+    return false;
 }
 
 /* True if an endpoint in the list has an "@", other than in the path of a Unix socket. */

@@ -12,6 +12,8 @@ static const struct {
     { "speaks TLS here", "give --cacert FILE, the authority of its certificate" },
     { "or wants TLS",
       "if the server has a certificate, give --cacert FILE; else look at the port of --endpoint" },
+    { "during the handshake", "if the server has no certificate, leave out --cacert and https://" },
+    { "authorities ", "--cacert must name a PEM file with the CA's certificate" },
     { "certificate required", "the server asks for a certificate: give --cert and --key" },
     { "certificate verify failed",
       "--cacert FILE must be the authority that signed the server's certificate" },

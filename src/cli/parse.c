@@ -162,6 +162,9 @@ static int unknown_option(const struct cli_command *c, const char *name)
         if (option_lookup(c, cli_globals.options[i]->name))
             names[n++] = cli_globals.options[i]->name;
     const char *near = nearest_word(name, names, n);
+    for (size_t i = 0; i < n && !near && name[0]; i++)
+        if (strncmp(names[i], name, strlen(name)) == 0) /* an abbreviation, such as --env */
+            near = names[i];
     return near ? cli_complain(EXIT_USAGE, "%s: unknown option --%s; did you mean --%s?", c->name,
                                name, near)
                 : cli_complain(EXIT_USAGE, "%s: unknown option --%s; see confman %s --help",

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 #include "cli/client.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 
 enum { PROBE_TIMEOUT_S = 2, PROBE_BYTES_MAX = 512 };
@@ -48,6 +49,8 @@ int timeout_explain(const struct options *o, const char *endpoint, bool logging_
         return cli_complain(EXIT_UNREACHABLE,
                             "logging in with a password needs a leader, so the request was not "
                             "sent. Stale reads still work with an earlier login or --token");
+    if (dry_run_is_active())
+        return cli_complain(EXIT_UNREACHABLE, "nothing was changed");
     if (o->verb && o->verb->effect != VERB_READS)
         return cli_complain(EXIT_UNREACHABLE,
                             "the write may still take effect; check before you repeat it");

@@ -3,7 +3,9 @@
 #include "base/nearest.h"
 #include "cli/cmd/cmd.h"
 #include "cli/connection.h"
+#include "cli/contexts.h"
 #include "cli/dry_run.h"
+#include "cli/endpoints.h"
 #include "cli/help.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -133,6 +135,18 @@ static int help(int argc, char **argv)
     return EXIT_DONE;
 }
 
+/* The command still runs, but not as the user that these settings suggest. */
+static void warn_of_unused_credentials(const struct options *o, bool password_file_given)
+{
+    if (password_file_given && !o->user && !(o->context && o->context->user))
+        cli_complain(EXIT_DONE, "warning: --password-file has no effect without --user");
+    if (o->cert && o->cert[0] && !o->key)
+        cli_complain(EXIT_DONE, "warning: --cert has no effect without --key");
+    else if (o->cert && o->cert[0] && !connection_forces_tls(o) && !endpoints_use_tls(o->endpoint))
+        cli_complain(EXIT_DONE, "warning: --cert has no effect without TLS; give --cacert, or an "
+                                "https:// endpoint");
+}
+
 static int run(const struct cli_command *c, int argc, char **argv)
 {
     struct options o;
@@ -145,8 +159,12 @@ static int run(const struct cli_command *c, int argc, char **argv)
         return EXIT_DONE;
     }
     arena_open(&arena, &cli_heap);
-    if (!c->offline && !c->local)
+    if (!c->offline && !c->local) {
+        bool password_file_given = o.password_file != NULL;
         status = connection_resolve(&o, &arena);
+        if (status == EXIT_DONE)
+            warn_of_unused_credentials(&o, password_file_given);
+    }
     if (status == EXIT_DONE)
         status = dry_run_dispatch(&o, &arena);
     arena_close(&arena);
