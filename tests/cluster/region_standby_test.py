@@ -16,8 +16,8 @@ def alarm(region, kind):
 
 @pytest.mark.check
 class Standby(unittest.TestCase):
-    def restore_elsewhere(self, f, backup):
-        copy = Region("eu", [31], f.proxy, ["--seal-key-file", f.folder + "/seal.key"])
+    def restore_elsewhere(self, f, backup, *flags):
+        copy = Region("eu", [31], f.proxy, ["--seal-key-file", f.folder + "/seal.key", *flags])
         m = copy.door
         self.addCleanup(m.close)
         subprocess.run([confman_bin(), "snapshot", "restore", backup, "--data-dir", m.data,
@@ -68,6 +68,20 @@ class Standby(unittest.TestCase):
         self.assert_on_standby(copy)
         self.assertEqual(us.get("regions")["epoch"], epoch + 4)
         self.assertEqual([r.get("conflicts")["items"] for r in (eu, us)], [[], []])
+
+    def test_a_copy_of_a_home_is_not_told_to_remove_the_other_regions(self):
+        failover = "--region-failover-seconds=600"
+        f = self.enterContext(Federation([failover], eu=1, us=1, ap=1))
+        eu = f.join()[0]
+        eu.cli("flag", "set", "sale", '{"enabled": true}')
+        f.settle()
+        eu.cli("snapshot", "save", f.folder + "/backup.snap")
+        copy = self.restore_elsewhere(f, f.folder + "/backup.snap", failover)
+        eventually(lambda: copy.door.metrics()["confman_region_fenced"] == 1)
+        alarm(copy, "duplicate")
+        copy.cli("flag", "disable", "sale")  # raises an alarm, so all alarms are checked again
+        alarm(copy, "flag_override")
+        self.assertNotIn("fenced", [a["kind"] for a in copy.get("regions")["alarms"]])
 
     @pytest.mark.soak
     def test_an_upgraded_copy_beside_older_regions(self):

@@ -238,7 +238,8 @@ static void check_self(struct region *r)
         alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)", r->alarms.outbox_why);
     if (regions_removal_reason(n->machine.regions))
         alarms_raise(r, TROUBLE_REMOVED, self, "The other regions have removed this one");
-    if (region_home_lease(n) == REGION_LEASE_LOST)
+    /* On standby, this alarm's advice to remove the other regions would split the federation. */
+    if (region_home_lease(n) == REGION_LEASE_LOST && !standby_is_active(r))
         alarms_raise(r, TROUBLE_FENCED, self,
                      "This home refuses writes, because it cannot reach a majority of regions and "
                      "another region may take over");
