@@ -81,6 +81,25 @@ class TwoHomes(Readable):
         self.assertIn("left: 0", us.cli("region", "restore-all", "eu", "--force"))
         self.assertEqual([vault(us, path, "GET").status for path in paths], [200] * 3)
 
+    def test_only_force_restores_over_versions_that_the_new_home_added(self):
+        eu, us = self.eu, self.us
+        eu.cli("secret", "put", "both", "by=nobody")
+        with self.two_homes():
+            for r in eu, us:
+                r.cli("secret", "put", "both", "by=" + r.name)
+        restore = "region", "restore-all", "eu", "confman/secret/secret/both"
+        self.assertIn("would remove versions", us.cli(*restore, status=1))
+        self.assertIn("by=us", us.cli("secret", "get", "both"))
+        self.assertIn("left: 0", us.cli(*restore, "--force"))
+        self.assertIn("by=eu", us.cli("secret", "get", "both"))
+
+    def test_the_list_says_that_a_conflict_is_of_a_role(self):
+        with self.two_homes():
+            for r in self.eu, self.us:
+                r.cli("role", "add", "twice")
+                r.cli("role", "grant-permission", "twice", "read", r.name)
+        self.assertIn("a change of this role", self.us.cli("region", "conflicts", "twice"))
+
     def test_a_deleted_transit_key_does_not_return_with_the_other_homes_copy(self):
         eu, us = self.eu, self.us
         text = encrypt(eu, "reset")

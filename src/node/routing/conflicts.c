@@ -2,6 +2,7 @@
  * the conflicts of keys that it may read, and restore or discard those of keys that it may
  * write. */
 #include "core/keys/keys.h"
+#include "core/secret/secret.h"
 #include "core/txn/txn.h"
 #include "node/routing/routing_int.h"
 
@@ -203,6 +204,28 @@ static void on_restored_at_home(struct regional *x)
     discard(x->call, (struct conflict *)x->call->work);
 }
 
+/* True if the current secret has a version with data that the loser never had. A restore replaces
+ * the whole secret, and unlike a config's old value, that version could not be read again. */
+static bool drops_secret_versions(struct call *call, const struct region_conflict *c)
+{
+    const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
+    if (!stored || !span_starts(c->key, keys_prefix(KEYS_SECRET)))
+        return false;
+    struct secret *now = ARENA_NEW(&call->arena, struct secret);
+    struct secret *lost = ARENA_NEW(&call->arena, struct secret);
+    if (secret_read(kv_value(stored), now) != ERR_OK)
+        return false;
+    if (!c->lost.deleted && secret_read(c->value, lost) != ERR_OK)
+        return true;
+    for (const struct secret_version *v = now->versions; v < now->versions + now->n; v++) {
+        const struct secret_version *same = secret_find(lost, v->number), *oldest = lost->versions;
+        bool trimmed = lost->n && v->number < oldest->number && v->created_ms <= oldest->created_ms;
+        if (!v->destroyed && !trimmed && !(same && same->created_ms == v->created_ms))
+            return true;
+    }
+    return false;
+}
+
 static void restore(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;
@@ -222,6 +245,10 @@ static void restore(struct call *call, const struct region_conflict *c)
             discard(call, (struct conflict *)call->work);
     } else if (!call->rest->regions->force && !winner_is_current(m, c)) {
         refuse_superseded(call);
+    } else if (!call->rest->regions->force && drops_secret_versions(call, c)) {
+        call_refuse_http(call, ERR_PRECONDITION,
+                         "restoring this write would remove versions of the secret that another "
+                         "home added; read them first, and use force to restore it");
     } else {
         const struct kv_version *now = kv_get(m->kv, c->key, 0);
         struct span value =
