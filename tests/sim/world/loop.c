@@ -45,6 +45,12 @@ int64_t loop_lasting_ms(void)
     return loop_clock_us() / 1000;
 }
 
+int64_t loop_wall_now_ms(void)
+{
+    CHECK(host_here);
+    return (world_us + host_here->wall_us) / 1000;
+}
+
 int64_t loop_now_ms(const struct loop *loop)
 {
     const struct host *h = loop->host;
