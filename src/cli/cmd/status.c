@@ -51,8 +51,11 @@ static void print_fields(const struct options *o, const struct pb_status_respons
                (unsigned long long)r->leader);
         for (size_t i = 0; i < n; i++)
             printf("%-20s %lld\n", rows[i].name, (long long)rows[i].value);
-        for (size_t i = 0; i < r->n_errors; i++)
-            printf("%-20s %.*s\n", "error", SPAN_ARG(r->errors[i]));
+        for (size_t i = 0; i < r->n_errors; i++) {
+            const struct span prefix = SPAN("etcdserver: ");
+            size_t skip = span_starts(r->errors[i], prefix) ? prefix.len : 0;
+            printf("%-20s %.*s\n", "error", SPAN_ARG(span_from(r->errors[i], skip)));
+        }
         if (report)
             print_members(report);
         return;
