@@ -207,9 +207,12 @@ bool merge_find_overwritten_value(const struct region_state *s, const struct ent
 static void replace(struct region_state *s, uint32_t group, const struct entry *here,
                     const struct entry *theirs, bool conflict)
 {
+    /* The source's entry under a newer rule is this one or a successor of it. */
+    bool superseded = theirs->there && reshare_was_handed_over(s, here);
     hidden_keep(s, group, here, theirs);
     entry_store(s, group, theirs);
-    if (conflict || (here->fate > FATE_DROP && merge_must_discard_entry(s, group, here)))
+    if (conflict ||
+        (here->fate > FATE_DROP && !superseded && merge_must_discard_entry(s, group, here)))
         conflict_add(s, group, here, theirs, NULL);
 }
 

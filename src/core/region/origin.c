@@ -39,7 +39,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
 }
 
 /* True if this region has just learned that its writer id was retired, and may have written under
- * that id since its disk was rolled back. A restored region has not, as it stops writing at once. */
+ * that id since its disk was rolled back. A restored region has not: it stops writing at once. */
 static bool wrote_unaware(const struct region_state *s, const struct region_ended *e,
                           struct before_table before)
 {

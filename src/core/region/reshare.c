@@ -23,6 +23,12 @@ bool reshare_is_stale(const struct region_state *s, uint32_t group, const struct
     return rule && rule->since && (e->hlc <= rule->since || group != rule->group);
 }
 
+bool reshare_was_handed_over(const struct region_state *s, const struct entry *e)
+{
+    const struct region_rule *rule = e->fate == FATE_UNSTAMPED && e->hlc ? entry_rule(s, e) : NULL;
+    return rule && e->hlc <= rule->since;
+}
+
 /* ---- commands ---- */
 
 void reshare_keep_late_write(struct region_state *s, const struct entry *late)
@@ -74,8 +80,7 @@ void reshare_delete_leftover(struct region_state *s, uint8_t space, struct span 
     if (!is_leftover(s, &here))
         return;
     const struct region_rule *rule = entry_rule(s, &here);
-    bool handed_over =
-        here.fate == FATE_UNSTAMPED && here.hlc <= rule->since && !state_in_group(s, rule->group);
+    bool handed_over = reshare_was_handed_over(s, &here) && !state_in_group(s, rule->group);
     entry_store(s, rule->group, &none);
     if (!handed_over)
         conflict_add(s, rule->group, &here, &none, NULL);

@@ -396,6 +396,8 @@ bool origin_has_replicated_data(const struct region_state *s);
 const struct region_rule *entry_rule(const struct region_state *s, const struct entry *e);
 /* True if e, from a record of this group, was written under an earlier rule of its prefix. */
 bool reshare_is_stale(const struct region_state *s, uint32_t group, const struct entry *e);
+/* True if every region of the prefix's earlier rule had this entry when the rule changed. */
+bool reshare_was_handed_over(const struct region_state *s, const struct entry *e);
 /* Stores a stale write that has only now arrived as a conflict. */
 void reshare_keep_late_write(struct region_state *s, const struct entry *late);
 /* After rules were replaced: moves CRDT parts to their new group, and drops what has no use. */

@@ -63,7 +63,7 @@ struct report {
  */
 struct ending {
     struct tail last, common;
-    /* The records after `common` up to this number may be in both histories; 0 if there are none. */
+    /* The records after `common` up to this number may be in both histories; 0 if none. */
     uint64_t uncertain;
     uint32_t rewinds;
 };

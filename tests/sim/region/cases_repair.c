@@ -245,9 +245,9 @@ static void counter_removed_and_set_back(void)
     HOLDS(span_is(c.value, "{\"total_of_lost_branch\":3}"));
 }
 
-/* C's old disk has unconfirmed writes, which are deleted afterwards. The regions in the mask `early`
- * lose their chain hashes before the fork point, and those in `late` after it. Returns C's first
- * write after the rollback. */
+/* C's old disk has unconfirmed writes, which are deleted afterwards. The regions in the mask
+ * `early` lose their chain hashes before the fork point, and those in `late` after it. Returns C's
+ * first write after the rollback. */
 static int fork_with_lost_hashes(unsigned early, unsigned late)
 {
     federate(3);

@@ -161,6 +161,26 @@ static void begin(int regions, const char *list)
     count(B);
 }
 
+/* B's backup has a value that was overwritten before the list changed. */
+static void restored_to_before_a_list_change(void)
+{
+    struct request again = { .type = REQUEST_PUT, .put = { .value = SPAN("newer") } };
+    begin(3, "ab");
+    settle();
+    site_backup(B);
+    again.put.key = m_key(0);
+    HOLDS(!site_request(A, again).err);
+    count(B);
+    HOLDS(!relist(A, "m/", REGION_REPLICATED, "abc", false));
+    finish();
+    HOLDS(!relist(A, "n/", REGION_REPLICATED, "abc", false));
+    finish();
+    site_set_back(B, true);
+    check_copies();
+    HOLDS(!conflicts(B));
+    HOLDS(span_is(kv_value(kv_get(world.sites[B].machine.kv, m_key(0), 0)), "newer"));
+}
+
 static void list_changes(void)
 {
     begin(3, "ab");
@@ -397,6 +417,7 @@ const struct directed directed_table[] = { CASE(list_changes),
                                            CASE(added_region_awaits_the_founder),
                                            CASE(list_change_withdrawn),
                                            CASE(set_back_before_a_list_change),
+                                           CASE(restored_to_before_a_list_change),
                                            CASE(last_copy),
                                            CASE(replaced_region_gets_its_lists),
                                            CASE(authentication_of_peers_is_remembered),
