@@ -15,7 +15,7 @@ static void print_value(const json_t *value)
         door_print(value, false);
 }
 
-/* A place, and what was and is there; each on a line of its own, as diff has them. */
+/* Prints the path of a change, then its old and new values on separate lines, like diff. */
 static void print_op(const json_t *op)
 {
     const json_t *from = json_object_get(op, "from"), *to = json_object_get(op, "to");
@@ -92,7 +92,7 @@ void print_reach(FILE *to, const json_t *answer)
         const json_t *guards = json_object_get(one, "guards");
         const json_t *dependents = json_object_get(one, "dependents");
         if (json_array_size(all) == 1 && !json_array_size(guards) && !json_array_size(dependents))
-            return; /* the list of changes says it all */
+            return; /* the list of changes already shows this */
         fprintf(to, "reaches environment %s\n",
                 terminal_escape(jsonr_get_string(one, "environment")));
         json_array_foreach(guards, k, x)
@@ -125,9 +125,10 @@ void print_changes(const json_t *answer)
     print_reach(stdout, answer);
 }
 
-/* ---- slips ---- */
+/* ---- mistyped environment names ---- */
 
-/* The one that there is and that name is nearly; NULL: it is there, or is like none. */
+/* Returns the existing environment that `name` resembles. Returns NULL if `name` exists or
+ * resembles none. */
 static const char *meant(const json_t *list, const char *name)
 {
     enum { LOOKED_AT = 200 };
@@ -165,7 +166,7 @@ int environment_check(const struct options *o)
     quiet.quiet = true;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/environments");
-    cli_hush(true); /* whoever may write need not be allowed to look */
+    cli_hush(true); /* a user who may write may lack permission to list environments */
     bool told = door_read(&quiet, "GET", &path, SPAN_NONE, &list) == EXIT_DONE;
     cli_hush(false);
     told = told && !jsonr_get_bool(list, "filtered"); /* The environment may be a hidden one. */

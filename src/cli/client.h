@@ -6,45 +6,48 @@
 
 struct client;
 
-/* Tries the endpoints in turn. NULL: none answers; then it was told on standard error. */
+/* Tries the endpoints in order. Prints an error and returns NULL if it cannot connect to any. */
 struct client *client_open(const struct options *o);
 void client_close(struct client *c);
 /* The endpoint of a process that a member started: its standard input is the connection. */
 #define CLIENT_PARENT "parent:"
-bool client_answered(const struct client *c); /* the server ended the last call */
+bool client_answered(const struct client *c); /* true if the server ended the last call */
 
-/* The exit status; response (in c's memory until the next call) is the answer's message. */
+/* Makes a unary gRPC call and returns an exit status. c owns *response, which is valid until the
+ * next call. */
 int client_call(struct client *c, const char *path, const struct buf *request,
                 struct span *response);
 
-/* A stream: begin, send any number of messages, take what comes. */
+/* A gRPC stream: call client_begin, then client_send and client_next any number of times. */
 int client_begin(struct client *c, const char *path);
 int client_send(struct client *c, const struct buf *message);
-/* The same for one message that all is asked with; answers by client_next. */
+/* Begins a stream with a single request. Read the responses with client_next. */
 int client_ask(struct client *c, const char *path, const struct buf *request);
-/* Waits for the next message, also beyond the time-out when for_ever. EXIT_DONE with an empty
- * *message.data: the server ended the stream well. */
+/* Waits for the next message, without a timeout if for_ever is set. Returns EXIT_DONE with a NULL
+ * message->data if the server ended the stream without an error. */
 int client_next(struct client *c, bool for_ever, struct span *message);
 
-/* GET path; what comes is given away as it comes, until take fails. */
+/* Sends a GET request, and passes each part of the body to `take` as it arrives. Stops if `take`
+ * fails. */
 int client_download(struct client *c, const char *path, int (*take)(void *, struct span),
                     void *context);
 
-/* The same of what may be silent for long. */
+/* The same for a stream that may be idle for a long time. */
 int client_follow(struct client *c, const char *path, int (*take)(void *, struct span),
                   void *context);
 
-/* A request of the REST door, and the answer's body (in c's memory until the next call). */
+/* Sends a REST request. c owns *answer, the response body, which is valid until the next call. */
 int client_http(struct client *c, const char *method, const char *path, struct span body,
                 struct span *answer);
 
-struct span client_token(const struct client *c); /* what the login was answered with, or "" */
+struct span client_token(const struct client *c); /* the token from the login, or "" */
 
-/* From now on a gRPC refusal with this error is not printed; ERR_OK: all are. Returns whether the
- * one that was expected before has come. */
+/* Stops printing gRPC errors with this code; with ERR_OK, all are printed again. Returns true if
+ * the previously expected error has occurred. */
 bool client_expect(struct client *c, enum err e);
 
-/* Opens, calls, decodes nothing: EXIT_DONE and the response copied into the arena. */
+/* Connects, makes one call and disconnects. On EXIT_DONE, *response is the undecoded message, in
+ * the arena. */
 int grpc_once(const struct options *o, const char *path, const struct buf *request,
               struct arena *arena, struct span *response);
 
@@ -71,17 +74,18 @@ int report_key_count(const struct options *o, const struct pb_delete_range_reque
 /* ---- region_keys.c: keys that regions share ---- */
 
 struct http_header;
-const char *region_session(const struct options *o); /* the token to send; "": none */
+const char *region_session(const struct options *o); /* the session token to send, or "" */
 void region_session_hear(const struct options *o, const struct http_header *headers, size_t n);
-/* In steps, if the range has too many shared keys for one transaction. */
+/* Deletes a range, in several steps if it has too many shared keys for one transaction. */
 int delete_range(const struct options *o, const struct pb_delete_range_request *m,
                  struct arena *arena, struct pb_delete_range_response *out);
 
-/* ---- who we are ---- */
+/* ---- credentials.c ---- */
 
-/* The user and password that the options name, read once; "" no user. EXIT_USAGE: no password can
- * be had (then told). */
+/* Gets the user and password that the options specify; both are empty without a user. The password
+ * is read only once. Prints an error and returns EXIT_USAGE if it cannot be read. */
 int credentials_read(const struct options *o, struct span *user, struct span *password);
-/* A password from the first line of a file ("-": standard input), or, without one, asked for on the
- * terminal without being shown, twice if so. EXIT_USAGE, told. */
+/* Reads a password from the first line of a file ("-" is standard input). If file is NULL, prompts
+ * on the terminal without echo, and again for confirmation if `twice` is set. Prints an error and
+ * returns EXIT_USAGE on failure. */
 int credentials_password(const char *file, const char *prompt, bool twice, struct buf *out);

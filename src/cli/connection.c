@@ -205,8 +205,8 @@ bool connection_forces_tls(const struct options *o)
     return o->cacert || o->insecure_skip_verify;
 }
 
-/* A local endpoint may be a tunnel or a container's port, which only the cluster's answer shows. It
- * is asked once, since a command may visit every member. */
+/* A local endpoint may be a tunnel or a container's port, which only the cluster's response
+ * reveals. The cluster is asked only once, since a command may visit every member. */
 static bool is_local_member(const struct options *o, const char *endpoint)
 {
     static char asked[LOCAL_LIST_BYTES], members[LOCAL_LIST_BYTES];

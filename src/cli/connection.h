@@ -1,8 +1,8 @@
 /* connection: which servers a command talks to, and with which stored credentials.
  *
  * A setting comes from an option, or else a variable, or else the context. Stored credentials go
- * only to addresses that the user gave with them, or that the cluster listed as its members. What
- * a server says about itself, such as its cluster ID, never earns it a token. */
+ * only to addresses that the user gave with them, or that the cluster listed as its members. A
+ * token is never sent because of what a server claims about itself, such as its cluster ID. */
 #pragma once
 #include "base/buf.h"
 #include "cli/options.h"
@@ -25,7 +25,8 @@ const char *connection_list_members(const struct options *o, struct arena *arena
 
 /* ---- logins.c ---- */
 
-/* Appends the stored token that holds for all of the endpoints. Returns false if there is none. */
+/* Appends the stored token that is valid for all of the endpoints. Returns false if there is
+ * none. */
 bool login_find(const struct options *o, const char *endpoints, struct buf *out);
 /* These print an error and return an exit status. */
 int login_store(const struct options *o, const char *token, const char *members,

@@ -3,7 +3,7 @@
 #include "cli/user_file.h"
 #include "wire/json/json.h"
 
-/* What is not set is NULL or 0. */
+/* Fields that are not set are NULL or 0. */
 struct context {
     const char *name, *endpoint, *cacert, *cert, *key, *user, *password_file;
     const char *token;   /* of the login */

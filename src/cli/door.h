@@ -1,29 +1,34 @@
-/* door: requests of the REST API, with their paths and JSON. */
+/* door: sends REST requests, and builds their paths and JSON bodies. */
 #pragma once
 #include "base/buf.h"
 #include "cli/options.h"
 #include "wire/json/json.h"
 
-/* Appends text as a word of a path or query; those of plain_too stay as they are. */
+/* Appends text, percent-encoded for a path or query. Characters in plain_too are not encoded. */
 void path_add(struct buf *b, const char *text, const char *plain_too);
-void path_query(struct buf *b, const char *name, const char *value); /* value NULL: nothing */
-/* *out: the answer's text, in the arena. path may be used no more. */
+/* Appends a query parameter, unless value is NULL. */
+void path_query(struct buf *b, const char *name, const char *value);
+/* Sends a request and copies the response body to *out, in the arena. path is modified and must not
+ * be used again. */
 int door_text(const struct options *o, const char *method, struct buf *path, struct span body,
               struct arena *arena, struct span *out);
-/* *out: the answer, as of jsonr_read_exact, to be given to json_decref; NULL when --output json had
- * it printed, or it is empty. path may be used no more. */
+/* Sends a request and parses the response with jsonr_read_exact. The caller must json_decref *out.
+ * It is NULL if the response is empty, or was printed because of --output json. path is modified
+ * and must not be used again. */
 int door_ask(const struct options *o, const char *method, struct buf *path, struct span body,
              json_t **out);
-/* The same, whatever --output says. Of a quiet request that is refused, *out is why, if that is
- * JSON. */
+/* The same, but never prints the response. If o->quiet is set and the server refuses the request,
+ * *out is the error response, provided that it is JSON. */
 int door_read(const struct options *o, const char *method, struct buf *path, struct span body,
               json_t **out);
 /* Says on stderr, once, that the server has filtered a list by permissions. */
 void note_filtered_list(void);
-void path_number(struct buf *b, const char *name, int64_t value); /* 0: nothing */
-/* To stdout; lines: for people, each member on a line of its own. */
+/* Appends a numeric query parameter, unless value is 0. */
+void path_number(struct buf *b, const char *name, int64_t value);
+/* Prints JSON to standard output; with `lines`, indented and with one field per line. */
 void door_print(const json_t *value, bool lines);
-/* Appends what a file has; "-": standard input. EXIT_USAGE, told. */
+/* door_file appends a file's contents; "-" is standard input. It prints an error and returns
+ * EXIT_USAGE if the file cannot be opened or exceeds this limit. */
 enum { DOOR_FILE_MAX = 64 << 20 /* bytes */ };
 int door_file(const char *name, struct buf *out);
-void cli_words(struct jsonw *w, const char *list); /* "a,b" as a list of texts */
+void cli_words(struct jsonw *w, const char *list); /* writes "a,b" as an array of strings */

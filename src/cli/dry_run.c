@@ -15,7 +15,7 @@ enum { DETAIL_BYTES = 512 };
 /* This belongs to the process, so that no copy of the options can lose it. */
 static struct {
     const struct options *options; /* NULL unless a dry run is active */
-    bool confirming;               /* The report is for the question, not for --dry-run. */
+    bool confirming;               /* The report is for the confirmation, not for --dry-run. */
     bool reported;
     char detail[DETAIL_BYTES];
 } state;
@@ -174,7 +174,7 @@ static int report(const char *unchecked, json_t *changes)
     }
     buf_close(&b);
     state.reported = true;
-    cli_hush(true); /* The verb takes EXIT_DRY_RUN for a failure. */
+    cli_hush(true); /* The verb treats EXIT_DRY_RUN as a failure. */
     return EXIT_DRY_RUN;
 }
 
@@ -242,7 +242,8 @@ int dry_run_dispatch(const struct options *o, struct arena *arena)
     bool asks = destroys(o) && !o->yes && isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
     if (!o->dry_run && !asks)
         return o->verb->run(o, arena);
-    /* A dry run comes before the question too, so that a request that would fail is not asked. */
+    /* A dry run also precedes the confirmation, so the user is not asked to confirm a request that
+     * would fail. */
     int status = run_dry(o, arena, !o->dry_run);
     if (status != EXIT_DRY_RUN)
         return status;

@@ -1,9 +1,9 @@
-/* dry_run: --dry-run, and the question before a verb destroys data.
+/* dry_run: --dry-run, and the confirmation before a verb destroys data.
  *
- * A verb runs as usual in a dry run, but the connection code sends none of its writes as they are.
- * At the first write it has the server check the request, prints what the verb would do, and
- * returns EXIT_DRY_RUN, which ends the verb like an error. A verb that declares --dry-run itself
- * asks for the server's dry run of each request, and so runs to its end. */
+ * In a dry run a verb runs as usual, but the connection code intercepts its writes. At the first
+ * write it has the server check the request, prints what the verb would do, and returns
+ * EXIT_DRY_RUN, which ends the verb like an error. A verb that declares --dry-run itself requests a
+ * server-side dry run for each write, and so runs to its end. */
 #pragma once
 #include "base/span.h"
 #include "cli/options.h"
@@ -30,7 +30,8 @@ enum dry_run_action dry_run_grpc_action(const char *path, const struct span *req
 
 /* Both print what the verb would do, and return EXIT_DRY_RUN. */
 int dry_run_report_response(struct span json); /* the server has accepted the dry run */
-int dry_run_report(const char *unchecked);     /* what a real run would check besides, or NULL */
+/* `unchecked` names what only a real run would check, or is NULL. */
+int dry_run_report(const char *unchecked);
 
 /* ---- for verbs ---- */
 

@@ -15,7 +15,7 @@ struct option_value {
     int64_t number;           /* of all types that are not text; 0 or 1 for a flag */
 };
 
-/* Code that needs another server or other settings for a request changes a copy. */
+/* To send a request to another server or with other settings, modify a copy of this struct. */
 struct options {
     const struct cli_command *of;
     const struct cli_verb *verb;         /* may be NULL only if help is set */
@@ -34,8 +34,8 @@ struct options {
     bool insecure_given, timeout_given;
     const char *context_name;      /* of --context */
     const struct context *context; /* NULL if none applies */
-    /* The endpoint as the user chose it. A copy whose endpoint is another member of that cluster
-     * keeps this, and so the login. For another cluster, use connection_resolve_source. */
+    /* The endpoint as the user chose it. A copy that points to another member of that cluster keeps
+     * this field, and so keeps the login. For another cluster, use connection_resolve_source. */
     const char *named_endpoint;
     bool is_source; /* the settings are those of that other cluster */
 

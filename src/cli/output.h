@@ -12,16 +12,17 @@ extern struct alloc cli_heap;
 void write_pair_json(struct jsonw *w, const struct pb_key_value *kv, bool value);
 void write_bytes_json(struct jsonw *w, const char *name, struct span bytes);
 void write_header_json(struct jsonw *w, const struct pb_response_header *h);
-void print_json(struct buf *b); /* with a newline; b is closed */
-/* To standard output; false: it cannot be written. */
+void print_json(struct buf *b); /* prints b and a newline, and closes b */
+/* Writes to standard output. Returns false if that fails. */
 bool write_bytes(struct span s);
 void print_bytes(struct span s);
-/* Of a table, or a line of its own: see terminal_escape. print_name: with a line's end. */
+/* Print a name with its control characters escaped (see terminal_escape). print_name adds a
+ * newline. */
 void write_name(struct span s);
 void print_name(struct span s);
 void print_pair(const struct pb_key_value *kv, bool value_only, bool keys_only);
 
-/* The end of the range that the options ask for; "" for one key. *key may be changed. */
+/* Returns the end of the range that the options select, or "" for a single key. May change *key. */
 struct span range_end_of(const struct options *o, struct span *key, struct arena *arena);
 /* The same for all keys that start with *key. */
 struct span prefix_end_of(struct span *key, struct arena *arena);

@@ -280,8 +280,9 @@ static int add_option(struct parser *p, const char *word)
     return EXIT_DONE;
 }
 
-/* Handles a word of one dash and a letter. Where a value is due, it is that value (-Xmx1g), unless
- * it is -o or -e with a value of its own. Elsewhere an unknown one is a mistyped option. */
+/* Handles a word that starts with one dash and a letter. Where a value is expected, the word is
+ * that value (-Xmx1g), unless it is -o or -e with a value of its own. Elsewhere, an unknown letter
+ * is a mistyped option. */
 static int add_dashed_word(struct parser *p, const char *word)
 {
     const struct options *o = p->out;

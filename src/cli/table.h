@@ -42,7 +42,7 @@ void table_words(struct table *t, const json_t *strings); /* an array, joined by
 struct buf *table_buffer(struct table *t); /* for the caller to append the cell's text to */
 /* Ends a row, whose other cells are the fields of `item`. The item may be NULL. */
 void table_row(struct table *t, const json_t *item);
-/* Prints what a terminal has not yet got, and frees the table. It may be NULL. */
+/* Prints the rows that were buffered for a terminal, and frees the table. t may be NULL. */
 void table_close(struct table *t);
 /* Prints a table with a row for each item of a JSON array. `cells` may be NULL. */
 void table_print(const struct column *columns, const char *pipe_heading, const json_t *items,

@@ -11,7 +11,7 @@ enum option_type {
     OPTION_FLAG,    /* --name, --name=true or --name=false */
     OPTION_TEXT,    /* any text */
     OPTION_LIST,    /* text that may be given many times */
-    OPTION_NUMBER,  /* a whole number, not negative */
+    OPTION_NUMBER,  /* a non-negative integer */
     OPTION_HEX,     /* a 64-bit ID in hexadecimal */
     OPTION_SECONDS, /* a duration such as 1h30m; a bare number counts seconds */
     OPTION_MINUTES, /* the same in minutes */
@@ -47,9 +47,9 @@ struct cli_verb {
     const char *text; /* NULL in a command without verbs */
     const struct cli_option *options[VERB_OPTIONS_MAX];
     const char *ignores; /* like cli_command.ignores, for this verb only */
-    /* For a verb that writes: what --dry-run and the confirmation say that it would do. $1 stands
-     * for args[1], and @1 for its part before a colon. A verb without it refuses --dry-run, unless
-     * it declares that option and handles it itself (dry_run.h). */
+    /* For a verb that writes: the description of its effect in --dry-run and in the confirmation.
+     * $1 stands for args[1], and @1 for its part before a colon. A verb without it refuses
+     * --dry-run, unless it declares that option and handles it itself (dry_run.h). */
     const char *would;
     const char *destroys_with; /* options that make a VERB_WRITES a VERB_DESTROYS */
     bool forwards;             /* its etcd requests go to the home region of their keys */
@@ -89,7 +89,7 @@ const char *verb_word(const struct cli_verb *v, int position);
 void verb_count_args(const struct cli_verb *v, int *min, int *max);
 /* True if the argument at this position is a value, which may start with a dash. */
 bool verb_takes_value_at(const struct cli_verb *v, int position);
-/* True if the words and the verb's name are equal as far as both go. */
+/* True if the words match the verb's name, up to the end of the shorter of the two. */
 bool verb_starts_with(const struct cli_verb *v, const char *const *words, int n);
 /* The index of an option in v->options, or -1. */
 int verb_find_option(const struct cli_verb *v, const char *name);

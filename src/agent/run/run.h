@@ -8,38 +8,49 @@ int run_run(const struct options *o, struct arena *arena);
 struct confman_list;
 struct confman;
 
-/* What the command gets: made anew of all there is, and compared. */
+/* The variables and files that the program gets. They are rebuilt from all configs and secrets, and
+ * compared with the previous ones to detect a change. */
 struct rendered {
     struct buf variables; /* "NAME=value", each ended by NUL */
     struct buf files;     /* path, NUL, length (8 bytes), value */
     size_t n_variables;
 };
 void rendered_open(struct rendered *r);
-void rendered_close(struct rendered *r); /* wiped */
+void rendered_close(struct rendered *r); /* wipes the buffers, which may hold secrets */
 bool rendered_same(const struct rendered *a, const struct rendered *b);
-/* EXIT_USAGE: a value is none for a variable, or a secret in it would stay on a disk; told. c: to
- * ask whether there is a secret; NULL: it is known that there is none. */
+/* Prints an error and returns EXIT_USAGE if a value is invalid for a variable, or if a secret in it
+ * would be stored on a disk. c is used to find out whether a value contains a secret; it is NULL if
+ * the caller knows that none does. */
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
                    struct rendered *r);
 int render_secrets(const struct options *o, struct confman *c, struct rendered *r);
-/* The last of them. EXIT_USAGE: two would be one variable; told. */
+/* Call this after the other render functions. Prints an error and returns EXIT_USAGE if two
+ * variables have the same name. */
 int render_end(const struct rendered *r);
-bool decides_code(const char *variable); /* unsafe_env.c: not to be set by who writes a config */
-/* Ours and these; in the arena. */
+/* True if the variable can decide which code a program runs, so that the author of a config must
+ * not be able to set it (unsafe_env.c). */
+bool decides_code(const char *variable);
+/* Returns this process's environment with r's variables added or replaced. The array is in the
+ * arena, and points into r. */
 char **rendered_environment(const struct rendered *r, struct arena *arena);
-int rendered_write(const struct rendered *r); /* the files */
+int rendered_write(const struct rendered *r); /* writes the files and removes obsolete ones */
 
-/* service.c: whether its options go together. EXIT_USAGE, told. */
+/* Validates the options for registering the program as a service (service.c). Prints an error and
+ * returns EXIT_USAGE if they are invalid. */
 int served_check(const struct options *o);
 struct loop;
 struct served;
-/* NULL: no service is asked for; the others then do nothing. */
+/* Returns NULL without --service. served_begin, served_reaped, served_end and served_close then do
+ * nothing. */
 struct served *served_open(const struct options *o, struct confman *client, struct loop *loop);
 void served_begin(struct served *s); /* the program has started */
-/* Called when its check next passes, and once before that if it takes too long. */
+/* Called when the health check next passes. If that takes too long, it is first called once with
+ * well = false. */
 typedef void served_ready(void *context, bool well);
 void served_when_ready(struct served *s, served_ready *ready, void *context);
-void served_reaped(struct served *s, int id, int status); /* some other process has ended */
-/* Before it is stopped, or after its end: deregisters it. True: it was registered. */
+/* Reports the exit of a child other than the program, which may be a health check. */
+void served_reaped(struct served *s, int id, int status);
+/* Deregisters the instance, before the program is stopped or after it has exited. Returns true if
+ * it was registered. */
 bool served_end(struct served *s);
 void served_close(struct served *s);

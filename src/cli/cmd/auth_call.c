@@ -35,7 +35,7 @@ int auth_call_bad_answer(void)
         "the server's response cannot be decoded; check that --endpoint names a confman server");
 }
 
-/* Done: {"done": true} for programs, a sentence for people. */
+/* Reports success: {"done":true} with --output json, otherwise the text. */
 static int told(const struct auth_call *c, const char *text)
 {
     if (c->o->json)

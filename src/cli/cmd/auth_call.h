@@ -8,7 +8,7 @@ struct auth_call {
     struct arena *arena;
     struct buf request;
     struct span answer;
-    struct span name, second; /* behind the verb */
+    struct span name, second; /* the arguments after the verb */
 };
 
 struct auth_call *auth_call_begin(const struct options *o, struct arena *arena);

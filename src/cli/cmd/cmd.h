@@ -17,9 +17,9 @@ bool cli_is_offline_verb(int argc, char **argv);
  * Prints errors and warnings, and returns an exit status. */
 int cli_take_globals(int *argc, char **argv);
 
-/* What an import asks a live etcd for. argv has global options; errors are printed, and the result
- * is an exit status. snapshot writes the database to a new file; hash fills in HashKV at a revision
- * and the compacted revision. */
+/* The requests that an import sends to a running etcd. argv holds global options. Both print errors
+ * and return an exit status. cli_etcd_snapshot writes the database to a new file; cli_etcd_hash
+ * gets HashKV at a revision, and the compacted revision. */
 int cli_etcd_snapshot(int argc, char **argv, const char *path);
 int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64_t *compacted);
 
@@ -64,16 +64,19 @@ int cli_grant(const struct options *o, struct arena *arena); /* `role grant` and
 void region_warn_unreachable(const json_t *answer);
 int region_restore_all(const struct options *o, struct arena *arena);
 int region_discard_all(const struct options *o, struct arena *arena);
-void service_print(const json_t *instance); /* one, as a line */
+void service_print(const json_t *instance); /* prints one instance as a line */
 int service_watch(const struct options *o, struct arena *arena);
-/* Writes the member "value" for the arguments KEY VALUE, and "type" if typed. Without a type, it
+/* Writes the field "value" for the arguments KEY VALUE, and "type" if typed. Without a type, it
  * keeps that of the stored config. Prints an error and returns EXIT_USAGE if the value is bad. */
 int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bool typed,
                   struct arena *arena);
-/* method: as GET /v1/login tells of the issuer. *token is in the arena. */
+/* Logs in with OIDC. `method` is the issuer's entry in the response of GET /v1/login. *token is in
+ * the arena. */
 int login_by_issuer(const struct options *o, const json_t *method, struct arena *arena,
                     struct span *token);
+/* Builds a range request from the options. Prints an error and returns false if --sort-by or
+ * --order is invalid. */
 bool get_request(const struct options *o, struct span key, struct arena *arena,
-                 struct pb_range_request *out); /* false: a bad --sort-by or --order, told */
+                 struct pb_range_request *out);
 void write_range_json(struct jsonw *w, const struct pb_range_response *r, bool keys_only);
 void print_range(const struct options *o, const struct pb_range_response *r);

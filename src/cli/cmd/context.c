@@ -175,7 +175,7 @@ static void print_outcome(const struct options *o, const struct contexts *all)
         cli_complain(EXIT_DONE, "warning: CONFMAN_ENDPOINT overrides the context; unset it");
 }
 
-/* Only `add` has a use for the options of a connection. */
+/* Only `add` uses the connection options. */
 static int check_globals(const struct options *o)
 {
     bool stored = o->endpoint || o->cacert || o->cert || o->key || o->user || o->password_file ||

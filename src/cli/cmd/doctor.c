@@ -51,7 +51,7 @@ static void print_report(const json_t *report)
         puts("\nThe cluster is healthy.");
 }
 
-/* The report for a caller who cannot log in, or a member that is not ready to make one. */
+/* The fallback report, for when the caller cannot log in or the member is not ready to make one. */
 static json_t *report_only(const char *reason)
 {
     return json_pack("{s:s, s:b, s:s, s:[], s:[{s:s, s:s, s:s, s:s}], s:[{s:[s], s:s}], s:[]}",

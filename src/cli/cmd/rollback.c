@@ -9,7 +9,8 @@
 #include "cli/options.h"
 #include "cli/output.h"
 
-/* A revision, a version as v3, a duration as 1h, or a time, which the server reads. */
+/* Writes the target of a rollback: a revision, a version such as v3, a duration such as 1h, or a
+ * time, which the server parses. Returns false for anything else. */
 static bool rollback_target(struct jsonw *w, const char *word, struct arena *arena)
 {
     int64_t number;

@@ -8,7 +8,8 @@
 #include "cli/options.h"
 #include "cli/output.h"
 
-/* From NAME:PASSWORD (etcdctl's way, which others can see), a file, or the terminal. */
+/* Gets the new password from NAME:PASSWORD (as in etcdctl, but visible to other users of the
+ * machine), from a file, or from the terminal. */
 static int new_password(struct auth_call *c, struct span *password)
 {
     char prompt[300];
@@ -111,7 +112,7 @@ static int user_revoke(const struct options *o, struct arena *arena)
                             "the user has the role no more");
 }
 
-/* ---- one's own password ---- */
+/* ---- changing the caller's own password ---- */
 
 static void own_body(struct span old, struct span fresh, struct buf *b)
 {
@@ -126,7 +127,7 @@ static void own_body(struct span old, struct span fresh, struct buf *b)
 static int own_password(const struct options *o, struct arena *arena, struct buf *fresh,
                         struct buf *path, struct buf *body)
 {
-    struct options nobody = *o; /* the password of before says who it is */
+    struct options nobody = *o; /* no login: the old password authenticates the request */
     struct span user, old;
     json_t *answer = NULL;
     nobody.user = NULL;

@@ -6,10 +6,12 @@
 int import_system(const struct options *o, struct arena *arena); /* import KIND SOURCE */
 void import_warn_of_partial(const struct options *o);
 int secret_import(const struct options *o, struct arena *arena);
-/* Of another system's export: flags by name, in our form, into flags, and what they share into
- * *shared (NULL: nothing). How many could not be taken over, each told why; < 0: none, told why. */
+/* Converts another system's export. Adds the flags to `flags` by name, in confman's format, and
+ * sets *shared to their shared rules, or to NULL. Returns the number of flags that could not be
+ * converted, or -1 if the format or the whole file is invalid. Prints the reason for each
+ * failure. */
 int flag_convert(const char *format, const json_t *file, const json_t *known_rules, json_t *flags,
                  json_t **shared);
-/* Takes out those that need one which is gone, and tells it; how many. */
+/* Removes and reports the flags that depend on a flag in `gone`. Returns their number. */
 int flag_heirs(json_t *flags, json_t *gone);
 int flag_import(const struct options *o, struct arena *arena);

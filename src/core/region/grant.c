@@ -155,7 +155,7 @@ static void walk_vault_record(struct walk *w, struct span value)
     json_decref(record);
 }
 
-/* The time tells a version from one with the same number in a secret that was created again. */
+/* The time distinguishes a version from one with the same number in a recreated secret. */
 static uint64_t version_id(const struct secret_version *v)
 {
     uint8_t time[8];
@@ -282,7 +282,8 @@ void grants_compare(const struct entry *before, const struct entry *after, struc
     index_ids(&kept, is.ids.items, is.ids.n, arena);
     index_ids(&destroyed, is.destroyed.items, is.destroyed.n, arena);
     bool exists = after->there == THERE_VALUE;
-    /* A secret's oldest versions also go to make room for new ones, which revokes nothing. */
+    /* A secret's oldest versions are also dropped to make room for new ones. That is not a
+     * revocation. */
     bool trims = exists && row_of(after->space, after->key) == KEYS_SECRET;
     for (size_t i = 0; i < was.ids.n; i++) {
         uint64_t id = was.ids.items[i];

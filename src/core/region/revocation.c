@@ -108,9 +108,9 @@ struct change {
     const struct entry *entry;
 };
 
-/* A grant that is given again needs its markers no more, and they must not be replicated anew if
- * this region is expelled. Those of a deleted role stay for the other users. So does that of a
- * deletion: the entry that is created again is another one, without the old password or keys. */
+/* A grant that is given again no longer needs its markers, and they must not be replicated again if
+ * this region is expelled. The markers of a deleted role stay for the other users. The marker of a
+ * deletion stays too: a recreated entry is a different one, without the old password or keys. */
 static void note_grant(struct region_state *s, const struct entry *e, uint64_t id)
 {
     struct items found = { 0 };

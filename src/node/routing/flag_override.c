@@ -97,7 +97,7 @@ enum err flag_override_redirect(struct call *call, struct request *r)
     }
     r->txn.success = ops;
     r->txn.n_success = count;
-    /* The home later acts for the stored author, so a name that nothing proves is not kept. */
+    /* The home later acts as the stored author, so an unauthenticated name is not stored. */
     if (!r->auth_revision && !call->node->params.client_cert_auth)
         r->author = SPAN_NONE;
     r->auth_revision = REQUEST_BY_NODE;

@@ -188,7 +188,7 @@ bool local_read_of_watch(struct call *call, const struct request *r, struct span
             return false;
         x->reads = true;
         classify(x, r->watch.key, r->watch.range_end);
-        /* In the second case the call cannot wait. */
+        /* If too many calls are waiting already, this one is checked without waiting. */
         if (is_ready(x) || call->node->state.federation->waiting.n >= CALLS_MAX)
             return !check(x);
         wait_until_ready(x, r->watch.key, r->watch.range_end, NULL, replay_messages);
