@@ -48,7 +48,7 @@ extern const struct cli_option opt_lease, opt_prev_kv, opt_ignore_value, opt_ign
     opt_source_cacert, opt_source_token, opt_source_user, opt_source_cert, opt_source_key,
     opt_source_insecure_skip_tls_verify, opt_by, opt_since, opt_until;
 
-/* change.c */
+/* diff.c */
 extern const struct cli_option opt_diff_from, opt_diff_to, opt_to_environment, opt_inherited;
 
 /* ---- handlers and helpers that are used outside their files ---- */

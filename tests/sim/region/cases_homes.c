@@ -471,7 +471,7 @@ static void many_revocations(void)
     enum { N = 6000 };
     federate(2);
     for (int i = 0; i < N; i++)
-        store(A, arena_format(&world.scratch, POLICY "%04d", i), SPAN("narrow"));
+        store(A, arena_format(&world.arena, POLICY "%04d", i), SPAN("narrow"));
     settle();
     isolate(A);
     HOLDS(!move_home(B, OWN, B));
@@ -497,13 +497,13 @@ static void equal_values_are_no_conflict(void)
 static void write_in_turn(void)
 {
     int i = pick(3);
-    const char *key = arena_format(&world.scratch, i == A ? OWN "config/e/%d" : "r/%d", pick(4));
+    const char *key = arena_format(&world.arena, i == A ? OWN "config/e/%d" : "r/%d", pick(4));
     if (pick(3))
-        store(i, key, arena_format_span(&world.scratch, "%d", pick(1000)));
+        store(i, key, arena_format_span(&world.arena, "%d", pick(1000)));
     else
         erase(i, key);
     if (i == A)
-        store(A, arena_format(&world.scratch, "r/%d", pick(4)), SPAN("a"));
+        store(A, arena_format(&world.arena, "r/%d", pick(4)), SPAN("a"));
     settle();
 }
 
