@@ -1,6 +1,8 @@
 """The syntax that all commands share, and a run of every verb against a server."""
 import re
 
+import pytest
+
 from lib.command import CommandTest, run
 
 # These run until they are interrupted, start servers, or would lock the other tests out.
@@ -32,6 +34,7 @@ class Syntax(CommandTest):
         self.assertEqual((done.returncode, done.stdout), (0, "OK\n"))
         self.assertIn("--own has no effect on config set", done.stderr)
 
+    @pytest.mark.check
     def test_no_verb_reads_an_option_that_it_lacks(self):
         """That aborts the command."""
         for section in self.cli("docs", "cli").split("\n## confman ")[1:]:
