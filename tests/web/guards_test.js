@@ -116,8 +116,8 @@ module.exports = {
 
   async guards_keep_their_fields_in_the_editor() {
     const before = { rollout: { waves: [{}], bake_s: 7 }, flags: true };
-    await api("PUT", "guards/kept/", before);
-    const page = await open("#/rules?kind=guard&key=kept/");
+    await api("PUT", "guards/kept-", before);
+    const page = await open("#/rules?kind=guard&key=kept-");
     await page.see("raw writes through etcd's API pass the guard");
     await page.hit("Changes must be rolled out in waves", "checkbox");
     await page.hit("Changes must be rolled out in waves", "checkbox");
@@ -126,11 +126,11 @@ module.exports = {
     await page.hit("Review");
     await page.hit("Save");
     await page.see("is saved.");
-    assert.deepStrictEqual((await api("GET", "guards/kept/")).guard, {
+    assert.deepStrictEqual((await api("GET", "guards/kept-")).guard, {
       ...before,
       refuse_raw: true,
     });
-    await api("DELETE", "guards/kept/");
+    await api("DELETE", "guards/kept-");
     await close(page);
   },
 };
