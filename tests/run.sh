@@ -113,7 +113,8 @@ stage_check() {
         priority=19
         analyses
     } &
-    step sanitized tests/sanitized.sh asan $pytest --ignore tests/cluster/scenarios_test.py
+    step sanitized tests/sanitized.sh asan $pytest --ignore tests/cluster/scenarios_test.py \
+        --ignore-glob 'tests/cluster/region_*' --ignore-glob 'tests/server/verb_*'
     # The browser tests mostly wait, so they run while the optimized server is still being built.
     step build_quick $make MODE=quick build/quick/confman &&
         step browser env CONFMAN_BIN=build/quick/confman tests/py -m pytest -q tests/web &
@@ -121,6 +122,9 @@ stage_check() {
     step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest tests/cluster/scenarios_test.py \
         tests/server/client_test.py
     step races tests/sanitized.sh tsan $pytest -m races
+    # These use the processor that the browser tests leave idle at the end.
+    step sanitized_regions tests/sanitized.sh asan $pytest tests/cluster/region_*_test.py \
+        tests/server/verb_*_test.py
     wait
 }
 
