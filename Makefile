@@ -173,8 +173,8 @@ $O/gen/wire/protobuf/%_pb.h $O/gen/wire/protobuf/%_pb.c: proto/%.proto tools/pro
 	@python3 tools/protogen.py $< $(@D)
 # Written only when the commit is another one.
 $O/gen/cli/commit.h: always
-	@mkdir -p $(@D) && echo "#define CONFMAN_COMMIT \"$$(tools/commit.sh)\"" >$@.new
-	@cmp -s $@.new $@ || mv $@.new $@
+	@mkdir -p $(@D) && line="#define CONFMAN_COMMIT \"$$(tools/commit.sh)\"" && \
+		{ echo "$$line" | cmp -s - $@ || echo "$$line" >$@; }
 $O/src/cli/version.o: $O/gen/cli/commit.h
 # The web page stands in the binary.
 $O/gen/node/call/page_files.h: tools/embed.py $(wildcard web/*) ; @python3 tools/embed.py web $@

@@ -25,8 +25,9 @@ class Built:
         cls.folder = tempfile.mkdtemp(prefix="confman-lib-")
         atexit.register(shutil.rmtree, cls.folder, ignore_errors=True)
         env = {k: v for k, v in os.environ.items() if not k.startswith("MAKE")}
-        subprocess.run(["make", "-s", "install", "DESTDIR=" + cls.folder, "PREFIX=/usr"],
-                       cwd=ROOT, env=env, check=True, stdout=subprocess.DEVNULL)
+        # Each test worker installs its own copy, and two runs of make must not share a build.
+        subprocess.run(["flock", "Makefile", "make", "-s", "install", "DESTDIR=" + cls.folder,
+                        "PREFIX=/usr"], cwd=ROOT, env=env, check=True, stdout=subprocess.DEVNULL)
         lib = os.path.join(cls.folder, "usr/lib")
         env.update(PKG_CONFIG_PATH=lib + "/pkgconfig", PKG_CONFIG_SYSROOT_DIR=cls.folder)
 

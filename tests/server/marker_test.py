@@ -169,7 +169,9 @@ class MarkerTest(unittest.TestCase):
         a = curl(members[1].url + "/v1/seal/migrate", *JSON, "-X", "POST",
                  body=b'{"type": "transit"}')
         self.assertEqual((a.status, a.json["type"]), (200, "transit"), a)
-        wait_until(lambda: not any(self.seal(m)["sealed"] for m in members), 20, "all are open")
+        # A member that has not applied the migration yet is open too, with the old seal.
+        wait_until(lambda: all((s["type"], s["sealed"]) == ("transit", False)
+                               for s in map(self.seal, members)), 20, "all are open")
         for m in members:
             self.assertEqual(curl(m.url + "/v1/secrets/r/1?namespace=big").status, 200)
 
