@@ -42,8 +42,9 @@ STRINGS      := $(shell f=-mstringop-strategy=libcall; \
 FLAGS_release = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong $(STRINGS)
 FLAGS_lto     = $(FLAGS_release) -flto=auto -g1
 FLAGS_quick   = -Og -g1 -D_FORTIFY_SOURCE=2 -fstack-protector-strong
+# A position-independent build would apply 600,000 relocations of sanitizer data at every start.
 FLAGS_asan    = -Og -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer \
-                $(if $(wildcard /usr/bin/ld.gold),-fuse-ld=gold)
+                -fno-pie -no-pie $(if $(wildcard /usr/bin/ld.gold),-fuse-ld=gold)
 FLAGS_tsan    = -Og -g1 -fsanitize=thread
 FLAGS_syntax  = -fsyntax-only
 FLAGS_cov     = -O0 -g --coverage -fprofile-update=atomic
