@@ -127,7 +127,10 @@ static bool check_http_access(struct call *call, const struct http_request *r)
     struct http_answer options = { .status = 200 };
     struct http_header cors[GATEWAY_CORS_HEADERS];
     struct node *n = call->node;
-    enum err e = gateway_access(&n->state.serve->access, r, call->from->tls, cors, &call->n_cors);
+    struct gateway_access access = n->state.serve->access;
+    if (call->conn->serves == SERVES_STATUS && n->state.serve->status_is_public && !access.hosts[0])
+        access.hosts = "*"; /* the server's public host names are unknown */
+    enum err e = gateway_access(&access, r, call->from->tls, cors, &call->n_cors);
     if (call->n_cors)
         call->cors = ARENA_ARRAY(&call->arena, struct http_header, call->n_cors);
     for (size_t i = 0; i < call->n_cors; i++)

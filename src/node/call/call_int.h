@@ -63,6 +63,7 @@ struct serve {
     struct backups *backups;               /* NULL if --backup-dir is not set */
     size_t answer_bytes, answer_bytes_max; /* memory of unsent large responses, and its limit */
     size_t queue_bytes_max;                /* limit on the memory of all connection queues */
+    bool status_is_public;                 /* an address of --listen-metrics is not loopback */
     bool auth_needed;                      /* a public listener relies on auth being enabled */
     size_t body_bytes_max;                 /* request body limit, except for imports */
     char body_limit[200];                  /* the limit as text for error messages */

@@ -189,10 +189,15 @@ static bool open_listener(struct node *n, const char *text, unsigned serves,
     l.local = !a->port[0];
     if (l.tls && !n->state.serve->tls)
         return log_failure("listen: https needs cert-file and key-file, or auto-tls", text);
-    bool near = tcp_is_loopback(a);
-    if (!near && !n->state.serve->access.hosts[0])
+    /* Metrics and probes are open to anonymous callers on every listener, and neither a kubelet nor
+     * most load balancers can present a certificate. Such a listener must not relax the checks of
+     * the others. */
+    bool near = tcp_is_loopback(a), exposes_api = !near && serves != SERVES_STATUS;
+    if (!near && !exposes_api)
+        n->state.serve->status_is_public = true;
+    if (exposes_api && !n->state.serve->access.hosts[0])
         n->state.serve->access.hosts = "*"; /* the server's public host names are unknown */
-    if (!near && !check_public_listener(n, text, l.tls, &l.asks))
+    if (exposes_api && !check_public_listener(n, text, l.tls, &l.asks))
         return false;
     n->state.serve->auth_needed = n->state.serve->auth_needed || l.asks;
     struct listener *kept = share_existing_listener(n, &l);
