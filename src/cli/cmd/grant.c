@@ -19,6 +19,18 @@ static bool path_of(const char *role, const char *action, char *out)
     return n < PATH_BYTES;
 }
 
+/* The name may be mistyped. */
+static void note_new_role(const char *role, struct span answer)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *json;
+    if (jsonr_read(answer, &json, why) != ERR_OK)
+        return;
+    if (jsonr_get_bool(json, "created"))
+        fprintf(stderr, "note: role %s did not exist and was created\n", role);
+    json_decref(json);
+}
+
 int cli_grant(const struct options *o, struct arena *arena)
 {
     char path[PATH_BYTES];
@@ -55,6 +67,8 @@ int cli_grant(const struct options *o, struct arena *arena)
         printf("%.*s\n", SPAN_ARG(answer));
     else if (status == EXIT_DONE)
         puts("OK");
+    if (status == EXIT_DONE)
+        note_new_role(o->args[1], answer);
     if (c)
         client_close(c);
     buf_close(&b);

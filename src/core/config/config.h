@@ -120,6 +120,7 @@ struct config_callbacks {
      * through the fence key (fence.c).
      */
     bool guards_11;
+    bool approval_digests; /* true if approvals can store the digest of a draft's dependencies */
     /* True if the cluster version is below 9; passed on to the parser of mesh configs. */
     bool mesh_before_9;
     /* Authorizes a request for the caller. If NULL, everything is allowed. */
@@ -699,6 +700,8 @@ struct draft_event {
     const struct kv_version *stands;
     struct span type, text, by;
     int64_t edit, at_ms;
+    struct span dependencies; /* of an approval: see draft_dependencies.c; may be empty */
+    bool outdated;            /* those have changed; set by draft_collect_approvals */
 };
 
 struct draft {

@@ -366,14 +366,17 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
     struct draft d;
     if (demands.over)
         return IMPACT_OVER_MESSAGE;
-    if (demands.indirect || demands.approvals > r->plan.approvals) {
-        bool found = r->plan.draft && draft_find(kv, r->plan.draft, arena, &d);
-        if (found)
-            draft_load_events(kv, &d, arena);
-        if (!found || (int64_t)draft_collect_approvals(c, kv, &d, demands.author_too, given,
-                                                       arena) < demands.approvals)
-            return "it now reaches a guard whose approvals it lacks: abort it, and propose a draft";
-    }
+    bool found = r->plan.draft && draft_find(kv, r->plan.draft, arena, &d);
+    if (found)
+        draft_load_events(kv, &d, arena);
+    bool outdated = found && demands.approvals && draft_mark_outdated_approvals(c, kv, &d, arena);
+    if ((outdated || demands.indirect || demands.approvals > r->plan.approvals) &&
+        (!found || (int64_t)draft_collect_approvals(c, kv, &d, demands.author_too, given, arena) <
+                       demands.approvals))
+        return outdated ? "a value that its draft refers to or inherits has changed since it was "
+                          "approved: abort it, and have the draft approved again"
+                        : "it now reaches a guard whose approvals it lacks: abort it, and propose "
+                          "a draft";
     if (!guard_find_demands(c, kv, GUARD_ROLLOUT, arena).guarded)
         return NULL;
     struct rollout_plan *wanted = ARENA_NEW(arena, struct rollout_plan);
