@@ -256,7 +256,8 @@ struct request {
             uint64_t id;
             struct span name, peer_url;
             bool learner;
-        } member; /* MEMBER_..., MOVE_LEADER: to id */
+            uint64_t incarnation; /* MEMBER_ADD: the id of its data directory, if known */
+        } member;                 /* MEMBER_..., MOVE_LEADER: to id */
     };
 };
 

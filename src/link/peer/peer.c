@@ -177,7 +177,8 @@ static void store_u32(uint8_t *p, uint32_t v)
 
 bool peer_is_greeting(unsigned type)
 {
-    return (type >= PEER_HELLO && type <= PEER_JOINED) || type == PEER_REGION;
+    return (type >= PEER_HELLO && type <= PEER_JOINED) || type == PEER_REGION ||
+           type == PEER_AUTO_JOIN;
 }
 
 void peer_encode(const struct peer_frame *f, uint8_t version, struct buf *out)

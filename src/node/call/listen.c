@@ -120,14 +120,16 @@ static bool check_public_listener(const struct node *n, const char *text, bool t
 {
     const struct params *p = &n->params;
     bool certificates = p->trusted_ca_file[0] || p->client_cert_auth;
-    *asks = tls && !certificates && replica_auth_enabled_on_disk(n) && !p->allow_insecure_listen;
-    if (tls && (certificates || replica_auth_enabled_on_disk(n)))
+    bool users = replica_auth_enabled_on_disk(n) || p->initial_root_password_file[0];
+    *asks = tls && !certificates && users && !p->allow_insecure_listen;
+    if (tls && (certificates || users))
         return true;
     if (!p->allow_insecure_listen)
-        return log_failure("listen: not a loopback address, and nobody is asked who it is; give "
-                           "cert-file and key-file, and trusted-ca-file or, first, "
-                           "`confman auth enable` on a loopback address; or allow-insecure-listen",
-                           text);
+        return log_failure(
+            "listen: not a loopback address, and nobody is asked who it is; give "
+            "cert-file and key-file, and trusted-ca-file, initial-root-password-file or, first, "
+            "`confman auth enable` on a loopback address; or allow-insecure-listen",
+            text);
     slog(SLOG_WARN, "serving client traffic insecurely; this is strongly discouraged!",
          "address=%s", slog_quote(text));
     return true;

@@ -617,6 +617,8 @@ static enum err store_authorize(struct call *call, const struct request *r)
     /* With auth disabled, the server would refuse to restart on its public address. */
     if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE && n->state.serve->auth_needed)
         e = ERR_OPEN_ADDRESS;
+    if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE && n->params.initial_root_password_file[0])
+        e = ERR_AUTH_REQUIRED_BY_FLAG;
     return e == ERR_OK && !keys ? request_check(r, &n->turn) : e;
 }
 

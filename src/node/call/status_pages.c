@@ -25,6 +25,7 @@ bool status_is_ready(const struct node *n, const char **why)
            : transfer_is_loading_snapshot(n) ? "a checkpoint is being loaded"
            : n->machine.applied_index < replica_last_index_at_startup(n)
                ? "the log is still being applied"
+           : cluster_lacks_required_auth(n)         ? "authentication is not enabled yet"
            : !cluster_can_serve_reads(n)            ? "it has not received any data yet"
            : lag(n) > READY_LAG_MAX                 ? "too far behind the leader"
            : awaits_vote(n)                         ? "it was added and has no vote yet"

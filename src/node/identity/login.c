@@ -546,7 +546,8 @@ enum err login_set_request_author(struct call *call, struct request *r)
     /* With auth disabled, a request has an author only if the connection already supplies one. */
     if (!auth_enabled(n->machine.auth)) {
         r->author = buf_all(&call->from->author);
-        return call->from->asks && r->type != REQUEST_AUTH_STATUS && r->type != REQUEST_HEALTH
+        bool required = call->from->asks || cluster_lacks_required_auth(n);
+        return required && r->type != REQUEST_AUTH_STATUS && r->type != REQUEST_HEALTH
                    ? ERR_OPEN_ADDRESS
                    : ERR_OK;
     }

@@ -346,9 +346,14 @@ void cluster_tick(struct node *n)
     cluster_journal_restore_once(n);
 }
 
+bool cluster_lacks_required_auth(const struct node *n)
+{
+    return n->params.initial_root_password_file[0] && !auth_enabled(n->machine.auth);
+}
+
 bool cluster_auth_is_loaded(const struct node *n)
 {
-    return !transfer_is_loading_snapshot(n) &&
+    return !transfer_is_loading_snapshot(n) && !cluster_lacks_required_auth(n) &&
            n->machine.applied_index >= n->state.replica->auth_index;
 }
 
@@ -379,5 +384,6 @@ bool cluster_is_catching_up_after_join(const struct node *n)
     const struct replica *r = n->state.replica;
     if (r->age.known_ms || replica_has_applied_known_commit(n))
         return false;
-    return (n->params.join[0] && r->ready_index == 0) || state_predates_self(n);
+    return ((n->params.join[0] || n->params.auto_join) && r->ready_index == 0) ||
+           state_predates_self(n);
 }

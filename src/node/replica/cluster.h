@@ -87,3 +87,5 @@ bool cluster_transfer_leadership(struct node *n, uint64_t to);
 /* Hands leadership over before a clean stop. Returns true while this node is still waiting for its
  * successor. */
 bool cluster_resign_leadership(struct node *n);
+/* True if --initial-root-password-file forbids serving clients, because authentication is off. */
+bool cluster_lacks_required_auth(const struct node *n);

@@ -92,7 +92,9 @@ static enum err build_with_added(struct node *n, struct reconfigure *x, struct w
         return ERR_LEARNERS_TOO_MANY;
     if (w->n == RAFT_MEMBERS_MAX)
         return ERR_MEMBER_NOT_ENOUGH;
-    struct peer_info info = { .peer_url = r->member.peer_url, .name = r->member.name };
+    struct peer_info info = { .peer_url = r->member.peer_url,
+                              .name = r->member.name,
+                              .incarnation = r->member.incarnation };
     x->name = r->member.name;
     if (!x->member)
         x->member = prng_next(&n->state.replica->prng) >> 1 | 1;

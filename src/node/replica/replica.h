@@ -120,8 +120,7 @@ enum replica_start_result {
     REPLICA_REFUSED, /* the reason has been logged */
 };
 enum replica_start_result replica_load_or_join(struct node *n) MUST_CHECK;
-/* True once the cluster has sent this joining node its member id; then call replica_load_or_join
- * again. */
+/* True once this joining node knows its member id; then call replica_load_or_join again. */
 bool replica_poll_join(struct node *n);
 bool replica_connect_peers(struct node *n); /* logs the reason and returns false on failure */
 

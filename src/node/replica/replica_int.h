@@ -133,7 +133,9 @@ struct replica {
     char peer_url[PEER_URL_MAX + 1];   /* the address that other members dial */
     char client_url[PEER_URL_MAX + 1]; /* advertised client URLs, comma-separated */
     uint64_t incarnation;              /* random id of our data directory */
-    uint32_t segment_bytes;            /* LOG_SEGMENT_BYTES, except in tests */
+    bool listens_at_peer_url;          /* --listen-peers was not given */
+    bool all_are_new;       /* --auto-join has found that the cluster does not exist yet */
+    uint32_t segment_bytes; /* LOG_SEGMENT_BYTES, except in tests */
     /* Called when a peer reports that this member was removed or its data directory replaced. */
     void (*banned)(struct node *n);
     struct loop_timer lease_timer, space_timer, raft_timer;
@@ -149,6 +151,17 @@ static inline const struct replica_regions *region_hooks_of(const struct node *n
 /* Loads the data directory into the state machine and Raft. members is the initial membership for a
  * new cluster. Logs the reason and returns false on failure. */
 bool recovery_load_data_dir(struct node *n, struct raft_member *members, size_t count);
+
+/* ---- start.c, auto_join.c ---- */
+
+/* Records the ids that the cluster has given to this joining node. */
+void replica_on_joined(struct node *n, uint64_t cluster, uint64_t member);
+/* Starts asking the other initial members whether the cluster exists. On failure, writes the reason
+ * to why (PEERS_WHY_MAX bytes). */
+enum err auto_join_start(struct node *n, const struct raft_member *members, size_t count,
+                         uint64_t cluster, uint64_t self, char *why) MUST_CHECK;
+/* True if this node is asking, and every other initial member has answered that it is new. */
+bool auto_join_all_are_new(const struct node *n);
 
 /* ---- restored.c ---- */
 
