@@ -46,6 +46,8 @@ static int run_offline(int argc, char **argv)
     int status = cli_take_globals(&argc, argv);
     if (status != 0)
         return status;
+    if (strcmp(argv[0], "snapshot") == 0 && strcmp(argv[1], "verify") == 0)
+        return node_verify_snapshot(argc - 2, argv + 2);
     if (strcmp(argv[0], "snapshot") == 0)
         return node_snapshot(argc - 1, argv + 1);
     return node_import(argc - 2, argv + 2,

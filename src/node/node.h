@@ -16,6 +16,10 @@ int node_run_etcd(int argc, char **argv);
  * parameters of the server: argv from "status" or "restore" on. 0; 1: refused; 2: wrong usage. */
 int node_snapshot(int argc, char **argv);
 
+/* `confman snapshot verify FILE` with the server's seal parameters: argv from FILE on. Returns the
+ * exit status (docs/operate/operations.md). */
+int node_verify_snapshot(int argc, char **argv);
+
 /* How a live etcd is asked; main.c gives what the client has for it (cli/cmd/cmd.h). */
 struct import_source {
     int (*snapshot)(int argc, char **argv, const char *path);

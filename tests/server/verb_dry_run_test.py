@@ -14,9 +14,10 @@ from lib.web import curl
 
 # These run until they are stopped, or work on a server's files.
 REFUSE = {"lock", "elect", "lease keep-alive", "service sidecar", "service certificate", "sink run",
-          "mirror", "cluster up", "snapshot restore", "import etcd"}
+          "mirror", "cluster up"}
 # These need another system. The file named tests their dry run.
-ELSEWHERE = {"secret import": "vault_access_test.py",
+ELSEWHERE = {"secret import": "vault_access_test.py", "snapshot restore": "restore_copy_test.py",
+             "import etcd": "verify_test.py",
              **{"import " + kind: "sources_test.py"
                 for kind in ("postgres", "redis", "consul", "apollo", "nacos")}}
 DESTROY = {"del", "compact", "lease revoke", "draft delete", "secret destroy", "secret remove",

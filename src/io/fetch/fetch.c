@@ -133,11 +133,23 @@ void fetch_close(struct fetch *f)
     f->connection = NULL;
 }
 
+static const char *_Atomic disabled_reason;
+
+void fetch_disable(const char *reason)
+{
+    atomic_store(&disabled_reason, reason);
+}
+
 enum err fetch_do(struct fetch *f)
 {
     char error[CURL_ERROR_SIZE] = "";
     long status = 0;
+    const char *disabled = atomic_load(&disabled_reason);
     buf_reset(f->body);
+    if (disabled && !f->essential) {
+        snprintf(f->why, FETCH_WHY_MAX, "%s", disabled);
+        return ERR_IO;
+    }
     if (!fetch_allows(f->url) && !(f->plain_anywhere && strncmp(f->url, "http://", 7) == 0)) {
         snprintf(f->why, FETCH_WHY_MAX, "%.200s: only https: is asked", f->url);
         redact_urls(f->why);

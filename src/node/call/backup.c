@@ -137,7 +137,7 @@ static void health(struct node *n, struct buf *out)
 
 static bool start_backups(struct node *n)
 {
-    if (!n->params.backup_dir[0])
+    if (!n->params.backup_dir[0] || node_is_copy(n))
         return true;
     struct backups *b = n->state.serve->backups = mem_zero(&n->alloc, sizeof(*b));
     b->node = n;

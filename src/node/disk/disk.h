@@ -224,6 +224,17 @@ enum err restore_dir_remove_leftovers(const struct place *p, char *why) MUST_CHE
 /* Durably turns the completed temporary directory (p->part) into the data directory. */
 enum err restore_dir_commit(const struct place *p, char *why) MUST_CHECK;
 
+/* Removes a directory that has only data files. */
+enum err restore_dir_remove(const char *dir) MUST_CHECK;
+
+/* A data directory is replaced by creating the new one as its subdirectory RESTORE_REPLACEMENT. */
+#define RESTORE_REPLACEMENT "replacement"
+/* If dir has a replacement, moves its own data files, or etcd's, into a subdirectory, and puts the
+ * new ones in their place. After a crash it continues where it stopped. `kept` (STORAGE_PATH_MAX
+ * bytes) gets the path of that subdirectory, which is named after now_ms, or "". */
+enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *kept,
+                                         char *why) MUST_CHECK;
+
 /* These two functions write an error message to `why` (STORAGE_WHY_MAX bytes) and return e. The
  * first describes a problem with a path, the second the last system error. */
 enum err restore_dir_format_path_error(enum err e, char *why, const char *path, const char *what);

@@ -261,6 +261,8 @@ static void respond(struct survey *s)
     c->version = n->machine.level;
     c->revision = kv_revision(n->machine.kv);
     c->auth_enabled = s->request.auth_enabled;
+    c->copy = node_is_copy(n);
+    c->forced = n->params.force_new_cluster;
     c->alarms = &n->machine.alarms;
     add_sinks_and_guards(s, n, &n->turn);
     add_regions(s, n, &n->turn);

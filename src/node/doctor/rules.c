@@ -4,6 +4,7 @@
 #include <string.h>
 #include "base/check.h"
 #include "base/format.h"
+#include "node/host/new_cluster.h"
 
 enum {
     LAG_ENTRIES_MAX = 1000,
@@ -519,6 +520,20 @@ static void check_guards(struct doctor_report *r)
                    "true. To see the guards: confman guard list";
 }
 
+static void check_recovery(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    if (c->forced)
+        add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, c->self, "%s runs with --force-new-cluster",
+            c->self->name)
+            ->action = "Remove that setting and restart the member. Otherwise its next start drops "
+                       "all other members.";
+    if (c->copy)
+        add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "This cluster is a test copy")->action =
+            "It was restored with --copy, so " COPY_OMITS " are off. For production, restore the "
+            "backup without --copy.";
+}
+
 void doctor_apply_rules(const struct doctor_cluster *c, struct arena *arena,
                         struct doctor_report *out)
 {
@@ -543,8 +558,11 @@ void doctor_apply_rules(const struct doctor_cluster *c, struct arena *arena,
     }
     check_versions(out);
     check_settings(out);
-    check_backups(out);
-    check_sinks(out);
-    check_regions(out);
+    check_recovery(out);
+    if (!c->copy) {
+        check_backups(out);
+        check_sinks(out);
+        check_regions(out);
+    }
     check_guards(out);
 }

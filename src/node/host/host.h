@@ -16,6 +16,7 @@
 #include "core/raft/raft.h"
 #include "io/loop/loop.h"
 #include "io/thread/thread.h"
+#include "node/host/new_cluster.h"
 #include "node/params/metric.h"
 #include "node/params/param.h"
 
@@ -209,3 +210,10 @@ struct node {
     struct subsystems subsystems;
     struct states state;
 };
+
+/* True in a test copy of a cluster, which must not contact any system but its own members and the
+ * key service of its seal. */
+static inline bool node_is_copy(const struct node *n)
+{
+    return cluster_id_is_copy(n->header.cluster_id);
+}

@@ -248,27 +248,21 @@ static enum err apply_cluster_flags(const struct etcd_given *g, struct params *p
                 : set_param(p, ETCD_FLAG_initial_cluster, "initial-cluster", b.all, why);
 }
 
-/* ---- detecting an etcd data directory ---- */
+/* ---- the data directory ---- */
 
-static void detect_member_dir(void *context, const char *name)
+static void detect_data(void *context, const char *name)
 {
     bool *found = context;
-    *found = *found || strcmp(name, "member") == 0;
+    *found = *found || strcmp(name, "member") == 0 ||
+             strncmp(name, RESTORE_REPLACEMENT, strlen(RESTORE_REPLACEMENT)) == 0;
 }
 
+/* A directory of etcd's also counts as existing; takeover.c converts or refuses it. */
 static enum err check_data_dir(const struct params *p, bool *exists, char *why)
 {
-    bool of_etcd = false;
     if (storage_check_dir_initialized(p->data_dir, exists) != ERR_OK)
         return flag_error(why, "the data directory cannot be opened: %.500s", file_why());
-    enum err e = file_list(p->data_dir, detect_member_dir, &of_etcd);
-    if (e == ERR_OK && of_etcd && !*exists)
-        return flag_error(
-            why,
-            "the data directory %.300s is etcd's own, and its files are not confman's: "
-            "nothing of it would be seen; give another --data-dir, and take the data over "
-            "from the running etcd or its snapshot",
-            p->data_dir);
+    (void)!file_list(p->data_dir, detect_data, exists); /* a new directory does not exist yet */
     return ERR_OK;
 }
 

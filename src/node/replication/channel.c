@@ -125,7 +125,8 @@ static void on_up(struct node *n, struct line *l)
 static enum feed_refusal validate_hello(const struct region *r, const struct feed_hello *h)
 {
     const struct node *n = r->n;
-    if (transfer_is_loading_snapshot(n) || n->state.stopping)
+    if (transfer_is_loading_snapshot(n) || n->state.stopping ||
+        (node_is_copy(n) && h->cluster != n->header.cluster_id))
         return FEED_REFUSED_NOT_READY;
     if (n->machine.level < request_since(&(struct request){ .type = REQUEST_REGION }))
         return FEED_REFUSED_LEVEL;

@@ -109,6 +109,28 @@ void keyring_record_deletion(struct node *n, struct txn *t, struct span at);
 /* Adds to t the deletion of the kept keys in the range, if there are any. */
 void keyring_destroy(struct node *n, struct txn *t, struct span from, struct span end);
 
+/* ---- verify.c: checking a backup, on a node that is not running ---- */
+
+enum { SECRETS_WHY_MAX = 800 };
+
+/* Obtains the seal key from the node's parameters or from `shares`, one on each line. Returns
+ * ERR_SEALED if it is not available, ERR_SHARE if it is wrong, or ERR_CORRUPT; `why`
+ * (SECRETS_WHY_MAX bytes) then has a message. */
+enum err secrets_unseal_backup(struct node *n, struct span shares, char *why) MUST_CHECK;
+
+struct secrets_tally {
+    size_t opened, failed;
+    void (*on_failure)(struct secrets_tally *tally, struct span store_key);
+};
+/* Decrypts all of one record, and adds the number of ciphertexts to *opened. `name` is its key
+ * without the prefix. */
+typedef bool secrets_verifier(struct node *n, struct span name, struct span value, size_t *opened);
+void secrets_verify_prefix(struct node *n, struct span prefix, secrets_verifier *verify,
+                           struct secrets_tally *tally);
+void secrets_verify_key_rings(struct node *n, struct secrets_tally *tally);
+void secrets_verify_versions(struct node *n, struct secrets_tally *tally);
+void secrets_verify_transit_keys(struct node *n, struct secrets_tally *tally);
+
 /* ---- requests of another protocol than REST ---- */
 
 /* The key that marks a secret as imported from a Vault server, by namespace and path. Such a secret

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/redact.h"
 #include "base/version.h"
+#include "io/fetch/fetch.h"
 #include "io/file/file.h"
 #include "io/process/process.h"
 #include "node/config/config.h"
@@ -199,6 +200,10 @@ static bool start_node(struct node *n)
         n->state.server->joining = true;
         return true;
     }
+    if (node_is_copy(n)) {
+        fetch_disable("this cluster is a test copy, and calls no other server");
+        slog(SLOG_WARN, "this cluster is a test copy", "off=%s", slog_quote(COPY_OMITS));
+    }
     if (!subsystems_start(n) || !replica_connect_peers(n))
         return false;
     n->state.server->tick_timer = (struct loop_timer){ .callback = on_tick, .context = n };
@@ -277,7 +282,7 @@ static int run(const struct params *p)
 {
     process_keep_memory();
     int signals = process_held_signals_open(); /* stays open until the process exits */
-    struct node *n = node_open(p, LOG_SEGMENT_BYTES);
+    struct node *n = takeover_prepare_data_dir(p) ? node_open(p, LOG_SEGMENT_BYTES) : NULL;
     if (!n)
         return 1;
     loop_watch(n->loop, signals, LOOP_READ, on_held_signal, n);

@@ -46,6 +46,7 @@ static void server_measure(struct node *n, struct gauges *g)
     struct process_usage usage;
     process_usage(&usage);
     g->start_time_seconds = (double)n->state.server->started_wall_ms / 1000;
+    g->test_copy = node_is_copy(n);
     g->os_fd_used = (double)usage.descriptors;
     g->open_fds = (double)usage.descriptors;
     g->os_fd_limit = (double)usage.descriptors_max;
