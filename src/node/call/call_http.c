@@ -215,6 +215,7 @@ void call_route_http_request(struct call *call, const struct http_request *r)
     unsigned serves = call->conn->serves;
     const struct subsystem *own = call->conn->own;
     call->head_only = span_is(r->method, "HEAD");
+    slow_log_begin_http(call, r);
     if (!http_is_host(r->authority) && !call->from->local) {
         call_refuse_http(call, ERR_BAD_REQUEST,
                          "the Host header is not a valid host name or address");

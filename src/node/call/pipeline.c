@@ -431,6 +431,7 @@ void call_wait(struct call_request *request, int64_t timeout_ms)
 {
     struct serve *s = serve_of(request);
     CHECK(request->stage == CALL_RUNNING);
+    call_expect_wait(request->call);
     request->stage = CALL_WAITING;
     request->work.ops = &waiting_ops;
     request->timed_out = false;
@@ -729,6 +730,7 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
     struct node *n = call->node;
     if (r->type == REQUEST_NONE)
         return;
+    slow_log_note_key(call, r);
     enum err e = call_apply_consistency(call, r);
     if (e == ERR_OK && !store_is_ready(n, r))
         e = ERR_UNHEALTHY;

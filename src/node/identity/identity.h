@@ -68,7 +68,7 @@ struct origin {
     struct buf author; /* common name of the client certificate */
     /* The client certificate: PEM if it is a mesh certificate, otherwise DER. */
     struct buf certificate;
-    char peer[TCP_PEER_MAX]; /* The peer's address as text, cached; empty until first needed. */
+    char peer[TCP_PEER_MAX]; /* The peer's address as text. */
     struct proven proven;
 };
 

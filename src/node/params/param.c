@@ -240,6 +240,16 @@ enum err param_set(struct params *p, const char *name, const char *value, const 
     return param_set_value(p, row, value, where, why);
 }
 
+int64_t param_cap(struct params *p, const char *name, int64_t value)
+{
+    const struct param *row = find_param(name, strlen(name));
+    CHECK(row && row->type == PARAM_NUMBER);
+    if (value <= row->high)
+        return value;
+    param_warn(p, "%s is lowered to its maximum, %lld %s", name, (long long)row->high, row->unit);
+    return row->high;
+}
+
 bool param_exists(const char *name)
 {
     return find_param(name, strlen(name)) != NULL;

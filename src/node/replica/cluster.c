@@ -124,12 +124,14 @@ enum err cluster_propose_members(struct node *n, uint64_t base, const struct raf
     /* While an uncommitted membership change can be cancelled, Raft accepts only its cancellation,
      * so the quorum check is skipped. */
     size_t had;
-    if (!raft_members_before(n->state.replica->raft, &had) &&
-        !reconfigure_keeps_quorum(n, members, count))
-        return ERR_UNHEALTHY;
+    enum err e = raft_members_before(n->state.replica->raft, &had)
+                     ? ERR_OK
+                     : reconfigure_check_quorum(n, members, count);
+    if (e != ERR_OK)
+        return e;
     struct raft_update u;
     struct raft_event event = { .type = RAFT_CHANGE, .change = { members, count } };
-    enum err e = proposer_step_raft(n, &event, &u);
+    e = proposer_step_raft(n, &event, &u);
     if (e == ERR_OK && p.peer)
         forward_send_proposal_result(n, &p, ERR_OK, u.entries[0].index, u.term);
     else if (e == ERR_OK)

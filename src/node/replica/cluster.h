@@ -71,7 +71,7 @@ void cluster_tick(struct node *n); /* called every second */
 
 /* Proposes a complete new membership on the leader. base is the raft_members_digest of the
  * membership that it was derived from. ERR_NO_LEADER and ERR_CHANGE_PENDING may be retried later.
- * ERR_UNHEALTHY means that too few of the resulting voters are up. */
+ * It can also fail as reconfigure_check_quorum does. */
 enum err cluster_propose_members(struct node *n, uint64_t base_digest,
                                  const struct raft_member *members, size_t count,
                                  struct proposal p) MUST_CHECK;

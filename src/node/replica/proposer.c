@@ -222,7 +222,7 @@ void replica_observe_last_proposal(struct node *n, struct note *note)
 
 void proposal_report_failure(struct node *n, const struct proposal *p, enum err e)
 {
-    n->metrics.proposals_failed++;
+    n->metrics.proposals_failed += !p->timed_out;
     if (p->note)
         p->note->end(n, p->note, e, NULL, NULL);
     if (p->lease) {
@@ -620,6 +620,8 @@ void proposer_expire_requests(struct node *n)
         if (!t || p->since_ms >= before)
             continue;
         p->waiter = NULL;
+        p->timed_out = true;
+        n->metrics.proposals_failed++;
         waiter_deliver_error(n, t, ERR_TIMEOUT);
     }
     apply_expire_large_delete_waiter(n, before);

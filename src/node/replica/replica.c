@@ -236,11 +236,14 @@ static void measure_cluster(struct node *n, struct gauges *g)
     g->is_leader = n->state.replica->update.role == RAFT_LEADER;
     g->is_learner = cluster_is_learner(n);
     g->members = (double)n->state.replica->cluster.n;
-    g->proposals_pending = (double)proposal_queue_count(&n->state.replica->awaited);
+    g->proposals_pending =
+        (double)(proposal_queue_count(&n->state.replica->awaited) + n->state.replica->submitted.n);
     g->asks_pending =
         (double)(n->state.replica->forward.asks.n - n->state.replica->forward.asks_head);
     g->raft_term = (double)n->state.replica->update.term;
     g->raft_commit_index = (double)n->state.replica->update.commit_index;
+    g->proposals_committed = g->raft_commit_index;
+    g->proposals_applied = (double)n->machine.applied_index;
     g->raft_last_index = (double)raft_last_index(n->state.replica->raft);
     g->raft_lag_max = (double)cluster_max_follower_lag(n);
 }

@@ -15,7 +15,6 @@
 enum {
     EXPIRE_PER_TURN = 1000, /* leases revoked per loop iteration (etcd lease/lessor.go) */
     COMPACT_STEP = 512,     /* history entries compacted per loop iteration */
-    SLOW_APPLY_US = 100000, /* a slower apply is counted as slow, as in etcd */
     APPLY_PER_TURN = 20000, /* entries applied per loop iteration */
     LONG_KEYS = 5000,       /* an entry that deletes this many keys is applied in steps */
     LONG_STEP = 500,        /* keys per step */
@@ -104,6 +103,7 @@ struct replica {
     struct worker *disk, *writer; /* the threads that write the log and the checkpoints */
     struct disk_job disk_job;
     bool disk_busy;
+    int64_t slow_apply_log_ms;     /* No slow apply is logged before this time. */
     struct proposal long_proposal; /* proposal of the entry being applied in steps */
     /* Result of the entry that is being applied in steps; NULL until it is complete. */
     const struct machine_done *long_done;

@@ -306,6 +306,12 @@ static bool print_help(int argc, char **argv)
     return false;
 }
 
+static void log_setting_warnings(const struct params *p)
+{
+    for (int i = 0; i < p->n_warnings; i++)
+        slog(SLOG_WARN, "check the settings", "problem=%s", slog_quote(p->warnings[i]));
+}
+
 int node_run(int argc, char **argv)
 {
     static struct params params;
@@ -314,8 +320,8 @@ int node_run(int argc, char **argv)
     if (print_help(argc, argv))
         return 0;
     bool good = param_read(&params, argc, argv, why) == ERR_OK && open_log(&params, why);
-    for (int i = 0; good && i < params.n_warnings; i++)
-        slog(SLOG_WARN, "check the settings", "problem=%s", slog_quote(params.warnings[i]));
+    if (good)
+        log_setting_warnings(&params);
     if (good && metric_is_valid_detail_level(params.metrics))
         return run(&params);
     if (good)
@@ -344,6 +350,7 @@ static enum err read_etcd(struct etcd_given *g, int argc, char **argv, struct pa
         slog(SLOG_ERROR, "failed to verify flags", "error=%s", slog_quote(why));
         return ERR_BAD_REQUEST;
     }
+    log_setting_warnings(p);
     etcdstart_log_ignored_options(g);
     return ERR_OK;
 }

@@ -2,6 +2,36 @@
  * and their gauges. */
 #include "node/streams/streams_int.h"
 
+void progress_cancel(struct delayed_progress *d)
+{
+    struct streams *s = d->call->node->state.streams;
+    if (!d->place)
+        return;
+    struct delayed_progress *last = s->delayed.items[--s->delayed.n];
+    s->delayed.items[d->place - 1] = last;
+    last->place = d->place;
+    d->place = 0;
+}
+
+void progress_send_or_delay(struct delayed_progress *d)
+{
+    struct node *n = d->call->node;
+    if (call_queued_bytes(d->call) < admit_stream_queue_limit(n)) {
+        progress_cancel(d);
+        d->send(d->context);
+    } else if (!d->place) {
+        VEC_PUSH(&n->state.streams->delayed, &n->alloc, d);
+        d->place = n->state.streams->delayed.n;
+    }
+}
+
+/* Iterates backwards, because a notification that is sent is replaced by the last one. */
+static void send_delayed_progress(struct node *n)
+{
+    for (size_t i = n->state.streams->delayed.n; i-- > 0;)
+        progress_send_or_delay(n->state.streams->delayed.items[i]);
+}
+
 static void on_progress(void *context)
 {
     struct node *n = context;
@@ -38,6 +68,7 @@ static void close(struct node *n)
     watch_close(s->hub);
     loop_timer_clear(n->loop, &s->progress);
     VEC_CLOSE(&s->gatherings, &n->alloc);
+    VEC_CLOSE(&s->delayed, &n->alloc);
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
@@ -77,6 +108,8 @@ static void installed(struct node *n)
 static bool step(struct node *n)
 {
     locks_resume_ready_waiters(n);
+    if (n->state.room)
+        send_delayed_progress(n);
     bool more = watch_stream_catch_up(n);
     return subscription_catch_up(n) || more;
 }
@@ -133,5 +166,5 @@ bool streams_have_lagging_watchers(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->hub, &stats);
-    return stats.waiting || subscription_any_awaits_queue_space(n);
+    return stats.waiting || n->state.streams->delayed.n || subscription_any_awaits_queue_space(n);
 }

@@ -13,6 +13,14 @@
 #include "node/streams/locks.h"
 #include "node/streams/streams.h"
 
+/* A periodic progress notification that waits for space in its call's send queue. */
+struct delayed_progress {
+    struct call *call;
+    void (*send)(void *context);
+    void *context;
+    size_t place; /* 1-based index in streams.delayed; 0 if it is not waiting */
+};
+
 struct streams {
     /* State of the watch streams (watch_stream.c). */
     struct watch_hub *hub;
@@ -30,8 +38,16 @@ struct streams {
     uint64_t gathering_id;
 
     struct loop_timer progress;
+    VEC(struct delayed_progress *) delayed;
     struct prng prng; /* randomizes reconnect delays and endpoints */
 };
+
+/* ---- streams.c ---- */
+
+/* Calls d->send now, or as soon as the call's queue has space. A waiting notification is not queued
+ * twice. */
+void progress_send_or_delay(struct delayed_progress *d);
+void progress_cancel(struct delayed_progress *d);
 
 /* ---- watch_stream.c ---- */
 

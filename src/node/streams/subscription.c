@@ -488,6 +488,18 @@ void push_handle_message(struct push_stream *s, const struct push_message *m)
     UNREACHABLE("an ask");
 }
 
+/* The notification stays due while a subscription of the stream reads history. */
+static void send_due_progress(void *context)
+{
+    struct push_stream *s = context;
+    int64_t revision = kv_revision(s->call->node->machine.kv);
+    for (const struct subscription *u = s->first; u; u = u->sibling)
+        if (u->behind || u->seen > revision)
+            return;
+    s->progress_due = false;
+    push_send_notice(s, PUSH_PROGRESS, NULL, revision);
+}
+
 static void on_call_ended(struct call *call);
 static const struct work_ops subscription_work = { .gone = on_call_ended, .endless = true };
 
@@ -546,6 +558,8 @@ static void start_stream(struct call *call)
     const struct push_message *asked = call->rest->push;
     s->call = call;
     s->labels = call->rest->labels;
+    s->progress =
+        (struct delayed_progress){ .call = call, .send = send_due_progress, .context = s };
     work_push(call, &s->work, &subscription_work);
     s->next = p->streams;
     if (s->next)
@@ -622,6 +636,7 @@ static void on_call_ended(struct call *call)
     push_unsubscribe_all_delivery_stats(s);
     p->services->drop_all(s);
     sse_stream_unregister(s);
+    progress_cancel(&s->progress);
     if (s->prev)
         s->prev->next = s->next;
     else
@@ -651,14 +666,13 @@ void subscription_notify_progress(struct node *n)
     struct subscriptions *p = n->state.streams->subscriptions;
     int64_t revision = kv_revision(n->machine.kv);
     for (struct push_stream *s = p->streams; s; s = s->next) {
-        bool quiet = s->n > 0 && !s->first && !s->spoke, all = true;
-        for (const struct subscription *u = s->first; u; u = u->sibling) {
-            all = all && !u->behind && u->seen <= revision;
+        bool quiet = s->n > 0 && !s->first && !s->spoke;
+        for (const struct subscription *u = s->first; u; u = u->sibling)
             quiet = quiet || u->seen <= p->progress;
-        }
         s->spoke = false;
-        if (quiet && all && push_has_queue_space(s))
-            push_send_notice(s, PUSH_PROGRESS, NULL, revision);
+        s->progress_due |= quiet;
+        if (s->progress_due)
+            progress_send_or_delay(&s->progress);
     }
     p->progress = revision;
 }

@@ -25,6 +25,8 @@ struct push_stream {
     bool named;         /* the client has identified itself, by a hello message or its labels */
     uint64_t number;    /* identifies an SSE stream; 0 for a WebSocket */
     bool spoke;         /* a delivery summary was sent since the last progress interval */
+    bool progress_due;  /* The periodic progress notification has not been sent yet. */
+    struct delayed_progress progress;
 };
 
 /* Callbacks for a subscription topic that another module implements (service discovery). That

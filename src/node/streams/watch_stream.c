@@ -23,14 +23,17 @@ struct watch_stream {
     struct span user;     /* authenticated user, in the call's arena; empty if none */
     bool etcd;            /* false for REST and flagd */
     bool progress_wanted; /* a progress request is waiting for lagging watchers */
+    bool progress_due;    /* A REST stream's periodic notification has not been sent yet. */
     bool asked;           /* at least one request has arrived */
     bool ends;            /* end the stream once the current batches are delivered */
     enum err ends_with;
     /* The client's revision if it is newer than the store's, and when that was noticed. */
     int64_t ahead, ahead_ms;
+    struct delayed_progress progress;
 };
 
 static void on_call_ended(struct call *call);
+static void send_due_progress(void *context);
 static const struct work_ops watch_work = { .gone = on_call_ended, .endless = true };
 
 struct watch_stream *watch_stream_open(struct call *call)
@@ -40,6 +43,8 @@ struct watch_stream *watch_stream_open(struct call *call)
     s->node = n;
     s->call = call;
     s->etcd = call->method && call->method->api == GRPC_ETCD;
+    s->progress =
+        (struct delayed_progress){ .call = call, .send = send_due_progress, .context = s };
     map_open(&s->watchers, &n->alloc);
     s->next = n->state.streams->watches;
     if (s->next)
@@ -68,6 +73,7 @@ static void on_call_ended(struct call *call)
     struct watch_stream *s = call->watch;
     struct node *n = s->node;
     call->watch = NULL;
+    progress_cancel(&s->progress);
     while (s->first)
         remove_watcher(s, s->first);
     map_close(&s->watchers);
@@ -154,6 +160,7 @@ static void send_message(struct watch_stream *s, const struct watch_batch *batch
     int64_t revision = kv_revision(n->machine.kv);
     n->metrics.watch_events += batch->n;
     batch->watcher->spoke = true;
+    batch->watcher->progress_due = s->progress_due = false;
     if (call_flagd(s->call)) {
         call_flagd_send_changes(s->call, batch);
         if (call_flagd(s->call)->over)
@@ -205,6 +212,14 @@ static void send_progress(struct watch_stream *s, int64_t id)
     int64_t revision = kv_revision(s->node->machine.kv);
     etcd_watch_progress(&s->node->header, revision, id, call_message_begin(s->call));
     call_message_end(s->call);
+}
+
+static void send_watcher_progress(struct watch_stream *s, struct watcher *w)
+{
+    if (!w->progress_due || !watch_is_level(w, kv_revision(s->node->machine.kv)))
+        return;
+    w->progress_due = false;
+    send_progress(s, w->id);
 }
 
 /* Answers RequestProgress with one response for the whole stream, with ID -1, once all its watchers
@@ -343,8 +358,13 @@ static void send_history(struct node *n, const struct watch_batch *batch)
 
 static void on_caught_up(struct node *n, struct watcher *w)
 {
+    struct watch_stream *s = w->owner;
     (void)n;
-    answer_progress(w->owner);
+    answer_progress(s);
+    if (s->etcd && w->progress_due && has_queue_space(s))
+        send_watcher_progress(s, w);
+    else if (w->progress_due || s->progress_due)
+        progress_send_or_delay(&s->progress);
 }
 
 static void on_step_done(struct node *n)
@@ -557,23 +577,38 @@ void watch_stream_reauthorize(struct node *n)
 
 /* ---- periodic progress notifications ---- */
 
+/* The notification of a lagging watcher stays due until the watcher has caught up. */
+static void send_due_progress(void *context)
+{
+    struct watch_stream *s = context;
+    struct node *n = s->node;
+    if (s->ends)
+        return;
+    for (struct watcher *w = s->first; s->etcd && w; w = w->link[1])
+        send_watcher_progress(s, w);
+    if (s->progress_due && all_caught_up(s)) {
+        s->progress_due = false;
+        call_send_text(
+            s->call, rest_watch_encode_progress(kv_revision(n->machine.kv), form_of(s), &n->apply));
+    }
+}
+
 /* As in etcd (sendLoop in v3rpc/watch.go), a watcher that requested progress and was idle for the
  * last interval gets the current revision, regardless of other watchers on its stream. Otherwise
  * its resume revision would eventually be compacted. REST has one resume revision per stream. */
 static void send_periodic_progress(struct watch_stream *s)
 {
-    struct node *n = s->node;
-    int64_t revision = kv_revision(n->machine.kv);
-    bool spoke = false, room = has_queue_space(s);
+    bool spoke = false, due = false;
     for (struct watcher *w = s->first; w; w = w->link[1]) {
-        if (s->etcd && w->progress && !w->spoke && room && watch_is_level(w, revision))
-            send_progress(s, w->id);
+        w->progress_due = s->etcd && w->progress && !w->spoke;
+        due = due || w->progress_due;
         spoke = spoke || w->spoke;
         w->spoke = false;
     }
+    s->progress_due = !s->etcd && !call_flagd(s->call) && !spoke;
+    if (due || s->progress_due)
+        progress_send_or_delay(&s->progress);
     answer_progress(s);
-    if (!s->etcd && !call_flagd(s->call) && !spoke && room && all_caught_up(s))
-        call_send_text(s->call, rest_watch_encode_progress(revision, form_of(s), &n->apply));
 }
 
 void watch_stream_notify_progress(struct node *n)
