@@ -254,6 +254,17 @@ static bool open_one(struct client *c, const struct options *o, const char *endp
     return false;
 }
 
+/* A command may connect several times, but reports an endpoint that it skips only once. */
+static bool is_first_failure(const char *endpoint)
+{
+    static char failed[4 * TCP_ADDRESS_MAX];
+    size_t used = strlen(failed);
+    if (word_is_listed(failed, endpoint))
+        return false;
+    snprintf(failed + used, sizeof(failed) - used, "%s ", endpoint);
+    return true;
+}
+
 struct client *client_open(const struct options *o)
 {
     char one[TCP_ADDRESS_MAX], why[TCP_WHY_MAX + TLS_WHY_MAX] = "";
@@ -276,7 +287,7 @@ struct client *client_open(const struct options *o)
     }
     while (!connected && endpoints_next(&rest, one)) {
         connected = open_one(c, o, one, why);
-        if (!connected)
+        if (!connected && (!*rest || (!cli_is_hushed() && is_first_failure(one))))
             cli_complain(EXIT_UNREACHABLE, "%s: cannot connect: %s", one, why);
     }
     if (!connected)

@@ -104,6 +104,9 @@ static int unknown(const char *name)
         return cli_complain(
             EXIT_USAGE, "%.*s is not a global option; put it after the command. See confman help",
             (int)strcspn(name, "="), name);
+    if (strcmp(name, "kv") == 0)
+        return cli_complain(EXIT_USAGE, "unknown command \"kv\"; use confman secret for secrets, "
+                                        "confman config for configs, or confman get for raw keys");
     for (int i = 0; i < COMMANDS; i++)
         names[i + 1] = cli_commands[i]->name;
     const char *near = nearest_word(name, names, COMMANDS + 1);
@@ -161,6 +164,8 @@ static int run(const struct cli_command *c, int argc, char **argv)
     arena_open(&arena, &cli_heap);
     if (!c->offline && !c->local) {
         bool password_file_given = o.password_file != NULL;
+        if (o.user && o.token && o.token[0] && !word_is_listed("login passwd", c->name))
+            cli_complain(EXIT_DONE, "warning: --user has no effect with --token");
         status = connection_resolve(&o, &arena);
         if (status == EXIT_DONE)
             warn_of_unused_credentials(&o, password_file_given);

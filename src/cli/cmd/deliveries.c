@@ -74,7 +74,7 @@ static int ask(const struct options *o, const char *query, struct arena *arena)
     struct client *c = client_open(o);
     int status = c ? EXIT_DONE : EXIT_UNREACHABLE;
     const char *next = "";
-    struct table *t = c && !o->json ? table_open(columns, TABLE_HEADINGS) : NULL;
+    struct table *t = NULL;
     while (status == EXIT_DONE && next) {
         struct span answer;
         struct buf path;
@@ -83,6 +83,8 @@ static int ask(const struct options *o, const char *query, struct arena *arena)
         path_query(&path, "page_token", *next ? next : NULL);
         next = NULL;
         status = client_http(c, "GET", arena_text(arena, buf_all(&path)), SPAN_NONE, &answer);
+        if (status == EXIT_DONE && !o->json && !t)
+            t = table_open(columns, TABLE_HEADINGS);
         if (status == EXIT_DONE && o->json)
             printf("%.*s\n", SPAN_ARG(answer));
         else if (status == EXIT_DONE)

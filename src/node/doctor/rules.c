@@ -493,6 +493,10 @@ static void check_regions(struct doctor_report *r)
                       SPAN_ARG(a->kind));
         f->action = arena_text(r->arena, a->text);
         f->since_ms = a->since_ms;
+        bool blocks = span_is(a->kind, "fenced") || span_is(a->kind, "standby") ||
+                      span_is(a->kind, "clock_skew");
+        if (blocks && !r->unwritable)
+            r->unwritable = f->action; /* The alarm's text starts with the cause. */
     }
     for (size_t i = 0; i < c->n_regions; i++) {
         const struct doctor_region *o = &c->regions[i];
