@@ -340,6 +340,8 @@ bool vault_authorize(struct vault_work *w, json_t *given)
         call_identify(&w->pipeline); /* A policy may have granted what the user's roles do not. */
     }
     w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;
+    if (w->key && w->request.method == VAULT_LIST && w->names.name[0])
+        w->resource.key = span_text(VAULT_TEXT(w, "%s/", w->key)); /* the folder's keys */
     return !is_metered(w->route) || vault_check_err(w, call_admit(&w->pipeline));
 }
 

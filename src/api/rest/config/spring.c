@@ -10,8 +10,9 @@
 #include "wire/jdoc/jdoc.h"
 
 enum {
-    NAMES_MAX = 4,    /* maximum applications, and separately profiles, per request */
-    SOURCES_MAX = 16, /* property sources, each with up to ENVIRONMENT_LEVELS_MAX ranges */
+    NAMES_MAX = 4, /* maximum applications, and separately profiles, per request */
+    /* Property sources, each with up to ENVIRONMENT_LEVELS_MAX ranges. */
+    SOURCES_MAX = (NAMES_MAX + 1) * NAMES_MAX,
     KEYS_MAX = 10000, /* keys per range */
     /* Limits the response size plus the work of resolving references. Flattening repeats a name for
      * every value nested under it, so a small config can produce an arbitrarily large response. */
@@ -151,9 +152,11 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
         if (levels > 1 && !environment_chain_is_retained(kv, c->revision, arena, c->chain, levels))
             return ERR_COMPACTED;
         for (size_t i = a->n_applications; i-- > 0;) {
-            if (a->n_sources == SOURCES_MAX)
-                return http_refuse(detail, ERR_BAD_REQUEST,
-                                   "these are too many applications and profiles at once");
+            if (n + levels > KV_OPS_MAX)
+                return http_refuse(
+                    detail, ERR_BAD_REQUEST,
+                    "these applications, in these profiles and their parents, are more "
+                    "than 128 lookups: request fewer applications or profiles");
             a->sources[a->n_sources++] =
                 (struct spring_source){ a->profiles[p], a->applications[i], n, levels };
             for (size_t l = 0; l < levels; l++)
