@@ -9,7 +9,7 @@ import pytest
 
 from lib.backups import SECONDS, ask, attempt, confman, etcdctl, save
 from lib.cluster import Cluster
-from lib.node import Node, confman_only, wait_until
+from lib.node import Node, confman_only, free_port, wait_until
 
 pytestmark = pytest.mark.check
 
@@ -58,6 +58,27 @@ class Recovery(unittest.TestCase):
         a.joins = survivor.peer
         a.start().wait_ready()
         self.assertEqual(ask(a, "config", "get", "saved"), "new\n")
+
+    def test_a_forced_region_takes_its_place_again(self):
+        peers = ["127.0.0.1:%d" % free_port() for _ in range(3)]
+        eu, us = (self.enterContext(Node(args=["--listen-peers", p])) for p in peers[:2])
+
+        def replicates(value):
+            for node, words, output in ((eu, ("set", "shared", value), ""),
+                                        (us, ("get", "shared"), value)):
+                def succeeds():
+                    done = attempt("config", *words, "--endpoint", node.endpoint)
+                    return not done.returncode and output in done.stdout
+                wait_until(succeeds, SECONDS, "config %s of %s" % (words[0], value))
+        ask(eu, "region", "add", "eu", "--peer", peers[0])
+        ask(eu, "region", "add", "us", "--peer", peers[1])
+        ask(eu, "member", "add", "lost", "--peer", peers[2], "--learner")
+        replicates("before")
+        eu.kill()
+        eu.args.append(FORCE)
+        eu.start()
+        self.assertEqual(len(members(eu)["members"]), 1)
+        replicates("after")
 
     def test_directories_that_etcdctl_restored_form_one_cluster(self):
         source = self.enterContext(Node())

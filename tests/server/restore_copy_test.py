@@ -9,7 +9,7 @@ import pytest
 
 from lib.backups import SECONDS, ask, attempt, confman, save
 from lib.node import Node, confman_only, free_port, wait_until
-from lib.seal import write_private
+from lib.seal import KEY, seal_args, sealed_node, write_private
 from lib.web import curl
 
 pytestmark = pytest.mark.check
@@ -92,3 +92,20 @@ class Copy(unittest.TestCase):
         wait_until(lambda: b"calls no region" in curl(copy.url + "/v1/regions").body, SECONDS,
                    "the copy says why it has no connection")
         self.assertNotIn(b"duplicate", curl(us.url + "/v1/regions").body)
+
+    def test_a_copy_and_verify_open_a_transit_seal(self):
+        url = "http://127.0.0.1:%d" % free_port()
+        transit = self.enterContext(sealed_node(args=["--vault-listen", url]))
+        curl("%s/v1/transit/keys/%s" % (url, KEY), "-X", "POST", "-H", "X-Vault-Token: x")
+        write_private(transit.folder + "/token", "any")
+        args = seal_args(url, "--seal-transit-token-file", transit.folder + "/token")
+        live, copy = self.enterContext(Node(args=args)), Node(args=args)
+
+        def succeeds(node, *words):
+            wait_until(lambda: not attempt(*words, "--endpoint", node.endpoint).returncode, SECONDS,
+                       "the seal is open")
+        succeeds(live, "secret", "put", "s", "k=v")
+        backup = save(live, "backup.snap")
+        self.assertRegex(confman("snapshot", "verify", backup, *args), "secret_versions +1")
+        confman("snapshot", "restore", backup, "--data-dir", copy.data, "--copy")
+        succeeds(self.enterContext(copy), "secret", "get", "s")
