@@ -606,9 +606,9 @@ static void send_periodic_progress(struct watch_stream *s)
         w->spoke = false;
     }
     s->progress_due = !s->etcd && !call_flagd(s->call) && !spoke;
+    answer_progress(s);
     if (due || s->progress_due)
         progress_send_or_delay(&s->progress);
-    answer_progress(s);
 }
 
 void watch_stream_notify_progress(struct node *n)
