@@ -8,6 +8,10 @@
  * parameters. */
 int node_run(int argc, char **argv);
 
+/* Reads the parameters as node_run does, and starts nothing. Returns 0, or prints the problem and
+ * returns 2. */
+int node_check_settings(int argc, char **argv);
+
 /* `confman etcd ...`, or started by the name etcd: argv without those words. As node_run; 1 also
  * when the flags do not fit one another, as etcd has it. */
 int node_run_etcd(int argc, char **argv);

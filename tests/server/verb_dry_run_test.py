@@ -14,6 +14,7 @@ from lib.web import curl
 
 # These run until they are stopped, or work on a server's files.
 REFUSE = {"lock", "elect", "lease keep-alive", "service sidecar", "service certificate", "sink run",
+          "init", "join", "reset-root",
           "mirror", "cluster up"}
 # These need another system. The file named tests their dry run.
 ELSEWHERE = {"secret import": "vault_access_test.py", "snapshot restore": "restore_copy_test.py",
@@ -24,6 +25,7 @@ DESTROY = {"del", "compact", "lease revoke", "draft delete", "secret destroy", "
            "mesh remove", "mesh revoke", "user delete", "role delete", "service-account delete",
            "service-account key revoke", "service-account key rotate", "approle delete",
            "member remove", "region remove", "region discard", "region discard-all", "seal init",
+           "ca finish",
            "seal migrate", "sink delete", "secret configure"}
 FAILURES = """
 put k v --lease 1

@@ -113,11 +113,12 @@ CASES = {
 # appear in another test.
 ELSEWHERE = {"run", "watch", "lock", "elect", "lease keep-alive", "service watch",
              "service sidecar", "service certificate", "sink run", "mirror", "cluster up",
+             "init", "join", "reset-root",
              "snapshot status", "snapshot verify", "snapshot restore", "secret import",
              *("import " + kind for kind in "etcd postgres redis consul apollo nacos".split())}
 # These matter only in a state that the fixture does not have.
 NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollout status", "wait"),
-              ("region restore-all", "force"),
+              ("region restore-all", "force"), ("ca rotate", "ca-cert"), ("ca rotate", "ca-key"),
               ("seal unseal", "share-file")}
 # One function reads these for all imports of other systems, and `import spring` shows their effect.
 LIKE_SPRING = {"replace", "partial", "change-log", "confirm", "force", "now"}

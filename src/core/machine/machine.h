@@ -64,7 +64,8 @@ enum {
     MACHINE_LEVEL_TOKEN_BOUNDS = 11, /* a Vault token records its creators and unknown names */
     MACHINE_LEVEL_TOKEN_ORIGIN = 10, /* a Vault token records the credential that created it */
 
-    MACHINE_LEVEL_REGIONS = 12, /* the region table can be upgraded: see regions_upgraded */
+    MACHINE_LEVEL_CLUSTER_CA = 13, /* only root may write the keys below confman/cluster/ */
+    MACHINE_LEVEL_REGIONS = 12,    /* the region table can be upgraded: see regions_upgraded */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

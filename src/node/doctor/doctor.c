@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config.h"
+#include "core/enroll/enroll.h"
 #include "core/keys/keys.h"
 #include "node/call/pipeline.h"
 #include "node/doctor/facts.h"
@@ -243,6 +244,14 @@ static void add_regions(struct survey *s, struct node *n, struct arena *arena)
     s->cluster.n_regions = regions.n_regions;
 }
 
+static void add_cluster_ca(struct doctor_cluster *c, const struct node *n)
+{
+    const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
+    struct enroll_ca ca;
+    c->has_ca = v && enroll_decode_ca(kv_value(v), &ca);
+    c->ca_rotating = c->has_ca && ca.previous.len;
+}
+
 static void respond(struct survey *s)
 {
     struct call *call = s->request.call;
@@ -266,6 +275,7 @@ static void respond(struct survey *s)
     c->alarms = &n->machine.alarms;
     add_sinks_and_guards(s, n, &n->turn);
     add_regions(s, n, &n->turn);
+    add_cluster_ca(c, n);
     doctor_apply_rules(c, &n->turn, &report);
     struct jsonw *w = http_json_begin(&call->arena);
     doctor_write_report(&report, w);

@@ -291,6 +291,18 @@ void doctor_list_certificates(const struct peer_facts *f,
     memcpy(out, all, sizeof(all));
 }
 
+static const char *advise_on_certificate(struct doctor_report *r, const struct doctor_member *m,
+                                         const struct doctor_certificate *x)
+{
+    if (r->cluster->has_ca && x->end_s == m->facts.peer_ca_end_s)
+        return "Replace the cluster CA: confman ca rotate, and then confman ca finish";
+    if (r->cluster->has_ca && x->end_s == m->facts.peer_certificate_end_s)
+        return "The member renews it by itself if its seal is open and it can write to "
+               "--managed-tls-dir. Its log says why that failed.";
+    return arena_format(r->arena, "Replace it in the file that --%s names. No restart is needed.",
+                        x->option);
+}
+
 static void check_certificates(struct doctor_report *r, const struct doctor_member *m)
 {
     struct doctor_certificate all[DOCTOR_CERTIFICATE_KINDS];
@@ -303,8 +315,7 @@ static void check_certificates(struct doctor_report *r, const struct doctor_memb
         add(r, DOCTOR_CERTIFICATES, expired ? DOCTOR_ERROR : DOCTOR_WARNING, m,
             expired ? "The %s of %s expired %s ago" : "The %s of %s expires in %s", x->name,
             m->name, format_duration(r, llabs(x->end_s - now_s) * 1000))
-            ->action = arena_format(
-            r->arena, "Replace it in the file that --%s names. No restart is needed.", x->option);
+            ->action = advise_on_certificate(r, m, x);
     }
 }
 
@@ -406,6 +417,11 @@ static void check_settings(struct doctor_report *r)
         add(r, DOCTOR_COMPACTION, DOCTOR_ADVICE, NULL, "Automatic compaction is off on %s", names)
             ->action = "Memory grows with every write. Set --auto-compaction-retention on every "
                        "member, for example to 24h.";
+    if (r->cluster->ca_rotating)
+        add(r, DOCTOR_CERTIFICATES, DOCTOR_ADVICE, NULL,
+            "A rotation of the cluster CA is not finished")
+            ->action = "The former CA is still trusted. Give your clients the file from confman ca "
+                       "export, and then run: confman ca finish";
     if (!r->cluster->auth_enabled)
         add(r, DOCTOR_AUTHENTICATION, DOCTOR_ADVICE, NULL, "Authentication is off")->action =
             "Anyone who can connect can read and change everything. Before production, add the "

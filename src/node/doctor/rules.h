@@ -72,8 +72,9 @@ struct doctor_cluster {
     unsigned version;
     int64_t revision;
     bool auth_enabled;
-    bool copy;   /* the cluster was restored with --copy */
-    bool forced; /* the answering member has --force-new-cluster */
+    bool has_ca, ca_rotating; /* the CA that `confman init` creates */
+    bool copy;                /* the cluster was restored with --copy */
+    bool forced;              /* the answering member has --force-new-cluster */
     const struct alarms *alarms;
     bool sinks_hidden, guards_hidden; /* the caller is not allowed to read them */
     const struct doctor_sink *sinks;

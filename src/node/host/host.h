@@ -182,6 +182,7 @@ struct states {
     struct geo_files *geo;  /* NULL without --geo-map */
     struct mesh *mesh;
     struct doctor *doctor;
+    struct enroll *enroll;
     bool stopping;
     bool again; /* the next loop iteration must run without waiting */
     bool room;  /* output was sent, so waiters for send buffer space may proceed */

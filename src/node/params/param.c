@@ -6,6 +6,7 @@
 #include <unistd.h>
 #include "base/check.h"
 #include "base/nearest.h"
+#include "base/span.h"
 #include "core/raft/raft.h"
 #include "node/params/param_int.h"
 
@@ -62,7 +63,8 @@ static const struct param *find_param(const char *name, size_t len)
 
 const struct param *param_find(const char *name, size_t len, const char *where, char *why)
 {
-    const struct param *row = find_param(name, len);
+    bool abbreviated = span_is(span_of(name, len), "config") && strcmp(where, COMMAND_LINE) == 0;
+    const struct param *row = abbreviated ? find_param("config-file", 11) : find_param(name, len);
     if (row)
         return row;
     const char *names[PARAM_COUNT];

@@ -50,6 +50,9 @@ struct peers_events {
     /* Returns true if our membership is up to date. Until then we do not answer join requests,
      * because the joiner's address may have belonged to a removed member. */
     bool (*current)(const struct node *n);
+    /* Called for each join request. Returns a text if the caller is about to be
+     * added and should ask again, else NULL. */
+    const char *(*admit)(struct node *n, struct span peer_url);
 };
 
 struct peers_options {

@@ -135,6 +135,21 @@ bool peers_same_address(const struct tcp_address *a, struct span url)
            strcmp(a->port, b.port) == 0;
 }
 
+/* Tells a machine that joined with a token to ask again, while it is being added. */
+static bool defer_admitted_join(struct peer_in *i, const struct peer_join *j)
+{
+    const struct peers_events *e = i->p->o.events;
+    const char *text = e->admit ? e->admit(i->p->n, j->peer_url) : NULL;
+    struct peer_frame f = { .type = PEER_REFUSE };
+    if (!text)
+        return false;
+    f.refuse.reason = PEER_REFUSED_NOT_READY;
+    f.refuse.text = span_text(text);
+    link_send(&i->link, &f);
+    link_flush(&i->link);
+    return true;
+}
+
 static void on_join(struct peer_in *i, const struct peer_join *j)
 {
     struct peers *p = i->p;
@@ -152,6 +167,8 @@ static void on_join(struct peer_in *i, const struct peer_join *j)
     }
     if (!negotiate_version(p, j->version_min, j->version_max)) {
         send_refusal(i, PEER_REFUSED_VERSION, &as);
+    } else if (current && defer_admitted_join(i, j)) {
+        link_mark_broken(&i->link, "it is being added");
     } else if (!found) {
         send_refusal(i, current ? PEER_REFUSED_UNKNOWN : PEER_REFUSED_NOT_READY, &as);
     } else if (found->incarnation && found->incarnation != j->incarnation) {

@@ -220,7 +220,9 @@ static void on_refuse(struct peer_out *o, const struct peer_refuse *r)
              slog_quote(text));
     o->refused = r->reason;
     o->refused_text = sum;
-    o->again_ms = o->p->o.again_max_ms;
+    /* A join request that came too early keeps its growing delay, which starts short. */
+    if (o->id || r->reason != PEER_REFUSED_NOT_READY)
+        o->again_ms = o->p->o.again_max_ms;
     link_mark_broken(&o->link, "we were refused");
     if (e->refused)
         e->refused(o->p->n, o->id, r->reason, r->text);

@@ -137,6 +137,12 @@ bool replica_auth_enabled_on_disk(const struct node *n);
 typedef enum err author_check(struct node *n, const struct request *r);
 void replica_set_author_check(struct node *n, author_check *check);
 
+/* Called when a server with an empty data directory asks to join. If that address was admitted with
+ * a join token and is not a member yet, it starts the change and returns a text for the caller's
+ * log. Otherwise it returns NULL. */
+typedef const char *member_admission(struct node *n, struct span peer_url);
+void replica_set_member_admission(struct node *n, member_admission *admission);
+
 /* ---- hooks for replication between regions: called only if regions are configured ---- */
 
 struct replica_regions {

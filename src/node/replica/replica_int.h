@@ -96,6 +96,7 @@ struct replica {
     const struct lines_events *lines; /* callbacks for other regions; may be NULL */
     const struct replica_regions *regions;
     author_check *check_author;
+    member_admission *admission;
     bool stamped; /* a pending command needs the leader's clock */
     struct storage *storage;
     struct buf records; /* log records waiting for the disk */

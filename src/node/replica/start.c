@@ -33,11 +33,22 @@ static void on_refused(struct node *n, uint64_t id, unsigned reason, struct span
     n->state.replica->banned(n);
 }
 
+void replica_set_member_admission(struct node *n, member_admission *admission)
+{
+    n->state.replica->admission = admission;
+}
+
+static const char *admit(struct node *n, struct span peer_url)
+{
+    return n->state.replica->admission ? n->state.replica->admission(n, peer_url) : NULL;
+}
+
 static const struct peers_events peers_events = { .frame = peers_on_frame,
                                                   .lost = peers_on_connection_lost,
                                                   .refused = on_refused,
                                                   .hello = peers_on_hello,
                                                   .joined = replica_on_joined,
+                                                  .admit = admit,
                                                   .current = replica_has_applied_known_commit };
 
 /* Starts asking the members in --join for this node's cluster id and member id. */
@@ -144,6 +155,10 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
             return start_join(n);
         return open_storage(n, n->header.cluster_id, n->header.member_id);
     }
+    if (!exists && n->params.managed_tls_dir[0] && !n->params.initial_cluster[0])
+        return log_failure("the data directory is empty, but this member belongs to a cluster; "
+                           "restore a backup, or set it up again with confman join --replace",
+                           n->params.data_dir);
     if (new_cluster_compute_members(&n->params, members, count, &cluster, &self, infos, why) !=
         ERR_OK)
         return log_failure("a new cluster", why);

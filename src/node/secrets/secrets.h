@@ -37,7 +37,17 @@ enum err secrets_read_for_reference(struct call *call, const struct secret_ask *
 /* Executes a request of /v1/secrets or /v1/seal, once the read of its key is authorized. */
 void secrets_on_rest_reply(struct call *call, const struct reply *reply);
 
-/* ---- lockbox.c: encrypts the private keys of the mesh CA ---- */
+/* ---- lockbox.c: encrypts the private keys of the mesh CA and the cluster CA ---- */
+
+enum seal_source {
+    SEAL_SOURCE_FILE,
+    SEAL_SOURCE_SHARES,
+    SEAL_SOURCE_EXTERNAL,      /* a transit server or a KMS */
+    SEAL_SOURCE_REPLACED_FILE, /* --seal-key-file is not yet the key that encrypts the root keys */
+};
+/* Returns where members get the seal key from. With SEAL_SOURCE_FILE it also copies the key, for a
+ * joining member. The seal must be open. */
+enum seal_source seal_copy_file_key(struct node *n, uint8_t key[CIPHER_KEY]);
 
 /* Creates the key that encrypts the mesh CA's private keys, if it is missing. Returns true if it
  * has started a write for that; the caller must call again once the write is applied. Otherwise

@@ -5,6 +5,7 @@
 #include "api/rest/rest.h"
 #include "api/vault/vault.h"
 #include "node/doctor/doctor.h"
+#include "node/enroll/enroll.h"
 #include "node/eureka/eureka.h"
 #include "node/explain/explain.h"
 #include "node/mesh/mesh.h"
@@ -36,6 +37,7 @@ static const struct rest_handler
     on_batches     = { .start = batches_handle_rest },
     on_figures     = { .start = figures_handle_rest },
     on_doctor      = { .start = doctor_handle_rest },
+    on_enroll      = { .start = enroll_handle_rest },
     on_explain     = { .start = explain_handle_rest },
     on_timeline    = { .start = timeline_handle_rest },
     on_rollouts    = { .start = rollout_handle_rest },

@@ -331,6 +331,17 @@ int node_run(int argc, char **argv)
     return 2;
 }
 
+int node_check_settings(int argc, char **argv)
+{
+    static struct params params;
+    char why[PARAM_WHY_MAX];
+    if (param_read(&params, argc, argv, why) == ERR_OK)
+        return 0;
+    redact_urls(why);
+    fprintf(stderr, "%s\n", why);
+    return 2;
+}
+
 static enum err read_etcd(struct etcd_given *g, int argc, char **argv, struct params *p,
                           int *status)
 {

@@ -13,6 +13,7 @@
 #include "node/registry/registry.h"
 #include "node/dns/dns.h"
 #include "node/doctor/doctor.h"
+#include "node/enroll/enroll.h"
 #include "node/eureka/eureka.h"
 #include "node/health/health.h"
 #include "node/resolver/resolver.h"
@@ -107,6 +108,7 @@ static const struct subsystem *const subsystems[] = {
     &consul_subsystem,
     &remote_catalogs_subsystem,
     &eureka_subsystem,
+    &enroll_subsystem,
     &doctor_subsystem,
     &calls_subsystem,
     &connections_subsystem,

@@ -1,0 +1,294 @@
+/* The cluster CA: creating it, signing with it, and replacing it.
+ *
+ * A rotation has two steps. The first stores a new CA and a cross-certificate, which is the new CA
+ * signed by the former one. Members then trust both CAs and present the cross-certificate, so a
+ * client or a stopped member that knows only the former CA still accepts them. The second step
+ * drops the former CA, and is refused while any member still depends on it. */
+#include "core/region/table.h"
+#include "node/enroll/enroll_int.h"
+
+#define KEY_AAD SPAN("cluster CA")
+
+enum {
+    CA_TTL_S = 3650 * 86400,
+    BACKDATE_S = 86400, /* for machines whose clocks are behind */
+};
+
+enum err enroll_read_ca(struct node *n, struct enroll_ca *out)
+{
+    const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
+    if (!v)
+        return ERR_CLUSTER_CA_NONE;
+    return enroll_decode_ca(kv_value(v), out) ? ERR_OK : ERR_CORRUPT;
+}
+
+struct span enroll_trusted_cas(const struct enroll_ca *ca, struct arena *arena)
+{
+    return ARENA_JOIN(arena, ca->certificate, ca->previous);
+}
+
+struct span enroll_ca_chain(const struct enroll_ca *ca)
+{
+    return ca->cross_certificate.len ? ca->cross_certificate : ca->certificate;
+}
+
+static enum err decrypt_key(struct node *n, const struct enroll_ca *ca, struct arena *arena,
+                            struct span *key)
+{
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    enum err e = lockbox_decrypt(n, KEY_AAD, ca->sealed_key, &b);
+    *key = arena_take(arena, &b);
+    return e;
+}
+
+/* The certificate is valid from the CA's own start, so a clock that is ahead cannot produce one
+ * that the other members reject. */
+static struct span sign(struct node *n, struct span ca, struct span key, struct span csr,
+                        const char *hosts, struct arena *arena)
+{
+    struct x509_cert_info info;
+    if (!x509_parse_cert(ca, SPAN_NONE, arena, &info))
+        return SPAN_NONE;
+    int64_t until_s = enroll_now_s(n) + n->params.managed_tls_ttl_s;
+    struct x509_cert_spec spec = { .kind = X509_KIND_MEMBER,
+                                   .request = csr,
+                                   .hosts = hosts,
+                                   .signer = ca,
+                                   .signer_key = key,
+                                   .from_s = info.from_s,
+                                   .until_s = until_s < info.until_s ? until_s : info.until_s };
+    return x509_issue_cert(&spec, arena);
+}
+
+enum err enroll_issue(struct node *n, const struct enroll_ca *ca, struct span csr,
+                      const char *hosts, struct arena *arena, struct span *out)
+{
+    struct span key;
+    enum err e = decrypt_key(n, ca, arena, &key);
+    if (e != ERR_OK)
+        return e;
+    *out = sign(n, ca->certificate, key, csr, hosts, arena);
+    return out->len ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+/* ---- reading ---- */
+
+enum err enroll_get_trust(struct enroll_call *c)
+{
+    struct enroll_ca ca;
+    enum err e = enroll_read_ca(c->node, &ca);
+    if (e == ERR_OK)
+        jsonw_put_text(&c->w, "certificates", enroll_trusted_cas(&ca, &c->arena));
+    return e;
+}
+
+static bool read_member_certificate(struct node *n, uint64_t id, struct enroll_certificate *out)
+{
+    const struct kv_version *v = kv_get(n->machine.kv, enroll_member_key(n, id), 0);
+    return v && enroll_decode_certificate(kv_value(v), out);
+}
+
+static void write_ca(struct enroll_call *c, const char *name, struct span certificate)
+{
+    struct x509_cert_info info;
+    if (!x509_parse_cert(certificate, SPAN_NONE, &c->arena, &info))
+        return;
+    jsonw_put_object(&c->w, name);
+    jsonw_put_text(&c->w, "fingerprint", x509_fingerprint(certificate, &c->arena));
+    jsonw_put_time(&c->w, "expires_at", info.until_s * 1000);
+    jsonw_object_end(&c->w);
+}
+
+enum err enroll_get_status(struct enroll_call *c)
+{
+    const struct cluster *cluster = replica_cluster(c->node);
+    struct enroll_ca ca;
+    enum err e = enroll_read_ca(c->node, &ca);
+    if (e != ERR_OK)
+        return e;
+    struct span fingerprint = x509_fingerprint(ca.certificate, &c->arena);
+    write_ca(c, "ca", ca.certificate);
+    write_ca(c, "previous_ca", ca.previous);
+    jsonw_put_array(&c->w, "members");
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
+        struct enroll_certificate has;
+        jsonw_object(&c->w);
+        jsonw_put_string(&c->w, "id", arena_format(&c->arena, "%llx", (unsigned long long)m->id));
+        jsonw_put_text(&c->w, "name", m->info.name);
+        if (read_member_certificate(c->node, m->id, &has)) {
+            bool current = span_equal(has.ca_fingerprint, fingerprint);
+            jsonw_put_string(&c->w, "signed_by", current ? "current" : "previous");
+            jsonw_put_time(&c->w, "expires_at", has.until_s * 1000);
+        }
+        jsonw_object_end(&c->w);
+    }
+    jsonw_array_end(&c->w);
+    return ERR_OK;
+}
+
+/* ---- creating and rotating ---- */
+
+struct new_ca {
+    struct enroll_ca record;
+    struct span key;
+    struct span sample; /* a member certificate that it has signed */
+};
+
+/* Generates a CA, or validates the request's. If the seal's keys must be created first, this starts
+ * that write and sets c->waits. */
+static enum err prepare_ca(struct enroll_call *c, struct new_ca *out)
+{
+    struct node *n = c->node;
+    struct arena *arena = &c->arena;
+    struct x509_cert_spec spec = { .kind = X509_KIND_CLUSTER_CA,
+                                   .from_s = enroll_now_s(n) - BACKDATE_S,
+                                   .until_s = enroll_now_s(n) + CA_TTL_S };
+    struct buf sealed;
+    enum err e;
+    *out = (struct new_ca){ .key = c->args->key.len ? c->args->key : x509_generate_key(arena) };
+    spec.request = x509_create_csr(out->key, arena);
+    spec.signer_key = out->key;
+    /* Only certificates are kept, because the operator's file may also hold the key. */
+    struct span ca = c->args->key.len ? x509_extract_certs(c->args->certificate, arena)
+                                      : x509_issue_cert(&spec, arena);
+    struct span csr = x509_create_csr(x509_generate_key(arena), arena);
+    out->record.certificate = ca;
+    out->sample = sign(n, ca, out->key, csr, "localhost", arena);
+    if (!out->sample.len)
+        return enroll_refuse(c, ERR_BAD_REQUEST,
+                             "the CA's certificate and key do not match; both must be PEM, and "
+                             "the key an unencrypted RSA or ECDSA key");
+    const char *why = x509_verify_member(out->sample, ca, ca);
+    if (why)
+        return enroll_refuse(c, ERR_BAD_REQUEST, "the CA cannot sign member certificates: %s", why);
+    c->waits = lockbox_ensure_key(c->request.call, &e);
+    if (c->waits || e != ERR_OK)
+        return e;
+    buf_open(&sealed, arena->alloc);
+    e = lockbox_encrypt(n, KEY_AAD, out->key, &sealed);
+    out->record.sealed_key = arena_take(arena, &sealed);
+    return e;
+}
+
+static enum err store_ca(struct enroll_call *c, const struct enroll_ca *ca)
+{
+    struct node *n = c->node;
+    struct txn t = { .arena = &n->turn };
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    enroll_encode_ca(ca, &b);
+    txn_if_unchanged(&t, n->machine.kv, keys_prefix(KEYS_CLUSTER_CA));
+    txn_put(&t, keys_prefix(KEYS_CLUSTER_CA), &b);
+    write_ca(c, "ca", ca->certificate);
+    write_ca(c, "previous_ca", ca->previous);
+    return enroll_commit(c, &t);
+}
+
+/* The CA is replicated to all regions, but a region knows the certificates of its own members
+ * only, so it cannot tell when a rotation is safe to finish. */
+static enum err check_no_regions(struct enroll_call *c)
+{
+    if (!regions_current_table(c->node->machine.regions))
+        return ERR_OK;
+    return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                         "the cluster CA cannot be created or rotated while there are regions");
+}
+
+enum err enroll_create_ca(struct enroll_call *c)
+{
+    struct enroll_ca existing;
+    struct new_ca fresh;
+    if (c->node->machine.level < MACHINE_LEVEL_CLUSTER_CA)
+        return ERR_LEVEL;
+    if (enroll_read_ca(c->node, &existing) != ERR_CLUSTER_CA_NONE)
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                             "the cluster already has a CA; to replace it, run confman ca rotate");
+    enum err e = check_no_regions(c);
+    if (e == ERR_OK)
+        e = prepare_ca(c, &fresh);
+    return c->waits || e != ERR_OK ? e : store_ca(c, &fresh.record);
+}
+
+/* Makes the new CA's certificates acceptable to those who trust only the former CA. */
+static enum err link_to_former_ca(struct enroll_call *c, const struct enroll_ca *former,
+                                  struct new_ca *fresh)
+{
+    struct enroll_ca *ca = &fresh->record;
+    struct x509_cert_info info;
+    struct span key;
+    ca->previous = former->certificate;
+    bool expired = x509_parse_cert(ca->previous, SPAN_NONE, &c->arena, &info) &&
+                   info.until_s <= enroll_now_s(c->node);
+    if (expired || !x509_verify_member(fresh->sample, ca->certificate, ca->previous))
+        return ERR_OK;
+    enum err e = decrypt_key(c->node, former, &c->arena, &key);
+    if (e != ERR_OK)
+        return e;
+    ca->cross_certificate = x509_cross_sign(ca->certificate, ca->previous, key, &c->arena);
+    const char *why = x509_verify_member(fresh->sample, ca->cross_certificate, ca->previous);
+    if (!why)
+        return ERR_OK;
+    return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                         "the present CA cannot sign the new one (%s); give a new CA that has the "
+                         "same issuer, with --ca-cert and --ca-key",
+                         why);
+}
+
+enum err enroll_rotate_ca(struct enroll_call *c)
+{
+    struct enroll_ca former;
+    struct new_ca fresh;
+    enum err e = enroll_read_ca(c->node, &former);
+    if (e == ERR_OK && former.previous.len)
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                             "a rotation is in progress; complete it with confman ca finish");
+    if (e == ERR_OK)
+        e = check_no_regions(c);
+    if (e == ERR_OK)
+        e = prepare_ca(c, &fresh);
+    if (c->waits || e != ERR_OK)
+        return e;
+    if (span_equal(fresh.record.certificate, former.certificate))
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE, "the cluster already has this CA");
+    e = link_to_former_ca(c, &former, &fresh);
+    return e == ERR_OK ? store_ca(c, &fresh.record) : e;
+}
+
+static enum err check_nobody_needs_former_ca(struct enroll_call *c, const struct enroll_ca *ca)
+{
+    const struct cluster *cluster = replica_cluster(c->node);
+    struct span fingerprint = x509_fingerprint(ca->certificate, &c->arena);
+    struct kv_range_result admissions = enroll_list(c->node, KEYS_CLUSTER_JOIN);
+    struct enroll_certificate has;
+    struct enroll_admission a;
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
+        if (!read_member_certificate(c->node, m->id, &has) ||
+            !span_equal(has.ca_fingerprint, fingerprint))
+            return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                                 "member %llx (%.*s) has no certificate of the new CA yet; start "
+                                 "or unseal it, or remove it, and try again",
+                                 (unsigned long long)m->id, SPAN_ARG(m->info.name));
+    for (size_t i = 0; i < admissions.n; i++)
+        if (enroll_read_admission(c->node, admissions.items[i], &a))
+            return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                                 "%.*s has joined but has not started; start it, or run confman "
+                                 "join-token revoke %.*s",
+                                 SPAN_ARG(a.name), SPAN_ARG(a.token_id));
+    return ERR_OK;
+}
+
+enum err enroll_finish_rotation(struct enroll_call *c)
+{
+    struct enroll_ca ca;
+    enum err e = enroll_read_ca(c->node, &ca);
+    if (e == ERR_OK && !ca.previous.len)
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                             "no rotation is in progress; confman ca rotate starts one");
+    if (e == ERR_OK)
+        e = check_no_regions(c);
+    if (e == ERR_OK)
+        e = check_nobody_needs_former_ca(c, &ca);
+    ca.previous = ca.cross_certificate = SPAN_NONE;
+    return e == ERR_OK ? store_ca(c, &ca) : e;
+}
