@@ -23,8 +23,8 @@
 # make install     binary, library, systemd unit, man page, completions under DESTDIR and PREFIX (/usr/local)
 # make uninstall   take that away again; data and settings stay
 # make deb         Debian packages of the server and the library, in build/deb
-# make dist        a tarball of HEAD that builds without git, in build/
-# make release     tag HEAD with its version, and make that tarball
+# make dist        in build/: a tarball of HEAD that builds without git, and a binary archive
+# make release     tag HEAD with its version, and run make dist
 # make docs        what is made from tables: docs/reference, the man page
 # make format      lay out the C code by .clang-format
 # make clean       delete what was built
@@ -51,7 +51,7 @@ FLAGS_cov     = -O0 -g --coverage -fprofile-update=atomic
 FLAGS_fuzz    = -O1 -g -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=all
 O      = build/$(MODE)
 CFLAGS = -pipe $(WARN) $(FLAGS_$(MODE)) $(DEFINES) -Isrc -I$O/gen -MMD -MP
-LIBS   = $(LDFLAGS) -lnghttp2 -lssl -lcrypto -ljansson -lwslay -lyaml -lexpat -lz -lzstd -lcrypt -lpcre2-8 -lcurl -lmaxminddb -lpthread
+LIBS   = $(LDFLAGS) -lnghttp2 -lssl -lcrypto -ljansson -lwslay -lyaml -lexpat -lz -lzstd -lcrypt -lpcre2-8 -lmaxminddb -lpthread
 PREFIX ?= /usr/local
 LIBDIR ?= $(PREFIX)/lib
 UNITDIR ?= $(PREFIX)/lib/systemd/system
@@ -94,6 +94,12 @@ binary:
 confman: binary
 	@cmp -s $(BINARY) $@ || { cp $(BINARY) $@.new && mv $@.new $@; } # one may be running
 $O/confman: $(OBJ) $O/src/main.o ; $(LINK) $(LIBS)
+# For the binary archive. Debian's base system has the libraries that stay dynamic. wslay has no
+# static form, so it lies beside the program. libcurl must not bind to the copies that are linked in.
+DIST_STATIC = -lnghttp2 -ljansson -lyaml -lexpat -lmaxminddb
+$O/confman-dist: $(OBJ) $O/src/main.o
+	$(LINK) -Wl,-rpath,'$$ORIGIN/../lib',--exclude-libs,ALL -Wl,-Bstatic $(DIST_STATIC) -Wl,-Bdynamic \
+		$(filter-out $(DIST_STATIC),$(LIBS))
 $O/unit: $(OBJ) $(TEST:%.c=$O/%.o) $O/tests/sim/linear.o $O/tests/unit_main.o ; $(LINK) $(LIBS)
 $O/story $O/perf: $O/%: $(OBJ) ; $(LINK) $(LIBS)
 # JSON Schema's own test suite: schema_suite DIR.
@@ -323,6 +329,9 @@ deb:
 dist:
 	@mkdir -p build
 	git archive --prefix=confman-$(VERSION)/ -o build/confman-$(VERSION).tar.gz HEAD
+	@tools/deps.sh --check build
+	+@$(MAKE) --no-print-directory $(JOBS) MODE=$(BUILD) O=build/$(BUILD) $(BINARY)-dist
+	@tools/archive.sh $(BINARY)-dist build/confman-$(VERSION)-linux-$$(uname -m).tar.gz
 release:
 	@tools/release.sh $(VERSION)
 	+@$(MAKE) --no-print-directory dist

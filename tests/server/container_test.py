@@ -1,5 +1,6 @@
-"""What a server needs in a container: mounted key files, and a plain address for probes."""
+"""What a server needs in a container: mounted key files, a plain probe address, few libraries."""
 import os
+import re
 import subprocess
 import unittest
 
@@ -70,3 +71,18 @@ class ContainerTest(unittest.TestCase):
                 os.chmod(node.folder + "/mount/seal", mode)
                 done = subprocess.run(node.command(), capture_output=True, text=True, check=False)
                 self.assertIn("other users can access it", done.stderr)
+
+    @isolated
+    def test_runs_without_libcurl(self):
+        listed = subprocess.run(["ldconfig", "-p"], capture_output=True, text=True, check=True)
+        for path in re.findall(r"libcurl\.so\.4 .* => (.*)", listed.stdout):
+            subprocess.run(["mount", "--bind", "/dev/null", path], check=True)
+        with Node(kind="confman") as node:
+            node.stop()
+            issuer = "http://127.0.0.1:%d" % free_port()
+            for command in (node.command() + ["--oidc-issuer", issuer, "--oidc-audience", "a"],
+                            node.command() + ["--reference-vault-address", issuer,
+                                              "--reference-vault-token-file", "token"]):
+                done = subprocess.run(command, capture_output=True, text=True, check=False)
+                self.assertEqual(done.returncode, 1)
+                self.assertIn("install the package libcurl4", done.stderr)

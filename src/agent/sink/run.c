@@ -25,7 +25,6 @@
 #include "cli/options.h"
 #include "cli/output.h"
 #include "io/cipher/cipher.h"
-#include "io/fetch/fetch.h"
 #include "io/process/process.h"
 #include "io/thread/thread.h"
 
@@ -775,7 +774,6 @@ int sink_run(const struct options *o, const struct sink_settings *settings, stru
     arena_open(&r->ahead_arena, &cli_heap);
     buf_open(&r->from, &cli_heap);
     process_keep_memory();
-    fetch_prepare();
     r->loop = loop_open(&cli_heap);
     loop_on_signal(r->loop, on_signal, r);
     bool beside_server = strcmp(r->session.endpoints, CLIENT_PARENT) == 0;

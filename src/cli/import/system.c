@@ -357,7 +357,6 @@ int import_system(const struct options *o, struct arena *arena)
     int status = prepare(&m, arena);
     if (status != EXIT_DONE)
         return status;
-    fetch_prepare();
     arena_open(&m.h.arena, &cli_heap);
     arena_open(&m.h.scratch, &cli_heap);
     status = m.mirrors ? read_marker(&m) : EXIT_DONE;

@@ -32,12 +32,13 @@ struct fetch {
     void *connection; /* NULL at first */
 };
 
-/* Before any other thread is there. What libcurl gives back of memory is wiped from then on. */
-void fetch_prepare(void);
 /* Makes all later requests of this process fail with ERR_IO and this reason, unless they are
  * essential. The text must stay valid. */
 void fetch_disable(const char *reason);
-/* Whether fetch_do would ask there at all. */
+/* Loads libcurl once, and returns NULL or an error message. It blocks, so the event loop may call
+ * it only at startup, to reject settings that cannot work. fetch_do calls it too. */
+const char *fetch_load(void) MUST_CHECK;
+/* Whether fetch_do would ask there at all. Does not need libcurl. */
 bool fetch_allows(const char *url);
 /* ERR_BAD_REQUEST: no such URL is asked; ERR_BODY_TOO_LARGE; ERR_STOPPED; ERR_IO: no answer, and
  * why; nothing of form, json or headers is in it. */

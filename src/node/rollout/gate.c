@@ -58,7 +58,6 @@ bool gate_validate_configured_urls(struct node *n)
     struct span name, url = span_text(n->params.rollout_metrics);
     if (!url.len && !n->params.rollout_hooks[0])
         return true;
-    fetch_prepare();
     const char *wrong = url.len && !is_allowed(n, url) ? "rollout-metrics" : NULL;
     for (const char *list = n->params.rollout_hooks; next_hook(&list, &name, &url);)
         wrong = name.len && is_allowed(n, url) ? wrong : "rollout-hooks";

@@ -454,7 +454,7 @@ static const char *validate_addresses(const char *addresses)
         if (!fetch_allows(one) || strpbrk(one, "?#@ "))
             return "seal-transit-address must be https://host:port, or http: to this very machine; "
                    "several with commas between";
-    return count > SEAL_ADDRESSES_MAX ? "seal-transit-address: 8 addresses at most" : NULL;
+    return count > SEAL_ADDRESSES_MAX ? "seal-transit-address: 8 addresses at most" : fetch_load();
 }
 
 static const char *validate_params(const struct params *p, bool token)
@@ -515,7 +515,6 @@ bool transit_open(struct node *n)
         if (p->seal_transit_key[0] || p->seal_transit_token_file[0] || p->seal_transit_role_id[0])
             fault = "seal-transit-address is not set, but others of seal-transit are";
     } else {
-        fetch_prepare();
         if (!read_env_token(t))
             fault = "the variable " TOKEN_VARIABLE " cannot be a token";
         else
