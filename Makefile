@@ -94,12 +94,10 @@ binary:
 confman: binary
 	@cmp -s $(BINARY) $@ || { cp $(BINARY) $@.new && mv $@.new $@; } # one may be running
 $O/confman: $(OBJ) $O/src/main.o ; $(LINK) $(LIBS)
-# For the binary archive. Debian's base system has the libraries that stay dynamic. wslay has no
-# static form, so it lies beside the program. libcurl must not bind to the copies that are linked in.
-DIST_STATIC = -lnghttp2 -ljansson -lyaml -lexpat -lmaxminddb
+# For the binary archive, which carries some libraries in lib/ (tools/archive.sh). nghttp2 is linked
+# in and hidden instead, because the system's libcurl needs the system's version of it.
 $O/confman-dist: $(OBJ) $O/src/main.o
-	$(LINK) -Wl,-rpath,'$$ORIGIN/../lib',--exclude-libs,ALL -Wl,-Bstatic $(DIST_STATIC) -Wl,-Bdynamic \
-		$(filter-out $(DIST_STATIC),$(LIBS))
+	$(LINK) -Wl,-rpath,'$$ORIGIN/../lib',--exclude-libs,ALL $(LIBS:-lnghttp2=-l:libnghttp2.a)
 $O/unit: $(OBJ) $(TEST:%.c=$O/%.o) $O/tests/sim/linear.o $O/tests/unit_main.o ; $(LINK) $(LIBS)
 $O/story $O/perf: $O/%: $(OBJ) ; $(LINK) $(LIBS)
 # JSON Schema's own test suite: schema_suite DIR.

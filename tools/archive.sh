@@ -7,8 +7,11 @@ scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 tree=$scratch/$name
 install -D -s -m 755 "$1" "$tree/bin/confman"
-wslay=$(ldd "$1" | awk '$1 == "libwslay.so.1" { print $3 }')
-install -D -m 644 "$wslay" "$tree/lib/libwslay.so.1"
+# Debian's base system has the other libraries, except OpenSSL, which must get its security updates.
+for library in libjansson.so.4 libwslay.so.1 libyaml-0.so.2 libexpat.so.1 libmaxminddb.so.0; do
+    path=$(ldd "$1" | awk -v name="$library" '$1 == name { print $3 }')
+    install -D -m 644 "$path" "$tree/lib/$library"
+done
 install -D -m 644 docs/confman.1 "$tree/share/man/man1/confman.1"
 install -m 644 README.md LICENSE contrib/confman.service "$tree"
 # The licences of what is included.

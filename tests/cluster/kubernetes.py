@@ -11,24 +11,17 @@ in its order without beginning anew, the API server may not drop a cache, and a 
 pods.
 """
 import argparse
-import http.client
 import json
-import os
 import random
 import re
-import shutil
-import ssl
-import subprocess
 import sys
-import tempfile
 import threading
 import time
-import urllib.request
 
 from lib.cluster import Cluster
-from lib.control_plane import BROKEN, PAGE, SECONDS, ControlPlane, program
+from lib.control_plane import BROKEN, ControlPlane, program
 from lib.etcd_api import pb
-from lib.node import ROOT, wait_until
+from lib.node import wait_until
 
 MAPS = "/api/v1/namespaces/default/configmaps"
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"

@@ -599,6 +599,14 @@ static bool store_is_ready(const struct node *n, const struct request *r)
     return r->serializable || is_watch(r) ? cluster_can_serve_reads(n) : cluster_auth_is_loaded(n);
 }
 
+/* Without auth, this member would stop serving, or refuse to restart on its public address. */
+static enum err check_auth_is_optional(const struct node *n)
+{
+    if (n->params.initial_root_password_file[0])
+        return ERR_AUTH_REQUIRED_BY_FLAG;
+    return n->state.serve->auth_needed ? ERR_OPEN_ADDRESS : ERR_OK;
+}
+
 /* A user's request is authorized later, when it is read or applied. Anonymous requests, and writes
  * to a single server, are refused here already. etcd validates keys before it authorizes, and
  * everything else afterwards. */
@@ -615,11 +623,8 @@ static enum err store_authorize(struct call *call, const struct request *r)
         e = rest_author(call->rest, r->author);
     if (e == ERR_OK && !(later && r->auth_revision))
         e = machine_permits(&n->machine, r);
-    /* With auth disabled, the server would refuse to restart on its public address. */
-    if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE && n->state.serve->auth_needed)
-        e = ERR_OPEN_ADDRESS;
-    if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE && n->params.initial_root_password_file[0])
-        e = ERR_AUTH_REQUIRED_BY_FLAG;
+    if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE)
+        e = check_auth_is_optional(n);
     return e == ERR_OK && !keys ? request_check(r, &n->turn) : e;
 }
 
