@@ -266,7 +266,7 @@ bool call_authorize_rest(struct call *call)
     struct request *r = &call->rest->request;
     enum err e = cluster_can_serve_reads(n) ? call_authorize_store(call, r) : ERR_UNHEALTHY;
     if (e == ERR_OK && rest_streams_events(call->rest))
-        e = n->subsystems.hooks->stream_admit(call);
+        e = replica_is_stalled(n) ? ERR_UNHEALTHY : n->subsystems.hooks->stream_admit(call);
     if (e != ERR_OK)
         refuse_rest(call, e, NULL);
     return e == ERR_OK;

@@ -70,10 +70,9 @@ static bool answer_if_ineffective(struct call *call, const struct request *r)
 enum err call_dry_run_proposal(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
-    int64_t cost = request_cost(r), quota = n->params.quota_backend_bytes;
     const char *branch = NULL;
     enum err e = call_reauthorize_store(call, r);
-    if (e == ERR_OK && quota && cost && (int64_t)kv_used_bytes(n->machine.kv) + cost >= quota)
+    if (e == ERR_OK && replica_is_over_quota(n, r))
         e = ERR_NOSPACE;
     if (e == ERR_OK)
         e = replica_dry_run(n, r);

@@ -238,8 +238,7 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
 {
     static const struct work_ops raising = { .replied = on_alarm_raised };
     struct node *n = call->node;
-    int64_t cost = request_cost(r), quota = n->params.quota_backend_bytes;
-    if (!quota || !cost || (int64_t)kv_used_bytes(n->machine.kv) + cost < quota)
+    if (!replica_is_over_quota(n, r))
         return false;
     struct alarm which = { n->header.member_id, ALARM_NOSPACE };
     struct request raise = { .type = REQUEST_ALARM,
@@ -607,6 +606,17 @@ static enum err check_auth_is_optional(const struct node *n)
     return n->state.serve->auth_needed ? ERR_OPEN_ADDRESS : ERR_OK;
 }
 
+/* A stalled member refuses to serve keys from its own state as if they were current. A caller that
+ * accepts old data says so: with a maximum staleness, or with etcd's serializable flag. */
+static enum err store_check_stalled(struct call *call, const struct request *r)
+{
+    if (!replica_is_stalled(call->node))
+        return ERR_OK;
+    bool local = (r->type == REQUEST_RANGE || r->type == REQUEST_TXN) && r->serializable &&
+                 !request_writes(r) && !call->bounded && (call->rest || call_flagd(call));
+    return local || r->type == REQUEST_WATCH_ADD ? ERR_UNHEALTHY : ERR_OK;
+}
+
 /* A user's request is authorized later, when it is read or applied. Anonymous requests, and writes
  * to a single server, are refused here already. etcd validates keys before it authorizes, and
  * everything else afterwards. */
@@ -737,8 +747,8 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
         return;
     slow_log_note_key(call, r);
     enum err e = call_apply_consistency(call, r);
-    if (e == ERR_OK && !store_is_ready(n, r))
-        e = ERR_UNHEALTHY;
+    if (e == ERR_OK)
+        e = store_is_ready(n, r) ? store_check_stalled(call, r) : ERR_UNHEALTHY;
     if (e != ERR_OK) {
         call_end(call, e);
         return;

@@ -87,6 +87,8 @@ enum err storage_preallocate_segment(struct storage *s, uint64_t number) MUST_CH
 /* Returns the number of a preallocated log segment left by an earlier process, or 0. storage_open
  * removes all but one. */
 uint64_t storage_leftover_spare_segment(const struct storage *s);
+/* Returns the size of the incomplete batch that storage_recover cut off the log, or 0. */
+uint64_t storage_dropped_log_bytes(const struct storage *s);
 
 /* To write a checkpoint of the state at index, call storage_checkpoint_begin, then
  * storage_checkpoint_write_piece repeatedly, then storage_checkpoint_commit or

@@ -268,6 +268,7 @@ static void respond(struct survey *s)
     c->leader = replica_leader_id(n);
     c->quorum_confirmed = read_barrier_has_passed(n, s->barrier);
     c->version = n->machine.level;
+    c->clock = replica_clock_state(n);
     c->revision = kv_revision(n->machine.kv);
     c->auth_enabled = s->request.auth_enabled;
     c->copy = node_is_copy(n);

@@ -193,7 +193,7 @@ static void check_member(struct doctor_report *r, const struct doctor_member *m)
             ->action = "It serves old values. Check the network between it and the leader.";
     if (lag > LAG_ENTRIES_MAX)
         add(r, DOCTOR_LAG, DOCTOR_WARNING, m, "%s is %lld entries behind", m->name, (long long)lag)
-            ->action = "It serves old values until it catches up. Check its disk and network.";
+            ->action = "Its data is old until it catches up. Check its disk and network.";
 }
 
 static void check_versions(struct doctor_report *r)
@@ -347,6 +347,21 @@ static void check_clock(struct doctor_report *r, const struct doctor_member *m,
             format_duration(r, llabs(skew_ms)), skew_ms > 0 ? "ahead of" : "behind", median->name)
             ->action = "Synchronize the clocks with NTP. Tokens, certificates and scheduled "
                        "changes depend on them.";
+}
+
+static void check_clock_trust(struct doctor_report *r)
+{
+    const struct doctor_member *self = r->cluster->self;
+    if (r->cluster->clock == CLOCK_JUMPED)
+        add(r, DOCTOR_CLOCKS, DOCTOR_WARNING, self,
+            "The clock of %s has jumped, so expiry and scheduled changes are paused", self->name)
+            ->action = "If the time is wrong, set the clock within 10 minutes of the jump. If it "
+                       "is right, wait that long or restart the member.";
+    else if (r->cluster->clock == CLOCK_DISPUTED)
+        add(r, DOCTOR_CLOCKS, DOCTOR_ERROR, NULL,
+            "No majority of the members agrees on the time, so expiry and scheduled changes are "
+            "paused")
+            ->action = "Synchronize the clocks with NTP.";
 }
 
 static void check_load(struct doctor_report *r, const struct doctor_member *m)
@@ -576,6 +591,7 @@ void doctor_apply_rules(const struct doctor_cluster *c, struct arena *arena,
         check_load(out, m);
         check_seal(out, m);
     }
+    check_clock_trust(out);
     check_versions(out);
     check_settings(out);
     check_recovery(out);

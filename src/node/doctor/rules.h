@@ -1,6 +1,7 @@
 /* rules: turns the facts about a cluster into findings. It uses no clock and no node. */
 #pragma once
 #include "base/arena.h"
+#include "core/clock/clock.h"
 #include "core/alarm/alarm.h"
 #include "link/peer/peer.h"
 #include "wire/json/json.h"
@@ -75,6 +76,7 @@ struct doctor_cluster {
     bool has_ca, ca_rotating; /* the CA that `confman init` creates */
     bool copy;                /* the cluster was restored with --copy */
     bool forced;              /* the answering member has --force-new-cluster */
+    enum clock_state clock;   /* of the answering member */
     const struct alarms *alarms;
     bool sinks_hidden, guards_hidden; /* the caller is not allowed to read them */
     const struct doctor_sink *sinks;

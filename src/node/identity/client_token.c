@@ -213,7 +213,7 @@ void client_tokens_delete_expired(struct node *n)
     struct span root = SPAN(BEARER_TOKENS);
     struct kv_page page;
     struct txn txn = { .arena = &n->turn };
-    if (!replica_is_leader(n) || !cluster_can_serve_reads(n))
+    if (!replica_is_leader(n) || !cluster_can_serve_reads(n) || !replica_clock_is_trusted(n))
         return;
     if (!at->len)
         identity->clients_sweep_revision = kv_revision(n->machine.kv);

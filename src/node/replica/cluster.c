@@ -256,6 +256,8 @@ void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
         digest_on_leader_frame(n, from, &f->digest);
     } else if (f->type == PEER_ABOUT) {
         record_report(n, from, &f->about);
+    } else if (f->type == PEER_VITALS_ASK || f->type == PEER_VITALS) {
+        vitals_on_frame(n, from, f);
     } else if (f->type == PEER_PRIORITY) {
         priority_record_for_member(n, from, f->priority.value);
     } else if (f->type == PEER_OFFER || f->type == PEER_WANT || f->type == PEER_CHUNK ||
@@ -322,15 +324,6 @@ bool cluster_resign_leadership(struct node *n)
 
 /* ---- periodic tick ---- */
 
-/* A leader with a full disk cannot append entries, so it hands leadership to another member. */
-static void step_down_if_disk_full(struct node *n)
-{
-    if (n->state.replica->update.role == RAFT_LEADER && !n->state.replica->cluster.alone &&
-        n->state.replica->disk_job.waiting && cluster_transfer_leadership(n, choose_successor(n)))
-        slog(SLOG_WARN, "the disk is full: another member is to lead", "member=%llx",
-             (unsigned long long)n->header.member_id);
-}
-
 bool cluster_is_leaderless(const struct node *n)
 {
     int64_t since = n->state.replica->cluster.leaderless_ms;
@@ -343,7 +336,8 @@ void cluster_tick(struct node *n)
     if (n->state.replica->cluster.removals_wait)
         refresh_members(n);
     report_self(n);
-    step_down_if_disk_full(n);
+    replica_check_for_stall(n);
+    vitals_tick(n);
     priority_tick(n);
     cluster_journal_restore_once(n);
 }

@@ -75,11 +75,6 @@ bool replica_auth_enabled_on_disk(const struct node *n)
     return n->state.replica->auth_asked;
 }
 
-bool replica_is_out_of_space(const struct node *n)
-{
-    return n->state.replica->nospace;
-}
-
 int64_t replica_store_bytes_max(const struct node *n)
 {
     return n->state.replica->store_bytes_max;
@@ -160,6 +155,7 @@ static bool on_iteration(struct node *n)
     bool more = upkeep_step(n);
     proposer_process_pending(n);
     cluster_version_try_raise(n);
+    vitals_on_iteration(n);
     reconfigure_advance_requests(n);
     cluster_propose_member_details(n);
     peers_flush(n);
@@ -270,7 +266,11 @@ static void measure(struct node *n, struct gauges *g)
 {
     const struct machine *m = &n->machine;
     measure_cluster(n, g);
-    g->nospace = n->state.replica->nospace;
+    g->nospace = space_refuses_writes(n);
+    g->reserve_used_bytes = (double)n->state.replica->space.reserve_used_bytes;
+    g->stalled = replica_is_stalled(n);
+    g->lag_entries = (double)replica_lag(n);
+    g->clock_suspect = vitals_clock_is_suspect(n);
     g->disk_free_bytes = (double)storage_available_disk_bytes(n->state.replica->storage);
     if (n->subsystems.loading)
         return;

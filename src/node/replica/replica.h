@@ -4,6 +4,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "base/err.h"
+#include "core/clock/clock.h"
 #include "core/raft/raft.h"
 #include "node/replica/cluster.h"
 #include "node/replica/lines.h"
@@ -58,6 +59,13 @@ bool upkeep_will_free_versions(const struct node *n);
 int64_t replica_staleness_ms(struct node *n);
 /* True if entries are applied moments after their commit, as opposed to log replay or catch-up. */
 bool replica_is_caught_up(struct node *n);
+/* True if this member knows a leader, but has been unable to keep up with it for about five
+ * seconds. Other members have newer data, so this one must not serve its own as current. */
+bool replica_is_stalled(const struct node *n);
+/* Returns how many entries the leader has committed that are not applied here. */
+uint64_t replica_lag(const struct node *n);
+/* True once this member has caught up with a leader since it started. */
+bool replica_has_caught_up_once(const struct node *n);
 /* Records the applied index in the log, so that a restart without a leader can apply as far. */
 void replica_persist_commit_index(struct node *n);
 
@@ -106,6 +114,16 @@ bool replica_get_follower_progress(const struct node *n, uint64_t id, struct raf
  * yet. */
 const char *replica_client_url(const struct node *n);
 void replica_set_client_url(struct node *n, const char *url); /* up to PEER_URL_MAX bytes */
+
+/* ---- the wall clock ----
+ *
+ * While a majority of the voters agree on the time, loop_wall_ms returns that time, whatever this
+ * machine's clock says. Without a majority it returns the machine's. */
+
+/* Code that deletes, publishes or rotates something because its time has come must do nothing while
+ * this is false. */
+bool replica_clock_is_trusted(const struct node *n);
+enum clock_state replica_clock_state(const struct node *n);
 
 /* ---- startup: the log on disk is applied before any client is served ---- */
 
@@ -165,6 +183,8 @@ const char *replica_peer_url(const struct node *n); /* the address that other me
 
 /* True if writes are refused for lack of disk or memory. */
 bool replica_is_out_of_space(const struct node *n);
+/* True if --quota-backend-bytes leaves no room for the write, and neither does the reserve. */
+bool replica_is_over_quota(struct node *n, const struct request *r);
 int64_t replica_store_bytes_max(const struct node *n);
 bool replica_compacts_automatically(const struct node *n);
 bool replica_has_pending_entries(const struct node *n); /* true if a proposal waits to be applied */

@@ -21,7 +21,8 @@ enum {
     LONG_US = 4000,         /* time per loop iteration for applying a large delete */
     LEARNERS_MAX = 8,
     CHECKPOINT_STEP_BYTES = 256 << 10,
-    SPACE_CHECK_MS = 500, /* interval between checks of disk and memory */
+    DISK_RESERVE_BYTES = 16 << 20, /* with less free space, the disk counts as full */
+    SPACE_CHECK_MS = 500,          /* interval between checks of disk and memory */
     /* Proposals allowed beyond pending-max for lease expiries, revocations and TTL checkpoints. */
     PENDING_RESERVE = 10000,
 };
@@ -45,6 +46,7 @@ struct disk_job {
     uint64_t last, spare;
     uint64_t number;          /* number of the newest Raft update in the batch */
     bool spare_used, waiting; /* waiting: the disk was full, so the batch must be retried */
+    bool may_retry;           /* set at each check of the disk */
     int64_t took_us;
     enum err err;
 };
@@ -67,6 +69,36 @@ struct age {
     struct raft_known due;   /* a commit index that is not applied yet; at_ms is 0 if none */
     int64_t known_ms;        /* everything committed at this time is applied; 0 if unknown */
     int64_t turn_ms, age_ms; /* the cached age, and the loop time when it was computed */
+    int64_t behind_ms;       /* since when this follower has been behind; 0 if it is not */
+    bool stalled;
+};
+
+struct space {
+    bool store_full;
+    bool disk_low;    /* the log has only the space that was preallocated for it */
+    bool log_blocked; /* that is used up too, and a batch waits */
+    bool quorum_low;  /* this member leads, and those with disk space are no quorum */
+    bool logged;      /* the log says that writes are refused */
+    bool was_needed;  /* the reserve was needed at the last check */
+    int64_t reserve_used_bytes;
+    int64_t floor_bytes; /* the store's smallest size since the reserve came into use */
+};
+
+/* Another member's last answer to PEER_VITALS_ASK. */
+struct member_vitals {
+    uint64_t id;
+    int64_t at_ms, clock_base_ms;
+    uint8_t fitness;
+    bool disk_low;
+};
+
+struct vitals {
+    struct member_vitals members[RAFT_MEMBERS_MAX];
+    struct clock_verdict clock;
+    enum clock_state logged;
+    unsigned unfit_ticks; /* for how long this member has been leading while unfit */
+    int64_t asked_ms;
+    int64_t hand_over_ms; /* earliest time for the next leadership transfer */
 };
 
 struct fences {
@@ -116,7 +148,8 @@ struct replica {
     int64_t level_awaited_ms;
     /* Compaction is waiting for other threads to release the key versions that they use. */
     bool recalling;
-    bool nospace;
+    struct space space;
+    struct vitals vitals;
     int64_t store_bytes_max;
     struct upkeep *upkeep;
     uint64_t spare;          /* number of a preallocated segment; 0 if none */
@@ -194,6 +227,27 @@ void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);
 
 void replica_update_staleness(struct node *n); /* called when Raft may know a newer commit index */
+void replica_check_for_stall(struct node *n);  /* called every second */
+
+/* ---- space.c ---- */
+
+/* Measures the disk and the store. lacks_segment: no spare log segment could be allocated. */
+void space_update(struct node *n, bool lacks_segment);
+bool space_refuses_writes(const struct node *n); /* for any reason, including the alarm */
+/* Returns the class that the request already has, or else that of reserve_classify. */
+struct request_reserve space_classify(struct node *n, const struct request *r);
+enum err space_admit(struct node *n, const struct request *r) MUST_CHECK; /* ERR_NOSPACE */
+void space_charge(struct node *n, const struct request *r); /* call once a write is proposed */
+
+/* ---- vitals.c ---- */
+
+void vitals_tick(struct node *n);
+void vitals_on_iteration(struct node *n);
+void vitals_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+bool vitals_clock_is_suspect(const struct node *n);
+bool vitals_is_fit_to_lead(const struct node *n);
+/* True if the other voters with full disks leave too few for a quorum. */
+bool vitals_quorum_lacks_disk(const struct node *n);
 
 /* ---- apply.c ---- */
 

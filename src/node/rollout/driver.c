@@ -141,6 +141,14 @@ static void query_gates(struct driver *d, const struct rollout *r, const struct 
     }
 }
 
+/* Without a trusted clock a rollout does not advance or time out, but a failure still stops it. */
+static bool clock_allows(struct node *n, const struct rollout *r, const struct rollout_state *next)
+{
+    bool stops = next->phase == ROLLOUT_UNDONE || next->phase == ROLLOUT_HELD;
+    return replica_clock_is_trusted(n) ||
+           (stops && rollout_stalled_ms(&r->state, loop_wall_ms(n->loop)) < ROLLOUT_OVERDUE_MS);
+}
+
 static void on_census_done(void *context)
 {
     struct driver *d = context;
@@ -155,7 +163,8 @@ static void on_census_done(void *context)
         struct rollout_state next;
         f.n_regions = rollout_load_region_reports(n, r->id, &n->turn, &f.regions);
         f.ahead = rollout_find_blocker_id(rollout_active_set(config_get_rollout_index(n)), r);
-        if (rollout_compute_next_state(r, &d->memory, &f, &n->turn, &next))
+        if (rollout_compute_next_state(r, &d->memory, &f, &n->turn, &next) &&
+            clock_allows(n, r, &next))
             propose(d, r, &next);
         query_gates(d, r, &f);
         warn_overdue(d, r);

@@ -139,6 +139,8 @@ static void tick(struct node *n)
 {
     if (cluster_is_leaderless(n))
         watch_stream_end_on_leader_loss(n);
+    if (replica_is_stalled(n)) /* so that the clients move to a member that gets the changes */
+        stop_all(n);
     watch_stream_end_if_ahead_of_store(n);
     subscription_tick(n);
 }
