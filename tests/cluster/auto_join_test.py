@@ -7,8 +7,16 @@ import unittest
 import pytest
 
 from lib.isolated import isolated
-from lib.node import Node, confman_only, free_port, wait_until
+from lib.node import Node, confman_bin, confman_only, free_port, wait_until
 from lib.web import curl
+
+
+def confman(*words):
+    subprocess.run([confman_bin(), *words], capture_output=True, check=True)
+
+
+def initial_cluster(pods):
+    return ",".join(p.name + "=" + p.peer for p in pods)
 
 
 class Pod(Node):
@@ -23,7 +31,7 @@ class Pod(Node):
 
     def launch(self, pods, *more):
         self.args = ["--name", self.name, "--auto-join", "--log-level", "info",
-                     "--initial-cluster", ",".join(p.name + "=" + p.peer for p in pods),
+                     "--initial-cluster", initial_cluster(pods),
                      "--initial-root-password-file", self.password_file, "--bcrypt-cost", "4",
                      *more]
         self.give_spare()
@@ -117,6 +125,8 @@ class AutoJoinTest(unittest.TestCase):
             pod.launch(pods)
         self.wait_ready(pods)
         self.assertEqual(a.call("PUT", "/v1/config/a", body=b'{"value": 1}').status, 201)
+        backup = a.folder + "/backup"
+        confman("snapshot", "save", backup, "--endpoint", a.endpoint, "--user", "root:first")
         b.lose_volume()
         c.lose_volume()
         b.launch(pods)
@@ -125,7 +135,19 @@ class AutoJoinTest(unittest.TestCase):
             pod.wait_for_log("the cluster exists but has no leader")
             pod.wait_for_log("it is new too")
             self.assertIsNone(pod.anonymous_status())
-            pod.kill()
+
+        # A restored member does not count as new either, and a restored majority adds the rest.
+        for pod in (a, b):
+            pod.lose_volume()
+            confman("snapshot", "restore", backup, "--data-dir", pod.data, "--name", pod.name,
+                    "--initial-cluster", initial_cluster(pods))
+        c.kill()
+        for pod in (a, c):
+            pod.launch(pods)
+        c.wait_for_log("the cluster exists but has no leader")
+        b.launch(pods)
+        self.wait_ready(pods)
+        self.assertEqual(c.call("GET", "/v1/config/a").json["value"], 1)
 
     def test_a_running_member_is_not_replaced(self):
         pods = self.pods("a", "b", "c")

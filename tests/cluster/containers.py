@@ -263,7 +263,10 @@ class HelmTest(Deployment):
         self.wait_ready(*(self.start(name) for name in names[3:]))
         self.assertEqual(sorted(self.members(first)), names)
         self.assertIn("confman member remove", self.helm("replicas=3").stderr)
+        for name in names[3:]:
+            self.confman(first, "member", "remove", name)
         self.assertEqual(self.helm("replicas=3", "membersRemoved=true").returncode, 0)
+        self.assertEqual(sorted(self.members(first)), names[:3])
 
 
 class ComposeTest(Deployment):
