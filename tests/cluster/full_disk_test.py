@@ -1,4 +1,4 @@
-"""Members of a cluster whose disks fill up. With -s, the test prints what it measured."""
+"""Members of a cluster whose disks fill up."""
 import os
 import subprocess
 import time
@@ -96,9 +96,10 @@ class FullDisks(unittest.TestCase):
                 "/v1/flags/checkout", "/v1/config", "/v1/config?consistency=linearizable",
                 "/spring/shop/default", "/v1/watch?prefix=shop/", "/readyz", "/health"))):
             self.assertEqual(answer.status, 503, answer.body)
+        self.assertIn(b"has stopped following", ask(full, "GET", "/v1/doctor").body)
         while stream.next():
             pass
-        for path in ("/livez", "/v1/status", "/v1/doctor", "/v1/services",
+        for path in ("/livez", "/v1/status", "/v1/services",
                      "/v1/flags/checkout?max_staleness_ms=3600000"):
             self.assertEqual(ask(full, "GET", path).status, 200, path)
 

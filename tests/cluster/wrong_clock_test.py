@@ -132,6 +132,7 @@ class WrongClock(unittest.TestCase):
         self.check_uses_the_right_time()
         self.check_unharmed()
 
+    @pytest.mark.soak
     def test_two_members_know_whose_clock_has_jumped(self):
         self.start(2)
         set_clock(self.member, 400 * DAY)

@@ -1,6 +1,8 @@
 """A full store refuses ordinary writes, but keeps a reserve for emergencies in every protocol."""
 import datetime
 
+import pytest
+
 from lib.command import CommandTest
 from lib.node import wait_until
 from lib.protocols import Exchange, add_listeners, b64
@@ -11,6 +13,7 @@ EUREKA = "/eureka/apps/SHOP"
 SECONDS = 30
 
 
+@pytest.mark.check
 class Reserve(CommandTest):
     def setUp(self):
         self.headers = {}

@@ -170,6 +170,7 @@ static void add_member(struct survey *s, const struct member *member)
                                  .name = arena_text(arena, member->info.name),
                                  .peer = arena_text(arena, member->info.peer_url),
                                  .client = arena_text(arena, member->info.client_url),
+                                 .stalled = replica_member_is_stalled(n, member->id),
                                  .voter = member->votes & RAFT_VOTER };
     if (m->id == n->header.member_id) {
         m->name = n->params.name;

@@ -191,7 +191,13 @@ static void check_member(struct doctor_report *r, const struct doctor_member *m)
     if (m->reported && !m->facts.leader && has_quorum(c))
         add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m, "%s has lost contact with the leader", m->name)
             ->action = "It serves old values. Check the network between it and the leader.";
-    if (lag > LAG_ENTRIES_MAX)
+    if (m->stalled)
+        add(r, DOCTOR_LAG, DOCTOR_ERROR, m,
+            "%s has stopped following the leader, and is %lld entries behind", m->name,
+            (long long)(lag > 0 ? lag : 0))
+            ->action = "It serves no configs or flags until it catches up. Check its disk and "
+                       "network.";
+    else if (lag > LAG_ENTRIES_MAX)
         add(r, DOCTOR_LAG, DOCTOR_WARNING, m, "%s is %lld entries behind", m->name, (long long)lag)
             ->action = "Its data is old until it catches up. Check its disk and network.";
 }

@@ -47,6 +47,7 @@ struct doctor_member {
     int64_t silent_ms; /* known only to the leader, else 0 */
     bool tracked;      /* the answering member leads, and knows match_index */
     uint64_t match_index;
+    bool stalled;  /* it has a leader, but does not keep up with it */
     bool reported; /* the remaining fields are set */
     struct peer_facts facts;
     /* Its clock minus that of the answering member, and how far off that measurement may be. */

@@ -146,6 +146,8 @@ static enum err prepare_ca(struct enroll_call *c, struct new_ca *out)
                                    .until_s = enroll_now_s(n) + CA_TTL_S };
     struct buf sealed;
     enum err e;
+    if (!replica_clock_is_trusted(n))
+        return ERR_CLOCK_UNTRUSTED;
     *out = (struct new_ca){ .key = c->args->key.len ? c->args->key : x509_generate_key(arena) };
     spec.request = x509_create_csr(out->key, arena);
     spec.signer_key = out->key;

@@ -59,11 +59,13 @@ static const char *list_hosts(struct renewal *r)
     return arena_take_text(&r->arena, &b);
 }
 
-/* A certificate is renewed in the last third of its lifetime, unless the CA expires with it. */
+/* A certificate is renewed in the last third of its lifetime, unless the CA expires with it. A
+ * dispute about the time does not delay that, because the member could be locked out. */
 static bool expires_soon(struct renewal *r, const struct x509_cert_info *certificate)
 {
     struct x509_cert_info ca;
-    return certificate->until_s - enroll_now_s(r->node) <= r->node->params.managed_tls_ttl_s / 3 &&
+    return replica_clock_state(r->node) != CLOCK_JUMPED &&
+           certificate->until_s - enroll_now_s(r->node) <= r->node->params.managed_tls_ttl_s / 3 &&
            x509_parse_cert(r->ca.certificate, SPAN_NONE, &r->arena, &ca) &&
            certificate->until_s < ca.until_s;
 }

@@ -117,6 +117,8 @@ static size_t delete_old_records(struct node *n, struct txn *t)
     struct kv_range_result admissions = enroll_list(n, KEYS_CLUSTER_JOIN);
     struct enroll_stored_token token;
     struct enroll_admission a;
+    if (!replica_clock_is_trusted(n))
+        return tokens.n;
     for (size_t i = 0; i < tokens.n && t->n_ops < TXN_MAX / 2; i++)
         if (enroll_decode_stored_token(kv_value(tokens.items[i]), &token) &&
             enroll_now_s(n) > token.until_s + ENROLL_ADMISSION_TTL_S)

@@ -221,7 +221,8 @@ enum err mesh_revoke_certificate(struct mesh_call *c)
 {
     struct ca_change x;
     change_begin(&x, c->node, &c->arena);
-    if (!authority_revoke_serial(&x.authority, c->ask->serial, mesh_now_s(c->node)))
+    if (!authority_revoke_serial(&x.authority, c->ask->serial, mesh_now_s(c->node),
+                                 replica_clock_is_trusted(c->node)))
         return http_refuse(
             &c->detail, ERR_MESH_STATE,
             "1000 certificates are revoked already: remove the service, or replace the issuer");
@@ -341,7 +342,7 @@ static void adopt_revocations(struct node *n, struct arena *arena)
         return;
     change_begin(&x, n, arena);
     for (size_t i = m->authority.n_revoked; i < all.n; i++)
-        taken += authority_revoke_serial(&x.authority, all.items[i], mesh_now_s(n));
+        taken += authority_revoke_serial(&x.authority, all.items[i], mesh_now_s(n), true);
     if (taken && sign_all_revocations(&x) == ERR_OK &&
         replica_propose_txn(n, change_end(&x)) == ERR_OK)
         slog(SLOG_INFO, "the mesh's authority takes over revocations of regions", "count=%zu",

@@ -62,6 +62,8 @@ bool replica_is_caught_up(struct node *n);
 /* True if this member knows a leader, but has been unable to keep up with it for about five
  * seconds. Other members have newer data, so this one must not serve its own as current. */
 bool replica_is_stalled(const struct node *n);
+/* The same for any member, as far as it has reported in the last seconds. */
+bool replica_member_is_stalled(const struct node *n, uint64_t id);
 /* Returns how many entries the leader has committed that are not applied here. */
 uint64_t replica_lag(const struct node *n);
 /* True once this member has caught up with a leader since it started. */

@@ -121,6 +121,12 @@ bool vitals_is_fit_to_lead(const struct node *n)
     return own_fitness(n) == FIT;
 }
 
+bool replica_member_is_stalled(const struct node *n, uint64_t id)
+{
+    const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
+    return id == n->header.member_id ? replica_is_stalled(n) : v && v->fitness == UNFIT_STALLED;
+}
+
 bool vitals_quorum_lacks_disk(const struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
