@@ -46,17 +46,17 @@ enum confman_code {
     CONFMAN_TYPE = 11,       /* it is there, and is of another type */
     CONFMAN_FILE = 12,       /* a file cannot be read or written, or is damaged */
     CONFMAN_NO_MEMORY = 13,
-    CONFMAN_MISUSE = 14,     /* not to be called here: in on_change, after fork, with NULL */
-    CONFMAN_BUG = 15         /* of this library: the client is closed from within */
+    CONFMAN_MISUSE = 14, /* not to be called here: in on_change, after fork, with NULL */
+    CONFMAN_BUG = 15     /* of this library: the client is closed from within */
 };
 
 /* Any function that takes one may be given NULL. */
 struct confman_error {
     enum confman_code code;
-    int http;                     /* status of the answer; 0: there was none */
-    int64_t version;              /* CONFMAN_CONFLICT: of what is there; 0: nothing is */
-    char reason[64];              /* the server's stable word for it: "permission_denied" */
-    char text[CONFMAN_TEXT_MAX];  /* for people */
+    int http;                    /* status of the answer; 0: there was none */
+    int64_t version;             /* CONFMAN_CONFLICT: of what is there; 0: nothing is */
+    char reason[64];             /* the server's stable word for it: "permission_denied" */
+    char text[CONFMAN_TEXT_MAX]; /* for people */
 };
 
 /* "CONFMAN_CONFLICT"; a constant. */
@@ -68,7 +68,7 @@ CONFMAN_API const char *confman_version(void);
 
 /* Begin with CONFMAN_OPTIONS, then set what is wanted; NULL and 0 take the default. */
 struct confman_options {
-    size_t size;           /* sizeof(struct confman_options), set by CONFMAN_OPTIONS */
+    size_t size; /* sizeof(struct confman_options), set by CONFMAN_OPTIONS */
     /* Endpoints behind a ";", such as another region's, are used while none before it answers. */
     const char *endpoints; /* "host:port,https://host:port,unix:/path"; 127.0.0.1:2379 */
     const char *ca_file;   /* PEM: whom to trust; makes it TLS. NULL with https: the system's */
@@ -89,7 +89,7 @@ struct confman_options {
 };
 #define CONFMAN_OPTIONS                                                                            \
     {                                                                                              \
-        sizeof(struct confman_options), NULL, NULL, NULL, NULL, NULL, NULL, NULL, 0, 0, 0, NULL,  \
+        sizeof(struct confman_options), NULL, NULL, NULL, NULL, NULL, NULL, NULL, 0, 0, 0, NULL,   \
             NULL, 0, NULL                                                                          \
     }
 
@@ -145,11 +145,11 @@ enum confman_type {
 /* One config; to be given to confman_config_free. */
 struct confman_config {
     const char *key;
-    const char *value;  /* a string or the bytes as they are, everything else as JSON text */
-    size_t value_size;  /* bytes; a NUL stands behind them */
+    const char *value; /* a string or the bytes as they are, everything else as JSON text */
+    size_t value_size; /* bytes; a NUL stands behind them */
     enum confman_type type;
-    double number;      /* of CONFMAN_NUMBER */
-    int truth;          /* of CONFMAN_BOOLEAN */
+    double number; /* of CONFMAN_NUMBER */
+    int truth;     /* of CONFMAN_BOOLEAN */
     int64_t version, revision;
     const char *environment; /* where it stands: a parent's, when it is inherited */
     const char *updated_at;  /* "2026-11-21T05:44:16.578Z" */
@@ -179,8 +179,8 @@ CONFMAN_API enum confman_code confman_list(struct confman *c, const char *enviro
                                            struct confman_error *error);
 
 /* What must hold for a write: a version that was seen; or one of these. */
-#define CONFMAN_ANY (-1)    /* whatever is there; tried once: see CONFMAN_UNKNOWN */
-#define CONFMAN_ABSENT 0    /* nothing is */
+#define CONFMAN_ANY (-1)     /* whatever is there; tried once: see CONFMAN_UNKNOWN */
+#define CONFMAN_ABSENT 0     /* nothing is */
 #define CONFMAN_PRESENT (-2) /* something is; tried once */
 
 /* value is of value_size bytes: the string or bytes as they are, everything else as JSON text.
@@ -190,9 +190,8 @@ CONFMAN_API enum confman_code confman_list(struct confman *c, const char *enviro
  * CONFMAN_UNKNOWN. */
 CONFMAN_API enum confman_code confman_put(struct confman *c, const char *environment,
                                           const char *key, enum confman_type type,
-                                          const char *value, size_t value_size,
-                                          int64_t if_version, int64_t *version,
-                                          struct confman_error *error);
+                                          const char *value, size_t value_size, int64_t if_version,
+                                          int64_t *version, struct confman_error *error);
 /* Likewise. CONFMAN_NOT_FOUND, CONFMAN_CONFLICT, CONFMAN_UNKNOWN. */
 CONFMAN_API enum confman_code confman_delete(struct confman *c, const char *environment,
                                              const char *key, int64_t if_version,
@@ -207,9 +206,8 @@ struct confman_answer {
     int no_store; /* not 0: there is a secret in it, or it is not to be kept for another reason */
 };
 CONFMAN_API enum confman_code confman_request(struct confman *c, const char *method,
-                                              const char *path, const char *body,
-                                              size_t body_size, int repeat,
-                                              struct confman_answer **out,
+                                              const char *path, const char *body, size_t body_size,
+                                              int repeat, struct confman_answer **out,
                                               struct confman_error *error);
 CONFMAN_FREE void confman_answer_free(struct confman_answer *answer);
 
@@ -388,9 +386,8 @@ CONFMAN_API int64_t confman_lease_left_ms(struct confman_lease *lease); /* 0: it
 /* One holder at a time; those who wait get it in turn. etcd's clients take part. */
 struct confman_lock;
 /* Waits for up to wait_ms. CONFMAN_BUSY: others had it all the time. */
-CONFMAN_API enum confman_code confman_lock_open(struct confman *c, const char *name,
-                                                int64_t ttl_ms, int64_t wait_ms,
-                                                struct confman_lock **out,
+CONFMAN_API enum confman_code confman_lock_open(struct confman *c, const char *name, int64_t ttl_ms,
+                                                int64_t wait_ms, struct confman_lock **out,
                                                 struct confman_error *error);
 CONFMAN_FREE void confman_lock_close(struct confman_lock *lock);
 /* 0: others may have it. */
@@ -473,9 +470,8 @@ CONFMAN_FREE void confman_copy_close(struct confman_copy *copy);
 
 /* Waits until the copy is of that state or better. CONFMAN_UNAVAILABLE, or what the server
  * refuses: not in time. */
-CONFMAN_API enum confman_code confman_copy_wait(struct confman_copy *copy,
-                                                enum confman_state state, int64_t timeout_ms,
-                                                struct confman_error *error);
+CONFMAN_API enum confman_code confman_copy_wait(struct confman_copy *copy, enum confman_state state,
+                                                int64_t timeout_ms, struct confman_error *error);
 CONFMAN_API enum confman_state confman_copy_state(struct confman_copy *copy);
 /* Grows with each change that was taken in. */
 CONFMAN_API int64_t confman_copy_changes(struct confman_copy *copy);
@@ -486,6 +482,12 @@ CONFMAN_API int64_t confman_copy_revision(struct confman_copy *copy);
  * on_change. CONFMAN_MISUSE (no copy, no revision), CONFMAN_INVALID: an empty text, or no UTF-8. */
 CONFMAN_API enum confman_code confman_report(struct confman_copy *copy, int64_t revision,
                                              const char *problem);
+/* Announces that this process shuts down in an orderly way, so that rollouts do not count it as
+ * lost. Call it before closing the copy, and not if the process ends because of a failure. It applies
+ * to all copies of the client; their later reports are not recorded. Waits up to timeout_ms for a
+ * server's answer, and may be called again to wait longer. CONFMAN_UNAVAILABLE: no answer yet.
+ * CONFMAN_MISUSE: no copy, or called in on_change. */
+CONFMAN_API enum confman_code confman_goodbye(struct confman_copy *copy, int64_t timeout_ms);
 /* For poll(2) and its like: readable after a change or a change of state, until it is read (8
  * bytes, eventfd(2)). It is the copy's: do not close it. */
 CONFMAN_API int confman_copy_fd(struct confman_copy *copy);
@@ -598,11 +600,11 @@ enum confman_way {
 };
 
 struct confman_service_options {
-    size_t size;            /* by CONFMAN_SERVICE_OPTIONS */
-    const char *service;    /* "payments" */
-    const char *ns;         /* "default" */
-    const char *tag;        /* only instances that have it; NULL: all */
-    const char *zone;       /* where this program runs: instances there come first, others as far as
+    size_t size;         /* by CONFMAN_SERVICE_OPTIONS */
+    const char *service; /* "payments" */
+    const char *ns;      /* "default" */
+    const char *tag;     /* only instances that have it; NULL: all */
+    const char *zone;    /* where this program runs: instances there come first, others as far as
                              * too few of them can be called; NULL: all are alike */
     enum confman_way way;
     const char *cache_file; /* the last known good, as of confman_copy_options; NULL: none */

@@ -373,6 +373,7 @@ struct confman_copy {
     int64_t runs, failed; /* what was reported last: revisions; 0 none */
     char problem[PROBLEM_MAX + 1];
     bool report_due, reported; /* to be said; the program has reported since the last change */
+    enum { GOODBYE_NONE, GOODBYE_DUE, GOODBYE_SENT, GOODBYE_ANSWERED } goodbye;
     /* the client's thread's: */
     struct alloc alloc;
     enum { COPY_LOAD, COPY_LOADING, COPY_FOLLOW } phase;

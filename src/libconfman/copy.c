@@ -451,6 +451,25 @@ enum confman_code confman_report(struct confman_copy *copy, int64_t revision, co
     return CONFMAN_OK;
 }
 
+enum confman_code confman_goodbye(struct confman_copy *copy, int64_t timeout_ms)
+{
+    if (!copy || !client_enter(copy->client, NULL))
+        return CONFMAN_MISUSE;
+    struct confman *c = copy->client;
+    int64_t until_us = loop_clock_us() + (timeout_ms > 0 ? timeout_ms : 0) * 1000;
+    bool in_time = timeout_ms > 0;
+    monitor_enter(c->monitor);
+    if (copy->goodbye == GOODBYE_NONE)
+        copy->goodbye = GOODBYE_DUE;
+    if (!c->broken)
+        loop_wake(c->loop);
+    while (copy->goodbye != GOODBYE_ANSWERED && !c->broken && in_time)
+        in_time = client_wait(c, until_us);
+    bool answered = copy->goodbye == GOODBYE_ANSWERED;
+    monitor_leave(c->monitor);
+    return answered ? CONFMAN_OK : CONFMAN_UNAVAILABLE;
+}
+
 int confman_copy_fd(struct confman_copy *copy)
 {
     return copy->event;

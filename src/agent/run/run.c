@@ -20,7 +20,8 @@ enum {
     STOP_MS = 10000, /* that a program has to end when asked to */
     GAP_MS = 1000,
     GAP_MAX_MS = 60000,
-    CALM_MS = 30000, /* between restarts: doubles, until calm */
+    CALM_MS = 30000,   /* between restarts: doubles, until calm */
+    GOODBYE_MS = 2000, /* how long the exit waits for a server to record an orderly shutdown */
 };
 
 enum action { ACTION_RESTART, ACTION_SIGNAL, ACTION_EXEC, ACTION_NONE };
@@ -38,7 +39,10 @@ struct running {
     const char *command;
     int signals, child, status;
     int64_t changes, revision, started_ms, gap_ms; /* revision: of what was read last */
-    bool starting; /* started again as a service, and not yet ready */
+    int reload;    /* process ID of the running --on-change command, or 0 */
+    bool unproven; /* the check or the reload command has not succeeded with the current values */
+    bool unusable; /* the latest revision could not be rendered */
+    bool leaving;  /* an orderly shutdown was announced */
     bool stopping; /* asked to end so that it can be started again */
     bool ending;   /* asked to end for good */
     struct rendered now;
@@ -72,7 +76,7 @@ static int render(struct running *r, struct rendered *out)
 /* Who asks who runs what hears of it. */
 static void tell(struct running *r, const char *problem)
 {
-    if (r->starting && !problem)
+    if (!problem && (r->unproven || r->unusable))
         return;
     enum confman_code code = confman_report(r->copy, r->revision, problem);
     CHECK(code == CONFMAN_OK || r->revision == 0);
@@ -82,8 +86,18 @@ static void tell(struct running *r, const char *problem)
 static void on_ready(void *context, bool well)
 {
     struct running *r = context;
-    r->starting = !well;
-    tell(r, well ? NULL : "its check has not passed since its restart");
+    r->unproven = !well;
+    tell(r, well ? NULL : "its check has not passed since its restart or reload");
+}
+
+/* Acknowledges the current values: at once or, for a service, when its check next passes. */
+static void acknowledge_when_ready(struct running *r)
+{
+    r->unproven = r->served != NULL;
+    if (r->served)
+        served_when_ready(r->served, on_ready, r);
+    else
+        tell(r, NULL);
 }
 
 static int start(struct running *r)
@@ -95,14 +109,14 @@ static int start(struct running *r)
     arena_open(&arena, &cli_heap);
     enum err e = process_spawn(r->o->command, rendered_environment(&r->now, &arena), &r->child);
     arena_close(&arena);
-    r->starting = r->served && r->started_ms;
-    if (r->starting)
-        served_when_ready(r->served, on_ready, r);
     r->started_ms = loop_clock_us() / 1000;
-    if (e == ERR_OK)
-        served_begin(r->served);
-    tell(r, e == ERR_OK ? NULL : "no process can be started");
-    return e == ERR_OK ? EXIT_DONE : cli_complain(EXIT_REFUSED, "run: no process can be started");
+    if (e != ERR_OK) {
+        tell(r, "no process can be started");
+        return cli_complain(EXIT_REFUSED, "run: no process can be started");
+    }
+    served_begin(r->served);
+    acknowledge_when_ready(r);
+    return EXIT_DONE;
 }
 
 /* ---- changes ---- */
@@ -149,29 +163,51 @@ static void restart(struct running *r)
 static bool written(struct running *r)
 {
     bool done = rendered_write(&r->now) == EXIT_DONE;
-    tell(r, done ? NULL : "its files cannot be written: see standard error");
+    if (!done)
+        tell(r, "its files cannot be written: see standard error");
     return done;
+}
+
+static void on_reload_ended(struct running *r, int status)
+{
+    char problem[64];
+    r->reload = 0;
+    if (!status) {
+        acknowledge_when_ready(r);
+        return;
+    }
+    snprintf(problem, sizeof(problem), "the --on-change command has ended with status %d", status);
+    cli_complain(EXIT_DONE, "run: %s", problem);
+    tell(r, problem);
 }
 
 static void act(struct running *r)
 {
     char *words[] = { (char[]){ "sh" }, (char[]){ "-c" }, NULL, NULL };
     struct arena arena;
-    int helper;
+    r->unproven = true;
+    r->reload = 0; /* the result of an earlier command says nothing about these values */
+    if (r->served)
+        served_when_ready(r->served, NULL, NULL);
     switch (r->action) {
     case ACTION_RESTART:
         restart(r);
         return;
     case ACTION_SIGNAL:
-        if (written(r))
+        if (written(r)) {
             process_send(r->child, r->signal);
+            acknowledge_when_ready(r);
+        }
         return;
     case ACTION_EXEC:
         arena_open(&arena, &cli_heap);
         words[2] = arena_text(&arena, span_text(r->command));
         if (written(r) &&
-            process_spawn(words, rendered_environment(&r->now, &arena), &helper) != ERR_OK)
+            process_spawn(words, rendered_environment(&r->now, &arena), &r->reload) != ERR_OK) {
+            r->reload = 0;
             cli_complain(EXIT_REFUSED, "run: no process can be started");
+            tell(r, "no process can be started for the --on-change command");
+        }
         arena_close(&arena);
         return;
     case ACTION_NONE:
@@ -192,6 +228,7 @@ static void on_due(void *context)
         return;
     }
     bool good = render(r, &next) == EXIT_DONE;
+    r->unusable = !good;
     if (good && !rendered_same(&next, &r->now)) {
         rendered_close(&r->now);
         r->now = next;
@@ -238,6 +275,17 @@ static void ended(struct running *r, int status)
     loop_stop(r->loop);
 }
 
+/* A supervisor also stops a program that fails its liveness probe. That is not an orderly shutdown,
+ * so it is reported as an error. */
+static void announce_shutdown(struct running *r)
+{
+    r->leaving = !served_is_failing(r->served);
+    if (r->leaving)
+        (void)confman_goodbye(r->copy, 0);
+    else
+        tell(r, "it was stopped while its check was failing");
+}
+
 static void on_signal(void *context, int fd, int events)
 {
     struct running *r = context;
@@ -248,6 +296,8 @@ static void on_signal(void *context, int fd, int events)
         if (child)
             continue;
         bool ends = number == SIGTERM || number == SIGINT || number == SIGQUIT;
+        if (ends && !r->ending)
+            announce_shutdown(r);
         r->ending = r->ending || ends;
         if (ends && !typed)
             stop_by(r, number);
@@ -259,6 +309,8 @@ static void on_signal(void *context, int fd, int events)
     while (process_reap(&id, &status))
         if (id == r->child)
             ended(r, status);
+        else if (id == r->reload)
+            on_reload_ended(r, status);
         else
             served_reaped(r->served, id, status);
 }
@@ -427,6 +479,8 @@ int run_run(const struct options *o, struct arena *arena)
         status = cli_complain(EXIT_USAGE, "run: %s: %s", o->session, e.text);
     if (status == EXIT_DONE)
         status = supervise(&r);
+    if (r.leaving)
+        (void)confman_goodbye(r.copy, GOODBYE_MS);
     rendered_close(&r.now);
     confman_copy_close(r.copy);
     confman_close(r.client);

@@ -45,9 +45,11 @@ struct served;
 struct served *served_open(const struct options *o, struct confman *client, struct loop *loop);
 void served_begin(struct served *s); /* the program has started */
 /* Called when the health check next passes. If that takes too long, it is first called once with
- * well = false. */
+ * well = false, except on the first start, whose normal duration is unknown. NULL cancels it. */
 typedef void served_ready(void *context, bool well);
 void served_when_ready(struct served *s, served_ready *ready, void *context);
+/* True if the check has passed before and fails now, for longer than a start explains. */
+bool served_is_failing(const struct served *s);
 /* Reports the exit of a child other than the program, which may be a health check. */
 void served_reaped(struct served *s, int id, int status);
 /* Deregisters the instance, before the program is stopped or after it has exited. Returns true if

@@ -267,6 +267,7 @@ struct delivery_client *delivery_hello(struct delivery_table *t, struct span cli
     drop_subs(t, c);
     name(t, c, labels);
     c->owner = owner;
+    c->left = false;
     c->since_ms = now_ms;
     return c;
 }
@@ -280,6 +281,12 @@ void delivery_gone(struct delivery_table *t, struct delivery_client *c, int64_t 
     c->gone_before = t->gone_last;
     *t->gone_last = c;
     t->gone_last = &c->gone_next;
+}
+
+void delivery_leave(struct delivery_table *t, struct delivery_client *c, int64_t now_ms)
+{
+    delivery_gone(t, c, now_ms);
+    c->left = true;
 }
 
 void delivery_sweep(struct delivery_table *t, int64_t now_ms)
@@ -355,6 +362,11 @@ void delivery_due(struct delivery_sub *sub, int64_t revision)
     sub->due = revision;
 }
 
+void delivery_expect_acks(struct delivery_sub *sub)
+{
+    sub->acks = true;
+}
+
 bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *cursor, size_t max,
                    void (*visit)(void *context, const struct delivery_row *row), void *context)
 {
@@ -378,6 +390,9 @@ bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *curso
                                                    .error = span_of(s->memory.data, s->memory.size),
                                                    .first = s == c->subs,
                                                    .connected = c->owner != NULL,
+                                                   .left = c->left,
+                                                   .acks = s->acks,
+                                                   .since_ms = c->since_ms,
                                                    .scope = s->scope,
                                                    .reads = s->reads,
                                                    .revision = s->revision,

@@ -105,6 +105,8 @@ struct delivery_client *delivery_hello(struct delivery_table *t, struct span cli
                                        void *owner, int64_t now_ms, void **before);
 /* Its connection has ended: the entry stays for a while, and c and its subs are not to be used. */
 void delivery_gone(struct delivery_table *t, struct delivery_client *c, int64_t now_ms);
+/* Like delivery_gone, for a client that has announced an orderly shutdown. */
+void delivery_leave(struct delivery_table *t, struct delivery_client *c, int64_t now_ms);
 void delivery_sweep(struct delivery_table *t, int64_t now_ms); /* forgets who is gone too long */
 
 struct delivery_sub *delivery_subscribe(struct delivery_table *t, struct delivery_client *c,
@@ -125,10 +127,14 @@ void delivery_reads(struct delivery_table *t, struct delivery_sub *sub, struct s
 /* This revision changed the values of one subscription, maybe not those of its whole scope. */
 void delivery_due(struct delivery_sub *sub, int64_t revision);
 
+/* The client will acknowledge this subscription, even if it has not done so yet. */
+void delivery_expect_acks(struct delivery_sub *sub);
+
 struct delivery_row { /* one subscription */
     struct span client, instance, user, waves, error;
-    bool first; /* of its client */
-    bool connected;
+    bool first;                                 /* of its client */
+    bool connected, left, acks;                 /* see delivery_leave and delivery_expect_acks */
+    int64_t since_ms;                           /* when the connection began or ended */
     const struct delivery_scope *scope, *reads; /* reads: NULL, all of the scope */
     int64_t revision, failed;                   /* as acknowledged; 0: none */
 };

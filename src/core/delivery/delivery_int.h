@@ -12,6 +12,7 @@ struct delivery_sub {
     int64_t due;                   /* as the scope's, of changes that were its own */
     int64_t failed;                /* revision of the error */
     struct delivery_memory memory; /* the error */
+    bool acks;                     /* the client has promised acknowledgements */
 };
 
 struct delivery_client {
@@ -20,6 +21,7 @@ struct delivery_client {
     struct delivery_memory memory, waves;
     void *owner; /* NULL: gone */
     int64_t since_ms;
+    bool left; /* it is gone after an orderly shutdown */
     struct delivery_sub *subs;
     struct delivery_client *gone_next, **gone_before;
 };

@@ -75,7 +75,7 @@ const char *rollout_parse_labels_header(struct span header, struct arena *arena,
 /* Builds the labels from a client's hello message. json is an object of strings, or empty. */
 struct span rollout_labels_from_hello(struct span client, struct span instance, struct span json,
                                       struct arena *arena);
-/* Returns the labels as a JSON object, without "client" and "instance". */
+/* Returns the labels as a JSON object, without "client", "instance" and "boot_id". */
 struct span rollout_labels_to_json(struct span labels, struct arena *arena);
 /* Returns the label's value, or an empty span. */
 struct span rollout_get_label(struct span labels, struct span name);

@@ -208,7 +208,7 @@ static void visit(void *context, const struct delivery_row *row)
         return;
     if (!x->concerned)
         begin_client(x, row);
-    bool speaks = (row->revision || row->failed) &&
+    bool speaks = (row->acks || row->revision || row->failed) &&
                   !span_is(rollout_get_label(row->waves, SPAN("passive")), "true");
     x->of_flags = x->of_flags && flags;
     x->speaks = x->speaks || speaks;

@@ -379,6 +379,8 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
         return;
     }
     int64_t runs = m->has_runs ? m->runs : m->has_revision ? m->revision : 0;
+    if (u->known && m->has_runs)
+        delivery_expect_acks(u->known);
     if (u->known && runs)
         delivery_acknowledge(p->table, u->known, runs, SPAN_NONE, loop_wall_ms(n->loop));
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id,
@@ -405,7 +407,7 @@ static void hello(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
     void *before;
-    if (s->client || s->first) {
+    if (s->client || s->first || s->left) {
         push_send_error(s, PUSH_ERROR, NULL, ERR_CONFLICT,
                         "hello is said once, before the first subscription");
         return;
@@ -436,6 +438,8 @@ static void acknowledge(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
     struct subscription *u = m->has_id ? find(s, m->id) : s->first;
+    if (s->left)
+        return;
     if (!s->client || !u || (m->has_id && !u->known)) {
         push_send_error(s, PUSH_ERROR, m->has_id ? &m->id : NULL, ERR_NOT_FOUND,
                         s->client ? "there is no such subscription to acknowledge"
@@ -447,6 +451,18 @@ static void acknowledge(struct push_stream *s, const struct push_message *m)
         if (u->known)
             delivery_acknowledge(n->state.streams->subscriptions->table, u->known, m->revision,
                                  m->error, loop_wall_ms(n->loop));
+}
+
+/* The record is closed at once, so that it keeps its subscriptions while the client ends them. */
+static void leave(struct push_stream *s)
+{
+    struct node *n = s->call->node;
+    if (s->client)
+        delivery_leave(n->state.streams->subscriptions->table, s->client, loop_wall_ms(n->loop));
+    s->client = NULL;
+    s->left = true;
+    for (struct subscription *u = s->first; u; u = u->sibling)
+        u->known = NULL;
 }
 
 static void unsubscribe(struct push_stream *s, const struct push_message *m)
@@ -478,6 +494,9 @@ void push_handle_message(struct push_stream *s, const struct push_message *m)
         return;
     case PUSH_ACK:
         acknowledge(s, m);
+        return;
+    case PUSH_LEAVE:
+        leave(s);
         return;
     case PUSH_PING:
         push_send_notice(s, PUSH_PONG, m->has_id ? &m->id : NULL, kv_revision(n->machine.kv));

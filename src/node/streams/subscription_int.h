@@ -23,6 +23,7 @@ struct push_stream {
     struct span user;   /* authenticated user, in the call's arena; empty if none */
     struct span labels; /* rollout labels, in the call's arena; empty if none */
     bool named;         /* the client has identified itself, by a hello message or its labels */
+    bool left;          /* the client has announced an orderly shutdown */
     uint64_t number;    /* identifies an SSE stream; 0 for a WebSocket */
     bool spoke;         /* a delivery summary was sent since the last progress interval */
     bool progress_due;  /* The periodic progress notification has not been sent yet. */

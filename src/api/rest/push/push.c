@@ -250,7 +250,7 @@ static enum err read_ask(struct reading *r)
             return ERR_OK;
         }
     return http_refuse(r->detail, ERR_BAD_REQUEST,
-                       "/type: must be hello, subscribe, unsubscribe, ack or ping");
+                       "/type: must be hello, subscribe, unsubscribe, ack, leave or ping");
 }
 
 static enum err read_members(struct reading *r, json_t *json)
