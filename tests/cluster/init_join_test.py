@@ -178,6 +178,40 @@ class OneMember(unittest.TestCase):
         for line in ("get confman/cluster/ca", "put confman/cluster/token/x y", "ca rotate"):
             self.assertIn("permission", first.run(*line.split(), "--user=ann:p", status=1).stderr)
 
+    def test_a_restored_backup_issues_certificates(self):
+        first, restored = self.first, self.site.machine("restored")
+        first.root("snapshot", "save", "whole")
+        words = ("init", *restored.options(), "--restore", first.path("../whole"), "--seal-key")
+        self.assertIn("this seal", restored.run(*words, "-", text="00" * 32, status=1).stderr)
+        self.assertEqual(os.listdir(restored.home), [])
+        restored.run(*words, first.path("seal.key"))
+        self.assertEqual(restored.read("tls/ca.pem"), first.read("tls/ca.pem"))
+        self.site.machine("second").join(restored.start().token())
+
+
+@confman_only
+@pytest.mark.soak
+class Outages(unittest.TestCase):
+    def test_an_expired_certificate_and_a_lost_quorum(self):
+        site = self.enterContext(Site())
+        a, b, c = map(site.machine, "abc")
+        token = a.init("--set", "managed-tls-ttl=12s")
+        a.start()
+        b.join(token, "--set", "managed-tls-ttl=12s")
+        b.start()
+        wait_until(lambda: a.voters() == list("ab") and signers(a) == ["current"] * 2, 30, "votes")
+        b.stop()
+        member = b.path("tls/member.pem")
+        wait_until(lambda: subprocess.run(["openssl", "x509", "-checkend", "0", "-in", member],
+                                          capture_output=True, check=False).returncode,
+                   60, "the certificate expires")
+        b.start("--managed-tls-ttl=1h").root("put", "k", "v")
+        a.stop()
+        b.stop()
+        b.start("--force-new-cluster").stop()
+        c.join(b.start().token())
+        self.assertIn("v", c.start().root("get", "k").stdout)
+
 
 @confman_only
 @pytest.mark.check

@@ -14,11 +14,18 @@
 #include "io/cipher/cipher.h"
 #include "io/process/process.h"
 
-enum { POLL_MS = 20, WAIT_S = 60, REQUEST_TIMEOUT_S = 30, LOG_TAIL_BYTES = 1500 };
+enum {
+    POLL_MS = 20,
+    WAIT_S = 60,
+    RESTORE_WAIT_S = 3600,
+    REQUEST_TIMEOUT_S = 30,
+    LOG_TAIL_BYTES = 1500
+};
 
 struct init {
     struct setup setup;
     struct arena *arena;
+    const char *backup; /* the file to restore, or NULL */
     struct span password, ca_request, token_request;
     const char *cluster_token; /* makes the IDs differ from those of an earlier cluster */
     char sockets[32];          /* the private directory */
@@ -131,7 +138,8 @@ static bool has_certificate(struct init *x)
 static int await(struct init *x, bool (*condition)(struct init *x), const char *otherwise)
 {
     int id, how;
-    for (time_t end = time(NULL) + WAIT_S; time(NULL) < end;) {
+    int64_t wait_s = x->backup && condition == is_ready ? RESTORE_WAIT_S : WAIT_S;
+    for (int64_t waited_ms = 0; waited_ms < wait_s * 1000; waited_ms += POLL_MS) {
         bool hushed = cli_hush(true), met = condition(x);
         cli_hush(hushed);
         if (met)
@@ -181,7 +189,9 @@ static int enable_authentication(struct init *x)
 static int create_cluster(struct init *x)
 {
     json_t *ca = NULL;
-    int status = request(x, "POST", "/v1/cluster/ca", x->ca_request, &ca);
+    int status = await(x, is_unsealed, "the seal did not open; check its settings");
+    if (status == EXIT_DONE)
+        status = request(x, "POST", "/v1/cluster/ca", x->ca_request, &ca);
     json_decref(ca);
     if (status == EXIT_DONE)
         status = await(x, has_certificate, "the member's certificate was not written");
@@ -194,24 +204,98 @@ static int create_seal_key(struct init *x)
 {
     char why[CIPHER_WHY_MAX];
     const char *path = setup_path(&x->setup, "seal.key");
+    const char *given = option_text(x->setup.o, "seal-key");
+    struct buf key;
     if (x->setup.own_seal)
-        return EXIT_DONE;
+        return given ? cli_complain(EXIT_USAGE,
+                                    "init: give --seal-key or the settings of a seal, not both")
+                     : EXIT_DONE;
+    if (!given && x->backup)
+        return cli_complain(EXIT_USAGE, "init: --restore needs the backup's seal key; give "
+                                        "--seal-key FILE, or the seal's settings with --set");
     setup_set(&x->setup, "seal-key-file", path);
-    return cipher_make_key_file(path, why) == ERR_OK ? EXIT_DONE
-                                                     : cli_complain(EXIT_REFUSED, "init: %s", why);
+    if (!given)
+        return cipher_make_key_file(path, why) == ERR_OK
+                   ? EXIT_DONE
+                   : cli_complain(EXIT_REFUSED, "init: %s", why);
+    buf_open(&key, &cli_heap);
+    int status = door_file(given, &key);
+    if (status == EXIT_DONE)
+        status = setup_write(&x->setup, "seal.key", buf_all(&key));
+    buf_close_wiped(&key);
+    return status;
+}
+
+/* Runs another confman command, and returns its exit status, or -1. */
+static int run_child(const struct init *x, char *const argv[])
+{
+    int id, how;
+    if (process_start(argv, setup_path(&x->setup, "setup.log"), &id) != ERR_OK)
+        return -1;
+    if (process_wait(&how) == id)
+        return how;
+    process_end(id);
+    (void)process_wait(&how);
+    return -1;
+}
+
+/* The seal is checked first, because the member needs the CA's key for its certificate. A backup
+ * with single damaged records is still restored. */
+static int restore_backup(const struct init *x)
+{
+    const struct setup *s = &x->setup;
+    char *backup = arena_format(x->arena, "%s", setup_absolute(x->backup, x->arena));
+    char *verify[SETUP_SETTINGS_MAX + 5] = { "confman", "snapshot", "verify", backup };
+    char *restore[] = { "confman",
+                        "snapshot",
+                        "restore",
+                        backup,
+                        arena_format(x->arena, "--data-dir=%s", setup_path(s, "data")),
+                        arena_format(x->arena, "--name=%s", s->name),
+                        arena_format(x->arena, "--initial-cluster=%s=%s", s->name, s->peer),
+                        arena_format(x->arena, "--initial-cluster-token=%s", x->cluster_token),
+                        "--bump-revision=1000000000",
+                        "--mark-compacted",
+                        NULL };
+    size_t n = 4;
+    for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)
+        if (strncmp(one->name, "seal-", 5) == 0)
+            verify[n++] = arena_format(x->arena, "--%s=%s", one->name, one->value);
+    int verified = run_child(x, verify);
+    if (verified != EXIT_DONE && verified != EXIT_REFUSED)
+        return report_log(x, "the backup cannot be opened with this seal");
+    if (run_child(x, restore) != EXIT_DONE)
+        return report_log(x, "the backup cannot be restored");
+    if (verified != EXIT_DONE)
+        (void)report_log(x, "warning: some records of the backup cannot be decrypted");
+    return EXIT_DONE;
+}
+
+static int resume_cluster(struct init *x)
+{
+    json_t *trust;
+    bool hushed = cli_hush(true);
+    int status = request(x, "GET", "/v1/cluster/trust", SPAN_NONE, &trust);
+    cli_hush(hushed);
+    json_decref(trust);
+    if (status != EXIT_DONE)
+        return cli_complain(EXIT_REFUSED,
+                            "init: the backup has no cluster CA, so it is not from a "
+                            "cluster that init created; use confman snapshot restore");
+    return await(x, has_certificate, "the member's certificate was not written");
 }
 
 static int build_member(struct init *x)
 {
     int status = create_seal_key(x);
+    if (status == EXIT_DONE && x->backup)
+        status = restore_backup(x);
     if (status == EXIT_DONE)
         status = start_server(x);
     if (status == EXIT_DONE)
         status = await(x, is_ready, "the server did not become ready");
     if (status == EXIT_DONE)
-        status = await(x, is_unsealed, "the seal did not open; check its settings");
-    if (status == EXIT_DONE)
-        status = create_cluster(x);
+        status = x->backup ? resume_cluster(x) : create_cluster(x);
     int stopped = stop_server(x);
     (void)unlink(setup_path(&x->setup, "setup.log"));
     return status == EXIT_DONE ? stopped : status;
@@ -238,6 +322,14 @@ static void print_json_result(const struct init *x, bool generated)
 static void print_result(const struct init *x, bool generated)
 {
     long long uses = jsonr_get_integer(x->token, "uses");
+    if (x->backup) {
+        printf("Restored %s as the member %s in %s.\nThe CA and the users are those of the "
+               "backup.\n\n",
+               x->backup, x->setup.name, x->setup.dir);
+        setup_print_summary(&x->setup);
+        puts("\nOnce it runs, get a token for the other machines with confman join-token create.");
+        return;
+    }
     printf("Created a cluster with the member %s in %s.\n\n", x->setup.name, x->setup.dir);
     if (generated)
         printf("The password of the user root, which is shown only now:\n  %.*s\n\n",
@@ -256,7 +348,7 @@ static void print_result(const struct init *x, bool generated)
 
 static int run_init(const struct options *o, struct arena *arena)
 {
-    struct init x = { .arena = arena };
+    struct init x = { .arena = arena, .backup = option_text(o, "restore") };
     const char *file = option_text(o, "root-password-file");
     uint64_t random;
     cipher_random(&random, sizeof(random));
@@ -277,16 +369,25 @@ static int run_init(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE) {
         bool lasts = file && strcmp(file, "-") != 0 && strncmp(file, "/dev/", 5) != 0;
         setup_store_context(&x.setup, x.setup.client, lasts ? setup_absolute(file, arena) : NULL);
-        (option_flag(o, "json") ? print_json_result : print_result)(&x, !file);
+        (option_flag(o, "json") ? print_json_result : print_result)(&x, !file && !x.backup);
     }
     json_decref(x.token);
     return status;
 }
 
+static const struct cli_option opt_restore = {
+    "restore", OPTION_TEXT, "FILE", .text = "start from this backup of a cluster that init created",
+    .excludes = "root-password-file uses ttl ca-cert ca-key"
+};
+static const struct cli_option opt_seal_key = {
+    "seal-key", OPTION_TEXT, "FILE",
+    .text = "copy the seal key from this file, instead of generating it"
+};
+
 static const struct cli_verb init_verbs[] = {
     { "", VERB_WRITES, run_init,
       .options = { SETUP_OPTIONS, &opt_root_password_file, &opt_token_uses, &opt_token_ttl,
-                   &opt_ca_cert, &opt_ca_key } },
+                   &opt_ca_cert, &opt_ca_key, &opt_restore, &opt_seal_key } },
     { 0 },
 };
 

@@ -72,6 +72,24 @@ enum err enroll_issue(struct node *n, const struct enroll_ca *ca, struct span cs
     return out->len ? ERR_OK : ERR_BAD_REQUEST;
 }
 
+static bool verify_record(struct node *n, struct span name, struct span value, size_t *opened)
+{
+    struct enroll_ca ca;
+    struct buf key;
+    (void)name;
+    buf_open(&key, &n->alloc);
+    bool good =
+        enroll_decode_ca(value, &ca) && lockbox_decrypt(n, KEY_AAD, ca.sealed_key, &key) == ERR_OK;
+    buf_close_wiped(&key);
+    *opened += good;
+    return good;
+}
+
+void enroll_verify_ca_key(struct node *n, struct secrets_tally *tally)
+{
+    secrets_verify_prefix(n, keys_prefix(KEYS_CLUSTER_CA), verify_record, tally);
+}
+
 /* ---- reading ---- */
 
 enum err enroll_get_trust(struct enroll_call *c)

@@ -7,8 +7,12 @@
 #pragma once
 
 struct call;
+struct node;
+struct secrets_tally;
 struct subsystem;
 
 extern const struct subsystem enroll_subsystem;
 
 void enroll_handle_rest(struct call *call);
+/* Decrypts the CA's key in a state that was loaded from a backup. */
+void enroll_verify_ca_key(struct node *n, struct secrets_tally *tally);

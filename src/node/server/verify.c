@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "io/terminal/terminal.h"
+#include "node/enroll/enroll.h"
 #include "node/mesh/mesh.h"
 #include "node/node.h"
 #include "node/offline/offline.h"
@@ -22,7 +23,8 @@ static const struct {
 } kinds[] = { { "encryption_keys", secrets_verify_key_rings },
               { "secret_versions", secrets_verify_versions },
               { "transit_keys", secrets_verify_transit_keys },
-              { "mesh_ca_keys", mesh_verify_ca_keys } };
+              { "mesh_ca_keys", mesh_verify_ca_keys },
+              { "cluster_ca_keys", enroll_verify_ca_key } };
 
 static int fail(int status, const char *file, const char *why)
 {
