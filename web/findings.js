@@ -7,7 +7,7 @@ import { plural, sentence } from "./dom.js";
  *   since?: string}} Finding
  * @typedef {{checks: string[], member?: string, reason: string}} Gap
  * @typedef {{writable: boolean, copy?: boolean, members: any[], findings: Finding[],
- *   not_checked: Gap[]}} Report
+ *   not_checked: Gap[], cluster_ca?: boolean}} Report
  */
 
 /** @type {Record<string, string>} */
