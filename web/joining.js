@@ -4,7 +4,14 @@ import { call, get, who } from "./http.js";
 import { failure, group, hint, input, line, rowButton, table, update } from "./parts.js";
 
 /** @type {(iso?: string) => any} */
-const date = (iso) => (iso ? h("time", { datetime: iso }, new Date(iso).toLocaleString()) : "–");
+const date = (iso) =>
+  iso
+    ? h(
+        "time",
+        { datetime: iso },
+        new Date(iso).toLocaleString([], { dateStyle: "short", timeStyle: "short" }),
+      )
+    : "–";
 
 async function createToken() {
   const uses = input("1", { inputmode: "numeric", autofocus: true });

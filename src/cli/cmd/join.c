@@ -49,7 +49,13 @@ static int read_token(struct join *j, const struct options *o)
     char *digits = arena_zero(j->arena, 2 * token.pin.len + 1);
     hex_encode(token.pin, digits);
     j->fingerprint = span_text(digits);
-    j->endpoints = option_text_or(o, "server", arena_text(j->arena, token.endpoints));
+    const char *named = arena_text(j->arena, token.endpoints), *host = option_text(o, "advertise");
+    if (host && setup_is_loopback(host) && !endpoints_are_local(named))
+        return cli_complain(EXIT_USAGE,
+                            "join: the members at %s could not reach %s; give --advertise "
+                            "an address of this machine that they can",
+                            named, host);
+    j->endpoints = option_text_or(o, "server", named);
     return endpoints_check(j->endpoints, "--server");
 }
 

@@ -99,7 +99,7 @@ static const char *address(const struct setup *s, const char *host, int64_t port
 }
 
 /* Only by its spelling: Debian resolves a machine's own name to a loopback address. */
-static bool is_loopback(const char *host)
+bool setup_is_loopback(const char *host)
 {
     return word_is_listed("localhost ::1", host) ||
            (strncmp(host, "127.", 4) == 0 && !host[strspn(host, "0123456789.")]);
@@ -172,7 +172,7 @@ void setup_set(struct setup *s, const char *name, const char *value)
 static void set_defaults(struct setup *s, const int64_t ports[3])
 {
     const char *any = strchr(s->host, ':') ? "::" : "0.0.0.0";
-    const char *bind = option_text_or(s->o, "bind", is_loopback(s->host) ? s->host : any);
+    const char *bind = option_text_or(s->o, "bind", setup_is_loopback(s->host) ? s->host : any);
     const char *member = setup_path(s, "tls/" ENROLL_MEMBER_FILE);
     setup_set(s, "name", s->name);
     setup_set(s, "data-dir", setup_path(s, "data"));
@@ -182,7 +182,7 @@ static void set_defaults(struct setup *s, const int64_t ports[3])
     setup_set(s, "advertise-peer", s->peer);
     setup_set(s, "listen-metrics",
               arena_format(s->arena, "http://%s",
-                           address(s, is_loopback(bind) ? bind : "127.0.0.1", ports[2])));
+                           address(s, setup_is_loopback(bind) ? bind : "127.0.0.1", ports[2])));
     setup_set(s, "managed-tls-dir", setup_path(s, "tls"));
     setup_set(s, "cert-file", member);
     setup_set(s, "key-file", member);

@@ -52,6 +52,7 @@ void setup_store_context(struct setup *s, const char *endpoints, const char *pas
 void setup_print_summary(const struct setup *s);
 void setup_write_summary(const struct setup *s, struct jsonw *w);
 
+bool setup_is_loopback(const char *host);
 const char *setup_absolute(const char *path, struct arena *arena);
 /* Reads the password in --root-password-file, or generates one. */
 int setup_choose_password(const struct options *o, struct arena *arena, struct span *out);

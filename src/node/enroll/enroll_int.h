@@ -7,6 +7,7 @@
 #include "core/enroll/enroll.h"
 #include "core/keys/keys.h"
 #include "core/txn/txn.h"
+#include "io/password/password.h"
 #include "io/x509/x509.h"
 #include "node/call/pipeline.h"
 #include "node/config/config.h"
@@ -33,6 +34,7 @@ struct enroll {
     struct password_reset {
         struct waiter waiter; /* must be first, so that a cast recovers this struct */
         struct node *node;
+        char hash[PASSWORD_HASH_MAX]; /* the one that was proposed */
     } reset;
 };
 

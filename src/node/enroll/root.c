@@ -6,10 +6,18 @@
 
 static void on_reply(struct waiter *w, const struct reply *reply)
 {
-    struct node *n = ((struct password_reset *)w)->node;
+    const struct password_reset *reset = (struct password_reset *)w;
+    struct node *n = reset->node;
+    struct span stored = SPAN_NONE;
+    bool no_password;
+    if (!span_is(enroll_read_file(n, ENROLL_RESET_FILE, &n->turn), reset->hash))
+        return; /* the request was withdrawn, and the file may be another one's */
     if (reply->err != ERR_OK)
         slog(SLOG_ERROR, "root's password cannot be reset", "error=%s",
              slog_quote(err_text(reply->err)));
+    else if (!auth_user_secret(n->machine.auth, SPAN("root"), &stored, &no_password) || no_password)
+        slog(SLOG_ERROR, "root's password cannot be reset", "error=%s",
+             slog_quote("root was added with --no-password"));
     else if (file_remove(enroll_path(n, ENROLL_RESET_FILE)) != ERR_OK ||
              file_sync_dir(n->params.managed_tls_dir) != ERR_OK)
         slog(SLOG_ERROR, "the request to reset root's password cannot be removed", "error=%s",
@@ -30,9 +38,10 @@ void enroll_reset_root_if_requested(struct node *n)
         return;
     r.auth.user = SPAN("root");
     r.auth.hash = enroll_read_file(n, ENROLL_RESET_FILE, &n->turn);
-    if (!span_starts(r.auth.hash, SPAN("$2")))
+    if (!span_starts(r.auth.hash, SPAN("$2")) || r.auth.hash.len >= sizeof(reset->hash))
         return;
     *reset = (struct password_reset){ .waiter.ops = &ops, .node = n };
+    memcpy(reset->hash, r.auth.hash.data, r.auth.hash.len);
     if (replica_propose(n, &r, &reset->waiter, 0) != ERR_OK)
         return;
     audit_log_internal_write(n, &r, "reset-root");
