@@ -256,6 +256,7 @@ static int restore_backup(const struct init *x)
                         arena_format(x->arena, "--initial-cluster-token=%s", x->cluster_token),
                         "--bump-revision=1000000000",
                         "--mark-compacted",
+                        option_flag(s->o, "copy") ? "--copy" : NULL,
                         NULL };
     size_t n = 4;
     for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)
@@ -351,6 +352,8 @@ static int run_init(const struct options *o, struct arena *arena)
     struct init x = { .arena = arena, .backup = option_text(o, "restore") };
     const char *file = option_text(o, "root-password-file");
     uint64_t random;
+    if (option_flag(o, "copy") && !x.backup)
+        return cli_complain(EXIT_USAGE, "init: --copy needs --restore FILE");
     cipher_random(&random, sizeof(random));
     x.cluster_token = arena_format(arena, "%llx", (unsigned long long)random);
     int status = setup_choose_password(o, arena, &x.password);
@@ -379,6 +382,9 @@ static const struct cli_option opt_restore = {
     "restore", OPTION_TEXT, "FILE", .text = "start from this backup of a cluster that init created",
     .excludes = "root-password-file uses ttl ca-cert ca-key"
 };
+static const struct cli_option opt_copy = {
+    "copy", OPTION_FLAG, .text = "with --restore: make a test copy, which contacts no other system"
+};
 static const struct cli_option opt_seal_key = {
     "seal-key", OPTION_TEXT, "FILE",
     .text = "copy the seal key from this file, instead of generating it"
@@ -387,7 +393,7 @@ static const struct cli_option opt_seal_key = {
 static const struct cli_verb init_verbs[] = {
     { "", VERB_WRITES, run_init,
       .options = { SETUP_OPTIONS, &opt_root_password_file, &opt_token_uses, &opt_token_ttl,
-                   &opt_ca_cert, &opt_ca_key, &opt_restore, &opt_seal_key } },
+                   &opt_ca_cert, &opt_ca_key, &opt_restore, &opt_copy, &opt_seal_key } },
     { 0 },
 };
 

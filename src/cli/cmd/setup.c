@@ -291,8 +291,9 @@ static int remove_entry(const char *path, const struct stat *s, int type, struct
 
 static bool remove_own_files(const struct setup *s)
 {
-    static const char *const own[] = { "data",      "tls",       "seal.key",
-                                       "audit.log", "setup.log", SETTINGS_FILE ".new" };
+    static const char *const own[] = {
+        "data", "data.restore", "tls", "seal.key", "audit.log", "setup.log", SETTINGS_FILE ".new"
+    };
     bool good = true;
     for (size_t i = 0; i < sizeof(own) / sizeof(*own); i++)
         if (nftw(setup_path(s, own[i]), remove_entry, 8, FTW_DEPTH | FTW_PHYS) && errno != ENOENT)

@@ -109,13 +109,15 @@ void enroll_encode_stored_token(const struct enroll_stored_token *t, struct buf 
     buf_whole(out, t->uses);
     buf_whole(out, t->used);
     buf_whole(out, t->until_s);
+    buf_u64(out, t->cluster);
 }
 
 bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out)
 {
     return read_format(&in) && span_u8(&in, &out->kind) && span_sized(&in, FIELD_MAX, &out->hash) &&
            span_sized(&in, FIELD_MAX, &out->creator) && span_whole(&in, &out->uses) &&
-           span_whole(&in, &out->used) && read_time(&in, &out->until_s);
+           span_whole(&in, &out->used) && read_time(&in, &out->until_s) &&
+           span_u64(&in, &out->cluster);
 }
 
 void enroll_encode_admission(const struct enroll_admission *a, struct buf *out)
@@ -126,6 +128,7 @@ void enroll_encode_admission(const struct enroll_admission *a, struct buf *out)
     buf_sized(out, a->request_hash);
     buf_u64(out, a->replaces);
     buf_whole(out, a->until_s);
+    buf_u64(out, a->cluster);
 }
 
 bool enroll_decode_admission(struct span in, struct enroll_admission *out)
@@ -133,7 +136,7 @@ bool enroll_decode_admission(struct span in, struct enroll_admission *out)
     return read_format(&in) && span_sized(&in, ENROLL_NAME_MAX, &out->name) &&
            span_sized(&in, ENROLL_ID_DIGITS, &out->token_id) &&
            span_sized(&in, FIELD_MAX, &out->request_hash) && span_u64(&in, &out->replaces) &&
-           read_time(&in, &out->until_s);
+           read_time(&in, &out->until_s) && span_u64(&in, &out->cluster);
 }
 
 void enroll_encode_certificate(const struct enroll_certificate *c, struct buf *out)

@@ -63,6 +63,7 @@ struct enroll_stored_token {
     uint8_t kind;
     struct span hash, creator; /* hash: SHA-256 of the secret */
     int64_t uses, used, until_s;
+    uint64_t cluster; /* the id of the cluster that created it */
 };
 void enroll_encode_stored_token(const struct enroll_stored_token *t, struct buf *out);
 bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out);
@@ -73,6 +74,7 @@ struct enroll_admission {
     struct span request_hash; /* SHA-256 of its CSR, by which a repeated request is recognized */
     uint64_t replaces;        /* a member's ID, or 0 */
     int64_t until_s;
+    uint64_t cluster; /* the id of the cluster that admitted it */
 };
 void enroll_encode_admission(const struct enroll_admission *a, struct buf *out);
 bool enroll_decode_admission(struct span in, struct enroll_admission *out);

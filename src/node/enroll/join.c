@@ -9,7 +9,8 @@
 bool enroll_read_admission(const struct node *n, const struct kv_version *v,
                            struct enroll_admission *out)
 {
-    return v && enroll_decode_admission(kv_value(v), out) && enroll_now_s(n) < out->until_s;
+    return v && enroll_decode_admission(kv_value(v), out) && enroll_now_s(n) < out->until_s &&
+           out->cluster == n->header.cluster_id;
 }
 
 static bool is_running(const struct node *n, uint64_t id)
@@ -164,8 +165,12 @@ enum err enroll_join(struct enroll_call *c)
                                          (int)r->peer_port);
     struct span key = enroll_key(n, KEYS_CLUSTER_JOIN, peer);
     struct span token_key = enroll_key(n, KEYS_CLUSTER_TOKEN, c->token_id);
-    struct enroll_admission admission = { r->name, c->token_id, span_of(hash, sizeof(hash)), 0,
-                                          enroll_now_s(n) + ENROLL_ADMISSION_TTL_S };
+    struct enroll_admission admission = { r->name,
+                                          c->token_id,
+                                          span_of(hash, sizeof(hash)),
+                                          0,
+                                          enroll_now_s(n) + ENROLL_ADMISSION_TTL_S,
+                                          n->header.cluster_id };
     e = check_admissions(c, &admission, key, &t, &repeated);
     if (!repeated && token.used >= token.uses)
         return enroll_refuse(c, ERR_JOIN_TOKEN,

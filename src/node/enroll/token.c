@@ -11,6 +11,12 @@ static struct span hash_secret(struct span secret, uint8_t hash[CIPHER_HASH], st
     return span_of(digits, ENROLL_ID_DIGITS);
 }
 
+/* A restore ends all tokens, because they may have been used or revoked since the backup. */
+static bool is_expired(const struct node *n, const struct enroll_stored_token *t)
+{
+    return enroll_now_s(n) >= t->until_s || t->cluster != n->header.cluster_id;
+}
+
 enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *out)
 {
     struct node *n = c->node;
@@ -26,7 +32,7 @@ enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *
         return enroll_refuse(c, ERR_JOIN_TOKEN,
                              "the join token is unknown or was revoked; get a new one with "
                              "confman join-token create");
-    if (enroll_now_s(n) >= out->until_s)
+    if (is_expired(n, out))
         return enroll_refuse(c, ERR_JOIN_TOKEN,
                              "the join token has expired; get a new one with confman join-token "
                              "create");
@@ -36,7 +42,7 @@ enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *
 static void write_token(struct enroll_call *c, struct span id, const struct enroll_stored_token *t)
 {
     const char *state = t->used >= t->uses ? "used" : "valid";
-    if (t->used < t->uses && enroll_now_s(c->node) >= t->until_s)
+    if (t->used < t->uses && is_expired(c->node, t))
         state = "expired";
     jsonw_put_text(&c->w, "id", id);
     jsonw_put_string(&c->w, "state", state);
@@ -159,6 +165,7 @@ enum err enroll_create_token(struct enroll_call *c)
         .kind = token.kind,
         .hash = span_of(hash, sizeof(hash)),
         .creator = c->request.user,
+        .cluster = n->header.cluster_id,
         .uses = c->args->uses ? c->args->uses : 1,
         .until_s = enroll_now_s(n) + (c->args->ttl_s ? c->args->ttl_s : ENROLL_TOKEN_TTL_S),
     };
