@@ -483,9 +483,10 @@ CONFMAN_API int64_t confman_copy_revision(struct confman_copy *copy);
 CONFMAN_API enum confman_code confman_report(struct confman_copy *copy, int64_t revision,
                                              const char *problem);
 /* Announces that this process shuts down in an orderly way, so that rollouts do not count it as
- * lost. Call it before closing the copy, and not if the process ends because of a failure. It applies
- * to all copies of the client; their later reports are not recorded. Waits up to timeout_ms for a
- * server's answer, and may be called again to wait longer. CONFMAN_UNAVAILABLE: no answer yet.
+ * lost. Call it before closing the copy, and not if the process ends because of a failure. It
+ * applies to all copies of the client; their later reports are not recorded. Waits up to timeout_ms
+ * for a server's answer, and may be called again to wait longer. CONFMAN_UNAVAILABLE: no answer
+ * yet.
  * CONFMAN_MISUSE: no copy, or called in on_change. */
 CONFMAN_API enum confman_code confman_goodbye(struct confman_copy *copy, int64_t timeout_ms);
 /* For poll(2) and its like: readable after a change or a change of state, until it is read (8
