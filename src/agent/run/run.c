@@ -281,7 +281,7 @@ static void announce_shutdown(struct running *r)
 {
     r->leaving = !served_is_failing(r->served);
     if (r->leaving)
-        (void)confman_goodbye(r->copy, 0);
+        (void)!confman_goodbye(r->copy, 0);
     else
         tell(r, "it was stopped while its check was failing");
 }
@@ -480,7 +480,7 @@ int run_run(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = supervise(&r);
     if (r.leaving)
-        (void)confman_goodbye(r.copy, GOODBYE_MS);
+        (void)!confman_goodbye(r.copy, GOODBYE_MS);
     rendered_close(&r.now);
     confman_copy_close(r.copy);
     confman_close(r.client);
