@@ -79,6 +79,7 @@ struct rest_call {
     struct span ticket;          /* likewise: lets a browser hear of the flags that are answered */
     struct flagsets *flags;      /* likewise */
     struct span override_region; /* likewise: set if flags are switched off in this region only */
+    bool home_was_silent;        /* the home got that request first, and may have applied it */
     const struct config_callbacks *world; /* so is this */
     /* So are these, for rest_answer: it may defer a body up to that size, in that arena. */
     struct arena *outbound;

@@ -42,22 +42,22 @@ static void print_shares(const json_t *a)
          "with them, too.");
 }
 
-/* Only a seal in shares wants one, or an open member that waits for a seal that lost. */
+/* Only a seal in shares wants one, or an open member that waits for a seal that lost. Unsealing
+ * needs neither a login nor a leader, but the status does, so it may be unavailable. */
 static int share_body(const struct options *o, struct buf *body)
 {
     struct buf share, path;
     struct jsonw w;
-    json_t *now = NULL;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/seal");
-    int asked = door_ask(o, "GET", &path, SPAN_NONE, &now);
+    json_t *now = door_try(o, "GET", &path, SPAN_NONE);
     const char *type = json_string_value(json_object_get(now, "type"));
     bool wants = !type || strcmp(type, "shamir") == 0 ||
                  (!jsonr_get_bool(now, "sealed") && json_object_get(now, "waits_for"));
     json_decref(now);
     buf_close(&path);
-    if (asked != EXIT_DONE || !wants)
-        return asked;
+    if (!wants)
+        return EXIT_DONE;
     buf_open(&share, &cli_heap);
     int status = credentials_password(option_text(o, "share-file"),
                                       "a share of the seal's key (empty: none)", false, &share);

@@ -306,9 +306,14 @@ static enum err error_of(const struct http_answer *a)
 void call_answer_http(struct call *call, const struct http_answer *a)
 {
     struct conn *c = call->conn;
-    struct http_answer refusal;
+    struct http_answer refusal, unknown;
     if (a->problem == ERR_ANSWER_TOO_LARGE) /* An encoder hit the response size limit. */
         admit_count_refusal(call);
+    /* The version may have been changed by this very request, whose response was lost. */
+    if (a->status == 412 && call->rest && call->rest->home_was_silent) {
+        encode_problem(call, ERR_HOME_SILENT, NULL, &unknown);
+        a = &unknown;
+    }
     if (a->status >= 400)
         call_audit_refusal(call, error_of(a));
     if (call_mcp(call))

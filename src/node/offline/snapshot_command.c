@@ -231,6 +231,16 @@ static void print_next_step(const struct params *p, size_t count)
                "this one and use `confman member add`.\n");
 }
 
+static void print_token_warning(const struct machine *m)
+{
+    int64_t tokens = kv_count(m->kv, SPAN("confman/token/"), SPAN("confman/token0"));
+    if (tokens)
+        printf("The backup has Vault tokens (%lld). Those that were revoked after it was taken "
+               "work again.\n"
+               "To revoke all of them, run as root: confman del --prefix confman/token/\n",
+               (long long)tokens);
+}
+
 static void print_result(const struct machine *m, const struct params *p,
                          const struct snapshot_restore *o, const struct restore_options *words,
                          size_t count)
@@ -247,6 +257,7 @@ static void print_result(const struct machine *m, const struct params *p,
            (long long)kv_revision(m->kv), words->bump ? ", compacted there" : "");
     if (words->copy)
         printf("This is a test copy: " COPY_OMITS " stay off.\n");
+    print_token_warning(m);
     print_next_step(p, count);
 }
 

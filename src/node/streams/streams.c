@@ -1,6 +1,7 @@
 /* Defines the streams subsystem: the order in which locks, watches and subscriptions see events,
  * and their gauges. */
 #include "node/streams/streams_int.h"
+#include "core/region/table.h"
 
 void progress_cancel(struct delayed_progress *d)
 {
@@ -72,8 +73,26 @@ static void close(struct node *n)
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
+bool stream_key_is_absent(const struct node *n, struct span key)
+{
+    return n->machine.regions && region_place(n->machine.regions, key).may == REGION_ABSENT;
+}
+
+/* A region that no longer shares a prefix deletes its copy. The keys still exist elsewhere, so
+ * their streams must end before they report these deletions. */
+static void follow_region_table(struct node *n)
+{
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    if (!t || t->epoch == n->state.streams->region_epoch)
+        return;
+    n->state.streams->region_epoch = t->epoch;
+    watch_stream_end_absent(n);
+    subscription_end_absent(n);
+}
+
 static void changed(struct node *n, const struct machine_done *d)
 {
+    follow_region_table(n);
     if (d->n_changes) {
         locks_on_keys_changed(n, d);
         watch_stream_deliver_changes(n, d);
@@ -141,6 +160,7 @@ static void tick(struct node *n)
         watch_stream_end_on_leader_loss(n);
     if (replica_is_stalled(n)) /* so that the clients move to a member that gets the changes */
         stop_all(n);
+    follow_region_table(n);
     watch_stream_end_if_ahead_of_store(n);
     subscription_tick(n);
 }

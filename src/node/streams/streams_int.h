@@ -22,6 +22,8 @@ struct delayed_progress {
 };
 
 struct streams {
+    uint64_t region_epoch; /* of the region table that the streams were last checked against */
+
     /* State of the watch streams (watch_stream.c). */
     struct watch_hub *hub;
     struct catch_up behind;
@@ -72,6 +74,9 @@ void watch_stream_end_if_ahead_of_store(struct node *n);
 /* True if this member's state was confirmed current at some time after since_ms. */
 bool stream_member_was_current_after(struct node *n, int64_t since_ms);
 void watch_stream_stop_all(struct node *n); /* ends every stream */
+/* True if the key is shared among regions, and this region is not one of them. */
+bool stream_key_is_absent(const struct node *n, struct span key);
+void watch_stream_end_absent(struct node *n); /* ends the watches of such keys */
 
 /* ---- subscription.c ---- */
 
@@ -99,6 +104,9 @@ void subscription_on_state_replaced(
 void subscription_reauthorize(struct node *n);
 /* Sends the periodic progress notifications to idle subscriptions. */
 void subscription_notify_progress(struct node *n);
+/* Ends the streams with subscriptions to configs, flags or drafts, if this region has been
+ * removed. */
+void subscription_end_absent(struct node *n);
 void subscription_stop_all(struct node *n); /* redirects all clients to other members */
 void subscription_tick(struct node *n);     /* every second */
 void subscription_collect_gauges(const struct node *n, struct gauges *g);

@@ -2,6 +2,8 @@
  * clients send. */
 #include "base/check.h"
 #include "api/rest/push/push.h"
+#include "core/keys/keys.h"
+#include "core/region/state.h"
 #include "node/call/call.h"
 #include "node/streams/subscription_view.h"
 #include "wire/websocket/websocket.h"
@@ -330,20 +332,19 @@ static void hello_by_labels(struct push_stream *s)
         hello(s, &m);
 }
 
-static void subscribe(struct push_stream *s, const struct push_message *m)
+/* Returns why this region cannot serve configs, flags and drafts, or ERR_OK. */
+static enum err check_region_has_configs(const struct node *n)
+{
+    struct span key = keys_prefix(KEYS_CONFIG);
+    if (stream_key_is_absent(n, key))
+        return ERR_REGION_ABSENT;
+    return region_awaits_copy(n->machine.region, key) ? ERR_REGION_JOINING : ERR_OK;
+}
+
+static void subscribe_to_keys(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
     struct subscriptions *p = n->state.streams->subscriptions;
-    if (!admit_subscription(s, m->id))
-        return;
-    if (m->topic == PUSH_OF_DELIVERIES) {
-        push_subscribe_to_delivery_stats(s, m);
-        return;
-    }
-    if (m->topic == PUSH_OF_SERVICES) {
-        p->services->subscribe(s, m);
-        return;
-    }
     hello_by_labels(s);
     struct delivery_scope *scope =
         delivery_scope(p->table, (enum delivery_kind)m->kind, m->own, m->environment, m->text);
@@ -387,6 +388,22 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
                      m->has_revision ? m->revision : kv_revision(n->machine.kv));
     if (m->has_revision)
         subscription_resume(u, m);
+}
+
+static void subscribe(struct push_stream *s, const struct push_message *m)
+{
+    struct node *n = s->call->node;
+    if (!admit_subscription(s, m->id))
+        return;
+    enum err unavailable = check_region_has_configs(n);
+    if (m->topic == PUSH_OF_DELIVERIES)
+        push_subscribe_to_delivery_stats(s, m);
+    else if (m->topic == PUSH_OF_SERVICES)
+        n->state.streams->subscriptions->services->subscribe(s, m);
+    else if (unavailable != ERR_OK)
+        push_send_error(s, PUSH_ERROR, &m->id, unavailable, NULL);
+    else
+        subscribe_to_keys(s, m);
 }
 
 /* ---- client messages ---- */
@@ -664,6 +681,19 @@ static void on_call_ended(struct call *call)
         s->next->prev = s->prev;
     p->n_streams--;
     mem_free(&n->alloc, s, sizeof(*s));
+}
+
+void subscription_end_absent(struct node *n)
+{
+    if (check_region_has_configs(n) != ERR_REGION_ABSENT)
+        return;
+    for (struct push_stream *s = n->state.streams->subscriptions->streams, *next; s; s = next) {
+        next = s->next;
+        if (!s->first)
+            continue;
+        push_send_error(s, PUSH_ERROR, NULL, ERR_REGION_ABSENT, NULL);
+        call_end(s->call, ERR_REGION_ABSENT);
+    }
 }
 
 void subscription_stop_all(struct node *n)

@@ -95,6 +95,8 @@ void subscription_handle_sse_post(struct call *call)
         n->state.streams->subscriptions->said = &said;
         push_handle_message(s, call->rest->push);
         n->state.streams->subscriptions->said = NULL;
+        if (said.err == ERR_REGION_ABSENT || said.err == ERR_REGION_JOINING) /* as above */
+            push_send_notice(s, PUSH_COMPACTED, &call->rest->push->id, kv_revision(n->machine.kv));
     }
     if (said.err == ERR_OK)
         call_answer_http(call, &done);

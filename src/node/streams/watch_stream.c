@@ -432,6 +432,8 @@ static const char *refusal_reason(struct watch_stream *s, const struct request *
     if (e == ERR_OK)
         e = authorize_watch(s, request->auth_revision ? request->author : SPAN_NONE, r->key,
                             r->range_end);
+    if (e == ERR_OK && s->etcd && stream_key_is_absent(s->node, r->key))
+        return err_native_text(ERR_REGION_ABSENT);
     if (e == ERR_OK || r->start_revision < 0)
         return etcd_watch_refusal(r, taken);
     s->node->metrics.watch_denied++;
@@ -679,6 +681,37 @@ void watch_stream_end_on_leader_loss(struct node *n)
         next = s->next;
         if (s->call->waiter.needs_leader)
             call_end(s->call, ERR_NO_LEADER);
+    }
+}
+
+static void end_absent_watchers(struct watch_stream *s)
+{
+    struct node *n = s->node;
+    struct span key, range_end;
+    for (struct watcher *w = s->first, *next; w; w = next) {
+        int64_t id = w->id;
+        next = w->link[1];
+        watch_range(w, &key, &range_end);
+        if (!stream_key_is_absent(n, key))
+            continue;
+        if (!s->etcd) {
+            call_end(s->call, ERR_REGION_ABSENT);
+            return;
+        }
+        remove_watcher(s, w);
+        etcd_watch_canceled(&n->header, kv_revision(n->machine.kv), id, 0, false,
+                            err_native_text(ERR_REGION_ABSENT), call_message_begin(s->call));
+        call_message_end(s->call);
+    }
+    answer_progress(s);
+}
+
+void watch_stream_end_absent(struct node *n)
+{
+    for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
+        next = s->next;
+        if (!s->call->ended)
+            end_absent_watchers(s);
     }
 }
 

@@ -138,6 +138,9 @@ bool vault_authenticate(struct vault_work *w)
         return deny(w, w->unproven);
     if (w->caller.key.len)
         vault_set_caller(w, t);
+    /* The pipeline learns only now whose token this is. */
+    if (w->caller.key.len && w->pipeline.credential_error == ERR_REGION_DISTRUST)
+        return deny(w, ERR_REGION_DISTRUST);
     if (!t->uses)
         return true;
     /* The decremented use count is written first, so that two requests cannot share the last
