@@ -214,7 +214,7 @@ class Outages(unittest.TestCase):
 
 
 @confman_only
-@pytest.mark.check
+@pytest.mark.soak
 class OwnKeys(unittest.TestCase):
     def test_own_ca_and_seal(self):
         site = self.enterContext(Site())
