@@ -151,11 +151,12 @@ static bool say_ran(struct confman_copy *copy, int kind, int64_t revision, const
     return sent;
 }
 
-/* An older server refuses the message with 400. That is final too. */
+/* With 202 the shutdown is not replicated yet, so it is announced again, to another member if this
+ * one fails. An older server refuses the message with 400, which is final. */
 static void on_goodbye_answered(struct confman *c, struct rpc *call)
 {
     struct confman_copy *copy = c->copies;
-    bool final = call->error.code == CONFMAN_OK || call->http == 400;
+    bool final = call->http == 204 || call->http == 400;
     while (copy && copy->id != call->about)
         copy = copy->next;
     monitor_enter(c->monitor);

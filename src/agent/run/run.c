@@ -21,7 +21,7 @@ enum {
     GAP_MS = 1000,
     GAP_MAX_MS = 60000,
     CALM_MS = 30000,   /* between restarts: doubles, until calm */
-    GOODBYE_MS = 2000, /* how long the exit waits for a server to record an orderly shutdown */
+    GOODBYE_MS = 4000, /* how long the exit waits for a server to record an orderly shutdown */
 };
 
 enum action { ACTION_RESTART, ACTION_SIGNAL, ACTION_EXEC, ACTION_NONE };

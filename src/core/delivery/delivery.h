@@ -31,6 +31,8 @@ enum {
     DELIVERY_PAGE_MAX = 1000,      /* clients */
     DELIVERY_PAGE_BYTES = 1 << 20, /* a page ends behind the client that reaches it */
     DELIVERY_QUERY_BYTES = 4096,   /* delivery_query_write makes no more */
+    DELIVERY_POLLERS_MAX = 10000,  /* polling clients that a member remembers */
+    DELIVERY_POLL_SCOPES_MAX = 32, /* keys and prefixes that it remembers for each */
     DELIVERY_PAGES_MAX = 32,       /* put together at once */
 };
 
@@ -130,11 +132,29 @@ void delivery_due(struct delivery_sub *sub, int64_t revision);
 /* The client will acknowledge this subscription, even if it has not done so yet. */
 void delivery_expect_acks(struct delivery_sub *sub);
 
+/* A read by a client that does not subscribe. */
+struct delivery_poll {
+    struct span client, instance, user, waves;
+    struct delivery_scope *scope;
+    int64_t revision;
+};
+/* Records a read as an acknowledged subscription of a client that is gone, so that it expires after
+ * keep_ms. The table must have no connected clients. */
+struct delivery_sub *delivery_poll(struct delivery_table *t, const struct delivery_poll *p,
+                                   int64_t now_ms);
+/* Removes a client that is gone, if there is one. */
+void delivery_forget(struct delivery_table *t, struct span client, struct span instance,
+                     struct span user);
+bool delivery_is_connected(const struct delivery_table *t, struct span client, struct span instance,
+                           struct span user);
+
 struct delivery_row { /* one subscription */
     struct span client, instance, user, waves, error;
-    bool first;                                 /* of its client */
-    bool connected, left, acks;                 /* see delivery_leave and delivery_expect_acks */
-    int64_t since_ms;                           /* when the connection began or ended */
+    bool first;                 /* of its client */
+    bool connected, left, acks; /* see delivery_leave and delivery_expect_acks */
+    int64_t since_ms;           /* when the connection began or ended */
+    /* For a client that polls regularly: the time by which it should have polled again; else 0. */
+    int64_t poll_due_ms;
     const struct delivery_scope *scope, *reads; /* reads: NULL, all of the scope */
     int64_t revision, failed;                   /* as acknowledged; 0: none */
 };

@@ -12,7 +12,8 @@ struct delivery_sub {
     int64_t due;                   /* as the scope's, of changes that were its own */
     int64_t failed;                /* revision of the error */
     struct delivery_memory memory; /* the error */
-    bool acks;                     /* the client has promised acknowledgements */
+    int64_t first_poll_ms, last_poll_ms, longest_gap_ms; /* see delivery_poll */
+    bool acks; /* the client has promised acknowledgements */
 };
 
 struct delivery_client {

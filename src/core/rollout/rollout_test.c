@@ -249,3 +249,69 @@ TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
         }
     }
 }
+
+static void setup_roster(const char *members, int units)
+{
+    setup(members, units);
+    facts.tracks = true;
+    step(1);
+}
+
+static void replace_process(size_t i)
+{
+    census.clients[i].process++;
+    step(1000);
+}
+
+TEST(rollout_restarts_far_apart_are_no_crash_loop)
+{
+    setup_roster(HALF ",\"bake_s\":86400", 2);
+    for (int i = 0; i < 5; i++) {
+        step(ROLLOUT_CRASH_LOOP_MS);
+        replace_process(0);
+    }
+    EXPECT(r.state.phase == ROLLOUT_GOING && r.state.roster.restarts == 5);
+    replace_process(0);
+    replace_process(0);
+    EXPECT(r.state.phase == ROLLOUT_UNDONE && r.state.roster.n == 1);
+}
+
+TEST(rollout_the_shutdown_of_a_critical_unit_is_a_loss)
+{
+    for (int critical = 0; critical < 2; critical++) {
+        setup_roster(HALF, 4);
+        census.clients[0].flags |= critical ? ROLLOUT_CRITICAL : 0;
+        step(1);
+        census.clients[0].flags = ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE | ROLLOUT_LEFT;
+        step(1);
+        EXPECT(step(61000) == (critical ? ROLLOUT_UNDONE : ROLLOUT_GOING));
+    }
+}
+
+TEST(rollout_a_disconnection_is_a_restart_only_without_a_boot_id)
+{
+    for (uint32_t has_id = 0; has_id < 2; has_id++) {
+        setup_roster(HALF, 2);
+        census.clients[0].flags |= ROLLOUT_IS_GONE | has_id * ROLLOUT_HAS_BOOT_ID;
+        census.clients[0].gone_ms = 900;
+        step(1000);
+        step(1000);
+        census.clients[0].flags &= ~(uint32_t)ROLLOUT_IS_GONE;
+        step(1000);
+        EXPECT(r.state.roster.disconnects == 1 && r.state.roster.restarts == !has_id);
+    }
+}
+
+TEST(rollout_a_full_roster_prefers_the_newest_wave)
+{
+    setup_roster(HALF ",\"bake_s\":1", 2 * ROLLOUT_ROSTER_MAX);
+    EXPECT(!r.state.roster.partial);
+    step(1);
+    step(1000);
+    EXPECT(r.state.n_waves == 2 && r.state.roster.partial);
+    EXPECT(rollout_roster_find(&r.state.roster, &census.clients[census.n - 1]));
+    for (size_t i = 0; i < 100; i++)
+        census.clients[i].flags |= ROLLOUT_IS_GONE;
+    step(1);
+    EXPECT(step(60000) == ROLLOUT_UNDONE);
+}

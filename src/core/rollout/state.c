@@ -42,6 +42,7 @@ bool rollout_state_read(struct span text, struct arena *arena, struct rollout_st
     *out = (struct rollout_state){ .goal = rollout_get_number(o, "goal"),
                                    .units = rollout_get_number(o, "units"),
                                    .others = rollout_get_number(o, "others"),
+                                   .roster = rollout_roster_read(o, arena),
                                    .since_ms = rollout_get_number(o, "since_ms"),
                                    .why = jdoc_get_text(o, "why"),
                                    .gate = jdoc_get_text(o, "gate"),
@@ -88,6 +89,7 @@ struct span rollout_state_encode(const struct rollout_state *s, struct arena *ar
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
+    rollout_roster_write(&w, &s->roster, s->phase >= ROLLOUT_DONE);
     jsonw_object_end(&w);
     return arena_take(arena, &b);
 }

@@ -60,6 +60,14 @@ const char *rollout_build_step_request(struct node *n, const struct rollout *r,
 static void log_step(struct node *n, const struct rollout *r, const struct rollout_state *next)
 {
     bool bad = next->phase == ROLLOUT_UNDONE || next->phase == ROLLOUT_HELD;
+    const struct rollout_state *s = &r->state;
+    if (next->roster.grown_ms) {
+        n->metrics.rollout_restarts += next->roster.restarts - s->roster.restarts;
+        n->metrics.rollout_disconnects += next->roster.disconnects - s->roster.disconnects;
+    }
+    if (next->phase == s->phase && span_equal(next->gate, s->gate) &&
+        !memcmp(next->bounds, s->bounds, sizeof(s->bounds)) && next->n_waves == s->n_waves)
+        return; /* only the roster has changed */
     n->metrics.rollouts_done += next->phase == ROLLOUT_DONE;
     n->metrics.rollouts_undone += next->phase == ROLLOUT_UNDONE;
     slog(bad ? SLOG_WARN : SLOG_INFO, "a rollout takes a step", "id=%lld state=%s wave=%zu why=%s",
@@ -156,7 +164,9 @@ static void on_census_done(void *context)
     const struct rollout *r = rollout_of(d);
     struct rollout_inputs f = { .census = census_get_clients(d->census),
                                 .now_ms = loop_now_ms(n->loop),
-                                .wall_ms = loop_wall_ms(n->loop) };
+                                .wall_ms = loop_wall_ms(n->loop),
+                                .tracks = n->machine.level >= MACHINE_LEVEL_ROSTER,
+                                .region = regions_own_name(n->machine.regions) };
     if (r && !d->home) {
         rollout_write_region_report(n, r, &d->memory, &f);
     } else if (r) {

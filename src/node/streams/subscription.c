@@ -16,6 +16,7 @@ void subscription_open(struct node *n)
     subscription_init_catch_up(p);
     p->table =
         delivery_open(&n->alloc, (size_t)n->params.deliveries_max, n->params.deliveries_keep_ms);
+    p->pollers = delivery_open(&n->alloc, DELIVERY_POLLERS_MAX, n->params.deliveries_keep_ms);
     p->rest.route = ROUTE_SUBSCRIBE;
     map_open(&p->by_number, &n->alloc);
     buf_open(&p->text, &n->alloc);
@@ -28,6 +29,7 @@ void subscription_close(struct node *n)
     CHECK(!p->streams && !p->n_subscriptions && !p->summaries);
     map_close(&p->by_number);
     delivery_close(p->table);
+    delivery_close(p->pollers);
     watch_close(p->hub);
     buf_close(&p->text);
     buf_close(&p->tail);
@@ -38,6 +40,11 @@ void subscription_close(struct node *n)
 struct delivery_table *subscription_get_delivery_table(const struct node *n)
 {
     return n->state.streams->subscriptions->table;
+}
+
+struct delivery_table *subscription_get_poller_table(const struct node *n)
+{
+    return n->state.streams->subscriptions->pollers;
 }
 
 void subscription_collect_gauges(const struct node *n, struct gauges *g)
@@ -55,12 +62,15 @@ void subscription_collect_gauges(const struct node *n, struct gauges *g)
     g->deliveries = (double)delivered.clients;
     g->deliveries_connected = (double)delivered.connected;
     g->deliveries_refused = (double)delivered.refused;
+    delivery_stats(p->pollers, &delivered);
+    g->rollout_pollers = (double)delivered.clients;
 }
 
 void subscription_tick(struct node *n)
 {
     subscription_reset_if_ahead_of_store(n);
     delivery_sweep(n->state.streams->subscriptions->table, loop_wall_ms(n->loop));
+    delivery_sweep(n->state.streams->subscriptions->pollers, loop_wall_ms(n->loop));
     push_refresh_delivery_stats(n);
 }
 
@@ -437,6 +447,8 @@ static void hello(struct push_stream *s, const struct push_message *m)
         m->labels.len || !s->labels.len ? m->labels : rollout_labels_to_json(s->labels, &n->turn);
     s->named = true;
     stream_get_user(s->call, &s->user);
+    s->process = rollout_process_id(s->user, m->client, m->instance, s->labels);
+    delivery_forget(subscription_get_poller_table(n), m->client, m->instance, s->user);
     s->client = delivery_hello(table, m->client, m->instance, s->user,
                                shown.len <= DELIVERY_LABELS_MAX ? shown : SPAN_NONE, s,
                                loop_wall_ms(n->loop), &before);

@@ -24,6 +24,7 @@ struct push_stream {
     struct span labels; /* rollout labels, in the call's arena; empty if none */
     bool named;         /* the client has identified itself, by a hello message or its labels */
     bool left;          /* the client has announced an orderly shutdown */
+    uint32_t process;   /* see rollout_process_id */
     uint64_t number;    /* identifies an SSE stream; 0 for a WebSocket */
     bool spoke;         /* a delivery summary was sent since the last progress interval */
     bool progress_due;  /* The periodic progress notification has not been sent yet. */
@@ -47,7 +48,7 @@ struct subscriptions {
     struct watch_hub *hub;
     struct catch_up catching;
     uint64_t step; /* counts the catch-up steps */
-    struct delivery_table *table;
+    struct delivery_table *table, *pollers;
     struct push_stream *streams;
     struct map by_number;
     int64_t n_streams, n_subscriptions, n_views, n_summaries;
