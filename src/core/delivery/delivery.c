@@ -390,7 +390,7 @@ void delivery_forget(struct delivery_table *t, struct span client, struct span i
         drop_client(t, c);
 }
 
-/* Returns the client's subscription to the scope. A new one may replace the one read longest ago. */
+/* Finds or adds the subscription to the scope. It may replace the one read longest ago. */
 static struct delivery_sub *polled_sub(struct delivery_table *t, struct delivery_client *c,
                                        struct delivery_scope *scope)
 {

@@ -85,26 +85,31 @@ static uint8_t sort_digit(const struct rollout_client *x, int shift)
     return (uint8_t)(((uint64_t)x->place.bucket << 32 | x->process) >> shift);
 }
 
-/* A subscription says more than a read, and a read of the new values more than an older one. */
-static int information_rank(const struct rollout_client *x)
+/* True if record a adds nothing to record b of the same process. A subscription says more than a
+ * read, a read of the new values more than an older one, and a connection more than its end. */
+static bool is_superseded(const struct rollout_client *a, const struct rollout_client *b)
 {
-    if (!(x->flags & ROLLOUT_POLLS))
-        return 3;
-    return x->flags & ROLLOUT_ACKED ? 2 : !(x->flags & ROLLOUT_IS_SILENT);
+    if (!(a->flags & ROLLOUT_HAS_PROCESS) || a->place.bucket != b->place.bucket ||
+        a->process != b->process)
+        return false;
+    if (a->flags & ROLLOUT_POLLS)
+        return !(b->flags & ROLLOUT_POLLS) || b->flags & ROLLOUT_ACKED ||
+               a->flags & ROLLOUT_IS_SILENT ||
+               !((a->flags ^ b->flags) & (ROLLOUT_ACKED | ROLLOUT_IS_SILENT));
+    return a->flags & ROLLOUT_IS_GONE && !(a->flags & (ROLLOUT_FAILED | ROLLOUT_CRITICAL)) &&
+           !(b->flags & (ROLLOUT_IS_GONE | ROLLOUT_POLLS));
 }
 
-/* A client that polls through a load balancer is known to several members. */
-static void drop_repeated_pollers(struct rollout_census *c)
+/* A client that has moved, or that polls through a load balancer, is known to several members. */
+static void drop_superseded(struct rollout_census *c)
 {
     size_t n = 0;
     for (size_t i = 0; i < c->n; i++) {
-        struct rollout_client *x = &c->clients[i], *last = &c->clients[n ? n - 1 : 0];
-        bool repeats = n && (x->flags | last->flags) & ROLLOUT_POLLS &&
-                       x->place.bucket == last->place.bucket && x->process == last->process;
-        if (!repeats)
-            c->clients[n++] = *x;
-        else if (information_rank(x) > information_rank(last))
-            *last = *x;
+        if (n && is_superseded(&c->clients[i], &c->clients[n - 1]))
+            continue;
+        while (n && is_superseded(&c->clients[n - 1], &c->clients[i]))
+            n--;
+        c->clients[n++] = c->clients[i];
     }
     c->n = n;
 }
@@ -125,7 +130,7 @@ void rollout_census_sort(struct rollout_census *c, struct arena *arena)
         c->clients = other;
         other = from;
     }
-    drop_repeated_pollers(c);
+    drop_superseded(c);
 }
 
 /* ---- units ---- */

@@ -449,7 +449,7 @@ struct rollout_census {
 /* Decodes clients written by rollout_encode_census_client and adds copies. Returns false on
  * malformed input. */
 bool rollout_census_add_clients(struct rollout_census *c, struct span bytes, struct arena *arena);
-/* Orders the clients by bucket and process, and lists each polling client only once. */
+/* Orders the clients by bucket and process, and drops outdated records of a process. */
 void rollout_census_sort(struct rollout_census *c, struct arena *arena);
 struct span rollout_zone_label(const struct rollout_plan *p);
 

@@ -315,3 +315,19 @@ TEST(rollout_a_full_roster_prefers_the_newest_wave)
     step(1);
     EXPECT(step(60000) == ROLLOUT_UNDONE);
 }
+
+TEST(rollout_a_process_that_several_members_know_is_listed_once)
+{
+    static const uint32_t records[] = { ROLLOUT_POLLS | ROLLOUT_IS_SILENT, ROLLOUT_POLLS,
+                                        ROLLOUT_POLLS | ROLLOUT_ACKED, ROLLOUT_IS_GONE, 0 };
+    for (size_t a = 0; a < 5; a++)
+        for (size_t b = 0; b < 5; b++) {
+            setup(HALF, 2);
+            census.clients[1] = census.clients[0];
+            census.clients[0].flags = records[a] | ROLLOUT_HAS_PROCESS;
+            census.clients[1].flags = records[b] | ROLLOUT_HAS_PROCESS;
+            rollout_census_sort(&census, &arena);
+            EXPECT(census.n == (a == b && a >= 3 ? 2U : 1U));
+            EXPECT(census.clients[0].flags == (records[a > b ? a : b] | ROLLOUT_HAS_PROCESS));
+        }
+}

@@ -50,6 +50,7 @@ bool rollout_state_read(struct span text, struct arena *arena, struct rollout_st
     while (out->phase < ROLLOUT_PHASES &&
            !span_is(jdoc_get_text(o, "state"), rollout_phase_name(out->phase)))
         out->phase++;
+    out->roster.populated = out->roster.populated && rollout_get_list(o, "bounds")->n;
     return out->phase < ROLLOUT_PHASES && out->goal <= ROLLOUT_BOUND_ALL &&
            out->units <= INT32_MAX && out->others <= INT32_MAX && read_lists(o, out);
 }
