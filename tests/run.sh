@@ -141,7 +141,7 @@ stage_conformance() {
         step "${script#*/}" tests/py "tests/$script.py"
     done
     for suite in sink/real_peers cluster/geodns server/consul_clients server/vault_clients \
-        server/eureka_clients server/spring; do
+        server/eureka_clients server/spring server/spring_differ; do
         step "${suite#*/}" $serial "tests/$suite.py"
     done
     step mesh $serial tests/mesh

@@ -17,7 +17,7 @@ class ListScopeTest(DiscoveryTest):
         self.must("GET", "/v1/config")
 
     def test_spring_takes_four_applications_and_four_profiles(self):
-        self.assertEqual(len(self.must("GET", "/spring/a,b,c,d/p,q,r,s")["propertySources"]), 20)
+        self.assertEqual(len(self.must("GET", "/spring/a,b,c,d/p,q,r,s")["propertySources"]), 25)
 
     def test_a_blocking_query_ends_when_its_user_may_see_other_services(self):
         for name in ("db", "web"):

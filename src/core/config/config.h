@@ -242,6 +242,10 @@ struct resolving {
     struct read_set *seen;    /* records the keys that were read; may be NULL */
     const struct rollout_view *view; /* the rollout values that this reader gets, or NULL */
     bool secrets; /* true to decrypt secrets, false to leave their references unresolved */
+    /* Optional: the environments in which a reference that names none is looked up, instead of one
+     * environment and its parents. Pass chain[0] itself to resolve as the environment. */
+    const struct span *chain;
+    size_t levels;
     /* The remaining fields are outputs of resolving: running totals for the limits, and errors. */
     size_t n, bytes;
     size_t parsed; /* bytes of JSON parsed in referenced configs and secrets */
