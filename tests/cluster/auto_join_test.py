@@ -162,6 +162,13 @@ class AutoJoinTest(unittest.TestCase):
         twin.kill()
         self.assertEqual(self.members(pods[0]), before)
 
+        # A member of another cluster is not added.
+        twin.name = "stranger"
+        twin.launch([*pods, twin], "--initial-cluster-token", "staging")
+        twin.wait(lambda: twin.log_tail().count("another --initial-cluster-token") == 3, "refused")
+        twin.kill()
+        self.assertEqual(self.members(pods[0]), before)
+
     def test_serves_nothing_until_authentication_is_enabled(self):
         """The flag is added to a cluster that has data, and the member starts without a quorum."""
         a, b = pods = self.pods("a", "b")

@@ -147,4 +147,8 @@ class WrongClock(unittest.TestCase):
         self.await_suspect(1)
         self.provoke()
         self.assertIn("has jumped", self.ask("GET", "/v1/doctor").body.decode())
+        late = {"X-Vault-Token": self.create_token()}
+        self.ok("GET", "/v1/auth/token/lookup-self", api="vault", **late)
         self.check_unharmed()
+        answer = self.ask("GET", "/v1/auth/token/lookup-self", api="vault", **late)
+        self.assertEqual(answer.status, 403)

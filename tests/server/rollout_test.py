@@ -550,8 +550,8 @@ class RoomTest(Base):
         self.call("POST", "/v3/maintenance/alarm", dict(action="ACTIVATE", alarm="NOSPACE"))
         self.do("abort")
         self.having(programs, "old", 2)
-        self.call("POST", "/v3/maintenance/alarm", dict(action="DEACTIVATE", alarm="NOSPACE"))
         self.until("undone")
+        self.call("POST", "/v3/maintenance/alarm", dict(action="DEACTIVATE", alarm="NOSPACE"))
 
     def test_a_client_that_is_behind_misses_no_step(self):
         (slow,), reads_on = self.fleet(1), threading.Event()

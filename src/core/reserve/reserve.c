@@ -3,6 +3,7 @@
 #include "core/catalog/catalog.h"
 #include "core/flagset/flagset.h"
 #include "core/keys/keys.h"
+#include "core/rollout/rollout.h"
 #include "core/secret/secret.h"
 
 enum { FIELD_BYTES = 32 }; /* growth of a record in which one flag or time changes */
@@ -73,6 +74,17 @@ static bool releases_lock(const struct write *w)
     return false;
 }
 
+/* Aborting a rollout rewrites its state, and the draft that it came from. */
+static bool ends_rollout(const struct write *w)
+{
+    for (size_t i = 0; w->old && i < w->txn->n_success; i++) {
+        const struct kv_op *op = &w->txn->success[i];
+        if (op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(KEYS_ROLLOUT_STATE)))
+            return rollout_state_text_is_final(op->put.value);
+    }
+    return false;
+}
+
 /* The first row that fits a put decides. A row marked `bounded` adds a limited amount for each
  * object that already exists, so the quotas of prefixes need not refuse it. */
 static const struct rule {
@@ -84,6 +96,8 @@ static const struct rule {
     { KEYS_FLAG, only_switches_off, RESERVE_EMERGENCY, true },
     { KEYS_FLAG, switches_off, RESERVE_EMERGENCY, false },
     { KEYS_PENDING, always, RESERVE_EMERGENCY, true },
+    { KEYS_ROLLOUT_STATE, ends_rollout, RESERVE_EMERGENCY, true },
+    { KEYS_DRAFT, ends_rollout, RESERVE_EMERGENCY, true },
     { KEYS_REVOKED, always, RESERVE_EMERGENCY, true },
     { KEYS_ACCOUNT, changes_a_field, RESERVE_EMERGENCY, true },
     { KEYS_SECRET, adds_no_version, RESERVE_EMERGENCY, false },
@@ -157,6 +171,14 @@ struct request_reserve reserve_classify(const struct kv *kv, const struct reques
         found.passes_quotas = found.passes_quotas && rule->bounded;
     }
     return has_reason ? found : none;
+}
+
+bool reserve_is_emergency(const struct kv *kv, struct span key, struct span value,
+                          struct arena *arena)
+{
+    struct kv_op op = { .type = KV_OP_PUT, .put = { .key = key, .value = value } };
+    struct request r = { .type = REQUEST_TXN, .txn = { .success = &op, .n_success = 1 } };
+    return reserve_classify(kv, &r, arena).class == RESERVE_EMERGENCY;
 }
 
 int64_t reserve_limit_bytes(enum reserve_class class)

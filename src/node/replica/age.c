@@ -34,11 +34,16 @@ static int64_t stall_unit_ms(const struct node *n)
     return n->params.election_timeout_ms > 1000 ? n->params.election_timeout_ms : 1000;
 }
 
+/* A leader is behind only if its followers have committed entries that its own disk has not stored.
+ * It cannot apply those, so the followers have newer data. */
 static bool is_behind(const struct node *n)
 {
-    int64_t known_ms = n->state.replica->age.known_ms;
-    return !replica_is_leader(n) &&
-           (!known_ms || loop_lasting_ms() - known_ms > BEHIND * stall_unit_ms(n));
+    const struct replica *r = n->state.replica;
+    const struct age *a = &r->age;
+    int64_t before_ms = loop_lasting_ms() - BEHIND * stall_unit_ms(n);
+    if (replica_is_leader(n))
+        return a->due.at_ms && a->due.at_ms < before_ms && a->due.index > r->update.commit_index;
+    return !a->known_ms || a->known_ms < before_ms;
 }
 
 bool replica_is_stalled(const struct node *n)
@@ -64,12 +69,12 @@ void replica_check_for_stall(struct node *n)
     }
     if (a->stalled && !was)
         slog(SLOG_WARN,
-             "this member does not keep up with the leader, and serves no configs or flags until "
+             "this member does not keep up with the cluster, and serves no configs or flags until "
              "it does; check its disk and network",
              "lag=%llu disk_full=%d", (unsigned long long)replica_lag(n),
              n->state.replica->space.disk_low);
     else if (was && !is_behind(n))
-        slog(SLOG_INFO, "this member has caught up with the leader", "%s", "");
+        slog(SLOG_INFO, "this member has caught up with the cluster", "%s", "");
 }
 
 uint64_t replica_lag(const struct node *n)

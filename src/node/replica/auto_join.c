@@ -8,9 +8,16 @@
  * creates no second cluster. */
 #include <stdio.h>
 #include "base/check.h"
+#include "base/crc.h"
 #include "node/replica/peers_int.h"
 
 enum { ASK_INTERVAL_MS = 500 };
+
+uint64_t auto_join_token(const struct node *n)
+{
+    struct span token = span_text(n->params.initial_cluster_token);
+    return crc32c(0, token.data, token.len);
+}
 
 /* ---- the member with an empty directory ---- */
 
@@ -146,12 +153,15 @@ struct peer_frame auto_join_answer(struct node *n, const struct peer_auto_join *
     /* A stale DNS record may lead the caller to one member twice, or to itself. */
     if (!is_address(j->to, p->peer_url) || !j->incarnation)
         return refusal(PEER_REFUSED_MEMBER, NULL);
+    /* The cluster id cannot be compared with that of a running cluster, because it changes with
+     * --initial-cluster. */
+    if (j->token != auto_join_token(n))
+        return refusal(PEER_REFUSED_CLUSTER, "it has another --initial-cluster-token");
     const struct member *m = p->o.member ? find_caller(n, j) : NULL;
     if (!p->o.member || is_new_to(n, m))
         return j->cluster == p->o.cluster
                    ? refusal(PEER_REFUSED_NEW, NULL)
-                   : refusal(PEER_REFUSED_CLUSTER,
-                             "it has another --initial-cluster or --initial-cluster-token");
+                   : refusal(PEER_REFUSED_CLUSTER, "it has another --initial-cluster");
     if (!replica_is_established_leader(n) || n->state.stopping)
         return refusal(PEER_REFUSED_NOT_READY,
                        r->update.leader ? "the cluster exists, and its leader adds members"

@@ -160,6 +160,7 @@ bool peers_same_address(const struct tcp_address *a, struct span url); /* ignore
 
 /* ---- auto_join.c ---- */
 
+uint64_t auto_join_token(const struct node *n); /* The checksum of --initial-cluster-token. */
 /* Returns the JOINED or REFUSE frame that answers the request, and may change the membership. */
 struct peer_frame auto_join_answer(struct node *n, const struct peer_auto_join *j);
 

@@ -59,8 +59,8 @@ bool upkeep_will_free_versions(const struct node *n);
 int64_t replica_staleness_ms(struct node *n);
 /* True if entries are applied moments after their commit, as opposed to log replay or catch-up. */
 bool replica_is_caught_up(struct node *n);
-/* True if this member knows a leader, but has been unable to keep up with it for about five
- * seconds. Other members have newer data, so this one must not serve its own as current. */
+/* True if there is a leader, but this member has been unable to apply what it commits for about
+ * five seconds. Other members have newer data, so this one must not serve its own as current. */
 bool replica_is_stalled(const struct node *n);
 /* The same for any member, as far as it has reported in the last seconds. */
 bool replica_member_is_stalled(const struct node *n, uint64_t id);

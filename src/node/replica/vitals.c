@@ -171,6 +171,15 @@ static uint64_t choose_fitter_member(const struct node *n, enum fitness own)
     return best;
 }
 
+static const char *explain_hand_over(enum fitness own)
+{
+    if (own == UNFIT_CLOCK)
+        return "this member's clock is wrong, so another one takes the lead";
+    return own == UNFIT_STALLED
+               ? "this member cannot write its log in time, so another one takes the lead"
+               : "the disk is full: another member is to lead";
+}
+
 /* Leadership moves only to a member that is better off, so it cannot go round in circles. The
  * leader waits one tick first, for answers that are newer than its own trouble. All members hold
  * the same data, so a full store is no reason to hand over. */
@@ -186,10 +195,7 @@ static void hand_over_if_unfit(struct node *n)
     if (!cluster_transfer_leadership(n, to))
         return;
     s->hand_over_ms = loop_now_ms(n->loop) + HAND_OVER_RETRY_MS;
-    slog(SLOG_WARN,
-         own == UNFIT_CLOCK ? "this member's clock is wrong, so another one takes the lead"
-                            : "the disk is full: another member is to lead",
-         "member=%llx", (unsigned long long)to);
+    slog(SLOG_WARN, explain_hand_over(own), "member=%llx", (unsigned long long)to);
 }
 
 /* ---- asking and answering ---- */

@@ -123,6 +123,7 @@ struct intakes {
     VEC(struct stream_receiver *) all;
     size_t logged_bytes; /* proposed, and not yet applied */
     size_t first;        /* index in `all` of the receiver that proposes first, in round robin */
+    size_t reserve_used_bytes; /* proposed since this member ran out of space */
     bool stale; /* resubscribe from the last applied records once no proposal is in flight */
     int64_t not_before_ms;
 };
