@@ -530,6 +530,10 @@ class ReportersTest(Base):
                           if "reporter" in x], [("eve", "shop", "e"), ("app-1", "shop", "canary")])
         self.assertNotIn("s3cret", json.dumps(lines))
 
+        for user in "app-1", "eve":
+            self.get(who="poller; instance=" + user, user=user)
+        self.assertEqual(self.start(reporters=["app-*"], **plan)["clients"]["polling"], 1)
+
 
 class LevelTest(Base):
     args = ("--hold-level", "8")

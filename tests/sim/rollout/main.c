@@ -266,7 +266,7 @@ static void restart_while_baking(void)
     faults = false;
     start("");
     struct program *p = running_canary();
-    world_run(world_us + 2 * SECOND);
+    world_run(world_us + BAKE_S * SECOND - 500 * MS);
     program_reboot(p);
     observed.earliest_us = world_us + BAKE_S * SECOND;
 }
