@@ -1,9 +1,13 @@
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.File;
+import java.io.PrintStream;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
 import org.springframework.boot.Banner;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.WebApplicationType;
@@ -19,17 +23,30 @@ import org.springframework.core.env.EnumerablePropertySource;
 public class SpringClient {
     public static void main(String[] files) throws Exception {
         ObjectMapper json = new ObjectMapper();
-        List<Map<String, Object>> results = new ArrayList<>();
+        System.setProperty("org.springframework.boot.logging.LoggingSystem", "none");
+        /* An application spends much of its start waiting for the server. */
+        ExecutorService threads = Executors.newFixedThreadPool(4);
+        List<Future<Map<String, Object>>> results = new ArrayList<>();
         for (String[] arguments : json.readValue(new File(files[0]), String[][].class)) {
-            SpringApplication application = new SpringApplication(Object.class);
-            application.setWebApplicationType(WebApplicationType.NONE);
-            application.setBannerMode(Banner.Mode.OFF);
-            application.setRegisterShutdownHook(false);
-            try (var context = application.run(arguments)) {
-                results.add(properties(context.getEnvironment()));
+            results.add(threads.submit(() -> start(arguments)));
+        }
+        threads.shutdown();
+        try (var out = new PrintStream(files[1], "UTF-8")) {
+            for (var result : results) {
+                out.println(json.writeValueAsString(result.get()));
             }
         }
-        json.writeValue(new File(files[1]), results);
+    }
+
+    private static Map<String, Object> start(String[] arguments) {
+        SpringApplication application = new SpringApplication(Object.class);
+        application.setWebApplicationType(WebApplicationType.NONE);
+        application.setBannerMode(Banner.Mode.OFF);
+        application.setLogStartupInfo(false);
+        application.setRegisterShutdownHook(false);
+        try (var context = application.run(arguments)) {
+            return properties(context.getEnvironment());
+        }
     }
 
     /** Lists are bound as for a ConfigurationProperties class, which takes each from one source. */

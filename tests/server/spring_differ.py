@@ -12,6 +12,7 @@ import unittest
 import urllib.request
 import zipfile
 
+import pytest
 import yaml
 
 from lib.dns_client import Daemon, connects
@@ -107,7 +108,7 @@ class SpringDifferTest(unittest.TestCase):
         repositories = {"r%d" % i if i else "main": generate_repository(rng, i % 3 == 1)
                         for i in range(REPOSITORIES)}
         repositories["syntax"] = {"shop.yml": YAML_FILE, "shop-prod.properties": PROPERTIES_FILE}
-        cls.announced, cls.reversed = {}, {}
+        cls.announced, cls.reversed, cls.conditional = {}, {}, {}
         for label, files in repositories.items():
             folder = write_repository(cls.node.folder + "/repos/" + label, files,
                                       encoding="latin-1")
@@ -115,6 +116,10 @@ class SpringDifferTest(unittest.TestCase):
                        "--source-profiles", ",".join(PROFILES),
                        *(() if label == "main" else ("--below", "@%s/" % label)))
             cls.announced[label] = re.findall(r"^(\S+): is set for several profiles", said, re.M)
+            cls.conditional[label] = [
+                name for file, text in files.items() if file.startswith("order-service.")
+                for document in text.split("---") if "on-profile" in document
+                for name in NAMES if name in document]
             cls.reversed[label] = re.findall(r"^(\S+): is set with on-profile, and", said, re.M)
         server = cls.enterClassContext(Daemon([
             *JAVA, "-cp", PEERS + "/config/*",
@@ -140,8 +145,9 @@ class SpringDifferTest(unittest.TestCase):
                         os.path.join(os.path.dirname(__file__), "SpringClient.java"), asked,
                         results], check=True, cwd=self.node.folder)
         with open(results, encoding="utf-8") as f:
-            return json.load(f)
+            return [json.loads(line) for line in f]
 
+    @pytest.mark.timeout(1800)
     def test_applications_get_equal_properties(self):
         cases = list(itertools.product(self.announced, APPLICATIONS, ACTIVE))
         # Every third client names its profiles itself, and so skips the request for "default".
@@ -155,7 +161,8 @@ class SpringDifferTest(unittest.TestCase):
         for case, theirs, ours in zip(cases, results[::2], results[1::2], strict=True):
             several = len(set(case[2].split(",")) & set(PROFILES)) > 1
             excused = (self.announced[case[0]] * several
-                       + self.reversed[case[0]] * (case[3] != "default"))
+                       + self.reversed[case[0]] * (case[3] != "default")
+                       + self.conditional[case[0]] * ("," in case[1]))
             wrong += [(case, name, theirs.get(name), ours.get(name)) for name in theirs | ours
                       if theirs.get(name) != ours.get(name) and name not in excused]
             equal += theirs == ours

@@ -153,7 +153,8 @@ class ImportTest(SpringCase):
         self.assertIn("shop-dev.properties: looks like UTF-8", said)
         self.assertEqual(self.seen("shop/prod/text"), {
             "a": 1, "t.latin": "grüß", "t.utf8": "Ã¼", "t.escapes": "é\t\\ continued ",
-            "t.array[0]": "z", "t.blank name": "x", "t.bare": "", "t.continued": "a#---",
+            "t.array[0]": "z", "t.array[1]": "b ", "t.array[2]": "c",
+            "t.blank name": "x", "t.bare": "", "t.continued": "a#---",
             "t.conditional": "yes"})
 
     def test_precedence(self):

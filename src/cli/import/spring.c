@@ -316,8 +316,10 @@ static const char *add_to_profiles(struct repository *r, const struct source_fil
         profiles = arena_text(&r->h->scratch, span_text(f->profile));
     else if (!f->profile)
         collector_print_note(r->h, span_text(f->path),
-                             "a document with on-profile will override the application's own "
-                             "application-PROFILE files, unlike with Spring's server");
+                             "a document with on-profile will rank like a file of that profile: "
+                             "unlike with Spring's server, it overrides the jar's "
+                             "application-PROFILE files, and those of earlier names in "
+                             "spring.cloud.config.name");
     for (char *one; (one = strsep(&profiles, "[]()\",| ")) != NULL;) {
         if (!one[0])
             continue;

@@ -23,40 +23,44 @@ static struct span take_line(struct span *text)
     return line;
 }
 
-static void write_list(struct span items, struct buf *json)
+static void set_text(json_t *document, struct span name, struct span value)
 {
-    buf_u8(json, '[');
-    for (;;) {
+    struct buf json;
+    buf_open(&json, &cli_heap);
+    jdoc_write_text(value, &json);
+    json_object_setn_new_nocheck(document, (const char *)name.data, name.len,
+                                 json_stringn_nocheck((const char *)json.data, json.len));
+    buf_close(&json);
+}
+
+static void set_items(json_t *document, struct span root, struct span items)
+{
+    struct buf name;
+    buf_open(&name, &cli_heap);
+    buf_span(&name, root);
+    for (size_t i = 0;; i++) {
         const uint8_t *comma = items.len ? memchr(items.data, ',', items.len) : NULL;
         size_t len = comma ? (size_t)(comma - items.data) : items.len;
-        jdoc_write_text(span_of(items.data, len), json);
+        name.len = root.len;
+        buf_format(&name, "[%zu]", i);
+        set_text(document, buf_all(&name), span_of(items.data, len));
         if (!comma)
             break;
-        buf_u8(json, ',');
         items = trim_start(span_from(items, len + 1));
     }
-    buf_u8(json, ']');
+    buf_close(&name);
 }
 
 static void add_property(json_t *document, struct span name, struct span value)
 {
-    struct buf json;
     while (name.len && name.data[0] <= ' ')
         name = span_from(name, 1);
     while (name.len && name.data[name.len - 1] <= ' ')
         name.len--;
-    if (!name.len)
-        return;
-    buf_open(&json, &cli_heap);
-    if (name.len > 2 && span_is(span_from(name, name.len - 2), "[]")) {
-        name.len -= 2;
-        write_list(value, &json);
-    } else {
-        jdoc_write_text(value, &json);
-    }
-    json_object_setn_new_nocheck(document, (const char *)name.data, name.len,
-                                 json_stringn_nocheck((const char *)json.data, json.len));
-    buf_close(&json);
+    if (name.len > 2 && span_is(span_from(name, name.len - 2), "[]"))
+        set_items(document, span_of(name.data, name.len - 2), value);
+    else if (name.len)
+        set_text(document, name, value);
 }
 
 /* "#---" or "!---" starts a document, unless a comment is next to it. */
