@@ -217,6 +217,7 @@ enum err fetch_do(struct fetch *f)
 {
     char error[CURL_ERROR_SIZE] = "";
     long status = 0;
+    curl_off_t retry_after_s = 0;
     const char *disabled = atomic_load(&disabled_reason);
     buf_reset(f->body);
     if (disabled && !f->essential) {
@@ -238,12 +239,14 @@ enum err fetch_do(struct fetch *f)
     struct curl_slist *headers = set_headers(c, f);
     CURLcode e = lib.curl_easy_perform(c);
     lib.curl_easy_getinfo(c, CURLINFO_RESPONSE_CODE, &status);
+    lib.curl_easy_getinfo(c, CURLINFO_RETRY_AFTER, &retry_after_s);
     if (f->keeps)
         lib.curl_easy_reset(c);
     else
         fetch_close(f);
     lib.curl_slist_free_all(headers);
     f->status = (int)status;
+    f->retry_after_s = retry_after_s;
     if (e == CURLE_OK)
         return ERR_OK;
     if (e == CURLE_WRITE_ERROR) {

@@ -26,6 +26,7 @@ struct fetch {
     int64_t timeout_ms;      /* for all of it */
     size_t bytes_max;        /* of the answer */
     int status;              /* of the answer */
+    int64_t retry_after_s;   /* the answer's Retry-After header; at most 0 if it has none */
     struct buf *body;        /* open; gets the answer, of any status */
     char why[FETCH_WHY_MAX];
     bool keeps;       /* the connection, for the next fetch_do of this struct, until fetch_close */
