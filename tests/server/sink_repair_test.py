@@ -47,8 +47,14 @@ class ListedTarget:
                          dict(lost="private", edited="private", kept="newer", theirs="edit"))
         status = status_of(self.node, "one")
         self.assertEqual((status["repaired"], status["extra"]), (2, 1))
+        self.compact()
+        self.assertIn("did not write, such as theirs", self.sync(status=1))
         self.sync("--resync")
         self.verify()
+
+    def compact(self):
+        put(self.node, "late", 1)
+        cli(self.node, "compact", str(put(self.node, "late", 2)["revision"]))
 
 
 def edited(message, **fields):
@@ -115,6 +121,16 @@ class PostgresTest(ListedTarget, RepairCase):
             UPDATE configurations SET value = 'edit' WHERE key = 'edited';
             INSERT INTO configurations (key, environment, version, value)
                 VALUES ('theirs', 'default', 1, 'edit')""")
+
+    def test_snapshot_after_a_compaction_keeps_a_new_row_of_another_writer(self):
+        put(self.node, "edited", 1)
+        self.sync()
+        self.damage()
+        self.compact()
+        self.assertIn("did not write, such as theirs", self.sync(status=1))
+        self.target.sql("DELETE FROM configurations WHERE key = 'theirs'")
+        self.sync()
+        self.assertEqual(values(self.target), dict(edited=1, late=2))
 
     def test_verify_creates_nothing(self):
         self.verify()

@@ -95,7 +95,7 @@ static void on_tables_row(void *context, const struct span *columns, size_t n)
     t->tables = tables;
 }
 
-/* Finds out which tables exist, and whether they were replaced. TRUNCATE gives a table a new file. */
+/* Finds out which tables exist, and whether they were replaced. TRUNCATE creates a new file. */
 static bool inspect_tables(struct target *t)
 {
     struct postgres_query q = {

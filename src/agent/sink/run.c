@@ -14,9 +14,9 @@
  * the cluster at its cursor after each connect, when a table or topic was replaced, and
  * periodically. It writes what is missing or wrong, and deletes nothing.
  *
- * A position proves that the sink owns the target's data for that cluster and scope. Without a
- * position, a snapshot needs "overwrite", or evidence that the target holds only copies of this
- * cluster's data.
+ * A position proves that the sink owns the target's copies of the cluster's data in that scope.
+ * Without a position, a snapshot needs "overwrite", or evidence that the target holds only such
+ * copies.
  *
  * Target operations run on a second thread, so that the lease is renewed while they block. */
 #include <inttypes.h>
@@ -38,7 +38,7 @@ enum {
     REPORT_MS = 1000,
     /* Interval for checking that the target still stores the expected feed position. */
     CHECK_MS = 1000,
-    /* The pause after a check or a periodic comparison is at least this multiple of its duration. */
+    /* The pause after a check or a comparison is at least this multiple of its duration. */
     CHECK_PAUSE_FACTOR = 20,
     COMPARE_PAUSE_FACTOR = 100,
     /* How often one write is repeated after a pause that the target asked for. */
@@ -474,9 +474,9 @@ static bool is_copy(struct runner *r, const struct sink_entry *e, const struct f
 }
 
 /* Compares the target's listed content with the cluster at the cursor; a cursor at revision 0 is
- * set to the newest revision. Marks the entries that are exact copies, and sets *gaps if the target
- * lacks a config or flag. */
-static int compare(struct runner *r, bool *gaps)
+ * set to the newest revision. Marks the entries that are exact copies, or all that the cluster has
+ * in any version, and sets *gaps if the target lacks a config or flag. */
+static int compare(struct runner *r, bool any_version, bool *gaps)
 {
     const struct sink_set *content = &r->target.content;
     struct feed_page page = { .more = true };
@@ -492,7 +492,7 @@ static int compare(struct runner *r, bool *gaps)
         for (size_t i = 0; i < page.n; i++) {
             const struct feed_change *c = &page.changes[i];
             struct sink_entry *e = sink_set_find(content, c);
-            if (is_copy(r, e, c))
+            if (e && (any_version || is_copy(r, e, c)))
                 e->verified = true;
             *gaps = *gaps || !e || !e->present;
         }
@@ -509,6 +509,16 @@ static const struct sink_entry *first_unverified(const struct runner *r)
     return e;
 }
 
+/* The target has this sink's position, but the changes after it are gone, so an entry that the
+ * cluster lacks may be a deleted config or another writer's. Marks it as the sink's own unless the
+ * last comparison found extra entries, or it has no version or is newer than the position. */
+static void mark_own_entries(struct runner *r)
+{
+    int64_t stamp = r->cursor.stamp;
+    for (struct sink_entry *e = r->target.content.first; e; e = e->next)
+        e->verified = !r->session.report.extra && e->version && (!stamp || e->updated_ms <= stamp);
+}
+
 /* Fails if a snapshot would replace or delete data that this sink did not write. After a change of
  * the sink's settings, or if the target has lost its feed position, the sink's own data is
  * recognized by its content: it equals what the cluster had at the last known position, or has
@@ -518,13 +528,17 @@ static int check_ownership(struct runner *r)
     struct target *t = &r->target;
     const char *last = t->position[0] ? t->position : r->session.report.position;
     enum origin origin = position_read(r, last);
-    if (t->settings->overwrite || (origin == THIS_SINK && t->position[0]))
+    bool has_position = origin == THIS_SINK && t->position[0];
+    if (t->settings->overwrite || (has_position && (r->resync || !r->cursor.revision)))
         return EXIT_DONE;
+    if (has_position)
+        mark_own_entries(r);
     const struct feed_cursor cursors[] = { r->cursor, { 0 } };
-    for (size_t i = !r->cursor.revision; i < 2; i++) {
+    for (size_t i = has_position || !r->cursor.revision; i < 2; i++) {
         bool gaps;
         r->cursor = cursors[i];
-        int status = origin >= OTHER_SCOPE && first_unverified(r) ? compare(r, &gaps) : EXIT_DONE;
+        int status = origin >= OTHER_SCOPE && first_unverified(r) ? compare(r, has_position, &gaps)
+                                                                  : EXIT_DONE;
         if (status != EXIT_DONE && status != SESSION_COMPACTED)
             return status;
     }
@@ -570,7 +584,7 @@ static int begin_snapshot(struct runner *r)
     r->cursor = (struct feed_cursor){ 0 };
     r->written = 0;
     if (status == EXIT_DONE && !wanted)
-        status = compare(r, &wanted);
+        status = compare(r, false, &wanted);
     if (status != EXIT_DONE)
         return status;
     if (wanted)

@@ -40,7 +40,8 @@ struct target {
     bool read_only; /* for `sink verify`: the open and list operations change nothing */
     /* Listing the content would not show whether data was lost, or would cost too much. */
     bool incomparable;
-    /* A comparison is due at once: the connection is new, or the check operation found that a table or topic was recreated or emptied. */
+    /* A comparison is due at once: the connection is new, or the check operation found that a
+     * table or topic was recreated or emptied. */
     bool replaced;
     /* Set by an operation that failed: the target asked for a pause of this length. */
     int64_t retry_after_ms;

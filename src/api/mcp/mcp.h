@@ -5,8 +5,8 @@
  * a request of the native REST API (tool.def). The node runs that request with the usual
  * permissions and checks, and passes the response back to be wrapped. Two revisions of the
  * specification (modelcontextprotocol.io/specification) are supported: 2026-07-28, in which each
- * request states its version, and 2025-11-25, in which the client starts with `initialize`. Clients of
- * 2025-06-18 and 2025-03-26 are served like the latter, and those of 2025-03-26 may send batches. */
+ * request states its version, and 2025-11-25, in which the client starts with `initialize`.
+ * Clients of 2025-06-18 and 2025-03-26 are served likewise, and the latter may send batches. */
 #pragma once
 #include <stdbool.h>
 #include "api/http/http.h"
