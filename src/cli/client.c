@@ -142,6 +142,13 @@ static long receive(struct client *c, struct buf *plain)
     return n;
 }
 
+/* The hints name connection options, which commands such as join do not have. */
+static void print_hint(const struct client *c, const char *why)
+{
+    if (!c->options->of || !c->options->of->offline)
+        cli_hint(why);
+}
+
 static int broke(const struct client *c)
 {
     const char *why = c->tls ? tls_why(c->tls) : "";
@@ -151,7 +158,7 @@ static int broke(const struct client *c)
         why = "what answers there is no confman, or wants TLS";
     int status = cli_complain(EXIT_UNREACHABLE, "%s: the connection broke%s%s", c->endpoint,
                               why[0] ? ": " : "", why);
-    cli_hint(why);
+    print_hint(c, why);
     return status;
 }
 
@@ -291,7 +298,7 @@ struct client *client_open(const struct options *o)
             cli_complain(EXIT_UNREACHABLE, "%s: cannot connect: %s", one, why);
     }
     if (!connected)
-        cli_hint(why);
+        print_hint(c, why);
     if (connected) {
         h2_limits_default(&limits);
         c->h2 = h2_open(&cli_heap, H2_CLIENT, &limits, &events, c);

@@ -109,7 +109,9 @@ static bool is_leader(const json_t *health)
 static void add_row(struct table *t, const struct pb_member *m, const json_t *health)
 {
     struct span client = first(m->client_urls, m->n_client_urls);
-    const char *role = m->is_learner ? "learner" : "voter";
+    /* A member that was added as a voter has no vote until it has caught up. */
+    bool waits = strcmp(jsonr_get_string(health, "role"), "learner") == 0;
+    const char *role = m->is_learner || waits ? "learner" : "voter";
     table_cell(t, "%llx", (unsigned long long)m->id);
     table_bytes(t, m->name.len ? m->name : SPAN("-"));
     table_cell(t, "%s", role);

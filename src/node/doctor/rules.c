@@ -133,7 +133,7 @@ static void check_quorum(struct doctor_report *r)
             v.needed);
     f->action = v.reachable < v.needed
                     ? "Start the members that are down, or repair the network. If they are lost "
-                      "for good, restore a snapshot: confman snapshot restore"
+                      "for good, start one survivor with --force-new-cluster, and add new members"
                     : "An election may be under way. If this lasts, check the network between the "
                       "members, and their logs.";
     block_writes(r, f);
