@@ -157,6 +157,9 @@ struct confman_config {
     /* NULL, or why its references cannot be resolved: value is then the text as it was written.
      * Only confman_copy_list of a copy with resolve returns such a config. */
     const char *unresolved;
+    /* Not 0: the value contains a secret. Only set in a copy with resolve. With a server that does
+     * not mark such configs, it is set for all configs that were read together with a secret. */
+    int secret;
 };
 CONFMAN_FREE void confman_config_free(struct confman_config *config);
 
@@ -432,7 +435,8 @@ struct confman_copy_options {
     /* The last known good: a file that is written, at most once a second, when something has
      * changed, and read by confman_copy_open, so that a program may start while no server
      * answers. Whole or not at all, with a checksum, its owner's alone to read. Secrets are never
-     * in it. NULL: none. */
+     * in it: after a start from the file, a config with a secret is unresolved. A change that the
+     * program has reported a problem with is not written. NULL: none. */
     const char *cache_file;
     /* Called on the client's thread after each change: must not wait, nor call but what reads the
      * copy. */
@@ -440,15 +444,25 @@ struct confman_copy_options {
     void *context;
     /* Not 0: references in configs are resolved. Each change below the environment or its parents
      * then reads all anew; a change of what is referred to elsewhere, or of a secret, is seen with
-     * the next one. What has a secret in it is not written to the file. */
+     * the next one, unless follow_secrets is set. */
     int resolve;
     /* Not 0: the program says by confman_report what it runs. 0: what the copy has counts as run
      * when on_change has returned, unless confman_report was called in it. */
     int reports;
+    /* Not 0: a new version of a secret that the configs refer to, or that `secrets` names, is a
+     * change of the copy. Needs resolve. With a server that sends no such notifications, the copy
+     * is read again and counts as changed once a minute. */
+    int follow_secrets;
+    /* Secrets that the program reads by itself, as "NAMESPACE/PATH", ended by NULL: at most 100,
+     * of 3,000 bytes together. The deliveries show the program as behind after one of them has
+     * changed, until it reports a later revision. NULL: none. */
+    const char *const *secrets;
+    /* Not 0: cache_file is only read. The program writes it, from confman_copy_snapshot. */
+    int cache_read_only;
 };
 #define CONFMAN_COPY_OPTIONS                                                                       \
     {                                                                                              \
-        sizeof(struct confman_copy_options), NULL, NULL, 1, 0, NULL, NULL, NULL, 0, 0              \
+        sizeof(struct confman_copy_options), NULL, NULL, 1, 0, NULL, NULL, NULL, 0, 0, 0, NULL, 0  \
     }
 
 enum confman_state {
@@ -489,6 +503,16 @@ CONFMAN_API enum confman_code confman_report(struct confman_copy *copy, int64_t 
  * yet.
  * CONFMAN_MISUSE: no copy, or called in on_change. */
 CONFMAN_API enum confman_code confman_goodbye(struct confman_copy *copy, int64_t timeout_ms);
+/* With follow_secrets: 0 to 999, the part of its own time window, in thousandths, that the program
+ * should wait before it restarts with a new secret. Servers space these numbers evenly over the
+ * instances of an application. */
+CONFMAN_API int confman_copy_stagger(struct confman_copy *copy);
+/* Returns the contents of a cache file for the copy as it is now, without secrets, in out->body;
+ * for confman_answer_free. CONFMAN_UNAVAILABLE: the copy is CONFMAN_EMPTY. CONFMAN_INVALID: it has
+ * more than 8 MiB. CONFMAN_MISUSE: called in on_change. */
+CONFMAN_API enum confman_code confman_copy_snapshot(struct confman_copy *copy,
+                                                    struct confman_answer **out,
+                                                    struct confman_error *error);
 /* For poll(2) and its like: readable after a change or a change of state, until it is read (8
  * bytes, eventfd(2)). It is the copy's: do not close it. */
 CONFMAN_API int confman_copy_fd(struct confman_copy *copy);

@@ -82,6 +82,12 @@ static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
         buf_text(&b, ",\"reads\":");
         jdoc_write_text(span_text(copy->prefix), &b);
     }
+    if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->follows_secrets)
+        buf_text(&b, ",\"secrets\":true");
+    if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->named_secrets) {
+        buf_text(&b, ",\"uses_secrets\":");
+        buf_text(&b, copy->named_secrets);
+    }
     buf_format(&b, ",\"revision\":%lld,\"runs\":%lld}", (long long)revision,
                (long long)(runs < revision ? runs : revision));
     bool sent = follow_say(copy->client, id_of(copy, kind), buf_all(&b));
@@ -225,6 +231,16 @@ static void reload(struct confman_copy *copy)
     copy->phase = COPY_LOAD;
 }
 
+void follow_rotation(struct confman_copy *copy, int64_t stagger)
+{
+    monitor_enter(copy->client->monitor);
+    if (stagger >= 0 && stagger < STAGGER_RANGE)
+        copy->stagger = (int)stagger;
+    monitor_leave(copy->client->monitor);
+    copy->rotated = true;
+    reload(copy);
+}
+
 /* Revisions of the former region mean nothing in this one. */
 void follow_move(struct confman *c)
 {
@@ -291,6 +307,9 @@ static bool take_of_copy(struct confman_copy *copy, int kind, const struct told 
     case TOLD_ENVIRONMENT:
         reload(copy);
         return true;
+    case TOLD_SECRETS:
+        follow_rotation(copy, t->stagger);
+        return true;
     case TOLD_DENIED:
         denied(copy, t);
         return true;
@@ -310,6 +329,7 @@ static void welcomed(struct confman *c, const struct told *t)
     buf_span(&c->stream, t->stream);
     c->stream_at = t->revision;
     c->waves = jdoc_member(t->root, SPAN("waves")) != NULL;
+    c->tracks_secrets = jdoc_member(t->root, SPAN("secrets")) != NULL;
     const struct jdoc *labels = jdoc_member(t->root, SPAN("labels"));
     if (!jdoc_is(labels, JDOC_STRING) || !labels_adopt(c, labels->text))
         return;

@@ -144,6 +144,7 @@ static void do_copy(char **w)
     o.on_change = on_change;
     o.reports = getenv("DRIVER_REPORTS") != NULL;
     o.resolve = getenv("DRIVER_RESOLVE") != NULL;
+    o.follow_secrets = getenv("DRIVER_FOLLOW_SECRETS") != NULL;
     enum confman_code code = confman_copy_open(client, &o, &copy, &e);
     printf("%s %s%s%s\n", confman_code_name(code), confman_code_name(e.code), e.code ? " " : "",
            e.text);
@@ -161,6 +162,26 @@ static void do_state(char **w)
     printf("CONFMAN_OK %d %lld %lld %s\n", (int)confman_copy_state(copy),
            (long long)confman_copy_changes(copy), (long long)confman_copy_revision(copy),
            changes ? confman_code_name((enum confman_code)in_callback) : "-");
+}
+
+static void do_stagger(char **w)
+{
+    (void)w;
+    printf("CONFMAN_OK %d\n", confman_copy_stagger(copy));
+}
+
+static void do_snapshot(char **w)
+{
+    struct confman_answer *a;
+    struct confman_error e;
+    enum confman_code code = confman_copy_snapshot(copy, &a, &e);
+    FILE *f = code == CONFMAN_OK ? fopen(w[1], "w") : NULL;
+    if (f) {
+        fwrite(a->body, 1, a->body_size, f);
+        fclose(f);
+    }
+    confman_answer_free(a);
+    answer(code, &e);
 }
 
 static void do_cget(char **w)
@@ -768,29 +789,30 @@ static void run(char **w, int n)
         const char *name;
         int words;
         void (*run)(char **w);
-    } commands[] = { { "get", 3, do_get },         { "put", 6, do_put },
-                     { "delete", 4, do_delete },   { "list", 3, do_list },
-                     { "request", 4, do_request }, { "copy", 4, do_copy },
-                     { "wait", 3, do_wait },       { "state", 1, do_state },
-                     { "cget", 2, do_cget },       { "clist", 2, do_clist },
-                     { "token", 2, do_token },     { "report", 2, do_report },
-                     { "goodbye", 2, do_goodbye }, { "uncopy", 1, do_uncopy },
-                     { "flag", 3, do_flag },       { "fork", 1, do_fork },
-                     { "misuse", 1, do_misuse },   { "serve", 4, do_serve },
-                     { "health", 2, do_health },   { "unserve", 1, do_unserve },
-                     { "service", 3, do_service }, { "swait", 2, do_swait },
-                     { "pick", 1, do_pick },       { "again", 1, do_again },
-                     { "may", 4, do_may },         { "session", 1, do_session },
-                     { "done", 3, do_done },       { "unservice", 1, do_unservice },
-                     { "echo", 2, do_echo },       { "connect", 3, do_connect },
-                     { "calls", 3, do_calls },     { "txn", 4, do_txn },
-                     { "lease", 2, do_lease },     { "unlease", 1, do_unlease },
-                     { "lock", 4, do_lock },       { "fenced", 3, do_fenced },
-                     { "unlock", 1, do_unlock },   { "elect", 4, do_elect },
-                     { "ewait", 2, do_ewait },     { "leader", 2, do_leader },
-                     { "unelect", 1, do_unelect }, { "left", 1, do_left },
-                     { "value", 3, do_value },     { "stress", 3, do_stress },
-                     { "speed", 3, do_speed } };
+    } commands[] = { { "get", 3, do_get },          { "put", 6, do_put },
+                     { "delete", 4, do_delete },    { "list", 3, do_list },
+                     { "request", 4, do_request },  { "copy", 4, do_copy },
+                     { "wait", 3, do_wait },        { "state", 1, do_state },
+                     { "cget", 2, do_cget },        { "clist", 2, do_clist },
+                     { "token", 2, do_token },      { "report", 2, do_report },
+                     { "goodbye", 2, do_goodbye },  { "uncopy", 1, do_uncopy },
+                     { "flag", 3, do_flag },        { "fork", 1, do_fork },
+                     { "misuse", 1, do_misuse },    { "serve", 4, do_serve },
+                     { "health", 2, do_health },    { "unserve", 1, do_unserve },
+                     { "service", 3, do_service },  { "swait", 2, do_swait },
+                     { "pick", 1, do_pick },        { "again", 1, do_again },
+                     { "may", 4, do_may },          { "session", 1, do_session },
+                     { "done", 3, do_done },        { "unservice", 1, do_unservice },
+                     { "echo", 2, do_echo },        { "connect", 3, do_connect },
+                     { "calls", 3, do_calls },      { "txn", 4, do_txn },
+                     { "lease", 2, do_lease },      { "unlease", 1, do_unlease },
+                     { "lock", 4, do_lock },        { "fenced", 3, do_fenced },
+                     { "unlock", 1, do_unlock },    { "elect", 4, do_elect },
+                     { "ewait", 2, do_ewait },      { "leader", 2, do_leader },
+                     { "unelect", 1, do_unelect },  { "left", 1, do_left },
+                     { "value", 3, do_value },      { "stress", 3, do_stress },
+                     { "speed", 3, do_speed },      { "stagger", 1, do_stagger },
+                     { "snapshot", 2, do_snapshot } };
     for (size_t i = 0; i < sizeof(commands) / sizeof(commands[0]); i++)
         if (n >= commands[i].words && strcmp(w[0], commands[i].name) == 0) {
             commands[i].run(w);

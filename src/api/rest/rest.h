@@ -103,11 +103,12 @@ struct rest_call {
     struct span environment;
     struct span chain[ENVIRONMENT_LEVELS_MAX]; /* of a list: what is looked through */
     size_t levels;
-    bool own;     /* without what is inherited */
-    bool stable;  /* stored values, whatever a rollout serves */
-    bool resolve; /* references are */
-    bool dry_run; /* of a write: what it would do */
-    bool bounded; /* a read takes a state that is so old at most: */
+    bool own;             /* without what is inherited */
+    bool stable;          /* stored values, whatever a rollout serves */
+    bool watches_secrets; /* A watch also reports changes of the secrets that it refers to. */
+    bool resolve;         /* references are */
+    bool dry_run;         /* of a write: what it would do */
+    bool bounded;         /* a read takes a state that is so old at most: */
     int64_t staleness_ms;
     int64_t revision;   /* to read at; 0: newest */
     struct span after;  /* of a list: the page before ended so */

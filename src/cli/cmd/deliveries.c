@@ -38,6 +38,8 @@ static void add_subscription(struct table *t, const json_t *client, const json_t
     if (json_object_get(s, "error"))
         table_cell(t, "failed at %lld: %s", jsonr_get_integer(s, "failed_revision"),
                    text_of(s, "error"));
+    else if (jsonr_get_bool(s, "old_secret"))
+        table_cell(t, "runs an old version of a secret");
     table_row(t, s);
 }
 

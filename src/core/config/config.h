@@ -246,6 +246,9 @@ struct resolving {
      * environment and its parents. Pass chain[0] itself to resolve as the environment. */
     const struct span *chain;
     size_t levels;
+    /* If set, it is called for each reference to a secret that is left unresolved. */
+    void (*on_secret)(void *context, struct span name_space, struct span path);
+    void *on_secret_context;
     /* The remaining fields are outputs of resolving: running totals for the limits, and errors. */
     size_t n, bytes;
     size_t parsed; /* bytes of JSON parsed in referenced configs and secrets */

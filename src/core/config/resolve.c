@@ -240,6 +240,8 @@ static bool resolve_secret(struct resolving *r, const struct reference *ref, str
 {
     struct span data, reference = ref->text;
     if (!r->secrets) { /* leave the reference unresolved */
+        if (ref->secret && r->on_secret)
+            r->on_secret(r->on_secret_context, ref->name_space, ref->key);
         *out = (struct found){ ARENA_JOIN(r->arena, SPAN("${"), reference, SPAN("}")), KV_STRING };
         return true;
     }

@@ -440,6 +440,16 @@ static int64_t poll_due_ms(const struct delivery_sub *s)
     return s->last_poll_ms + GAPS * s->longest_gap_ms + GRACE_MS;
 }
 
+void delivery_secret_due(struct delivery_sub *sub, int64_t revision)
+{
+    sub->secret_due = revision;
+}
+
+bool delivery_runs_old_secret(const struct delivery_sub *sub)
+{
+    return sub->revision && sub->revision < sub->secret_due;
+}
+
 bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *cursor, size_t max,
                    void (*visit)(void *context, const struct delivery_row *row), void *context)
 {

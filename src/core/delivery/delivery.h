@@ -148,6 +148,10 @@ void delivery_forget(struct delivery_table *t, struct span client, struct span i
 bool delivery_is_connected(const struct delivery_table *t, struct span client, struct span instance,
                            struct span user);
 
+/* This revision changed a secret that the subscriber uses. */
+void delivery_secret_due(struct delivery_sub *sub, int64_t revision);
+bool delivery_runs_old_secret(const struct delivery_sub *sub);
+
 struct delivery_row { /* one subscription */
     struct span client, instance, user, waves, error;
     bool first;                 /* of its client */
@@ -179,13 +183,16 @@ struct delivery_query {
     struct span client, after_client, after_instance;
     /* True if the page includes users. Members below cluster version 11 reject such a query. */
     bool with_users;
+    /* True if items report old_secret, which members below cluster version 13 cannot read. It is
+     * not encoded: the member that writes the page sets it. */
+    bool with_secrets;
     uint64_t after_user; /* with_users: delivery_user_rank of the previous page's last client */
     uint32_t limit;      /* clients: 1 to DELIVERY_PAGE_MAX */
 };
 
 struct delivery_item { /* one subscription */
     uint8_t kind, state;
-    bool own;
+    bool own, old_secret;
     struct span environment, text, error;
     int64_t due, revision, revision_ms; /* 0: none */
     int64_t failed;                     /* the revision of error */

@@ -59,6 +59,7 @@ enum {
     MACHINE_LEVEL_PUT_PROPOSES = 11, /* the verbs put and delete allow writing drafts */
     MACHINE_LEVEL_APPROVALS = 13,    /* an approval stores the digest of new dependencies */
     MACHINE_LEVEL_ROSTER = 13,       /* rollouts track processes and count polling clients */
+    MACHINE_LEVEL_OLD_SECRET = 13,   /* pages of deliveries mark clients with an old secret */
     MACHINE_LEVEL_OWNERS = 11,       /* sessions and pages of deliveries name their user */
     MACHINE_LEVEL_RECORD_BYTES = 10, /* a write whose region record is too large is refused */
     MACHINE_LEVEL_RECOVERY = 12,     /* see region_set_recovery_rules */

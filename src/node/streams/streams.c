@@ -1,5 +1,6 @@
 /* Defines the streams subsystem: the order in which locks, watches and subscriptions see events,
  * and their gauges. */
+#include "node/streams/secret_rotation.h"
 #include "node/streams/streams_int.h"
 #include "core/region/table.h"
 
@@ -101,6 +102,7 @@ static void changed(struct node *n, const struct machine_done *d)
         watch_stream_on_env_change(n, d->own, d->n_own);
         watch_stream_send_rollout_changes(n, d->own, d->n_own);
         subscription_deliver_changes(n, d->own, d->n_own);
+        secret_rotation_on_changes(n, d->own, d->n_own);
     }
 }
 
@@ -122,6 +124,7 @@ static void installed(struct node *n)
     locks_on_state_replaced(n);
     watch_restart(n->state.streams->hub);
     subscription_on_state_replaced(n);
+    secret_rotation_on_changes(n, NULL, 0);
 }
 
 static bool step(struct node *n)

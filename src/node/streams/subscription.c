@@ -5,6 +5,7 @@
 #include "core/keys/keys.h"
 #include "core/region/state.h"
 #include "node/call/call.h"
+#include "node/streams/secret_rotation.h"
 #include "node/streams/subscription_view.h"
 #include "wire/websocket/websocket.h"
 
@@ -64,6 +65,10 @@ void subscription_collect_gauges(const struct node *n, struct gauges *g)
     g->deliveries_refused = (double)delivered.refused;
     delivery_stats(p->pollers, &delivered);
     g->rollout_pollers = (double)delivered.clients;
+    g->deliveries_old_secrets = 0;
+    for (const struct push_stream *s = p->streams; s; s = s->next)
+        for (const struct subscription *u = s->first; u; u = u->sibling)
+            g->deliveries_old_secrets += u->known && delivery_runs_old_secret(u->known);
 }
 
 void subscription_tick(struct node *n)
@@ -283,7 +288,7 @@ void subscription_drop(struct subscription *u)
     if (!u->view->first)
         view_close(n, u->view);
     n->state.streams->subscriptions->n_subscriptions--;
-    mem_free(&n->alloc, u, sizeof(*u));
+    mem_free(&n->alloc, u, sizeof(*u) + u->reads.len + u->named_secrets.len);
 }
 
 static struct subscription *find(struct push_stream *s, int64_t id)
@@ -351,6 +356,20 @@ static enum err check_region_has_configs(const struct node *n)
     return region_awaits_copy(n->machine.region, key) ? ERR_REGION_JOINING : ERR_OK;
 }
 
+static struct subscription *allocate_subscription(struct node *n, const struct push_message *m)
+{
+    struct subscription *u = mem_zero(&n->alloc, sizeof(*u) + m->reads.len + m->named_secrets.len);
+    uint8_t *texts = (uint8_t *)(u + 1);
+    u->wants_secrets = m->secrets;
+    u->reads = span_of(texts, m->reads.len);
+    u->named_secrets = span_of(texts + m->reads.len, m->named_secrets.len);
+    if (m->reads.len)
+        memcpy(texts, m->reads.data, m->reads.len);
+    if (m->named_secrets.len)
+        memcpy(texts + m->reads.len, m->named_secrets.data, m->named_secrets.len);
+    return u;
+}
+
 static void subscribe_to_keys(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
@@ -367,7 +386,7 @@ static void subscribe_to_keys(struct push_stream *s, const struct push_message *
         push_send_error(s, PUSH_DENIED, &m->id, e, NULL);
         return;
     }
-    struct subscription *u = mem_zero(&n->alloc, sizeof(*u));
+    struct subscription *u = allocate_subscription(n, m);
     u->stream = s;
     u->id = m->id;
     u->view = view_of(n, scope);
@@ -387,6 +406,7 @@ static void subscribe_to_keys(struct push_stream *s, const struct push_message *
                              m->region)) { /* another region's revisions are meaningless here */
         push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
         push_send_notice(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
+        secret_rotation_on_subscribe(u, 0, 0);
         return;
     }
     int64_t runs = m->has_runs ? m->runs : m->has_revision ? m->revision : 0;
@@ -396,6 +416,7 @@ static void subscribe_to_keys(struct push_stream *s, const struct push_message *
         delivery_acknowledge(p->table, u->known, runs, SPAN_NONE, loop_wall_ms(n->loop));
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id,
                      m->has_revision ? m->revision : kv_revision(n->machine.kv));
+    secret_rotation_on_subscribe(u, m->revision, runs);
     if (m->has_revision)
         subscription_resume(u, m);
 }

@@ -54,6 +54,8 @@ struct subscriptions {
     int64_t n_streams, n_subscriptions, n_views, n_summaries;
     int64_t progress; /* the store's revision at the last progress interval */
     bool ahead;       /* some subscription has seen a revision newer than the state */
+    /* No secret has changed after this revision. It is 0 until a subscriber depends on that. */
+    int64_t secrets_revision;
     struct summary *summaries;
     struct rest_call rest; /* placeholder call->rest of all established WebSockets */
     /* `text` is the message being built; `tail` is the body that all subscribers of a view

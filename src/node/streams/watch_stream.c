@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/map.h"
 #include "core/rollout/rollout.h"
+#include "node/streams/secret_rotation.h"
 
 struct watch_stream {
     struct work work;
@@ -313,6 +314,23 @@ void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *o
     send_to_flag_streams(n, changes, count);
 }
 
+static bool watches_secrets(const struct watch_stream *s)
+{
+    return !s->etcd && s->call->rest && s->call->rest->watches_secrets;
+}
+
+void watch_stream_list_secret_watches(struct node *n, struct rotation *r)
+{
+    for (struct watch_stream *s = n->state.streams->watches; s; s = s->next) {
+        if (!watches_secrets(s) || !s->first || s->call->ended)
+            continue;
+        struct secret_watch w = { s->call, stream_get_user(s->call, &s->user),
+                                  s->first->synced ? kv_revision(n->machine.kv)
+                                                   : s->first->next_revision - 1 };
+        secret_rotation_add_watch(r, &w);
+    }
+}
+
 /* ---- catching up ---- */
 
 static void end_compacted(struct node *n, struct watcher *w)
@@ -477,6 +495,9 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
         s->first->link[0] = w;
     s->first = w;
     map_set(&s->watchers, (uint64_t)id, w);
+    if (watches_secrets(s))
+        secret_rotation_on_watch(&(struct secret_watch){
+            s->call, s->user, r->start_revision ? r->start_revision - 1 : 0 });
     if (!w->synced)
         node_request_iteration(n);
 }
