@@ -196,7 +196,12 @@ function row(c, s, found) {
     stated(tone, s.error ? `${text}: ${s.error}` : text),
     h("span", {}, scopeOf(s), hint(` in ${s.environment}`)),
     s.old_secret
-      ? h("div", { class: "group runs" }, "An old version of a secret", found?.items?.length > 0 && runs(s, found))
+      ? h(
+          "div",
+          { class: "group runs" },
+          "An old version of a secret",
+          found?.items?.length > 0 && runs(s, found),
+        )
       : runs(s, found),
     hint(since(time, "")),
   ];

@@ -413,7 +413,8 @@ enum err write_private_file(const char *path, struct span data)
     return e;
 }
 
-/* As write_temporary leaves them. Another's, such as a default that came with the program, stays. */
+/* Removes the file only if it looks like one of ours. Others, such as a default that came with the
+ * program, stay. */
 static void remove_ours(const char *path)
 {
     struct stat s;

@@ -628,6 +628,14 @@ static const char *labels_of(const struct running *r, struct arena *arena)
     return arena_take_text(arena, &b);
 }
 
+static int check_options(struct running *r)
+{
+    int status = served_check(r->o);
+    if (status == EXIT_DONE)
+        status = check_secret_options(r);
+    return status == EXIT_DONE ? last_good_open(&r->cache, r->o) : status;
+}
+
 int run_run(const struct options *o, struct arena *arena)
 {
     struct running r = { .o = o };
@@ -640,11 +648,7 @@ int run_run(const struct options *o, struct arena *arena)
         strcasecmp(o->consistency, "serializable") != 0)
         return cli_complain(EXIT_USAGE, "run: --consistency must be session or serializable");
     if (status == EXIT_DONE)
-        status = served_check(o);
-    if (status == EXIT_DONE)
-        status = check_secret_options(&r);
-    if (status == EXIT_DONE)
-        status = last_good_open(&r.cache, o);
+        status = check_options(&r);
     if (status == EXIT_DONE && !o->token)
         status = credentials_read(o, &user, &password);
     if (status != EXIT_DONE)
