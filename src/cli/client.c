@@ -643,6 +643,9 @@ static void complain_of_errors(const json_t *errors, const char *headline)
         bool told = at && what && strncmp(headline, at, n) == 0 &&
                     strncmp(headline + n, ": ", 2) == 0 && strcmp(headline + n + 2, what) == 0;
         const char *key = json_string_value(json_object_get(one, "key"));
+        /* Errors about keys that the caller cannot read differ in nothing that is printed. */
+        if (i && !key && json_equal(one, json_array_get(errors, i - 1)))
+            continue;
         if (what && !told && (key || n || strcmp(headline, what) != 0))
             fprintf(stderr, "  %s%s%s%s%s\n", key ? key : "", key && n ? " " : "", at ? at : "",
                     key || n ? ": " : "", what);

@@ -188,7 +188,7 @@ class ApprovalTest(unittest.TestCase):
         self.assertEqual(self.call("GET", path)["state"], "failed")
 
     def test_a_mistyped_role(self):
-        grant = ("typo", "--environment", "dev", "--verbs", "read")
+        grant = ("typo", "--environment", "default", "--verbs", "read")
         self.assertEqual(self.cli("role", "revoke", *grant).returncode, 1)
         self.assertIn("did not exist and was created", self.cli("role", "grant", *grant).stderr)
         self.assertEqual(self.cli("role", "grant", *grant).stderr, "")

@@ -145,8 +145,10 @@ static const char *type_of(const struct options *o, const char *text, struct are
     quiet.quiet = true;
     buf_open(&path, arena->alloc);
     path_of(&path, o, "config", o->args[1]);
-    if (door_text(&quiet, "GET", &path, SPAN_NONE, arena, &answer) == EXIT_DONE &&
-        jdoc_read(answer, arena, &item, &fault) == ERR_OK &&
+    bool hushed = cli_hush(true); /* the write reports a failed login or connection */
+    int status = door_text(&quiet, "GET", &path, SPAN_NONE, arena, &answer);
+    cli_hush(hushed);
+    if (status == EXIT_DONE && jdoc_read(answer, arena, &item, &fault) == ERR_OK &&
         jdoc_read(span_text(text), arena, &value, &fault) == ERR_OK) {
         struct span now = text_of(item, "type");
         if (span_is(now, "json") || (span_is(now, "number") && value->type == JDOC_NUMBER) ||

@@ -135,6 +135,8 @@ int cli_grant(const struct options *o, struct arena *arena)
         note_new_role(o->args[1], answer);
     if (c)
         client_close(c);
+    if (status == EXIT_DONE && strcmp(o->args[0], "grant") == 0 && option_text(o, "environment"))
+        cli_note_unknown_environment(o, place);
     buf_close(&b);
     return status;
 }

@@ -178,10 +178,8 @@ static bool config_differs(struct impact *m, struct impact_value *v)
         if (!impact_resolve(m, side, v->source[side], v->environment->name, &read[side],
                             &m->scratch))
             v->unresolved = true;
-    /* An unresolved reference to a secret looks like its escaped form, but reads differently. */
-    if (v->unresolved || (edited && resolve_has_references(read[IMPACT_AFTER].value)))
-        return edited;
-    return !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]);
+    /* An edit counts even if it resolves to the same: not all readers resolve references. */
+    return edited || (!v->unresolved && !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]));
 }
 
 static enum impact_change compare_sides(struct impact *m, struct impact_value *v)
@@ -378,6 +376,25 @@ static void visit_level(struct impact *m, enum link_kind kind, struct impact_env
     }
 }
 
+static void visit_staged(struct impact *m, struct impact_environment *e,
+                         const struct impact_environment *level, struct span cause)
+{
+    for (size_t i = 0; m->rollouts && i < m->rollouts->n; i++) {
+        const struct rollout_plan *p = &m->rollouts->items[i]->plan;
+        impact_charge(m, p->n_changes * IMPACT_LOOKUP_COST);
+        for (const struct rollout_change *x = p->changes; x < p->changes + p->n_changes; x++) {
+            struct span environment, name;
+            rollout_split_key(x->key, &environment, &name);
+            struct impact_value *v =
+                span_equal(environment, level->name)
+                    ? visit(m, x->flag ? LINK_FLAG : LINK_CONFIG, e, name, cause)
+                    : NULL;
+            if (v)
+                raise_change(m, v, IMPACT_CHANGED, cause);
+        }
+    }
+}
+
 /* Visits everything in the ancestors that an environment gains or loses. */
 static void visit_new_chain(struct impact *m, struct impact_environment *e, struct span cause)
 {
@@ -391,6 +408,7 @@ static void visit_new_chain(struct impact *m, struct impact_environment *e, stru
             visit_level(m, LINK_CONFIG, e, e->chain[side][i], cause);
             visit_level(m, LINK_FLAG, e, e->chain[side][i], cause);
             visit_rules(m, e, e->chain[side][i], cause);
+            visit_staged(m, e, e->chain[side][i], cause);
         }
 }
 

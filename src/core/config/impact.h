@@ -83,6 +83,9 @@ struct impact {
      * transactions, where it is not known which branch will run.
      */
     bool ignore_values;
+    /* With ignore_values: the keys that these rollouts change in a new ancestor count as changed,
+     * even if they are not stored yet. May be NULL. */
+    const struct rollout_set *rollouts;
 
     /* The results start here. `values` lists every value examined, including unchanged ones. */
     struct impact_value *values;
@@ -197,9 +200,15 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
  */
 struct span guard_find_leased_key(const struct config_callbacks *world, const struct kv *kv,
                                   const struct guard *g, struct span name, struct arena *arena);
+
+/* ---- impact_reads.c ---- */
+
 /* True if the transaction makes the value depend on a key with a lease. The impact must have
  * ignore_values, because a value can gain such a dependency and stay the same. */
 bool impact_adds_lease(struct impact *m, const struct impact_value *v, struct arena *arena);
+/* The same for a key that one of m->rollouts changes. Returns that rollout, or NULL. */
+const struct rollout *impact_adds_rollout(struct impact *m, const struct impact_value *v,
+                                          struct arena *arena);
 
 /* ---- guard_plan.c ---- */
 

@@ -285,7 +285,7 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
 {
     struct change_set *c = s->set;
     struct rollout *r = &s->rollout;
-    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + c->n_ops + 2);
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + c->n_ops + 3);
     size_t n = c->n_ops;
     r->text = rollout_plan_encode(&r->plan, arena);
     if (r->text.len > ROLLOUT_PLAN_BYTES_MAX)
@@ -296,7 +296,10 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
     for (const struct change *x = c->items; x < c->items + c->n; x++)
         if (!x->deletes)
             ops[n++] = put_op(staged_key(r->id, false, x->key, arena), x->value, x->type);
-    CHECK(c->n_guards < CHANGE_GUARDS_MAX);
+    /* A concurrent write that leads a guarded value to these keys is then validated again. */
+    if (c->world->guards_11 && config_rule_count(kv, KEYS_GUARD, arena))
+        ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);
+    CHECK(n <= KV_OPS_MAX && c->n_guards < CHANGE_GUARDS_MAX);
     c->guards[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
                                                   .range_end = keys_prefix_end(KEYS_ROLLOUT_STATE),
                                                   .target = KV_IF_CREATE,

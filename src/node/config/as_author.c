@@ -1,29 +1,13 @@
 /* Permission checks for work that the leader does in the background on behalf of a user, such as
  * publishing a scheduled draft or continuing a large import. They use that user's current
  * permissions. */
-#include <string.h>
-#include "core/account/account.h"
 #include "node/config/config_int.h"
-
-bool config_user_is_disabled(struct node *n, struct span user)
-{
-    const struct span prefix = SPAN(ACCOUNT_USER_PREFIX), root = SPAN(ACCOUNT_ROOT);
-    uint8_t key[sizeof(ACCOUNT_ROOT) + ACCOUNT_NAME_MAX];
-    if (!span_starts(user, prefix) || !auth_enabled(n->machine.auth))
-        return false;
-    struct span name = span_from(user, prefix.len);
-    if (!account_name_good(name))
-        return false;
-    memcpy(key, root.data, root.len);
-    memcpy(key + root.len, name.data, name.len);
-    const struct kv_version *v = kv_get(n->machine.kv, span_of(key, root.len + name.len), 0);
-    return v && account_is_disabled(kv_value(v), &n->turn);
-}
+#include "node/identity/identity.h"
 
 enum err authorize_as_user(void *context, struct span user, struct request *r)
 {
     const struct asker *a = context;
-    if (config_user_is_disabled(a->node, user))
+    if (account_user_is_disabled(a->node, user))
         return ERR_PERMISSION_DENIED;
     r->author = user;
     r->auth_revision = auth_revision(a->node->machine.auth);

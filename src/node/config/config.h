@@ -29,10 +29,6 @@ void config_fill_callbacks(const struct node *n, struct config_callbacks *callba
 const struct config_callbacks *config_make_user_callbacks(struct node *n, struct span user,
                                                           struct arena *arena);
 
-/* True if the user is a disabled service account. Its roles then count for nothing, also in what it
- * has scheduled, started or approved. */
-bool config_user_is_disabled(struct node *n, struct span user);
-
 /* ---- throttling of imports and rollbacks ---- */
 
 /* True if a bulk write should pause, because other clients may be active on any member. */

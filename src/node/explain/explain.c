@@ -1,14 +1,14 @@
 /* Handles GET /v1/can-i. */
 #include "node/explain/explain.h"
 #include "core/account/account.h"
-#include "node/config/config.h"
 #include "node/explain/explain_int.h"
+#include "node/identity/identity.h"
 #include "node/vault/vault.h"
 
 static void explain_account(struct explanation *x)
 {
     struct span *name = ARENA_NEW(x->arena, struct span);
-    if (!config_user_is_disabled(x->node, x->query->user))
+    if (!account_user_is_disabled(x->node, x->query->user))
         return;
     *name = span_from(x->query->user, sizeof(ACCOUNT_USER_PREFIX) - 1);
     x->result = (struct can_i_result){

@@ -308,3 +308,7 @@ void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, stru
  * been revoked. */
 void oidc_handle_backchannel_logout(struct call *call);
 void oidc_continue_backchannel_logout(struct call *call);
+
+/* True if the user is a disabled service account. Its roles then count for nothing, also in what it
+ * has scheduled, started or approved. */
+bool account_user_is_disabled(struct node *n, struct span user);

@@ -506,8 +506,12 @@ static void roles_of(struct jsonw *w, const struct auth *auth, struct span user,
 static void user_write(struct jsonw *w, const struct auth *auth, struct span user,
                        struct arena *arena)
 {
+    struct span hash;
+    bool no_password;
     jsonw_object(w);
     jsonw_put_text(w, "name", user);
+    if (auth_user_secret(auth, user, &hash, &no_password) && no_password)
+        jsonw_put_bool(w, "no_password", true);
     roles_of(w, auth, user, arena);
     jsonw_object_end(w);
 }
