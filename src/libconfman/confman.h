@@ -160,6 +160,8 @@ struct confman_config {
     /* Not 0: the value contains a secret. Only set in a copy with resolve. With a server that does
      * not mark such configs, it is set for all configs that were read together with a secret. */
     int secret;
+    /* Not 0: when it was received, it was the new value of a rollout that had not ended. */
+    int staged;
 };
 CONFMAN_FREE void confman_config_free(struct confman_config *config);
 

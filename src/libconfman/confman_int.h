@@ -60,6 +60,7 @@ struct item {
     double number;
     bool truth;
     bool secret; /* The value contains a secret. */
+    bool staged; /* It is the new value of a rollout. */
     int64_t version, revision;
 };
 

@@ -89,6 +89,7 @@ bool decode_item(const struct jdoc *v, struct arena *arena, struct item *out)
     (void)text_of(v, "updated_by", &out->updated_by);
     (void)text_of(v, "unresolved", &out->unresolved);
     out->secret = jdoc_get(v, "secret") != NULL;
+    out->staged = jdoc_get_bool(v, "staged");
     out->json = jdoc_serialize(v, arena);
     return take_value(value, type, arena, out);
 }

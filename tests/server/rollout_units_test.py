@@ -136,6 +136,30 @@ class UnitsTest(unittest.TestCase):
         open(mark, "w").close()
         self.until("done")
 
+    @pytest.mark.check
+    def test_a_start_with_new_values_waits_for_the_reload_command(self):
+        tries, mark = (os.path.join(self.folder, name) for name in ("tries", "reloads"))
+        self.program("shop; host=h")
+        self.start(bake_s=600, waves=[{}])
+        self.until("going", lambda r: r["clients"]["running"] == 1)
+        self.confman_run("--on-change", "exec:echo >>%s; test -e %s" % (tries, mark))
+        wait_until(lambda: os.path.exists(tries) and os.path.getsize(tries) > 1, SECONDS, "a retry")
+        self.until("going", lambda r: (r["clients"]["in"], r["clients"]["running"]) == (2, 1))
+        open(mark, "w").close()
+        self.until("going", lambda r: r["clients"]["running"] == 2)
+
+    def test_a_finished_job_is_an_orderly_shutdown(self):
+        job = subprocess.Popen(
+            [confman_bin(), "run", "--endpoint", self.node.endpoint, "--environment", self.env,
+             "--prefix", "app/", "--on-change", "none", "--", "cat"], stdin=subprocess.PIPE)
+        with job:
+            self.program("shop; host=h")
+            self.deliveries("running", 2)
+            self.start(bake_s=600, away_s=0, waves=[{}])
+            self.until("going", lambda r: r["clients"]["in"] == 2)
+        r = self.until("going", lambda r: r["clients"]["in"] == 1)
+        self.assertEqual(r["clients"]["away"], 0)
+
     def test_a_polling_client_needs_something_that_judges_it(self):
         def read():
             return self.call("GET", "/v1/config/app/a?$E", who="web; instance=i")["value"]

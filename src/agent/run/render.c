@@ -249,6 +249,7 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
             continue;
         status = check_resolved(k);
         r->has_secrets |= k->secret;
+        r->staged |= k->staged;
         r->configs_hash = hash_config(k, r->configs_hash);
         if (file && status == EXIT_DONE) {
             status = k->secret ? check_file(o, c, k->key, file) : EXIT_DONE;

@@ -23,7 +23,9 @@ enum {
     RETRY_MS = 5000,  /* after a change failed for lack of a server or of a writable file */
     SETTLE_MS = 5000, /* how long the program must run well before its values are cached */
     FIRST_SETTLE_MS = 1000,
-    SPREAD_S = 60, /* the default of --spread */
+    FIRST_RELOAD_GAP_MS = 1000, /* before each attempt of the reload command after a start */
+    FIRST_RELOAD_MS = 30000,    /* how long after a start its failure is not reported */
+    SPREAD_S = 60,              /* the default of --spread */
     SPREAD_MAX_S = 7 * 86400,
     GAP_MS = 1000,
     GAP_MAX_MS = 60000,
@@ -39,7 +41,7 @@ struct running {
     struct confman_copy *copy;
     struct loop *loop;
     struct served *served; /* NULL: it is no service */
-    struct loop_timer due, stop, drain, settle, rotate;
+    struct loop_timer due, stop, drain, settle, rotate, first_reload;
     int drained; /* what it is sent when others know that it is not there any more; 0: nothing */
     enum action action;
     int signal; /* to tell of changes by */
@@ -48,6 +50,7 @@ struct running {
     int64_t changes, revision, started_ms, gap_ms; /* revision: of what was read last */
     int reload;     /* process ID of the running --on-change command, or 0 */
     bool unproven;  /* the check or the reload command has not succeeded with the current values */
+    bool starting;  /* the reload command is verifying the values of the start */
     bool unusable;  /* the latest revision could not be rendered */
     bool leaving;   /* an orderly shutdown was announced */
     bool stopping;  /* asked to end so that it can be started again */
@@ -162,6 +165,12 @@ static void acknowledge_when_ready(struct running *r)
     cache_when_settled(r);
 }
 
+static void schedule_first_reload(struct running *r)
+{
+    r->unproven = r->starting = true;
+    loop_timer_set(r->loop, &r->first_reload, loop_clock_us() / 1000 + FIRST_RELOAD_GAP_MS);
+}
+
 static int start(struct running *r)
 {
     struct arena arena;
@@ -175,7 +184,11 @@ static int start(struct running *r)
         return cli_complain(EXIT_REFUSED, "run: no process can be started");
     }
     served_begin(r->served);
-    acknowledge_when_ready(r);
+    /* Without a check, only the reload command can show that a rollout's values work. */
+    if (r->action == ACTION_EXEC && !r->served && r->now.staged)
+        schedule_first_reload(r);
+    else
+        acknowledge_when_ready(r);
     return EXIT_DONE;
 }
 
@@ -233,15 +246,41 @@ static void on_reload_ended(struct running *r, int status)
         acknowledge_when_ready(r);
         return;
     }
+    /* The program may not be ready for a reload yet. */
+    if (r->starting && loop_clock_us() / 1000 - r->started_ms < FIRST_RELOAD_MS) {
+        schedule_first_reload(r);
+        return;
+    }
     snprintf(problem, sizeof(problem), "the --on-change command has ended with status %d", status);
     cli_complain(EXIT_DONE, "run: %s", problem);
     tell(r, problem);
 }
 
-static void act(struct running *r)
+static void run_reload_command(struct running *r)
 {
     char *words[] = { (char[]){ "sh" }, (char[]){ "-c" }, NULL, NULL };
     struct arena arena;
+    arena_open(&arena, &cli_heap);
+    words[2] = arena_text(&arena, span_text(r->command));
+    if (process_spawn(words, rendered_environment(&r->now, &arena), &r->reload) != ERR_OK) {
+        r->reload = 0;
+        cli_complain(EXIT_REFUSED, "run: no process can be started");
+        tell(r, "no process can be started for the --on-change command");
+    }
+    arena_close(&arena);
+}
+
+static void on_first_reload_due(void *context)
+{
+    struct running *r = context;
+    if (!r->ending)
+        run_reload_command(r);
+}
+
+static void act(struct running *r)
+{
+    r->starting = false;
+    loop_timer_clear(r->loop, &r->first_reload);
     r->unproven = true;
     r->settling = false;
     loop_timer_clear(r->loop, &r->settle);
@@ -257,14 +296,7 @@ static void act(struct running *r)
         acknowledge_when_ready(r);
         return;
     case ACTION_EXEC:
-        arena_open(&arena, &cli_heap);
-        words[2] = arena_text(&arena, span_text(r->command));
-        if (process_spawn(words, rendered_environment(&r->now, &arena), &r->reload) != ERR_OK) {
-            r->reload = 0;
-            cli_complain(EXIT_REFUSED, "run: no process can be started");
-            tell(r, "no process can be started for the --on-change command");
-        }
-        arena_close(&arena);
+        run_reload_command(r);
         return;
     case ACTION_NONE:
         return;
@@ -383,6 +415,8 @@ static void finish(struct running *r)
         snprintf(problem, sizeof(problem), "the program has ended with status %d", status);
         if (status && !r->ending)
             tell(r, problem);
+        /* With --on-change none, status 0 is the normal end of a job. */
+        r->leaving = r->leaving || (!status && !r->ending && r->action == ACTION_NONE);
         if (!status && !r->ending && !r->unproven)
             last_good_save(&r->cache, &r->now);
     }
@@ -577,6 +611,7 @@ static int supervise(struct running *r)
     r->revision = r->now.revision;
     r->settle = (struct loop_timer){ .callback = on_settled, .context = r };
     r->rotate = (struct loop_timer){ .callback = on_rotation_due, .context = r };
+    r->first_reload = (struct loop_timer){ .callback = on_first_reload_due, .context = r };
     if (status == EXIT_DONE)
         status = rendered_write(&r->now);
     r->loop = loop_open(&cli_heap);
@@ -602,6 +637,7 @@ static int supervise(struct running *r)
     loop_timer_clear(r->loop, &r->drain);
     loop_timer_clear(r->loop, &r->settle);
     loop_timer_clear(r->loop, &r->rotate);
+    loop_timer_clear(r->loop, &r->first_reload);
     served_close(r->served);
     loop_close(r->loop);
     return r->status;

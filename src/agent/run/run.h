@@ -19,6 +19,7 @@ struct rendered {
     int64_t revision;
     uint64_t configs_hash; /* stays the same if only secrets change */
     bool has_secrets;
+    bool staged;                     /* a config has the new value of a rollout */
     struct confman_answer *snapshot; /* of the configs, for the cache file; may be NULL */
 };
 void rendered_open(struct rendered *r);

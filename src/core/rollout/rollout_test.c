@@ -331,3 +331,67 @@ TEST(rollout_a_process_that_several_members_know_is_listed_once)
             EXPECT(census.clients[0].flags == (records[a > b ? a : b] | ROLLOUT_HAS_PROCESS));
         }
 }
+
+/* Lets the last client of the census connect only after the single wave has begun. */
+static struct rollout_client *join_later(uint32_t flags)
+{
+    setup("\"waves\":[{}],\"bake_s\":86400", 3);
+    facts.tracks = true;
+    census.n--;
+    step(1);
+    census.clients[census.n++].flags |= flags;
+    step(1);
+    return &census.clients[census.n - 1];
+}
+
+TEST(rollout_a_later_process_is_missed_only_if_it_was_healthy)
+{
+    for (uint32_t healthy = 0; healthy < 2; healthy++) {
+        join_later(healthy * ROLLOUT_HEALTHY)->flags |= ROLLOUT_IS_GONE;
+        step(1);
+        EXPECT(step(61000) == (healthy ? ROLLOUT_UNDONE : ROLLOUT_GOING));
+    }
+}
+
+TEST(rollout_a_repeated_passive_job_is_no_crash_loop)
+{
+    for (uint32_t passive = 0; passive < 2; passive++) {
+        join_later(passive * ROLLOUT_IS_SILENT);
+        for (int i = 0; i < ROLLOUT_CRASH_LOOP_RESTARTS; i++)
+            replace_process(census.n - 1);
+        EXPECT(r.state.phase == (passive ? ROLLOUT_GOING : ROLLOUT_UNDONE));
+    }
+}
+
+/* Builds the report of a region other than the home, as a new leader there would. */
+static void report_again(struct rollout_region_report *own)
+{
+    struct rollout_leader_state fresh = { 0 };
+    struct span text = rollout_build_region_report(&r, own, &fresh, &facts, &arena);
+    const struct jdoc *o = rollout_parse_object(text, &arena);
+    *own = (struct rollout_region_report){
+        .revision = 1,
+        .wave = rollout_get_number(o, "wave"),
+        .bound = rollout_get_number(o, "bound"),
+        .verdict = jdoc_get_bool(o, "stop") ? ROLLOUT_BREAKS : ROLLOUT_GOOD,
+        .roster = rollout_roster_read(o, &arena),
+    };
+}
+
+TEST(rollout_restarts_in_another_region_bake_again_and_roll_back)
+{
+    struct rollout_region_report own = { 0 };
+    setup_roster(HALF ",\"bake_s\":60", 2);
+    report_again(&own);
+    facts.regions = &own;
+    facts.n_regions = 1;
+    for (uint32_t restarts = 1; restarts <= ROLLOUT_CRASH_LOOP_RESTARTS; restarts++) {
+        step(1);
+        EXPECT(step(50000) == ROLLOUT_GOING && r.state.n_waves == 1);
+        census.clients[0].process = restarts; /* only the other region sees this process */
+        report_again(&own);
+        census.clients[0].process = 0;
+        EXPECT(own.roster.restarts == restarts && !r.state.roster.restarts);
+    }
+    EXPECT(own.verdict == ROLLOUT_BREAKS && step(1) == ROLLOUT_UNDONE);
+}

@@ -298,7 +298,8 @@ static void on_unknown(struct update *u, const struct rollout_client *c, bool an
         on_connected(u, p, c);
         return;
     }
-    if (!undecided)
+    /* A job that runs again and again is passive, and must not look like a crash loop. */
+    if (!undecided && !(c->flags & ROLLOUT_IS_SILENT))
         add(u, c, ROLLOUT_JOINED_LATER);
 }
 
@@ -385,6 +386,13 @@ static bool lacks_registration(const struct rollout_process *p, const struct rol
            (p->restarts || c->flags & ROLLOUT_ACKED);
 }
 
+/* A process that appeared during the wave and was never a healthy instance may be a one-off job,
+ * so its end says nothing about the values. */
+static bool is_expected_to_stay(const struct rollout_process *p)
+{
+    return !p->left_ms && (!(p->flags & ROLLOUT_JOINED_LATER) || p->flags & ROLLOUT_WAS_HEALTHY);
+}
+
 int64_t rollout_roster_count(const struct rollout_roster *r, const struct rollout_census *c,
                              struct rollout_counts *k)
 {
@@ -394,7 +402,7 @@ int64_t rollout_roster_count(const struct rollout_roster *r, const struct rollou
         struct sighting s = find_in_census(c, p);
         if (p->streak >= ROLLOUT_CRASH_LOOP_RESTARTS)
             count_unit_once(&k->looping, &k->a_looping, p);
-        else if (!s.connected && !p->left_ms)
+        else if (!s.connected && is_expected_to_stay(p))
             count_unit_once(&lost, &k->a_lost, p);
         else if (s.connected && lacks_registration(p, s.connected))
             count_unit_once(&k->unregistered, &k->a_unregistered, p);
