@@ -206,7 +206,7 @@ static int read_own_settings(struct setup *s)
 {
     static const char fixed[] =
         "name data-dir advertise-peer advertise-client managed-tls-dir join "
-        "initial-cluster config-file";
+        "initial-cluster config-file force-new-cluster";
     const struct option_list *given = option_list(s->o, "set");
     for (int i = 0; i < given->n; i++) {
         const char *item = given->items[i];
@@ -302,17 +302,19 @@ static bool remove_own_files(const struct setup *s)
 }
 
 struct contents {
-    bool settings, marker, other;
+    bool settings, pending, other;
 };
 
 static void note_entry(void *context, const char *name)
 {
     struct contents *c = context;
     c->settings = c->settings || strcmp(name, SETTINGS_FILE) == 0;
-    c->marker = c->marker || strcmp(name, MARKER_FILE) == 0;
+    c->pending = c->pending || strcmp(name, SETTINGS_FILE ".new") == 0;
     c->other = c->other || !word_is_listed(". .. lost+found " MARKER_FILE, name);
 }
 
+/* An attempt writes the pending settings file before its other files, and removes it after them.
+ * The marker alone proves nothing about those files, because it outlasts a failed join. */
 static int check_unused(const struct setup *s)
 {
     struct contents c = { 0 };
@@ -324,7 +326,7 @@ static int check_unused(const struct setup *s)
                             "%s is in use: a member is already set up there. Start it with confman "
                             "server --config %s, or give another --dir",
                             s->dir, setup_path(s, SETTINGS_FILE));
-    if (c.other && !c.marker)
+    if (c.other && !(c.pending && access(setup_path(s, MARKER_FILE), F_OK) == 0))
         return cli_complain(EXIT_REFUSED, "%s is in use: it is not empty. Give another --dir",
                             s->dir);
     return EXIT_DONE;
@@ -352,9 +354,9 @@ static int prepare_directory(struct setup *s)
     if (!remove_own_files(s))
         return cli_complain(EXIT_REFUSED, "the files of an earlier attempt in %s cannot be removed",
                             s->dir);
-    if (file_make_dir(setup_path(s, "tls")) != ERR_OK)
-        return cli_complain(EXIT_REFUSED, "%s", file_why());
     int status = write_settings(s);
+    if (status == EXIT_DONE && file_make_dir(setup_path(s, "tls")) != ERR_OK)
+        return cli_complain(EXIT_REFUSED, "%s", file_why());
     return status == EXIT_DONE && option_given(s->o, "set") ? check_settings(s) : status;
 }
 

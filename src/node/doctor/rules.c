@@ -567,8 +567,8 @@ static void check_recovery(struct doctor_report *r)
     if (c->forced)
         add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, c->self, "%s runs with --force-new-cluster",
             c->self->name)
-            ->action = "Remove that setting and restart the member. Otherwise its next start drops "
-                       "all other members.";
+            ->action = "Remove that setting and restart the member. It acts only once, and cannot "
+                       "be used again until the member has started without it.";
     if (c->copy)
         add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "This cluster is a test copy")->action =
             "It was restored with --copy, so " COPY_OMITS " are off. For production, restore the "

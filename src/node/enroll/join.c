@@ -113,6 +113,11 @@ static enum err write_seal(struct enroll_call *c)
         return ERR_OK;
     if (source != SEAL_SOURCE_FILE)
         return enroll_refuse(c, ERR_JOIN_CONFLICT, "%s", obstacles[source]);
+    /* The API alone can create a CA and a token, so this also needs a setting on the machine. */
+    if (!c->node->params.managed_tls_dir[0])
+        return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                             "a member without --managed-tls-dir does not send its seal key; copy "
+                             "the key, and give confman join --set seal-key-file=FILE");
     hex_encode(span_of(key, CIPHER_KEY), digits);
     jsonw_put_string(&c->w, "seal_key", digits);
     return ERR_OK;

@@ -18,6 +18,9 @@
 #include "node/offline/snapshot.h"
 #include "node/params/slog.h"
 
+/* Exists from a start with --force-new-cluster until the next start without it. */
+#define FORCED_FILE "forced"
+
 struct takeover {
     struct params params;
     struct alloc heap;
@@ -215,6 +218,42 @@ static void detect_etcd_dir(void *context, const char *name)
     *found = *found || strcmp(name, "snap") == 0 || strcmp(name, "wal") == 0;
 }
 
+static void detect_forced_file(void *context, const char *name)
+{
+    bool *found = context;
+    *found = *found || strcmp(name, FORCED_FILE) == 0;
+}
+
+static bool was_forced(const char *dir)
+{
+    bool found = false;
+    (void)!file_list(dir, detect_forced_file, &found); /* a new directory does not exist yet */
+    return found;
+}
+
+/* A flag that stays in the settings would otherwise split this member off at its next start, and
+ * both sides would accept writes. */
+static enum err record_force(const struct params *p, char *why)
+{
+    char path[STORAGE_PATH_MAX];
+    struct file *lock, *f;
+    if (was_forced(p->data_dir) == !!p->force_new_cluster)
+        return ERR_OK;
+    snprintf(path, sizeof(path), "%.480s/LOCK", p->data_dir);
+    enum err e = file_open(path, FILE_LOCK, &lock);
+    if (e != ERR_OK) /* a directory in use is reported when the server opens it */
+        return e == ERR_LOCKED ? ERR_OK : restore_dir_format_system_error(e, why);
+    snprintf(path, sizeof(path), "%.480s/" FORCED_FILE, p->data_dir);
+    if (!p->force_new_cluster)
+        e = file_remove(path);
+    else if ((e = file_open(path, FILE_CREATE, &f)) == ERR_OK)
+        file_close(f);
+    if (e == ERR_OK)
+        e = file_sync_dir(p->data_dir);
+    file_close(lock);
+    return e == ERR_OK ? e : restore_dir_format_system_error(e, why);
+}
+
 static enum err build_replacement(struct takeover *t)
 {
     char member[STORAGE_PATH_MAX];
@@ -230,6 +269,11 @@ static enum err build_replacement(struct takeover *t)
         return convert_etcd_dir(t);
     if (!t->params.force_new_cluster)
         return ERR_OK;
+    if (ours && was_forced(t->params.data_dir)) {
+        slog(SLOG_WARN, "--force-new-cluster was already carried out, so it drops no members now",
+             "advice=%s", slog_quote("to force again, first start once without it"));
+        return ERR_OK;
+    }
     return ours ? force_own_dir(t)
                 : refuse(t, "has no data for --force-new-cluster; check --data-dir, or start "
                             "without that flag to create an empty cluster");
@@ -262,12 +306,13 @@ bool takeover_prepare_data_dir(const struct params *p)
         e = build_replacement(t);
     if (e == ERR_OK)
         e = install_replacement(p->data_dir, t->why);
+    if (e == ERR_OK)
+        e = record_force(p, t->why);
     if (e != ERR_OK)
         slog(SLOG_ERROR, "the data directory cannot be opened", "error=%s", slog_quote(t->why));
     else if (p->force_new_cluster)
-        slog(SLOG_WARN,
-             "remove --force-new-cluster before you add members, or the next start drops them",
-             "data_dir=%s", slog_quote(p->data_dir));
+        slog(SLOG_WARN, "remove --force-new-cluster before the next start", "data_dir=%s",
+             slog_quote(p->data_dir));
     machine_close(&t->m);
     VEC_CLOSE(&t->entries, &t->heap);
     arena_close(&t->arena);
