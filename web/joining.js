@@ -16,17 +16,27 @@ const date = (iso) =>
 async function createToken() {
   const uses = input("1", { inputmode: "numeric", autofocus: true });
   const hours = input("24", { inputmode: "numeric" });
+  const region = input("", { placeholder: "none: a member of this cluster" });
+  const own = input("", { placeholder: "only if it has none yet" });
   const made = await dialog({
     title: "New join token",
     action: "Create",
     body: [
       hint("Whoever has the token can add a member, and so gets the seal key and all data."),
       h("div", { class: "fields" }, field("Machines", uses), field("Valid for hours", hours)),
+      h(
+        "div",
+        { class: "fields" },
+        field("New region", region),
+        field("Name of this region", own),
+      ),
     ],
     submit: () =>
       call("POST", "/v1/cluster/tokens", {
         uses: Number(uses.value),
         ttl_s: Math.round(Number(hours.value) * 3600),
+        region: region.value.trim() || undefined,
+        this_region: own.value.trim() || undefined,
       }),
   });
   if (!made) return;
@@ -59,6 +69,9 @@ const certificates = (status) =>
           `${m.name || m.id}${m.signed_by === "previous" ? " (former CA)" : ""}`,
           date(m.expires_at),
         ]),
+        ...(status.regions ?? [])
+          .filter((/** @type {any} */ r) => status.previous_ca && r.state !== "current")
+          .map((/** @type {any} */ r) => [`Region ${r.name} (former CA)`, date()]),
       ],
     ),
     hint("Members renew their certificates by themselves. To replace the CA: confman ca rotate"),
@@ -73,7 +86,7 @@ function tokens(list, changed) {
       .then(changed);
   const rows = list.tokens.map((/** @type {any} */ t) => [
     h("code", {}, t.id),
-    `${t.used} of ${t.uses}`,
+    `${t.used} of ${t.uses}${t.region ? `, region ${t.region}` : ""}`,
     date(t.expires_at),
     rowButton("Revoke", () => revoke(t.id), `Revoke ${t.id}`),
   ]);

@@ -22,6 +22,15 @@ const struct cli_option opt_token_uses = { "uses", OPTION_NUMBER, "N",
 const struct cli_option opt_token_ttl = { "ttl", OPTION_SECONDS, "DURATION",
                                           .text = "how long the token is valid (24h)" };
 
+static const struct cli_option opt_token_region = {
+    "region", OPTION_TEXT, "NAME",
+    .text = "the machine starts a new region of this name, instead of joining this cluster"
+};
+static const struct cli_option opt_this_region = {
+    "this-region", OPTION_TEXT, "NAME",
+    .text = "with --region: the name of this cluster, if it is not a region yet"
+};
+
 /* Sends a request. Unless --output json has printed the response, `show` prints it. */
 static int ask(const struct options *o, const char *method, const char *route, struct span body,
                void (*show)(const json_t *answer))
@@ -95,8 +104,18 @@ static void show_status(const json_t *answer)
         { "EXPIRES", " %s", .field = "expires_at", .kind = COLUMN_TIME, .otherwise = "-" },
         { 0 },
     };
+    static const struct column region_columns[] = {
+        { "REGION", "%-16s", .field = "name" },
+        { "CERTIFICATES", " %s", .field = "state", .otherwise = "unknown" },
+        { 0 },
+    };
+    const json_t *regions = json_object_get(answer, "regions");
     show_cas(answer);
     table_print(columns, NULL, json_object_get(answer, "members"), NULL);
+    if (regions) {
+        puts("");
+        table_print(region_columns, NULL, regions, NULL);
+    }
 }
 
 static int ca_status(const struct options *o, struct arena *arena)
@@ -176,13 +195,28 @@ int join_token_build_request(const struct options *o, struct arena *arena, struc
 {
     int64_t uses = option_given(o, "uses") ? option_number(o, "uses") : 1;
     int64_t ttl_s = option_given(o, "ttl") ? option_number(o, "ttl") : ENROLL_TOKEN_TTL_S;
+    const char *region = option_text_if_declared(o, "region");
+    const char *own = option_text_if_declared(o, "this-region");
+    struct buf b;
+    struct jsonw w;
     if (uses < 1 || uses > ENROLL_USES_MAX)
         return cli_complain(EXIT_USAGE, "--uses wants a number from 1 to %d", ENROLL_USES_MAX);
     if (ttl_s < 1 || ttl_s > ENROLL_TOKEN_TTL_MAX_S)
         return cli_complain(EXIT_USAGE, "--ttl wants a duration from 1s to %dd",
                             ENROLL_TOKEN_TTL_MAX_S / 86400);
-    *body = arena_format_span(arena, "{\"uses\":%lld,\"ttl_s\":%lld}", (long long)uses,
-                              (long long)ttl_s);
+    if (own && !region)
+        return cli_complain(EXIT_USAGE, "--this-region needs --region NAME");
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_number(&w, "uses", uses);
+    jsonw_put_number(&w, "ttl_s", ttl_s);
+    if (region)
+        jsonw_put_string(&w, "region", region);
+    if (own)
+        jsonw_put_string(&w, "this_region", own);
+    jsonw_object_end(&w);
+    *body = arena_take(arena, &b);
     return EXIT_DONE;
 }
 
@@ -207,6 +241,7 @@ static void show_tokens(const json_t *answer)
         { "USED", " %s", .field = "used", .kind = COLUMN_NUMBER },
         { "USES", "/%s", .field = "uses", .kind = COLUMN_NUMBER },
         { "EXPIRES", " %s", .field = "expires_at", .kind = COLUMN_TIME },
+        { "REGION", " %s", .field = "region", .optional = true },
         { "CREATED BY", " %s", .field = "created_by", .optional = true },
         { 0 },
     };
@@ -248,7 +283,8 @@ static int token_revoke(const struct options *o, struct arena *arena)
 
 static const struct cli_verb token_verbs[] = {
     { "create", VERB_WRITES, token_create, .text = "print a new token, which is shown only once",
-      .options = { &opt_token_uses, &opt_token_ttl }, .would = "create a join token" },
+      .options = { &opt_token_uses, &opt_token_ttl, &opt_token_region, &opt_this_region },
+      .would = "create a join token" },
     { "list", VERB_READS, token_list,
       .text = "list the tokens, and the machines that have joined and not started" },
     { "revoke ID", VERB_WRITES, token_revoke,
@@ -261,7 +297,8 @@ const struct cli_command join_token_command = {
     .name = "join-token",
     .group = GROUP_OPERATIONS,
     .summary = "create, list and revoke tokens for confman join",
-    .text = "tokens with which machines join the cluster. Whoever has one can get the seal key "
+    .text = "tokens with which machines join the cluster, or start a new region. Whoever has one "
+            "can get the seal key "
             "and all data, so treat it like root's password",
     .example = "confman join-token create --uses 2 --ttl 1h",
     .verbs = token_verbs,

@@ -1,5 +1,6 @@
 /* `confman init`: creates the first member of a secure cluster. It runs a temporary server that
- * listens only on Unix sockets in a private directory, and sets it up through the usual API. */
+ * listens only on Unix sockets in a private directory, and sets it up through the usual API.
+ * `confman join` prepares the first member of a region in the same way. */
 #include <errno.h>
 #include <stdlib.h>
 #include <time.h>
@@ -34,6 +35,14 @@ struct init {
     json_t *token; /* the response that has the join token */
 };
 
+static const char *random_hex(struct arena *arena)
+{
+    uint64_t random[2];
+    cipher_random(random, sizeof(random));
+    return arena_format(arena, "%016llx%016llx", (unsigned long long)random[0],
+                        (unsigned long long)random[1]);
+}
+
 /* ---- the temporary server ---- */
 
 static int report_log(const struct init *x, const char *what)
@@ -42,7 +51,8 @@ static int report_log(const struct init *x, const char *what)
     buf_open(&log, &cli_heap);
     (void)door_file(setup_path(&x->setup, "setup.log"), &log);
     size_t start = log.len > LOG_TAIL_BYTES ? log.len - LOG_TAIL_BYTES : 0;
-    cli_complain(EXIT_REFUSED, "init: %s%s", what, log.len ? "; the end of the log:" : "");
+    cli_complain(EXIT_REFUSED, "%s: %s%s", x->setup.o->of->name, what,
+                 log.len ? "; the end of the log:" : "");
     fprintf(stderr, "%.*s", SPAN_ARG(span_from(buf_all(&log), start)));
     buf_close(&log);
     return EXIT_REFUSED;
@@ -64,7 +74,8 @@ static int start_server(struct init *x)
     snprintf(x->sockets, sizeof(x->sockets), "/tmp/confman-XXXXXX");
     if (!mkdtemp(x->sockets)) {
         x->sockets[0] = 0;
-        return cli_complain(EXIT_REFUSED, "init: /tmp cannot be written: %s", strerror(errno));
+        return cli_complain(EXIT_REFUSED, "%s: /tmp cannot be written: %s", x->setup.o->of->name,
+                            strerror(errno));
     }
     x->client = (struct options){ .of = s->o->of,
                                   .endpoint = arena_format(x->arena, "unix:%s/client", x->sockets),
@@ -80,7 +91,8 @@ static int start_server(struct init *x)
     if (process_start(argv, setup_path(s, "setup.log"), &x->server) == ERR_OK)
         return EXIT_DONE;
     x->server = 0;
-    return cli_complain(EXIT_REFUSED, "init: no server can be started: %s", strerror(errno));
+    return cli_complain(EXIT_REFUSED, "%s: no server can be started: %s", x->setup.o->of->name,
+                        strerror(errno));
 }
 
 /* Returns the server's exit status. SIGINT and SIGTERM are noticed here, and count as a failure. */
@@ -90,7 +102,8 @@ static int stop_server(struct init *x)
     if (x->server) {
         process_end(x->server);
         while ((id = process_wait(&how)) >= 0 && id != x->server)
-            status = id ? status : cli_complain(EXIT_REFUSED, "init: interrupted");
+            status =
+                id ? status : cli_complain(EXIT_REFUSED, "%s: interrupted", x->setup.o->of->name);
     }
     if (x->sockets[0]) {
         (void)unlink(arena_format(x->arena, "%s/client", x->sockets));
@@ -302,6 +315,43 @@ static int build_member(struct init *x)
     return status == EXIT_DONE ? stopped : status;
 }
 
+static int import_seal(struct init *x, struct span config)
+{
+    struct buf b;
+    struct jsonw w;
+    json_t *answer = NULL;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_text(&w, "config", config);
+    jsonw_object_end(&w);
+    int status = request(x, "POST", "/v1/seal/import", arena_take(x->arena, &b), &answer);
+    json_decref(answer);
+    return status;
+}
+
+/* Nobody knows root's password, so nobody can write keys that would keep the cluster from being
+ * added. The other regions' root replaces it. */
+int init_prepare_region(const struct setup *s, struct span seal_config)
+{
+    struct init x = { .setup = *s,
+                      .arena = s->arena,
+                      .password = span_text(random_hex(s->arena)),
+                      .cluster_token = random_hex(s->arena) };
+    int status = start_server(&x);
+    if (status == EXIT_DONE)
+        status = await(&x, is_ready, "the server did not become ready");
+    if (status == EXIT_DONE && seal_config.len)
+        status = import_seal(&x, seal_config);
+    if (status == EXIT_DONE && (s->own_seal || !seal_config.len))
+        status = await(&x, is_unsealed, "the seal did not open; check its settings");
+    if (status == EXIT_DONE)
+        status = enable_authentication(&x);
+    int stopped = stop_server(&x);
+    (void)unlink(setup_path(s, "setup.log"));
+    return status == EXIT_DONE ? stopped : status;
+}
+
 /* ---- the result ---- */
 
 static void print_json_result(const struct init *x, bool generated)
@@ -351,11 +401,9 @@ static int run_init(const struct options *o, struct arena *arena)
 {
     struct init x = { .arena = arena, .backup = option_text(o, "restore") };
     const char *file = option_text(o, "root-password-file");
-    uint64_t random;
     if (option_flag(o, "copy") && !x.backup)
         return cli_complain(EXIT_USAGE, "init: --copy needs --restore FILE");
-    cipher_random(&random, sizeof(random));
-    x.cluster_token = arena_format(arena, "%llx", (unsigned long long)random);
+    x.cluster_token = random_hex(arena);
     int status = setup_choose_password(o, arena, &x.password);
     if (status == EXIT_DONE)
         status = ca_build_request(o, arena, &x.ca_request);

@@ -1,4 +1,4 @@
-/* `confman join`: sets up a further member with a join token.
+/* `confman join`: sets up a further member, or the first member of a new region, with a join token.
  *
  * The token is sent only to a server whose certificate was signed by the CA that the token pins.
  * The member's key is stored before the request, so that a second attempt sends the same CSR and
@@ -42,7 +42,7 @@ static int read_token(struct join *j, const struct options *o)
     j->token = span_of(text, strcspn(text, " \r\n"));
     if (status != EXIT_DONE)
         return status;
-    if (!enroll_parse_token(j->token, j->arena, &token) || token.kind != ENROLL_MEMBER)
+    if (!enroll_parse_token(j->token, j->arena, &token) || token.kind > ENROLL_REGION)
         return cli_complain(EXIT_USAGE,
                             "join: the token is mistyped or incomplete; copy all of it, "
                             "starting with cmjoin_");
@@ -212,13 +212,19 @@ static int store_answer(struct join *j)
         setup_set(s, "seal-key-file", setup_path(s, "seal.key"));
         status = setup_write(s, "seal.key", ARENA_JOIN(j->arena, seal_key, SPAN("\n")));
     }
-    setup_set(s, "join", list_members(j, "peer", ""));
+    if (!json_object_get(j->answer, "region")) {
+        setup_set(s, "join", list_members(j, "peer", ""));
+    } else if (status == EXIT_DONE) {
+        setup_set(s, "await-region", "true");
+        status = init_prepare_region(s, jsonr_get_text(j->answer, "seal_config"));
+    }
     return status == EXIT_DONE ? setup_commit(s) : status;
 }
 
 static void print_result(const struct join *j)
 {
     const struct setup *s = &j->setup;
+    struct span region = jsonr_get_text(j->answer, "region");
     struct buf b;
     struct jsonw w;
     if (option_flag(s->o, "json")) {
@@ -226,13 +232,21 @@ static void print_result(const struct join *j)
         jsonw_open(&w, &b);
         jsonw_object(&w);
         setup_write_summary(s, &w);
+        jsonw_put_text_if_set(&w, "region", region);
         jsonw_object_end(&w);
         print_json(&b);
         return;
     }
-    printf("Set up the member %s in %s.\nIt enters the cluster at its first start, which must be "
-           "within %d days, and votes once it has caught up.\n\n",
-           s->name, s->dir, ENROLL_ADMISSION_TTL_S / 86400);
+    if (region.len)
+        printf("Set up %s in %s as the first member of the region %.*s.\nThe region is added at "
+               "its first start, which must be within %d days. For further members, then run "
+               "confman join-token create here.\n\n",
+               s->name, s->dir, SPAN_ARG(region), ENROLL_ADMISSION_TTL_S / 86400);
+    else
+        printf(
+            "Set up the member %s in %s.\nIt enters the cluster at its first start, which must be "
+            "within %d days, and votes once it has caught up.\n\n",
+            s->name, s->dir, ENROLL_ADMISSION_TTL_S / 86400);
     setup_print_summary(s);
     if (!s->own_seal && !json_object_get(j->answer, "seal_key"))
         puts("The cluster's seal is in shares, so run confman seal unseal after each start.");
@@ -282,9 +296,10 @@ static const struct cli_verb join_verbs[] = {
 const struct cli_command join_command = {
     .name = "join",
     .group = GROUP_OPERATIONS,
-    .summary = "set up a further member with a join token",
+    .summary = "set up a further member or region with a join token",
     .text = "get a certificate and the seal key from the cluster, and write a settings file and a "
-            "context. The machine becomes a member when its server starts",
+            "context. The machine becomes a member, or a new region if the token names one, when "
+            "its server starts",
     .example = "confman join --token-file token --advertise host2",
     .verbs = join_verbs,
     .offline = true,

@@ -206,7 +206,7 @@ static int read_own_settings(struct setup *s)
 {
     static const char fixed[] =
         "name data-dir advertise-peer advertise-client managed-tls-dir join "
-        "initial-cluster config-file force-new-cluster";
+        "initial-cluster config-file force-new-cluster await-region";
     const struct option_list *given = option_list(s->o, "set");
     for (int i = 0; i < given->n; i++) {
         const char *item = given->items[i];

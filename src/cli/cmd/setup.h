@@ -58,6 +58,12 @@ const char *setup_absolute(const char *path, struct arena *arena);
 int setup_choose_password(const struct options *o, struct arena *arena, struct span *out);
 extern const struct cli_option opt_root_password_file;
 
+/* ---- init.c ---- */
+
+/* Creates the data of a new region's first member: authentication is on, and there is no CA.
+ * seal_config is the text of `confman seal export`, or empty for a key file. */
+int init_prepare_region(const struct setup *s, struct span seal_config);
+
 /* ---- ca.c: request bodies that init also sends ---- */
 
 int ca_build_request(const struct options *o, struct arena *arena, struct span *body);

@@ -83,6 +83,17 @@ bool enroll_parse_token(struct span text, struct arena *arena, struct enroll_tok
 
 /* ---- records: a decoder ignores fields that a later release appends ---- */
 
+static void write_regions(struct buf *out, struct span region, struct span founder)
+{
+    buf_sized(out, region);
+    buf_sized(out, founder);
+}
+
+static bool read_regions(struct span *in, struct span *region, struct span *founder)
+{
+    return span_sized(in, ENROLL_NAME_MAX, region) && span_sized(in, ENROLL_NAME_MAX, founder);
+}
+
 void enroll_encode_ca(const struct enroll_ca *ca, struct buf *out)
 {
     buf_u8(out, FORMAT);
@@ -110,6 +121,7 @@ void enroll_encode_stored_token(const struct enroll_stored_token *t, struct buf 
     buf_whole(out, t->used);
     buf_whole(out, t->until_s);
     buf_u64(out, t->cluster);
+    write_regions(out, t->region, t->founder);
 }
 
 bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out)
@@ -117,7 +129,7 @@ bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out)
     return read_format(&in) && span_u8(&in, &out->kind) && span_sized(&in, FIELD_MAX, &out->hash) &&
            span_sized(&in, FIELD_MAX, &out->creator) && span_whole(&in, &out->uses) &&
            span_whole(&in, &out->used) && read_time(&in, &out->until_s) &&
-           span_u64(&in, &out->cluster);
+           span_u64(&in, &out->cluster) && read_regions(&in, &out->region, &out->founder);
 }
 
 void enroll_encode_admission(const struct enroll_admission *a, struct buf *out)
@@ -129,6 +141,7 @@ void enroll_encode_admission(const struct enroll_admission *a, struct buf *out)
     buf_u64(out, a->replaces);
     buf_whole(out, a->until_s);
     buf_u64(out, a->cluster);
+    write_regions(out, a->region, a->founder);
 }
 
 bool enroll_decode_admission(struct span in, struct enroll_admission *out)
@@ -136,7 +149,8 @@ bool enroll_decode_admission(struct span in, struct enroll_admission *out)
     return read_format(&in) && span_sized(&in, ENROLL_NAME_MAX, &out->name) &&
            span_sized(&in, ENROLL_ID_DIGITS, &out->token_id) &&
            span_sized(&in, FIELD_MAX, &out->request_hash) && span_u64(&in, &out->replaces) &&
-           read_time(&in, &out->until_s) && span_u64(&in, &out->cluster);
+           read_time(&in, &out->until_s) && span_u64(&in, &out->cluster) &&
+           read_regions(&in, &out->region, &out->founder);
 }
 
 void enroll_encode_certificate(const struct enroll_certificate *c, struct buf *out)
@@ -150,4 +164,17 @@ bool enroll_decode_certificate(struct span in, struct enroll_certificate *out)
 {
     return read_format(&in) && span_sized(&in, FIELD_MAX, &out->ca_fingerprint) &&
            read_time(&in, &out->until_s);
+}
+
+void enroll_encode_region_report(const struct enroll_region_report *r, struct buf *out)
+{
+    buf_u8(out, FORMAT);
+    buf_u64(out, r->origin);
+    buf_sized(out, r->ca_fingerprint);
+}
+
+bool enroll_decode_region_report(struct span in, struct enroll_region_report *out)
+{
+    return read_format(&in) && span_u64(&in, &out->origin) &&
+           span_sized(&in, FIELD_MAX, &out->ca_fingerprint);
 }

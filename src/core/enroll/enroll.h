@@ -35,7 +35,7 @@ bool enroll_is_host(struct span text);
 
 /* ---- the token, as the operator gets it ---- */
 
-enum enroll_kind { ENROLL_MEMBER = 1 }; /* what a token admits */
+enum enroll_kind { ENROLL_MEMBER = 1, ENROLL_REGION }; /* what a token admits */
 
 struct enroll_token {
     uint8_t kind;
@@ -64,6 +64,9 @@ struct enroll_stored_token {
     struct span hash, creator; /* hash: SHA-256 of the secret */
     int64_t uses, used, until_s;
     uint64_t cluster; /* the id of the cluster that created it */
+    /* For ENROLL_REGION: the new region's name, and the one that this cluster takes if it is not a
+     * region by then. */
+    struct span region, founder;
 };
 void enroll_encode_stored_token(const struct enroll_stored_token *t, struct buf *out);
 bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out);
@@ -74,7 +77,8 @@ struct enroll_admission {
     struct span request_hash; /* SHA-256 of its CSR, by which a repeated request is recognized */
     uint64_t replaces;        /* a member's ID, or 0 */
     int64_t until_s;
-    uint64_t cluster; /* the id of the cluster that admitted it */
+    uint64_t cluster;            /* the id of the cluster that admitted it */
+    struct span region, founder; /* those of the token, if the machine starts a new region */
 };
 void enroll_encode_admission(const struct enroll_admission *a, struct buf *out);
 bool enroll_decode_admission(struct span in, struct enroll_admission *out);
@@ -86,3 +90,11 @@ struct enroll_certificate {
 };
 void enroll_encode_certificate(const struct enroll_certificate *c, struct buf *out);
 bool enroll_decode_certificate(struct span in, struct enroll_certificate *out);
+
+/* A region's report on the certificates of its members. */
+struct enroll_region_report {
+    uint64_t origin; /* the region's writer id, which tells it from an earlier one of its name */
+    struct span ca_fingerprint; /* empty while a member or an admitted machine lacks that CA */
+};
+void enroll_encode_region_report(const struct enroll_region_report *r, struct buf *out);
+bool enroll_decode_region_report(struct span in, struct enroll_region_report *out);

@@ -28,7 +28,8 @@ TEST(enroll_records_allow_appended_fields_and_no_missing_ones)
 {
     struct alloc heap;
     struct buf b;
-    struct enroll_admission out, in = { SPAN("n2"), SPAN("0123456789ab"), SPAN("hash"), 7, 99, 5 };
+    struct enroll_admission out,
+        in = { SPAN("n2"), SPAN("0123456789ab"), SPAN("hash"), 7, 99, 5, SPAN("us"), SPAN("eu") };
     alloc_heap(&heap);
     buf_open(&b, &heap);
     enroll_encode_admission(&in, &b);
@@ -37,6 +38,7 @@ TEST(enroll_records_allow_appended_fields_and_no_missing_ones)
     buf_u8(&b, 1);
     EXPECT(enroll_decode_admission(buf_all(&b), &out) && span_is(out.name, "n2") &&
            out.replaces == 7 && out.until_s == 99 && out.cluster == 5);
+    EXPECT(span_is(out.region, "us") && span_is(out.founder, "eu"));
     buf_close(&b);
 }
 

@@ -21,6 +21,8 @@ static const char *why_behind(const struct node *n)
     if (replica_is_stalled(n))
         return replica_is_out_of_space(n) ? "it has no space, and has stopped following the leader"
                                           : "it has stopped following the leader";
+    if (cluster_awaits_region(n))
+        return "it has not been added as a region yet";
     if (!replica_has_caught_up_once(n))
         return "it has not caught up with the leader yet";
     return replica_lag(n) > READY_LAG_MAX ? "too far behind the leader" : NULL;

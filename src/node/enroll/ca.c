@@ -3,8 +3,7 @@
  * A rotation has two steps. The first stores a new CA and a cross-certificate, which is the new CA
  * signed by the former one. Members then trust both CAs and present the cross-certificate, so a
  * client or a stopped member that knows only the former CA still accepts them. The second step
- * drops the former CA, and is refused while any member still depends on it. */
-#include "core/region/table.h"
+ * drops the former CA, and is refused while any member of any region still depends on it. */
 #include "node/enroll/enroll_int.h"
 
 #define KEY_AAD SPAN("cluster CA")
@@ -107,6 +106,36 @@ static bool read_member_certificate(struct node *n, uint64_t id, struct enroll_c
     return v && enroll_decode_certificate(kv_value(v), out);
 }
 
+static bool read_region_report(struct node *n, const struct region_info *region,
+                               struct span *ca_fingerprint)
+{
+    const struct kv_version *v =
+        kv_get(n->machine.kv, enroll_key(n, KEYS_CLUSTER_REGION, region->name), 0);
+    struct enroll_region_report report;
+    if (!v || !enroll_decode_region_report(kv_value(v), &report) || report.origin != region->origin)
+        return false;
+    *ca_fingerprint = report.ca_fingerprint;
+    return true;
+}
+
+static void write_regions(struct enroll_call *c, struct span fingerprint)
+{
+    const struct region_table *t = regions_current_table(c->node->machine.regions);
+    struct span signer;
+    if (!t)
+        return;
+    jsonw_put_array(&c->w, "regions");
+    for (const struct region_info *x = t->regions; x < t->regions + t->n_regions; x++) {
+        jsonw_object(&c->w);
+        jsonw_put_text(&c->w, "name", x->name);
+        if (read_region_report(c->node, x, &signer))
+            jsonw_put_string(&c->w, "state",
+                             span_equal(signer, fingerprint) ? "current" : "waiting");
+        jsonw_object_end(&c->w);
+    }
+    jsonw_array_end(&c->w);
+}
+
 static void write_ca(struct enroll_call *c, const char *name, struct span certificate)
 {
     struct x509_cert_info info;
@@ -142,6 +171,7 @@ enum err enroll_get_status(struct enroll_call *c)
         jsonw_object_end(&c->w);
     }
     jsonw_array_end(&c->w);
+    write_regions(c, fingerprint);
     return ERR_OK;
 }
 
@@ -205,14 +235,37 @@ static enum err store_ca(struct enroll_call *c, const struct enroll_ca *ca)
     return enroll_commit(c, &t);
 }
 
-/* The CA is replicated to all regions, but a region knows the certificates of its own members
- * only, so it cannot tell when a rotation is safe to finish. */
-static enum err check_no_regions(struct enroll_call *c)
+/* Only the home region changes the CA, and only if every other region has reported that it renews
+ * its own certificates. To `finish`, these must all be of the current CA. */
+static enum err check_regions(struct enroll_call *c, const struct enroll_ca *ca, bool finish)
 {
-    if (!regions_current_table(c->node->machine.regions))
-        return ERR_OK;
-    return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
-                         "the cluster CA cannot be created or rotated while there are regions");
+    const struct regions *regions = c->node->machine.regions;
+    const struct region_table *t = regions_current_table(regions);
+    struct region_place place = region_place(regions, keys_prefix(KEYS_CLUSTER_CA));
+    struct span fingerprint = x509_fingerprint(ca->certificate, &c->arena), signer;
+    if (place.may == REGION_ELSEWHERE)
+        return enroll_refuse(c, ERR_REGION_ELSEWHERE,
+                             "the CA is changed in the home region; run this command against a "
+                             "member of %.*s",
+                             SPAN_ARG(place.home));
+    for (size_t i = 0; t && i < t->n_regions; i++) {
+        const struct region_info *x = &t->regions[i];
+        if (span_equal(x->name, regions_own_name(regions)))
+            continue;
+        if (!read_region_report(c->node, x, &signer))
+            return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                                 "region %.*s has not reported that it renews its certificates. "
+                                 "Its members need cluster version %d and --managed-tls-dir; if "
+                                 "it has just joined, try again",
+                                 SPAN_ARG(x->name), MACHINE_LEVEL_CLUSTER_CA);
+        if (finish && !span_equal(signer, fingerprint))
+            return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                                 "region %.*s has not reported that all its members have "
+                                 "certificates of the new CA; see confman ca status there, and "
+                                 "confman region status",
+                                 SPAN_ARG(x->name));
+    }
+    return ERR_OK;
 }
 
 enum err enroll_create_ca(struct enroll_call *c)
@@ -224,9 +277,10 @@ enum err enroll_create_ca(struct enroll_call *c)
     if (enroll_read_ca(c->node, &existing) != ERR_CLUSTER_CA_NONE)
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "the cluster already has a CA; to replace it, run confman ca rotate");
-    enum err e = check_no_regions(c);
-    if (e == ERR_OK)
-        e = prepare_ca(c, &fresh);
+    if (regions_current_table(c->node->machine.regions))
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                             "a cluster CA cannot be created while there are regions");
+    enum err e = prepare_ca(c, &fresh);
     return c->waits || e != ERR_OK ? e : store_ca(c, &fresh.record);
 }
 
@@ -264,7 +318,7 @@ enum err enroll_rotate_ca(struct enroll_call *c)
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "a rotation is in progress; complete it with confman ca finish");
     if (e == ERR_OK)
-        e = check_no_regions(c);
+        e = check_regions(c, &former, false);
     if (e == ERR_OK)
         e = prepare_ca(c, &fresh);
     if (c->waits || e != ERR_OK)
@@ -275,27 +329,53 @@ enum err enroll_rotate_ca(struct enroll_call *c)
     return e == ERR_OK ? store_ca(c, &fresh.record) : e;
 }
 
-static enum err check_nobody_needs_former_ca(struct enroll_call *c, const struct enroll_ca *ca)
+/* Returns NULL, or a message about a machine of this cluster that may lack this CA's signature. */
+static const char *find_outdated_machine(struct node *n, struct span fingerprint)
 {
-    const struct cluster *cluster = replica_cluster(c->node);
-    struct span fingerprint = x509_fingerprint(ca->certificate, &c->arena);
-    struct kv_range_result admissions = enroll_list(c->node, KEYS_CLUSTER_JOIN);
+    const struct cluster *cluster = replica_cluster(n);
+    struct kv_range_result admissions = enroll_list(n, KEYS_CLUSTER_JOIN);
     struct enroll_certificate has;
     struct enroll_admission a;
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
-        if (!read_member_certificate(c->node, m->id, &has) ||
+        if (!read_member_certificate(n, m->id, &has) ||
             !span_equal(has.ca_fingerprint, fingerprint))
-            return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
-                                 "member %llx (%.*s) has no certificate of the new CA yet; start "
-                                 "or unseal it, or remove it, and try again",
-                                 (unsigned long long)m->id, SPAN_ARG(m->info.name));
+            return arena_format(&n->turn,
+                                "member %llx (%.*s) has no certificate of the new CA yet; start "
+                                "or unseal it, or remove it, and try again",
+                                (unsigned long long)m->id, SPAN_ARG(m->info.name));
     for (size_t i = 0; i < admissions.n; i++)
-        if (enroll_read_admission(c->node, admissions.items[i], &a))
-            return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
-                                 "%.*s has joined but has not started; start it, or run confman "
-                                 "join-token revoke %.*s",
-                                 SPAN_ARG(a.name), SPAN_ARG(a.token_id));
-    return ERR_OK;
+        if (enroll_read_admission(n, admissions.items[i], &a))
+            return arena_format(&n->turn,
+                                "%.*s has joined but has not started; start it, or run confman "
+                                "join-token revoke %.*s",
+                                SPAN_ARG(a.name), SPAN_ARG(a.token_id));
+    return NULL;
+}
+
+void enroll_report_region(struct node *n)
+{
+    const struct regions *regions = n->machine.regions;
+    struct span key = enroll_key(n, KEYS_CLUSTER_REGION, regions_own_name(regions));
+    const struct kv_version *stored = kv_get(n->machine.kv, key, 0);
+    struct txn t = { .arena = &n->turn };
+    struct enroll_ca ca;
+    struct buf b;
+    if (enroll_read_ca(n, &ca) != ERR_OK || region_place(regions, key).may != REGION_WRITABLE)
+        return;
+    struct enroll_region_report report = { regions_own_origin(regions),
+                                           x509_fingerprint(ca.certificate, &n->turn) };
+    if (find_outdated_machine(n, report.ca_fingerprint))
+        report.ca_fingerprint = SPAN_NONE;
+    buf_open(&b, &n->alloc);
+    enroll_encode_region_report(&report, &b);
+    if (stored && span_equal(kv_value(stored), buf_all(&b))) {
+        buf_close(&b);
+        return;
+    }
+    txn_if_unchanged(&t, n->machine.kv, key);
+    txn_put(&t, key, &b);
+    if (replica_propose_txn(n, &t) == ERR_OK)
+        node_request_iteration(n);
 }
 
 enum err enroll_finish_rotation(struct enroll_call *c)
@@ -306,9 +386,12 @@ enum err enroll_finish_rotation(struct enroll_call *c)
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "no rotation is in progress; confman ca rotate starts one");
     if (e == ERR_OK)
-        e = check_no_regions(c);
-    if (e == ERR_OK)
-        e = check_nobody_needs_former_ca(c, &ca);
+        e = check_regions(c, &ca, true);
+    if (e != ERR_OK)
+        return e;
+    const char *why = find_outdated_machine(c->node, x509_fingerprint(ca.certificate, &c->arena));
+    if (why)
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE, "%s", why);
     ca.previous = ca.cross_certificate = SPAN_NONE;
-    return e == ERR_OK ? store_ca(c, &ca) : e;
+    return store_ca(c, &ca);
 }

@@ -68,6 +68,9 @@ static void on_end(struct node *n)
     if (s->change)
         reconfigure_cancel_callback(s->change);
     s->change = NULL;
+    if (s->regions.task)
+        region_task_cancel(n, s->regions.task);
+    s->regions.task = NULL;
 }
 
 static void on_close(struct node *n)
@@ -77,7 +80,10 @@ static void on_close(struct node *n)
 
 static void on_tick(struct node *n)
 {
-    if (!n->params.managed_tls_dir[0] || n->state.stopping)
+    if (n->state.stopping)
+        return;
+    enroll_maintain_regions(n);
+    if (!n->params.managed_tls_dir[0])
         return;
     enroll_renew_if_due(n);
     enroll_reset_root_if_requested(n);

@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "core/enroll/enroll.h"
 #include "core/keys/keys.h"
+#include "core/region/table.h"
 #include "core/txn/txn.h"
 #include "io/password/password.h"
 #include "io/x509/x509.h"
@@ -15,6 +16,7 @@
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
+#include "node/replication/replication.h"
 #include "node/secrets/secrets.h"
 
 struct enroll {
@@ -30,6 +32,15 @@ struct enroll {
     struct reconfigure *change;
     char change_peer[PEER_URL_MAX + 1];
     enum err change_error; /* of the last change */
+
+    /* The leader's own changes of the region table. There is one at a time. */
+    struct region_changes {
+        struct region_task_run *task;
+        char name[REGION_NAME_MAX + 1]; /* the region that the task is about */
+        size_t attempts;
+        int64_t retry_ms;
+        enum err logged; /* the result of the last task */
+    } regions;
 
     struct password_reset {
         struct waiter waiter; /* must be first, so that a cast recovers this struct */
@@ -84,6 +95,8 @@ struct span enroll_ca_chain(const struct enroll_ca *ca);
  * ERR_BAD_REQUEST if the CSR or a host is invalid. The arena must be one that is wiped. */
 enum err enroll_issue(struct node *n, const struct enroll_ca *ca, struct span csr,
                       const char *hosts, struct arena *arena, struct span *out) MUST_CHECK;
+/* Tells the other regions which CA has signed this region's certificates, if that has changed. */
+void enroll_report_region(struct node *n);
 enum err enroll_get_trust(struct enroll_call *c);
 enum err enroll_get_status(struct enroll_call *c);
 enum err enroll_create_ca(struct enroll_call *c);
@@ -103,8 +116,18 @@ enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *
 /* Decodes an admission. Returns false if v is NULL, damaged or expired. */
 bool enroll_read_admission(const struct node *n, const struct kv_version *v,
                            struct enroll_admission *out);
+struct span enroll_admitted_peer(const struct kv_version *admission);
 enum err enroll_join(struct enroll_call *c);
 const char *enroll_admit_member(struct node *n, struct span peer_url); /* see member_admission */
+
+/* ---- region.c ---- */
+
+/* Validates the names in a request for a region's token. */
+enum err enroll_check_region_token(struct enroll_call *c) MUST_CHECK;
+/* Fails if the table cannot take a region with this name and address. The address may be empty. */
+enum err enroll_check_new_region(struct enroll_call *c, struct span name,
+                                 struct span peer) MUST_CHECK;
+void enroll_maintain_regions(struct node *n); /* on each tick */
 
 /* ---- renew.c ---- */
 

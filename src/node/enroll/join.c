@@ -13,6 +13,11 @@ bool enroll_read_admission(const struct node *n, const struct kv_version *v,
            out->cluster == n->header.cluster_id;
 }
 
+struct span enroll_admitted_peer(const struct kv_version *admission)
+{
+    return span_from(kv_key(admission), keys_prefix(KEYS_CLUSTER_JOIN).len);
+}
+
 static bool is_running(const struct node *n, uint64_t id)
 {
     return id == n->header.member_id || peers_connected(n, id);
@@ -72,6 +77,21 @@ static enum err check_members(struct enroll_call *c, struct span peer, uint64_t 
     return ERR_OK;
 }
 
+static enum err check_region(struct enroll_call *c, struct span region, struct span peer)
+{
+    const struct cluster *cluster = replica_cluster(c->node);
+    if (c->args->replace.len)
+        return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                             "the token starts the region %.*s, so it cannot replace a member",
+                             SPAN_ARG(region));
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
+        if (has_address(m, peer))
+            return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                                 "member %.*s already has the address %.*s; choose another",
+                                 SPAN_ARG(m->info.name), SPAN_ARG(peer));
+    return enroll_check_new_region(c, region, peer);
+}
+
 /* Sets *repeated if this machine has sent the request before, perhaps with another address. An
  * admission of another machine for the same address is superseded. */
 static enum err check_admissions(struct enroll_call *c, const struct enroll_admission *own,
@@ -87,7 +107,14 @@ static enum err check_admissions(struct enroll_call *c, const struct enroll_admi
         *repeated = *repeated || (same_machine && span_equal(a.token_id, own->token_id));
         if (same_machine && !same_address && t->n_ops < TXN_MAX - 2)
             txn_delete(t, kv_key(found.items[i]), SPAN_NONE);
-        if (!same_machine && !same_address && span_equal(a.name, own->name))
+        if (same_machine || same_address || !span_equal(a.region, own->region))
+            continue;
+        if (a.region.len)
+            return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                                 "another machine has joined as the region %.*s and has not "
+                                 "started; start it, or run confman join-token revoke %.*s",
+                                 SPAN_ARG(a.region), SPAN_ARG(a.token_id));
+        if (span_equal(a.name, own->name))
             return enroll_refuse(c, ERR_JOIN_CONFLICT,
                                  "another machine has joined as %.*s and has not started; choose "
                                  "another name, or run confman join-token revoke %.*s",
@@ -123,9 +150,33 @@ static enum err write_seal(struct enroll_call *c)
     return ERR_OK;
 }
 
-static enum err write_response(struct enroll_call *c, uint64_t replaced)
+static void write_members(struct enroll_call *c, uint64_t replaced)
 {
     const struct cluster *cluster = replica_cluster(c->node);
+    jsonw_put_array(&c->w, "members");
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
+        if (m->id == replaced)
+            continue;
+        jsonw_object(&c->w);
+        jsonw_put_text(&c->w, "peer", m->info.peer_url);
+        jsonw_put_text(&c->w, "client", m->info.client_url);
+        jsonw_object_end(&c->w);
+    }
+    jsonw_array_end(&c->w);
+}
+
+/* A new region has a store of its own, so it also needs the seal's stored settings. */
+static void write_region(struct enroll_call *c, struct span name)
+{
+    struct span config;
+    const char *unused;
+    jsonw_put_text(&c->w, "region", name);
+    if (seal_export(c->node, &config, &unused) == ERR_OK)
+        jsonw_put_text(&c->w, "seal_config", config);
+}
+
+static enum err write_response(struct enroll_call *c, const struct enroll_admission *a)
+{
     const char *hosts = arena_format(&c->arena, "%.*s", SPAN_ARG(c->args->host));
     struct enroll_ca ca;
     struct span certificate;
@@ -138,16 +189,10 @@ static enum err write_response(struct enroll_call *c, uint64_t replaced)
         return e;
     jsonw_put_text(&c->w, "certificate", ARENA_JOIN(&c->arena, certificate, enroll_ca_chain(&ca)));
     jsonw_put_text(&c->w, "trusted", enroll_trusted_cas(&ca, &c->arena));
-    jsonw_put_array(&c->w, "members");
-    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
-        if (m->id == replaced)
-            continue;
-        jsonw_object(&c->w);
-        jsonw_put_text(&c->w, "peer", m->info.peer_url);
-        jsonw_put_text(&c->w, "client", m->info.client_url);
-        jsonw_object_end(&c->w);
-    }
-    jsonw_array_end(&c->w);
+    if (a->region.len)
+        write_region(c, a->region);
+    else
+        write_members(c, a->replaces);
     return write_seal(c);
 }
 
@@ -175,18 +220,21 @@ enum err enroll_join(struct enroll_call *c)
                                           span_of(hash, sizeof(hash)),
                                           0,
                                           enroll_now_s(n) + ENROLL_ADMISSION_TTL_S,
-                                          n->header.cluster_id };
+                                          n->header.cluster_id,
+                                          token.region,
+                                          token.founder };
     e = check_admissions(c, &admission, key, &t, &repeated);
     if (!repeated && token.used >= token.uses)
         return enroll_refuse(c, ERR_JOIN_TOKEN,
                              "the join token has already been used; get a new one with confman "
                              "join-token create");
-    if (e == ERR_OK)
+    if (e == ERR_OK && !token.region.len)
         e = find_replaced(c, &admission.replaces);
     if (e == ERR_OK)
-        e = check_members(c, peer, admission.replaces);
+        e = token.region.len ? check_region(c, token.region, peer)
+                             : check_members(c, peer, admission.replaces);
     if (e == ERR_OK)
-        e = write_response(c, admission.replaces);
+        e = write_response(c, &admission);
     if (e != ERR_OK)
         return e;
     token.used += !repeated;
@@ -226,7 +274,8 @@ const char *enroll_admit_member(struct node *n, struct span peer_url)
     struct enroll_admission a;
     if (n->state.stopping || transfer_is_loading_snapshot(n) ||
         !enroll_read_admission(
-            n, kv_get(n->machine.kv, enroll_key(n, KEYS_CLUSTER_JOIN, peer_url), 0), &a))
+            n, kv_get(n->machine.kv, enroll_key(n, KEYS_CLUSTER_JOIN, peer_url), 0), &a) ||
+        a.region.len)
         return NULL;
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
         if (m->id != a.replaces && has_address(m, peer_url))

@@ -189,6 +189,8 @@ void enroll_renew_if_due(struct node *n)
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
     int64_t now = loop_now_ms(n->loop), pause = n->params.managed_tls_ttl_s * 1000 / CHECKS_PER_TTL;
     update_currency(n);
+    if (cluster_awaits_region(n) && regions_is_joining(n->machine.regions, 1))
+        return; /* the CA may arrive before the keys that decrypt it */
     if (!v || (v->mod_revision == s->ca_revision && now < s->check_ms))
         return;
     s->ca_revision = v->mod_revision;

@@ -27,7 +27,7 @@ enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *
     c->token_id = hash_secret(token.secret, hash, &c->arena);
     const struct kv_version *v =
         kv_get(n->machine.kv, enroll_key(n, KEYS_CLUSTER_TOKEN, c->token_id), 0);
-    if (!v || !enroll_decode_stored_token(kv_value(v), out) || out->kind != ENROLL_MEMBER ||
+    if (!v || !enroll_decode_stored_token(kv_value(v), out) || out->kind > ENROLL_REGION ||
         !span_equal(out->hash, span_of(hash, sizeof(hash))))
         return enroll_refuse(c, ERR_JOIN_TOKEN,
                              "the join token is unknown or was revoked; get a new one with "
@@ -49,6 +49,7 @@ static void write_token(struct enroll_call *c, struct span id, const struct enro
     jsonw_put_number(&c->w, "uses", t->uses);
     jsonw_put_number(&c->w, "used", t->used);
     jsonw_put_time(&c->w, "expires_at", t->until_s * 1000);
+    jsonw_put_text_if_set(&c->w, "region", t->region);
     jsonw_put_text_if_set(&c->w, "created_by", t->creator);
 }
 
@@ -73,8 +74,8 @@ enum err enroll_list_tokens(struct enroll_call *c)
             continue;
         jsonw_object(&c->w);
         jsonw_put_text(&c->w, "name", a.name);
-        jsonw_put_text(&c->w, "peer",
-                       span_from(kv_key(found.items[i]), keys_prefix(KEYS_CLUSTER_JOIN).len));
+        jsonw_put_text(&c->w, "peer", enroll_admitted_peer(found.items[i]));
+        jsonw_put_text_if_set(&c->w, "region", a.region);
         jsonw_put_text(&c->w, "token_id", a.token_id);
         jsonw_put_time(&c->w, "expires_at", a.until_s * 1000);
         jsonw_object_end(&c->w);
@@ -145,13 +146,16 @@ enum err enroll_create_token(struct enroll_call *c)
     uint8_t *secret = arena_alloc(&c->arena, ENROLL_SECRET_BYTES);
     uint8_t pin[ENROLL_PIN_BYTES], hash[CIPHER_HASH];
     enum err e = enroll_read_ca(n, &ca);
+    if (e == ERR_OK && c->args->region.len)
+        e = enroll_check_region_token(c);
     if (e != ERR_OK)
         return e;
     struct span fingerprint = x509_fingerprint(ca.certificate, &c->arena);
     if (fingerprint.len != 2 * sizeof(pin) || !hex_decode(fingerprint, pin))
         return ERR_CORRUPT;
-    struct enroll_token token = { ENROLL_MEMBER, span_of(secret, ENROLL_SECRET_BYTES),
-                                  span_of(pin, sizeof(pin)), list_endpoints(n, &c->arena) };
+    struct enroll_token token = { c->args->region.len ? ENROLL_REGION : ENROLL_MEMBER,
+                                  span_of(secret, ENROLL_SECRET_BYTES), span_of(pin, sizeof(pin)),
+                                  list_endpoints(n, &c->arena) };
     if (!token.endpoints.len)
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "no member has an https:// address in --advertise-client");
@@ -166,6 +170,8 @@ enum err enroll_create_token(struct enroll_call *c)
         .hash = span_of(hash, sizeof(hash)),
         .creator = c->request.user,
         .cluster = n->header.cluster_id,
+        .region = c->args->region,
+        .founder = c->args->this_region,
         .uses = c->args->uses ? c->args->uses : 1,
         .until_s = enroll_now_s(n) + (c->args->ttl_s ? c->args->ttl_s : ENROLL_TOKEN_TTL_S),
     };

@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "base/crc.h"
+#include "core/keys/keys.h"
 #include "io/tcp/tcp.h"
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
@@ -345,6 +346,15 @@ void cluster_tick(struct node *n)
 bool cluster_lacks_required_auth(const struct node *n)
 {
     return n->params.initial_root_password_file[0] && !auth_enabled(n->machine.auth);
+}
+
+/* The first record of a member's certificate is stored when the region has caught up, and some such
+ * record exists from then on. */
+bool cluster_awaits_region(const struct node *n)
+{
+    return n->params.await_region && !transfer_is_loading_snapshot(n) &&
+           !kv_count(n->machine.kv, keys_prefix(KEYS_CLUSTER_MEMBER),
+                     keys_prefix_end(KEYS_CLUSTER_MEMBER));
 }
 
 bool cluster_auth_is_loaded(const struct node *n)

@@ -58,6 +58,8 @@ bool cluster_is_leaderless(const struct node *n);
 bool cluster_auth_is_loaded(const struct node *n); /* true if permissions can be checked */
 /* True if permissions can be checked and the state is complete enough to serve reads. */
 bool cluster_can_serve_reads(const struct node *n);
+/* True for the first member of a region that joined with a token, until it has the shared data. */
+bool cluster_awaits_region(const struct node *n);
 /* True if the member has joined but has not caught up yet, even if it restarted in between. Its
  * state may be very old, perhaps from before authentication was enabled. */
 bool cluster_is_catching_up_after_join(const struct node *n);

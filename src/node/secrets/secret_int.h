@@ -122,7 +122,6 @@ bool seal_has_spread(struct node *n, enum secret_verb verb);
 /* Returns true if the regions allow the call's change of the seal now. Otherwise the call has been
  * refused, or waits and runs again. *polls counts those waits, and starts at 0. */
 bool seal_admit_change(struct call *call, unsigned *polls);
-enum err seal_export(struct node *n, struct span *out, const char **detail) MUST_CHECK;
 enum err seal_import(struct call *call, struct span text, const char **detail) MUST_CHECK;
 
 /* ---- unseal.c: how this node obtains the seal key ---- */

@@ -48,6 +48,8 @@ enum seal_source {
 /* Returns where members get the seal key from. With SEAL_SOURCE_FILE it also copies the key, for a
  * joining member. The seal must be open. */
 enum seal_source seal_copy_file_key(struct node *n, uint8_t key[CIPHER_KEY]);
+/* Returns the seal's settings for a new region, or ERR_SEAL_KIND if the seal is a key file. */
+enum err seal_export(struct node *n, struct span *out, const char **detail) MUST_CHECK;
 
 /* Creates the key that encrypts the mesh CA's private keys, if it is missing. Returns true if it
  * has started a write for that; the caller must call again once the write is applied. Otherwise

@@ -5,6 +5,7 @@
 #include "api/rest/rest_int.h"
 #include "base/format.h"
 #include "core/enroll/enroll.h"
+#include "core/region/table.h"
 
 #define VERB(name) (1U << ENROLL_##name)
 #define AT(field) #field, offsetof(struct enroll_request, field)
@@ -21,6 +22,8 @@ static const struct field {
     { AT(key), JDOC_STRING, VERB(CREATE_CA) | VERB(ROTATE_CA), ENROLL_TEXT_MAX },
     { AT(uses), JDOC_NUMBER, VERB(CREATE_TOKEN), ENROLL_USES_MAX },
     { AT(ttl_s), JDOC_NUMBER, VERB(CREATE_TOKEN), ENROLL_TOKEN_TTL_MAX_S },
+    { AT(region), JDOC_STRING, VERB(CREATE_TOKEN), REGION_NAME_MAX },
+    { AT(this_region), JDOC_STRING, VERB(CREATE_TOKEN), REGION_NAME_MAX },
     { AT(token), JDOC_STRING, VERB(JOIN), ENROLL_TEXT_MAX },
     { AT(csr), JDOC_STRING, VERB(JOIN), ENROLL_TEXT_MAX },
     { AT(name), JDOC_STRING, VERB(JOIN), ENROLL_NAME_MAX },
@@ -74,10 +77,28 @@ static enum err parse_body(const struct http_request *http, struct enroll_reques
     return e;
 }
 
+static enum err validate_regions(const struct enroll_request *r, struct arena *arena,
+                                 const char **detail)
+{
+    if (!r->region.len)
+        return REFUSE("this_region is only for a token that has a region");
+    if (!region_name_is_valid(r->region) ||
+        (r->this_region.len && !region_name_is_valid(r->this_region)))
+        return ERR_REGION_NAME;
+    if (span_equal(r->region, r->this_region))
+        return REFUSE("the new region and this one must have different names");
+    if (r->uses > 1)
+        return REFUSE("a region's token is for one machine; its other members join with tokens "
+                      "that are created there");
+    return ERR_OK;
+}
+
 static enum err validate(const struct enroll_request *r, struct arena *arena, const char **detail)
 {
     if (!r->certificate.len != !r->key.len)
         return REFUSE("certificate and key must be given together");
+    if (r->region.len || r->this_region.len)
+        return validate_regions(r, arena, detail);
     if (r->verb != ENROLL_JOIN)
         return ERR_OK;
     if (!r->token.len || !r->csr.len || !r->peer_port)

@@ -23,6 +23,7 @@ struct enroll_request {
     struct span certificate, key; /* the operator's own CA */
     struct span token_id;
     int64_t uses, ttl_s;
+    struct span region, this_region; /* for a token that admits a region */
     struct span token, csr, name, host, replace;
     int64_t peer_port;
     bool own_seal; /* the joining machine has its own seal settings, and needs no key */
