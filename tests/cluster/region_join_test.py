@@ -102,3 +102,39 @@ class RegionsByToken(unittest.TestCase):
                    "the login is refused")
         self.assertIsNone(us.probe("/health/ready"))
         self.assertEqual(regions(eu), {})
+
+    @pytest.mark.soak
+    def test_a_third_region_joins_through_the_second_and_renews_its_certificates(self):
+        site = self.enterContext(Site())
+        eu, us, ap, ap2, ap3 = map(site.machine, ("eu1", "us1", "ap1", "ap2", "ap3"))
+        eu.init()
+        eu.start()
+        us.join(eu.token("--region", "us", "--this-region", "eu"))
+        us.start()
+        ap.join(us.token("--region", "ap"))
+        ap.start()
+        ap.root("secret", "put", "s", "k=from-ap")
+        self.assertIn("from-ap", eu.root("secret", "get", "s").stdout)
+        token = ap.token("--uses", 2)
+        for machine in (ap2, ap3):
+            machine.join(token)
+            machine.start()
+        wait_until(lambda: not findings(ap), WAIT_S, "doctor finds nothing")
+        ap3.stop()
+        ap3.start("--managed-tls-hosts", "ap.example")
+        wait_until(lambda: "renewed this member's certificate" in ap3.log(), WAIT_S, "a renewal")
+
+    @pytest.mark.soak
+    def test_a_region_with_a_seal_in_shares_is_added_once_it_is_unsealed(self):
+        site = self.enterContext(Site())
+        eu, us = map(site.machine, ("eu1", "us1"))
+        eu.init()
+        eu.start()
+        eu.root("secret", "put", "s", "k=from-eu")
+        shares = eu.json("seal", "migrate", "shamir")["keys"]
+        us.join(eu.token("--region", "us", "--this-region", "eu"))
+        us.launch()
+        wait_until(lambda: "same seal key" in eu.log(), WAIT_S, "the sealed region is refused")
+        for share in shares[:3]:
+            us.root("seal", "unseal", "--share-file", "-", text=share + "\n")
+        self.assertIn("from-eu", us.await_ready().root("secret", "get", "s").stdout)
