@@ -40,7 +40,7 @@ def peer_port_accepts(machine, certificate, key):
 
 
 @confman_only
-@pytest.mark.check
+@pytest.mark.soak
 class ThreeMembers(unittest.TestCase):
     def test_from_nothing_through_a_rotation_and_a_replacement(self):
         site = self.enterContext(Site())
@@ -158,6 +158,15 @@ class OneMember(unittest.TestCase):
                    if x["name"] == "again"]
         self.assertEqual(self.first.json("join-token", "revoke", waiting[0]["token_id"])
                          ["withdrawn"], 1)
+
+    def test_a_join_replaces_what_earlier_ones_have_left(self):
+        machine, token = self.site.machine("former"), self.first.token("--uses", 2)
+        machine.join(token)
+        os.rename(machine.path("confman.yaml"), machine.path("confman.yaml.new.a1B2c3"))
+        os.rename(machine.path("seal.key"), machine.path("seal.key.a1B2c3"))
+        open(machine.path("unfinished"), "wb").close()
+        self.assertIn("now uses the context latter", machine.join(token, "--name", "latter").stdout)
+        self.assertEqual(sorted(os.listdir(machine.dir)), ["confman.yaml", "seal.key", "tls"])
 
     def test_keys_stay_private(self):
         first, token = self.first, self.first.token()

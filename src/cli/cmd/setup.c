@@ -289,12 +289,23 @@ static int remove_entry(const char *path, const struct stat *s, int type, struct
     return remove(path);
 }
 
-static bool remove_own_files(const struct setup *s)
+/* A command that is killed in setup_write leaves FILE.XXXXXX, which may hold the seal key. */
+static void remove_if_temporary(void *context, const char *name)
+{
+    const struct setup *s = context;
+    const char *dot = strrchr(name, '.');
+    if (dot && strlen(dot) == strlen(".XXXXXX") &&
+        word_is_listed("seal.key " SETTINGS_FILE ".new",
+                       arena_text(s->arena, span_of(name, (size_t)(dot - name)))))
+        (void)unlink(setup_path(s, name));
+}
+
+static bool remove_own_files(struct setup *s)
 {
     static const char *const own[] = {
         "data", "data.restore", "tls", "seal.key", "audit.log", "setup.log", SETTINGS_FILE ".new"
     };
-    bool good = true;
+    bool good = file_list(s->dir, remove_if_temporary, s) == ERR_OK;
     for (size_t i = 0; i < sizeof(own) / sizeof(*own); i++)
         if (nftw(setup_path(s, own[i]), remove_entry, 8, FTW_DEPTH | FTW_PHYS) && errno != ENOENT)
             good = false;
@@ -433,7 +444,10 @@ void setup_store_context(struct setup *s, const char *endpoints, const char *pas
     bool good = contexts_open(&all, true, s->arena) == EXIT_DONE;
     if (good) {
         one.name = choose_context_name(s, &all, one.cacert);
-        if (!json_object_get(all.root, "current"))
+        /* A context that uses this directory was made for a member that is no longer here. */
+        if (!json_object_get(all.root, "current") ||
+            span_is(jsonr_get_text(json_object_get(all.all, contexts_current(&all)), "cacert"),
+                    one.cacert))
             json_object_set_new(all.root, "current", json_string(one.name));
         s->context_is_current = strcmp(contexts_current(&all), one.name) == 0;
         good = contexts_put(&all, &one) && contexts_save(&all, s->arena) == EXIT_DONE;
