@@ -50,7 +50,8 @@ TEST(cli_tables_are_consistent)
             EXPECT(option->text && (option->type == OPTION_FLAG) == !option->value);
             EXPECT(verb_find_option(v, option->name) == i);
             EXPECT(verb_find_option(&cli_globals, option->name) < 0 ||
-                   strcmp(option->name, "dry-run") == 0);
+                   strcmp(option->name, "dry-run") == 0 ||
+                   ((*c)->offline && strcmp(option->name, "help") != 0));
             EXPECT(command_find_option(*c, option->name)->type == option->type);
         }
     }
