@@ -162,10 +162,18 @@ class OneMember(unittest.TestCase):
     def test_a_join_replaces_what_earlier_ones_have_left(self):
         machine, token = self.site.machine("former"), self.first.token("--uses", 2)
         machine.join(token)
-        os.rename(machine.path("confman.yaml"), machine.path("confman.yaml.new.a1B2c3"))
+        os.rename(machine.path("confman.yaml"), machine.path("confman.yaml.new"))
         os.rename(machine.path("seal.key"), machine.path("seal.key.a1B2c3"))
         open(machine.path("unfinished"), "wb").close()
         self.assertIn("now uses the context latter", machine.join(token, "--name", "latter").stdout)
+        self.assertEqual(sorted(os.listdir(machine.dir)), ["confman.yaml", "seal.key", "tls"])
+
+    def test_a_join_that_was_killed_at_its_first_write_can_be_repeated(self):
+        machine = self.site.machine("killed")
+        os.makedirs(machine.dir)
+        for name in ("unfinished", "confman.yaml.new.a1B2c3"):
+            open(machine.path(name), "wb").close()
+        machine.join(self.first.token())
         self.assertEqual(sorted(os.listdir(machine.dir)), ["confman.yaml", "seal.key", "tls"])
 
     def test_keys_stay_private(self):

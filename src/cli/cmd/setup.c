@@ -321,7 +321,8 @@ static void note_entry(void *context, const char *name)
     struct contents *c = context;
     c->settings = c->settings || strcmp(name, SETTINGS_FILE) == 0;
     c->pending = c->pending || strcmp(name, SETTINGS_FILE ".new") == 0;
-    c->other = c->other || !word_is_listed(". .. lost+found " MARKER_FILE, name);
+    bool half_written = span_starts(span_text(name), SPAN(SETTINGS_FILE ".new."));
+    c->other = c->other || !(half_written || word_is_listed(". .. lost+found " MARKER_FILE, name));
 }
 
 /* An attempt writes the pending settings file before its other files, and removes it after them.
