@@ -95,7 +95,11 @@ class Production(unittest.TestCase):
         former = shutil.copy(host.member / "tls/ca.pem", host.home / "former.pem")
         *rotate, finish = manual.commands(*CERTIFICATES, "rotate")
         self.log_in(host)
+        others[-1].stop()
+        self.await_voters(host, host, *others[:-1])
         self.follow(host, rotate)
+        self.assertIn("no certificate of the new CA", host.run(finish, status=1).stderr)
+        others[-1].systemctl("start confman")
         self.wait(lambda: {"current"} == {
             m.get("signed_by") for m in self.ask(host, "ca status").get("members", [])
         }, "all members have new certificates")

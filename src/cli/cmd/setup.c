@@ -446,9 +446,9 @@ void setup_store_context(struct setup *s, const char *endpoints, const char *pas
     if (good) {
         one.name = choose_context_name(s, &all, one.cacert);
         /* A context that uses this directory was made for a member that is no longer here. */
-        if (!json_object_get(all.root, "current") ||
-            span_is(jsonr_get_text(json_object_get(all.all, contexts_current(&all)), "cacert"),
-                    one.cacert))
+        const char *current = json_string_value(json_object_get(all.root, "current"));
+        if (!current ||
+            span_is(jsonr_get_text(json_object_get(all.all, current), "cacert"), one.cacert))
             json_object_set_new(all.root, "current", json_string(one.name));
         s->context_is_current = strcmp(contexts_current(&all), one.name) == 0;
         good = contexts_put(&all, &one) && contexts_save(&all, s->arena) == EXIT_DONE;
