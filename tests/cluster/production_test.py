@@ -25,6 +25,7 @@ from lib.node import confman_only, wait_until
 SETUP = ("start/production.md", "A production cluster")
 TOKENS = ("start/production.md", "Join tokens")
 REPLACING = ("start/production.md", "Replacing a member")
+REGIONS = ("start/production.md", "A second region")
 CERTIFICATES = ("start/production.md", "Certificates")
 LOSSES = ("start/production.md", "When something is lost")
 BACKUPS = ("operate/operations.md", "Backups")
@@ -43,10 +44,10 @@ class Production(unittest.TestCase):
 
     @isolated
     def test_by_the_manual(self):
-        network = self.enterContext(Network("host1", "host2", "host3", "host4"))
+        network = self.enterContext(Network("host1", "host2", "host3", "host4", "us1"))
         self.password_file, self.typed = network.folder / "password", []
         self.addCleanup(self.write_transcript)
-        one, two, three, four = network.hosts
+        one, two, three, four, abroad = network.hosts
 
         self.set_up_cluster(one, two, three)
         seal_key = shutil.copy(one.member / "seal.key", network.folder)
@@ -57,6 +58,7 @@ class Production(unittest.TestCase):
         two.run("curl --silent --show-error --fail --noproxy '*' --cacert %s "
                 "https://host3:2379/health" % ca)
         self.recover_password(three)
+        self.add_region(three, (two, one, three), abroad, four)
 
     # ---- the steps ----
 
@@ -144,6 +146,18 @@ class Production(unittest.TestCase):
         self.password_file.write_text(password)
         self.log_in(host)
         self.assert_has_secret(host)
+
+    def add_region(self, host, members, first, second):
+        self.follow(host, manual.commands(*REGIONS, "--region"))
+        self.follow(first, manual.commands(*REGIONS, "join TOKEN"))
+        self.follow(first, manual.commands(*REGIONS, "region status"))
+        self.join(second)
+        self.assert_healthy(second, first, second)
+        self.assert_has_secret(second)
+        host.run("confman config set app/port 8080")
+        self.wait(lambda: "8080" in second.run("confman config get app/port", None).stdout,
+                  "a write reaches the new region")
+        self.assert_healthy(host, *members)
 
     # ---- commands from the manual ----
 
