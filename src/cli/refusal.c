@@ -10,8 +10,8 @@
 /* In a hint, "#" stands for the given options that select an environment or a namespace. */
 static const char *const hints[ERR_COUNT] = {
     [ERR_USER_EMPTY] = "log in with `confman login`, or give --user NAME",
-    [ERR_AUTH_TOKEN] = "the session has ended: run `confman login`, or correct --token. A member "
-                       "forgets sessions when it restarts",
+    [ERR_AUTH_TOKEN] = ("the session has ended: run `confman login`, or correct --token. A member "
+                        "forgets sessions when it restarts"),
     [ERR_AUTH_OLD_REVISION] = "run `confman login`",
     [ERR_PERMISSION_DENIED] =
         "`confman whoami` shows your roles; root grants more with `confman role grant`",

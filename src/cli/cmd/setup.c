@@ -303,7 +303,7 @@ static void remove_if_temporary(void *context, const char *name)
 static bool remove_own_files(struct setup *s)
 {
     static const char *const own[] = {
-        "data", "data.restore", "tls", "seal.key", "audit.log", "setup.log", SETTINGS_FILE ".new"
+        "data", "data.restore", "tls", "seal.key", "audit.log", "setup.log", (SETTINGS_FILE ".new")
     };
     bool good = file_list(s->dir, remove_if_temporary, s) == ERR_OK;
     for (size_t i = 0; i < sizeof(own) / sizeof(*own); i++)
