@@ -84,7 +84,6 @@ async function narrow(page, { key, flags, environment }) {
   }
   tally(-1);
   for (const s of all.filter((x) => key && x.revision && /behind|failed/.test(x.state))) {
-    if (s.old_secret) continue;
     const [then, now] = await Promise.all([revisionAt(s, s.revision), revisionAt(s)]);
     if (now && then === now) Object.assign(s, { state: "running", error: undefined });
   }
@@ -195,14 +194,7 @@ function row(c, s, found) {
     ),
     stated(tone, s.error ? `${text}: ${s.error}` : text),
     h("span", {}, scopeOf(s), hint(` in ${s.environment}`)),
-    s.old_secret
-      ? h(
-          "div",
-          { class: "group runs" },
-          "An old version of a secret",
-          found?.items?.length > 0 && runs(s, found),
-        )
-      : runs(s, found),
+    runs(s, found),
     hint(since(time, "")),
   ];
 }

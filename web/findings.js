@@ -6,8 +6,7 @@ import { plural, sentence } from "./dom.js";
  * @typedef {{check: string, severity: string, title: string, action: string,
  *   since?: string}} Finding
  * @typedef {{checks: string[], member?: string, reason: string}} Gap
- * @typedef {{writable: boolean, copy?: boolean, members: any[], findings: Finding[],
- *   not_checked: Gap[], cluster_ca?: boolean}} Report
+ * @typedef {{writable: boolean, members: any[], findings: Finding[], not_checked: Gap[]}} Report
  */
 
 /** @type {Record<string, string>} */

@@ -244,7 +244,9 @@ const moveHome = (p, self) => {
 const valueOf = (side) =>
   side?.value === undefined
     ? "(none)"
-    : (side.summary ?? (typeof side.value === "string" ? side.value : JSON.stringify(side.value)));
+    : typeof side.value === "string"
+      ? side.value
+      : JSON.stringify(side.value);
 
 /** @type {(c: any) => Promise<any>} */
 const review = (c) =>

@@ -209,3 +209,75 @@ struct span guard_find_leased_key(const struct config_callbacks *world, const st
             return v->cause;
     return w.over || m.over ? w.changes->items[0].key : SPAN_NONE;
 }
+
+struct lease_search {
+    struct impact *m;
+    enum impact_side side;
+    const struct impact_environment *environment;
+    struct read_set read; /* the stored keys that the value depends on */
+};
+
+static bool read_key(struct lease_search *s, struct span key, struct found *value)
+{
+    bool written;
+    impact_charge(s->m, IMPACT_LOOKUP_COST + s->read.n);
+    return config_lookup_after_txn(s->m->kv, s->side == IMPACT_AFTER ? s->m->txn : NULL, &s->read,
+                                   key, 0, &written, value);
+}
+
+/* Reads a flag and its shared rules, and adds its prerequisites to `names`. */
+static void read_flag(struct lease_search *s, struct span name, struct read_set *names)
+{
+    struct impact_environment *const *chain = s->environment->chain[s->side];
+    size_t levels = s->environment->levels[s->side];
+    struct arena *arena = names->arena;
+    struct found flag, rules;
+    bool found = false;
+    for (size_t i = 0; i < levels && !found; i++)
+        found = read_key(s, flagset_key(arena, chain[i]->name, name), &flag);
+    if (!found || !link_flag_may_refer(flag.value))
+        return;
+    for (size_t i = 0; i < levels; i++)
+        (void)read_key(s, flagset_shared_key(arena, chain[i]->name), &rules);
+    impact_charge(s->m, IMPACT_COMPILE_COST * flag.value.len);
+    struct fval list = prerequisites_of(flag.value, arena);
+    for (const struct fval *one = list.items; list.n && one < list.items + list.n; one++) {
+        const struct fval *other = one->type == FVAL_OBJECT ? fval_find(one, SPAN("flag")) : NULL;
+        if (other && other->type == FVAL_TEXT)
+            read_set_add(names, fval_span(other), 0);
+    }
+}
+
+static bool depends_on_lease(struct impact *m, const struct impact_value *v, enum impact_side side,
+                             struct arena *arena)
+{
+    struct lease_search s = { m, side, v->environment, { .arena = arena } };
+    struct read_set names = { .arena = arena };
+    struct found value;
+    for (size_t i = 0; i < v->environment->levels[side]; i++)
+        (void)read_key(&s, environment_key(arena, v->environment->chain[side][i]->name), &value);
+    if (v->kind == LINK_FLAG) {
+        read_set_add(&names, v->name, 0);
+        for (size_t i = 0; i < names.n && !m->over; i++)
+            read_flag(&s, names.items[i].key, &names);
+    } else if (v->source[side].len && read_key(&s, v->source[side], &value)) {
+        m->seen = &s.read;
+        (void)impact_resolve(m, side, v->source[side], v->environment->name, &value, arena);
+        m->seen = NULL;
+    }
+    if (side == IMPACT_AFTER && (s.read.over || names.over))
+        m->over = true; /* a key that was dropped could have a lease */
+    for (size_t i = 0; i < s.read.n; i++) {
+        const struct kv_version *stored = kv_get(m->kv, s.read.items[i].key, 0);
+        if (stored && kv_lease(stored))
+            return true;
+    }
+    return false;
+}
+
+bool impact_adds_lease(struct impact *m, const struct impact_value *v, struct arena *arena)
+{
+    CHECK(m->ignore_values && !m->seen);
+    return depends_on_lease(m, v, IMPACT_AFTER, arena) &&
+           !depends_on_lease(m, v, IMPACT_BEFORE, arena);
+}

@@ -53,8 +53,6 @@ unsigned request_since(const struct request *r)
 #undef COMMAND
     };
     CHECK(r->type > REQUEST_NONE && r->type < REQUEST_TYPE_COUNT);
-    if (r->reserve.class)
-        return MACHINE_LEVEL_RESERVE;
     if (r->type == REQUEST_COMPACT && r->compact.keep_versions)
         return levels[REQUEST_COMPACT_KEEP];
     return levels[r->id ? REQUEST_REGION : r->type];
@@ -139,6 +137,5 @@ enum err request_barred(const struct alarms *alarms, const struct request *r)
     };
     if (trusts[r->type] && alarm_any(alarms, ALARM_CORRUPT))
         return ERR_CORRUPT_CLUSTER;
-    bool full = alarm_any(alarms, ALARM_NOSPACE) && !r->reserve.class;
-    return full && request_cost(r) > 0 ? ERR_NOSPACE : ERR_OK;
+    return alarm_any(alarms, ALARM_NOSPACE) && request_cost(r) > 0 ? ERR_NOSPACE : ERR_OK;
 }
