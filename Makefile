@@ -23,8 +23,8 @@
 # make install     binary, library, systemd unit, man page, completions under DESTDIR and PREFIX (/usr/local)
 # make uninstall   take that away again; data and settings stay
 # make deb         Debian packages of the server and the library, in build/deb
-# make dist        a tarball of HEAD that builds without git, in build/
-# make release     tag HEAD with its version, and make that tarball
+# make dist        in build/: a tarball of HEAD that builds without git, and a binary archive
+# make release     tag HEAD with its version, and run make dist
 # make docs        what is made from tables: docs/reference, the man page
 # make format      lay out the C code by .clang-format
 # make clean       delete what was built
@@ -42,15 +42,16 @@ STRINGS      := $(shell f=-mstringop-strategy=libcall; \
 FLAGS_release = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong $(STRINGS)
 FLAGS_lto     = $(FLAGS_release) -flto=auto -g1
 FLAGS_quick   = -Og -g1 -D_FORTIFY_SOURCE=2 -fstack-protector-strong
+# A position-independent build would apply 600,000 relocations of sanitizer data at every start.
 FLAGS_asan    = -Og -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer \
-                $(if $(wildcard /usr/bin/ld.gold),-fuse-ld=gold)
+                -fno-pie -no-pie $(if $(wildcard /usr/bin/ld.gold),-fuse-ld=gold)
 FLAGS_tsan    = -Og -g1 -fsanitize=thread
 FLAGS_syntax  = -fsyntax-only
 FLAGS_cov     = -O0 -g --coverage -fprofile-update=atomic
 FLAGS_fuzz    = -O1 -g -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=all
 O      = build/$(MODE)
 CFLAGS = -pipe $(WARN) $(FLAGS_$(MODE)) $(DEFINES) -Isrc -I$O/gen -MMD -MP
-LIBS   = $(LDFLAGS) -lnghttp2 -lssl -lcrypto -ljansson -lwslay -lyaml -lexpat -lz -lzstd -lcrypt -lpcre2-8 -lcurl -lmaxminddb -lpthread
+LIBS   = $(LDFLAGS) -lnghttp2 -lssl -lcrypto -ljansson -lwslay -lyaml -lexpat -lz -lzstd -lcrypt -lpcre2-8 -lmaxminddb -lpthread
 PREFIX ?= /usr/local
 LIBDIR ?= $(PREFIX)/lib
 UNITDIR ?= $(PREFIX)/lib/systemd/system
@@ -93,6 +94,10 @@ binary:
 confman: binary
 	@cmp -s $(BINARY) $@ || { cp $(BINARY) $@.new && mv $@.new $@; } # one may be running
 $O/confman: $(OBJ) $O/src/main.o ; $(LINK) $(LIBS)
+# For the binary archive, which carries some libraries in lib/ (tools/archive.sh). nghttp2 is linked
+# in and hidden instead, because the system's libcurl needs the system's version of it.
+$O/confman-dist: $(OBJ) $O/src/main.o
+	$(LINK) -Wl,-rpath,'$$ORIGIN/../lib',--exclude-libs,ALL $(LIBS:-lnghttp2=-l:libnghttp2.a)
 $O/unit: $(OBJ) $(TEST:%.c=$O/%.o) $O/tests/sim/linear.o $O/tests/unit_main.o ; $(LINK) $(LIBS)
 $O/story $O/perf: $O/%: $(OBJ) ; $(LINK) $(LIBS)
 # JSON Schema's own test suite: schema_suite DIR.
@@ -322,6 +327,9 @@ deb:
 dist:
 	@mkdir -p build
 	git archive --prefix=confman-$(VERSION)/ -o build/confman-$(VERSION).tar.gz HEAD
+	@tools/deps.sh --check build
+	+@$(MAKE) --no-print-directory $(JOBS) MODE=$(BUILD) O=build/$(BUILD) $(BINARY)-dist
+	@tools/archive.sh $(BINARY)-dist build/confman-$(VERSION)-linux-$$(uname -m).tar.gz
 release:
 	@tools/release.sh $(VERSION)
 	+@$(MAKE) --no-print-directory dist

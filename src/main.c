@@ -46,6 +46,8 @@ static int run_offline(int argc, char **argv)
     int status = cli_take_globals(&argc, argv);
     if (status != 0)
         return status;
+    if (strcmp(argv[0], "snapshot") == 0 && strcmp(argv[1], "verify") == 0)
+        return node_verify_snapshot(argc - 2, argv + 2);
     if (strcmp(argv[0], "snapshot") == 0)
         return node_snapshot(argc - 1, argv + 1);
     return node_import(argc - 2, argv + 2,
@@ -61,6 +63,8 @@ int main(int argc, char **argv)
         return node_run_etcd(argc - 2, argv + 2);
     if (argc > 1 && strcmp(argv[1], "server") == 0)
         return node_run(argc - 2, argv + 2);
+    if (argc > 1 && strcmp(argv[1], "__check-settings") == 0) /* for init and join */
+        return node_check_settings(argc - 2, argv + 2);
     if (cli_is_offline_verb(argc - 1, argv + 1) && !wants_help(argc, argv))
         return run_offline(argc - 1, argv + 1);
     if (argc > 2 && strcmp(argv[1], "docs") == 0)

@@ -88,7 +88,7 @@ analyses() {
     simulate asan sim_region --seeds 80
     simulate asan sim_federation --first 3 --seeds 2 --faults comparison,force,expel
     simulate asan sim_service --seeds 10
-    simulate asan sim_rollout --seeds 13
+    simulate asan sim_rollout --seeds 21
     simulate asan sim_partition --seeds 1
     step build_replay $make MODE=asan build/asan/replay/run && step replay tests/replay.sh
     step tidy tools/tidy.sh build/asan
@@ -136,11 +136,12 @@ stage_conformance() {
     step sink_peers tests/sink/peers.sh
     for script in server/packaged server/openfeature server/node_vault server/mcp_clients \
         server/node_issuer server/patroni_consul server/failover_postgres server/vault_hvac \
-        server/nomad server/flag_suite cluster/kubernetes cluster/rollouts cluster/geo_learn; do
+        server/nomad server/flag_suite cluster/kubernetes cluster/containers cluster/rollouts \
+        cluster/geo_learn; do
         step "${script#*/}" tests/py "tests/$script.py"
     done
     for suite in sink/real_peers cluster/geodns server/consul_clients server/vault_clients \
-        server/eureka_clients server/spring; do
+        server/eureka_clients server/spring server/spring_differ; do
         step "${suite#*/}" $serial "tests/$suite.py"
     done
     step mesh $serial tests/mesh

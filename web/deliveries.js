@@ -84,6 +84,7 @@ async function narrow(page, { key, flags, environment }) {
   }
   tally(-1);
   for (const s of all.filter((x) => key && x.revision && /behind|failed/.test(x.state))) {
+    if (s.old_secret) continue;
     const [then, now] = await Promise.all([revisionAt(s, s.revision), revisionAt(s)]);
     if (now && then === now) Object.assign(s, { state: "running", error: undefined });
   }
@@ -194,7 +195,14 @@ function row(c, s, found) {
     ),
     stated(tone, s.error ? `${text}: ${s.error}` : text),
     h("span", {}, scopeOf(s), hint(` in ${s.environment}`)),
-    runs(s, found),
+    s.old_secret
+      ? h(
+          "div",
+          { class: "group runs" },
+          "An old version of a secret",
+          found?.items?.length > 0 && runs(s, found),
+        )
+      : runs(s, found),
     hint(since(time, "")),
   ];
 }

@@ -6,7 +6,8 @@ import { plural, sentence } from "./dom.js";
  * @typedef {{check: string, severity: string, title: string, action: string,
  *   since?: string}} Finding
  * @typedef {{checks: string[], member?: string, reason: string}} Gap
- * @typedef {{writable: boolean, members: any[], findings: Finding[], not_checked: Gap[]}} Report
+ * @typedef {{writable: boolean, copy?: boolean, members: any[], findings: Finding[],
+ *   not_checked: Gap[], cluster_ca?: boolean}} Report
  */
 
 /** @type {Record<string, string>} */

@@ -15,6 +15,11 @@ const DIGITS = "access overview configs flags secrets drafts deliveries rules qu
 
 const main = h("main", { id: "main", tabindex: "0" });
 const old = h("p", { class: "old banner warn", role: "status", hidden: true });
+const copy = h(
+  "p",
+  { class: "copy-notice banner warn", role: "status", hidden: true },
+  "This cluster is a test copy. It contacts no other system.",
+);
 const skip = (e) => (e.preventDefault(), main.focus());
 document.body.prepend(
   h("a", { class: "skip-link", href: "#main", onclick: skip }, "Skip to the content"),
@@ -36,7 +41,7 @@ function show(anew = false) {
   view?.close();
   view = new View(name, main, query);
   document.title = `${VIEWS[name].title} · confman`;
-  main.append(old);
+  main.append(old, copy);
   navigation();
   const opened = view;
   Promise.resolve(VIEWS[name].open(view)).catch((e) => opened.closed || complain(e));
@@ -92,6 +97,7 @@ onAge((ms) => {
 });
 onHealth(() => {
   navigation();
+  if (health.report) copy.hidden = !health.report.copy;
   if (!health.cluster && Date.now() - answeredAt > OLD_MS)
     warnOld(`Not connected. What you see is from ${clock(answeredAt, true)}.`);
 });

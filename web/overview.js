@@ -4,6 +4,7 @@ import { h, button, bytes, clock, complain, count, plural, rate, seconds, since 
 import { firstSteps } from "./first_steps.js";
 import { health, onHealth, recheck } from "./health.js";
 import { peek } from "./http.js";
+import { showJoining } from "./joining.js";
 import * as m from "./metrics.js";
 import { card, cut, facts, group, hint, link, rowButton, state, update } from "./parts.js";
 import { mayAll } from "./rights.js";
@@ -142,6 +143,7 @@ export function overview(view) {
   const problems = h("ul", { class: "card rows problems", "aria-label": "Problems", hidden: true });
   const notes = h("ul", { class: "card rows advice", "aria-label": "Advice", hidden: true });
   const [recent, cluster, members] = [h("div"), h("div"), h("div", { class: "stack" })];
+  const joining = h("div", { class: "stack" });
   const charts = CHARTS.map(([name, , format, least]) => chart(view, name, format, least));
   const steps = firstSteps(view, draw);
   let figures = null,
@@ -184,6 +186,9 @@ export function overview(view) {
       );
     });
   }
+  function drawJoining() {
+    if (view.get("members") && health.report?.cluster_ca) showJoining(joining);
+  }
   function draw() {
     if (!health.known || view.closed) return;
     const n = health.problems.length,
@@ -214,6 +219,7 @@ export function overview(view) {
     update(notes, health.notes.map(noteRow));
     update(cluster, c && checked());
     update(members, c && details(c));
+    drawJoining();
     drawCharts();
   }
   view.onClose(onHealth(draw));
@@ -221,11 +227,12 @@ export function overview(view) {
     view.get("members")
       ? view.drawer({
           title: "Cluster details",
-          body: members,
+          body: h("div", { class: "stack" }, members, joining),
           close: () => view.set({ members: "" }),
         })
       : view.closeDrawer(),
   );
+  view.watch(["members"], drawJoining);
   view.every(EVERY_MS, async () => {
     const [hour, page] = await Promise.all([
       peek("/v1/figures"),

@@ -244,9 +244,7 @@ const moveHome = (p, self) => {
 const valueOf = (side) =>
   side?.value === undefined
     ? "(none)"
-    : typeof side.value === "string"
-      ? side.value
-      : JSON.stringify(side.value);
+    : (side.summary ?? (typeof side.value === "string" ? side.value : JSON.stringify(side.value)));
 
 /** @type {(c: any) => Promise<any>} */
 const review = (c) =>

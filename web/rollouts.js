@@ -260,6 +260,26 @@ const whoHasIt = ({ clients, zones, regions = [] }, view) =>
     ),
   );
 
+/** Returns the processes of all regions that have restarted or disconnected.
+ * @param {Rollout} r @returns {Record<string, any>[]} */
+const unstableOf = (r) => [r, ...(r.regions || [])].flatMap((region) => region.unstable || []);
+
+/** @param {Rollout} r */
+const unstableCard = (r) =>
+  card(
+    "Restarts and disconnections",
+    h(
+      "ul",
+      { class: "rows reasons" },
+      unstableOf(r).map((p) =>
+        reason(p.crash_loop ? "bad" : "warn", p.name, [
+          `${plural(p.restarts, "restart")}, ${plural(p.disconnects, "disconnection")}` +
+            (p.crash_loop ? ", in a crash loop" : ""),
+        ]),
+      ),
+    ),
+  );
+
 /** @param {Rollout} r */
 const events = (r) =>
   card(
@@ -377,6 +397,7 @@ async function detail(view, again) {
         "div",
         { class: "stack" },
         (r.clients?.units > 0 || r.regions?.length > 0) && whoHasIt(r, view),
+        unstableOf(r).length > 0 && unstableCard(r),
         events(r),
       ),
     ),

@@ -6,8 +6,8 @@ import { mayBelow } from "./rights.js";
 
 /**
  * @typedef {{name: string, state: string, runner: string, target?: string, error?: string,
- *   changes?: number, skipped?: number, lag_revisions: number, lag_ms: number,
- *   needs_snapshot: boolean, reported_at: string}} Sink
+ *   changes?: number, skipped?: number, repaired?: number, extra?: number, type?: string,
+ *   lag_revisions: number, lag_ms: number, needs_snapshot: boolean, reported_at: string}} Sink
  */
 
 const BEHIND_MS = 30000;
@@ -48,17 +48,50 @@ const forget = (name) =>
     },
   });
 
+/**
+ * The cluster stores no credentials of targets, so the command runs where the settings are.
+ * @param {Sink} s
+ */
+function verify(s) {
+  const readable = s.type !== "webhook";
+  const text = readable
+    ? "To list what differs between the target and the cluster, run this where the sink's file is:"
+    : "A webhook cannot be read, so it cannot be verified. To send everything again, stop the " +
+      "sink and run this where its file is:";
+  const command = readable ? `verify ${s.name}` : `run ${s.name} --resync --until-caught-up`;
+  return dialog({
+    title: `Verify the sink ${s.name}`,
+    body: [h("p", {}, text), h("code", {}, `confman sink ${command}`)],
+    cancel: "Close",
+  });
+}
+
+/** @param {Sink} s */
+const remarksOf = (s) =>
+  [
+    s.skipped && `${plural(s.skipped, "key")} with bad names skipped`,
+    s.repaired && `${plural(s.repaired, "key")} repaired at the target`,
+    s.extra && `${plural(s.extra, "key")} only at the target`,
+  ]
+    .filter(Boolean)
+    .join("; ");
+
 /** @param {Sink} s */
 function row(s) {
   const [tone, state] = stateOf(s);
-  const more = s.error || (s.skipped ? `${plural(s.skipped, "key")} with bad names skipped` : "");
+  const more = s.error || remarksOf(s);
   return [
     h("div", {}, h("strong", {}, s.name), h("div", { class: "hint mono" }, s.target)),
     h("div", {}, stated(tone, state), h("div", { class: "hint" }, more)),
     s.runner || "Nobody",
     lagOf(s),
     plural(s.changes || 0, "change"),
-    s.runner ? "" : rowButton("Forget", () => forget(s.name), `Forget ${s.name}`),
+    h(
+      "div",
+      {},
+      rowButton("Verify", () => verify(s), `Verify ${s.name}`),
+      s.runner ? "" : rowButton("Forget", () => forget(s.name), `Forget ${s.name}`),
+    ),
   ];
 }
 

@@ -46,6 +46,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses writes for want of disk or memory"
+      - alert: ConfmanMemberStalled
+        expr: confman_stalled{job="confman"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has stopped following the leader"
+      - alert: ConfmanClockWrong
+        expr: confman_clock_suspect{job="confman"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not trust its clock"
       - alert: ConfmanCorrupt
         expr: confman_corrupt{job="confman"} == 1
         labels: {severity: critical}

@@ -32,7 +32,19 @@ tests:
       - {series: 'up{job="confman", instance="c"}', values: '1x10 0x10'}
       - {series: 'etcd_server_has_leader{job="confman", instance="a"}', values: '1x10 0x10'}
       - {series: 'confman_nospace{job="confman", instance="a"}', values: '0x10 1x10'}
+      - {series: 'confman_stalled{job="confman", instance="a"}', values: '0x10 1x10'}
+      - {series: 'confman_clock_suspect{job="confman", instance="a"}', values: '0x10 1x10'}
     alert_rule_test:
+      - eval_time: 9m
+        alertname: ConfmanMemberStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, job: confman, instance: a}
+            exp_annotations: {summary: "a has stopped following the leader"}
+      - eval_time: 9m
+        alertname: ConfmanClockWrong
+        exp_alerts:
+          - exp_labels: {severity: critical, job: confman, instance: a}
+            exp_annotations: {summary: "a does not trust its clock"}
       - eval_time: 2m
         alertname: ConfmanDown
         exp_alerts: []

@@ -157,19 +157,15 @@ static bool confirmed(const char *name, const char *near)
 
 int environment_check(const struct options *o)
 {
-    struct options quiet = *o;
     struct buf path;
-    json_t *list = NULL;
     int status = EXIT_DONE;
     if (!option_text(o, "environment"))
         return EXIT_DONE;
-    quiet.quiet = true;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/environments");
-    cli_hush(true); /* a user who may write may lack permission to list environments */
-    bool told = door_read(&quiet, "GET", &path, SPAN_NONE, &list) == EXIT_DONE;
-    cli_hush(false);
-    told = told && !jsonr_get_bool(list, "filtered"); /* The environment may be a hidden one. */
+    /* A user who may write may lack permission to list environments, or this one. */
+    json_t *list = door_try(o, "GET", &path, SPAN_NONE);
+    bool told = list && !jsonr_get_bool(list, "filtered");
     const char *near = told ? meant(list, option_text(o, "environment")) : NULL;
     if (near && !dry_run_is_active() && isatty(STDIN_FILENO) && isatty(STDERR_FILENO))
         status = confirmed(option_text(o, "environment"), near) ? EXIT_DONE : EXIT_USAGE;

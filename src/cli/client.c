@@ -142,6 +142,13 @@ static long receive(struct client *c, struct buf *plain)
     return n;
 }
 
+/* The hints name connection options, which commands such as join do not have. */
+static void print_hint(const struct client *c, const char *why)
+{
+    if (!c->options->of || !c->options->of->offline)
+        cli_hint(why);
+}
+
 static int broke(const struct client *c)
 {
     const char *why = c->tls ? tls_why(c->tls) : "";
@@ -151,7 +158,7 @@ static int broke(const struct client *c)
         why = "what answers there is no confman, or wants TLS";
     int status = cli_complain(EXIT_UNREACHABLE, "%s: the connection broke%s%s", c->endpoint,
                               why[0] ? ": " : "", why);
-    cli_hint(why);
+    print_hint(c, why);
     return status;
 }
 
@@ -254,6 +261,17 @@ static bool open_one(struct client *c, const struct options *o, const char *endp
     return false;
 }
 
+/* A command may connect several times, but reports an endpoint that it skips only once. */
+static bool is_first_failure(const char *endpoint)
+{
+    static char failed[4 * TCP_ADDRESS_MAX];
+    size_t used = strlen(failed);
+    if (word_is_listed(failed, endpoint))
+        return false;
+    snprintf(failed + used, sizeof(failed) - used, "%s ", endpoint);
+    return true;
+}
+
 struct client *client_open(const struct options *o)
 {
     char one[TCP_ADDRESS_MAX], why[TCP_WHY_MAX + TLS_WHY_MAX] = "";
@@ -276,11 +294,11 @@ struct client *client_open(const struct options *o)
     }
     while (!connected && endpoints_next(&rest, one)) {
         connected = open_one(c, o, one, why);
-        if (!connected)
+        if (!connected && (!*rest || (!cli_is_hushed() && is_first_failure(one))))
             cli_complain(EXIT_UNREACHABLE, "%s: cannot connect: %s", one, why);
     }
     if (!connected)
-        cli_hint(why);
+        print_hint(c, why);
     if (connected) {
         h2_limits_default(&limits);
         c->h2 = h2_open(&cli_heap, H2_CLIENT, &limits, &events, c);
@@ -625,6 +643,9 @@ static void complain_of_errors(const json_t *errors, const char *headline)
         bool told = at && what && strncmp(headline, at, n) == 0 &&
                     strncmp(headline + n, ": ", 2) == 0 && strcmp(headline + n + 2, what) == 0;
         const char *key = json_string_value(json_object_get(one, "key"));
+        /* Errors about keys that the caller cannot read differ in nothing that is printed. */
+        if (i && !key && json_equal(one, json_array_get(errors, i - 1)))
+            continue;
         if (what && !told && (key || n || strcmp(headline, what) != 0))
             fprintf(stderr, "  %s%s%s%s%s\n", key ? key : "", key && n ? " " : "", at ? at : "",
                     key || n ? ": " : "", what);

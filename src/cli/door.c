@@ -94,6 +94,20 @@ int door_read(const struct options *o, const char *method, struct buf *path, str
     return read_answer(o, method, path, body, false, out);
 }
 
+json_t *door_try(const struct options *o, const char *method, struct buf *path, struct span body)
+{
+    json_t *answer;
+    struct options quiet = *o;
+    bool hushed = cli_hush(true);
+    quiet.quiet = true;
+    int status = door_read(&quiet, method, path, body, &answer);
+    cli_hush(hushed);
+    if (status == EXIT_DONE)
+        return answer;
+    json_decref(answer);
+    return NULL;
+}
+
 int door_file(const char *name, struct buf *out)
 {
     size_t n;

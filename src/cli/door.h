@@ -21,6 +21,8 @@ int door_ask(const struct options *o, const char *method, struct buf *path, stru
  * *out is the error response, provided that it is JSON. */
 int door_read(const struct options *o, const char *method, struct buf *path, struct span body,
               json_t **out);
+/* Like door_read, for an optional request: prints no error, and returns NULL on failure. */
+json_t *door_try(const struct options *o, const char *method, struct buf *path, struct span body);
 /* Says on stderr, once, that the server has filtered a list by permissions. */
 void note_filtered_list(void);
 /* Appends a numeric query parameter, unless value is 0. */

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/redact.h"
 #include "cli/changes.h"
+#include "cli/contexts.h"
 #include "cli/message.h"
 #include "cli/output.h"
 
@@ -18,6 +19,7 @@ static struct {
     bool confirming;               /* The report is for the confirmation, not for --dry-run. */
     bool reported;
     char detail[DETAIL_BYTES];
+    json_t *changes;
 } state;
 
 bool dry_run_is_active(void)
@@ -82,6 +84,12 @@ enum dry_run_action dry_run_grpc_action(const char *path, const struct span *req
 }
 
 /* ---- the report ---- */
+
+void dry_run_show_changes(json_t *changes)
+{
+    CHECK(state.options && !state.changes);
+    state.changes = changes;
+}
 
 void dry_run_detail(const char *format, ...)
 {
@@ -156,6 +164,7 @@ static int report(const char *unchecked, json_t *changes)
     CHECK(state.options);
     if (state.reported)
         return EXIT_DRY_RUN;
+    changes = changes ? changes : state.changes;
     buf_open(&b, &cli_heap);
     describe(state.options, &b);
     const char *would = (const char *)b.data;
@@ -212,6 +221,8 @@ static int run_dry(const struct options *o, struct arena *arena, bool confirming
     state.detail[0] = 0;
     int status = o->verb->run(o, arena);
     state.options = NULL;
+    json_decref(state.changes);
+    state.changes = NULL;
     cli_hush(false);
     return state.reported ? EXIT_DRY_RUN : status;
 }
@@ -223,13 +234,15 @@ static bool destroys(const struct options *o)
         if (word_is_listed(v->destroys_with, v->options[i]->name) && o->values[i].given.n &&
             (v->options[i]->type != OPTION_FLAG || o->values[i].number))
             return true;
-    return v->effect == VERB_DESTROYS;
+    return v->effect == VERB_DESTROYS || (v->destroys_if && v->destroys_if(o));
 }
 
-static bool user_agrees(void)
+static bool user_agrees(const struct options *o)
 {
     char answer[16] = "";
-    fputs("This cannot be undone. Continue? [y/N] ", stderr);
+    fprintf(stderr, "This cannot be undone. Continue %s %s? [y/N] ",
+            o->context ? "in context" : "at",
+            terminal_escape(o->context ? o->context->name : o->endpoint));
     fflush(stderr);
     if (!fgets(answer, sizeof(answer), stdin))
         fputc('\n', stderr);
@@ -239,7 +252,8 @@ static bool user_agrees(void)
 
 int dry_run_dispatch(const struct options *o, struct arena *arena)
 {
-    bool asks = destroys(o) && !o->yes && isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
+    bool asks =
+        !o->dry_run && !o->yes && isatty(STDIN_FILENO) && isatty(STDERR_FILENO) && destroys(o);
     if (!o->dry_run && !asks)
         return o->verb->run(o, arena);
     /* A dry run also precedes the confirmation, so the user is not asked to confirm a request that
@@ -249,6 +263,6 @@ int dry_run_dispatch(const struct options *o, struct arena *arena)
         return status;
     if (o->dry_run)
         return EXIT_DONE;
-    return user_agrees() ? o->verb->run(o, arena)
-                         : cli_complain(EXIT_REFUSED, "cancelled; nothing was changed");
+    return user_agrees(o) ? o->verb->run(o, arena)
+                          : cli_complain(EXIT_REFUSED, "cancelled; nothing was changed");
 }

@@ -7,6 +7,7 @@
 #pragma once
 #include "base/span.h"
 #include "cli/options.h"
+#include "wire/json/json.h"
 
 enum { EXIT_DRY_RUN = 64 }; /* never the exit status of the process */
 
@@ -35,5 +36,7 @@ int dry_run_report(const char *unchecked);
 
 /* ---- for verbs ---- */
 
+/* Adds a diff to the report, for a route whose own dry run returns none. Takes the reference. */
+void dry_run_show_changes(json_t *changes);
 /* Adds a line about the present state to the report, such as the number of keys. */
 void dry_run_detail(const char *format, ...) __attribute__((format(printf, 1, 2)));

@@ -15,6 +15,7 @@ static const struct {
     { "during the handshake", "if the server has no certificate, leave out --cacert and https://" },
     { "authorities ", "--cacert must name a PEM file with the CA's certificate" },
     { "certificate required", "the server asks for a certificate: give --cert and --key" },
+    { " mismatch", "the server's certificate is for another name or address; use one that it has" },
     { "certificate verify failed",
       "--cacert FILE must be the authority that signed the server's certificate" },
 };

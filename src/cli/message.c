@@ -15,6 +15,11 @@ bool cli_hush(bool hush)
     return before;
 }
 
+bool cli_is_hushed(void)
+{
+    return hushed;
+}
+
 static const char *subject;
 
 void cli_about(const char *what)

@@ -28,6 +28,15 @@ static bool read_time_of_day(const char *text, time_t now, time_t *out)
     return true;
 }
 
+/* A date stands for the start of that day in local time. */
+static bool read_date(const char *text, time_t *out)
+{
+    struct tm day = { .tm_isdst = -1 };
+    const char *end = strptime(text, "%Y-%m-%d", &day);
+    int given = day.tm_mday;
+    return end && !*end && (*out = mktime(&day)) > 0 && day.tm_mday == given;
+}
+
 const char *moment_resolve(const char *text, struct arena *arena)
 {
     struct timespec now;
@@ -36,7 +45,7 @@ const char *moment_resolve(const char *text, struct arena *arena)
     if (!text || options_number(text, &seconds))
         return text;
     clock_gettime(CLOCK_REALTIME, &now);
-    if (read_time_of_day(text, now.tv_sec, &at))
+    if (read_time_of_day(text, now.tv_sec, &at) || read_date(text, &at))
         return arena_format(arena, "%lld000", (long long)at);
     if (!option_parse(OPTION_SECONDS, text, &seconds))
         return text;

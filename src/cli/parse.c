@@ -257,15 +257,16 @@ static int add_argument(struct options *o, const char *word)
     return EXIT_DONE;
 }
 
-static int add_option(struct parser *p, const char *word)
+/* `attached` is the value if it is part of the option's word, or else NULL. */
+static int add_named_option(struct parser *p, const char *name, const char *attached)
 {
-    const char *name = option_name_of(word), *equals = strchr(word, '='), *text = "true";
+    const char *text = "true";
     const struct cli_option *option = option_lookup(p->out->of, name);
     int64_t number;
     if (!option)
         return unknown_option(p->out->of, name);
-    if (equals)
-        text = equals + 1;
+    if (attached)
+        text = attached;
     else if (option->type != OPTION_FLAG && !p->left)
         return cli_complain(EXIT_USAGE, "--%s wants %s", option->name, option->value);
     else if (option->type != OPTION_FLAG)
@@ -278,6 +279,24 @@ static int add_option(struct parser *p, const char *word)
     if (option == find_global("help"))
         p->out->help = number != 0;
     return EXIT_DONE;
+}
+
+static int add_option(struct parser *p, const char *word)
+{
+    const char *equals = strchr(word, '=');
+    return add_named_option(p, option_name_of(word), equals ? equals + 1 : NULL);
+}
+
+/* The long option that a word with one dash spells or abbreviates, as -env does, or NULL. */
+static const char *find_long_option(const struct options *o, const char *word)
+{
+    const struct cli_verb *tables[] = { &cli_globals, o->verb };
+    size_t n = strcspn(word + 1, "=");
+    for (int k = 0; k < 2 && tables[k] && n > 1; k++)
+        for (int i = 0; i < VERB_OPTIONS_MAX && tables[k]->options[i]; i++)
+            if (strncmp(tables[k]->options[i]->name, word + 1, n) == 0)
+                return tables[k]->options[i]->name;
+    return n > 2 && strncmp(word + 1, "env", 3) == 0 ? "environment" : NULL;
 }
 
 /* Handles a word that starts with one dash and a letter. Where a value is expected, the word is
@@ -295,6 +314,13 @@ static int add_dashed_word(struct parser *p, const char *word)
         return add_option(p, word);
     if (value_due && !help)
         return add_argument(p->out, word);
+    const char *meant = find_long_option(o, word);
+    if (meant)
+        return cli_complain(EXIT_USAGE, "%s: unknown option %.*s; did you mean --%s?", title(o),
+                            (int)strcspn(word, "="), word, meant);
+    name = option_name_of((char[]){ '-', word[1], 0 });
+    if (name && option_lookup(o->of, name) && option_lookup(o->of, name)->value)
+        return add_named_option(p, name, word + 2); /* -eprod */
     /* -h in place of a value is refused: help would report success to a script. */
     return cli_complain(EXIT_USAGE,
                         "%s: unknown option %s; see confman %s --help. To pass it as an argument, "

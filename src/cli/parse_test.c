@@ -84,6 +84,16 @@ TEST(cli_words_with_one_dash)
     EXPECT(says(EXIT_USAGE, "list -r", "unknown option -r"));
 }
 
+TEST(cli_short_option_with_attached_value)
+{
+    EXPECT(accepted("list -ojson -eprod") && o.json && is(option_text(&o, "environment"), "prod"));
+    EXPECT(accepted("set k -eprod") && is(o.args[2], "-eprod"));
+    EXPECT(says(EXIT_USAGE, "list -env prod", "did you mean --environment?"));
+    EXPECT(says(EXIT_USAGE, "-enviroment prod list", "did you mean --environment?"));
+    EXPECT(says(EXIT_USAGE, "list -output=json", "did you mean --output?"));
+    EXPECT(says(EXIT_USAGE, "list -yx", "unknown option -yx"));
+}
+
 TEST(cli_values_with_one_dash)
 {
     EXPECT(accepted("set -5 -") && is(o.args[1], "-5") && is(o.args[2], "-"));

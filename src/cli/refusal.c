@@ -10,7 +10,8 @@
 /* In a hint, "#" stands for the given options that select an environment or a namespace. */
 static const char *const hints[ERR_COUNT] = {
     [ERR_USER_EMPTY] = "log in with `confman login`, or give --user NAME",
-    [ERR_AUTH_TOKEN] = "the session has ended: run `confman login`, or correct --token",
+    [ERR_AUTH_TOKEN] = ("the session has ended: run `confman login`, or correct --token. A member "
+                        "forgets sessions when it restarts"),
     [ERR_AUTH_OLD_REVISION] = "run `confman login`",
     [ERR_PERMISSION_DENIED] =
         "`confman whoami` shows your roles; root grants more with `confman role grant`",
@@ -21,7 +22,7 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_ROLE_NOT_GRANTED] = "`confman user get NAME` shows the roles of a user",
     [ERR_PERMISSION_NOT_GRANTED] = "`confman role get NAME` shows the permissions of a role",
     [ERR_NO_LEADER] = "`confman status` shows which members are down",
-    [ERR_UNHEALTHY] = "`confman status` shows which members are down or still starting",
+    [ERR_UNHEALTHY] = "`confman status` shows which members are down, behind or starting",
     [ERR_MEMBER_NOT_FOUND] = "`confman member list` shows the members",
     [ERR_BAD_TRANSFEREE] = "`confman member list` shows the members",
     [ERR_CORRUPT_CLUSTER] = "`confman alarm list` names the member to replace",
@@ -33,7 +34,8 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_LIMIT_NOT_FOUND] = "`confman quota list` shows the quotas",
     [ERR_CONFIG_NOT_FOUND] = "`confman config list#` shows the configs",
     [ERR_FLAG_NOT_FOUND] = "`confman flag list#` shows the flags",
-    [ERR_SECRET_NOT_FOUND] = "`confman secret list#` shows the secrets",
+    [ERR_SECRET_NOT_FOUND] = "`confman secret list#` shows the secrets, and `confman secret "
+                             "versions PATH#` the versions of one",
     [ERR_SECRET_VERSION] = "`confman secret versions PATH#` shows its versions",
     [ERR_REASON_REQUIRED] = "add --reason TEXT",
     [ERR_SEALED] = "see `confman seal status`; a server reads its key from --seal-key-file",
@@ -51,13 +53,13 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_ROLLOUT_STATE] = "`confman rollout status ID` shows its state",
     [ERR_ROLLOUT_UNDER_WAY] = "--now writes it for everybody, and ends the rollout",
     [ERR_BATCH_NOT_FOUND] = "`confman batch list` shows the batches",
-    [ERR_INSTANCE_NOT_FOUND] = "`confman service list NAME --all#` shows the IDs of the instances",
+    [ERR_INSTANCE_NOT_FOUND] = "`confman service list NAME --any#` shows the IDs of the instances",
     [ERR_REFERRED] = "add --force to make the change anyway",
 };
 
 /* The words of a usage whose arguments identify something. Other arguments may be secret. */
 static const char identifiers[] = "KEY NAME PATH PREFIX ID ROLE USER SERVICE REGION REVISION FILE "
-                                  "TTL SERIAL KIND FROM TO";
+                                  "MEMBER TTL SERIAL KIND FROM TO";
 
 static const char *const scopes[] = { "environment", "namespace", "ns" };
 
@@ -118,6 +120,18 @@ static void write_hint(const struct options *o, const char *hint, struct buf *ou
     }
 }
 
+#define INSTANCE_POINTER "/instance_id: "
+
+/* Skips a JSON pointer that means nothing on the command line: that of an instance's ID, and the
+ * empty one of a whole document. */
+static const char *skip_pointer(const char *text, struct buf *out)
+{
+    if (!span_starts(span_text(text), SPAN(INSTANCE_POINTER)))
+        return strncmp(text, ": ", 2) == 0 ? text + 2 : text;
+    buf_text(out, "the argument ");
+    return text + strlen(INSTANCE_POINTER);
+}
+
 /* The given option that a message such as "/type: must be ..." is about, or NULL. */
 static const char *find_option_of_pointer(const struct options *o, const char *text)
 {
@@ -140,6 +154,8 @@ static void write_general_hint(const struct options *o, enum err e, const char *
     const char *option = find_option_of_pointer(o, text);
     if (option)
         buf_format(out, "; correct --%s", option);
+    else if (span_starts(span_text(text), SPAN(INSTANCE_POINTER)))
+        buf_text(out, "; see confman service list NAME --any");
     else if (e == ERR_NOT_FOUND && lists && verb_name_length(lists) && lists != o->verb)
         buf_format(out, "; see confman %s list", o->of->name);
     else if (e == ERR_BAD_REQUEST || e == ERR_BODY_NOT_JSON || err_http(e) == 422)
@@ -179,8 +195,13 @@ int refusal_print(const struct options *o, int status, const char *code, const c
         else
             buf_text(&b, ": ");
     }
-    /* A validation error of the whole document has an empty JSON pointer before its colon. */
-    err_translate(strncmp(text, ": ", 2) == 0 ? text + 2 : text, &b);
+    /* etcd's API has one error for this cause and for an empty key range. */
+    if (e == ERR_AUTH_MGMT && !code && o->verb && strcmp(o->of->name, "user") == 0)
+        buf_text(&b,
+                 "root must keep its user and role while authentication is enabled; run confman "
+                 "auth disable first");
+    else
+        err_translate(skip_pointer(text, &b), &b);
     if (o->verb && !hints[e] && !strstr(text, "see errors"))
         write_general_hint(o, e, text, &b);
     cli_complain(status, "%.*s", SPAN_ARG(buf_all(&b)));

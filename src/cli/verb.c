@@ -110,7 +110,9 @@ bool verb_uses_global(const struct cli_verb *v, const char *name)
 {
     if (strcmp(name, "dry-run") == 0)
         return v->would || verb_find_option(v, name) >= 0;
-    return strcmp(name, "yes") != 0 || v->effect == VERB_DESTROYS || v->destroys_with;
+    if (strcmp(name, "yes") == 0)
+        return v->effect == VERB_DESTROYS || v->destroys_with || v->destroys_if;
+    return !word_is_listed(v->ignores, name);
 }
 
 /* ---- commands ---- */

@@ -52,7 +52,9 @@ struct cli_verb {
      * --dry-run, unless it declares that option and handles it itself (dry_run.h). */
     const char *would;
     const char *destroys_with; /* options that make a VERB_WRITES a VERB_DESTROYS */
-    bool forwards;             /* its etcd requests go to the home region of their keys */
+    /* The same where it depends on the stored data. It is called only on a terminal. */
+    bool (*destroys_if)(const struct options *o);
+    bool forwards; /* its etcd requests go to the home region of their keys */
 };
 
 enum command_group {
@@ -94,7 +96,8 @@ bool verb_starts_with(const struct cli_verb *v, const char *const *words, int n)
 /* The index of an option in v->options, or -1. */
 int verb_find_option(const struct cli_verb *v, const char *name);
 
-/* False for --dry-run and --yes if they mean nothing to the verb; true for other global options. */
+/* False for a global option that the verb ignores, and for --dry-run and --yes if they mean nothing
+ * to it. */
 bool verb_uses_global(const struct cli_verb *v, const char *name);
 
 bool command_has_verbs(const struct cli_command *c);

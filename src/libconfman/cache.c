@@ -34,6 +34,23 @@ void cache_seal(struct span body, struct buf *out)
     buf_span(out, body);
 }
 
+/* Writes the configs that contain a secret, without their values. They have an array of their own,
+ * because an older library would take the empty value for real. */
+static void put_withheld(const struct cached *c, struct buf *out)
+{
+    size_t n = 0;
+    for (const struct item *i = c->items; i < c->items + c->n_items; i++) {
+        if (!i->secret)
+            continue;
+        put_member(out, n++ ? ",\n{\"key\":" : "],\n\"withheld\":[\n{\"key\":", i->key);
+        put_member(out, ",\"environment\":", i->environment);
+        buf_format(out, ",\"version\":%lld,\"revision\":%lld,", (long long)i->version,
+                   (long long)i->revision);
+        buf_text(out, "\"type\":\"string\",\"value\":\"\",\"secret\":true,"
+                      "\"unresolved\":\"the cache file does not hold secrets\"}");
+    }
+}
+
 void cache_write(const struct cached *c, struct buf *out)
 {
     struct buf body;
@@ -41,10 +58,14 @@ void cache_write(const struct cached *c, struct buf *out)
     put_member(&body, "{\"environment\":", c->environment);
     put_member(&body, ",\"prefix\":", c->prefix);
     buf_format(&body, ",\"revision\":%lld,\n\"items\":[", (long long)c->revision);
-    for (size_t i = 0; i < c->n_items; i++) {
-        buf_text(&body, i ? ",\n" : "\n");
+    for (size_t i = 0, n = 0; i < c->n_items; i++) {
+        if (c->items[i].secret)
+            continue;
+        buf_text(&body, n++ ? ",\n" : "\n");
         buf_span(&body, c->items[i].json);
     }
+    if (c->n_items)
+        put_withheld(c, &body);
     buf_text(&body, "],\n\"flags\":[");
     bool first = true;
     for (size_t i = 0; i < c->n_flags; i++) {
@@ -93,6 +114,19 @@ static bool take_shared(const struct jdoc *shared, struct arena *arena, struct c
     return true;
 }
 
+static bool add_withheld(const struct jdoc *list, struct arena *arena, struct page *page)
+{
+    if (!jdoc_is(list, JDOC_ARRAY))
+        return !list;
+    struct item *items = ARENA_ARRAY(arena, struct item, page->n + list->n + 1);
+    memcpy(items, page->items, page->n * sizeof(*items));
+    page->items = items;
+    for (uint32_t i = 0; i < list->n; i++)
+        if (!decode_item(&list->items[i], arena, &items[page->n++]))
+            return false;
+    return true;
+}
+
 bool cache_body(struct span text, struct span *body, char *why)
 {
     char line[HEAD_BYTES + 1];
@@ -120,7 +154,7 @@ bool cache_read(struct span text, struct arena *arena, struct cached *out, char 
     const struct jdoc *flags = jdoc_member(v, SPAN("flags"));
     if (!jdoc_is(environment, JDOC_STRING) || !jdoc_is(prefix, JDOC_STRING) ||
         !jdoc_is(flags, JDOC_ARRAY) || !decode_page(body, arena, &page) ||
-        !take_flags(flags, arena, out) ||
+        !add_withheld(jdoc_get(v, "withheld"), arena, &page) || !take_flags(flags, arena, out) ||
         !take_shared(jdoc_member(v, SPAN("shared")), arena, out))
         return refuse(why, "it lacks what a copy has");
     out->environment = environment->text;

@@ -69,6 +69,8 @@ struct confman_config *config_make(const struct item *item)
                                     .type = item->type,
                                     .number = item->number,
                                     .truth = item->truth,
+                                    .secret = item->secret,
+                                    .staged = item->staged,
                                     .version = item->version,
                                     .revision = item->revision };
     out->value = put_text(&at, item->value);

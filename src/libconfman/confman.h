@@ -46,17 +46,17 @@ enum confman_code {
     CONFMAN_TYPE = 11,       /* it is there, and is of another type */
     CONFMAN_FILE = 12,       /* a file cannot be read or written, or is damaged */
     CONFMAN_NO_MEMORY = 13,
-    CONFMAN_MISUSE = 14,     /* not to be called here: in on_change, after fork, with NULL */
-    CONFMAN_BUG = 15         /* of this library: the client is closed from within */
+    CONFMAN_MISUSE = 14, /* not to be called here: in on_change, after fork, with NULL */
+    CONFMAN_BUG = 15     /* of this library: the client is closed from within */
 };
 
 /* Any function that takes one may be given NULL. */
 struct confman_error {
     enum confman_code code;
-    int http;                     /* status of the answer; 0: there was none */
-    int64_t version;              /* CONFMAN_CONFLICT: of what is there; 0: nothing is */
-    char reason[64];              /* the server's stable word for it: "permission_denied" */
-    char text[CONFMAN_TEXT_MAX];  /* for people */
+    int http;                    /* status of the answer; 0: there was none */
+    int64_t version;             /* CONFMAN_CONFLICT: of what is there; 0: nothing is */
+    char reason[64];             /* the server's stable word for it: "permission_denied" */
+    char text[CONFMAN_TEXT_MAX]; /* for people */
 };
 
 /* "CONFMAN_CONFLICT"; a constant. */
@@ -68,7 +68,7 @@ CONFMAN_API const char *confman_version(void);
 
 /* Begin with CONFMAN_OPTIONS, then set what is wanted; NULL and 0 take the default. */
 struct confman_options {
-    size_t size;           /* sizeof(struct confman_options), set by CONFMAN_OPTIONS */
+    size_t size; /* sizeof(struct confman_options), set by CONFMAN_OPTIONS */
     /* Endpoints behind a ";", such as another region's, are used while none before it answers. */
     const char *endpoints; /* "host:port,https://host:port,unix:/path"; 127.0.0.1:2379 */
     const char *ca_file;   /* PEM: whom to trust; makes it TLS. NULL with https: the system's */
@@ -89,7 +89,7 @@ struct confman_options {
 };
 #define CONFMAN_OPTIONS                                                                            \
     {                                                                                              \
-        sizeof(struct confman_options), NULL, NULL, NULL, NULL, NULL, NULL, NULL, 0, 0, 0, NULL,  \
+        sizeof(struct confman_options), NULL, NULL, NULL, NULL, NULL, NULL, NULL, 0, 0, 0, NULL,   \
             NULL, 0, NULL                                                                          \
     }
 
@@ -145,11 +145,11 @@ enum confman_type {
 /* One config; to be given to confman_config_free. */
 struct confman_config {
     const char *key;
-    const char *value;  /* a string or the bytes as they are, everything else as JSON text */
-    size_t value_size;  /* bytes; a NUL stands behind them */
+    const char *value; /* a string or the bytes as they are, everything else as JSON text */
+    size_t value_size; /* bytes; a NUL stands behind them */
     enum confman_type type;
-    double number;      /* of CONFMAN_NUMBER */
-    int truth;          /* of CONFMAN_BOOLEAN */
+    double number; /* of CONFMAN_NUMBER */
+    int truth;     /* of CONFMAN_BOOLEAN */
     int64_t version, revision;
     const char *environment; /* where it stands: a parent's, when it is inherited */
     const char *updated_at;  /* "2026-11-21T05:44:16.578Z" */
@@ -157,6 +157,11 @@ struct confman_config {
     /* NULL, or why its references cannot be resolved: value is then the text as it was written.
      * Only confman_copy_list of a copy with resolve returns such a config. */
     const char *unresolved;
+    /* Not 0: the value contains a secret. Only set in a copy with resolve. With a server that does
+     * not mark such configs, it is set for all configs that were read together with a secret. */
+    int secret;
+    /* Not 0: when it was received, it was the new value of a rollout that had not ended. */
+    int staged;
 };
 CONFMAN_FREE void confman_config_free(struct confman_config *config);
 
@@ -179,8 +184,8 @@ CONFMAN_API enum confman_code confman_list(struct confman *c, const char *enviro
                                            struct confman_error *error);
 
 /* What must hold for a write: a version that was seen; or one of these. */
-#define CONFMAN_ANY (-1)    /* whatever is there; tried once: see CONFMAN_UNKNOWN */
-#define CONFMAN_ABSENT 0    /* nothing is */
+#define CONFMAN_ANY (-1)     /* whatever is there; tried once: see CONFMAN_UNKNOWN */
+#define CONFMAN_ABSENT 0     /* nothing is */
 #define CONFMAN_PRESENT (-2) /* something is; tried once */
 
 /* value is of value_size bytes: the string or bytes as they are, everything else as JSON text.
@@ -190,9 +195,8 @@ CONFMAN_API enum confman_code confman_list(struct confman *c, const char *enviro
  * CONFMAN_UNKNOWN. */
 CONFMAN_API enum confman_code confman_put(struct confman *c, const char *environment,
                                           const char *key, enum confman_type type,
-                                          const char *value, size_t value_size,
-                                          int64_t if_version, int64_t *version,
-                                          struct confman_error *error);
+                                          const char *value, size_t value_size, int64_t if_version,
+                                          int64_t *version, struct confman_error *error);
 /* Likewise. CONFMAN_NOT_FOUND, CONFMAN_CONFLICT, CONFMAN_UNKNOWN. */
 CONFMAN_API enum confman_code confman_delete(struct confman *c, const char *environment,
                                              const char *key, int64_t if_version,
@@ -207,9 +211,8 @@ struct confman_answer {
     int no_store; /* not 0: there is a secret in it, or it is not to be kept for another reason */
 };
 CONFMAN_API enum confman_code confman_request(struct confman *c, const char *method,
-                                              const char *path, const char *body,
-                                              size_t body_size, int repeat,
-                                              struct confman_answer **out,
+                                              const char *path, const char *body, size_t body_size,
+                                              int repeat, struct confman_answer **out,
                                               struct confman_error *error);
 CONFMAN_FREE void confman_answer_free(struct confman_answer *answer);
 
@@ -388,9 +391,8 @@ CONFMAN_API int64_t confman_lease_left_ms(struct confman_lease *lease); /* 0: it
 /* One holder at a time; those who wait get it in turn. etcd's clients take part. */
 struct confman_lock;
 /* Waits for up to wait_ms. CONFMAN_BUSY: others had it all the time. */
-CONFMAN_API enum confman_code confman_lock_open(struct confman *c, const char *name,
-                                                int64_t ttl_ms, int64_t wait_ms,
-                                                struct confman_lock **out,
+CONFMAN_API enum confman_code confman_lock_open(struct confman *c, const char *name, int64_t ttl_ms,
+                                                int64_t wait_ms, struct confman_lock **out,
                                                 struct confman_error *error);
 CONFMAN_FREE void confman_lock_close(struct confman_lock *lock);
 /* 0: others may have it. */
@@ -435,7 +437,8 @@ struct confman_copy_options {
     /* The last known good: a file that is written, at most once a second, when something has
      * changed, and read by confman_copy_open, so that a program may start while no server
      * answers. Whole or not at all, with a checksum, its owner's alone to read. Secrets are never
-     * in it. NULL: none. */
+     * in it: after a start from the file, a config with a secret is unresolved. A change that the
+     * program has reported a problem with is not written. NULL: none. */
     const char *cache_file;
     /* Called on the client's thread after each change: must not wait, nor call but what reads the
      * copy. */
@@ -443,15 +446,25 @@ struct confman_copy_options {
     void *context;
     /* Not 0: references in configs are resolved. Each change below the environment or its parents
      * then reads all anew; a change of what is referred to elsewhere, or of a secret, is seen with
-     * the next one. What has a secret in it is not written to the file. */
+     * the next one, unless follow_secrets is set. */
     int resolve;
     /* Not 0: the program says by confman_report what it runs. 0: what the copy has counts as run
      * when on_change has returned, unless confman_report was called in it. */
     int reports;
+    /* Not 0: a new version of a secret that the configs refer to, or that `secrets` names, is a
+     * change of the copy. Needs resolve. With a server that sends no such notifications, the copy
+     * is read again and counts as changed once a minute. */
+    int follow_secrets;
+    /* Secrets that the program reads by itself, as "NAMESPACE/PATH", ended by NULL: at most 100,
+     * of 3,000 bytes together. The deliveries show the program as behind after one of them has
+     * changed, until it reports a later revision. NULL: none. */
+    const char *const *secrets;
+    /* Not 0: cache_file is only read. The program writes it, from confman_copy_snapshot. */
+    int cache_read_only;
 };
 #define CONFMAN_COPY_OPTIONS                                                                       \
     {                                                                                              \
-        sizeof(struct confman_copy_options), NULL, NULL, 1, 0, NULL, NULL, NULL, 0, 0              \
+        sizeof(struct confman_copy_options), NULL, NULL, 1, 0, NULL, NULL, NULL, 0, 0, 0, NULL, 0  \
     }
 
 enum confman_state {
@@ -473,9 +486,8 @@ CONFMAN_FREE void confman_copy_close(struct confman_copy *copy);
 
 /* Waits until the copy is of that state or better. CONFMAN_UNAVAILABLE, or what the server
  * refuses: not in time. */
-CONFMAN_API enum confman_code confman_copy_wait(struct confman_copy *copy,
-                                                enum confman_state state, int64_t timeout_ms,
-                                                struct confman_error *error);
+CONFMAN_API enum confman_code confman_copy_wait(struct confman_copy *copy, enum confman_state state,
+                                                int64_t timeout_ms, struct confman_error *error);
 CONFMAN_API enum confman_state confman_copy_state(struct confman_copy *copy);
 /* Grows with each change that was taken in. */
 CONFMAN_API int64_t confman_copy_changes(struct confman_copy *copy);
@@ -486,6 +498,23 @@ CONFMAN_API int64_t confman_copy_revision(struct confman_copy *copy);
  * on_change. CONFMAN_MISUSE (no copy, no revision), CONFMAN_INVALID: an empty text, or no UTF-8. */
 CONFMAN_API enum confman_code confman_report(struct confman_copy *copy, int64_t revision,
                                              const char *problem);
+/* Announces that this process shuts down in an orderly way, so that rollouts do not count it as
+ * lost. Call it before closing the copy, and not if the process ends because of a failure. It
+ * applies to all copies of the client; their later reports are not recorded. Waits up to timeout_ms
+ * for a server's answer, and may be called again to wait longer. CONFMAN_UNAVAILABLE: no answer
+ * yet.
+ * CONFMAN_MISUSE: no copy, or called in on_change. */
+CONFMAN_API enum confman_code confman_goodbye(struct confman_copy *copy, int64_t timeout_ms);
+/* With follow_secrets: 0 to 999, the part of its own time window, in thousandths, that the program
+ * should wait before it restarts with a new secret. Servers space these numbers evenly over the
+ * instances of an application. */
+CONFMAN_API int confman_copy_stagger(struct confman_copy *copy);
+/* Returns the contents of a cache file for the copy as it is now, without secrets, in out->body;
+ * for confman_answer_free. CONFMAN_UNAVAILABLE: the copy is CONFMAN_EMPTY. CONFMAN_INVALID: it has
+ * more than 8 MiB. CONFMAN_MISUSE: called in on_change. */
+CONFMAN_API enum confman_code confman_copy_snapshot(struct confman_copy *copy,
+                                                    struct confman_answer **out,
+                                                    struct confman_error *error);
 /* For poll(2) and its like: readable after a change or a change of state, until it is read (8
  * bytes, eventfd(2)). It is the copy's: do not close it. */
 CONFMAN_API int confman_copy_fd(struct confman_copy *copy);
@@ -598,11 +627,11 @@ enum confman_way {
 };
 
 struct confman_service_options {
-    size_t size;            /* by CONFMAN_SERVICE_OPTIONS */
-    const char *service;    /* "payments" */
-    const char *ns;         /* "default" */
-    const char *tag;        /* only instances that have it; NULL: all */
-    const char *zone;       /* where this program runs: instances there come first, others as far as
+    size_t size;         /* by CONFMAN_SERVICE_OPTIONS */
+    const char *service; /* "payments" */
+    const char *ns;      /* "default" */
+    const char *tag;     /* only instances that have it; NULL: all */
+    const char *zone;    /* where this program runs: instances there come first, others as far as
                              * too few of them can be called; NULL: all are alike */
     enum confman_way way;
     const char *cache_file; /* the last known good, as of confman_copy_options; NULL: none */

@@ -39,6 +39,10 @@ enum {
     PROBLEM_MAX = 512,     /* bytes that are told of one */
     CONFIGS_MAX = 1 << 20, /* in one live copy, or list */
     FLAGS_MAX = 1 << 16,
+    NAMED_SECRETS_MAX = 100,    /* in the option `secrets` of a copy */
+    NAMED_SECRETS_BYTES = 3000, /* so that they fit into a subscribe message */
+    SECRETS_POLL_MS = 60000,    /* for follow_secrets, while no server sends notifications */
+    STAGGER_RANGE = 1000,
     PAGE = 1000,
     MERGING_TYPES = CONFMAN_MIN + 1,
     TYPED_BYTES = 4096, /* of prefixes whose type a client remembers */
@@ -55,6 +59,8 @@ struct item {
     enum confman_type type;
     double number;
     bool truth;
+    bool secret; /* The value contains a secret. */
+    bool staged; /* It is the new value of a rollout. */
     int64_t version, revision;
 };
 
@@ -92,12 +98,13 @@ enum told_kind {
     TOLD_DENIED,
     TOLD_GOODBYE,
     TOLD_SERVICES,
+    TOLD_SECRETS,
     TOLD_KINDS
 };
 struct told {
     enum told_kind kind;
     bool has_id;
-    int64_t id, revision, reconnect_ms; /* 0: not told */
+    int64_t id, revision, reconnect_ms, stagger; /* 0: not told */
     struct span stream, detail;
     const struct jdoc *changes; /* of TOLD_CHANGES: an array */
     const struct jdoc *root;
@@ -251,9 +258,10 @@ struct confman {
     int64_t stream_at;    /* the revision that the server was at then */
     int64_t reconnect_ms; /* that it has us wait before the next one */
     char name[NAME_MAX_BYTES + 1], instance[NAME_MAX_BYTES + 1];
-    struct buf labels; /* X-Confman-Client */
-    bool waves;        /* the server of the stream has rollouts */
-    bool stream_stale; /* the next copy needs another stream */
+    struct buf labels;   /* X-Confman-Client */
+    bool tracks_secrets; /* the server of the stream accepts secrets and uses_secrets */
+    bool waves;          /* the server of the stream has rollouts */
+    bool stream_stale;   /* the next copy needs another stream */
     struct confman_copy *copies;
     struct confman_instance *instances;
     struct confman_service *services;
@@ -358,7 +366,8 @@ struct confman_copy {
     struct confman_copy *next;
     int64_t id;
     char *environment, *prefix, *cache_file;
-    bool wants[OF_KINDS], resolves, reports;
+    bool wants[OF_KINDS], resolves, reports, follows_secrets, cache_read_only;
+    char *named_secrets; /* a JSON array, or NULL */
     void (*on_change)(void *context, struct confman_copy *copy);
     void *context;
     int event;
@@ -368,11 +377,13 @@ struct confman_copy {
     int64_t changes, revision;
     struct confman_error error;
     bool closing, closed;
+    int stagger;
     void *scratch[SCRATCHES];
     size_t n_scratch;
     int64_t runs, failed; /* what was reported last: revisions; 0 none */
     char problem[PROBLEM_MAX + 1];
     bool report_due, reported; /* to be said; the program has reported since the last change */
+    enum { GOODBYE_NONE, GOODBYE_DUE, GOODBYE_SENT, GOODBYE_ANSWERED } goodbye;
     /* the client's thread's: */
     struct alloc alloc;
     enum { COPY_LOAD, COPY_LOADING, COPY_FOLLOW } phase;
@@ -386,6 +397,8 @@ struct confman_copy {
     struct span shared;
     bool flags_changed;
     bool no_store; /* what was read has a secret in it */
+    bool rotated;  /* A secret has changed, so the next load counts as a change. */
+    int64_t secrets_poll_ms;
     VEC(struct rpc *) asking;
     int64_t not_before_ms, save_ms; /* save: 0 no need */
     int failures;
@@ -436,8 +449,13 @@ void copy_know(struct confman_copy *copy, struct span name, const struct span *j
 struct span copy_span(struct confman_copy *copy, struct span s);
 void copy_span_free(struct confman_copy *copy, struct span *s);
 /* copy.c */
+/* Keeps the part in *place alive on a caller's thread. Both accept a NULL part. */
+struct part *copy_hold(struct confman_copy *copy, struct part *const *place);
+void copy_release(struct confman_copy *copy, struct part *p);
 void copy_failed(struct confman_copy *copy, const struct confman_error *error);
 void copy_loaded(struct confman_copy *copy, struct part *configs);
+/* Reads the copy again, because a secret has changed or may have (copy_follow.c). */
+void follow_rotation(struct confman_copy *copy, int64_t stagger);
 void copy_save(struct confman_copy *copy);                                 /* copy_file.c */
 bool copy_restore(struct confman_copy *copy, struct confman_error *error); /* false: error */
 /* A file that is whole or not at all (copy_file.c). False: why, of CONFMAN_TEXT_MAX bytes. */

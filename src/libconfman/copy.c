@@ -51,6 +51,7 @@ static bool same_configs(const struct part *a, const struct part *b)
     for (size_t i = 0; same && i < a->n; i++)
         same = a->items[i].version == b->items[i].version &&
                a->items[i].revision == b->items[i].revision &&
+               a->items[i].secret == b->items[i].secret &&
                span_equal(a->items[i].key, b->items[i].key) &&
                span_equal(a->items[i].environment, b->items[i].environment) &&
                span_equal(a->items[i].unresolved, b->items[i].unresolved) &&
@@ -113,6 +114,8 @@ static void publish(struct confman_copy *copy, struct part *configs)
         part_close(flags);
         flags = NULL;
     }
+    bool news = configs || flags || copy->rotated;
+    copy->rotated = false;
     monitor_enter(c->monitor);
     copy->revision = revision;
     copy->error = (struct confman_error){ .code = CONFMAN_OK };
@@ -120,7 +123,7 @@ static void publish(struct confman_copy *copy, struct part *configs)
         old[0] = put_part(&copy->configs, configs);
     if (flags)
         old[1] = put_part(&copy->flags, flags);
-    if (configs || flags) {
+    if (news) {
         copy->changes++;
         monitor_signal(copy->event);
         monitor_wake(c->monitor);
@@ -128,8 +131,7 @@ static void publish(struct confman_copy *copy, struct part *configs)
     monitor_leave(c->monitor);
     part_close(old[0]);
     part_close(old[1]);
-    bool news = configs || flags;
-    if (news && copy->cache_file && !copy->save_ms && !copy->no_store)
+    if (news && copy->cache_file && !copy->save_ms && !copy->cache_read_only)
         copy->save_ms = client_now(c) + SAVE_MS;
     if (news && copy->on_change)
         copy->on_change(copy->context, copy);
@@ -202,6 +204,24 @@ void copy_all_broken(struct confman *c)
     }
 }
 
+static bool is_notified_of_secrets(const struct confman_copy *copy)
+{
+    return copy->follows_secrets && copy->client->tracks_secrets && follow_level(copy);
+}
+
+/* Replaces the notifications, with an older server or if the subscription is denied. */
+static void poll_secrets(struct confman_copy *copy)
+{
+    struct confman *c = copy->client;
+    bool due = copy->secrets_poll_ms && copy->secrets_poll_ms <= client_now(c);
+    bool polls = copy->follows_secrets && (copy->no_store || copy->named_secrets) &&
+                 !is_notified_of_secrets(copy);
+    if (!polls || due || !copy->secrets_poll_ms)
+        copy->secrets_poll_ms = polls ? client_now(c) + SECRETS_POLL_MS : 0;
+    if (polls && due)
+        follow_rotation(copy, copy->stagger);
+}
+
 /* What went on meanwhile was none of its configs or flags. */
 static void note_level(struct confman_copy *copy)
 {
@@ -212,7 +232,8 @@ static void note_level(struct confman_copy *copy)
         return;
     copy->level = revision;
     monitor_enter(copy->client->monitor);
-    if (revision > copy->revision)
+    /* Without notifications, a secret in the copy may be older than that revision. */
+    if (revision > copy->revision && (!copy->no_store || is_notified_of_secrets(copy)))
         copy->revision = revision;
     monitor_leave(copy->client->monitor);
     for (int i = 0; i < OF_KINDS; i++)
@@ -222,6 +243,7 @@ static void note_level(struct confman_copy *copy)
 static void step(struct confman_copy *copy)
 {
     struct confman *c = copy->client;
+    poll_secrets(copy);
     if (copy->phase == COPY_LOAD && copy->not_before_ms <= client_now(c))
         copy_load(copy);
     if (copy->phase == COPY_FOLLOW && (copy->gathered.n || copy->flags_changed))
@@ -285,6 +307,48 @@ static bool is_environment(const char *text)
     return text[0] && strlen(text) <= 50 && strspn(text, good) == strlen(text);
 }
 
+/* Returns the names as a JSON array to be freed, or NULL if they are invalid or too many. */
+static char *encode_secret_names(struct confman_copy *copy, const char *const *names)
+{
+    struct buf b;
+    bool good = true;
+    buf_open(&b, &copy->alloc);
+    for (size_t i = 0; names[i] && good; i++) {
+        const char *slash = strchr(names[i], '/');
+        good = i < NAMED_SECRETS_MAX && slash && slash > names[i] && slash[1] &&
+               utf8_valid(span_text(names[i]));
+        buf_u8(&b, i ? ',' : '[');
+        jdoc_write_text(span_text(names[i]), &b);
+    }
+    buf_u8(&b, ']');
+    char *json = good && b.len <= NAMED_SECRETS_BYTES ? strndup((const char *)b.data, b.len) : NULL;
+    buf_close(&b);
+    return json;
+}
+
+static bool take_secret_options(struct confman_copy *copy, const struct confman_copy_options *o,
+                                struct confman_error *error)
+{
+    if (!HAS(o, cache_read_only))
+        return true;
+    bool named = o->secrets && o->secrets[0];
+    copy->follows_secrets = o->follow_secrets != 0;
+    copy->cache_read_only = o->cache_read_only != 0;
+    copy->stagger = (int)(loop_random() % STAGGER_RANGE);
+    if ((copy->follows_secrets && !o->resolve) ||
+        ((copy->follows_secrets || named) && !o->configs)) {
+        error_set(error, CONFMAN_MISUSE,
+                  "follow_secrets needs configs and resolve; secrets needs configs");
+        return false;
+    }
+    if (named && (copy->named_secrets = encode_secret_names(copy, o->secrets)) == NULL) {
+        error_set(error, CONFMAN_INVALID,
+                  "secrets must be at most 100 names NAMESPACE/PATH, of 3,000 bytes together");
+        return false;
+    }
+    return true;
+}
+
 static void do_open(void *context)
 {
     struct copying *p = context;
@@ -315,6 +379,8 @@ static void do_open(void *context)
         return;
     }
     alloc_heap(&copy->alloc);
+    if (!take_secret_options(copy, o, p->work.error))
+        return;
     if (copy->cache_file)
         (void)copy_restore(copy, p->work.error); /* what is wrong with it is told, no more */
     monitor_enter(c->monitor);
@@ -335,6 +401,7 @@ static void free_copy(struct confman_copy *copy)
     free(copy->environment);
     free(copy->prefix);
     free(copy->cache_file);
+    free(copy->named_secrets);
     free(copy);
 }
 
@@ -435,6 +502,14 @@ int64_t confman_copy_revision(struct confman_copy *copy)
     return out;
 }
 
+int confman_copy_stagger(struct confman_copy *copy)
+{
+    monitor_enter(copy->client->monitor);
+    int out = copy->stagger;
+    monitor_leave(copy->client->monitor);
+    return out;
+}
+
 enum confman_code confman_report(struct confman_copy *copy, int64_t revision, const char *problem)
 {
     if (!copy || revision <= 0)
@@ -451,6 +526,25 @@ enum confman_code confman_report(struct confman_copy *copy, int64_t revision, co
     return CONFMAN_OK;
 }
 
+enum confman_code confman_goodbye(struct confman_copy *copy, int64_t timeout_ms)
+{
+    if (!copy || !client_enter(copy->client, NULL))
+        return CONFMAN_MISUSE;
+    struct confman *c = copy->client;
+    int64_t until_us = loop_clock_us() + (timeout_ms > 0 ? timeout_ms : 0) * 1000;
+    bool in_time = timeout_ms > 0;
+    monitor_enter(c->monitor);
+    if (copy->goodbye == GOODBYE_NONE)
+        copy->goodbye = GOODBYE_DUE;
+    if (!c->broken)
+        loop_wake(c->loop);
+    while (copy->goodbye != GOODBYE_ANSWERED && !c->broken && in_time)
+        in_time = client_wait(c, until_us);
+    bool answered = copy->goodbye == GOODBYE_ANSWERED;
+    monitor_leave(c->monitor);
+    return answered ? CONFMAN_OK : CONFMAN_UNAVAILABLE;
+}
+
 int confman_copy_fd(struct confman_copy *copy)
 {
     return copy->event;
@@ -458,20 +552,20 @@ int confman_copy_fd(struct confman_copy *copy)
 
 /* ---- reading ---- */
 
-static struct part *hold(struct confman_copy *copy)
+struct part *copy_hold(struct confman_copy *copy, struct part *const *place)
 {
     monitor_enter(copy->client->monitor);
-    struct part *p = copy->configs;
+    struct part *p = *place;
     if (p)
         p->refs++;
     monitor_leave(copy->client->monitor);
     return p;
 }
 
-static void let_go(struct confman_copy *copy, struct part *p)
+void copy_release(struct confman_copy *copy, struct part *p)
 {
     monitor_enter(copy->client->monitor);
-    bool last = --p->refs == 0;
+    bool last = p && --p->refs == 0;
     monitor_leave(copy->client->monitor);
     if (last)
         part_close(p);
@@ -497,7 +591,7 @@ enum confman_code confman_copy_get(struct confman_copy *copy, const char *key,
     if (!copy || !key || !out)
         return CONFMAN_MISUSE;
     *out = NULL;
-    struct part *p = hold(copy);
+    struct part *p = copy_hold(copy, &copy->configs);
     if (!p)
         return CONFMAN_UNAVAILABLE;
     size_t at = place_of(p, span_text(key));
@@ -505,7 +599,7 @@ enum confman_code confman_copy_get(struct confman_copy *copy, const char *key,
     bool unresolved = there && p->items[at].unresolved.len;
     if (there && !unresolved)
         *out = config_make(&p->items[at]);
-    let_go(copy, p);
+    copy_release(copy, p);
     if (unresolved)
         return CONFMAN_INVALID;
     return !there ? CONFMAN_NOT_FOUND : *out ? CONFMAN_OK : CONFMAN_NO_MEMORY;
@@ -517,7 +611,7 @@ enum confman_code confman_copy_list(struct confman_copy *copy, const char *prefi
     if (!copy || !out)
         return CONFMAN_MISUSE;
     *out = NULL;
-    struct part *p = hold(copy);
+    struct part *p = copy_hold(copy, &copy->configs);
     if (!p)
         return CONFMAN_UNAVAILABLE;
     struct span start = prefix ? span_text(prefix) : SPAN_NONE;
@@ -525,6 +619,6 @@ enum confman_code confman_copy_list(struct confman_copy *copy, const char *prefi
     while (to < p->n && span_starts(p->items[to].key, start))
         to++;
     bool ok = config_list(&p->items[from], to - from, p->revision, out);
-    let_go(copy, p);
+    copy_release(copy, p);
     return ok ? CONFMAN_OK : CONFMAN_NO_MEMORY;
 }

@@ -15,7 +15,7 @@ static enum err write_file(const char *path, struct span bytes)
     char *slash = strrchr(folder, '/');
     if (slash)
         slash[slash == folder] = 0; /* "/file": the root */
-    enum err e = file_remove(new); /* so that it gets our rights, not those of what was there */
+    enum err e = file_remove(new);  /* so that it gets our rights, not those of what was there */
     e = file_open(new, FILE_CREATE, &f);
     if (e != ERR_OK)
         return e;
@@ -33,8 +33,7 @@ bool kept_write(const char *path, struct span text, char *why)
     bool fits = text.len <= JDOC_BYTES_MAX;
     if (fits && write_file(path, text) == ERR_OK)
         return true;
-    snprintf(why, CONFMAN_TEXT_MAX, "%.200s",
-             fits ? file_why() : "it would have more than 8 MiB");
+    snprintf(why, CONFMAN_TEXT_MAX, "%.200s", fits ? file_why() : "it would have more than 8 MiB");
     return false;
 }
 
@@ -69,6 +68,11 @@ void copy_save(struct confman_copy *copy)
                         .shared = copy->shared };
     struct buf b;
     copy->save_ms = 0;
+    monitor_enter(copy->client->monitor);
+    bool rejected = copy->failed && copy->failed >= (copy->configs ? copy->configs->revision : 0);
+    monitor_leave(copy->client->monitor);
+    if (rejected)
+        return;
     if (copy->configs) {
         c.items = copy->configs->items;
         c.n_items = copy->configs->n;
@@ -86,12 +90,75 @@ void copy_save(struct confman_copy *copy)
     buf_close(&b);
 }
 
+struct snapshot_work {
+    struct work work;
+    struct confman_copy *copy;
+    struct confman_answer **out;
+};
+
+static void return_snapshot(struct snapshot_work *s, struct span text)
+{
+    struct confman_answer *a = malloc(sizeof(*a) + text.len + 1);
+    if (!a) {
+        error_set(s->work.error, CONFMAN_NO_MEMORY, "no memory");
+        return;
+    }
+    char *body = (char *)(a + 1);
+    memcpy(body, text.data, text.len);
+    body[text.len] = 0;
+    *a = (struct confman_answer){ .body = body, .body_size = text.len };
+    *s->out = a;
+}
+
+static void take_snapshot(void *context)
+{
+    struct snapshot_work *s = context;
+    struct confman_copy *copy = s->copy;
+    struct cached c = { .environment = span_text(copy->environment),
+                        .prefix = span_text(copy->prefix),
+                        .revision = confman_copy_revision(copy) };
+    struct part *configs = copy_hold(copy, &copy->configs), *flags = copy_hold(copy, &copy->flags);
+    struct alloc heap;
+    struct buf b;
+    if (configs) {
+        c.items = configs->items;
+        c.n_items = configs->n;
+    }
+    if (flags) {
+        c.flags = flags->known;
+        c.n_flags = flags->n_flags;
+        c.shared = flags->shared;
+    }
+    alloc_heap(&heap);
+    buf_open(&b, &heap);
+    cache_write(&c, &b);
+    if (!configs && !flags)
+        error_set(s->work.error, CONFMAN_UNAVAILABLE, "the copy is empty");
+    else if (b.len > JDOC_BYTES_MAX)
+        error_set(s->work.error, CONFMAN_INVALID, "the copy has more than 8 MiB");
+    else
+        return_snapshot(s, buf_all(&b));
+    buf_close(&b);
+    copy_release(copy, configs);
+    copy_release(copy, flags);
+}
+
+enum confman_code confman_copy_snapshot(struct confman_copy *copy, struct confman_answer **out,
+                                        struct confman_error *error)
+{
+    struct snapshot_work s = { .copy = copy, .out = out };
+    if (!copy || !out)
+        return error_set(error, CONFMAN_MISUSE, "copy or out is NULL");
+    *out = NULL;
+    return work_run(&s.work, copy->client, error, take_snapshot);
+}
+
 static bool take_cached(struct confman_copy *copy, const struct cached *c,
                         struct confman_error *error)
 {
     if (!span_is(c->environment, copy->environment) || !span_is(c->prefix, copy->prefix)) {
         error_set(error, CONFMAN_FILE, "%.150s: it is of another environment or prefix",
-             copy->cache_file);
+                  copy->cache_file);
         return false;
     }
     if (copy->wants[OF_CONFIGS])

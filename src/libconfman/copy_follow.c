@@ -40,7 +40,8 @@ static void said(struct confman *c, struct rpc *call)
     rpc_free(call);
 }
 
-bool follow_say(struct confman *c, int64_t about, struct span message)
+static bool send_message(struct confman *c, int64_t about, struct span message,
+                         void (*on_done)(struct confman *c, struct rpc *call))
 {
     struct rpc *call = rpc_new("POST");
     CHECK(call != NULL);
@@ -48,7 +49,7 @@ bool follow_say(struct confman *c, int64_t about, struct span message)
     buf_span(&call->path, buf_all(&c->stream));
     buf_span(&call->body, message);
     call->about = about;
-    call->on_done = said;
+    call->on_done = on_done;
     call->deadline_ms = 0; /* once: a copy that is behind with it says it anew */
     if (!c->home || c->home->state != CHANNEL_READY || c->home->broken ||
         !channel_send(c->home, call)) {
@@ -58,6 +59,11 @@ bool follow_say(struct confman *c, int64_t about, struct span message)
     call->next = c->flying;
     c->flying = call;
     return true;
+}
+
+bool follow_say(struct confman *c, int64_t about, struct span message)
+{
+    return send_message(c, about, message, said);
 }
 
 static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
@@ -75,6 +81,12 @@ static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
     if (copy->client->waves && kind == OF_CONFIGS && copy->resolves) {
         buf_text(&b, ",\"reads\":");
         jdoc_write_text(span_text(copy->prefix), &b);
+    }
+    if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->follows_secrets)
+        buf_text(&b, ",\"secrets\":true");
+    if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->named_secrets) {
+        buf_text(&b, ",\"uses_secrets\":");
+        buf_text(&b, copy->named_secrets);
     }
     buf_format(&b, ",\"revision\":%lld,\"runs\":%lld}", (long long)revision,
                (long long)(runs < revision ? runs : revision));
@@ -95,6 +107,8 @@ void follow_create(struct confman_copy *copy)
     monitor_enter(c->monitor);
     int64_t runs = copy->runs;
     copy->report_due = copy->failed > 0;
+    if (copy->goodbye != GOODBYE_NONE)
+        copy->goodbye = GOODBYE_DUE; /* this may be another member */
     monitor_leave(c->monitor);
     for (int kind = 0; kind < OF_KINDS; kind++) {
         copy->subscribed[kind] = false;
@@ -143,6 +157,37 @@ static bool say_ran(struct confman_copy *copy, int kind, int64_t revision, const
     return sent;
 }
 
+/* With 202 the shutdown is not replicated yet, so it is announced again, to another member if this
+ * one fails. An older server refuses the message with 400, which is final. */
+static void on_goodbye_answered(struct confman *c, struct rpc *call)
+{
+    struct confman_copy *copy = c->copies;
+    bool final = call->http == 204 || call->http == 400;
+    while (copy && copy->id != call->about)
+        copy = copy->next;
+    monitor_enter(c->monitor);
+    if (copy)
+        copy->goodbye = final ? GOODBYE_ANSWERED : GOODBYE_DUE;
+    monitor_wake(c->monitor);
+    monitor_leave(c->monitor);
+    if (!final)
+        c->say_not_before_ms = client_now(c) + 2 * BACKOFF_MS;
+    rpc_free(call);
+}
+
+static void send_goodbye(struct confman_copy *copy)
+{
+    struct confman *c = copy->client;
+    monitor_enter(c->monitor);
+    bool due = copy->goodbye == GOODBYE_DUE;
+    monitor_leave(c->monitor);
+    if (!due || !send_message(c, copy->id, SPAN("{\"type\":\"leave\"}"), on_goodbye_answered))
+        return;
+    monitor_enter(c->monitor);
+    copy->goodbye = GOODBYE_SENT;
+    monitor_leave(c->monitor);
+}
+
 void follow_report(struct confman_copy *copy)
 {
     struct confman *c = copy->client;
@@ -159,8 +204,10 @@ void follow_report(struct confman_copy *copy)
     for (int kind = 0; kind < OF_KINDS && due; kind++)
         if (copy->wants[kind] && sent)
             sent = say_ran(copy, kind, revision, failed ? problem : NULL);
-    if (sent)
+    if (sent) {
+        send_goodbye(copy);
         return;
+    }
     monitor_enter(c->monitor);
     copy->report_due = true;
     monitor_leave(c->monitor);
@@ -182,6 +229,16 @@ static void reload(struct confman_copy *copy)
     follow_cancel(copy);
     copy_ask_end(copy);
     copy->phase = COPY_LOAD;
+}
+
+void follow_rotation(struct confman_copy *copy, int64_t stagger)
+{
+    monitor_enter(copy->client->monitor);
+    if (stagger >= 0 && stagger < STAGGER_RANGE)
+        copy->stagger = (int)stagger;
+    monitor_leave(copy->client->monitor);
+    copy->rotated = true;
+    reload(copy);
 }
 
 /* Revisions of the former region mean nothing in this one. */
@@ -250,6 +307,9 @@ static bool take_of_copy(struct confman_copy *copy, int kind, const struct told 
     case TOLD_ENVIRONMENT:
         reload(copy);
         return true;
+    case TOLD_SECRETS:
+        follow_rotation(copy, t->stagger);
+        return true;
     case TOLD_DENIED:
         denied(copy, t);
         return true;
@@ -269,6 +329,7 @@ static void welcomed(struct confman *c, const struct told *t)
     buf_span(&c->stream, t->stream);
     c->stream_at = t->revision;
     c->waves = jdoc_member(t->root, SPAN("waves")) != NULL;
+    c->tracks_secrets = jdoc_member(t->root, SPAN("secrets")) != NULL;
     const struct jdoc *labels = jdoc_member(t->root, SPAN("labels"));
     if (!jdoc_is(labels, JDOC_STRING) || !labels_adopt(c, labels->text))
         return;

@@ -185,8 +185,15 @@ static void got_page(struct confman *c, struct rpc *call)
         return;
     }
     copy->no_store = copy->no_store || call->no_store;
+    /* An older server marks only the page, so any of its configs may contain the secret. */
+    bool all_secret = call->no_store;
     for (size_t i = 0; i < page.n; i++)
-        VEC_PUSH(&copy->gathered, &copy->alloc, page.items[i]);
+        all_secret = all_secret && !page.items[i].secret;
+    for (size_t i = 0; i < page.n; i++) {
+        struct item item = page.items[i];
+        item.secret |= all_secret;
+        VEC_PUSH(&copy->gathered, &copy->alloc, item);
+    }
     copy->seen[OF_CONFIGS] = page.revision;
     if (page.next.len)
         ask_page(copy, page.next);
@@ -217,6 +224,10 @@ void copy_load(struct confman_copy *copy)
     copy_ask_end(copy);
     copy->phase = COPY_LOADING;
     copy->no_store = false;
+    /* The next subscription starts after this load, and reports no change that came before it. The
+     * load does not show whether a named secret has changed. */
+    copy->rotated |= copy->follows_secrets && copy->named_secrets && copy->configs &&
+                     (!copy->failures || copy->error.code != CONFMAN_DENIED);
     if (copy->wants[OF_CONFIGS]) {
         copy->made = part_open();
         ask_page(copy, SPAN_NONE);

@@ -88,6 +88,8 @@ bool decode_item(const struct jdoc *v, struct arena *arena, struct item *out)
     (void)text_of(v, "updated_at", &out->updated_at);
     (void)text_of(v, "updated_by", &out->updated_by);
     (void)text_of(v, "unresolved", &out->unresolved);
+    out->secret = jdoc_get(v, "secret") != NULL;
+    out->staged = jdoc_get_bool(v, "staged");
     out->json = jdoc_serialize(v, arena);
     return take_value(value, type, arena, out);
 }
@@ -154,7 +156,7 @@ static const char *const told_names[TOLD_KINDS] = {
     [TOLD_CHANGES] = "changes",     [TOLD_PROGRESS] = "progress",
     [TOLD_COMPACTED] = "compacted", [TOLD_ENVIRONMENT] = "environment",
     [TOLD_DENIED] = "denied",       [TOLD_GOODBYE] = "goodbye",
-    [TOLD_SERVICES] = "services",
+    [TOLD_SERVICES] = "services",   [TOLD_SECRETS] = "secrets",
 };
 
 bool decode_told(struct span text, struct arena *arena, struct told *out)
@@ -169,6 +171,7 @@ bool decode_told(struct span text, struct arena *arena, struct told *out)
             out->kind = (enum told_kind)i;
     out->has_id = count_of(v, "id", &out->id);
     (void)count_of(v, "revision", &out->revision);
+    (void)count_of(v, "stagger", &out->stagger);
     (void)count_of(v, "reconnect_ms", &out->reconnect_ms);
     (void)text_of(v, "stream", &out->stream);
     (void)text_of(v, "detail", &out->detail);

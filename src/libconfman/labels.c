@@ -54,8 +54,14 @@ const char *labels_make(struct confman *c, const char *given, const char *host)
         return "CONFMAN_LABELS must be NAME=VALUE,...; a name has letters, digits and ._~/-, a "
                "value at most 128 bytes of UTF-8";
     add_label(&c->labels, SPAN("host"), span_text(host));
-    return fits(buf_all(&c->labels)) ? NULL
-                                     : "there are more than 29 labels, or 2048 bytes of them";
+    if (!fits(buf_all(&c->labels)))
+        return "there are more than 29 labels, or 2048 bytes of them";
+    /* This label lets rollouts distinguish a restart from a reconnection. */
+    size_t without = c->labels.len;
+    buf_format(&c->labels, "; boot_id=%08x", (unsigned)(c->random >> 16));
+    if (!fits(buf_all(&c->labels)))
+        c->labels.len = without;
+    return NULL;
 }
 
 bool labels_adopt(struct confman *c, struct span more)

@@ -8,6 +8,10 @@
  * parameters. */
 int node_run(int argc, char **argv);
 
+/* Reads the parameters as node_run does, and starts nothing. Returns 0, or prints the problem and
+ * returns 2. */
+int node_check_settings(int argc, char **argv);
+
 /* `confman etcd ...`, or started by the name etcd: argv without those words. As node_run; 1 also
  * when the flags do not fit one another, as etcd has it. */
 int node_run_etcd(int argc, char **argv);
@@ -15,6 +19,10 @@ int node_run_etcd(int argc, char **argv);
 /* `confman snapshot status FILE [--output json]`, and `confman snapshot restore FILE` with
  * parameters of the server: argv from "status" or "restore" on. 0; 1: refused; 2: wrong usage. */
 int node_snapshot(int argc, char **argv);
+
+/* `confman snapshot verify FILE` with the server's seal parameters: argv from FILE on. Returns the
+ * exit status (docs/operate/operations.md). */
+int node_verify_snapshot(int argc, char **argv);
 
 /* How a live etcd is asked; main.c gives what the client has for it (cli/cmd/cmd.h). */
 struct import_source {

@@ -4,7 +4,7 @@
  *   request METHOD PATH REPEAT [BODY]
  *   copy ENV PREFIX FLAGS [FILE] | wait STATE MS | state | cget KEY | clist PREFIX | uncopy
  *   flag boolean|number|string|json NAME [ATTRIBUTE=VALUE...] | fork | misuse
- *   token TEXT | session [TOKEN|new] | report REVISION [PROBLEM]
+ *   token TEXT | session [TOKEN|new] | report REVISION [PROBLEM] | goodbye MS
  *   serve SERVICE PORT TTL_MS [HOST] | health 0|1|2 [OUTPUT] | unserve
  *   service NAME WAY [ZONE] [FILE] | swait MS | pick [HASH] | again | done OUTCOME US | unservice
  *   may PEER METHOD PATH
@@ -110,8 +110,8 @@ static void do_request(char **w)
 {
     struct confman_error e;
     struct confman_answer *a;
-    enum confman_code code = confman_request(client, w[1], w[2], w[4], w[4] ? strlen(w[4]) : 0,
-                                             atoi(w[3]), &a, &e);
+    enum confman_code code =
+        confman_request(client, w[1], w[2], w[4], w[4] ? strlen(w[4]) : 0, atoi(w[3]), &a, &e);
     if (code != CONFMAN_OK) {
         printf("%s %d %s %s\n", confman_code_name(code), e.http, e.reason, e.text);
         return;
@@ -144,6 +144,7 @@ static void do_copy(char **w)
     o.on_change = on_change;
     o.reports = getenv("DRIVER_REPORTS") != NULL;
     o.resolve = getenv("DRIVER_RESOLVE") != NULL;
+    o.follow_secrets = getenv("DRIVER_FOLLOW_SECRETS") != NULL;
     enum confman_code code = confman_copy_open(client, &o, &copy, &e);
     printf("%s %s%s%s\n", confman_code_name(code), confman_code_name(e.code), e.code ? " " : "",
            e.text);
@@ -161,6 +162,26 @@ static void do_state(char **w)
     printf("CONFMAN_OK %d %lld %lld %s\n", (int)confman_copy_state(copy),
            (long long)confman_copy_changes(copy), (long long)confman_copy_revision(copy),
            changes ? confman_code_name((enum confman_code)in_callback) : "-");
+}
+
+static void do_stagger(char **w)
+{
+    (void)w;
+    printf("CONFMAN_OK %d\n", confman_copy_stagger(copy));
+}
+
+static void do_snapshot(char **w)
+{
+    struct confman_answer *a;
+    struct confman_error e;
+    enum confman_code code = confman_copy_snapshot(copy, &a, &e);
+    FILE *f = code == CONFMAN_OK ? fopen(w[1], "w") : NULL;
+    if (f) {
+        fwrite(a->body, 1, a->body_size, f);
+        fclose(f);
+    }
+    confman_answer_free(a);
+    answer(code, &e);
 }
 
 static void do_cget(char **w)
@@ -207,6 +228,11 @@ static void do_report(char **w)
 {
     int64_t revision = strcmp(w[1], "now") ? atoll(w[1]) : confman_copy_revision(copy);
     answer(confman_report(copy, revision, w[2]), NULL);
+}
+
+static void do_goodbye(char **w)
+{
+    answer(confman_goodbye(copy, atoll(w[1])), NULL);
 }
 
 static void do_serve(char **w)
@@ -388,9 +414,8 @@ static void write_if(const char *key, enum confman_relation relation, int64_t ve
                      const char *to, const char *value)
 {
     struct confman_condition condition = { key, CONFMAN_KEY_VERSION, relation, version, NULL, 0 };
-    struct confman_operation then[] = {
-        { CONFMAN_WRITE, to, 0, value, strlen(value), confman_lease_id(lease) }
-    };
+    struct confman_operation then[] = { { CONFMAN_WRITE, to, 0, value, strlen(value),
+                                          confman_lease_id(lease) } };
     struct confman_operation otherwise[] = { { CONFMAN_READ, to, 1, NULL, 0, 0 } };
     struct confman_txn txn = CONFMAN_TXN;
     struct confman_result *r;
@@ -630,10 +655,9 @@ static void do_misuse(char **w)
     good += confman_get(client, NULL, "k", NULL, NULL) == CONFMAN_MISUSE;
     good += confman_put(client, NULL, "k", (enum confman_type)9, "v", 1, 0, NULL, NULL) ==
             CONFMAN_MISUSE;
-    good += confman_put(client, NULL, "k", CONFMAN_JSON, "{", 1, 0, NULL, NULL) ==
-            CONFMAN_INVALID;
-    good += confman_put(client, NULL, "k", CONFMAN_STRING, "\xff", 1, 0, NULL, NULL) ==
-            CONFMAN_INVALID;
+    good += confman_put(client, NULL, "k", CONFMAN_JSON, "{", 1, 0, NULL, NULL) == CONFMAN_INVALID;
+    good +=
+        confman_put(client, NULL, "k", CONFMAN_STRING, "\xff", 1, 0, NULL, NULL) == CONFMAN_INVALID;
     good += confman_flag_boolean(copy, "f", NULL, 3, &good, NULL) == CONFMAN_MISUSE;
     good += confman_report(NULL, 1, NULL) == CONFMAN_MISUSE;
     good += confman_step(NULL, NULL) == CONFMAN_MISUSE && confman_fd(NULL) == -1;
@@ -765,50 +789,30 @@ static void run(char **w, int n)
         const char *name;
         int words;
         void (*run)(char **w);
-    } commands[] = { { "get", 3, do_get },
-                     { "put", 6, do_put },
-                     { "delete", 4, do_delete },
-                     { "list", 3, do_list },
-                     { "request", 4, do_request },
-                     { "copy", 4, do_copy },
-                     { "wait", 3, do_wait },
-                     { "state", 1, do_state },
-                     { "cget", 2, do_cget },
-                     { "clist", 2, do_clist },
-                     { "token", 2, do_token },
-                     { "report", 2, do_report },
-                     { "uncopy", 1, do_uncopy },
-                     { "flag", 3, do_flag },
-                     { "fork", 1, do_fork },
-                     { "misuse", 1, do_misuse },
-                     { "serve", 4, do_serve },
-                     { "health", 2, do_health },
-                     { "unserve", 1, do_unserve },
-                     { "service", 3, do_service },
-                     { "swait", 2, do_swait },
-                     { "pick", 1, do_pick },
-                     { "again", 1, do_again },
-                     { "may", 4, do_may },
-                     { "session", 1, do_session },
-                     { "done", 3, do_done },
-                     { "unservice", 1, do_unservice },
-                     { "echo", 2, do_echo },
-                     { "connect", 3, do_connect },
-                     { "calls", 3, do_calls },
-                     { "txn", 4, do_txn },
-                     { "lease", 2, do_lease },
-                     { "unlease", 1, do_unlease },
-                     { "lock", 4, do_lock },
-                     { "fenced", 3, do_fenced },
-                     { "unlock", 1, do_unlock },
-                     { "elect", 4, do_elect },
-                     { "ewait", 2, do_ewait },
-                     { "leader", 2, do_leader },
-                     { "unelect", 1, do_unelect },
-                     { "left", 1, do_left },
-                     { "value", 3, do_value },
-                     { "stress", 3, do_stress },
-                     { "speed", 3, do_speed } };
+    } commands[] = { { "get", 3, do_get },          { "put", 6, do_put },
+                     { "delete", 4, do_delete },    { "list", 3, do_list },
+                     { "request", 4, do_request },  { "copy", 4, do_copy },
+                     { "wait", 3, do_wait },        { "state", 1, do_state },
+                     { "cget", 2, do_cget },        { "clist", 2, do_clist },
+                     { "token", 2, do_token },      { "report", 2, do_report },
+                     { "goodbye", 2, do_goodbye },  { "uncopy", 1, do_uncopy },
+                     { "flag", 3, do_flag },        { "fork", 1, do_fork },
+                     { "misuse", 1, do_misuse },    { "serve", 4, do_serve },
+                     { "health", 2, do_health },    { "unserve", 1, do_unserve },
+                     { "service", 3, do_service },  { "swait", 2, do_swait },
+                     { "pick", 1, do_pick },        { "again", 1, do_again },
+                     { "may", 4, do_may },          { "session", 1, do_session },
+                     { "done", 3, do_done },        { "unservice", 1, do_unservice },
+                     { "echo", 2, do_echo },        { "connect", 3, do_connect },
+                     { "calls", 3, do_calls },      { "txn", 4, do_txn },
+                     { "lease", 2, do_lease },      { "unlease", 1, do_unlease },
+                     { "lock", 4, do_lock },        { "fenced", 3, do_fenced },
+                     { "unlock", 1, do_unlock },    { "elect", 4, do_elect },
+                     { "ewait", 2, do_ewait },      { "leader", 2, do_leader },
+                     { "unelect", 1, do_unelect },  { "left", 1, do_left },
+                     { "value", 3, do_value },      { "stress", 3, do_stress },
+                     { "speed", 3, do_speed },      { "stagger", 1, do_stagger },
+                     { "snapshot", 2, do_snapshot } };
     for (size_t i = 0; i < sizeof(commands) / sizeof(commands[0]); i++)
         if (n >= commands[i].words && strcmp(w[0], commands[i].name) == 0) {
             commands[i].run(w);

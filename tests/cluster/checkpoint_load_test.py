@@ -231,6 +231,7 @@ class Loading(unittest.TestCase):
             next(keep_alive)
         self.assertEqual(ended.exception.code(), grpc.StatusCode.UNAVAILABLE)
         self.assertLessEqual(polled.result(), {("vault", vault_before), ("vault", 503),
+                                               ("vault", 474),
                                                ("NOERROR", "127.0.0.9"), ("SERVFAIL",)})
         self.assertEqual(pages["/livez"].answer()[0], 200)
         self.assertEqual(pages["/health/ready"].answer()[0], 503)

@@ -1,7 +1,7 @@
 """From one member to three and back under load: grow.py [--rounds N] [--seed N].
 
 Members are changed with etcdctl while clients write, swap and read. With one of three stopped, a
-voter is refused at once, by a text that names who is away, and taken when that one is back. A
+voter is refused at once, with a log line that names who is away, and taken when that one is back. A
 voter that nobody starts stops nothing. A change that cannot go through is taken back. Two changes
 at the same moment, and one right after leadership has moved, are both made. At the end one member
 is left that was not there at the beginning, and the history of all must be linearizable.
@@ -69,7 +69,8 @@ def beside_a_dead_one(cluster):
         add(cluster, "refused")
     except AssertionError as e:
         refusal = str(e)
-    assert "unhealthy cluster" in refusal and "member %x " % away.id in refusal, refusal
+    assert refusal.rstrip().endswith("Error: etcdserver: unhealthy cluster"), refusal
+    assert any("member %x " % away.id in m.log() for m in cluster.running()), "who is away"
     away.start()
     away.wait_ready()
     guest = wait_until(lambda: added_again(cluster), 30, "a voter is taken")

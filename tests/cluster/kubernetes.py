@@ -11,126 +11,24 @@ in its order without beginning anew, the API server may not drop a cache, and a 
 pods.
 """
 import argparse
-import http.client
 import json
-import os
 import random
 import re
-import shutil
-import ssl
-import subprocess
 import sys
-import tempfile
 import threading
 import time
-import urllib.request
 
-from lib.cluster import Cluster, free_port
+from lib.cluster import Cluster
+from lib.control_plane import BROKEN, ControlPlane, program
 from lib.etcd_api import pb
-from lib.node import ROOT, wait_until
+from lib.node import wait_until
 
 MAPS = "/api/v1/namespaces/default/configmaps"
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 PODS = "/api/v1/namespaces/default/pods"
-BROKEN = (OSError, ValueError, http.client.HTTPException)  # an answer that did not come whole
-SECONDS = 120
-WORKERS, REPLICAS, PAGE = 4, 3, 100
+WORKERS, REPLICAS = 4, 3
 # A watcher goes on at another member behind what it was told last, which has to be there still.
 PROGRESS = ["--watch-progress-interval-ms", "500"]
-
-
-def program(name):
-    peers = os.environ.get("CONFMAN_PEERS", os.path.join(ROOT, "build/peers"))
-    path = os.path.join(peers, "kubernetes/bin") + os.pathsep + os.environ["PATH"]
-    return shutil.which(name, path=os.environ.get("KUBERNETES") or path)
-
-
-class ControlPlane:
-    def __init__(self, endpoints):
-        self.folder = tempfile.mkdtemp(prefix="confman-kubernetes-")
-        self.port, self.processes = free_port(), []
-        self.context = ssl._create_unverified_context()  # its own throw-away certificate
-        key, public = self.path("key"), self.path("public")
-        subprocess.run(["openssl", "genrsa", "-out", key, "2048"], check=True,
-                       capture_output=True)
-        subprocess.run(["openssl", "rsa", "-in", key, "-pubout", "-out", public], check=True,
-                       capture_output=True)
-        with open(self.path("tokens"), "w", encoding="ascii") as f:
-            f.write('root,root,1,"system:masters"\n')
-        with open(self.path("config"), "w", encoding="ascii") as f:
-            json.dump({"apiVersion": "v1", "kind": "Config", "current-context": "c",
-                       "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
-                       "users": [{"name": "u", "user": {"token": "root"}}],
-                       "clusters": [{"name": "c", "cluster": {
-                           "server": self.url, "insecure-skip-tls-verify": True}}]}, f)
-        self.run("kube-apiserver", "--bind-address=127.0.0.1", "--secure-port=%d" % self.port,
-                 "--etcd-servers=" + ",".join("http://" + e for e in endpoints),
-                 "--etcd-compaction-interval=1m", "--advertise-address=192.0.2.1",
-                 "--cert-dir=" + self.folder, "--token-auth-file=" + self.path("tokens"),
-                 "--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/16",
-                 "--service-account-issuer=https://kubernetes.example",
-                 "--service-account-key-file=" + public,
-                 "--service-account-signing-key-file=" + key)
-        self.wait("the API server", lambda: self.ask("/readyz", raw=True) == b"ok")
-        self.wait("the namespace", lambda: self.ask("/api/v1/namespaces/default"))
-        self.run("kube-controller-manager", "--kubeconfig=" + self.path("config"),
-                 "--bind-address=127.0.0.1", "--secure-port=%d" % free_port(),
-                 "--leader-elect=false", "--controllers=deployment,replicaset,serviceaccount",
-                 "--cert-dir=" + self.folder)
-
-    @property
-    def url(self):
-        return "https://127.0.0.1:%d" % self.port
-
-    def path(self, name):
-        return os.path.join(self.folder, name)
-
-    def run(self, name, *words):
-        with open(self.path(name), "wb") as log:
-            self.processes.append(subprocess.Popen([program(name), *words], stdout=log, stderr=log,
-                                                   stdin=subprocess.DEVNULL))
-
-    def open(self, path, body=None, method=None, timeout=20):
-        request = urllib.request.Request(
-            self.url + path, None if body is None else json.dumps(body).encode(), method=method,
-            headers={"Authorization": "Bearer root", "Content-Type": "application/json"})
-        return urllib.request.urlopen(request, timeout=timeout, context=self.context)
-
-    def ask(self, path, body=None, method=None, raw=False):
-        with self.open(path, body, method) as answer:
-            return answer.read() if raw else json.load(answer)
-
-    def wait(self, what, holds):
-        def quiet():
-            try:
-                return holds()
-            except BROKEN:
-                return False
-        try:
-            wait_until(quiet, SECONDS, what)
-        except AssertionError:
-            print("\n".join(self.log().splitlines()[-15:]))
-            raise
-
-    def list(self, path):
-        """All pages, as of one revision: ({name: object}, its version)."""
-        found, more = {}, ""
-        while True:
-            page = self.ask("%s?limit=%d&continue=%s" % (path, PAGE, more))
-            found.update((o["metadata"]["name"], o) for o in page["items"])
-            more = urllib.request.quote(page["metadata"].get("continue", ""))
-            if not more:
-                return found, page["metadata"]["resourceVersion"]
-
-    def log(self):
-        with open(self.path("kube-apiserver"), encoding="utf-8", errors="replace") as f:
-            return f.read()
-
-    def close(self):
-        for p in self.processes:
-            p.kill()
-            p.wait()
-        shutil.rmtree(self.folder, ignore_errors=True)
 
 
 class Watch(threading.Thread):
@@ -285,7 +183,8 @@ def main():
         print("0 passed, 0 failed, 1 skipped")
         return 0
     with Cluster(3, "confman", args=PROGRESS) as cluster:
-        plane = ControlPlane([m.endpoint for m in cluster.members.values()])
+        plane = ControlPlane([m.endpoint for m in cluster.members.values()],
+                             "deployment,replicaset,serviceaccount")
         try:
             wrong = story(cluster, plane, options.kills, options.seconds)
         finally:

@@ -437,6 +437,24 @@ class Alarms(Regions):
         self.assertIn("1 entries that differed", alarm(us, "repaired"))
         self.assertEqual(self.equal(), dict(k="the right value"))
 
+    def test_a_kill_switch_reaches_a_full_region(self):
+        eu, us = self.regions(eu=1, us=1)
+        flag = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
+        eu.do("PUT", "flags/checkout", flag)
+        self.all.settle()
+        us.door.stop()
+        us.door.args.append("--store-bytes-max=1")
+        us.door.start()
+        eventually(lambda: "no space" in us.door.log())
+        put(eu, "before")
+        alarm(us, "no_space")
+        eu.do("PUT", "flags/checkout", dict(flag, state="DISABLED"))
+        put(eu, "after")
+        eventually(lambda: b"DISABLED" in us.ask("GET", "flags/checkout").body)
+        alarm(us, "no_space")
+        self.assertEqual([us.ask("GET", "keys/r/" + key).status for key in ("before", "after")],
+                         [200, 404])
+
 
 @pytest.mark.check
 class Origins(Regions):

@@ -167,6 +167,7 @@ class WithoutFailover(ThreeRegions):
                          [False, False, False, True])
         self.assertFalse(is_on(ap, "inherited", "prod"))
         self.assertTrue(ap.get("flags/inherited?environment=prod")["local_override"])
+        self.assertIn("in this region only", ap.cli("flag", "enable", "plain", status=1))
         self.assertTrue(is_on(self.us, "plain"))
         self.assertEqual(ap.door.metrics()["confman_flag_overrides"], 4)
         resumed = self.enterContext(contextlib.closing(

@@ -107,6 +107,7 @@ class Restore(unittest.TestCase):
         three, m.first_members = m.first_members, m.first_members[:1]
         self.restore(m, "--name", m.name, "--initial-cluster", initial_cluster(m))
         m.start().wait_ready()
+        confman("config", "set", "ran", "yes", "--endpoint", m.endpoint)
         m.first_members = three
         for end in (m.kill, m.stop):
             end()

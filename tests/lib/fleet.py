@@ -123,6 +123,7 @@ class Gates(http.server.ThreadingHTTPServer):
         def do_POST(self):
             body = self.rfile.read(int(self.headers["content-length"])).decode()
             if self.path == "/api/v1/query":
+                self.server.query_headers = self.headers
                 status, told = self.server.query(urllib.parse.parse_qs(body)["query"][0])
             else:
                 status, told = self.server.hook(json.loads(body))

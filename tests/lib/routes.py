@@ -162,6 +162,16 @@ REST = [
     *of_rest("CLUSTER", "GET HEAD", "/v1/cluster", None, KNOWN),
     *of_rest("DOCTOR", "GET HEAD", "/v1/doctor", None, KNOWN),
     *of_rest("CLUSTER_CHANGE", "DELETE", "/v1/cluster/change", None, ROOT_ONLY),
+    *of_rest("CLUSTER_TRUST", "GET HEAD", "/v1/cluster/trust", None, ANY),
+    *of_rest("CLUSTER_CA", "GET HEAD", "/v1/cluster/ca", None, KNOWN),
+    *of_rest("CLUSTER_CA", "POST", "/v1/cluster/ca", {}, ROOT_ONLY),
+    *of_rest("CLUSTER_CA_ROTATE", "POST", "/v1/cluster/ca/rotate", {}, ROOT_ONLY),
+    *of_rest("CLUSTER_CA_FINISH", "POST", "/v1/cluster/ca/finish", {}, ROOT_ONLY),
+    *of_rest("JOIN_TOKENS", "GET HEAD", "/v1/cluster/tokens", None, ROOT_ONLY),
+    *of_rest("JOIN_TOKENS", "POST", "/v1/cluster/tokens", {}, ROOT_ONLY),
+    *of_rest("JOIN_TOKEN", "DELETE", "/v1/cluster/tokens/000000000000", None, ROOT_ONLY),
+    *of_rest("CLUSTER_JOIN", "POST", "/v1/cluster/join",
+             dict(token="t", csr="c", name="n", host="localhost", peer_port=1), ANY),
     *of_rest("SNAPSHOT", "GET", "/v1/snapshot", None, ROOT_ONLY),
     *of_rest("QUOTAS", "GET HEAD", "/v1/quotas", None, ROOT_ONLY),
     *of_rest("QUOTA_PREFIX", "PUT", "/v1/quotas/prefix/{t}", dict(max_keys=9), ROOT_ONLY),
@@ -704,7 +714,7 @@ LOCKS = Selection(etcd="/lock/lock /election/campaign")
 # an overload: watches, renewals, status, health, logins, members, regions, users and quotas.
 NOT_RATE_LIMITED = Selection(
     rest="WATCH SUBSCRIBE OFREP_EVENTS SAY HEARTBEAT STATUS CLUSTER.* QUOTA.* LOG(IN|OUT).* "
-         "DOCTOR SEAL:GET USERS? ROLES? ME ACCOUNT:(PUT|POST|DELETE) SNAPSHOT "
+         "JOIN_TOKENS? DOCTOR SEAL:GET USERS? ROLES? ME ACCOUNT:(PUT|POST|DELETE) SNAPSHOT "
          "MESH_(TRUST|CERTIFICATE) REGIONS? REGIONS_ACTION:POST ROLLOUT:POST",
     etcd="/watch .*/lease/(revoke|keepalive) /cluster/.* /auth/.* /lock/unlock "
          "/election/(observe|resign) "

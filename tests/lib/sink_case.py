@@ -30,6 +30,10 @@ class SinkCase(unittest.TestCase):
         return cli(node or self.node, "sink", "run", name, *to,
                    *self.target.options, "--until-caught-up", *more, status=status)
 
+    def verify(self, *more, status=0):
+        return cli(self.node, "sink", "verify", "one", "--to", self.target.url,
+                   *self.target.options, *more, status=status)
+
     def arrives(self, key, value):
         wait_until(lambda: values(self.target).get(key) == value, SECONDS, key + " arrives")
 
@@ -68,6 +72,7 @@ class SinkCase(unittest.TestCase):
         self.assertEqual(values(self.target), dict(wanted, n=3, late=1))
         if not isinstance(self.target, Receiver):   # which cannot be asked what it has
             self.assertEqual(len(self.target.journal()), before + 3)
+            self.assertIn("differences: 0", self.verify())
         self.assertEqual(files_with(self.target.folder, MARKER), [])
         status = status_of(node, "one")
         self.assertEqual([status[x] for x in ("state", "snapshots", "skipped", "lag_revisions")],

@@ -296,7 +296,8 @@ class MockKafka(Kafka):
 
 
 class Web(Server):
-    """An HTTP server in this process; answer(request, body) gives a status and JSON."""
+    """An HTTP server in this process; answer(request, body) gives a status, JSON, and any
+    headers as pairs."""
 
     @property
     def url(self):
@@ -310,8 +311,10 @@ class Web(Server):
                 size = int(self.headers.get("content-length", 0))
                 body = self.rfile.read(size)
                 if len(body) == size:
-                    status, answer = web.answer(self, body)
+                    status, answer, *headers = web.answer(self, body)
                     self.send_response(status)
+                    for header in headers:
+                        self.send_header(*header)
                     self.end_headers()
                     self.wfile.write(json.dumps(answer).encode())
 

@@ -184,6 +184,13 @@ quota delete user ann
 user delete ann
 status
 doctor
+join-token create
+join-token list
+join-token revoke 000000000000
+ca status
+ca export
+ca rotate
+ca finish
 member list
 member promote {member}
 member update {member} --peer 127.0.0.1:{peer}

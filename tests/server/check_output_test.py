@@ -77,4 +77,4 @@ class CheckOutputTest(unittest.TestCase):
                       body=json.dumps(dict(jsonrpc="2.0", id=1, method="tools/call",
                                            params=params)).encode())
         self.assertIn('"x%s"' % ("\u00e4" * 49),
-                      json.loads(answer.body.decode())["error"]["message"])
+                      json.loads(answer.body.decode())["result"]["content"][0]["text"])

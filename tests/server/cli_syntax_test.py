@@ -45,4 +45,4 @@ class Syntax(CommandTest):
                 words = [w.split("\\|")[0] if w.islower() else "1" for w in required]
                 with self.subTest(usage):
                     done = self.run_words(*words)
-                    self.assertIn(done.returncode, (0, 1, 2, 3), done)
+                    self.assertIn(done.returncode, (0, 1, 2, 3, 4), done)

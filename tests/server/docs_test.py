@@ -102,7 +102,7 @@ class Names(unittest.TestCase):
                 verb = words[0]
                 place = "%s: %s" % (os.path.relpath(path, ROOT), line)
                 if verb in ("server", "etcd"):
-                    options = server | {"help", "config-file"}
+                    options = server | {"help", "config-file", "config"}
                 elif verb not in known and not verb.startswith("-"):
                     bad.append(place)
                     continue

@@ -243,7 +243,7 @@ class FlagsTest(StartTest):
     def test_refused_with_a_reason(self):
         for flags, why in ((["--wal-dir=/x"], "mount the faster disk"),
                            (["--discovery=http://x"], "initial-cluster"),
-                           (["--force-new-cluster"], "snapshot restore"),
+                           (["--force-new-cluster"], "has no data"),
                            (["--enable-v2=true"], "v2 API"),
                            (["--max-txn-ops=1000"], "128"),
                            (["--initial-cluster-state=old"], "new or existing"),

@@ -22,10 +22,7 @@ class ExpansionTest(Rest):
     def test_spring_stops_flattening_at_the_limit(self):
         self.ok("PUT", "/v1/config/shop/list", {"value": {"n" * 100000: [0] * 50000}})
         self.problem(self.call("GET", "/spring/shop/default"), 413, "answer_too_large")
-
-    def test_spring_refuses_file_names(self):
-        for suffix in ("yml", "yaml", "properties", "json"):
-            self.problem(self.call("GET", "/spring/main/shop-prod." + suffix), 404)
+        self.problem(self.call("GET", "/spring/shop-default.yml"), 413, "answer_too_large")
 
     def test_many_configs_that_refer_to_a_large_one(self):
         self.ok("PUT", "/v1/config/large", {"value": "x" * 1000000})

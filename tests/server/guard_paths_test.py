@@ -204,7 +204,10 @@ class PathsTest(Base):
         for name in ("fall-on", "ground"):
             put(name, "guard_approvals", kill=True)
             put(name, "guard_approvals", enabled=False)
-            put(name, state="DISABLED")
+        put("fall-on", state="DISABLED")
+        put("ground", "guard_approvals", state="DISABLED")
+        put("fall-needs", state="DISABLED")
+        put("ground", state="DISABLED")
         put("fall-off", kill=True)
         put("fall-static", kill=True)
 

@@ -61,9 +61,11 @@ class McpTest(ServerTest):
         self.assertTrue(self.ask("tools/call", name="read_config",
                                  arguments={"key": "mcp/new"})["isError"])
         for arguments, why in (({}, '"key" is missing'), ({"key": "a", "x": 1}, 'argument "x"'),
-                               ({"key": ["a"]}, "a text or a number")):
-            self.assertIn(why, self.ask("tools/call", name="read_config",
-                                        arguments=arguments)["message"])
+                               ({"key": ["a"]}, "a text or a number"),
+                               ({"key": None}, "a text or a number")):
+            result = self.ask("tools/call", name="read_config", arguments=arguments)
+            self.assertTrue(result["isError"])
+            self.assertIn(why, result["content"][0]["text"])
         self.assertIn('no tool "rm"', self.ask("tools/call", name="rm")["message"])
 
     def test_the_newest_revision(self):
@@ -80,6 +82,28 @@ class McpTest(ServerTest):
                 (self.modern("tools/list", version="2099-01-01"), 400, -32022),
                 (self.modern("initialize"), 404, -32601)):
             self.assertEqual((answer.status, answer.json["error"]["code"]), (status, code))
+
+    def test_unknown_revisions(self):
+        error = self.modern("tools/list", version="2099-01-01").json["error"]
+        self.assertEqual(error["data"], dict(supported=[NEWEST], requested="2099-01-01"))
+        for message, version, status in ((dict(id=1, method="ping"), "1999-01-01", 400),
+                                         (dict(method="notifications/initialized"), "x", 400),
+                                         (dict(id=1, method="initialize"), "2099-01-01", 200),
+                                         (dict(id=1, method="ping"), "2025-06-18", 200)):
+            answer = self.post(dict(message, jsonrpc="2.0"), "MCP-Protocol-Version: " + version)
+            self.assertEqual(answer.status, status, (message, version))
+
+    def test_batches(self):
+        ping = dict(jsonrpc="2.0", id=1, method="ping")
+        note = dict(jsonrpc="2.0", method="notifications/initialized")
+        call = dict(jsonrpc="2.0", id=2, method="tools/call", params=dict(name="list_drafts"))
+        self.assertEqual(self.post([ping, note]).json, [dict(jsonrpc="2.0", id=1, result={})])
+        self.assertEqual(self.post([note, note]).status, 202)
+        answers = {a.get("id"): a for a in self.post([call, ping, dict(call, id=3), 5]).json}
+        self.assertEqual((answers[1]["result"], answers[2]["result"]["isError"]), ({}, False))
+        self.assertEqual([answers[x]["error"]["code"] for x in (3, None)], [-32600, -32600])
+        self.assertEqual(self.post([ping], "MCP-Protocol-Version: 2025-11-25").status, 400)
+        self.assertEqual([self.post([ping] * n).status for n in (64, 65)], [200, 400])
 
     def test_bad_messages(self):
         for body, code in ((b"{", -32700), (b"[]", -32600), (b'{"jsonrpc": "2.0"}', -32600),

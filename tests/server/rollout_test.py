@@ -530,6 +530,10 @@ class ReportersTest(Base):
                           if "reporter" in x], [("eve", "shop", "e"), ("app-1", "shop", "canary")])
         self.assertNotIn("s3cret", json.dumps(lines))
 
+        for user in "app-1", "eve":
+            self.get(who="poller; instance=" + user, user=user)
+        self.assertEqual(self.start(reporters=["app-*"], **plan)["clients"]["polling"], 1)
+
 
 class LevelTest(Base):
     args = ("--hold-level", "8")
@@ -550,8 +554,8 @@ class RoomTest(Base):
         self.call("POST", "/v3/maintenance/alarm", dict(action="ACTIVATE", alarm="NOSPACE"))
         self.do("abort")
         self.having(programs, "old", 2)
-        self.call("POST", "/v3/maintenance/alarm", dict(action="DEACTIVATE", alarm="NOSPACE"))
         self.until("undone")
+        self.call("POST", "/v3/maintenance/alarm", dict(action="DEACTIVATE", alarm="NOSPACE"))
 
     def test_a_client_that_is_behind_misses_no_step(self):
         (slow,), reads_on = self.fleet(1), threading.Event()

@@ -29,20 +29,19 @@ class SpringTest(ServerTest):
         found = self.ask("shop/spring")
         self.assertEqual((found["name"], found["profiles"], found["label"]),
                          ("shop", ["spring"], None))
-        shop, shared = found["propertySources"]
-        self.assertEqual(shop["source"], {
-            "db.host": "h2", "db.url": "jdbc:h2", "server.port": 8081, "server.tags[0]": "a",
-            "server.tags[1].b": True, "server.none": ""})
-        self.assertEqual(shared["source"], {"level": "INFO"})
+        self.assertEqual([s["source"] for s in found["propertySources"]], [
+            {"db.host": "h2"}, {},
+            {"db.host": "h1", "db.url": "jdbc:h2", "server.port": 8081, "server.tags[0]": "a",
+             "server.tags[1].b": True, "server.none": ""}, {"level": "INFO"}])
         before = self.ask("shop/spring/%d" % (int(found["version"]) - 1))
-        self.assertEqual(before["propertySources"][0]["source"]["db.host"], "h1")
+        self.assertEqual(before["propertySources"][0]["source"], {})
         # The last profile wins, and the last application in it.
         names = [s["name"] for s in self.ask("shop,web/default,spring/main")["propertySources"]]
-        self.assertEqual(names[:3], ["confman:spring/web", "confman:spring/shop",
-                                     "confman:spring/application"])
+        self.assertEqual(names[:3], ["confman:web-spring", "confman:shop-spring",
+                                     "confman:application-spring"])
         self.assertEqual(self.ask("none/nowhere")["propertySources"][0]["source"], {})
 
-    def test_inherited_configs_count_toward_the_limit(self):
+    def test_a_source_over_the_limit_fails_the_request(self):
         def send(method, path, body):
             answer = curl(self.node.url + path, "-X", method, "-H",
                           "Content-Type: application/json", body=json.dumps(body).encode())
@@ -52,15 +51,14 @@ class SpringTest(ServerTest):
         send("PUT", "/v1/environments/larger", {"parent": "large"})
         send("POST", "/v1/import?format=json&prefix=many/&environment=large",
              {"k%d" % i: i for i in range(10000)})
-        self.assertEqual(len(self.ask("many/larger")["propertySources"][0]["source"]), 10000)
-        self.put("many/extra", 1, "larger")
-        self.assertEqual(self.ask("many/larger", 413)["code"], "answer_too_large")
+        self.assertEqual(len(self.ask("many/larger")["propertySources"][2]["source"]), 10000)
         self.put("many/extra", 1, "large")
+        self.assertEqual(self.ask("many/larger", 413)["code"], "answer_too_large")
         self.ask("many/large", 413)
 
     def test_bad_requests(self):
         self.assertIn("/spring/APPLICATION/PROFILE", self.ask("shop", 404)["detail"])
         self.assertIn("revision", self.ask("shop/prod/feature-x", 404)["detail"])
         self.ask("shop/a%20b", 400)
-        self.ask("a,b,c,d,e/prod", 404)
+        self.ask(",".join("abcdefghijklmnopq") + "/prod", 404)
         self.ask("shop/prod?x=1", 400)

@@ -9,21 +9,24 @@ import pytest
 
 from lib.node import Node, confman_only
 from lib.seal import sealed_node
-from lib.verbs import Fixture, verbs
+from lib.verbs import FLAG, Fixture, verbs
 from lib.web import curl
 
 # These run until they are stopped, or work on a server's files.
 REFUSE = {"lock", "elect", "lease keep-alive", "service sidecar", "service certificate", "sink run",
-          "mirror", "cluster up", "snapshot restore", "import etcd"}
+          "init", "join", "reset-root",
+          "mirror", "cluster up"}
 # These need another system. The file named tests their dry run.
-ELSEWHERE = {"secret import": "vault_access_test.py",
+ELSEWHERE = {"secret import": "vault_access_test.py", "snapshot restore": "restore_copy_test.py",
+             "import etcd": "verify_test.py",
              **{"import " + kind: "sources_test.py"
                 for kind in ("postgres", "redis", "consul", "apollo", "nacos")}}
 DESTROY = {"del", "compact", "lease revoke", "draft delete", "secret destroy", "secret remove",
            "mesh remove", "mesh revoke", "user delete", "role delete", "service-account delete",
            "service-account key revoke", "service-account key rotate", "approle delete",
            "member remove", "region remove", "region discard", "region discard-all", "seal init",
-           "seal migrate", "sink delete"}
+           "ca finish",
+           "seal migrate", "sink delete", "secret configure"}
 FAILURES = """
 put k v --lease 1
 put none --ignore-value
@@ -133,6 +136,9 @@ class DryRuns(unittest.TestCase):
         self.assertNotIn("not checked", output("secret put s a=3 --dry-run"))
         self.assertIn("not checked", output("secret put s a=3 --namespace new --dry-run"))
         self.assertIn('+ "3"', output("config set k 3 --dry-run"))
+        self.assertRegex(output("flag set f '%s' --dry-run" % (FLAG % "on")),
+                         '/defaultVariant\n  - "off"\n  \\+ "on"')
+        self.assertIn("- flag default/f\n", output("flag delete f --dry-run"))
         self.assertIn("the success branch", output("txn txn.txt --dry-run"))
         self.assertEqual(json.loads(output("role add other --dry-run --json")),
                          {"dry_run": True, "would": "add role other"})
@@ -154,16 +160,18 @@ class DryRuns(unittest.TestCase):
         before = state(self.fixture)
         for line, loss in (("del --prefix q/", "keys that match now: 1"), ("compact 5", "before"),
                            ("secret remove s", "secret s with all its versions"),
+                           ("secret configure s max_versions=1", "max_versions destroys: 1"),
                            ("user delete ann", "user ann"), ("seal init --renew", "shares")):
             with self.subTest(line):
                 status, shown = self.on_terminal(line, "")
                 self.assertEqual(status, 1, shown)
                 self.assertIn(loss, shown)
-                self.assertIn("[y/N]", shown)
+                self.assertIn("Continue at %s? [y/N]" % self.fixture.node.endpoint, shown)
         status, shown = self.on_terminal("user delete none", "y")
         self.assertEqual((status, "[y/N]" in shown), (1, False), shown)
         self.assertEqual(state(self.fixture), before)
-        for line, answer, asks in (("secret remove s", "y", True), ("del raw", "n", False),
+        for line, answer, asks in (("secret configure s max_versions=2", "n", False),
+                                   ("secret remove s", "y", True), ("del raw", "n", False),
                                    ("user delete ann -y", "n", False),
                                    ("del --prefix q/ --yes", "n", False)):
             with self.subTest(line):

@@ -113,24 +113,13 @@ CASES = {
 # appear in another test.
 ELSEWHERE = {"run", "watch", "lock", "elect", "lease keep-alive", "service watch",
              "service sidecar", "service certificate", "sink run", "mirror", "cluster up",
-             "snapshot status", "snapshot restore", "secret import",
+             "init", "join", "reset-root", "sink verify",
+             "snapshot status", "snapshot verify", "snapshot restore", "secret import",
              *("import " + kind for kind in "etcd postgres redis consul apollo nacos".split())}
 # These matter only in a state that the fixture does not have.
 NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollout status", "wait"),
-              ("region restore-all", "force"),
+              ("region restore-all", "force"), ("ca rotate", "ca-cert"), ("ca rotate", "ca-key"),
               ("seal unseal", "share-file")}
-# No test uses these. `timeline --prefix` only names what the verb does anyway.
-SOURCE_LOGIN = "source-cacert source-cert source-key source-user source-token " \
-               "source-password-file source-insecure-skip-tls-verify"
-UNTESTED = {(verb, option) for verb, options in {
-    "timeline": "prefix", "mesh callers": "ns",
-    "run": "drain ns", "watch": "progress range-end", "service watch": "ns",
-    "service sidecar": "id ns", "service certificate": "zone exec ns", "sink run": "runner",
-    "mirror": SOURCE_LOGIN, "import etcd": SOURCE_LOGIN,
-    "import postgres": "source-password-file",
-    **{"import " + kind: "source-password-file source-cacert"
-       for kind in ("redis", "consul", "apollo", "nacos")},
-}.items() for option in options.split()}
 # One function reads these for all imports of other systems, and `import spring` shows their effect.
 LIKE_SPRING = {"replace", "partial", "change-log", "confirm", "force", "now"}
 
@@ -230,7 +219,7 @@ class Options(unittest.TestCase):
         for name, sample in samples.items():
             baselines = {}
             for option in table[name].options:
-                if option != "dry-run" and (name, option) not in UNTESTED | NEED_STATE:
+                if option != "dry-run" and (name, option) not in NEED_STATE:
                     with self.subTest(name, option=option):
                         self.assert_effect(table[name], sample, option, baselines)
 
@@ -248,6 +237,6 @@ class Options(unittest.TestCase):
             if not shared and not any("--" + option in text and name.split()[-1] in text
                                       for text in texts):
                 missing.add((name, option))
-        self.assertEqual(missing - UNTESTED, set())
-        self.assertEqual({pair for pair in (*UNTESTED, *NEED_STATE, *CASES)
+        self.assertEqual(missing, set())
+        self.assertEqual({pair for pair in (*NEED_STATE, *CASES)
                           if pair[1] not in table[pair[0]].options}, set())

@@ -17,5 +17,7 @@ for one in vault=2.0.1 consul=1.7.3; do
 done
 [ -x "$to/kubernetes/bin/kube-apiserver" ] ||
     micromamba create -y -q -p "$to/kubernetes" -c conda-forge kubernetes-server=1.34
+[ -x "$to/kubernetes/bin/helm" ] ||
+    micromamba install -y -q -p "$to/kubernetes" -c conda-forge kubernetes-helm docker-compose
 [ -d "$to/webhooks/standardwebhooks" ] ||
     pip install -q --no-deps --target "$to/webhooks" standardwebhooks==1.0.0

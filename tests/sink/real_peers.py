@@ -1,16 +1,18 @@
 """References, imports and sinks against programs that peers.sh installs, and Redis Cluster;
 `make conformance` calls it."""
 import os
+import signal
 import sys
 import unittest
 import urllib.request
 
 import hvac
+from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 
 from lib.node import Node, free_port, wait_until
 from lib.sink_case import SinkCase, values
-from lib.sink_targets import (PEERS, SECONDS, Kafka, Postgres, Receiver, Redis, Server, ask, cli,
-                              files_with, private_file, put)
+from lib.sink_targets import (PEERS, SECONDS, Kafka, Postgres, Receiver, Redis, Runner, Server, ask,
+                              cli, files_with, private_file, put)
 from lib.spring_repository import REPOSITORY, configs, properties, write_repository
 from lib.web import curl
 
@@ -118,6 +120,28 @@ class SinkTest(SinkCase):
         put(self.node, "large", large)
         self.sync()
         self.arrives("large", large)
+
+    def test_kafka_topic_is_recreated(self):
+        self.target = self.enterContext(Kafka())
+        admin = AdminClient({"bootstrap.servers": "127.0.0.1:%d" % self.target.port})
+        put(self.node, "a", 1)
+        self.assertIn("missing", self.verify(status=1))
+        self.assertNotIn("changes", admin.list_topics(timeout=SECONDS).topics)
+        with Runner(self.node, "one", self.target, "--set", "check_s=0") as runner:
+            wait_until(lambda: "running" in runner.output(), SECONDS, "it runs")
+            runner.process.send_signal(signal.SIGSTOP)
+            admin.delete_topics(["changes"])["changes"].result(SECONDS)
+            admin.create_topics([NewTopic("changes", 6)])["changes"].result(SECONDS)
+            runner.process.send_signal(signal.SIGCONT)
+            self.arrives("a", 1)
+            self.verify()
+            runner.stop()
+        for value in (2, 3):
+            ask(self.node, "/v1/txn", dict(changes=[dict(key=k, value=value) for k in "abcdefgh"]))
+            self.sync()
+            self.verify()
+            more = NewPartitions("changes", 5 + value)
+            admin.create_partitions([more])["changes"].result(SECONDS)
 
     def test_standard_webhooks(self):
         self.target = self.enterContext(Verified())

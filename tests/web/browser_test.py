@@ -12,6 +12,7 @@ import pytest
 from lib import oidc
 from lib.cluster import Cluster
 from lib.issuer import Issuer
+from lib.machines import PASSWORD, Site
 from lib.node import Node
 from lib.npm import install
 from web.demo import shop
@@ -48,6 +49,11 @@ def test_web_ui():
             environment["PAGE_SHOP"] = servers.enter_context(shop()).url
         if wanted("regions_"):
             environment["PAGE_REGIONS"] = servers.enter_context(three_regions())
+        if wanted("joining_"):
+            first = servers.enter_context(Site()).machine("first")
+            first.init()
+            environment["PAGE_INIT"] = json.dumps({"url": first.start().endpoint,
+                                                   "password": PASSWORD})
         if wanted("a_frozen_member", "services_through_a_cut"):
             environment["PAGE_MEMBERS"] = json.dumps([
                 {"url": m.url, "pid": m.process.pid}

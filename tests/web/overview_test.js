@@ -84,6 +84,19 @@ module.exports = {
     await close(page);
   },
 
+  async a_test_copy_says_so_in_every_view() {
+    const page = await open("");
+    await page.route("**/v1/doctor", async (route) => {
+      const response = await route.fetch();
+      await route.fulfill({ response, json: { ...(await response.json()), copy: true } });
+    });
+    await page.see("This cluster is a test copy");
+    await page.visit("#/flags");
+    await page.see("This cluster is a test copy");
+    await page.unrouteAll({ behavior: "ignoreErrors" });
+    await close(page);
+  },
+
   async what_is_not_well_is_told_with_where_to_look() {
     const now = await put("sick/limit", 1);
     const page = await open("");

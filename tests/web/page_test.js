@@ -20,6 +20,7 @@ const tests = {
   ...require("./guards_test.js"),
   ...require("./files_test.js"),
   ...require("./views_test.js"),
+  ...require("./joining_test.js"),
   ...require("./jobs_test.js"),
   ...require("./many_test.js"),
   ...require("./can_i_test.js"),

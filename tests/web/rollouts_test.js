@@ -40,6 +40,32 @@ module.exports = {
     await close(page);
   },
 
+  async a_restart_is_listed() {
+    await put("restarted/limit", 1);
+    const connect = async (instance) => {
+      const reader = new AbortController();
+      const stream = await fetch(`${BASE}/v1/subscribe?prefix=restarted/`, {
+        headers: { "x-confman-client": `shop; instance=${instance}; host=a` },
+        signal: reader.signal,
+      });
+      await stream.body.getReader().read();
+      return reader;
+    };
+    const first = await connect("first");
+    const { id } = await api("POST", "rollouts", {
+      changes: [{ key: "restarted/limit", value: 2 }],
+    });
+    const page = await open(`#/rollouts?id=${id}`);
+    await page.see("in wave 1 of");
+    first.abort();
+    const second = await connect("second");
+    await page.see("1 restart,");
+    await accessible(page);
+    await api("POST", `rollouts/${id}:abort`, {});
+    second.abort();
+    await close(page);
+  },
+
   async a_rollout_is_the_only_way_under_its_guard() {
     await put("waved/limit", 1);
     await api("PUT", "guards/waved/", { rollout: true });

@@ -16,6 +16,11 @@ module.exports = {
     const page = await open("#/sinks");
     await page.getByRole("row", { name: /cache.*Failing.*<b>full<\/b>.*n1/ }).waitFor();
     await accessible(page);
+    await etcd("put", "cache/status", JSON.stringify({ ...status, error: "", extra: 2 }));
+    await page.getByText("2 keys only at the target").waitFor();
+    await page.getByRole("button", { name: "Verify cache" }).click();
+    await page.getByRole("dialog").getByText("confman sink verify cache").waitFor();
+    await page.keyboard.press("Escape");
     await etcd("deleterange", "cache/runner");
     await page.getByRole("button", { name: "Forget cache" }).click();
     await page.getByRole("dialog").getByRole("button", { name: "Forget" }).click();

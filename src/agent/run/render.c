@@ -6,6 +6,8 @@
 #include <unistd.h>
 #include "agent/run/run.h"
 #include "base/check.h"
+#include "base/format.h"
+#include "base/hash.h"
 #include "base/text.h"
 #include "cli/door.h"
 #include "cli/message.h"
@@ -21,9 +23,9 @@ extern char **environ;
 
 void rendered_open(struct rendered *r)
 {
+    *r = (struct rendered){ .snapshot = NULL };
     buf_open(&r->variables, &cli_heap);
     buf_open(&r->files, &cli_heap);
-    r->n_variables = 0;
 }
 
 void rendered_close(struct rendered *r)
@@ -34,6 +36,8 @@ void rendered_close(struct rendered *r)
             explicit_bzero(bufs[i]->data, bufs[i]->cap);
         buf_close(bufs[i]);
     }
+    confman_answer_free(r->snapshot);
+    r->snapshot = NULL;
 }
 
 bool rendered_same(const struct rendered *a, const struct rendered *b)
@@ -149,15 +153,15 @@ static int refuse_disk(const char *path)
                         path);
 }
 
-/* A config that refers to a secret has it in its value, perhaps by way of others. The server says
- * so of one that it is asked for alone. */
+/* Checks the file of a config that is marked as secret. In a list from an older server all configs
+ * are marked, so the server is asked for this one alone. */
 static int check_file(const struct options *o, struct confman *c, const char *key, const char *path)
 {
     struct confman_answer *answer = NULL;
     struct confman_error e;
     struct buf url;
     const char *environment = option_text_or(o, "environment", "default");
-    if (!c || process_in_memory(path))
+    if (process_in_memory(path))
         return EXIT_DONE;
     buf_open(&url, &cli_heap);
     buf_text(&url, "/v1/config/");
@@ -168,9 +172,8 @@ static int check_file(const struct options *o, struct confman *c, const char *ke
     enum confman_code code =
         confman_request(c, "GET", (const char *)url.data, NULL, 0, 1, &answer, &e);
     buf_close(&url);
-    bool secret = code == CONFMAN_OK && answer->no_store;
+    bool secret = code != CONFMAN_OK || answer->no_store;
     confman_answer_free(answer);
-    /* A config that is gone, or that cannot be resolved, has no secret in its value. */
     if (code == CONFMAN_UNAVAILABLE || code == CONFMAN_UNKNOWN)
         return cli_complain(EXIT_UNREACHABLE, "run: %s: %s", key, e.text);
     return secret ? refuse_disk(path) : EXIT_DONE;
@@ -208,6 +211,11 @@ static int check_resolved(const struct confman_config *k)
     static const char *const secrets[] = { "${secret:", "${vault:", "${env:" };
     if (!k->unresolved)
         return EXIT_DONE;
+    if (k->secret && !k->value_size) /* it comes from the cache file */
+        return cli_complain(EXIT_UNREACHABLE,
+                            "run: %s contains a secret, which is not in the cache file; "
+                            "--cache-key-file keeps secrets for the next outage",
+                            k->key);
     for (size_t i = 0; i < sizeof(secrets) / sizeof(secrets[0]); i++)
         if (strstr(k->unresolved, secrets[i]) || strstr(k->value, secrets[i]))
             return cli_complain(EXIT_REFUSED,
@@ -216,6 +224,12 @@ static int check_resolved(const struct confman_config *k)
                                 k->key, k->unresolved, k->key);
     return cli_complain(EXIT_DONE, "run: %s cannot be resolved and is passed as it was written: %s",
                         k->key, k->unresolved);
+}
+
+static uint64_t hash_config(const struct confman_config *k, uint64_t hash)
+{
+    hash = hash_bytes(span_text(k->key), hash ^ (uint64_t)k->revision);
+    return k->secret ? hash : hash_bytes(span_of(k->value, k->value_size), hash);
 }
 
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
@@ -231,10 +245,14 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
         const char *file = given(option_list(o, "file"), k->key),
                    *name = given(option_list(o, "map"), k->key);
         char usual[NAME_MAX_BYTES];
-        if (file || !name || name[0])
-            status = check_resolved(k);
+        if (!file && name && !name[0])
+            continue;
+        status = check_resolved(k);
+        r->has_secrets |= k->secret;
+        r->staged |= k->staged;
+        r->configs_hash = hash_config(k, r->configs_hash);
         if (file && status == EXIT_DONE) {
-            status = check_file(o, c, k->key, file);
+            status = k->secret ? check_file(o, c, k->key, file) : EXIT_DONE;
             add_file(r, file, value);
         }
         if (name ? !name[0] : file != NULL)
@@ -318,9 +336,32 @@ static int render_secret(const struct options *o, struct confman *c, const char 
 int render_secrets(const struct options *o, struct confman *c, struct rendered *r)
 {
     int status = EXIT_DONE;
+    r->has_secrets |= option_list(o, "secret")->n > 0;
     for (int i = 0; i < option_list(o, "secret")->n && status == EXIT_DONE; i++)
         status = render_secret(o, c, option_list(o, "secret")->items[i], r);
     return status;
+}
+
+const char *const *secret_names(const struct options *o, struct arena *arena)
+{
+    const struct option_list *specs = option_list(o, "secret");
+    const char **names = ARENA_ARRAY(arena, const char *, (size_t)specs->n + 1);
+    struct span name_space = span_text(option_text_or(o, "namespace", "secret"));
+    size_t n = 0;
+    for (int i = 0; i < specs->n; i++) {
+        const char *spec = specs->items[i], *hash = strrchr(spec, '#');
+        if (!hash || hash == spec) /* render_secret refuses it */
+            continue;
+        const char *name =
+            arena_format(arena, "%.*s/%.*s", SPAN_ARG(name_space), (int)(hash - spec), spec);
+        size_t k = 0;
+        while (k < n && strcmp(names[k], name) != 0)
+            k++;
+        names[k] = name;
+        n += k == n;
+    }
+    names[n] = NULL;
+    return names;
 }
 
 /* ---- to the program ---- */
@@ -340,28 +381,41 @@ char **rendered_environment(const struct rendered *r, struct arena *arena)
     return out;
 }
 
-/* Whole or not at all, and ours alone to read. */
-static enum err write_one(const char *path, struct span value)
+static const char *temporary_name(const char *path, struct arena *arena)
+{
+    return arena_format(arena, "%s.confman-new", path);
+}
+
+static enum err write_temporary(const char *path, struct span value, bool sync)
 {
     struct file *f;
-    struct buf name;
-    buf_open(&name, &cli_heap);
-    buf_format(&name, "%s.confman-new", path);
-    buf_u8(&name, 0);
-    const char *beside = (const char *)name.data;
-    enum err e = file_remove(beside); /* whoever made it has no say in ours */
-    e = file_open(beside, FILE_CREATE, &f);
-    if (e == ERR_OK) {
-        e = file_write(f, 0, value);
-        file_close(f);
-    }
-    if (e == ERR_OK)
-        e = file_rename(beside, path);
-    buf_close(&name);
+    enum err e = file_remove(path); /* an existing file could have another owner or mode */
+    e = file_open(path, FILE_CREATE, &f);
+    if (e != ERR_OK)
+        return e;
+    e = file_write(f, 0, value);
+    if (e == ERR_OK && sync)
+        e = file_sync(f);
+    file_close(f);
     return e;
 }
 
-/* As write_one leaves them. Another's, such as a default that came with the program, stays. */
+enum err write_private_file(const char *path, struct span data)
+{
+    struct arena arena;
+    arena_open(&arena, &cli_heap);
+    const char *temporary = temporary_name(path, &arena);
+    enum err e = write_temporary(temporary, data, true);
+    if (e == ERR_OK)
+        e = file_rename(temporary, path);
+    if (e != ERR_OK)
+        unlink(temporary);
+    arena_close(&arena);
+    return e;
+}
+
+/* Removes the file only if it looks like one of ours. Others, such as a default that came with the
+ * program, stay. */
 static void remove_ours(const char *path)
 {
     struct stat s;
@@ -374,24 +428,54 @@ static void remove_ours(const char *path)
         cli_complain(EXIT_DONE, "run: %s", file_why());
 }
 
-int rendered_write(const struct rendered *r)
+enum write_step { STEP_WRITE, STEP_RENAME, STEP_DISCARD };
+
+static enum err step_file(enum write_step step, const char *path, const char *temporary,
+                          struct span value)
 {
-    struct span rest = buf_all(&r->files);
-    while (rest.len) {
+    struct stat s;
+    if (step == STEP_DISCARD) {
+        unlink(temporary);
+        return ERR_OK;
+    }
+    if (step == STEP_RENAME) /* it is gone if the same path was given twice */
+        return lstat(temporary, &s) == 0 ? file_rename(temporary, path) : ERR_OK;
+    enum err e = write_temporary(temporary, value, false);
+    /* Renaming onto a directory fails, which must be known before another file is replaced. */
+    if (e == ERR_OK && lstat(path, &s) == 0 && S_ISDIR(s.st_mode))
+        e = file_rename(temporary, path);
+    return e;
+}
+
+static enum err step_all_files(const struct rendered *r, enum write_step step, struct arena *arena)
+{
+    struct span rest = buf_all(&r->files), value;
+    enum err e = ERR_OK;
+    while (rest.len && e == ERR_OK) {
         const char *path = (const char *)rest.data;
-        struct span value;
         uint64_t len;
         rest = span_from(rest, strlen(path) + 1);
-        if (!span_u64(&rest, &len))
-            break;
-        if (len == UINT64_MAX) {
+        CHECK(span_u64(&rest, &len));
+        if (len != UINT64_MAX) {
+            CHECK(span_take(&rest, len, &value));
+            e = step_file(step, path, temporary_name(path, arena), value);
+        } else if (step == STEP_RENAME) {
             remove_ours(path);
-            continue;
         }
-        if (!span_take(&rest, len, &value))
-            break;
-        if (write_one(path, value) != ERR_OK)
-            return cli_complain(EXIT_REFUSED, "run: %s", file_why());
     }
-    return EXIT_DONE;
+    return e;
+}
+
+int rendered_write(const struct rendered *r)
+{
+    struct arena arena;
+    int status = EXIT_DONE;
+    arena_open(&arena, &cli_heap);
+    if (step_all_files(r, STEP_WRITE, &arena) != ERR_OK ||
+        step_all_files(r, STEP_RENAME, &arena) != ERR_OK) {
+        status = cli_complain(EXIT_REFUSED, "run: %s", file_why());
+        step_all_files(r, STEP_DISCARD, &arena);
+    }
+    arena_close(&arena);
+    return status;
 }

@@ -6,6 +6,7 @@
 #include "agent/run/run.h"
 #include "base/backoff.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "cli/client.h"
 #include "cli/connection.h"
 #include "cli/message.h"
@@ -16,11 +17,20 @@
 #include "libconfman/confman.h"
 
 enum {
-    QUIET_MS = 500,  /* without a further change, before one is acted on */
-    STOP_MS = 10000, /* that a program has to end when asked to */
+    QUIET_MS = 500,   /* without a further change, before one is acted on */
+    STOP_MS = 10000,  /* that a program has to end when asked to */
+    KILL_MS = 100,    /* between attempts to kill what the program has left behind */
+    RETRY_MS = 5000,  /* after a change failed for lack of a server or of a writable file */
+    SETTLE_MS = 5000, /* how long the program must run well before its values are cached */
+    FIRST_SETTLE_MS = 1000,
+    FIRST_RELOAD_GAP_MS = 1000, /* before each attempt of the reload command after a start */
+    FIRST_RELOAD_MS = 30000,    /* how long after a start its failure is not reported */
+    SPREAD_S = 60,              /* the default of --spread */
+    SPREAD_MAX_S = 7 * 86400,
     GAP_MS = 1000,
     GAP_MAX_MS = 60000,
-    CALM_MS = 30000, /* between restarts: doubles, until calm */
+    CALM_MS = 30000,   /* between restarts: doubles, until calm */
+    GOODBYE_MS = 4000, /* how long the exit waits for a server to record an orderly shutdown */
 };
 
 enum action { ACTION_RESTART, ACTION_SIGNAL, ACTION_EXEC, ACTION_NONE };
@@ -31,16 +41,28 @@ struct running {
     struct confman_copy *copy;
     struct loop *loop;
     struct served *served; /* NULL: it is no service */
-    struct loop_timer due, stop, drain;
+    struct loop_timer due, stop, drain, settle, rotate, first_reload;
     int drained; /* what it is sent when others know that it is not there any more; 0: nothing */
     enum action action;
     int signal; /* to tell of changes by */
     const char *command;
     int signals, child, status;
     int64_t changes, revision, started_ms, gap_ms; /* revision: of what was read last */
-    bool starting; /* started again as a service, and not yet ready */
-    bool stopping; /* asked to end so that it can be started again */
-    bool ending;   /* asked to end for good */
+    int reload;     /* process ID of the running --on-change command, or 0 */
+    bool unproven;  /* the check or the reload command has not succeeded with the current values */
+    bool starting;  /* the reload command is verifying the values of the start */
+    bool unusable;  /* the latest revision could not be rendered */
+    bool leaving;   /* an orderly shutdown was announced */
+    bool stopping;  /* asked to end so that it can be started again */
+    bool ending;    /* asked to end for good */
+    bool exited;    /* the program has exited, but processes that it started may remain */
+    bool signalled; /* its whole process group has got SIGTERM */
+    bool killed;    /* and SIGKILL */
+    bool offline;   /* it was started from the cache, and no server has answered yet */
+    bool cached;    /* the cache file has usable values */
+    bool settling;  /* the timer `settle` is set */
+    enum { ROTATION_NONE, ROTATION_WAITING, ROTATION_DUE } rotation; /* of changed secrets */
+    struct last_good cache;
     struct rendered now;
 };
 
@@ -51,17 +73,33 @@ static int64_t drain_seconds(const struct options *o)
 
 /* ---- what it gets ---- */
 
+/* Reads the configs, and the matching snapshot for the cache file. */
+static enum confman_code read_copy(struct running *r, struct rendered *out,
+                                   struct confman_list **list)
+{
+    struct confman_error e;
+    enum confman_code code;
+    do {
+        confman_list_free(*list);
+        confman_answer_free(out->snapshot);
+        out->snapshot = NULL;
+        r->changes = confman_copy_changes(r->copy);
+        out->revision = confman_copy_revision(r->copy);
+        if (option_text(r->o, "cache-file") &&
+            confman_copy_snapshot(r->copy, &out->snapshot, &e) != CONFMAN_OK)
+            cli_complain(EXIT_DONE, "run: the cache file is not updated: %s", e.text);
+        code = confman_copy_list(r->copy, NULL, list);
+    } while (r->changes != confman_copy_changes(r->copy));
+    return code;
+}
+
 static int render(struct running *r, struct rendered *out)
 {
     struct confman_list *list = NULL;
     rendered_open(out);
-    r->changes = confman_copy_changes(r->copy);
-    r->revision = confman_copy_revision(r->copy);
-    enum confman_code code = confman_copy_list(r->copy, NULL, &list);
-    /* At the start without a server it is the last known good, which never has a secret. */
-    bool known = !r->started_ms && confman_copy_state(r->copy) != CONFMAN_LIVE;
+    enum confman_code code = read_copy(r, out, &list);
     int status = code == CONFMAN_OK
-                     ? render_configs(r->o, known ? NULL : r->client, list, out)
+                     ? render_configs(r->o, r->client, list, out)
                      : cli_complain(EXIT_UNREACHABLE, "run: %s", confman_code_name(code));
     confman_list_free(list);
     if (status == EXIT_DONE)
@@ -69,10 +107,39 @@ static int render(struct running *r, struct rendered *out)
     return status == EXIT_DONE ? render_end(out) : status;
 }
 
+/* ---- the last known good ---- */
+
+/* The values are cached if the program still runs well after a while. With an empty cache there are
+ * no earlier values to protect, so the wait is shorter. */
+static void cache_when_settled(struct running *r)
+{
+    if (r->settling || r->unproven || !r->now.snapshot)
+        return;
+    r->settling = true;
+    loop_timer_set(r->loop, &r->settle,
+                   loop_clock_us() / 1000 + (r->cached ? SETTLE_MS : FIRST_SETTLE_MS));
+}
+
+static void on_settled(void *context)
+{
+    struct running *r = context;
+    r->settling = false;
+    if (r->unproven || r->ending)
+        return;
+    if (served_is_failing(r->served)) {
+        cache_when_settled(r);
+        return;
+    }
+    last_good_save(&r->cache, &r->now);
+    r->cached = true;
+}
+
+/* ---- reports ---- */
+
 /* Who asks who runs what hears of it. */
 static void tell(struct running *r, const char *problem)
 {
-    if (r->starting && !problem)
+    if (!problem && (r->unproven || r->unusable))
         return;
     enum confman_code code = confman_report(r->copy, r->revision, problem);
     CHECK(code == CONFMAN_OK || r->revision == 0);
@@ -82,36 +149,61 @@ static void tell(struct running *r, const char *problem)
 static void on_ready(void *context, bool well)
 {
     struct running *r = context;
-    r->starting = !well;
-    tell(r, well ? NULL : "its check has not passed since its restart");
+    r->unproven = !well;
+    tell(r, well ? NULL : "its check has not passed since its restart or reload");
+    cache_when_settled(r);
+}
+
+/* Acknowledges the current values: at once or, for a service, when its check next passes. */
+static void acknowledge_when_ready(struct running *r)
+{
+    r->unproven = r->served != NULL;
+    if (r->served)
+        served_when_ready(r->served, on_ready, r);
+    else
+        tell(r, NULL);
+    cache_when_settled(r);
+}
+
+static void schedule_first_reload(struct running *r)
+{
+    r->unproven = r->starting = true;
+    loop_timer_set(r->loop, &r->first_reload, loop_clock_us() / 1000 + FIRST_RELOAD_GAP_MS);
 }
 
 static int start(struct running *r)
 {
     struct arena arena;
-    int status = rendered_write(&r->now);
-    if (status != EXIT_DONE)
-        return status;
+    r->exited = r->signalled = r->killed = false;
     arena_open(&arena, &cli_heap);
     enum err e = process_spawn(r->o->command, rendered_environment(&r->now, &arena), &r->child);
     arena_close(&arena);
-    r->starting = r->served && r->started_ms;
-    if (r->starting)
-        served_when_ready(r->served, on_ready, r);
     r->started_ms = loop_clock_us() / 1000;
-    if (e == ERR_OK)
-        served_begin(r->served);
-    tell(r, e == ERR_OK ? NULL : "no process can be started");
-    return e == ERR_OK ? EXIT_DONE : cli_complain(EXIT_REFUSED, "run: no process can be started");
+    if (e != ERR_OK) {
+        tell(r, "no process can be started");
+        return cli_complain(EXIT_REFUSED, "run: no process can be started");
+    }
+    served_begin(r->served);
+    /* Without a check, only the reload command can show that a rollout's values work. */
+    if (r->action == ACTION_EXEC && !r->served && r->now.staged)
+        schedule_first_reload(r);
+    else
+        acknowledge_when_ready(r);
+    return EXIT_DONE;
 }
 
 /* ---- changes ---- */
 
+static void finish_if_all_exited(struct running *r);
+
 static void on_stop_late(void *context)
 {
     struct running *r = context;
-    cli_complain(EXIT_DONE, "run: the program did not exit in time and is killed");
-    process_kill(r->child);
+    if (process_signal_group(r->child, !r->exited, SIGKILL) && !r->killed)
+        cli_complain(EXIT_DONE, "run: the program did not exit in time and is killed");
+    r->killed = true;
+    loop_timer_set(r->loop, &r->stop, loop_clock_us() / 1000 + KILL_MS);
+    finish_if_all_exited(r);
 }
 
 static void on_drained(void *context)
@@ -119,7 +211,8 @@ static void on_drained(void *context)
     struct running *r = context;
     int number = r->drained;
     r->drained = 0;
-    process_send(r->child, number);
+    r->signalled |= number == SIGTERM;
+    (void)process_signal_group(r->child, !r->exited, number);
     if (r->stopping)
         loop_timer_set(r->loop, &r->stop, loop_clock_us() / 1000 + STOP_MS);
 }
@@ -145,41 +238,114 @@ static void restart(struct running *r)
     stop_by(r, SIGTERM);
 }
 
-/* Its files, before it is told of them. */
-static bool written(struct running *r)
+static void on_reload_ended(struct running *r, int status)
 {
-    bool done = rendered_write(&r->now) == EXIT_DONE;
-    tell(r, done ? NULL : "its files cannot be written: see standard error");
-    return done;
+    char problem[64];
+    r->reload = 0;
+    if (!status) {
+        acknowledge_when_ready(r);
+        return;
+    }
+    /* The program may not be ready for a reload yet. */
+    if (r->starting && loop_clock_us() / 1000 - r->started_ms < FIRST_RELOAD_MS) {
+        schedule_first_reload(r);
+        return;
+    }
+    snprintf(problem, sizeof(problem), "the --on-change command has ended with status %d", status);
+    cli_complain(EXIT_DONE, "run: %s", problem);
+    tell(r, problem);
+}
+
+static void run_reload_command(struct running *r)
+{
+    char *words[] = { (char[]){ "sh" }, (char[]){ "-c" }, NULL, NULL };
+    struct arena arena;
+    arena_open(&arena, &cli_heap);
+    words[2] = arena_text(&arena, span_text(r->command));
+    if (process_spawn(words, rendered_environment(&r->now, &arena), &r->reload) != ERR_OK) {
+        r->reload = 0;
+        cli_complain(EXIT_REFUSED, "run: no process can be started");
+        tell(r, "no process can be started for the --on-change command");
+    }
+    arena_close(&arena);
+}
+
+static void on_first_reload_due(void *context)
+{
+    struct running *r = context;
+    if (!r->ending)
+        run_reload_command(r);
 }
 
 static void act(struct running *r)
 {
-    char *words[] = { (char[]){ "sh" }, (char[]){ "-c" }, NULL, NULL };
-    struct arena arena;
-    int helper;
+    r->starting = false;
+    loop_timer_clear(r->loop, &r->first_reload);
+    r->unproven = true;
+    r->settling = false;
+    loop_timer_clear(r->loop, &r->settle);
+    r->reload = 0; /* the result of an earlier command says nothing about these values */
+    if (r->served)
+        served_when_ready(r->served, NULL, NULL);
     switch (r->action) {
     case ACTION_RESTART:
         restart(r);
         return;
     case ACTION_SIGNAL:
-        if (written(r))
-            process_send(r->child, r->signal);
+        process_send(r->child, r->signal);
+        acknowledge_when_ready(r);
         return;
     case ACTION_EXEC:
-        arena_open(&arena, &cli_heap);
-        words[2] = arena_text(&arena, span_text(r->command));
-        if (written(r) &&
-            process_spawn(words, rendered_environment(&r->now, &arena), &helper) != ERR_OK)
-            cli_complain(EXIT_REFUSED, "run: no process can be started");
-        arena_close(&arena);
+        run_reload_command(r);
         return;
     case ACTION_NONE:
         return;
     }
 }
 
-/* What cannot be used is told, and the program goes on with what it has. */
+static void on_rotation_due(void *context)
+{
+    struct running *r = context;
+    r->rotation = ROTATION_DUE;
+    loop_timer_set(r->loop, &r->due, loop_clock_us() / 1000);
+}
+
+/* Postpones a change of secrets alone to this instance's time within --spread, so that a fleet does
+ * not restart at once. Returns false if the change is to be applied now. */
+static bool postpone_rotation(struct running *r, const struct rendered *next)
+{
+    if (!option_flag(r->o, "follow-secrets") || next->configs_hash != r->now.configs_hash ||
+        r->rotation == ROTATION_DUE)
+        return false;
+    int64_t spread_s = option_number_or(r->o, "spread", SPREAD_S);
+    if (r->rotation == ROTATION_NONE) /* the stagger is in thousandths */
+        loop_timer_set(r->loop, &r->rotate,
+                       loop_clock_us() / 1000 + spread_s * confman_copy_stagger(r->copy));
+    r->rotation = ROTATION_WAITING;
+    return true;
+}
+
+/* The program keeps its values. A failure that may pass without another change is tried again. */
+static void reject(struct running *r, struct rendered *next, bool retry, const char *problem)
+{
+    r->revision = next->revision;
+    r->unusable = true;
+    rendered_close(next);
+    tell(r, problem);
+    if (retry)
+        loop_timer_set(r->loop, &r->due, loop_clock_us() / 1000 + RETRY_MS);
+}
+
+static void adopt(struct running *r, const struct rendered *next)
+{
+    rendered_close(&r->now);
+    r->now = *next;
+    r->revision = next->revision;
+    r->unusable = false;
+    r->rotation = ROTATION_NONE;
+    loop_timer_clear(r->loop, &r->rotate);
+}
+
 static void on_due(void *context)
 {
     struct running *r = context;
@@ -191,15 +357,24 @@ static void on_due(void *context)
         loop_timer_set(r->loop, &r->due, loop_clock_us() / 1000 + early);
         return;
     }
-    bool good = render(r, &next) == EXIT_DONE;
-    if (good && !rendered_same(&next, &r->now)) {
-        rendered_close(&r->now);
-        r->now = next;
-        act(r);
-    } else {
-        tell(r,
-             good ? NULL : "the program's variables or files cannot be built: see standard error");
+    int status = render(r, &next);
+    if (status != EXIT_DONE) {
+        /* An earlier turn does not carry over to the next version of a secret. */
+        if (status != EXIT_UNREACHABLE && r->rotation == ROTATION_DUE)
+            r->rotation = ROTATION_NONE;
+        reject(r, &next, status == EXIT_UNREACHABLE,
+               "the program's variables or files cannot be built: see standard error");
+    } else if (rendered_same(&next, &r->now)) {
+        adopt(r, &next);
+        tell(r, NULL);
+        cache_when_settled(r);
+    } else if (postpone_rotation(r, &next)) {
         rendered_close(&next);
+    } else if (rendered_write(&next) != EXIT_DONE) {
+        reject(r, &next, true, "its files cannot be written: see standard error");
+    } else {
+        adopt(r, &next);
+        act(r);
     }
 }
 
@@ -209,19 +384,27 @@ static void on_copy(void *context, int fd, int events)
     uint64_t times;
     ssize_t n = events ? read(fd, &times, sizeof(times)) : 0;
     (void)n; /* it only ends the readiness */
-    if (confman_copy_changes(r->copy) != r->changes && r->action != ACTION_NONE)
+    /* The cached secrets may be out of date although the configs are not. */
+    bool reconnected = r->offline && confman_copy_state(r->copy) == CONFMAN_LIVE;
+    r->offline = r->offline && !reconnected;
+    if (reconnected)
+        r->changes = -1;
+    if ((confman_copy_changes(r->copy) != r->changes || r->rotation == ROTATION_DUE) &&
+        r->action != ACTION_NONE)
         loop_timer_set(r->loop, &r->due, loop_clock_us() / 1000 + QUIET_MS);
 }
 
 /* ---- the program's end, and what it is told ---- */
 
-static void ended(struct running *r, int status)
+static void finish(struct running *r)
 {
+    int status = r->status;
     loop_timer_clear(r->loop, &r->stop);
     loop_timer_clear(r->loop, &r->drain);
     r->drained = 0;
     if (r->stopping && !r->ending) {
         r->stopping = false;
+        (void)rendered_write(&r->now); /* in case the program removed its files when it stopped */
         r->status = start(r);
         if (r->status == EXIT_DONE) {
             on_copy(r, 0, 0); /* what has changed while it stopped */
@@ -232,10 +415,45 @@ static void ended(struct running *r, int status)
         snprintf(problem, sizeof(problem), "the program has ended with status %d", status);
         if (status && !r->ending)
             tell(r, problem);
-        r->status = status;
+        /* With --on-change none, status 0 is the normal end of a job. */
+        r->leaving = r->leaving || (!status && !r->ending && r->action == ACTION_NONE);
+        if (!status && !r->ending && !r->unproven)
+            last_good_save(&r->cache, &r->now);
     }
     r->child = 0;
     loop_stop(r->loop);
+}
+
+/* A program that was asked to stop has done so only when its whole process group is gone. */
+static void finish_if_all_exited(struct running *r)
+{
+    bool waits = r->stopping || r->ending;
+    if (r->child && r->exited && !(waits && process_signal_group(r->child, false, 0)))
+        finish(r);
+}
+
+static void on_program_exited(struct running *r, int status)
+{
+    r->exited = true;
+    r->status = status;
+    if ((!r->stopping && !r->ending) || r->killed)
+        return;
+    /* A shell starts background processes with SIGINT and SIGQUIT ignored. */
+    if (!r->signalled)
+        (void)process_signal_group(r->child, false, SIGTERM);
+    if (!r->signalled || !r->stopping)
+        loop_timer_set(r->loop, &r->stop, loop_clock_us() / 1000 + STOP_MS);
+}
+
+/* A supervisor also stops a program that fails its liveness probe. That is not an orderly shutdown,
+ * so it is reported as an error. */
+static void announce_shutdown(struct running *r)
+{
+    r->leaving = !served_is_failing(r->served);
+    if (r->leaving)
+        (void)!confman_goodbye(r->copy, 0);
+    else
+        tell(r, "it was stopped while its check was failing");
 }
 
 static void on_signal(void *context, int fd, int events)
@@ -248,19 +466,24 @@ static void on_signal(void *context, int fd, int events)
         if (child)
             continue;
         bool ends = number == SIGTERM || number == SIGINT || number == SIGQUIT;
+        if (ends && !r->ending)
+            announce_shutdown(r);
         r->ending = r->ending || ends;
         if (ends && !typed)
             stop_by(r, number);
         else if (ends)
             (void)served_end(r->served); /* the program is ending already */
-        else if (!typed)
+        else if (!typed && !r->exited)
             process_send(r->child, number);
     }
     while (process_reap(&id, &status))
-        if (id == r->child)
-            ended(r, status);
+        if (id == r->child && !r->exited)
+            on_program_exited(r, status);
+        else if (id == r->reload)
+            on_reload_ended(r, status);
         else
             served_reaped(r->served, id, status);
+    finish_if_all_exited(r);
 }
 
 /* ---- from beginning to end ---- */
@@ -301,7 +524,40 @@ static int take_action(struct running *r)
                : cli_complain(EXIT_USAGE, "run: wants a program after --; see confman run --help");
 }
 
-static int follow(struct running *r)
+static int check_secret_options(const struct running *r)
+{
+    bool follows = option_flag(r->o, "follow-secrets");
+    if (follows && r->action == ACTION_NONE)
+        return cli_complain(EXIT_USAGE,
+                            "run: --follow-secrets cannot be used with --on-change none");
+    if (option_given(r->o, "spread") && !follows)
+        return cli_complain(EXIT_USAGE, "run: --spread needs --follow-secrets");
+    if (option_number(r->o, "spread") > SPREAD_MAX_S)
+        return cli_complain(EXIT_USAGE, "run: --spread must be at most 7 days");
+    return EXIT_DONE;
+}
+
+/* An environment needs no record, so it is unknown only if it has no configs either. */
+static void warn_of_unknown_environment(const struct running *r, struct arena *arena)
+{
+    const char *name = option_text_or(r->o, "environment", "default");
+    struct confman_answer *record = NULL, *configs = NULL;
+    if (strcmp(name, "default") != 0 &&
+        confman_request(r->client, "GET", arena_format(arena, "/v1/environments/%s", name), NULL, 0,
+                        1, &record, NULL) == CONFMAN_NOT_FOUND &&
+        confman_request(r->client, "GET",
+                        arena_format(arena, "/v1/config?limit=1&environment=%s", name), NULL, 0, 1,
+                        &configs, NULL) == CONFMAN_OK &&
+        strstr(configs->body, "{\"items\":[]") == configs->body)
+        cli_complain(EXIT_DONE,
+                     "run: there is no environment \"%s\", so the program gets no configs; "
+                     "confman environment list shows those that exist",
+                     name);
+    confman_answer_free(record);
+    confman_answer_free(configs);
+}
+
+static int follow(struct running *r, struct arena *arena)
 {
     struct confman_copy_options what = CONFMAN_COPY_OPTIONS;
     struct confman_error e;
@@ -310,12 +566,27 @@ static int follow(struct running *r)
     what.cache_file = option_text(r->o, "cache-file");
     what.resolve = 1;
     what.reports = 1;
-    if (confman_copy_open(r->client, &what, &r->copy, &e) != CONFMAN_OK)
+    what.cache_read_only = 1;
+    what.follow_secrets = option_flag(r->o, "follow-secrets");
+    what.secrets = secret_names(r->o, arena);
+    enum confman_code code = confman_copy_open(r->client, &what, &r->copy, &e);
+    if (code == CONFMAN_INVALID && what.secrets[0] && !what.follow_secrets) {
+        what.secrets = NULL;
+        code = confman_copy_open(r->client, &what, &r->copy, &e);
+        if (code == CONFMAN_OK)
+            cli_complain(EXIT_DONE, "run: --secret names too many secrets for confman deliveries "
+                                    "to show their versions");
+    }
+    if (code != CONFMAN_OK)
         return cli_complain(EXIT_USAGE, "run: %s", e.text);
+    r->cached = what.cache_file && e.code != CONFMAN_FILE && access(what.cache_file, F_OK) == 0;
     if (e.code == CONFMAN_FILE)
         cli_complain(EXIT_DONE, "run: the last known good is not used: %s", e.text);
-    if (confman_copy_wait(r->copy, CONFMAN_LIVE, r->o->timeout * 1000, &e) == CONFMAN_OK)
+    if (confman_copy_wait(r->copy, CONFMAN_LIVE, r->o->timeout * 1000, &e) == CONFMAN_OK) {
+        warn_of_unknown_environment(r, arena);
         return EXIT_DONE;
+    }
+    r->offline = e.code == CONFMAN_UNAVAILABLE && !confman_copy_changes(r->copy);
     if (confman_copy_state(r->copy) == CONFMAN_EMPTY)
         return cli_complain(e.code == CONFMAN_UNAVAILABLE ? EXIT_UNREACHABLE : EXIT_REFUSED,
                             "run: %s", e.text);
@@ -335,7 +606,14 @@ static bool no_more(void *context)
 
 static int supervise(struct running *r)
 {
-    int status = render(r, &r->now);
+    int status =
+        r->offline && last_good_decrypt(&r->cache, &r->now) ? EXIT_DONE : render(r, &r->now);
+    r->revision = r->now.revision;
+    r->settle = (struct loop_timer){ .callback = on_settled, .context = r };
+    r->rotate = (struct loop_timer){ .callback = on_rotation_due, .context = r };
+    r->first_reload = (struct loop_timer){ .callback = on_first_reload_due, .context = r };
+    if (status == EXIT_DONE)
+        status = rendered_write(&r->now);
     r->loop = loop_open(&cli_heap);
     r->served = served_open(r->o, r->client, r->loop);
     if (status == EXIT_DONE)
@@ -357,6 +635,9 @@ static int supervise(struct running *r)
     loop_timer_clear(r->loop, &r->due);
     loop_timer_clear(r->loop, &r->stop);
     loop_timer_clear(r->loop, &r->drain);
+    loop_timer_clear(r->loop, &r->settle);
+    loop_timer_clear(r->loop, &r->rotate);
+    loop_timer_clear(r->loop, &r->first_reload);
     served_close(r->served);
     loop_close(r->loop);
     return r->status;
@@ -383,6 +664,14 @@ static const char *labels_of(const struct running *r, struct arena *arena)
     return arena_take_text(arena, &b);
 }
 
+static int check_options(struct running *r)
+{
+    int status = served_check(r->o);
+    if (status == EXIT_DONE)
+        status = check_secret_options(r);
+    return status == EXIT_DONE ? last_good_open(&r->cache, r->o) : status;
+}
+
 int run_run(const struct options *o, struct arena *arena)
 {
     struct running r = { .o = o };
@@ -395,7 +684,7 @@ int run_run(const struct options *o, struct arena *arena)
         strcasecmp(o->consistency, "serializable") != 0)
         return cli_complain(EXIT_USAGE, "run: --consistency must be session or serializable");
     if (status == EXIT_DONE)
-        status = served_check(o);
+        status = check_options(&r);
     if (status == EXIT_DONE && !o->token)
         status = credentials_read(o, &user, &password);
     if (status != EXIT_DONE)
@@ -422,12 +711,15 @@ int run_run(const struct options *o, struct arena *arena)
         return cli_complain(EXIT_USAGE, "run: %s", r.signals < 0 ? "no descriptor" : e.text);
     rendered_open(&r.now);
     if (confman_session_set(r.client, region_session(o), &e) == CONFMAN_OK)
-        status = follow(&r);
+        status = follow(&r, arena);
     else
         status = cli_complain(EXIT_USAGE, "run: %s: %s", o->session, e.text);
     if (status == EXIT_DONE)
         status = supervise(&r);
+    if (r.leaving)
+        (void)!confman_goodbye(r.copy, GOODBYE_MS);
     rendered_close(&r.now);
+    last_good_close(&r.cache);
     confman_copy_close(r.copy);
     confman_close(r.client);
     return status;

@@ -2,9 +2,11 @@
 #pragma once
 #include "base/buf.h"
 #include "cli/options.h"
+#include "io/cipher/cipher.h"
 
 int run_run(const struct options *o, struct arena *arena);
 
+struct confman_answer;
 struct confman_list;
 struct confman;
 
@@ -14,13 +16,17 @@ struct rendered {
     struct buf variables; /* "NAME=value", each ended by NUL */
     struct buf files;     /* path, NUL, length (8 bytes), value */
     size_t n_variables;
+    int64_t revision;
+    uint64_t configs_hash; /* stays the same if only secrets change */
+    bool has_secrets;
+    bool staged;                     /* a config has the new value of a rollout */
+    struct confman_answer *snapshot; /* of the configs, for the cache file; may be NULL */
 };
 void rendered_open(struct rendered *r);
 void rendered_close(struct rendered *r); /* wipes the buffers, which may hold secrets */
 bool rendered_same(const struct rendered *a, const struct rendered *b);
 /* Prints an error and returns EXIT_USAGE if a value is invalid for a variable, or if a secret in it
- * would be stored on a disk. c is used to find out whether a value contains a secret; it is NULL if
- * the caller knows that none does. */
+ * would be stored on a disk. */
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
                    struct rendered *r);
 int render_secrets(const struct options *o, struct confman *c, struct rendered *r);
@@ -33,7 +39,24 @@ bool decides_code(const char *variable);
 /* Returns this process's environment with r's variables added or replaced. The array is in the
  * arena, and points into r. */
 char **rendered_environment(const struct rendered *r, struct arena *arena);
-int rendered_write(const struct rendered *r); /* writes the files and removes obsolete ones */
+/* Writes the files and removes obsolete ones. If one cannot be written, none is replaced. */
+int rendered_write(const struct rendered *r);
+/* Replaces a file atomically and syncs its data. Only its owner can read it. */
+enum err write_private_file(const char *path, struct span data) MUST_CHECK;
+/* Returns the secrets of --secret as "NAMESPACE/PATH", ended by NULL. */
+const char *const *secret_names(const struct options *o, struct arena *arena);
+
+/* The cache of the last values that ran well (last_good.c). */
+struct last_good {
+    const struct options *o;
+    bool has_key;
+    uint8_t key[CIPHER_KEY];
+};
+int last_good_open(struct last_good *cache, const struct options *o); /* or EXIT_USAGE */
+void last_good_close(struct last_good *cache);
+void last_good_save(const struct last_good *cache, const struct rendered *r);
+/* Fills the empty r with the values that were saved with their secrets. False if there are none. */
+bool last_good_decrypt(const struct last_good *cache, struct rendered *r);
 
 /* Validates the options for registering the program as a service (service.c). Prints an error and
  * returns EXIT_USAGE if they are invalid. */
@@ -45,9 +68,11 @@ struct served;
 struct served *served_open(const struct options *o, struct confman *client, struct loop *loop);
 void served_begin(struct served *s); /* the program has started */
 /* Called when the health check next passes. If that takes too long, it is first called once with
- * well = false. */
+ * well = false, except on the first start, whose normal duration is unknown. NULL cancels it. */
 typedef void served_ready(void *context, bool well);
 void served_when_ready(struct served *s, served_ready *ready, void *context);
+/* True if the check has passed before and fails now, for longer than a start explains. */
+bool served_is_failing(const struct served *s);
 /* Reports the exit of a child other than the program, which may be a health check. */
 void served_reaped(struct served *s, int id, int status);
 /* Deregisters the instance, before the program is stopped or after it has exited. Returns true if

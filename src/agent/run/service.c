@@ -15,6 +15,7 @@ enum {
     /* A restarted process counts as failed if it is not healthy after this time plus twice its
      * slowest earlier startup. */
     START_TIMEOUT_MS = 30000,
+    START_MARGIN_MS = 1000, /* replaces START_TIMEOUT_MS for a process that is being stopped */
 };
 
 struct served {
@@ -28,6 +29,7 @@ struct served {
     /* begun_ms is when the process was started; it is reset to 0 once the process is healthy or its
      * startup has timed out. */
     int64_t begun_ms, slowest_ms;
+    bool passed;         /* the check has passed at least once */
     served_ready *ready; /* NULL if no caller is waiting for readiness */
     void *context;
 };
@@ -76,13 +78,14 @@ static void look(void *context)
 static void evaluate_start(struct served *s, bool well)
 {
     int64_t took_ms = s->begun_ms ? loop_clock_us() / 1000 - s->begun_ms : 0;
-    if (!well && (!s->ready || took_ms < START_TIMEOUT_MS + 2 * s->slowest_ms))
+    if (!well && (!s->ready || !s->passed || took_ms < START_TIMEOUT_MS + 2 * s->slowest_ms))
         return;
     if (s->ready)
         s->ready(s->context, well);
     s->begun_ms = 0;
     if (well) {
         s->ready = NULL;
+        s->passed = true;
         s->slowest_ms = took_ms > s->slowest_ms ? took_ms : s->slowest_ms;
     }
 }
@@ -129,6 +132,16 @@ void served_when_ready(struct served *s, served_ready *ready, void *context)
 {
     s->ready = ready;
     s->context = context;
+    if (ready)
+        s->begun_ms = loop_clock_us() / 1000;
+}
+
+bool served_is_failing(const struct served *s)
+{
+    if (!s || !s->passed || !s->failures)
+        return false;
+    return !s->begun_ms ||
+           loop_clock_us() / 1000 - s->begun_ms > START_MARGIN_MS + 2 * s->slowest_ms;
 }
 
 void served_reaped(struct served *s, int id, int status)

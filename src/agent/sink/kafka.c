@@ -19,9 +19,9 @@ struct position_search {
 
 /* Handles a record of the position topic. A record that holds a feed position has the key
  * "position:" followed by the sink's name. */
-static void on_position_record(void *context, struct span key, struct span value)
+static void on_position_record(void *context, const struct kafka_record *record)
 {
-    const struct span prefix = SPAN("position:");
+    const struct span prefix = SPAN("position:"), key = record->key, value = record->value;
     struct position_search *s = context;
     if (span_starts(key, prefix)) {
         sink_set_position(s->target->position, value);
@@ -71,6 +71,19 @@ static bool read_position(struct target *t)
     return may_use_topic(t, &s);
 }
 
+/* Detects a topic that was deleted and created again, by its lower offsets. Records removed by
+ * retention are not lost data, so such a topic is not compared. */
+static bool check_kafka(struct target *t)
+{
+    int64_t first, end;
+    if (!kafka_get_offset_range(t->connection, &first, &end))
+        return false;
+    t->replaced = t->replaced || end < t->offsets;
+    t->offsets = end;
+    t->incomparable = first > 0 || end > GAP_CHECK_OFFSETS_MAX;
+    return true;
+}
+
 static bool open_kafka(struct target *t)
 {
     const struct sink_settings *s = t->settings;
@@ -82,17 +95,13 @@ static bool open_kafka(struct target *t)
         .properties = s->properties,
         .partitions = s->partitions,
         .timeout_s = s->timeout_s,
+        .read_only = t->read_only,
     };
-    int64_t first = 0, end = 0;
     t->connection = kafka_open(&o, &t->heap, &t->fault);
-    if (!t->connection || !check_owner(t) || !kafka_init_transactions(t->connection) ||
-        !read_position(t))
-        return false;
-    if (t->position[0] && !kafka_get_offset_range(t->connection, &first, &end))
-        return false;
-    /* The topic may have been deleted and recreated. Records removed by retention are not a gap. */
-    t->may_have_gaps = first == 0 && end <= GAP_CHECK_OFFSETS_MAX;
-    return true;
+    if (!t->connection || t->read_only)
+        return t->connection != NULL;
+    return check_owner(t) && kafka_init_transactions(t->connection) && read_position(t) &&
+           check_kafka(t);
 }
 
 static bool write_kafka(struct target *t)
@@ -120,30 +129,36 @@ static bool write_kafka(struct target *t)
     }
     buf_close(&key);
     buf_close(&value);
+    t->offsets += (int64_t)t->batch.n;
     return good && kafka_commit_transaction(k);
 }
 
-static void on_data_record(void *context, struct span key, struct span value)
+/* A key has records in several partitions if partitions were added; the latest record counts. */
+static void on_data_record(void *context, const struct kafka_record *record)
 {
+    struct target *t = context;
     struct feed_change c;
-    if (!sink_id_read(key, &c))
+    if (!sink_id_read(record->key, &c))
         return;
-    c.deleted = !value.len;
-    sink_message_read(value, &c);
-    (void)sink_set_put_change(context, &c);
+    struct sink_entry *e = sink_set_find(&t->content, &c);
+    if (e && e->partition != record->partition && e->written_ms > record->written_ms)
+        return;
+    c.deleted = !record->value.len;
+    e = target_add_message(t, &c, record->value);
+    e->partition = record->partition;
+    e->written_ms = record->written_ms;
 }
 
 /* Reads all records of the data topic. It calls read_position first, whose own transaction can
  * begin only once the previous transaction is visible in all partitions. */
 static bool list_kafka(struct target *t)
 {
-    return read_position(t) &&
-           kafka_read_topic(t->connection, KAFKA_DATA, 0, on_data_record, &t->content);
-}
-
-static bool check_kafka(struct target *t)
-{
-    return kafka_is_reachable(t->connection);
+    char expected[POSITION_MAX];
+    memcpy(expected, t->position, POSITION_MAX);
+    if (!t->read_only && !read_position(t))
+        return false;
+    return (strcmp(expected, t->position) == 0 || target_set_position_error(t)) &&
+           kafka_read_topic(t->connection, KAFKA_DATA, 0, on_data_record, t);
 }
 
 static bool close_kafka(struct target *t)
@@ -155,6 +170,7 @@ static bool close_kafka(struct target *t)
 const struct target_ops kafka_target = { .open = open_kafka,
                                          .write = write_kafka,
                                          .list = list_kafka,
+                                         .digest = target_message_digest,
                                          .check = check_kafka,
                                          .close = close_kafka,
                                          .large_batches = true };

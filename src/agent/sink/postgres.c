@@ -83,15 +83,37 @@ static void on_misfit_row(void *context, const struct span *columns, size_t n)
     sink_set_error(&t->fault, true, "%s", arena_text(&t->scratch, columns[0]));
 }
 
+static void on_tables_row(void *context, const struct span *columns, size_t n)
+{
+    struct target *t = context;
+    uint64_t tables = sink_postgres_row_digest(columns, n);
+    t->has_configs = columns[0].len > 0;
+    t->has_flags = columns[1].len > 0;
+    t->definitions = columns[2].len > 0;
+    t->verbatim = t->definitions && !span_is(columns[2], "jsonb");
+    t->replaced = t->replaced || tables != t->tables;
+    t->tables = tables;
+}
+
+/* Finds out which tables exist, and whether they were replaced. TRUNCATE creates a new file. */
+static bool inspect_tables(struct target *t)
+{
+    struct postgres_query q = {
+        .sql = "SELECT c::oid, f::oid, (SELECT atttypid::regtype FROM pg_attribute "
+               "WHERE attrelid = f AND attname = 'definition'), "
+               "pg_relation_filenode(c), pg_relation_filenode(f) "
+               "FROM to_regclass('configurations') AS c, to_regclass('feature_flags') AS f",
+        .row = on_tables_row,
+        .context = t
+    };
+    return postgres_run_query(t->connection, &q);
+}
+
 /* Checks the tables by writing a config and a flag, and rolling both back. */
 static bool try_tables(struct target *t)
 {
     const struct sink_settings *s = t->settings;
     struct postgres_query misfits = { .sql = find_misfits, .row = on_misfit_row, .context = t };
-    struct postgres_query definition = {
-        .sql = "SELECT FROM pg_attribute WHERE attrelid = 'feature_flags'::regclass "
-               "AND attname = 'definition'"
-    };
     struct feed_change trial[2];
     for (size_t i = 0; i < 2; i++)
         trial[i] = (struct feed_change){ .flag = i == 1,
@@ -101,10 +123,8 @@ static bool try_tables(struct target *t)
                                          .key = SPAN("confman-trial"),
                                          .value = SPAN("{}"),
                                          .version = 1 };
-    if (!postgres_run_query(t->connection, &misfits) || misfits.rows ||
-        !postgres_run_query(t->connection, &definition))
+    if (!postgres_run_query(t->connection, &misfits) || misfits.rows || !inspect_tables(t))
         return false;
-    t->definitions = definition.rows > 0;
     return run_sql(t, "SAVEPOINT trial") && apply(t, trial, s->flags ? 2 : 1) &&
            run_sql(t, "ROLLBACK TO trial");
 }
@@ -127,12 +147,13 @@ static bool open_postgres(struct target *t)
     const struct postgres_options o = { t->settings->to, t->password, t->settings->timeout_s,
                                         true };
     t->connection = postgres_open(&o, &t->heap, &t->fault);
-    if (!t->connection || !begin_txn(t) || !run_sql(t, create_tables))
+    if (!t->connection || t->read_only)
+        return t->connection != NULL;
+    if (!begin_txn(t) || !run_sql(t, create_tables))
         return false;
     if (!try_tables(t))
         return t->fault.refused &&
                sink_set_error(&t->fault, true, "the tables cannot hold the data: %s", t->fault.why);
-    t->may_have_gaps = true; /* a table may have been dropped or truncated */
     /* Reads the feed position with an upsert, which waits for any transaction of a previous sink
      * process that is still committing. */
     return read_position(t,
@@ -155,27 +176,56 @@ static bool write_postgres(struct target *t)
            apply(t, t->batch.changes, t->batch.n) && run_sql(t, "COMMIT");
 }
 
+/* The columns of a listed row. Those from LISTED_VALUE on hold its value. */
+enum { LISTED_FLAG, LISTED_ENVIRONMENT, LISTED_KEY, LISTED_VERSION, LISTED_TIME, LISTED_VALUE };
+
 static void on_content_row(void *context, const struct span *columns, size_t n)
 {
-    struct feed_change c = { .flag = span_is(columns[0], "t"),
-                             .environment = columns[1],
-                             .key = columns[2] };
-    (void)n;
-    if (!number_read(columns[3], &c.version) || !number_read(columns[4], &c.updated_ms))
-        c.version = c.updated_ms = 0;
-    (void)sink_set_put_change(context, &c);
+    struct feed_change c = { .flag = span_is(columns[LISTED_FLAG], "t"),
+                             .environment = columns[LISTED_ENVIRONMENT],
+                             .key = columns[LISTED_KEY] };
+    bool repeated = sink_set_find(context, &c) != NULL;
+    if (!number_read(columns[LISTED_TIME], &c.updated_ms))
+        c.updated_ms = 0;
+    if (!number_read(columns[LISTED_VERSION], &c.version))
+        c.version = 0;
+    /* A sink never leaves several versions of a name, so such a name matches no change. */
+    if (repeated && sink_set_find(context, &c)->version != c.version)
+        c.version = -1;
+    sink_set_put_change(context, &c)->digest =
+        sink_postgres_row_digest(columns + LISTED_VALUE, n - LISTED_VALUE);
 }
+
+static bool list_rows(struct target *t, const char *sql)
+{
+    struct postgres_query q = { .sql = sql, .row = on_content_row, .context = &t->content };
+    return postgres_run_query(t->connection, &q);
+}
+
+#define TAG "version, (extract(epoch FROM updated_at::timestamptz) * 1000)::bigint"
+/* Formats target_users as the sink does when it writes them, with each element in quotes. */
+#define USERS                                                                                      \
+    "CASE WHEN target_users IS NOT NULL THEN '{' || array_to_string(ARRAY(SELECT '\"' || "         \
+    "replace(replace(u, chr(92), repeat(chr(92), 2)), '\"', chr(92) || '\"') || '\"' "             \
+    "FROM unnest(target_users::text[]) AS u), ',') || '}' END"
 
 static bool list_postgres(struct target *t)
 {
-#define TAG "version, (extract(epoch FROM updated_at::timestamptz) * 1000)::bigint"
-    struct postgres_query q = { .sql = "SELECT false, environment, key, " TAG
-                                       " FROM configurations UNION ALL "
-                                       "SELECT true, environment, flag_name, " TAG
-                                       " FROM feature_flags",
-                                .row = on_content_row,
-                                .context = &t->content };
-    return postgres_run_query(t->connection, &q);
+    if (!inspect_tables(t))
+        return false;
+    const char *flags =
+        arena_format(&t->scratch,
+                     "SELECT true, environment, flag_name, " TAG
+                     ", enabled, percentage::integer, " USERS "%s FROM feature_flags",
+                     t->verbatim ? ", definition" : "");
+    return (!t->has_configs || list_rows(t, "SELECT false, environment, key, " TAG
+                                            ", value, value_type FROM configurations")) &&
+           (!t->has_flags || !t->settings->flags || list_rows(t, flags));
+}
+
+static uint64_t digest_postgres(struct target *t, const struct feed_change *c)
+{
+    return sink_postgres_digest(c, t->verbatim, &t->scratch);
 }
 
 /* Checks that the stored feed position is unchanged. The regclass casts make the query fail if a
@@ -187,7 +237,7 @@ static bool check_postgres(struct target *t)
                          "SELECT position, 'configurations'::regclass, 'feature_flags'::regclass "
                          "FROM confman_sink WHERE name = $1::text",
                          now) &&
-           (strcmp(now, t->position) == 0 || target_set_position_error(t));
+           (strcmp(now, t->position) == 0 || target_set_position_error(t)) && inspect_tables(t);
 }
 
 static bool close_postgres(struct target *t)
@@ -199,5 +249,6 @@ static bool close_postgres(struct target *t)
 const struct target_ops postgres_target = { .open = open_postgres,
                                             .write = write_postgres,
                                             .list = list_postgres,
+                                            .digest = digest_postgres,
                                             .check = check_postgres,
                                             .close = close_postgres };

@@ -1,6 +1,7 @@
 /* The Redis sink target. Each batch is one MULTI transaction, guarded by a WATCH on the key that
  * stores the change feed position. */
 #include "agent/sink/sink.h"
+#include "base/number.h"
 #include "cli/output.h"
 
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
@@ -101,27 +102,62 @@ static bool refresh_redis(struct target *t)
     return transact(t, false);
 }
 
+struct listing {
+    struct target *target;
+    struct sink_set versions; /* the content of the version keys */
+};
+
+/* Handles a key "KIND:version:NAME:ENVIRONMENT", which is given without the key prefix. */
+static void add_version_key(struct listing *l, struct span key, struct span value)
+{
+    struct arena *arena = &l->target->scratch;
+    struct span kind = span_starts(key, SPAN("flag:")) ? SPAN("flag:") : SPAN("config:");
+    struct span rest = span_from(key, kind.len), infix = SPAN("version:");
+    struct feed_change c;
+    if (span_starts(rest, infix) &&
+        sink_redis_key_read(ARENA_JOIN(arena, kind, span_from(rest, infix.len)), arena, &c) &&
+        number_read(value, &c.version))
+        (void)sink_set_put_change(&l->versions, &c);
+}
+
 static void on_key(void *context, struct span key, struct span value)
 {
-    struct target *t = context;
+    struct listing *l = context;
+    struct target *t = l->target;
     struct span prefix = span_text(t->settings->key_prefix);
     struct feed_change c;
-    if (!span_starts(key, prefix) ||
-        !sink_redis_key_read(span_from(key, prefix.len), &t->scratch, &c))
+    if (!span_starts(key, prefix))
         return;
-    sink_message_read(value, &c);
-    (void)sink_set_put_change(&t->content, &c);
+    key = span_from(key, prefix.len);
+    if (sink_redis_key_read(key, &t->scratch, &c))
+        (void)target_add_message(t, &c, value);
+    else if (span_starts(key, SPAN("flag:")) || span_starts(key, SPAN("config:")))
+        add_version_key(l, key, value);
 }
 
-static bool list_below(struct target *t, const char *kind)
+static bool list_below(struct listing *l, const char *kind)
 {
+    struct target *t = l->target;
     const char *prefix = arena_format(&t->scratch, "%s%s:", t->settings->key_prefix, kind);
-    return redis_scan(t->connection, span_text(prefix), on_key, t);
+    return redis_scan(t->connection, span_text(prefix), on_key, l);
 }
 
+/* An entry whose version key is missing or wrong gets a digest that matches no value. */
 static bool list_redis(struct target *t)
 {
-    return list_below(t, "config") && (!t->settings->flags || list_below(t, "flag"));
+    struct listing l = { .target = t };
+    sink_set_open(&l.versions, &t->heap);
+    bool good = list_below(&l, "config") && (!t->settings->flags || list_below(&l, "flag"));
+    for (struct sink_entry *e = t->content.first; e; e = e->next) {
+        const struct feed_change c = { .flag = e->flag,
+                                       .environment = e->environment,
+                                       .key = e->key };
+        const struct sink_entry *version = sink_set_find(&l.versions, &c);
+        if (!version || version->version != e->version)
+            e->digest = 0;
+    }
+    sink_set_close(&l.versions);
+    return good;
 }
 
 static bool close_redis(struct target *t)
@@ -133,6 +169,7 @@ static bool close_redis(struct target *t)
 const struct target_ops redis_target = { .open = open_redis,
                                          .write = write_redis,
                                          .list = list_redis,
+                                         .digest = target_message_digest,
                                          .check = check_redis,
                                          .refresh = refresh_redis,
                                          .close = close_redis };

@@ -7,11 +7,16 @@
  * A position is "CLUSTER:SCOPE:CURSOR". Without a usable cursor the runner takes a snapshot: it
  * lists the target's content, writes what differs, and deletes the rest. During a snapshot the
  * cursor is "snapshot-RANDOM", so an interrupted snapshot is restarted, without repeating the
- * writes that it has made.
+ * writes that it has made. If a target needs a transaction in several parts, "+N" after the cursor
+ * says that the next N changes have been written too.
  *
- * A position proves that the sink owns the target's data for that cluster and scope. Without a
- * position, a snapshot needs "overwrite", or evidence that the target holds only copies of this
- * cluster's data.
+ * A position does not prove that the data is still there. So the runner compares the target with
+ * the cluster at its cursor after each connect, when a table or topic was replaced, and
+ * periodically. It writes what is missing or wrong, and deletes nothing.
+ *
+ * A position proves that the sink owns the target's copies of the cluster's data in that scope.
+ * Without a position, a snapshot needs "overwrite", or evidence that the target holds only such
+ * copies.
  *
  * Target operations run on a second thread, so that the lease is renewed while they block. */
 #include <inttypes.h>
@@ -20,20 +25,24 @@
 #include "base/backoff.h"
 #include "base/crc.h"
 #include "base/format.h"
+#include "base/number.h"
 #include "cli/client.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
-#include "io/cipher/cipher.h"
-#include "io/fetch/fetch.h"
 #include "io/process/process.h"
 #include "io/thread/thread.h"
 
 enum {
     TICK_MS = 250,
     REPORT_MS = 1000,
-    /* Interval for checking that an idle target still stores the expected feed position. */
+    /* Interval for checking that the target still stores the expected feed position. */
     CHECK_MS = 1000,
+    /* The pause after a check or a comparison is at least this multiple of its duration. */
+    CHECK_PAUSE_FACTOR = 20,
+    COMPARE_PAUSE_FACTOR = 100,
+    /* How often one write is repeated after a pause that the target asked for. */
+    PAUSED_WRITES_MAX = 10,
     /* Interval for saving a feed position that has advanced without any changes to write. */
     CHECKPOINT_MS = 5000,
     RETRY_MIN_MS = 100,
@@ -49,7 +58,7 @@ enum {
     CAUGHT_UP,
 };
 
-enum stage { CLOSED, SEEKS_GAPS, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES, FOLLOWS };
+enum stage { CLOSED, REPAIRS, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES, FOLLOWS };
 
 /* Who wrote the feed position found at the target, ordered from least to most closely related to
  * this sink. */
@@ -77,6 +86,7 @@ struct runner {
     struct arena ahead_arena;
     bool has_ahead, reads_ahead;
     struct feed_cursor cursor;
+    int64_t written; /* the number of changes after the cursor that the target already has */
     struct buf from; /* Page token for the next page of a snapshot or TTL refresh. */
     /* The next entry at the target that may no longer exist in the cluster, and that the snapshot
      * may have to delete. */
@@ -85,28 +95,9 @@ struct runner {
      * the target or caught up with it. */
     bool permitted, started;
     bool resync, waiting, unsaved, unreported;
-    int64_t stop_ms, saved_ms, checked_ms, reported_ms, refresh_ms, failing_ms, delay_ms;
+    int64_t stop_ms, saved_ms, reported_ms, failing_ms, delay_ms;
+    int64_t check_ms, compare_ms, refresh_ms; /* when each of these is next due */
 };
-
-void sink_set_position(char position[POSITION_MAX], struct span text)
-{
-    snprintf(position, POSITION_MAX, "%.*s", SPAN_ARG(text));
-}
-
-bool target_set_position_error(struct target *t)
-{
-    return sink_set_error(
-        &t->fault, false,
-        "the target's position has changed: it lost writes, or another runner wrote");
-}
-
-bool target_check_same_cluster(struct target *t, const char *position)
-{
-    return !position[0] || span_starts(span_text(position), span_text(t->cluster)) ||
-           t->settings->overwrite ||
-           sink_set_error(&t->fault, true,
-                          "the target is filled by another cluster; overwrite takes it over");
-}
 
 static int read_ahead(struct runner *r)
 {
@@ -179,6 +170,8 @@ static int run_target_op(struct runner *r, target_op *op)
     if (!op)
         return EXIT_DONE;
     r->op = op;
+    r->target.retry_after_ms = 0;
+    r->target.shrunk = false;
     r->busy = true;
     thread_submit(r->worker, &r->job);
     if (r->reads_ahead)
@@ -191,7 +184,6 @@ static int run_target_op(struct runner *r, target_op *op)
             _exit(EXIT_DONE);
         }
     }
-    r->checked_ms = loop_lasting_ms();
     return r->good ? EXIT_DONE : TARGET_FAILED;
 }
 
@@ -210,12 +202,12 @@ static void position_write_prefix(const struct runner *r, struct buf *out)
     buf_format(out, "%s%08" PRIx32 ":", r->target.cluster, scope);
 }
 
-/* Parses a feed position and returns who wrote it. cursor->revision is set to 0 if the position
- * does not point into this cluster's history. */
-static enum origin position_read(const struct runner *r, const char *text,
-                                 struct feed_cursor *cursor)
+/* Parses a feed position and returns who wrote it. The runner's cursor is set to it, or to
+ * revision 0 if it does not point into this cluster's history. */
+static enum origin position_read(struct runner *r, const char *text)
 {
-    struct span position = span_text(text);
+    struct span position = span_of(text, strcspn(text, "+"));
+    struct feed_cursor *cursor = &r->cursor;
     struct buf ours;
     position_write_prefix(r, &ours);
     enum origin origin = position.len ? OTHER_CLUSTER : NO_POSITION;
@@ -223,6 +215,8 @@ static enum origin position_read(const struct runner *r, const char *text,
         origin = span_starts(position, buf_all(&ours)) ? THIS_SINK : OTHER_SCOPE;
     if (origin < OTHER_SCOPE || !feed_cursor_read(span_from(position, ours.len), cursor))
         *cursor = (struct feed_cursor){ 0 };
+    if (!text[position.len] || !number_read(span_text(text + position.len + 1), &r->written))
+        r->written = 0;
     buf_close(&ours);
     return origin;
 }
@@ -262,6 +256,28 @@ static void note_position(struct runner *r, bool at_cursor)
     r->unreported = true;
 }
 
+static bool is_interrupted(const struct runner *r)
+{
+    return r->stop_ms || !r->session.holds;
+}
+
+/* Writes the target's batch. If the target asks for a pause, the same batch is sent again after it,
+ * because reconnecting would restart a snapshot, which a rate limit might never let finish. */
+static int write_with_pauses(struct runner *r)
+{
+    for (int pauses = 0; run_target_op(r, r->ops->write) != EXIT_DONE; pauses++) {
+        if (!r->target.retry_after_ms || pauses == PAUSED_WRITES_MAX)
+            return TARGET_FAILED;
+        r->session.report.retries++;
+        set_state(r, "failing", r->target.fault.why);
+        report(r, false);
+        sleep_ms(r, r->target.retry_after_ms);
+        if (is_interrupted(r))
+            return EXIT_UNREACHABLE;
+    }
+    return EXIT_DONE;
+}
+
 static int write_batch(struct runner *r, enum sink_phase phase, const struct feed_change *changes,
                        size_t n)
 {
@@ -273,11 +289,14 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
         feed_cursor_write(&r->cursor, &position);
     else
         buf_format(&position, "snapshot-%016" PRIx64, loop_random());
+    if (at_cursor && r->written)
+        buf_format(&position, "+%" PRId64, r->written);
     t->batch = (struct sink_batch){ .phase = phase, .changes = changes, .n = n };
     sink_set_position(t->batch.position, buf_all(&position));
     buf_close(&position);
-    if (run_target_op(r, r->ops->write) != EXIT_DONE)
-        return TARGET_FAILED;
+    int status = write_with_pauses(r);
+    if (status != EXIT_DONE)
+        return status;
     memcpy(t->position, t->batch.position, POSITION_MAX);
     note_position(r, at_cursor);
     r->session.report.changes += (int64_t)n;
@@ -287,6 +306,55 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
     if (t->forgets && at_cursor)
         report(r, true);
     return EXIT_DONE;
+}
+
+/* Advances the cursor past the first n changes of a page that has more than n. */
+static void advance_within_page(struct runner *r, const struct feed_change *changes, size_t n)
+{
+    size_t whole = n;
+    while (whole && changes[whole - 1].revision == changes[n].revision)
+        whole--;
+    if (whole) {
+        r->cursor = (struct feed_cursor){ .revision = changes[whole - 1].revision,
+                                          .stamp = changes[whole - 1].updated_ms };
+        r->written = 0;
+    }
+    r->written += (int64_t)(n - whole);
+}
+
+/* Writes a page's changes in as many batches as the target needs. For PHASE_CHANGES, the cursor
+ * advances with each batch, and finally to the page's. */
+static int write_page(struct runner *r, enum sink_phase phase, struct feed_page page)
+{
+    struct target *t = &r->target;
+    for (;;) {
+        const struct feed_cursor cursor = r->cursor;
+        int64_t written = r->written;
+        t->batch = (struct sink_batch){ .phase = phase, .changes = page.changes, .n = page.n };
+        size_t n = r->ops->fit ? r->ops->fit(t) : page.n;
+        if (phase == PHASE_CHANGES && n < page.n) {
+            advance_within_page(r, page.changes, n);
+        } else if (phase == PHASE_CHANGES) {
+            r->cursor = page.cursor;
+            r->written = 0;
+            r->reads_ahead = page.more && n;
+        }
+        int status = write_batch(r, phase, page.changes, n);
+        if (status == EXIT_DONE && n == page.n)
+            return EXIT_DONE;
+        if (status == EXIT_DONE) {
+            page.changes += n;
+            page.n -= n;
+        } else {
+            r->cursor = cursor;
+            r->written = written;
+            r->has_ahead = false;
+        }
+        if (status != EXIT_DONE && !t->shrunk)
+            return status;
+        if (is_interrupted(r))
+            return EXIT_UNREACHABLE;
+    }
 }
 
 /* ---- opening ---- */
@@ -330,17 +398,15 @@ static int open_target(struct runner *r)
 {
     struct target *t = &r->target;
     const struct sink_settings *s = t->settings;
-    const char *file = s->secret_file ? s->secret_file : s->password_file;
-    char why[CIPHER_WHY_MAX];
-    if (file && cipher_text_file(file, t->password, sizeof(t->password), why) != ERR_OK)
-        return fail_permanently(r, why);
+    if (!target_read_password(t))
+        return TARGET_FAILED;
     t->position[0] = 0;
     snprintf(t->cluster, sizeof(t->cluster), "%016" PRIx64 ":", r->session.cluster);
     if (run_target_op(r, r->ops->open) != EXIT_DONE)
         return TARGET_FAILED;
     if (t->forgets)
         memcpy(t->position, r->session.report.position, POSITION_MAX);
-    enum origin origin = position_read(r, t->position, &r->cursor);
+    enum origin origin = position_read(r, t->position);
     if (!(t->forgets && r->resync) && !target_check_same_cluster(t, t->position))
         return TARGET_FAILED;
     if (!s->overwrite && !t->forgets && is_from_earlier_cluster(r))
@@ -349,9 +415,10 @@ static int open_target(struct runner *r)
     r->stage = SNAPSHOT_BEGINS;
     if (origin == THIS_SINK && r->cursor.revision && !r->resync) {
         note_position(r, true);
-        r->stage = t->may_have_gaps ? SEEKS_GAPS : FOLLOWS;
+        r->stage = FOLLOWS;
     }
     r->refresh_ms = 0;
+    t->replaced = true;
     buf_reset(&r->from);
     return EXIT_DONE;
 }
@@ -381,11 +448,8 @@ static struct feed_change deletion_of(const struct runner *r, const struct sink_
  * sink's settings. */
 static struct sink_entry *next_covered(const struct runner *r, struct sink_entry *e)
 {
-    for (; e; e = e->next) {
-        struct feed_change c = deletion_of(r, e);
-        if (e->present && sink_exports_change(r->target.settings, &c))
-            break;
-    }
+    while (e && !target_entry_is_covered(&r->target, e))
+        e = e->next;
     return e;
 }
 
@@ -401,19 +465,21 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
     return status;
 }
 
-static bool is_copy(const struct sink_entry *e, const struct feed_change *c)
+/* True if a sink wrote the entry from this version. Its value may have been edited since, or a
+ * trigger may have changed its time. */
+static bool is_copy(struct runner *r, const struct sink_entry *e, const struct feed_change *c)
 {
-    return e && e->present && e->version == c->version && e->updated_ms == c->updated_ms;
+    return (e && e->present && e->version == c->version && e->updated_ms == c->updated_ms) ||
+           target_entry_is_current(&r->target, e, c);
 }
 
 /* Compares the target's listed content with the cluster at the cursor; a cursor at revision 0 is
- * set to the newest revision. Marks the entries that are exact copies, and sets *gaps if the target
- * lacks a config or flag. */
-static int compare(struct runner *r, bool *gaps)
+ * set to the newest revision. Marks the entries that are exact copies, or all that the cluster has
+ * in any version, and sets *gaps if the target lacks a config or flag. */
+static int compare(struct runner *r, bool any_version, bool *gaps)
 {
     const struct sink_set *content = &r->target.content;
     struct feed_page page = { .more = true };
-    int64_t unfinished = r->cursor.part ? r->cursor.revision : 0;
     *gaps = false;
     buf_reset(&r->from);
     while (page.more && (content->first || !*gaps)) {
@@ -426,9 +492,9 @@ static int compare(struct runner *r, bool *gaps)
         for (size_t i = 0; i < page.n; i++) {
             const struct feed_change *c = &page.changes[i];
             struct sink_entry *e = sink_set_find(content, c);
-            if (is_copy(e, c))
+            if (e && (any_version || is_copy(r, e, c)))
                 e->verified = true;
-            *gaps = *gaps || ((!e || !e->present) && c->revision != unfinished);
+            *gaps = *gaps || !e || !e->present;
         }
     }
     buf_reset(&r->from);
@@ -443,6 +509,16 @@ static const struct sink_entry *first_unverified(const struct runner *r)
     return e;
 }
 
+/* The target has this sink's position, but the changes after it are gone, so an entry that the
+ * cluster lacks may be a deleted config or another writer's. Marks it as the sink's own unless the
+ * last comparison found extra entries, or it has no version or is newer than the position. */
+static void mark_own_entries(struct runner *r)
+{
+    int64_t stamp = r->cursor.stamp;
+    for (struct sink_entry *e = r->target.content.first; e; e = e->next)
+        e->verified = !r->session.report.extra && e->version && (!stamp || e->updated_ms <= stamp);
+}
+
 /* Fails if a snapshot would replace or delete data that this sink did not write. After a change of
  * the sink's settings, or if the target has lost its feed position, the sink's own data is
  * recognized by its content: it equals what the cluster had at the last known position, or has
@@ -451,14 +527,18 @@ static int check_ownership(struct runner *r)
 {
     struct target *t = &r->target;
     const char *last = t->position[0] ? t->position : r->session.report.position;
-    enum origin origin = position_read(r, last, &r->cursor);
-    if (t->settings->overwrite || (origin == THIS_SINK && t->position[0]))
+    enum origin origin = position_read(r, last);
+    bool has_position = origin == THIS_SINK && t->position[0];
+    if (t->settings->overwrite || (has_position && (r->resync || !r->cursor.revision)))
         return EXIT_DONE;
+    if (has_position)
+        mark_own_entries(r);
     const struct feed_cursor cursors[] = { r->cursor, { 0 } };
-    for (size_t i = !r->cursor.revision; i < 2; i++) {
+    for (size_t i = has_position || !r->cursor.revision; i < 2; i++) {
         bool gaps;
         r->cursor = cursors[i];
-        int status = origin >= OTHER_SCOPE && first_unverified(r) ? compare(r, &gaps) : EXIT_DONE;
+        int status = origin >= OTHER_SCOPE && first_unverified(r) ? compare(r, has_position, &gaps)
+                                                                  : EXIT_DONE;
         if (status != EXIT_DONE && status != SESSION_COMPACTED)
             return status;
     }
@@ -491,27 +571,6 @@ static int start_copying(struct runner *r)
     return write_batch(r, PHASE_SNAPSHOT_BEGIN, NULL, 0);
 }
 
-/* Starts a snapshot if the target lacks data, since a table or topic can be lost while the stored
- * feed position survives. The snapshot is taken at that position, so that later changes still
- * arrive one by one. */
-static int check_for_gaps(struct runner *r)
-{
-    bool gaps = false;
-    int status = list_target(r);
-    if (status == EXIT_DONE)
-        status = compare(r, &gaps);
-    if (status != EXIT_DONE)
-        return status;
-    if (!gaps) {
-        forget_content(r);
-        r->stage = FOLLOWS;
-        return EXIT_DONE;
-    }
-    puts("the target has lost configs or flags; taking a snapshot");
-    r->cursor.part = 0;
-    return start_copying(r);
-}
-
 /* Starts a snapshot. A webhook receiver that stores no feed position may hold another cluster's
  * data, and an empty snapshot would make it delete all of that data. A new sink with nothing to
  * send therefore skips the snapshot. */
@@ -523,8 +582,9 @@ static int begin_snapshot(struct runner *r)
     if (status == EXIT_DONE)
         status = check_ownership(r);
     r->cursor = (struct feed_cursor){ 0 };
+    r->written = 0;
     if (status == EXIT_DONE && !wanted)
-        status = compare(r, &wanted);
+        status = compare(r, false, &wanted);
     if (status != EXIT_DONE)
         return status;
     if (wanted)
@@ -551,7 +611,7 @@ static int copy_page(struct runner *r)
     for (size_t i = 0; i < page.n; i++) {
         const struct feed_change *c = &page.changes[i];
         struct sink_entry *e = sink_set_find(&r->target.content, c);
-        if (r->resync || !is_copy(e, c))
+        if (r->resync || !target_entry_is_current(&r->target, e, c))
             page.changes[n++] = *c;
         if (e)
             e->present = false; /* entries still marked present at the end are deleted */
@@ -561,10 +621,28 @@ static int copy_page(struct runner *r)
         r->orphan = r->target.content.first;
     }
     r->session.report.skipped += page.skipped;
-    status = n ? write_batch(r, PHASE_SNAPSHOT, page.changes, n) : EXIT_DONE;
+    page.n = n;
+    status = n ? write_page(r, PHASE_SNAPSHOT, page) : EXIT_DONE;
     if (status == EXIT_DONE && n)
         set_state(r, "snapshot", "");
     return status;
+}
+
+/* Returns when a task that began at start_ms, and has just ended, is due again. */
+static int64_t next_due_ms(int64_t start_ms, int64_t interval_ms, int64_t pause_factor)
+{
+    int64_t now_ms = loop_lasting_ms(), pause_ms = (now_ms - start_ms) * pause_factor;
+    return now_ms + (pause_ms > interval_ms ? pause_ms : interval_ms);
+}
+
+static void schedule_comparison(struct runner *r, int64_t start_ms)
+{
+    int64_t check_s = r->target.settings->check_s;
+    if (check_s < 0)
+        r->compare_ms = next_due_ms(start_ms, COMPARE_DEFAULT_S * 1000, COMPARE_PAUSE_FACTOR);
+    else
+        r->compare_ms = check_s ? loop_lasting_ms() + check_s * 1000 : INT64_MAX;
+    r->target.replaced = false;
 }
 
 static int delete_orphans(struct runner *r)
@@ -580,9 +658,83 @@ static int delete_orphans(struct runner *r)
     if (status == EXIT_DONE && !r->orphan) {
         forget_content(r);
         r->session.report.snapshots++;
+        r->session.report.extra = 0;
+        schedule_comparison(r, loop_lasting_ms());
         r->resync = false;
         r->stage = FOLLOWS;
     }
+    return status;
+}
+
+/* ---- comparing the target with the cluster ---- */
+
+static bool comparison_due(const struct runner *r)
+{
+    return r->ops->list && !r->target.incomparable && !r->cursor.part && !r->from.len &&
+           (r->target.replaced || loop_lasting_ms() >= r->compare_ms);
+}
+
+/* Writes those entries of a snapshot page that are missing or wrong at the target. */
+static int repair_page(struct runner *r, struct feed_page *page, bool *repaired)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < page->n; i++) {
+        struct sink_entry *e = sink_set_find(&r->target.content, &page->changes[i]);
+        if (!target_entry_is_current(&r->target, e, &page->changes[i]))
+            page->changes[n++] = page->changes[i];
+        if (e)
+            e->present = false; /* entries still marked present at the end are extra */
+    }
+    if (!n)
+        return EXIT_DONE;
+    if (!*repaired) {
+        puts("the target has missing or changed configs or flags; taking a snapshot of them");
+        if (!r->failing_ms)
+            set_state(r, "snapshot", "");
+        report(r, false);
+    }
+    *repaired = true;
+    int status = write_batch(r, PHASE_CHANGES, page->changes, n);
+    r->session.report.repaired += status == EXIT_DONE ? (int64_t)n : 0;
+    return status;
+}
+
+/* Makes the target hold what the cluster had at the cursor, so that later changes still arrive one
+ * by one. The position stays, so an interrupted repair is simply repeated. Entries that the cluster
+ * did not have may belong to another writer, and are only counted. */
+static int repair(struct runner *r)
+{
+    struct feed_page page = { .more = true };
+    int64_t start_ms = loop_lasting_ms(), extra = 0;
+    bool repaired = false;
+    int status = list_target(r);
+    while (status == EXIT_DONE && page.more) {
+        tick(r, 0);
+        status = is_interrupted(r) ? EXIT_UNREACHABLE : snapshot_page(r, &page);
+        if (status == EXIT_DONE)
+            status = repair_page(r, &page, &repaired);
+    }
+    buf_reset(&r->from);
+    if (status != EXIT_DONE)
+        return status;
+    for (struct sink_entry *e = r->target.content.first; e; e = e->next)
+        extra += target_entry_is_covered(&r->target, e);
+    r->unreported = r->unreported || extra != r->session.report.extra;
+    r->session.report.extra = extra;
+    r->session.report.snapshots += repaired;
+    forget_content(r);
+    schedule_comparison(r, repaired ? loop_lasting_ms() : start_ms);
+    r->stage = FOLLOWS;
+    return EXIT_DONE;
+}
+
+static int check_target(struct runner *r)
+{
+    int64_t start_ms = loop_lasting_ms();
+    if (start_ms < r->check_ms)
+        return EXIT_DONE;
+    int status = run_target_op(r, r->ops->check);
+    r->check_ms = next_due_ms(start_ms, CHECK_MS, status == EXIT_DONE ? CHECK_PAUSE_FACTOR : 0);
     return status;
 }
 
@@ -616,24 +768,41 @@ static struct feed_page use_read_ahead(struct runner *r)
     r->arena = r->ahead_arena;
     r->ahead_arena = spare;
     r->has_ahead = false;
-    r->reads_ahead = page.more && page.n;
-    r->cursor = page.cursor;
     r->unsaved = r->unsaved || page.moved || page.compacted > r->session.report.revision;
     return page;
+}
+
+/* Writes the next page of changes, without those that the target already has. If there are none,
+ * it saves the advanced position when that is due. */
+static int write_changes(struct runner *r, struct feed_page page, bool save_now)
+{
+    size_t skipped = (uint64_t)r->written < page.n ? (size_t)r->written : page.n;
+    page.changes += skipped;
+    page.n -= skipped;
+    if (page.n)
+        return write_page(r, PHASE_CHANGES, page);
+    r->cursor = page.cursor;
+    r->written = page.more ? r->written - (int64_t)skipped : 0;
+    if (r->unsaved && (save_now || loop_lasting_ms() - r->saved_ms >= CHECKPOINT_MS))
+        return write_batch(r, PHASE_CHANGES, NULL, 0);
+    return EXIT_DONE;
 }
 
 static int follow(struct runner *r)
 {
     bool once = option_flag(&r->session.options, "until-caught-up");
     int64_t now_ms = loop_lasting_ms();
+    if (comparison_due(r)) {
+        r->stage = REPAIRS;
+        return EXIT_DONE;
+    }
     int status = r->has_ahead ? EXIT_DONE : read_ahead(r);
     if (status != EXIT_DONE)
         return status;
     struct feed_page page = use_read_ahead(r);
-    if (page.n || (r->unsaved && (once || now_ms - r->saved_ms >= CHECKPOINT_MS)))
-        status = write_batch(r, PHASE_CHANGES, page.changes, page.n);
-    else if (now_ms - r->checked_ms >= CHECK_MS)
-        status = run_target_op(r, r->ops->check);
+    status = write_changes(r, page, once);
+    if (status == EXIT_DONE)
+        status = check_target(r);
     if (status == EXIT_DONE && refresh_due(r))
         status = refresh_page(r);
     if (status != EXIT_DONE)
@@ -641,6 +810,8 @@ static int follow(struct runner *r)
     r->session.report.skipped += page.skipped;
     r->failing_ms = r->delay_ms = 0;
     r->started = true;
+    if (r->target.replaced && comparison_due(r))
+        return EXIT_DONE;
     set_state(r, "running", "");
     if (page.more || r->from.len)
         return EXIT_DONE;
@@ -678,7 +849,7 @@ static int acquire(struct runner *r)
 
 static int step(struct runner *r)
 {
-    static int (*const stages[])(struct runner *) = { open_target, check_for_gaps, begin_snapshot,
+    static int (*const stages[])(struct runner *) = { open_target, repair,         begin_snapshot,
                                                       copy_page,   delete_orphans, follow };
     loop_turn(r->loop, no_iteration_work, r, 0);
     int status = session_renew_lease(&r->session);
@@ -695,7 +866,9 @@ static int step(struct runner *r)
 static void back_off(struct runner *r)
 {
     r->delay_ms = backoff_next_delay_ms(r->delay_ms, RETRY_MIN_MS, RETRY_MAX_MS);
-    sleep_ms(r, r->delay_ms / 2 + (int64_t)(loop_random() % (uint64_t)(r->delay_ms / 2)));
+    sleep_ms(r, r->target.retry_after_ms + r->delay_ms / 2 +
+                    (int64_t)(loop_random() % (uint64_t)(r->delay_ms / 2)));
+    r->target.retry_after_ms = 0;
 }
 
 static void target_failed(struct runner *r)
@@ -705,7 +878,8 @@ static void target_failed(struct runner *r)
     if (!r->reported_ms)
         report(r, true);
     close_target(r);
-    if (!r->failing_ms) {
+    /* A standby would not know of a pause that the target asked for, so the lease is kept. */
+    if (!r->failing_ms || r->target.retry_after_ms) {
         r->failing_ms = loop_lasting_ms();
     } else if (loop_lasting_ms() - r->failing_ms > YIELD_MS) {
         session_release_lease(&r->session);
@@ -747,35 +921,19 @@ static int run(struct runner *r)
 
 int sink_run(const struct options *o, const struct sink_settings *settings, struct arena *arena)
 {
-    static const struct target_ops *const targets[] = { &postgres_target, &redis_target,
-                                                        &kafka_target, &webhook_target };
     struct runner *r = ARENA_NEW(arena, struct runner);
-    struct target *t = &r->target;
     char host[64] = "";
     (void)gethostname(host, sizeof(host) - 1);
     r->job = (struct job){ .run = run_job, .done = job_done };
-    r->ops = targets[settings->type];
+    r->ops = target_ops_of(settings);
     r->resync = option_flag(o, "resync");
-    r->session = (struct session){
-        .options = *o,
-        .settings = settings,
-        .name = o->args[1],
-        .runner = option_text_or(o, "runner", arena_format(arena, "%s:%d", host, getpid())),
-        .shown = sink_url_format_redacted(&settings->url, arena),
-        .endpoints = arena_text(arena, span_text(o->endpoint)),
-    };
-    r->session.options.quiet = true;
-    *t = (struct target){ .settings = settings, .name = o->args[1] };
-    alloc_heap(&t->heap);
-    arena_open(&t->arena, &t->heap);
-    arena_open(&t->scratch, &t->heap);
-    sink_set_open(&t->content, &t->heap);
-    arena_open(&r->session.arena, &cli_heap);
+    session_init(&r->session, o, settings, arena);
+    r->session.runner = option_text_or(o, "runner", arena_format(arena, "%s:%d", host, getpid()));
+    target_init(&r->target, settings, o->args[1]);
     arena_open(&r->arena, &cli_heap);
     arena_open(&r->ahead_arena, &cli_heap);
     buf_open(&r->from, &cli_heap);
     process_keep_memory();
-    fetch_prepare();
     r->loop = loop_open(&cli_heap);
     loop_on_signal(r->loop, on_signal, r);
     bool beside_server = strcmp(r->session.endpoints, CLIENT_PARENT) == 0;
@@ -790,14 +948,10 @@ int sink_run(const struct options *o, const struct sink_settings *settings, stru
     close_target(r);
     thread_close(r->worker);
     loop_close(r->loop);
-    if (r->session.client)
-        client_close(r->session.client);
     buf_close(&r->from);
     arena_close(&r->arena);
     arena_close(&r->ahead_arena);
-    arena_close(&r->session.arena);
-    sink_set_close(&t->content);
-    arena_close(&t->scratch);
-    arena_close(&t->arena);
+    session_free(&r->session);
+    target_free(&r->target);
     return status;
 }

@@ -23,12 +23,33 @@ static const struct {
                 { "changes", offsetof(struct sink_report, changes) },
                 { "retries", offsetof(struct sink_report, retries) },
                 { "snapshots", offsetof(struct sink_report, snapshots) },
-                { "skipped", offsetof(struct sink_report, skipped) } };
+                { "skipped", offsetof(struct sink_report, skipped) },
+                { "repaired", offsetof(struct sink_report, repaired) },
+                { "extra", offsetof(struct sink_report, extra) } };
 enum { NUMBERS = sizeof(numbers) / sizeof(*numbers) };
 
 static int64_t *number_at(struct sink_report *r, size_t i)
 {
     return (void *)((char *)r + numbers[i].offset);
+}
+
+void session_init(struct session *s, const struct options *o, const struct sink_settings *settings,
+                  struct arena *arena)
+{
+    *s = (struct session){ .options = *o,
+                           .settings = settings,
+                           .name = o->args[1],
+                           .shown = sink_url_format_redacted(&settings->url, arena),
+                           .endpoints = arena_text(arena, span_text(o->endpoint)) };
+    s->options.quiet = true;
+    arena_open(&s->arena, &cli_heap);
+}
+
+void session_free(struct session *s)
+{
+    if (s->client)
+        client_close(s->client);
+    arena_close(&s->arena);
 }
 
 /* ---- calls ---- */
@@ -143,14 +164,15 @@ static const char *path_checksum(struct session *s)
 static void load_report(struct session *s, struct span text)
 {
     char why[JSONR_WHY_MAX];
-    const char *target, *position, *path = NULL;
+    const char *target, *position, *path = NULL, *error = "";
     json_t *report;
     if (jsonr_read(text, &report, why) != ERR_OK)
         return;
-    if (json_unpack(report, "{ss ss s?s}", "target", &target, "position", &position,
-                    "path_checksum", &path) == 0 &&
+    if (json_unpack(report, "{s?s ss ss s?s}", "error", &error, "target", &target, "position",
+                    &position, "path_checksum", &path) == 0 &&
         strcmp(target, s->shown) == 0 && (!path || strcmp(path, path_checksum(s)) == 0)) {
         sink_set_position(s->report.position, span_text(position));
+        s->was_failing = error[0] != 0;
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
     }
@@ -169,6 +191,30 @@ static int read_report(struct session *s)
     if (s->holds && found && found->n_kvs)
         load_report(s, found->kvs[0].value);
     return status;
+}
+
+int session_peek_status(struct session *s, bool *active)
+{
+    arena_reset(&s->arena);
+    struct pb_range_request range = { .key = key_of(s, FEED_STATUS) };
+    struct pb_range_response found;
+    struct pb_txn_response r;
+    struct buf request;
+    struct span answer;
+    int status = txn_if_lease(s, 0, NULL, &r);
+    if (status != EXIT_DONE)
+        return status;
+    buf_open(&request, &cli_heap);
+    pb_range_request_encode(&range, &request);
+    status = call(s, "/etcdserverpb.KV/Range", &request, &answer);
+    if (status != EXIT_DONE)
+        return status;
+    if (pb_range_response_decode(answer, &s->arena, &found) != ERR_OK)
+        return malformed();
+    if (found.n_kvs)
+        load_report(s, found.kvs[0].value);
+    *active = !r.succeeded && s->report.position[0] && !s->was_failing;
+    return EXIT_DONE;
 }
 
 /* Enforces the limit on sinks. The check is skipped if the user is not allowed to list sinks. */

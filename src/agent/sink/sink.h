@@ -7,6 +7,7 @@
 #include "link/sink/sink.h"
 
 enum { POSITION_MAX = 128, CLUSTER_TEXT_MAX = 18, PASSWORD_MAX = 1024 };
+enum { COMPARE_DEFAULT_S = 10 }; /* the shortest interval between comparisons without check_s */
 
 /* ---- the target: the external system that the sink writes to ---- */
 
@@ -36,12 +37,24 @@ struct target {
     bool forgets;
     /* This cluster's ID and a colon, with which all of its feed positions start. */
     char cluster[CLUSTER_TEXT_MAX];
-    /* Set by the open operation if the target may have lost data although it still has a feed
-     * position. */
-    bool may_have_gaps;
-    /* PostgreSQL only: true if the table feature_flags has the column "definition". */
-    bool definitions;
-    int64_t asked_ms;        /* Redis: when the sentinels were last queried */
+    bool read_only; /* for `sink verify`: the open and list operations change nothing */
+    /* Listing the content would not show whether data was lost, or would cost too much. */
+    bool incomparable;
+    /* A comparison is due at once: the connection is new, or the check operation found that a
+     * table or topic was recreated or emptied. */
+    bool replaced;
+    /* Set by an operation that failed: the target asked for a pause of this length. */
+    int64_t retry_after_ms;
+    /* Set by a write that failed: the batch was too large, and `fit` now allows fewer changes. */
+    bool shrunk;
+    /* PostgreSQL only: which tables exist, whether feature_flags has the column "definition" and
+     * stores its text unchanged, and a hash of the tables' IDs and files. */
+    bool has_configs, has_flags, definitions, verbatim;
+    uint64_t tables;
+    int64_t offsets; /* Kafka: the data topic has at least this many offsets */
+    /* Webhook: the size of the next batches, and the smallest size that was answered with 413. */
+    size_t batch_bytes, refused_bytes;
+    int64_t asked_ms;        /* when Redis's sentinels or a webhook's position were last queried */
     struct sink_batch batch; /* The input of the write and refresh operations. */
     /* The target's configs and flags, as returned by the list operation. */
     struct sink_set content;
@@ -57,8 +70,12 @@ struct target_ops {
     target_op *write;
     /* The following operations may be NULL: */
     target_op *list;
-    /* Called while the sink is idle, to verify that the target still stores the expected feed
-     * position. */
+    /* Returns the digest that `list` finds after the change was written. Required with `list`. */
+    uint64_t (*digest)(struct target *t, const struct feed_change *c);
+    /* Returns how many of the batch's changes fit into one write: at least one, if it has any. */
+    size_t (*fit)(struct target *t);
+    /* Called about once a second, to verify that the target still stores the expected feed
+     * position. It must be cheap. */
     target_op *check;
     /* Rewrites the batch's entries before their TTL runs out, without notifying the target's
      * subscribers. */
@@ -69,6 +86,19 @@ struct target_ops {
 };
 extern const struct target_ops postgres_target, redis_target, kafka_target, webhook_target;
 
+const struct target_ops *target_ops_of(const struct sink_settings *settings);
+void target_init(struct target *t, const struct sink_settings *settings, const char *name);
+void target_free(struct target *t);
+/* Reads the password or signing secret from its file, if the settings name one. */
+bool target_read_password(struct target *t);
+/* True if the listed entry, which may be NULL, has the change's version and value. */
+bool target_entry_is_current(struct target *t, const struct sink_entry *e,
+                             const struct feed_change *c);
+/* True if the listed entry is present, and is selected by the sink's settings. */
+bool target_entry_is_covered(const struct target *t, const struct sink_entry *e);
+/* Adds a message that Redis or Kafka stores to the listed content. c names its config or flag. */
+struct sink_entry *target_add_message(struct target *t, struct feed_change *c, struct span message);
+uint64_t target_message_digest(struct target *t, const struct feed_change *c);
 void sink_set_position(char position[POSITION_MAX], struct span text);
 /* Records the error that the feed position stored at the target is not the expected one. Returns
  * false. */
@@ -88,6 +118,8 @@ struct sink_report {
     /* The last revision written to the target; the server does not compact past it. */
     int64_t revision;
     int64_t changes, retries, snapshots, skipped;
+    int64_t repaired; /* entries that were missing or wrong at the target, and were written again */
+    int64_t extra;    /* entries in scope that only the target had at the last comparison */
 };
 
 struct session {
@@ -103,11 +135,18 @@ struct session {
     int64_t lease, renewed_ms;
     /* True while this process holds the lease that makes it the sink's only active runner. */
     bool holds;
+    bool was_failing; /* the status report that was last read has an error */
     struct sink_report report;
 };
 
 /* A result in addition to the exit statuses: the changes after the cursor have been compacted. */
 enum { SESSION_COMPACTED = 100 };
+void session_init(struct session *s, const struct options *o, const struct sink_settings *settings,
+                  struct arena *arena);
+void session_free(struct session *s);
+/* Reads the sink's last status report without acquiring the lease. Sets *active if a runner holds
+ * the lease and does not report an error. */
+int session_peek_status(struct session *s, bool *active);
 /* Tries to become the sink's active runner by attaching its runner key to a new lease. On success,
  * reads the sink's last status report. */
 int session_acquire_lease(struct session *s);
@@ -120,3 +159,4 @@ int session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
                            const struct span *from, struct arena *arena, struct feed_page *out);
 
 int sink_run(const struct options *o, const struct sink_settings *settings, struct arena *arena);
+int sink_verify(const struct options *o, const struct sink_settings *settings, struct arena *arena);

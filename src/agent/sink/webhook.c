@@ -7,7 +7,7 @@
 #include "cli/output.h"
 #include "io/fetch/fetch.h"
 
-enum { SECRET_MIN = 24, ID_BYTES = 18, ANSWER_MAX = 1 << 20 };
+enum { SECRET_MIN = 24, ID_BYTES = 18, ANSWER_MAX = 1 << 20, RETRY_AFTER_MAX_S = 600 };
 
 /* Adds the id, timestamp and signature headers. The id is a hash of the body, so a retry has the
  * same id. */
@@ -42,6 +42,73 @@ static bool sign(struct target *t, struct span body, struct fetch *f)
                                   "\"openssl rand -base64 32\" prints them");
 }
 
+static size_t message_bytes(struct target *t, const struct feed_change *c)
+{
+    struct buf message;
+    buf_open(&message, &t->heap);
+    sink_message_write(c, &message);
+    size_t bytes = message.len + 1;
+    buf_close(&message);
+    return bytes;
+}
+
+/* Fills a request with whole transactions up to the batch size. A larger transaction is sent alone,
+ * and is split only if the receiver has refused a request of its size. */
+static size_t fit_webhook(struct target *t)
+{
+    const struct sink_batch *b = &t->batch;
+    size_t bytes = 0, whole = 0, fitting = 1;
+    for (size_t n = 1; n <= b->n; n++) {
+        bytes += message_bytes(t, &b->changes[n - 1]);
+        if (bytes <= t->batch_bytes)
+            fitting = n;
+        else if (whole || bytes >= t->refused_bytes)
+            return whole ? whole : fitting;
+        if (n == b->n || b->phase != PHASE_CHANGES ||
+            b->changes[n].revision != b->changes[n - 1].revision)
+            whole = n;
+    }
+    return whole;
+}
+
+/* Handles the status 413: halves the batch size, unless the batch cannot be split. */
+static bool shrink_batches(struct target *t)
+{
+    const struct sink_batch *b = &t->batch;
+    size_t bytes = 0;
+    for (size_t i = 0; i < b->n; i++)
+        bytes += message_bytes(t, &b->changes[i]);
+    if (b->n == 1)
+        return sink_set_error(&t->fault, true,
+                              "the receiver answered HTTP 413 to the single change of %.*s in "
+                              "environment %.*s, which has %zu bytes; raise the receiver's limit",
+                              SPAN_ARG(b->changes[0].key), SPAN_ARG(b->changes[0].environment),
+                              bytes);
+    t->shrunk = b->n > 1;
+    if (t->shrunk) {
+        t->refused_bytes = bytes;
+        t->batch_bytes = bytes / 2 < t->batch_bytes ? bytes / 2 : t->batch_bytes;
+    }
+    return sink_set_error(&t->fault, true, "the receiver answered HTTP 413");
+}
+
+static bool set_status_error(struct target *t, const struct fetch *f)
+{
+    if (f->status == 409)
+        return target_set_position_error(t);
+    if (f->status == 413)
+        return shrink_batches(t);
+    bool refused = f->status < 500 && f->status != 408 && f->status != 429;
+    int64_t pause_s = f->retry_after_s < RETRY_AFTER_MAX_S ? f->retry_after_s : RETRY_AFTER_MAX_S;
+    if (f->status == 429 && pause_s < 1)
+        pause_s = 1;
+    if (refused || pause_s < 1)
+        return sink_set_error(&t->fault, refused, "the receiver answered HTTP %d", f->status);
+    t->retry_after_ms = pause_s * 1000;
+    return sink_set_error(&t->fault, false, "the receiver answered HTTP %d; waiting for %lld s",
+                          f->status, (long long)pause_s);
+}
+
 static bool post(struct target *t, const char *body, struct span *answer)
 {
     struct buf received;
@@ -63,16 +130,12 @@ static bool post(struct target *t, const char *body, struct span *answer)
                               "a webhook needs https://, unless it is on this machine");
     if (e != ERR_OK)
         return sink_set_error(&t->fault, false, "%s", f.why);
-    if (f.status == 409)
-        return target_set_position_error(t);
-    return f.status / 100 == 2 ||
-           sink_set_error(&t->fault, f.status < 500 && f.status != 408 && f.status != 429,
-                          "the receiver answered HTTP %d", f.status);
+    return f.status / 100 == 2 || set_status_error(t, &f);
 }
 
 /* Asks the webhook receiver for its change feed position, which it returns if it stores one. The
  * nonce gives each query a new webhook id. */
-static bool open_webhook(struct target *t)
+static bool ask_position(struct target *t, char out[POSITION_MAX], bool *forgets)
 {
     struct span answer;
     struct jdoc *doc;
@@ -81,14 +144,35 @@ static bool open_webhook(struct target *t)
     const char *body =
         arena_format(&t->scratch, "{\"type\":\"position\",\"sink\":\"%s\",\"nonce\":\"%llx\"}",
                      t->name, (unsigned long long)loop_random());
+    t->batch.n = 0;
+    t->asked_ms = loop_lasting_ms();
     if (!post(t, body, &answer))
         return false;
     if (jdoc_read(answer, &t->scratch, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT)
         position = jdoc_member(doc, SPAN("position"));
-    t->forgets = !position;
+    *forgets = !position;
     if (position && position->type == JDOC_STRING)
-        sink_set_position(t->position, position->text);
+        sink_set_position(out, position->text);
     return true;
+}
+
+static bool open_webhook(struct target *t)
+{
+    t->batch_bytes = (size_t)t->settings->batch_bytes;
+    t->refused_bytes = SIZE_MAX;
+    return ask_position(t, t->position, &t->forgets);
+}
+
+/* A receiver's content cannot be read, but its position shows whether it has lost its data. */
+static bool check_webhook(struct target *t)
+{
+    int64_t check_s = t->settings->check_s < 0 ? COMPARE_DEFAULT_S : t->settings->check_s;
+    char now[POSITION_MAX] = "";
+    bool forgets;
+    if (t->forgets || !check_s || loop_lasting_ms() - t->asked_ms < check_s * 1000)
+        return true;
+    return ask_position(t, now, &forgets) &&
+           (strcmp(now, t->position) == 0 || target_set_position_error(t));
 }
 
 static bool write_webhook(struct target *t)
@@ -108,9 +192,12 @@ static bool write_webhook(struct target *t)
         sink_message_write(&batch->changes[i], &b);
     }
     buf_put(&b, "]}", 3);
+    t->asked_ms = loop_lasting_ms(); /* the receiver compares "previous" with its position */
     bool good = post(t, (const char *)b.data, &answer);
     buf_close(&b);
     return good;
 }
 
-const struct target_ops webhook_target = { .open = open_webhook, .write = write_webhook };
+const struct target_ops webhook_target = {
+    .open = open_webhook, .write = write_webhook, .fit = fit_webhook, .check = check_webhook
+};

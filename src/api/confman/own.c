@@ -164,6 +164,7 @@ static enum err watch_configs(struct request_builder *m, struct span message)
     if (!r.key.len && !r.prefix.len)
         buf_format(&m->query, "%sprefix=", m->query.len ? "&" : "");
     add_number_param(m, "revision", r.revision != 0, r.revision);
+    add_bool_param(m, "secrets", r.secrets);
     return ERR_OK;
 }
 

@@ -64,6 +64,8 @@ enum err etcd_reflect(struct span message, struct arena *arena, struct buf *out)
 
 /* The gRPC status of an error: code and message as etcd's clients expect them. */
 int etcd_status(enum err e, const char **text);
+/* The text of etcd's gRPC library, which Kubernetes and others look for. */
+#define ETCD_MESSAGE_TOO_LARGE "grpc: received message larger than max"
 
 /* ---- watch responses; revision goes into the header ---- */
 

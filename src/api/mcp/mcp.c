@@ -3,10 +3,12 @@
 #include <string.h>
 #include "api/http/dry_run.h"
 #include "api/mcp/mcp_int.h"
+#include "base/format.h"
 #include "base/version.h"
 
 #define NEWEST "2026-07-28"
 #define LEGACY "2025-11-25"
+#define OLDEST "2025-03-26" /* the only revision that has batches */
 
 /* JSON-RPC error codes; those from -32020 on are defined by MCP (basic/index, "Error Codes"). */
 enum {
@@ -30,6 +32,7 @@ struct message {
     struct span method;
     const struct jdoc *params, *meta;
     struct http_answer *out;
+    bool has_tool_call; /* an earlier message of the batch is a tool call */
 };
 
 bool mcp_handles_path(struct span path)
@@ -81,18 +84,23 @@ static void write_instructions(struct buf *b)
     jdoc_write_text(span_text(instructions), b);
 }
 
+/* Returns the revision with `initialize` that has this name, or NULL. */
+static const char *find_legacy_version(struct span name)
+{
+    static const char *const known[] = { LEGACY, "2025-06-18", OLDEST };
+    for (size_t i = 0; i < sizeof(known) / sizeof(*known); i++)
+        if (span_is(name, known[i]))
+            return known[i];
+    return NULL;
+}
+
 static void initialize(const struct message *m)
 {
-    static const char *const known[] = { LEGACY, "2025-06-18", "2025-03-26" };
-    struct span wanted = jdoc_get_text(m->params, "protocolVersion");
-    const char *version = LEGACY;
+    const char *version = find_legacy_version(jdoc_get_text(m->params, "protocolVersion"));
     struct buf b;
-    for (int i = 0; i < 3; i++)
-        if (span_is(wanted, known[i]))
-            version = known[i];
     buf_open(&b, m->arena->alloc);
     buf_format(&b, "\"protocolVersion\":\"%s\",\"capabilities\":{\"tools\":{}},\"serverInfo\":%s",
-               version, SERVER_INFO);
+               version ? version : LEGACY, SERVER_INFO);
     write_instructions(&b);
     respond_result(m, buf_all(&b));
     buf_close(&b);
@@ -149,6 +157,30 @@ static bool header_is(const struct message *m, const char *name, struct span wan
            span_equal(decode_header(value, m->arena), wanted);
 }
 
+static void refuse_version(const struct message *m, struct span version)
+{
+    struct buf b;
+    buf_open(&b, m->arena->alloc);
+    buf_text(&b, "{\"supported\":[\"" NEWEST "\"],\"requested\":");
+    jdoc_write_text(utf8_valid(version) ? version : SPAN("?"), &b);
+    buf_put(&b, "}", 2);
+    respond_error(m, 400, UNSUPPORTED_VERSION, "Unsupported protocol version", (char *)b.data);
+    buf_close(&b);
+}
+
+/* Refuses a version header that names an unknown revision (transports, "Protocol Version Header").
+ * `initialize` is exempt, because it negotiates the revision. */
+static bool check_version_header(const struct message *m)
+{
+    struct span version;
+    if (span_is(m->method, "initialize") ||
+        !http_header_find(m->http, "mcp-protocol-version", &version) || span_is(version, NEWEST) ||
+        find_legacy_version(version))
+        return true;
+    refuse_version(m, version);
+    return false;
+}
+
 /* In the newest MCP revision, each request states its version and capabilities in the body, and its
  * headers must match the body. */
 static bool check_modern(const struct message *m, struct span version)
@@ -167,8 +199,7 @@ static bool check_modern(const struct message *m, struct span version)
         return false;
     }
     if (!span_is(version, NEWEST)) {
-        respond_error(m, 400, UNSUPPORTED_VERSION, "Unsupported protocol version",
-                      "{\"supported\":[\"" NEWEST "\"]}");
+        refuse_version(m, version);
         return false;
     }
     return true;
@@ -188,11 +219,23 @@ static bool call_tool(struct message *m, struct http_request *ask)
                       "tools have no dry_run; propose_change only makes a draft", NULL);
         return false;
     }
+    if (m->has_tool_call) {
+        respond_error(m, 200, INVALID_REQUEST,
+                      "a batch can have one tools/call; send this one separately", NULL);
+        return false;
+    }
     *ask = *m->http;
     if (mcp_tool_call_to_rest(jdoc_get_text(m->params, "name"), arguments, m->arena, m->call, ask,
                               &why))
         return true;
-    respond_error(m, 200, INVALID_PARAMS, why, NULL);
+    /* Invalid arguments are a tool's error, not the protocol's, so that the model sees them and can
+     * correct its call (server/tools, "Error Handling"). */
+    if (m->call->tool)
+        mcp_encode_tool_result(m->call,
+                               &(struct http_answer){ .status = 400, .body = span_text(why) },
+                               m->arena, m->out);
+    else
+        respond_error(m, 200, INVALID_PARAMS, why, NULL);
     return false;
 }
 
@@ -208,7 +251,7 @@ static bool dispatch_request(struct message *m, struct http_request *ask)
                     { "ping", ping, false, true } };
     struct span version = jdoc_get_text(m->meta, "io.modelcontextprotocol/protocolVersion");
     m->call->modern = version.len > 0;
-    if (m->call->modern && !check_modern(m, version))
+    if (m->call->modern ? !check_modern(m, version) : !check_version_header(m))
         return false;
     if (span_is(m->method, "tools/call"))
         return call_tool(m, ask);
@@ -235,13 +278,73 @@ static bool parse_id(const struct message *m, const struct jdoc *root, bool *not
     return true;
 }
 
+static bool handle_message(struct message *m, const struct jdoc *root, struct http_request *ask)
+{
+    bool notifies = false;
+    m->method = jdoc_get_text(root, "method");
+    m->params = jdoc_get_typed(root, "params", JDOC_OBJECT);
+    m->meta = jdoc_get_typed(m->params, "_meta", JDOC_OBJECT);
+    if (!m->method.len || !span_is(jdoc_get_text(root, "jsonrpc"), "2.0") ||
+        !parse_id(m, root, &notifies)) {
+        respond_error(m, 400, INVALID_REQUEST, "a message has jsonrpc: \"2.0\", method, and an id",
+                      NULL);
+        return false;
+    }
+    if (!notifies)
+        return dispatch_request(m, ask);
+    if (check_version_header(m))
+        *m->out = (struct http_answer){ .status = 202 };
+    return false;
+}
+
+/* Handles a JSON-RPC batch. An HTTP request runs one REST request, so only the batch's first tool
+ * call is run. A request without the version header counts as one of the oldest revision. */
+static bool handle_batch(const struct message *m, const struct jdoc *root, struct http_request *ask)
+{
+    struct span version;
+    struct buf b;
+    bool calls = false;
+    if (root->n > MCP_BATCH_MAX || (http_header_find(m->http, "mcp-protocol-version", &version) &&
+                                    !span_is(version, OLDEST))) {
+        respond_error(m, 400, INVALID_REQUEST,
+                      "only revision " OLDEST " has batches, of at most 64 messages", NULL);
+        return false;
+    }
+    buf_open(&b, m->arena->alloc);
+    buf_u8(&b, '[');
+    for (uint32_t i = 0; i < root->n; i++) {
+        struct mcp_call call = { .tool = NULL };
+        struct http_answer answer = { 0 };
+        struct message one = { .http = m->http,
+                               .arena = m->arena,
+                               .call = &call,
+                               .out = &answer,
+                               .has_tool_call = calls };
+        if (handle_message(&one, &root->items[i], ask)) {
+            calls = true;
+            *m->call = call;
+        }
+        buf_span(&b, answer.body);
+        buf_text(&b, answer.body.len ? "," : "");
+    }
+    if (calls) {
+        m->call->batch = arena_take(m->arena, &b);
+    } else if (b.len > 1) {
+        b.data[b.len - 1] = ']';
+        http_answer_set_body(m->out, 200, "application/json", &b, m->arena);
+    } else {
+        buf_close(&b);
+        *m->out = (struct http_answer){ .status = 202 };
+    }
+    return calls;
+}
+
 bool mcp_parse_message(const struct http_request *http, struct arena *arena, struct mcp_call *call,
                        struct http_request *ask, struct http_answer *out)
 {
     struct message m = { .http = http, .arena = arena, .call = call, .out = out };
     struct jdoc_fault fault;
     struct jdoc *root;
-    bool notifies = false;
     *call = (struct mcp_call){ .tool = NULL };
     if (!span_is(http->method, "POST")) { /* no SSE streams (GET) or sessions (DELETE) */
         http_build_error(ERR_METHOD_NOT_ALLOWED, "POST", arena, out);
@@ -252,19 +355,8 @@ bool mcp_parse_message(const struct http_request *http, struct arena *arena, str
                       NULL);
         return false;
     }
-    m.method = jdoc_get_text(root, "method");
-    m.params = jdoc_get_typed(root, "params", JDOC_OBJECT);
-    m.meta = jdoc_get_typed(m.params, "_meta", JDOC_OBJECT);
-    if (!m.method.len || !span_is(jdoc_get_text(root, "jsonrpc"), "2.0") ||
-        !parse_id(&m, root, &notifies)) {
-        respond_error(&m, 400, INVALID_REQUEST, "a message has jsonrpc: \"2.0\", method, and an id",
-                      NULL);
-        return false;
-    }
-    if (!notifies)
-        return dispatch_request(&m, ask);
-    *out = (struct http_answer){ .status = 202 };
-    return false;
+    return root->type == JDOC_ARRAY && root->n ? handle_batch(&m, root, ask)
+                                               : handle_message(&m, root, ask);
 }
 
 /* ---- results ---- */
@@ -302,4 +394,6 @@ void mcp_encode_tool_result(const struct mcp_call *call, const struct http_answe
     result_write(said, arena, &b);
     respond_result(&m, buf_all(&b));
     buf_close(&b);
+    if (call->batch.len)
+        out->body = ARENA_JOIN(arena, call->batch, out->body, SPAN("]"));
 }

@@ -5,12 +5,14 @@
  * a request of the native REST API (tool.def). The node runs that request with the usual
  * permissions and checks, and passes the response back to be wrapped. Two revisions of the
  * specification (modelcontextprotocol.io/specification) are supported: 2026-07-28, in which each
- * request states its version, and 2025-11-25, in which the client starts with `initialize`. */
+ * request states its version, and 2025-11-25, in which the client starts with `initialize`.
+ * Clients of 2025-06-18 and 2025-03-26 are served likewise, and the latter may send batches. */
 #pragma once
 #include <stdbool.h>
 #include "api/http/http.h"
 
 enum {
+    MCP_BATCH_MAX = 64,        /* messages per JSON-RPC batch */
     MCP_ANSWER_MAX = 256 << 10 /* bytes per tool result, so that it fits in a model's context */
 };
 
@@ -18,6 +20,8 @@ struct mcp_call {
     struct span id;   /* the JSON-RPC id, as JSON text */
     const char *tool; /* name of the called tool, or NULL */
     bool modern;      /* the client uses the newest protocol revision */
+    /* For a tool call in a batch: "[" and the other responses, each followed by a comma. */
+    struct span batch;
 };
 
 bool mcp_handles_path(struct span path);

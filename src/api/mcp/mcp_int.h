@@ -5,7 +5,8 @@
 
 /* Writes the "tools" field of a tools/list result. */
 void mcp_write_tool_list(struct buf *out);
-/* Builds the REST request for a tool call; arguments may be NULL. On failure, sets *why. */
+/* Builds the REST request for a tool call; arguments may be NULL. On failure, sets *why.
+ * call->tool is set if the tool exists. */
 bool mcp_tool_call_to_rest(struct span name, const struct jdoc *arguments, struct arena *arena,
                            struct mcp_call *call, struct http_request *rest_request,
                            const char **why);

@@ -194,9 +194,11 @@ bool mcp_tool_call_to_rest(struct span name, const struct jdoc *given, struct ar
     while (t < tools + TOOLS && !span_is(name, t->name))
         t++;
     *why = error_message(arena, "there is no tool", name, "");
-    if (t == tools + TOOLS || !check_arguments(t, given, arena, why))
+    if (t == tools + TOOLS)
         return false;
     call->tool = t->name;
+    if (!check_arguments(t, given, arena, why))
+        return false;
     ask->method = span_text(t->method);
     ask->path = write_to_arena(t, given, arena, write_path);
     ask->query = write_to_arena(t, given, arena, write_query);

@@ -31,6 +31,8 @@ enum err query_bool(struct span value, bool *out)
 /* Returns the field for a boolean parameter, or NULL if the name is not one. */
 static bool *bool_param(struct rest_call *c, struct span name)
 {
+    if (c->route == ROUTE_WATCH && span_is(name, "secrets"))
+        return &c->watches_secrets;
     return span_is(name, "own")       ? &c->own
            : span_is(name, "resolve") ? &c->resolve
            : span_is(name, "stable")  ? &c->stable

@@ -61,6 +61,7 @@ struct rest_call {
         struct can_i_query *can_i;
         struct delivery_query *deliveries;
         struct diff_call *diff;
+        struct enroll_request *enroll;
         struct region_rest_request *regions;
         struct sink_query *changes;
         struct spring_ask *spring;
@@ -78,6 +79,7 @@ struct rest_call {
     struct span ticket;          /* likewise: lets a browser hear of the flags that are answered */
     struct flagsets *flags;      /* likewise */
     struct span override_region; /* likewise: set if flags are switched off in this region only */
+    bool home_was_silent;        /* the home got that request first, and may have applied it */
     const struct config_callbacks *world; /* so is this */
     /* So are these, for rest_answer: it may defer a body up to that size, in that arena. */
     struct arena *outbound;
@@ -101,11 +103,12 @@ struct rest_call {
     struct span environment;
     struct span chain[ENVIRONMENT_LEVELS_MAX]; /* of a list: what is looked through */
     size_t levels;
-    bool own;     /* without what is inherited */
-    bool stable;  /* stored values, whatever a rollout serves */
-    bool resolve; /* references are */
-    bool dry_run; /* of a write: what it would do */
-    bool bounded; /* a read takes a state that is so old at most: */
+    bool own;             /* without what is inherited */
+    bool stable;          /* stored values, whatever a rollout serves */
+    bool watches_secrets; /* A watch also reports changes of the secrets that it refers to. */
+    bool resolve;         /* references are */
+    bool dry_run;         /* of a write: what it would do */
+    bool bounded;         /* a read takes a state that is so old at most: */
     int64_t staleness_ms;
     int64_t revision;   /* to read at; 0: newest */
     struct span after;  /* of a list: the page before ended so */

@@ -37,7 +37,8 @@ extern const struct cli_command config_command, environment_command, run_command
     auth_command, user_command, role_command, service_account_command, approle_command,
     quota_command, cluster_command, status_command, doctor_command, member_command, value_command,
     region_command, snapshot_command, seal_command, timeline_command, audit_command, alarm_command,
-    hash_command, defrag_command, sink_command, mirror_command, completion_command;
+    hash_command, defrag_command, sink_command, mirror_command, completion_command, init_command,
+    join_command, join_token_command, ca_command, reset_root_command;
 
 /* shared_options.c */
 extern const struct cli_option opt_lease, opt_prev_kv, opt_ignore_value, opt_ignore_lease,
@@ -59,6 +60,8 @@ int run_diff(const struct options *o, struct arena *arena); /* `diff` and `flag 
 int flag_rollback(const struct options *o, struct arena *arena);
 int flag_export(const struct options *o, struct arena *arena);
 int cli_can_i(const struct options *o, struct arena *arena);
+/* Prints a note if the name is not in the list of environments, because it may be mistyped. */
+void cli_note_unknown_environment(const struct options *o, const char *name);
 int cli_grant(const struct options *o, struct arena *arena); /* `role grant` and `role revoke` */
 /* Names the regions that did not answer a request about conflicts. */
 void region_warn_unreachable(const json_t *answer);

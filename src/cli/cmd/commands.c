@@ -40,35 +40,29 @@ static const struct cli_command version_command = {
 };
 
 /* In the order of the overview, and so by group. */
-const struct cli_command *const cli_commands[] = { &config_command,   &environment_command,
-                                                   &run_command,      &deliveries_command,
-                                                   &diff_command,     &apply_command,
-                                                   &rollback_command, &draft_command,
-                                                   &rollout_command,  &import_command,
-                                                   &export_command,   &batch_command,
-                                                   &schema_command,   &guard_command,
-                                                   &flag_command,     &secret_command,
-                                                   &service_command,  &mesh_command,
-                                                   &put_command,      &get_command,
-                                                   &del_command,      &watch_command,
-                                                   &txn_command,      &lease_command,
-                                                   &lock_command,     &elect_command,
-                                                   &compact_command,  &context_command,
-                                                   &login_command,    &logout_command,
-                                                   &whoami_command,   &passwd_command,
-                                                   &auth_command,     &user_command,
-                                                   &role_command,     &service_account_command,
-                                                   &approle_command,  &quota_command,
-                                                   &server_command,   &cluster_command,
-                                                   &status_command,   &doctor_command,
-                                                   &member_command,   &value_command,
-                                                   &region_command,   &snapshot_command,
-                                                   &seal_command,     &timeline_command,
-                                                   &audit_command,    &alarm_command,
-                                                   &hash_command,     &defrag_command,
-                                                   &sink_command,     &mirror_command,
-                                                   &etcd_command,     &completion_command,
-                                                   &version_command,  NULL };
+const struct cli_command *const cli_commands[] = {
+    &config_command,     &environment_command, &run_command,
+    &deliveries_command, &diff_command,        &apply_command,
+    &rollback_command,   &draft_command,       &rollout_command,
+    &import_command,     &export_command,      &batch_command,
+    &schema_command,     &guard_command,       &flag_command,
+    &secret_command,     &service_command,     &mesh_command,
+    &put_command,        &get_command,         &del_command,
+    &watch_command,      &txn_command,         &lease_command,
+    &lock_command,       &elect_command,       &compact_command,
+    &context_command,    &login_command,       &logout_command,
+    &whoami_command,     &passwd_command,      &auth_command,
+    &user_command,       &role_command,        &service_account_command,
+    &approle_command,    &quota_command,       &reset_root_command,
+    &init_command,       &join_command,        &join_token_command,
+    &ca_command,         &server_command,      &cluster_command,
+    &status_command,     &doctor_command,      &member_command,
+    &value_command,      &region_command,      &snapshot_command,
+    &seal_command,       &timeline_command,    &audit_command,
+    &alarm_command,      &hash_command,        &defrag_command,
+    &sink_command,       &mirror_command,      &etcd_command,
+    &completion_command, &version_command,     NULL
+};
 enum { COMMANDS = sizeof(cli_commands) / sizeof(cli_commands[0]) - 1 };
 
 const struct cli_command *cli_find(const char *name)
@@ -104,6 +98,9 @@ static int unknown(const char *name)
         return cli_complain(
             EXIT_USAGE, "%.*s is not a global option; put it after the command. See confman help",
             (int)strcspn(name, "="), name);
+    if (strcmp(name, "kv") == 0)
+        return cli_complain(EXIT_USAGE, "unknown command \"kv\"; use confman secret for secrets, "
+                                        "confman config for configs, or confman get for raw keys");
     for (int i = 0; i < COMMANDS; i++)
         names[i + 1] = cli_commands[i]->name;
     const char *near = nearest_word(name, names, COMMANDS + 1);
@@ -161,6 +158,8 @@ static int run(const struct cli_command *c, int argc, char **argv)
     arena_open(&arena, &cli_heap);
     if (!c->offline && !c->local) {
         bool password_file_given = o.password_file != NULL;
+        if (o.user && o.token && o.token[0] && !word_is_listed("login passwd", c->name))
+            cli_complain(EXIT_DONE, "warning: --user has no effect with --token");
         status = connection_resolve(&o, &arena);
         if (status == EXIT_DONE)
             warn_of_unused_credentials(&o, password_file_given);

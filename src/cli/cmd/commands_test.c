@@ -24,13 +24,13 @@ static const char *sample(const struct cli_verb *v, const struct cli_option *opt
     return line;
 }
 
-/* True if each word of the list is an option of the command that the verb, if any, lacks. */
+/* True if the command accepts each option in the list, and the verb, if any, lacks it. */
 static bool ignorable(const struct cli_command *c, const struct cli_verb *v, const char *list)
 {
     char words[256], *rest;
     snprintf(words, sizeof(words), "%s", list ? list : "");
     for (char *name = strtok_r(words, " ", &rest); name; name = strtok_r(NULL, " ", &rest))
-        if (!command_find_option(c, name) || (v && verb_find_option(v, name) >= 0))
+        if (!option_lookup(c, name) || (v && verb_find_option(v, name) >= 0))
             return false;
     return true;
 }
@@ -50,7 +50,8 @@ TEST(cli_tables_are_consistent)
             EXPECT(option->text && (option->type == OPTION_FLAG) == !option->value);
             EXPECT(verb_find_option(v, option->name) == i);
             EXPECT(verb_find_option(&cli_globals, option->name) < 0 ||
-                   strcmp(option->name, "dry-run") == 0);
+                   strcmp(option->name, "dry-run") == 0 ||
+                   ((*c)->offline && strcmp(option->name, "help") != 0));
             EXPECT(command_find_option(*c, option->name)->type == option->type);
         }
     }

@@ -304,6 +304,12 @@ int cli_complete(int argc, char **argv)
         arena_close(&arena);
         return EXIT_DONE;
     }
+    if (argc > 1 && leading == argc - 1 && word_is_listed("-o --output", argv[argc - 2])) {
+        offer_choices("table|json", argv[argc - 1]);
+        return EXIT_DONE;
+    }
+    if (leading < argc - 1 && strcmp(argv[leading], "help") == 0)
+        return cli_complete(argc - leading - 1, argv + leading + 1);
     if (leading == argc - 1) {
         for (const struct cli_command *const *c = cli_commands; *c; c++)
             offer_text((*c)->name, argv[leading]);

@@ -145,8 +145,10 @@ static const char *type_of(const struct options *o, const char *text, struct are
     quiet.quiet = true;
     buf_open(&path, arena->alloc);
     path_of(&path, o, "config", o->args[1]);
-    if (door_text(&quiet, "GET", &path, SPAN_NONE, arena, &answer) == EXIT_DONE &&
-        jdoc_read(answer, arena, &item, &fault) == ERR_OK &&
+    bool hushed = cli_hush(true); /* the write reports a failed login or connection */
+    int status = door_text(&quiet, "GET", &path, SPAN_NONE, arena, &answer);
+    cli_hush(hushed);
+    if (status == EXIT_DONE && jdoc_read(answer, arena, &item, &fault) == ERR_OK &&
         jdoc_read(span_text(text), arena, &value, &fault) == ERR_OK) {
         struct span now = text_of(item, "type");
         if (span_is(now, "json") || (span_is(now, "number") && value->type == JDOC_NUMBER) ||
@@ -174,6 +176,13 @@ static int read_value(const char *word, struct arena *arena, const char **text)
     return status;
 }
 
+static const char *example_of(const char *type)
+{
+    if (strcmp(type, "number") == 0)
+        return "30 or 0.5";
+    return strcmp(type, "boolean") == 0 ? "true or false" : "'{\"a\": 1}'";
+}
+
 int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bool typed,
                   struct arena *arena)
 {
@@ -188,10 +197,11 @@ int cli_value_put(const struct options *o, struct jsonw *w, const char *type, bo
     type = type ? type : type_of(o, text, arena);
     bool quoted = strcmp(type, "string") == 0 || strcmp(type, "bytes") == 0;
     if (!quoted && jdoc_read(span_text(text), arena, &value, &fault) != ERR_OK)
-        return cli_complain(EXIT_USAGE,
-                            "%s %s: the value is not JSON: %s, at byte %zu; correct it, or store "
-                            "it as text with --type string",
-                            o->of->name, o->args[0], fault.why, fault.place);
+        return cli_complain(
+            EXIT_USAGE,
+            "%s %s %s: the value is not JSON: %s, at byte %zu; write it like %s, or "
+            "store it as text with --type string",
+            o->of->name, o->args[0], o->args[1], fault.why, fault.place, example_of(type));
     jsonw_name(w, "value");
     if (quoted)
         jsonw_text(w, span_text(text));

@@ -38,6 +38,8 @@ static void add_subscription(struct table *t, const json_t *client, const json_t
     if (json_object_get(s, "error"))
         table_cell(t, "failed at %lld: %s", jsonr_get_integer(s, "failed_revision"),
                    text_of(s, "error"));
+    else if (jsonr_get_bool(s, "old_secret"))
+        table_cell(t, "runs an old version of a secret");
     table_row(t, s);
 }
 
@@ -74,7 +76,7 @@ static int ask(const struct options *o, const char *query, struct arena *arena)
     struct client *c = client_open(o);
     int status = c ? EXIT_DONE : EXIT_UNREACHABLE;
     const char *next = "";
-    struct table *t = c && !o->json ? table_open(columns, TABLE_HEADINGS) : NULL;
+    struct table *t = NULL;
     while (status == EXIT_DONE && next) {
         struct span answer;
         struct buf path;
@@ -83,6 +85,8 @@ static int ask(const struct options *o, const char *query, struct arena *arena)
         path_query(&path, "page_token", *next ? next : NULL);
         next = NULL;
         status = client_http(c, "GET", arena_text(arena, buf_all(&path)), SPAN_NONE, &answer);
+        if (status == EXIT_DONE && !o->json && !t)
+            t = table_open(columns, TABLE_HEADINGS);
         if (status == EXIT_DONE && o->json)
             printf("%.*s\n", SPAN_ARG(answer));
         else if (status == EXIT_DONE)

@@ -97,7 +97,7 @@ static int run_doctor(const struct options *o, struct arena *arena)
 }
 
 static const struct cli_verb doctor_verbs[] = {
-    { "", VERB_READS, .run = run_doctor },
+    { "", VERB_READS, .run = run_doctor, .ignores = "consistency confirm-deletions" },
     { 0 },
 };
 

@@ -23,6 +23,31 @@ static const struct column draft_columns[] = {
     { 0 },
 };
 
+/* Returns why a review is no help to a draft that still needs approvals, or NULL. */
+static const char *why_not_counted(const json_t *d, const json_t *review)
+{
+    const json_t *approvals = json_object_get(d, "approvals"), *name;
+    const json_t *given = json_object_get(approvals, "given"), *by = json_object_get(review, "by");
+    size_t i;
+    if (strcmp(text_in(review, "type"), "approve") != 0 ||
+        json_array_size(given) >= (size_t)jsonr_get_integer(approvals, "needed"))
+        return NULL;
+    json_array_foreach(given, i, name)
+    {
+        if (json_equal(name, by))
+            return NULL;
+    }
+    if (jsonr_get_integer(review, "edit") != jsonr_get_integer(d, "edit"))
+        return "the draft was edited afterwards";
+    if (jsonr_get_bool(review, "outdated"))
+        return "a value that the draft refers to or inherits has changed since";
+    if (json_equal(by, json_object_get(d, "author")) &&
+        !jsonr_get_bool(approvals, "author_may_approve"))
+        return "authors cannot approve their own draft";
+    return "an approval counts only from a user who may approve in every guarded environment that "
+           "the draft reaches";
+}
+
 static void print_draft(const json_t *d)
 {
     const json_t *reviews = json_object_get(d, "reviews"), *r;
@@ -46,10 +71,12 @@ static void print_draft(const json_t *d)
         printf("%s %s %s (edit %lld): %s\n", text_in(r, "at"), text_in(r, "by"), text_in(r, "type"),
                jsonr_get_integer(r, "edit"), text_in(r, "text"));
     }
-    if (json_array_size(reviews) && json_array_size(json_object_get(approvals, "given")) <
-                                        (size_t)jsonr_get_integer(approvals, "needed"))
-        puts("an approval counts only from a user who may approve in every guarded environment "
-             "that the draft reaches");
+    json_array_foreach(reviews, i, r)
+    {
+        const char *why = why_not_counted(d, r);
+        if (why)
+            printf("the approval of %s does not count: %s\n", text_in(r, "by"), why);
+    }
     json_array_foreach(conflicts, i, r)
     {
         printf("conflict: %s/%s was changed since\n", text_in(r, "environment"), text_in(r, "key"));

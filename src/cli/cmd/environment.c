@@ -56,6 +56,7 @@ static int run_environment(const struct options *o, struct arena *arena)
     bool writes = strcmp(verbs[v].method, "GET") != 0;
     path_query(&path, "dry_run", writes && option_flag_if_declared(o, "dry-run") ? "true" : NULL);
     path_query(&path, "confirm", writes && option_flag_if_declared(o, "confirm") ? "true" : NULL);
+    path_query(&path, "force", writes && option_flag_if_declared(o, "force") ? "true" : NULL);
     if (strcmp(verbs[v].method, "PUT") == 0)
         set_body(o, &body);
     int status = door_ask(o, verbs[v].method, &path, buf_all(&body), &answer);
@@ -70,10 +71,36 @@ static int run_environment(const struct options *o, struct arena *arena)
     return status;
 }
 
+void cli_note_unknown_environment(const struct options *o, const char *name)
+{
+    struct buf path;
+    const json_t *one;
+    size_t i;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/environments");
+    json_t *list = door_try(o, "GET", &path, SPAN_NONE);
+    bool known = !list || jsonr_get_bool(list, "more") || jsonr_get_bool(list, "filtered") ||
+                 strcmp(name, "default") == 0;
+    json_array_foreach(json_object_get(list, "items"), i, one)
+    {
+        known = known || strcmp(jsonr_get_string(one, "name"), name) == 0 ||
+                strcmp(jsonr_get_string(one, "parent"), name) == 0;
+    }
+    if (!known)
+        fprintf(stderr, "note: environment %s does not exist yet; see confman environment list\n",
+                name);
+    json_decref(list);
+    buf_close(&path);
+}
+
 /* ---- confman environment ---- */
 
 static const struct cli_option opt_parent = { "parent", OPTION_TEXT, "NAME",
                                               .text = "the environment to inherit from" };
+
+static const struct cli_option opt_force_delete = {
+    "force", OPTION_FLAG, .text = "also if other environments inherit from it"
+};
 
 static const struct cli_verb environment_verbs[] = {
     { "list", VERB_READS, run_environment, .text = "list environments with their parents" },
@@ -82,7 +109,7 @@ static const struct cli_verb environment_verbs[] = {
       .text = "set the environment that it inherits from; without --parent, none",
       .options = { &opt_parent, &opt_dry_run, &opt_confirm, &opt_now } },
     { "delete NAME", VERB_WRITES, run_environment, .text = "remove its parent; its configs stay",
-      .options = { &opt_dry_run, &opt_confirm, &opt_now } },
+      .options = { &opt_dry_run, &opt_confirm, &opt_force_delete, &opt_now } },
     { 0 },
 };
 

@@ -5,6 +5,7 @@
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
+#include "cli/dry_run.h"
 #include "cli/import/import.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -34,6 +35,12 @@ static const struct column list_columns[] = {
     { 0 },
 };
 
+static bool is_killed(const json_t *definition)
+{
+    return jsonr_get_bool(definition, "kill") ||
+           json_is_false(json_object_get(definition, "enabled"));
+}
+
 static int run_list(const struct options *o, struct arena *arena)
 {
     struct buf path;
@@ -41,7 +48,7 @@ static int run_list(const struct options *o, struct arena *arena)
     char *after = NULL;
     size_t i;
     int status;
-    struct table *t = o->json ? NULL : table_open(list_columns, TABLE_HEADINGS);
+    struct table *t = NULL;
     do {
         buf_open(&path, arena->alloc);
         path_of(&path, o, NULL, "");
@@ -49,12 +56,14 @@ static int run_list(const struct options *o, struct arena *arena)
         path_query(&path, "own", option_flag(o, "own") ? "true" : NULL);
         status = door_ask(o, "GET", &path, SPAN_NONE, &page);
         buf_close(&path);
+        if (page && !t)
+            t = table_open(list_columns, TABLE_HEADINGS);
         after = NULL;
         json_array_foreach(json_object_get(page, "flags"), i, f)
         {
             const json_t *d = json_object_get(f, "definition");
             const char *state = jsonr_get_string(d, "state");
-            const char *shown = jsonr_get_bool(d, "kill") ? "KILLED" : *state ? state : "ENABLED";
+            const char *shown = is_killed(d) ? "KILLED" : *state ? state : "ENABLED";
             table_cell(t, "%s", shown);
             table_cell(t, "%s", jsonr_get_string(d, "defaultVariant"));
             table_row(t, f);
@@ -171,6 +180,52 @@ static int suggest_definition(const struct options *o, const char *word)
                         environment ? " --environment " : "", environment ? environment : "");
 }
 
+static json_t *change_of(const char *kind, const char *key, json_t *value)
+{
+    json_t *change = json_object();
+    json_object_set_new(change, "kind", json_string(kind));
+    if (key)
+        json_object_set_new(change, "key", json_string(key));
+    json_object_set(change, "value", value);
+    return change;
+}
+
+/* The route of a single flag has a dry run without a diff, so a transaction supplies that. A NULL
+ * definition deletes the flag. */
+static void preview(const struct options *o, json_t *definition)
+{
+    struct buf path, body;
+    json_t *change = change_of("flag", o->args[1], definition);
+    json_t *request = json_pack("{s:[o]}", "changes", change);
+    if (!definition)
+        json_object_set_new(change, "op", json_string("delete"));
+    buf_open(&path, &cli_heap);
+    buf_open(&body, &cli_heap);
+    buf_text(&path, "/v1/txn?dry_run=true");
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
+    jsonr_write_exact(request, &body);
+    dry_run_show_changes(door_try(o, "POST", &path, buf_all(&body)));
+    json_decref(request);
+    buf_close(&path);
+    buf_close(&body);
+}
+
+/* The server decides what is valid; parsing here only serves the diff and the hint. */
+static int put_definition(const struct options *o, struct buf *path, struct span text, json_t **out)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *definition = NULL;
+    bool is_json = jsonr_read_exact(text, &definition, why) == ERR_OK;
+    if (is_json && dry_run_is_active())
+        preview(o, definition);
+    json_decref(definition);
+    int status = door_ask(o, "PUT", path, text, out);
+    if (status == EXIT_REFUSED && !is_json)
+        cli_complain(status, "the definition is not JSON; write it like '{\"percentage\": 10}'");
+    return status;
+}
+
 static int run_set(const struct options *o, struct arena *arena)
 {
     struct buf path, body;
@@ -190,7 +245,7 @@ static int run_set(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = environment_check(o);
     if (status == EXIT_DONE)
-        status = door_ask(o, "PUT", &path, buf_all(&body), &f);
+        status = put_definition(o, &path, buf_all(&body), &f);
     if (status == EXIT_DONE && f) {
         if (!report_local_override(f))
             printf("version %lld\n", jsonr_get_integer(f, "version"));
@@ -209,6 +264,8 @@ static int run_delete(const struct options *o, struct arena *arena)
     path_of(&path, o, o->args[1], "");
     path_query(&path, "change_log", option_text(o, "change-log"));
     path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
+    if (dry_run_is_active())
+        preview(o, NULL);
     int status = door_ask(o, "DELETE", &path, SPAN_NONE, &f);
     buf_close(&path);
     if (status == EXIT_DONE && f)
@@ -238,13 +295,17 @@ static int add_member(json_t *context, const char *word)
     return EXIT_DONE;
 }
 
-static int print_result(const json_t *r)
+static int print_result(const struct options *o, const json_t *r)
 {
     size_t i;
     json_t *line, *value = json_object_get(r, "value");
-    if (json_object_get(r, "errorCode"))
-        return cli_complain(EXIT_REFUSED, "%s: %s", jsonr_get_string(r, "errorCode"),
-                            jsonr_get_string(r, "errorDetails"));
+    const char *code = jsonr_get_string(r, "errorCode");
+    if (code[0])
+        return cli_complain(EXIT_REFUSED, "flag %s %s: %s: %s%s", o->args[0], o->args[1], code,
+                            jsonr_get_string(r, "errorDetails"),
+                            strcmp(code, "TARGETING_KEY_MISSING") == 0
+                                ? "; add one, such as targetingKey=ann"
+                                : "");
     if (value)
         door_print(value, false);
     else
@@ -273,7 +334,7 @@ static int evaluate(const struct options *o, struct arena *arena, const char *ve
     if (status == EXIT_DONE)
         status = door_ask(o, "POST", &path, buf_all(&body), &r);
     if (status == EXIT_DONE && r)
-        status = print_result(r);
+        status = print_result(o, r);
     json_decref(r);
     json_decref(context);
     buf_close(&path);
@@ -292,16 +353,6 @@ static int run_explain(const struct options *o, struct arena *arena)
 }
 
 /* ---- transactions ---- */
-
-static json_t *change_of(const char *kind, const char *key, json_t *value)
-{
-    json_t *change = json_object();
-    json_object_set_new(change, "kind", json_string(kind));
-    if (key)
-        json_object_set_new(change, "key", json_string(key));
-    json_object_set(change, "value", value);
-    return change;
-}
 
 static int send_changes(const struct options *o, struct arena *arena, json_t *changes, bool dry,
                         json_t **out)
@@ -325,6 +376,23 @@ static int send_changes(const struct options *o, struct arena *arena, json_t *ch
     return status;
 }
 
+/* "kill" and "enabled" switch a flag off too, whatever its state is. */
+static int lift_switches(const struct options *o, const json_t *flag, json_t *definition)
+{
+    if (jsonr_get_bool(flag, "local_override"))
+        return cli_complain(
+            EXIT_REFUSED,
+            "flag enable %s: it is switched off in this region only, and stays off "
+            "until the home region has that change. When the home is reachable, run "
+            "confman flag disable there, then enable it",
+            o->args[1]);
+    if (jsonr_get_bool(definition, "kill"))
+        json_object_del(definition, "kill");
+    if (json_is_false(json_object_get(definition, "enabled")))
+        json_object_set_new(definition, "enabled", json_true());
+    return EXIT_DONE;
+}
+
 static int set_state(const struct options *o, struct arena *arena, const char *state)
 {
     json_t *f, *answer = NULL;
@@ -333,6 +401,8 @@ static int set_state(const struct options *o, struct arena *arena, const char *s
     if (status == EXIT_DONE && !json_is_object(definition))
         status = cli_complain(
             EXIT_REFUSED, "flag: its definition is damaged; write it again with confman flag set");
+    if (status == EXIT_DONE && strcmp(state, "ENABLED") == 0)
+        status = lift_switches(o, f, definition);
     if (status == EXIT_DONE) {
         json_object_set_new(definition, "state", json_string(state));
         json_t *changes = json_array(), *change = change_of("flag", o->args[1], definition);
@@ -393,9 +463,11 @@ static const struct cli_verb flag_verbs[] = {
     { "eval NAME [MEMBER=VALUE...]", VERB_READS, run_eval,
       .text = "evaluate it for a context such as targetingKey=ann", .options = { &opt_environment },
       .ignores = "dry-run format" },
-    { "explain NAME [MEMBER=VALUE...]", VERB_READS, run_explain, .text = "say why",
-      .options = { &opt_environment }, .ignores = "dry-run format" },
-    { "enable NAME", VERB_WRITES, run_enable, .would = "enable flag $1", .text = "turn it on",
+    { "explain NAME [MEMBER=VALUE...]", VERB_READS, run_explain,
+      .text = "evaluate it, and show each step", .options = { &opt_environment },
+      .ignores = "dry-run format" },
+    { "enable NAME", VERB_WRITES, run_enable, .would = "enable flag $1",
+      .text = "turn it on, also if kill or enabled has turned it off",
       .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now }, .ignores = "format" },
     { "disable NAME", VERB_WRITES, run_disable, .would = "disable flag $1",
       .text = "turn it off: everybody gets the default",

@@ -19,6 +19,80 @@ static bool path_of(const char *role, const char *action, char *out)
     return n < PATH_BYTES;
 }
 
+/* The name may be mistyped. */
+static void note_new_role(const char *role, struct span answer)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *json;
+    if (jsonr_read(answer, &json, why) != ERR_OK)
+        return;
+    if (jsonr_get_bool(json, "created"))
+        fprintf(stderr, "note: role %s did not exist and was created\n", role);
+    json_decref(json);
+}
+
+/* True if the grant includes one of the verbs in the comma-separated list. */
+static bool has_any_verb(const json_t *grant, const char *list)
+{
+    char verb[16];
+    const json_t *held;
+    size_t i;
+    for (size_t n; *list; list += n + (list[n] != 0)) {
+        n = strcspn(list, ", ");
+        snprintf(verb, sizeof(verb), "%.*s", (int)n, list);
+        json_array_foreach(json_object_get(grant, "verbs"), i, held)
+        {
+            if (span_is(jsonr_span(held), verb) ||
+                (span_is(jsonr_span(held), "write") &&
+                 word_is_listed("propose approve put delete publish", verb)))
+                return true;
+        }
+    }
+    return false;
+}
+
+/* A revocation removes only the grant with exactly this prefix, and the server accepts it even if
+ * there is none. This keeps "OK" from suggesting that the role has lost what it still has. */
+static int check_revocation(const struct options *o, const char *scope, const char *place,
+                            const char *prefix)
+{
+    struct buf path;
+    const char *wider = NULL;
+    const json_t *grant;
+    bool exists = false;
+    size_t i;
+    int status = EXIT_DONE;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/roles/");
+    path_add(&path, o->args[1], "");
+    json_t *role = door_try(o, "GET", &path, SPAN_NONE);
+    buf_close(&path);
+    json_array_foreach(json_object_get(role, "grants"), i, grant)
+    {
+        const char *granted = jsonr_get_string(grant, "prefix");
+        if (strcmp(jsonr_get_string(grant, scope), place) != 0)
+            continue;
+        if (strcmp(granted, prefix) == 0)
+            exists = true;
+        else if (strncmp(granted, prefix, strlen(granted)) == 0 &&
+                 has_any_verb(grant, option_text(o, "verbs")))
+            wider = granted;
+    }
+    if (wider)
+        status =
+            cli_complain(exists ? EXIT_DONE : EXIT_REFUSED,
+                         "%s: role %s keeps access to \"%s\" through its grant on \"%s\"; "
+                         "revoke that one, and grant narrower prefixes instead",
+                         exists ? "warning" : "nothing was revoked", o->args[1], prefix, wider);
+    else if (role && !exists)
+        cli_complain(
+            EXIT_DONE,
+            "warning: role %s has no grant on \"%s\" with --%s %s; see confman role get %s",
+            o->args[1], prefix, scope, place, o->args[1]);
+    json_decref(role);
+    return status;
+}
+
 int cli_grant(const struct options *o, struct arena *arena)
 {
     char path[PATH_BYTES];
@@ -37,15 +111,17 @@ int cli_grant(const struct options *o, struct arena *arena)
                             o->args[0]);
     if (!path_of(o->args[1], o->args[0], path))
         return cli_complain(EXIT_USAGE, "role %s: the name is too long", o->args[0]);
+    const char *prefix = o->n_args == 3 ? o->args[2] : "";
+    const char *scope = option_text(o, "environment") ? "environment"
+                        : option_text(o, "services")  ? "services"
+                                                      : "namespace";
+    if (strcmp(o->args[0], "revoke") == 0 && check_revocation(o, scope, place, prefix) != EXIT_DONE)
+        return EXIT_REFUSED;
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_put_string(&w,
-                     option_text(o, "environment") ? "environment"
-                     : option_text(o, "services")  ? "services"
-                                                   : "namespace",
-                     place);
-    jsonw_put_string(&w, "prefix", o->n_args == 3 ? o->args[2] : "");
+    jsonw_put_string(&w, scope, place);
+    jsonw_put_string(&w, "prefix", prefix);
     jsonw_name(&w, "verbs");
     cli_words(&w, option_text(o, "verbs"));
     jsonw_object_end(&w);
@@ -55,8 +131,12 @@ int cli_grant(const struct options *o, struct arena *arena)
         printf("%.*s\n", SPAN_ARG(answer));
     else if (status == EXIT_DONE)
         puts("OK");
+    if (status == EXIT_DONE)
+        note_new_role(o->args[1], answer);
     if (c)
         client_close(c);
+    if (status == EXIT_DONE && strcmp(o->args[0], "grant") == 0 && option_text(o, "environment"))
+        cli_note_unknown_environment(o, place);
     buf_close(&b);
     return status;
 }

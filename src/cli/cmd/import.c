@@ -165,7 +165,7 @@ static const struct cli_verb import_verbs[] = {
               "--initial-cluster, --initial-cluster-token",
       .options = { &opt_from_endpoint, &opt_from_snapshot, &opt_from_data_dir, &opt_source_cacert,
                    &opt_source_cert, &opt_source_key, &opt_source_insecure_skip_tls_verify,
-                   &opt_source_user, &opt_source_password_file, &opt_source_token } },
+                   &opt_source_user, &opt_source_password_file, &opt_source_token, &opt_dry_run } },
     { 0 },
 };
 

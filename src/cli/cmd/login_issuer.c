@@ -371,7 +371,6 @@ int login_by_issuer(const struct options *o, const json_t *method, struct arena 
                                           "(RFC 8628); log in with a browser, or with --user");
     if (option_flag(o, "device") || (device && is_headless_ssh()))
         return login_by_device(o, arena, token);
-    fetch_prepare();
     buf_open(&f.state, &cli_heap);
     buf_open(&f.verifier, &cli_heap);
     buf_open(&f.back, &cli_heap);

@@ -42,6 +42,20 @@ static struct span first(const struct span *urls, size_t n)
     return n ? urls[0] : SPAN_NONE;
 }
 
+/* The cluster learns a member's name only when that member first starts. */
+static int report_unknown_member(const struct options *o, const struct pb_member_list_response *r)
+{
+    cli_complain(EXIT_USAGE, "no member is named %s; see confman member list", o->args[1]);
+    for (const struct pb_member *m = r->members; m < r->members + r->n_members; m++)
+        if (!m->name.len)
+            cli_complain(EXIT_USAGE,
+                         "the member at %.*s has never started and has no name yet; if you mean "
+                         "it, run: confman member %s %llx",
+                         SPAN_ARG(first(m->peer_urls, m->n_peer_urls)), o->args[0],
+                         (unsigned long long)m->id);
+    return EXIT_USAGE;
+}
+
 /* Reads the argument as the ID or the name of a member. An existing ID wins over a name. */
 static int resolve_member(const struct options *o, struct arena *arena, uint64_t *id)
 {
@@ -71,12 +85,7 @@ static int resolve_member(const struct options *o, struct arena *arena, uint64_t
         return cli_complain(EXIT_USAGE,
                             "%zu members are named %s; use an ID from confman member list", named,
                             o->args[1]);
-    if (!named && !is_hex)
-        return cli_complain(EXIT_USAGE,
-                            "no member is named %s; see confman member list. A member that has "
-                            "never started has only an ID",
-                            o->args[1]);
-    return EXIT_DONE;
+    return named || is_hex ? EXIT_DONE : report_unknown_member(o, &r);
 }
 
 /* Returns the member's entry in the health report, or NULL. */
@@ -100,7 +109,9 @@ static bool is_leader(const json_t *health)
 static void add_row(struct table *t, const struct pb_member *m, const json_t *health)
 {
     struct span client = first(m->client_urls, m->n_client_urls);
-    const char *role = m->is_learner ? "learner" : "voter";
+    /* A member that was added as a voter has no vote until it has caught up. */
+    bool waits = strcmp(jsonr_get_string(health, "role"), "learner") == 0;
+    const char *role = m->is_learner || waits ? "learner" : "voter";
     table_cell(t, "%llx", (unsigned long long)m->id);
     table_bytes(t, m->name.len ? m->name : SPAN("-"));
     table_cell(t, "%s", role);
@@ -183,7 +194,8 @@ static int list(const struct options *o, struct arena *arena)
 {
     struct member_call *c = begin(o, arena);
     struct pb_member_list_response r;
-    struct client *client = client_open(o);
+    struct options own = *o;
+    struct client *client = client_open(&own);
     if (!client)
         return EXIT_UNREACHABLE;
     int status = client_call(client, "/etcdserverpb.Cluster/MemberList", &c->request, &c->answer);
@@ -191,6 +203,7 @@ static int list(const struct options *o, struct arena *arena)
         pb_member_list_response_decode(arena_copy(arena, c->answer), arena, &r) != ERR_OK)
         status = senseless();
     if (status == EXIT_DONE) {
+        own.consistency = NULL; /* The health report takes no parameters. */
         json_t *report = health_fetch_report(client);
         status = print_members(c, r.members, r.n_members, report);
         json_decref(report);

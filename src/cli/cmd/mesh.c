@@ -140,7 +140,8 @@ static int show_callers(const struct options *o, struct buf *path, struct arena 
     if (result == EXIT_DONE && o->json)
         door_print(own, false);
     else if (result == EXIT_DONE && !json_array_size(own))
-        puts("No running sidecar of this service has seen a call.");
+        printf("No running sidecar of %.*s has seen a call.\n",
+               SPAN_ARG(mesh_format_name("", name, arena)));
     else if (result == EXIT_DONE)
         table_print(caller_columns, NULL, own, request_cell);
     json_decref(own);

@@ -30,7 +30,7 @@ bool cli_is_offline_verb(int argc, char **argv)
         i += length ? length : 1;
     }
     if (n >= 2 && strcmp(words[0], "snapshot") == 0)
-        return word_is_listed("status restore", words[1]);
+        return word_is_listed("status verify restore", words[1]);
     return n == 3 && strcmp(words[0], "import") == 0 && strcmp(words[1], "etcd") == 0;
 }
 

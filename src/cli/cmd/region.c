@@ -130,7 +130,9 @@ static void conflict_cells(struct table *t, const json_t *c)
     table_cell(t, "%s", jsonr_get_string(lost, "author"));
     struct buf *value = table_buffer(t);
     buf_text(value, jsonr_get_bool(c, "deleted") ? "a deletion" : "");
-    if (json_object_get(c, "value"))
+    if (json_object_get(c, "summary"))
+        buf_text(value, jsonr_get_string(c, "summary"));
+    else if (json_object_get(c, "value"))
         jsonr_write_exact(json_object_get(c, "value"), value);
     else if (strcmp(jsonr_get_string(c, "kind"), "key") != 0)
         buf_format(value, "%s of this %s", value->len ? "" : "a change",

@@ -125,11 +125,25 @@ static void print_event(const json_t *e)
     printf("%s%s\n", *cell(e, "why") ? ": " : "", cell(e, "why"));
 }
 
+static void print_unstable(const json_t *o)
+{
+    const json_t *all = json_object_get(o, "unstable");
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        const json_t *p = json_array_get(all, i);
+        printf("  %s: restarts %lld, disconnections %lld%s\n", cell(p, "name"),
+               jsonr_get_integer(p, "restarts"), jsonr_get_integer(p, "disconnects"),
+               json_is_true(json_object_get(p, "crash_loop")) ? ", in a crash loop" : "");
+    }
+}
+
 static void print_status(const json_t *r)
 {
     const json_t *gates = json_object_get(r, "gates"), *log = json_object_get(r, "log");
     print_changed_values(r);
     print_state(r);
+    print_unstable(r);
+    for (size_t i = 0; i < json_array_size(json_object_get(r, "regions")); i++)
+        print_unstable(json_array_get(json_object_get(r, "regions"), i));
     if (has_state(r, "done") || has_state(r, "undone")) {
         for (size_t i = 0; i < json_array_size(log); i++)
             print_event(json_array_get(log, i));

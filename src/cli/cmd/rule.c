@@ -52,6 +52,22 @@ static void note_gaps(const json_t *answer)
         fputs("note: this guard does not cover flags; \"flags\": true includes them\n", stderr);
 }
 
+/* Points out names that may not be what was meant, since the guard would then protect nothing. */
+static void note_names(const struct options *o, const json_t *guard)
+{
+    const char *name = o->args[1];
+    const json_t *environment;
+    size_t i;
+    if (guard && *name && !strchr(name, '/') && !jsonr_get_bool(guard, "flags"))
+        fprintf(stderr, "note: this guard covers only the key %s; a prefix ends with a slash\n",
+                name);
+    json_array_foreach(json_object_get(guard, "environments"), i, environment)
+    {
+        if (json_is_string(environment))
+            cli_note_unknown_environment(o, json_string_value(environment));
+    }
+}
+
 static int get(const struct options *o, struct arena *arena)
 {
     const struct rule_kind *kind = kind_of(o);
@@ -132,6 +148,7 @@ static int set(const struct options *o, struct arena *arena)
         const json_t *values = json_object_get(answer, "values");
         puts("OK");
         note_gaps(answer);
+        note_names(o, json_object_get(answer, "guard"));
         if (values)
             print_values(values);
     }
@@ -170,7 +187,7 @@ static const struct cli_verb guard_verbs[] = {
     { "get NAME", VERB_READS, get, .text = "print a guard" },
     { "set NAME [FILE|-]", VERB_WRITES, set,
       .text = "write it: max_value_bytes, max_deleted_percent, approvals, author_may_approve, "
-              "rollout, environments",
+              "rollout, environments, flags, refuse_raw",
       .would = "set the guard of $1" },
     { "list", VERB_READS, list, .text = "list guards" },
     { "delete NAME", VERB_WRITES, delete, .text = "delete it", .would = "delete the guard of $1" },

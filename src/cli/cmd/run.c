@@ -27,6 +27,17 @@ static const struct cli_option opt_cache_file = {
     "cache-file", OPTION_TEXT, "FILE",
     .text = "cache the last known good configs here, and start from them when no server answers"
 };
+static const struct cli_option opt_cache_key_file = {
+    "cache-key-file", OPTION_TEXT, "FILE",
+    .text = "also cache secrets, encrypted with the 32-byte key in this file"
+};
+static const struct cli_option opt_follow_secrets = {
+    "follow-secrets", OPTION_FLAG, .text = "apply new versions of secrets as --on-change says"
+};
+static const struct cli_option opt_spread = {
+    "spread", OPTION_SECONDS, "DURATION",
+    .text = "with --follow-secrets: the time over which the instances apply a new version (1m)"
+};
 static const struct cli_option opt_client = {
     "client", OPTION_TEXT, "NAME",
     .text = "the client name in confman deliveries (the program's name)"
@@ -58,10 +69,13 @@ static const struct cli_option opt_host = {
 
 static const struct cli_verb run_verbs[] = {
     { "-- COMMAND...", VERB_READS, run_run,
-      .options = { &opt_environment, &opt_run_prefix, &opt_map, &opt_file, &opt_secret,
-                   &opt_namespace, &opt_on_change, &opt_cache_file, &opt_client, &opt_label,
-                   &opt_service, &opt_port, &opt_check, &opt_drain, &opt_host, &opt_ns, &opt_tags,
-                   &opt_zone } },
+      .options = { &opt_environment, &opt_run_prefix,     &opt_map,
+                   &opt_file,        &opt_secret,         &opt_namespace,
+                   &opt_on_change,   &opt_follow_secrets, &opt_spread,
+                   &opt_cache_file,  &opt_cache_key_file, &opt_client,
+                   &opt_label,       &opt_service,        &opt_port,
+                   &opt_check,       &opt_drain,          &opt_host,
+                   &opt_ns,          &opt_tags,           &opt_zone } },
     { 0 },
 };
 

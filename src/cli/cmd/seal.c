@@ -42,22 +42,25 @@ static void print_shares(const json_t *a)
          "with them, too.");
 }
 
-/* Only a seal in shares wants one, or an open member that waits for a seal that lost. */
-static int share_body(const struct options *o, struct buf *body)
+/* Only a seal in shares wants one, or an open member that waits for a seal that lost. Unsealing
+ * needs neither a login nor a leader, but the status does, so it may be unavailable. A login
+ * may then be impossible too, as in a region that waits to be added, so this turns it off in o. */
+static int share_body(struct options *o, struct buf *body)
 {
     struct buf share, path;
     struct jsonw w;
-    json_t *now = NULL;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/seal");
-    int asked = door_ask(o, "GET", &path, SPAN_NONE, &now);
+    json_t *now = door_try(o, "GET", &path, SPAN_NONE);
     const char *type = json_string_value(json_object_get(now, "type"));
     bool wants = !type || strcmp(type, "shamir") == 0 ||
                  (!jsonr_get_bool(now, "sealed") && json_object_get(now, "waits_for"));
+    if (!now)
+        o->token = "";
     json_decref(now);
     buf_close(&path);
-    if (asked != EXIT_DONE || !wants)
-        return asked;
+    if (!wants)
+        return EXIT_DONE;
     buf_open(&share, &cli_heap);
     int status = credentials_password(option_text(o, "share-file"),
                                       "a share of the seal's key (empty: none)", false, &share);
@@ -84,6 +87,7 @@ static void shares_body(const struct options *o, const char *type, struct buf *b
 
 static int seal_verb(const struct options *o, const char *verb, struct buf *path, struct buf *body)
 {
+    struct options caller = *o;
     json_t *a;
     bool status_only = strcmp(verb, "status") == 0, migrate = strcmp(verb, "migrate") == 0;
     bool init = strcmp(verb, "init") == 0;
@@ -94,9 +98,9 @@ static int seal_verb(const struct options *o, const char *verb, struct buf *path
     if (init || migrate)
         shares_body(o, migrate ? o->args[1] : "shamir", body);
     else if (strcmp(verb, "unseal") == 0)
-        status = share_body(o, body);
+        status = share_body(&caller, body);
     if (status == EXIT_DONE)
-        status = door_ask(o, status_only ? "GET" : "POST", path, buf_all(body), &a);
+        status = door_ask(&caller, status_only ? "GET" : "POST", path, buf_all(body), &a);
     if (status == EXIT_DONE && a) {
         if (json_object_get(a, "keys"))
             print_shares(a);

@@ -5,6 +5,7 @@
 #include "base/format.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
+#include "cli/dry_run.h"
 #include "cli/import/import.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -193,6 +194,76 @@ static void print_answer(const char *verb, const json_t *answer)
     }
 }
 
+/* ---- the versions that a write affects ---- */
+
+/* Returns the metadata of a secret, or without a name of the namespace; NULL on failure. */
+static json_t *read_metadata(const struct options *o, const char *name)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, name ? "/v1/secrets/" : "/v1/secrets");
+    path_add(&path, name ? name : "", "/");
+    path_query(&path, "metadata", "true");
+    path_query(&path, "namespace", option_text(o, "namespace"));
+    json_t *metadata = door_try(o, "GET", &path, SPAN_NONE);
+    buf_close(&path);
+    return metadata;
+}
+
+/* The number of versions with data that `secret configure` would remove by its max_versions. */
+static size_t count_excess_versions(const struct options *o)
+{
+    static const char setting[] = "max_versions=";
+    int64_t limit = -1;
+    size_t excess = 0;
+    for (int i = 2; i < o->n_args; i++)
+        if (strncmp(o->args[i], setting, strlen(setting)) == 0)
+            limit = strtoll(o->args[i] + strlen(setting), NULL, 10);
+    if (limit < 0 || strchr(o->args[1], '='))
+        return 0;
+    if (limit == 0) {
+        json_t *defaults = read_metadata(o, NULL);
+        limit = jsonr_get_integer(defaults, "max_versions");
+        json_decref(defaults);
+    }
+    json_t *metadata = read_metadata(o, o->args[1]);
+    const json_t *versions = json_object_get(metadata, "versions");
+    for (size_t i = 0; i + (size_t)limit < json_array_size(versions); i++)
+        excess += !jsonr_get_bool(json_array_get(versions, i), "destroyed");
+    json_decref(metadata);
+    return excess;
+}
+
+static bool removes_versions(const struct options *o)
+{
+    return count_excess_versions(o) > 0;
+}
+
+/* The server skips a version that does not exist, as Vault does, so a typo would go unnoticed. */
+static void warn_of_missing_versions(const struct options *o, const char *list)
+{
+    json_t *metadata = read_metadata(o, o->args[1]), *version;
+    char *end;
+    size_t i;
+    for (; metadata && *list; list = end + (*end == ',')) {
+        long long number = strtoll(list, &end, 10);
+        bool found = false;
+        if (end == list)
+            break;
+        json_array_foreach(json_object_get(metadata, "versions"), i, version)
+        {
+            found = found || jsonr_get_integer(version, "version") == number;
+        }
+        if (!found)
+            cli_complain(EXIT_DONE,
+                         "warning: secret %s has no version %lld; see confman secret versions",
+                         o->args[1], number);
+    }
+    json_decref(metadata);
+}
+
+/* ---- requests ---- */
+
 static const struct verb {
     const char *name, *method, *query;
     bool wants_path, wants_versions;
@@ -255,6 +326,8 @@ static int run_secret(const struct options *o, struct arena *arena)
         return cli_complain(EXIT_USAGE,
                             "secret %s: wants --versions N,...; confman secret versions lists them",
                             v->name);
+    if (option_text_if_declared(o, "versions"))
+        warn_of_missing_versions(o, option_text(o, "versions"));
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     int status = run_verb(o, v, &path, &body);
@@ -263,6 +336,14 @@ static int run_secret(const struct options *o, struct arena *arena)
     buf_close(&path);
     buf_close(&body);
     return status;
+}
+
+static int run_configure(const struct options *o, struct arena *arena)
+{
+    size_t excess = dry_run_is_active() ? count_excess_versions(o) : 0;
+    if (excess)
+        dry_run_detail("older versions of %s that max_versions destroys: %zu", o->args[1], excess);
+    return run_secret(o, arena);
 }
 
 /* ---- listing ---- */
@@ -397,7 +478,8 @@ static const struct cli_verb secret_verbs[] = {
     { "remove PATH", VERB_DESTROYS, run_secret, .text = "remove the secret with all versions",
       .options = { &opt_namespace, &opt_delete_force },
       .would = "remove secret $1 with all its versions" },
-    { "configure [PATH] [NAME=VALUE...]", VERB_WRITES, run_secret,
+    { "configure [PATH] [NAME=VALUE...]", VERB_WRITES, run_configure,
+      .destroys_if = removes_versions,
       .text =
           "set max_versions, delete_after_s, check_required; for a namespace also reason_required",
       .options = { &opt_namespace }, .would = "change the settings of the secret or namespace" },

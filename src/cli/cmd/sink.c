@@ -39,29 +39,43 @@ static int read_file(const char *path, struct sink_settings *s, struct arena *ar
     return fault ? cli_complain(EXIT_USAGE, "%s: %s", path, fault) : status;
 }
 
-static int run(const struct options *o, struct arena *arena)
+static int read_settings(const struct options *o, struct sink_settings *s, struct arena *arena)
 {
-    struct sink_settings s;
     const char *fault = NULL, *file = option_text(o, "file");
     if (!feed_sink_name_is_valid(span_text(o->args[1])))
         return cli_complain(EXIT_USAGE, FEED_NAME_RULE);
-    sink_settings_init(&s);
+    sink_settings_init(s);
     if (!file && !option_text(o, "to"))
         file = arena_format(arena, SINKS_FOLDER "/%s.yaml", o->args[1]);
-    if (file && read_file(file, &s, arena) != EXIT_DONE)
+    if (file && read_file(file, s, arena) != EXIT_DONE)
         return EXIT_USAGE;
-    s.to = option_text_or(o, "to", s.to);
-    s.overwrite = s.overwrite || option_flag(o, "overwrite");
+    s->to = option_text_or(o, "to", s->to);
     for (int i = 0; i < option_list(o, "set")->n && !fault; i++) {
         const char *pair = option_list(o, "set")->items[i], *equals = strchr(pair, '=');
-        fault = equals ? sink_settings_set(&s, span_of(pair, (size_t)(equals - pair)),
+        fault = equals ? sink_settings_set(s, span_of(pair, (size_t)(equals - pair)),
                                            span_text(equals + 1), arena)
                        : "--set wants NAME=VALUE";
     }
     if (!fault)
-        fault = sink_settings_finish(&s, arena);
-    return fault ? cli_complain(EXIT_USAGE, "sink %s: %s", o->args[1], fault)
-                 : sink_run(o, &s, arena);
+        fault = sink_settings_finish(s, arena);
+    return fault ? cli_complain(EXIT_USAGE, "sink %s: %s", o->args[1], fault) : EXIT_DONE;
+}
+
+static int run(const struct options *o, struct arena *arena)
+{
+    struct sink_settings s;
+    int status = read_settings(o, &s, arena);
+    if (status != EXIT_DONE)
+        return status;
+    s.overwrite = s.overwrite || option_flag(o, "overwrite");
+    return sink_run(o, &s, arena);
+}
+
+static int verify(const struct options *o, struct arena *arena)
+{
+    struct sink_settings s;
+    int status = read_settings(o, &s, arena);
+    return status == EXIT_DONE ? sink_verify(o, &s, arena) : status;
 }
 
 static const struct column sink_columns[] = {
@@ -125,6 +139,9 @@ static const struct cli_verb sink_verbs[] = {
       .text = "run a sink until interrupted; a second runner of that name stands by",
       .options = { &opt_to, &opt_file, &opt_set, &opt_run_overwrite, &opt_resync,
                    &opt_run_until_caught_up, &opt_runner } },
+    { "verify NAME", VERB_READS, verify,
+      .text = "compare a sink's target with the cluster; exit with 1 if they differ",
+      .options = { &opt_to, &opt_file, &opt_set } },
     { "list", VERB_READS, run_sink,
       .text = "list sinks, their state, and how many revisions each is behind" },
     { "delete NAME", VERB_DESTROYS, run_sink,

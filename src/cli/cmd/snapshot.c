@@ -2,6 +2,7 @@
  * to know the store: main.c gives it to node; and so what an import makes of an etcd. */
 #include <stdlib.h>
 #include <string.h>
+#include "base/backup_format.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/endpoints.h"
@@ -184,7 +185,10 @@ static int save_to_file(const struct options *o, struct arena *arena)
     if (strcmp(o->args[1], "-") == 0)
         return cli_complain(EXIT_USAGE, "snapshot save cannot write to standard output; name a "
                                         "file (./- for a file named -)");
-    return save_as(o, o->args[1]);
+    int status = save_as(o, o->args[1]);
+    if (status == EXIT_DONE && option_flag(o, "etcd"))
+        fprintf(stderr, "warning: etcd's format " DATABASE_LACKS "\n");
+    return status;
 }
 
 /* ---- confman snapshot ---- */
@@ -208,15 +212,29 @@ static const struct cli_option opt_initial_advertise_peer_urls = {
     .text = "this member's peer address in --initial-cluster"
 };
 
+static const struct cli_option opt_copy = {
+    "copy", OPTION_FLAG, .text = "make a test copy, which contacts no other system"
+};
+static const struct cli_option opt_share_file = {
+    "share-file", OPTION_TEXT, "FILE",
+    .text = "the shares of the seal key, one on each line; - is standard input"
+};
+
 static const struct cli_verb snapshot_verbs[] = {
     { "save FILE", VERB_READS, save_to_file, .text = "write the whole store at one revision",
       .options = { &opt_etcd } },
-    { "status FILE", VERB_READS, run_offline, .text = "describe a backup, and verify all of it" },
+    { "status FILE", VERB_READS, run_offline,
+      .text = "describe a backup, and verify its checksums" },
+    { "verify FILE", VERB_READS, run_offline,
+      .text = "restore a backup on trial and decrypt its secrets; accepts the server's "
+              "--seal-key-file, its other seal options and --config-file. Exits with 1 if it is "
+              "damaged, 4 if the seal key is missing, 5 if that is wrong",
+      .options = { &opt_share_file } },
     { "restore FILE", VERB_WRITES, run_offline,
       .text = "create the data directory of a new cluster, once for each member; accepts the "
               "server's --data-dir, --name, --initial-cluster, --initial-cluster-token",
       .options = { &opt_bump_revision, &opt_mark_compacted, &opt_skip_hash_check,
-                   &opt_initial_advertise_peer_urls } },
+                   &opt_initial_advertise_peer_urls, &opt_copy, &opt_dry_run } },
     { 0 },
 };
 
@@ -224,10 +242,10 @@ const struct cli_command snapshot_command = {
     .name = "snapshot",
     .group = GROUP_OPERATIONS,
     .summary = "back up and restore",
-    .text =
-        "save writes a backup of the whole store at one revision; status describes and verifies a "
-        "backup; restore creates the data directory of a new cluster from it, with the server's "
-        "--data-dir, --name, --initial-cluster, --initial-cluster-token, once for each member",
+    .text = "save writes a backup of the whole store at one revision; status describes a backup; "
+            "verify proves that it restores and that its secrets can be decrypted; restore creates "
+            "the data directory of a new cluster from it, with the server's "
+            "--data-dir, --name, --initial-cluster, --initial-cluster-token, once for each member",
     .example = "confman snapshot save backup.snap",
     .verbs = snapshot_verbs,
 };

@@ -27,6 +27,8 @@ static void print_summary(const struct pb_status_response *r, const json_t *repo
     printf("\n%zu of %zu members are up; revision %lld, %.1f MB stored\n", up,
            json_array_size(members), jsonr_get_integer(report, "revision"),
            (double)r->db_size / 1e6);
+    if (jsonr_get_bool(report, "copy"))
+        printf("This cluster is a test copy, and contacts no other system.\n");
 }
 
 /* The report is NULL for etcd and older releases. */
@@ -56,6 +58,8 @@ static void print_fields(const struct options *o, const struct pb_status_respons
             size_t skip = span_starts(r->errors[i], prefix) ? prefix.len : 0;
             printf("%-20s %.*s\n", "error", SPAN_ARG(span_from(r->errors[i], skip)));
         }
+        if (report && jsonr_get_bool(report, "copy"))
+            printf("%-20s %s\n", "copy", "this cluster is a test copy");
         if (report)
             print_members(report);
         return;
@@ -71,6 +75,8 @@ static void print_fields(const struct options *o, const struct pb_status_respons
         buf_open(&members, &cli_heap);
         jsonr_write_exact(json_object_get(report, "members"), &members);
         jsonw_put_bool(&w, "writable", jsonr_get_bool(report, "writable"));
+        if (jsonr_get_bool(report, "copy"))
+            jsonw_put_bool(&w, "copy", true);
         jsonw_put_raw(&w, "members", buf_all(&members));
         buf_close(&members);
     }
@@ -129,7 +135,7 @@ static int run_status(const struct options *o, struct arena *arena)
 /* ---- confman status ---- */
 
 static const struct cli_verb status_verbs[] = {
-    { "", VERB_READS, .run = run_status },
+    { "", VERB_READS, .run = run_status, .ignores = "consistency confirm-deletions" },
     { 0 },
 };
 

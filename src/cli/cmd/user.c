@@ -47,6 +47,20 @@ static int user_add(const struct options *o, struct arena *arena)
     return auth_call_change(c, "/etcdserverpb.Auth/UserAdd", "the user is added");
 }
 
+/* As in etcd, UserChangePassword reports success for such a user, and stores nothing. */
+static bool cannot_have_password(const struct options *o, const char *name)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/users/");
+    path_add(&path, name, "");
+    json_t *user = door_try(o, "GET", &path, SPAN_NONE);
+    bool cannot = jsonr_get_bool(user, "no_password");
+    json_decref(user);
+    buf_close(&path);
+    return cannot;
+}
+
 static int user_password(const struct options *o, struct arena *arena)
 {
     struct auth_call *c = auth_call_begin(o, arena);
@@ -54,6 +68,11 @@ static int user_password(const struct options *o, struct arena *arena)
     int status = new_password(c, &m.password);
     if (status != EXIT_DONE)
         return status;
+    if (m.password.len && cannot_have_password(o, arena_text(arena, c->name)))
+        return cli_complain(EXIT_REFUSED,
+                            "user passwd %.*s: the user was created with --no-password and cannot "
+                            "get one: delete the user, and add it again with a password",
+                            SPAN_ARG(c->name));
     m.name = c->name;
     pb_auth_user_change_password_request_encode(&m, &c->request);
     return auth_call_change(c, "/etcdserverpb.Auth/UserChangePassword", "the password is changed");

@@ -1,6 +1,8 @@
 /* Import readers for systems that serve JSON over HTTP: Consul's KV store, the Open API of the
  * Apollo portal, and Nacos (ConfigController for versions 1 and 2, ConfigControllerV3 for 3). */
 #include <ctype.h>
+#include <unistd.h>
+#include "base/backoff.h"
 #include "base/format.h"
 #include "base/number.h"
 #include "cli/door.h"
@@ -10,11 +12,13 @@
 #include "io/fetch/fetch.h"
 
 enum { NACOS_PAGE = 200, NACOS_CONFIGS_MAX = 500000 };
+enum { RETRY_FIRST_MS = 100, RETRY_LAST_MS = 30000 };
 
 struct http_source {
     struct import_collector *h;
     const char *header; /* HTTP header with the credentials, or NULL */
     int status;         /* HTTP status of the last response */
+    bool forbidden;     /* true if that status was 403; unlike it, stays set after an error */
 };
 
 static const struct jdoc null_value = { .type = JDOC_NULL };
@@ -48,6 +52,20 @@ static const char *escaped(struct http_source *s, const char *text)
     return arena_take_text(&s->h->arena, &b);
 }
 
+/* Repeats a request that hits a rate limit, with growing pauses, for about 80 seconds. */
+static enum err fetch_patiently(struct fetch *f)
+{
+    enum err e = fetch_do(f);
+    for (int64_t pause_ms = 0; e == ERR_OK && f->status == 429 && pause_ms < RETRY_LAST_MS;) {
+        pause_ms = backoff_next_delay_ms(pause_ms, RETRY_FIRST_MS, RETRY_LAST_MS);
+        sleep((unsigned)(pause_ms / 1000));
+        usleep((useconds_t)(pause_ms % 1000 * 1000));
+        buf_reset(f->body);
+        e = fetch_do(f);
+    }
+    return e;
+}
+
 /* Sends a request and parses the response. Returns JSON null for an empty response or a failure. */
 static const struct jdoc *request(struct http_source *s, const char *path, const char *form)
 {
@@ -73,16 +91,17 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
     if (h->fault.why[0])
         return &null_value;
     buf_open(&body, &cli_heap);
-    if (fetch_do(&f) != ERR_OK)
+    if (fetch_patiently(&f) != ERR_OK)
         sink_set_error(&h->fault, false, "%s", f.why);
     else if ((s->status = f.status) != 200)
-        sink_set_error(&h->fault, f.status < 500, "%.*s: HTTP %d%s", (int)strcspn(path, "?"), path,
-                       f.status,
+        sink_set_error(&h->fault, f.status < 500 && f.status != 429, "%.*s: HTTP %d%s",
+                       (int)strcspn(path, "?"), path, f.status,
                        f.status == 401 || f.status == 403 ? "; check the credentials" : "");
     else if (body.len && jdoc_read_large(arena_copy(&h->arena, buf_all(&body)), &h->arena, &doc,
                                          &fault) != ERR_OK)
         collector_set_error(h, SPAN("the source"), "its answer is not JSON, or is too large");
     buf_close(&body);
+    s->forbidden = s->status == 403;
     return doc && !h->fault.why[0] ? doc : &null_value;
 }
 
@@ -101,7 +120,8 @@ static bool was_missing(struct http_source *s)
 
 void import_read_consul(struct import_collector *h)
 {
-    struct http_source s = { h, arena_format(&h->arena, "X-Consul-Token: %s", h->password), 0 };
+    struct http_source s = { .h = h,
+                             .header = arena_format(&h->arena, "X-Consul-Token: %s", h->password) };
     const struct jdoc *all =
         GET(&s, "/v1/kv/%s?recurse&consistent", escaped(&s, option_text(h->o, "source-prefix")));
     struct buf value;
@@ -129,6 +149,7 @@ void import_read_consul(struct import_collector *h)
 struct apollo_cluster {
     const char *app, *env, *cluster;
     struct span environment; /* the confman environment to import into */
+    json_t *noted;           /* the set of namespaces for which a note was printed */
 };
 
 static const char *namespaces_path(struct http_source *s, const struct apollo_cluster *p,
@@ -156,6 +177,16 @@ static void import_namespace(struct http_source *s, const struct apollo_cluster 
     const struct jdoc *values = field(release, "configurations");
     const char *base =
         strcmp(name, "application") == 0 ? p->app : arena_format(&h->arena, "%s/%s", p->app, name);
+    if (base != p->app && !json_object_get(p->noted, base)) {
+        json_object_set_new_nocheck(p->noted, base, json_true());
+        collector_print_note(
+            h, span_text(base),
+            is_file ? "is one text; Spring applications do not get its content as properties"
+                    : arena_format(&h->arena,
+                                   "Spring applications get this namespace with "
+                                   "spring.cloud.config.name=%s(_)%s,%s",
+                                   p->app, name, p->app));
+    }
     for (uint32_t i = 0; expect(s, values, JDOC_OBJECT) && i < values->n; i++) {
         const char *key = arena_text(&h->arena, values->items[i].name);
         collector_add_jdoc(h, p->environment,
@@ -164,11 +195,12 @@ static void import_namespace(struct http_source *s, const struct apollo_cluster 
     }
 }
 
-static void import_cluster(struct http_source *s, struct apollo_cluster *p)
+/* Imports p->cluster into the environment that stands for the cluster `target`. */
+static void import_cluster(struct http_source *s, struct apollo_cluster *p, const char *target)
 {
     const char *chosen = option_text(s->h->o, "environment");
-    char *environment = arena_format(&s->h->arena, "%s.%s", p->env, p->cluster);
-    if (strcmp(p->cluster, "default") == 0)
+    char *environment = arena_format(&s->h->arena, "%s.%s", p->env, target);
+    if (strcmp(target, "default") == 0)
         environment[strlen(p->env)] = 0;
     for (char *at = environment; *at; at++)
         *at = (char)tolower((unsigned char)*at);
@@ -180,31 +212,106 @@ static void import_cluster(struct http_source *s, struct apollo_cluster *p)
         import_namespace(s, p, &all->items[i]);
 }
 
-static void import_app(struct http_source *s, const char *app)
+static json_t *set_at(json_t *parent, const char *name)
 {
-    struct span own = arena_format_span(&s->h->arena, "%s/", app);
-    struct span prefix = span_text(option_text_or(s->h->o, "source-prefix", ""));
-    if (!span_starts(own, prefix) && !span_starts(prefix, own))
-        return;
+    if (!json_object_get(parent, name))
+        json_object_set_new_nocheck(parent, name, json_object());
+    return json_object_get(parent, name);
+}
+
+struct apollo_import {
+    struct http_source source;
+    json_t *apps;     /* sets of clusters, by application and environment */
+    json_t *clusters; /* the clusters of all applications, by environment */
+    json_t *noted;
+};
+
+static void list_clusters(struct apollo_import *a, const char *app)
+{
+    struct http_source *s = &a->source;
     const struct jdoc *envs = GET(s, "/openapi/v1/apps/%s/envclusters", escaped(s, app));
     for (uint32_t i = 0; expect(s, envs, JDOC_ARRAY) && i < envs->n; i++) {
         const struct jdoc *clusters = field(&envs->items[i], "clusters");
-        struct apollo_cluster p = { .app = app, .env = text_of(s, field(&envs->items[i], "env")) };
+        const char *env = text_of(s, field(&envs->items[i], "env"));
         for (uint32_t k = 0; expect(s, clusters, JDOC_ARRAY) && k < clusters->n; k++) {
-            p.cluster = text_of(s, &clusters->items[k]);
-            import_cluster(s, &p);
+            const char *cluster = text_of(s, &clusters->items[k]);
+            set_at(set_at(set_at(a->apps, app), env), cluster);
+            set_at(set_at(a->clusters, env), cluster);
         }
+    }
+}
+
+/* Apollo's clients use the default cluster if their application lacks that of their data center.
+ * It is copied and not inherited, because a cluster's release replaces it as a whole. */
+static void import_app(struct apollo_import *a, const char *app)
+{
+    const char *env, *cluster;
+    json_t *own, *unused;
+    json_object_foreach(json_object_get(a->apps, app), env, own)
+    {
+        json_object_foreach(json_object_get(a->clusters, env), cluster, unused)
+        {
+            struct apollo_cluster p = { .app = app, .env = env, .noted = a->noted };
+            p.cluster = json_object_get(own, cluster) ? cluster : "default";
+            if (json_object_get(own, p.cluster))
+                import_cluster(&a->source, &p, cluster);
+        }
+    }
+}
+
+/* After a 403, leaves out an application for which the token has no role. An import that deletes
+ * fails instead, or a lost permission would delete the application's configs. */
+static void skip_if_unauthorized(struct apollo_import *a, const char *app)
+{
+    struct import_collector *h = a->source.h;
+    struct sink_fault fault = h->fault;
+    h->fault.why[0] = 0;
+    const struct jdoc *apps = request(&a->source, "/openapi/v1/apps/authorized", NULL);
+    bool authorized = apps->type != JDOC_ARRAY;
+    for (uint32_t i = 0; !authorized && i < apps->n; i++)
+        authorized = span_is(jdoc_get_text(&apps->items[i], "appId"), app);
+    if (authorized) {
+        h->fault = fault;
+    } else if (option_flag(h->o, "replace") || option_flag(h->o, "follow") ||
+               option_flag(h->o, "until-caught-up")) {
+        collector_set_error(h, span_text(app),
+                            "the token is not authorized for this application; authorize it, or "
+                            "choose one application with --source-prefix APP/");
+    } else {
+        collector_print_note(h, span_text(app), "is left out: the token is not authorized for it");
+        json_object_del(a->apps, app);
+    }
+}
+
+static void each_app(struct apollo_import *a, const struct jdoc *apps,
+                     void (*visit)(struct apollo_import *, const char *))
+{
+    struct http_source *s = &a->source;
+    struct span prefix = span_text(option_text_or(s->h->o, "source-prefix", ""));
+    for (uint32_t i = 0; expect(s, apps, JDOC_ARRAY) && i < apps->n; i++) {
+        const char *app = text_of(s, field(&apps->items[i], "appId"));
+        struct span own = arena_format_span(&s->h->arena, "%s/", app);
+        size_t bytes = s->h->bytes;
+        if (span_starts(own, prefix) || span_starts(prefix, own))
+            visit(a, app);
+        if (s->h->fault.why[0] && s->forbidden && s->h->bytes == bytes)
+            skip_if_unauthorized(a, app);
     }
 }
 
 void import_read_apollo(struct import_collector *h)
 {
     const char *scheme = span_starts(span_text(h->password), SPAN("apollo_pat_")) ? "Bearer " : "";
-    struct http_source s = { h, arena_format(&h->arena, "Authorization: %s%s", scheme, h->password),
-                             0 };
-    const struct jdoc *apps = request(&s, "/openapi/v1/apps", NULL);
-    for (uint32_t i = 0; expect(&s, apps, JDOC_ARRAY) && i < apps->n; i++)
-        import_app(&s, text_of(&s, field(&apps->items[i], "appId")));
+    const char *header = arena_format(&h->arena, "Authorization: %s%s", scheme, h->password);
+    struct apollo_import a = {
+        { .h = h, .header = header }, json_object(), json_object(), json_object()
+    };
+    const struct jdoc *apps = request(&a.source, "/openapi/v1/apps", NULL);
+    each_app(&a, apps, list_clusters);
+    each_app(&a, apps, import_app);
+    json_decref(a.apps);
+    json_decref(a.clusters);
+    json_decref(a.noted);
 }
 
 /* ---- Nacos ---- */

@@ -516,7 +516,6 @@ static int open_source(struct import *im)
 {
     const char *url = option_text(&im->options, "from-vault");
     size_t len = strlen(url);
-    fetch_prepare();
     if (!fetch_allows(url))
         return cli_complain(EXIT_USAGE,
                             "--from-vault wants https://HOST:PORT, or http:// on this machine");

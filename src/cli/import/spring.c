@@ -2,18 +2,20 @@
  * /spring serves. */
 #include <stdlib.h>
 #include <sys/stat.h>
+#include "base/format.h"
+#include "base/text.h"
 #include "base/vec.h"
 #include "cli/door.h"
 #include "cli/import/import_int.h"
+#include "cli/import/spring_int.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "io/file/file.h"
-#include "wire/properties/properties.h"
 #include "wire/text/text.h"
-#include "wire/yaml/yaml.h"
 
 #define SHARED "application"
+#define BASE "default"
 enum { FILES_MAX = 20000, DEPTH_MAX = 8 };
 enum extension { YAML, YML, PROPERTIES, OTHER }; /* in increasing order of precedence */
 
@@ -33,6 +35,9 @@ struct repository {
     json_t *stems, *profiles; /* JSON objects used as sets */
     /* Keyed by profile, application and property; the values are strings that contain JSON. */
     json_t *values;
+    /* Keyed by property, and then by each "PROFILE/APPLICATION" that sets it. A value is true if
+     * the last setting came from a document with a condition. */
+    json_t *setters;
 };
 
 static json_t *object_at(json_t *parent, const char *name)
@@ -135,12 +140,13 @@ static void classify_file(struct repository *r, struct source_file *f)
         f->application = f->folder;
 }
 
+/* Spring's precedence, lowest first: files without a profile, then those with one; within each, the
+ * shared files, then the application's. */
 static int rank_of(const struct source_file *f)
 {
-    return (f->profile != NULL) * 16 +
-           (strcmp(f->application, SHARED) != 0 && !span_starts(span_text(f->stem), SPAN(SHARED))) *
-               8 +
-           (f->folder != NULL) * 4 + (int)f->extension;
+    int own =
+        (strcmp(f->application, SHARED) != 0) + !span_starts(span_text(f->stem), SPAN(SHARED));
+    return (f->profile != NULL) * 32 + own * 8 + (f->folder != NULL) * 4 + (int)f->extension;
 }
 
 static int by_rank(const void *a, const void *b)
@@ -149,169 +155,298 @@ static int by_rank(const void *a, const void *b)
     return rank_of(x) != rank_of(y) ? rank_of(x) - rank_of(y) : strcmp(x->path, y->path);
 }
 
+/* ---- precedence ----
+ *
+ * Documents are added in Spring's order, lowest precedence first. /spring has a fixed order
+ * instead: an application's configs for a profile, the shared ones for that profile, and then those
+ * without a profile. So adding a document also removes whatever /spring would wrongly
+ * rank above it. */
+
+/* Returns the length of the name before its first index: 5 for "hosts[0].port" and for "hosts". */
+static size_t root_len(const char *name)
+{
+    const char *at = strchr(name, '[');
+    while (at && (at[1] < '0' || at[1] > '9'))
+        at = strchr(at + 1, '[');
+    return at ? (size_t)(at - name) : strlen(name);
+}
+
+/* Returns the set of names that a document replaces as a whole: its values and its lists. */
+static json_t *roots_of(json_t *document)
+{
+    const char *name;
+    json_t *value, *roots = json_object();
+    json_object_foreach(document, name, value)
+    {
+        size_t len = root_len(name);
+        if (!name[len] || span_starts(span_text(name + len), SPAN("[0]")))
+            json_object_setn_new_nocheck(roots, name, len, json_true());
+    }
+    return roots;
+}
+
+static bool covers(const json_t *document, const json_t *roots, const char *name)
+{
+    return json_object_get(document, name) || json_object_getn(roots, name, root_len(name));
+}
+
+static void remove_covered(json_t *properties, const json_t *document, const json_t *roots)
+{
+    const char *name;
+    json_t *value;
+    void *next;
+    json_object_foreach_safe(properties, next, name, value)
+    {
+        if (covers(document, roots, name))
+            json_object_del(properties, name);
+    }
+}
+
+/* Spring's server ranks a document without a condition above an earlier one with a condition. Its
+ * client reverses that, as a result of requesting the profile "default" first. The import follows
+ * the client. */
+static void note_reversal(struct repository *r, json_t *earlier, const json_t *document,
+                          const json_t *roots)
+{
+    const char *name;
+    json_t *value;
+    json_object_foreach(earlier, name, value)
+    {
+        if (covers(document, roots, name))
+            collector_print_note(r->h, span_of(name, root_len(name)),
+                                 "is set with on-profile, and later without; the profile's value "
+                                 "will win, as with Spring's server unless the application sets "
+                                 "spring.cloud.config.profile");
+    }
+}
+
+/* The profile is NULL for a document that always applies. */
+static void add_document(struct repository *r, const char *profile, const char *application,
+                         json_t *document)
+{
+    const char *name;
+    bool shared = strcmp(application, SHARED) == 0;
+    json_t *roots = roots_of(document), *other;
+    json_t *applications = object_at(r->values, profile ? profile : BASE);
+    json_t *own = object_at(applications, application);
+    if (!profile) {
+        json_object_foreach(r->values, name, other)
+        {
+            if (other == applications)
+                continue;
+            note_reversal(r, json_object_get(other, application), document, roots);
+            if (!shared)
+                note_reversal(r, json_object_get(other, SHARED), document, roots);
+        }
+    } else if (shared) {
+        json_object_foreach(applications, name, other)
+        {
+            remove_covered(other, document, roots);
+        }
+    }
+    remove_covered(own, document, roots);
+    json_object_update(own, document);
+    json_decref(roots);
+}
+
 /* ---- documents ---- */
 
-static void set_property(json_t *document, struct span name, const struct jdoc *value)
+static void record_setters(struct repository *r, const char *profile, const struct source_file *f,
+                           json_t *document)
 {
+    const char *name, *setter = arena_format(&r->h->scratch, "%s/%s", profile, f->application);
+    json_t *value;
+    json_object_foreach(document, name, value)
+    {
+        char *root = arena_text(&r->h->scratch, span_of(name, root_len(name)));
+        json_object_set_new_nocheck(object_at(r->setters, root), setter, json_boolean(!f->profile));
+    }
+}
+
+/* Removes the document's conditions. Returns the profiles that they name, or NULL. */
+static char *take_condition(json_t *document, struct arena *arena)
+{
+    const char *name;
+    json_t *value;
+    void *next;
     struct buf b;
     buf_open(&b, &cli_heap);
-    if (value->type == JDOC_NULL)
-        buf_text(&b, "\"\"");
-    else
-        jdoc_write(value, &b);
-    json_object_setn_new_nocheck(document, name.len ? (const char *)name.data : "", name.len,
-                                 json_stringn_nocheck((const char *)b.data, b.len));
-    buf_close(&b);
+    json_object_foreach_safe(document, next, name, value)
+    {
+        struct span root = span_of(name, root_len(name));
+        if (!span_is(root, "spring.config.activate.on-profile") &&
+            !span_is(root, "spring.config.activate.onProfile") && !span_is(root, "spring.profiles"))
+            continue;
+        buf_span(&b, jsonr_span(value));
+        json_object_del(document, name);
+    }
+    char *profiles = arena_take_text(arena, &b);
+    return profiles[strspn(profiles, "[]\" ")] ? profiles : NULL;
 }
 
-/* Flattens nested objects into dotted property names. A list stays one value, because a profile
- * replaces a list as a whole. */
-static void flatten(const struct jdoc *object, struct buf *name, json_t *document)
+/* Spring's server evaluates these properties itself, to find more files. */
+static void note_directives(struct repository *r, const struct source_file *f, json_t *document)
 {
-    size_t len = name->len;
-    for (uint32_t i = 0; i < object->n; i++) {
-        const struct jdoc *v = &object->items[i];
-        buf_text(name, len && !span_starts(v->name, SPAN("[")) ? "." : "");
-        buf_span(name, v->name);
-        if (v->type == JDOC_OBJECT)
-            flatten(v, name, document);
-        else
-            set_property(document, buf_all(name), v);
-        name->len = len;
+    const char *name;
+    json_t *value;
+    json_object_foreach(document, name, value)
+    {
+        if (span_starts(span_text(name), SPAN("spring.profiles.")) ||
+            span_starts(span_text(name), SPAN("spring.config.import")))
+            collector_print_note(r->h, span_text(f->path),
+                                 arena_format(&r->h->scratch,
+                                              "%s is passed to the application, but confman does "
+                                              "not act on it; set it in the application instead",
+                                              name));
     }
 }
 
-/* Parses one document into properties. Returns NULL, or an error message. */
-static const char *parse_document(struct span text, bool yaml, json_t *document,
-                                  struct arena *arena)
-{
-    char why[YAML_WHY_MAX] = "it is too large";
-    const char *fault = NULL;
-    struct jdoc_fault wrong = { .why = why };
-    struct jdoc *doc;
-    struct buf name, value;
-    buf_open(&name, &cli_heap);
-    buf_open(&value, &cli_heap);
-    if (!yaml) {
-        enum properties_result result;
-        while ((result = properties_parse_next(&text, &name, &value)) == PROPERTIES_PAIR)
-            set_property(document, buf_all(&name),
-                         &(struct jdoc){ .type = JDOC_STRING, .text = buf_all(&value) });
-        fault = result == PROPERTIES_END ? NULL : "a \\u is malformed; a backslash is written \\\\";
-    } else if (yaml_json(text, &value, why) != ERR_OK ||
-               jdoc_read_large(buf_all(&value), arena, &doc, &wrong) != ERR_OK) {
-        fault = arena_format(arena, "%s %s", wrong.why, arena_text(arena, wrong.name));
-    } else if (doc->type == JDOC_OBJECT) {
-        flatten(doc, &name, document);
-    } else if (doc->type != JDOC_NULL) {
-        fault = "it is not a mapping";
-    }
-    buf_close(&name);
-    buf_close(&value);
-    return fault;
-}
-
-/* Adds a YAML or properties document to each Spring profile that it applies to. Returns NULL, or an
- * error message. */
+/* Adds a document to each profile that it applies to. Returns NULL, or an error message. */
 static const char *add_to_profiles(struct repository *r, const struct source_file *f,
                                    json_t *document)
 {
-    static const char *const conditions[] = { "spring.config.activate.on-profile",
-                                              "spring.profiles" };
-    struct arena *arena = &r->h->arena;
-    char *profiles = arena_text(arena, span_text(f->profile ? f->profile : "default"));
-    for (size_t i = 0; i < 2; i++) {
-        const char *given = json_string_value(json_object_get(document, conditions[i]));
-        profiles = given ? arena_text(arena, span_text(given)) : profiles;
-        json_object_del(document, conditions[i]);
-    }
-    if (strpbrk(profiles, "!&") ||
+    char *profiles = take_condition(document, &r->h->scratch);
+    if ((profiles && strpbrk(profiles, "!&")) ||
         json_object_get(document, "spring.config.activate.on-cloud-platform"))
         return "conditions with !, & or on-cloud-platform cannot be imported; name the profiles";
+    note_directives(r, f, document);
+    if (!profiles && !f->profile)
+        add_document(r, NULL, f->application, document);
+    else if (!profiles)
+        profiles = arena_text(&r->h->scratch, span_text(f->profile));
+    else if (!f->profile)
+        collector_print_note(r->h, span_text(f->path),
+                             "a document with on-profile will rank like a file of that profile: "
+                             "unlike with Spring's server, it overrides the jar's "
+                             "application-PROFILE files, and those of earlier names in "
+                             "spring.cloud.config.name");
     for (char *one; (one = strsep(&profiles, "[]()\",| ")) != NULL;) {
-        if (one[0] && f->profile && strcmp(one, f->profile) != 0)
+        if (!one[0])
+            continue;
+        if (f->profile && strcmp(one, f->profile) != 0)
             return "a document needs a second profile besides that of its file";
-        if (one[0])
-            json_object_update(object_at(object_at(r->values, one), f->application), document);
+        if (strcmp(one, BASE) == 0)
+            collector_print_note(r->h, span_text(f->path),
+                                 "the values of the profile default will apply to all profiles");
+        else
+            record_setters(r, one, f, document);
+        add_document(r, one, f->application, document);
     }
     return NULL;
 }
 
-/* Removes and returns the text before the next document separator. The separator stays in *text. */
-static struct span next_document(struct span *text, bool yaml)
+/* Spring reads a properties file as ISO 8859-1. It would take a byte order mark for part of the
+ * first name, so a file that has one is read as Unicode. */
+static bool is_latin1(struct repository *r, const struct source_file *f, struct span bytes)
 {
-    size_t at = 1;
-    for (; at < text->len; at++) {
-        struct span line = span_from(*text, at + !yaml);
-        if (text->data[at - 1] == '\n' && (yaml || strchr("#!", text->data[at])) &&
-            span_starts(line, SPAN("---")) &&
-            (line.len == 3 || strchr(yaml ? " \t\r\n" : "\r\n", line.data[3])))
-            break;
-    }
-    struct span document = span_of(text->data, at);
-    *text = span_from(*text, at);
-    return document;
+    size_t ascii = 0;
+    while (ascii < bytes.len && bytes.data[ascii] < 0x80)
+        ascii++;
+    if (f->extension != PROPERTIES || ascii == bytes.len)
+        return false;
+    bool marked = span_starts(bytes, SPAN("\xef\xbb\xbf")) ||
+                  span_starts(bytes, SPAN("\xff\xfe")) || span_starts(bytes, SPAN("\xfe\xff"));
+    if (marked)
+        collector_print_note(r->h, span_text(f->path),
+                             "is read as Unicode because of its byte order mark, unlike in Spring");
+    else if (utf8_valid(bytes))
+        collector_print_note(r->h, span_text(f->path),
+                             "looks like UTF-8, but is read as ISO 8859-1, as in Spring; write "
+                             "other characters as \\uXXXX");
+    return !marked;
 }
 
-static void import_file(struct repository *r, const struct source_file *f)
+/* Returns NULL, or an error message. */
+static const char *parse_file(struct repository *r, const struct source_file *f, json_t *documents)
 {
-    struct import_collector *h = r->h;
+    struct arena *arena = &r->h->scratch;
     const char *fault = NULL, *why;
-    bool yaml = f->extension != PROPERTIES;
     struct buf file, room;
     struct span text = SPAN_NONE;
     size_t line;
     buf_open(&file, &cli_heap);
     buf_open(&room, &cli_heap);
-    if (door_file(arena_format(&h->scratch, "%s/%s", h->address, f->path), &file) != EXIT_DONE)
+    if (door_file(arena_format(arena, "%s/%s", r->h->address, f->path), &file) != EXIT_DONE) {
         fault = "it cannot be read";
-    else if (text_normalize_file(buf_all(&file), &room, &text, &why, &line) != ERR_OK)
-        fault = arena_format(&h->scratch, "line %zu: %s", line, why);
-    for (int n = 1; text.len && !fault; n++) {
-        json_t *document = json_object();
-        fault = parse_document(next_document(&text, yaml), yaml, document, &h->scratch);
-        if (!fault)
-            fault = add_to_profiles(r, f, document);
-        if (fault && n > 1)
-            fault = arena_format(&h->scratch, "document %d: %s", n, fault);
-        json_decref(document);
+    } else if (is_latin1(r, f, buf_all(&file))) {
+        for (size_t i = 0; i < file.len; i++) {
+            uint8_t *to = buf_room(&room, UTF8_BYTES_MAX);
+            room.len += utf8_encode(file.data[i], to);
+        }
+        text = buf_all(&room);
+    } else if (text_normalize_file(buf_all(&file), &room, &text, &why, &line) != ERR_OK) {
+        fault = arena_format(arena, "line %zu: %s", line, why);
+    }
+    if (!fault)
+        fault = f->extension == PROPERTIES ? spring_parse_properties(text, documents)
+                                           : spring_parse_yaml(text, documents, arena);
+    buf_close(&file);
+    buf_close(&room);
+    return fault;
+}
+
+static void import_file(struct repository *r, const struct source_file *f)
+{
+    struct import_collector *h = r->h;
+    json_t *documents = json_array();
+    const char *fault = parse_file(r, f, documents);
+    for (size_t i = 0; i < json_array_size(documents) && !fault; i++) {
+        fault = add_to_profiles(r, f, json_array_get(documents, i));
+        if (fault && i)
+            fault = arena_format(&h->scratch, "document %zu: %s", i + 1, fault);
     }
     if (fault)
         collector_set_error(h, span_text(f->path), fault);
     else if (option_flag(h->o, "dry-run"))
         collector_print_note(h, span_text(f->path),
                              arena_format(&h->scratch, "application %s, profile %s", f->application,
-                                          f->profile ? f->profile : "default"));
-    buf_close(&file);
-    buf_close(&room);
+                                          f->profile ? f->profile : BASE));
+    json_decref(documents);
     arena_reset(&h->scratch);
 }
 
-/* ---- converting properties to configs ---- */
-
-/* In Spring, a value in the shared application-PROFILE.yml overrides the one in an application's
- * own file without a profile. In confman the application would inherit its own value instead, so
- * the shared value is copied into the application's configs for that profile. */
-static void apply_shared(json_t *applications, json_t *defaults)
+/* True if both settings, "PROFILE/APPLICATION", are for different profiles and can meet. */
+static bool compete(const char *a, const char *b)
 {
-    const char *application, *name;
-    json_t *own, *value, *shared = json_object_get(applications, SHARED);
-    json_object_foreach(defaults, application, own)
+    const char *x = strchr(a, '/') + 1, *y = strchr(b, '/') + 1;
+    return strncmp(a, b, (size_t)(x - a)) != 0 &&
+           (strcmp(x, y) == 0 || strcmp(x, SHARED) == 0 || strcmp(y, SHARED) == 0);
+}
+
+/* Spring ranks a conditional document by its place in the files, whatever the order of the active
+ * profiles. Environments cannot express that. */
+static void note_order(struct repository *r, const char *name, json_t *setters)
+{
+    const char *a, *b;
+    json_t *conditional, *other;
+    json_object_foreach(setters, a, conditional)
     {
-        json_object_foreach(own, name, value)
+        if (!json_is_true(conditional))
+            continue;
+        json_object_foreach(setters, b, other)
         {
-            json_t *stronger = json_object_get(shared, name);
-            if (stronger && !json_object_get(object_at(applications, application), name))
-                json_object_set_nocheck(object_at(applications, application), name, stronger);
+            if (!compete(a, b))
+                continue;
+            collector_print_note(
+                r->h, span_text(name),
+                arena_format(
+                    &r->h->arena,
+                    "is set for several profiles, such as %.*s and %.*s, and by a document "
+                    "with on-profile; if both are active, the last profile will win, "
+                    "unlike with Spring's server",
+                    (int)strcspn(a, "/"), a, (int)strcspn(b, "/"), b));
+            return;
         }
     }
 }
+
+/* ---- converting properties to configs ---- */
 
 /* Adds an application's properties as configs. /spring turns the slashes in a key into dots, so
  * properties whose names contain slashes are stored together in one object, under the key
  * "APPLICATION/". */
 static void add_configs(struct import_collector *h, const char *profile, const char *application,
-                        json_t *own, json_t *inherited)
+                        json_t *own)
 {
     const char *name;
     json_t *value, *slashed = json_object();
@@ -333,11 +468,6 @@ static void add_configs(struct import_collector *h, const char *profile, const c
             collector_add_json(h, span_text(profile), span_text(key), span_text(json));
     }
     if (json_object_size(slashed)) {
-        json_object_foreach(inherited, name, value)
-        {
-            if (strchr(name, '/') && !json_object_get(slashed, name))
-                json_object_set_nocheck(slashed, name, value);
-        }
         buf_open(&b, &cli_heap);
         collector_encode_values(slashed, &b);
         collector_add_json(h, span_text(profile),
@@ -349,11 +479,15 @@ static void add_configs(struct import_collector *h, const char *profile, const c
 
 void import_read_spring(struct import_collector *h)
 {
-    struct repository r = {
-        .h = h, .at = "", .stems = json_object(), .profiles = json_object(), .values = json_object()
-    };
-    const char *profile, *application;
-    json_t *applications, *own, *defaults = object_at(r.values, "default");
+    struct repository r = { .h = h,
+                            .at = "",
+                            .stems = json_object(),
+                            .profiles = json_object(),
+                            .values = json_object(),
+                            .setters = json_object() };
+    const char *profile, *application, *name;
+    json_t *applications, *own, *setters;
+    object_at(r.values, BASE);
     list_folder(&r);
     find_profiles(&r);
     for (size_t i = 0; i < r.files.n; i++)
@@ -362,16 +496,20 @@ void import_read_spring(struct import_collector *h)
         qsort(r.files.items, r.files.n, sizeof(*r.files.items), by_rank);
     for (size_t i = 0; i < r.files.n && !h->fault.why[0]; i++)
         import_file(&r, &r.files.items[i]);
+    json_object_foreach(r.setters, name, setters)
+    {
+        note_order(&r, name, setters);
+    }
     json_object_foreach(r.values, profile, applications)
     {
-        apply_shared(applications, defaults);
         json_object_foreach(applications, application, own)
         {
-            add_configs(h, profile, application, own, json_object_get(defaults, application));
+            add_configs(h, profile, application, own);
         }
     }
     VEC_CLOSE(&r.files, &cli_heap);
     json_decref(r.stems);
     json_decref(r.profiles);
     json_decref(r.values);
+    json_decref(r.setters);
 }

@@ -21,6 +21,7 @@
 #include "io/fetch/fetch.h"
 
 enum { PAUSE_MIN_MS = 1000, PAUSE_FACTOR = 4, CATCH_UP_PASSES_MAX = 10 };
+enum { COMPARE_EVERY = 5 }; /* passes of --follow, to undo edits that were made in confman */
 enum { DRY = 1, REPLACE = 2, SHOW = 4 };
 
 static const struct kind {
@@ -44,8 +45,10 @@ struct import_state {
     /* The sets of configs or flags ("FORMAT/ENVIRONMENT") that this import keeps identical to the
      * source, as recorded in its marker key on the server. */
     json_t *owned;
-    /* The data of the last successful pass, by format and environment; NULL if there is none. */
+    /* The data of the last successful pass, by format and environment; NULL if the next pass must
+     * compare everything. */
     json_t *written;
+    unsigned passes;
 };
 
 /* ---- the marker key, which records the environments that this import mirrors ---- */
@@ -255,9 +258,8 @@ static int run_pass(struct import_state *m, int64_t *changed)
         status = each_unit(m, import_unit, changed);
     m->h.quiet = true;
     json_decref(m->written);
-    m->written = status == EXIT_DONE && !option_flag(m->o, "until-caught-up")
-                     ? json_incref(m->h.units)
-                     : NULL;
+    bool compares = option_flag(m->o, "until-caught-up") || ++m->passes % COMPARE_EVERY == 0;
+    m->written = status == EXIT_DONE && !compares ? json_incref(m->h.units) : NULL;
     return status;
 }
 
@@ -357,7 +359,6 @@ int import_system(const struct options *o, struct arena *arena)
     int status = prepare(&m, arena);
     if (status != EXIT_DONE)
         return status;
-    fetch_prepare();
     arena_open(&m.h.arena, &cli_heap);
     arena_open(&m.h.scratch, &cli_heap);
     status = m.mirrors ? read_marker(&m) : EXIT_DONE;

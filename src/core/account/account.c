@@ -64,6 +64,16 @@ enum err account_read(struct span value, struct arena *arena, struct account *ou
     return ok ? ERR_OK : ERR_CORRUPT;
 }
 
+/* This runs for each key of a permission check, so a record from account_write is not parsed. */
+bool account_is_disabled(struct span value, struct arena *arena)
+{
+    struct account a;
+    if (span_starts(value, SPAN("{\"disabled\":false,")))
+        return false;
+    return span_starts(value, SPAN("{\"disabled\":true,")) ||
+           (account_read(value, arena, &a) == ERR_OK && a.disabled);
+}
+
 void account_write(const struct account *a, struct buf *out)
 {
     struct jsonw w;

@@ -17,10 +17,10 @@
 #define ACCOUNT_TOKEN_PREFIX "cmk_"
 
 enum {
-    ACCOUNT_NAME_MAX = 60,  /* bytes: letters, digits, hyphens */
-    ACCOUNT_KEYS_MAX = 10,  /* of one account; the oldest have to be taken before there are more */
-    ACCOUNT_ID = 8,         /* hexadecimal digits that tell an account's keys apart */
-    ACCOUNT_SECRET = 43,    /* 32 bytes in base64url */
+    ACCOUNT_NAME_MAX = 60, /* bytes: letters, digits, hyphens */
+    ACCOUNT_KEYS_MAX = 10, /* of one account; the oldest have to be taken before there are more */
+    ACCOUNT_ID = 8,        /* hexadecimal digits that tell an account's keys apart */
+    ACCOUNT_SECRET = 43,   /* 32 bytes in base64url */
     ACCOUNT_HASH = 32,
     ACCOUNT_TOKEN_MAX = 4 + ACCOUNT_NAME_MAX + 1 + ACCOUNT_ID + 1 + ACCOUNT_SECRET,
 };
@@ -32,7 +32,7 @@ struct account_key {
 };
 
 struct account {
-    bool disabled; /* no key of it counts */
+    bool disabled;                             /* no key of it counts */
     struct account_key keys[ACCOUNT_KEYS_MAX]; /* oldest first */
     size_t n;
 };
@@ -41,6 +41,8 @@ bool account_name_good(struct span name);
 /* ERR_CORRUPT: account_write did not write it. jansson's thread only. */
 enum err account_read(struct span value, struct arena *arena, struct account *out) MUST_CHECK;
 void account_write(const struct account *a, struct buf *out);
+/* True if the stored account is disabled. jansson's thread only. */
+bool account_is_disabled(struct span value, struct arena *arena);
 struct span account_place(struct span name, struct arena *arena); /* its key of the store */
 struct span account_user(struct span name, struct arena *arena);
 

@@ -1,4 +1,5 @@
 #include "base/check.h"
+#include "base/hash.h"
 #include "core/auth/auth_int.h"
 
 static struct user *user_of(const struct tree_node *n)
@@ -463,6 +464,17 @@ bool auth_has_role(const struct auth *a, struct span user, struct span role)
     const struct user *u = auth_find_user(a, user);
     size_t at;
     return u && user_role_at(u, role, &at);
+}
+
+uint64_t auth_permissions_stamp(const struct auth *a, struct span user)
+{
+    const struct user *u = auth_find_user(a, user);
+    uint64_t stamp = 0;
+    for (size_t i = 0; u && i < u->roles.n; i++) {
+        const struct role *r = auth_find_role(a, u->roles.items[i]);
+        stamp = hash_bytes(u->roles.items[i], stamp + (r ? r->revision : 0));
+    }
+    return stamp | 1;
 }
 
 const void *auth_who(const struct auth *a, struct span user)

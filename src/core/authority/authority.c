@@ -138,11 +138,11 @@ bool authority_is_revoked(const struct authority *a, struct span serial)
     return false;
 }
 
-bool authority_revoke_serial(struct authority *a, struct span serial, int64_t now_s)
+bool authority_revoke_serial(struct authority *a, struct span serial, int64_t now_s, bool drop)
 {
     size_t kept = 0;
     for (size_t i = 0; i < a->n_revoked; i++)
-        if (a->revoked_until_s[i] > now_s && !span_equal(a->revoked[i], serial)) {
+        if ((!drop || a->revoked_until_s[i] > now_s) && !span_equal(a->revoked[i], serial)) {
             a->revoked[kept] = a->revoked[i];
             a->revoked_until_s[kept++] = a->revoked_until_s[i];
         }

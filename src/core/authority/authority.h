@@ -79,9 +79,9 @@ enum authority_task authority_next_rotation_task(const struct authority *a, int6
 void authority_advance_rotation(struct authority *a, int64_t now_s, bool forced);
 
 bool authority_is_revoked(const struct authority *a, struct span serial);
-/* Revokes a serial, and drops the serials of certificates that have expired. Returns false if
- * AUTHORITY_REVOKED_MAX is reached. */
-bool authority_revoke_serial(struct authority *a, struct span serial, int64_t now_s);
+/* Revokes a serial. With `drop`, also drops the serials of certificates that have expired. Returns
+ * false if AUTHORITY_REVOKED_MAX is reached. */
+bool authority_revoke_serial(struct authority *a, struct span serial, int64_t now_s, bool drop);
 
 /* A join token's record. */
 struct authority_join {

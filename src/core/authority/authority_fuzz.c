@@ -27,7 +27,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     }
     if (authority_read(span_of(data, size), &arena, &a) && a.epoch < INT32_MAX) {
         authority_trust(&a, &arena, &(struct authority_trust){ 0 });
-        bool revoked = authority_revoke_serial(&a, SPAN("01"), 0);
+        bool revoked = authority_revoke_serial(&a, SPAN("01"), 0, true);
         if (a.step != AUTHORITY_STEADY)
             authority_advance_rotation(&a, 0, false);
         authority_write(&a, &b);

@@ -41,10 +41,11 @@ TEST(authority_bounds_revocations)
     int64_t longest_s = AUTHORITY_TTL_MAX_S + AUTHORITY_GRACE_S;
     for (int i = 0; i < AUTHORITY_REVOKED_MAX; i++) {
         numbers[i] = i;
-        EXPECT(authority_revoke_serial(&a, span_of(&numbers[i], sizeof(*numbers)), 0));
+        EXPECT(authority_revoke_serial(&a, span_of(&numbers[i], sizeof(*numbers)), 0, true));
     }
-    EXPECT(!authority_revoke_serial(&a, SPAN("more"), longest_s - 1));
-    EXPECT(authority_revoke_serial(&a, SPAN("more"), longest_s) && a.n_revoked == 1);
+    EXPECT(!authority_revoke_serial(&a, SPAN("more"), longest_s - 1, true));
+    EXPECT(!authority_revoke_serial(&a, SPAN("more"), longest_s, false));
+    EXPECT(authority_revoke_serial(&a, SPAN("more"), longest_s, true) && a.n_revoked == 1);
 }
 
 static struct authority_region two[2];

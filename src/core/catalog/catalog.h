@@ -29,6 +29,8 @@
 #include "core/kv/kv.h"
 #include "core/txn/txn.h"
 
+#define CATALOG_GONE "{\"gone\":true}" /* the value of a tombstone */
+
 #define CATALOG_SERVICES "confman/service/"
 #define CATALOG_HEALTH "confman/health/"
 #define CATALOG_MAINTENANCES "confman/maintenance/"

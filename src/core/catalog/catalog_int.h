@@ -53,7 +53,6 @@ void catalog_health_read(struct span value, struct arena *arena, struct catalog_
                          struct catalog_health *out);
 void catalog_health_write(const struct catalog_record *r, const struct catalog_health *h,
                           struct buf *out);
-#define CATALOG_GONE "{\"gone\":true}" /* the value of a tombstone */
 bool catalog_is_tombstone(struct span value);
 /* The value stored when maintenance ends. The key is not deleted, so that it keeps a revision. */
 #define CATALOG_NOT_MAINTAINED "{\"on\":false}"

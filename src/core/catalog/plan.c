@@ -119,6 +119,9 @@ static enum err save(const struct catalog_scope *x, const struct draft *d, struc
         put(p, d->key[RECORD], record);
     if (!same_health)
         put(p, d->key[HEALTH], health);
+    /* A deregistration leaves the key of a maintenance that began after it was planned. */
+    if (!d->there && maintained(x, d))
+        txn_delete(p, d->key[MAINTENANCE], SPAN_NONE);
     return ERR_OK;
 }
 
@@ -163,6 +166,7 @@ static enum err save_instance(const struct catalog_scope *x, const struct catalo
 {
     if (i->service || has_content(&d->r) || maintained(x, d))
         return save(x, d, p);
+    guard_key(p, d->key[MAINTENANCE], d->was[MAINTENANCE]);
     write_tombstone(p, d);
     return ERR_OK;
 }
@@ -290,7 +294,7 @@ enum err catalog_register(const struct catalog_scope *x, struct span id,
     d.h.alive = 0;
     if (e == ERR_OK)
         e = save(x, &d, out);
-    if (e == ERR_OK && replace && maintained(x, &d)) {
+    if (e == ERR_OK && replace && d.there && maintained(x, &d)) {
         guard_key(out, d.key[MAINTENANCE], d.was[MAINTENANCE]);
         put(out, d.key[MAINTENANCE], SPAN(CATALOG_NOT_MAINTAINED));
     }
@@ -413,7 +417,8 @@ enum err catalog_set_maintenance(const struct catalog_scope *x, struct span id, 
     struct span value = maintenance_value(x, on, reason), why;
     *out = (struct txn){ .arena = x->arena };
     enum err e = open_target(x, id, &d);
-    if (e != ERR_OK || (!on && !maintained(x, &d)) || stored_equals(d.was[MAINTENANCE], value))
+    if (e != ERR_OK || (!on && !maintained(x, &d)) ||
+        (d.there && stored_equals(d.was[MAINTENANCE], value)))
         return e;
     if (value.len > CATALOG_RECORD_MAX || (on && !catalog_maintenance_read(value, x->arena, &why)))
         return ERR_BAD_REQUEST;

@@ -153,6 +153,37 @@ TEST(catalog_deregisters)
     EXPECT(teardown(&w));
 }
 
+TEST(catalog_maintenance_does_not_outlive_a_concurrent_deregistration)
+{
+    struct fixture w;
+    struct txn late;
+    setup(&w);
+    EXPECT(add(&w, "web", "1", ""));
+    EXPECT(catalog_deregister(&w.x, SPAN("1"), &late) == ERR_OK);
+    EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN("1"), true, SPAN_NONE, &w.plan)));
+    w.plan = late;
+    EXPECT(commit(&w, ERR_OK));
+    EXPECT(add(&w, "web", "1", "") && catalog_instance_status(get(&w, "1")) == CATALOG_PASSING);
+    EXPECT(teardown(&w));
+}
+
+TEST(catalog_maintenance_of_a_host_survives_the_removal_of_its_last_check)
+{
+    struct fixture w;
+    struct txn late;
+    struct catalog_check disk = { .id = SPAN("disk"), .ttl_ms = 1000, .initial = CATALOG_PASSING };
+    setup(&w);
+    EXPECT(add(&w, "web", "1", ""));
+    EXPECT(commit(&w, catalog_add_check(&w.x, SPAN_NONE, &disk, &w.plan)));
+    EXPECT(catalog_remove_check(&w.x, SPAN("disk"), &late) == ERR_OK);
+    EXPECT(commit(&w, catalog_set_maintenance(&w.x, SPAN_NONE, true, SPAN_NONE, &w.plan)));
+    w.plan = late;
+    EXPECT(!commit(&w, ERR_OK));
+    EXPECT(commit(&w, catalog_remove_check(&w.x, SPAN("disk"), &w.plan)));
+    EXPECT(catalog_instance_status(get(&w, "1")) == CATALOG_MAINTENANCE);
+    EXPECT(teardown(&w));
+}
+
 TEST(catalog_checks_of_an_agent_itself)
 {
     struct fixture w;

@@ -16,8 +16,9 @@ struct validator {
     struct arena *arena; /* the request's arena; holds the reported errors */
     struct arena *scratch;
     struct config_faults *faults;
-    uint64_t steps;       /* schema validation steps used so far */
-    enum err err;         /* the first error */
+    uint64_t steps; /* schema validation steps used so far */
+    enum err err;   /* the first error */
+    bool ignores_rollouts;
     bool schemas, guards; /* true if any schemas or guards exist */
     struct guard_counts deleted;
     struct resolving resolving;
@@ -317,8 +318,11 @@ static void add_guard_error(struct validator *c, const struct guard_walk *w, enu
     struct config_fault f = fault_about(c, v);
     f.by = guard_name_is_visible(&c->impact, w) ? "guard" : NULL;
     f.name = arena_copy(c->arena, w->name);
+    if (v->switched_on && (e == ERR_GUARD_APPROVALS || e == ERR_GUARD_ROLLOUT))
+        why = "a guarded flag could be switched on by the kill switch of its prerequisite: disable "
+              "that flag first, or have the change approved";
     f.message =
-        v->direct ? span_text(why)
+        v->direct ? arena_copy(c->arena, span_text(why))
                   : arena_format_span(c->arena, "it changes what environment %.*s reads, where %s",
                                       SPAN_ARG(f.environment), why);
     add_error(c, e, &f);
@@ -482,6 +486,51 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
     c->impact.over = all.over;
 }
 
+/* Returns the running rollouts, except one that the transaction completes. */
+static const struct rollout_set *other_rollouts(struct validator *c)
+{
+    const struct rollout_set *all = rollout_active_set(c->world->rollouts);
+    struct rollout_set *others = ARENA_NEW(&c->kept, struct rollout_set);
+    for (size_t i = 0; i < all->n; i++) {
+        struct found any;
+        bool written;
+        (void)config_lookup_after_txn(c->kv, c->impact.txn, NULL,
+                                      all->items[i]->plan.changes[0].key, 0, &written, &any);
+        if (!written || !c->consent->rollout)
+            others->items[others->n++] = all->items[i];
+    }
+    return others;
+}
+
+/* A rollout has passed only the guards that it reached at its start. Its clients would get the new
+ * value at once through a new reference, prerequisite or parent, or a deleted override. */
+static void check_new_rollouts(struct validator *c, size_t from, size_t to)
+{
+    struct impact all = { .world = c->world,
+                          .kv = c->kv,
+                          .txn = c->impact.txn,
+                          .arena = &c->kept,
+                          .ignore_values = true,
+                          .rollouts = other_rollouts(c) };
+    if (all.rollouts->n)
+        impact_compute(&all, from, to);
+    for (const struct impact_value *v = all.values; v && !all.over; v = v->next) {
+        struct guard_walk w = { .impact = &all, .value = v, .arena = c->scratch };
+        bool guarded = false;
+        while (!guarded && guard_walk_next(&w))
+            guarded = w.guard.approvals || w.guard.rollout;
+        const struct rollout *r = guarded ? impact_adds_rollout(&all, v, c->scratch) : NULL;
+        if (r)
+            add_guard_error(c, &w, ERR_ROLLOUT_OVERLAPS,
+                            arena_format(c->scratch,
+                                         "a guarded value would depend on a key that rollout %lld "
+                                         "is changing: wait for it, or abort it",
+                                         (long long)r->id));
+        arena_reset(c->scratch);
+    }
+    c->impact.over = all.over;
+}
+
 /* Checks what the operations from..to-1 reach. */
 static void check_impact(struct validator *c, size_t from, size_t to)
 {
@@ -500,6 +549,9 @@ static void check_impact(struct validator *c, size_t from, size_t to)
     }
     if (c->guards && !m->over && guard_any_refuses_raw(c->kv, c->scratch))
         check_new_leases(c, from, to);
+    if (c->guards && !m->over && c->err == ERR_OK && c->world->rollouts && !c->ignores_rollouts &&
+        !c->consent->as_draft)
+        check_new_rollouts(c, from, to);
     if (m->over)
         add_limit_error(c);
 }
@@ -724,6 +776,7 @@ enum err config_check_guards(const struct config_callbacks *world,
         op.put.value = SPAN_NONE;
     validator_open(&c, kv, &txn, &scratch);
     c.schemas = false;
+    c.ignores_rollouts = true;
     c.impact.ignore_values = puts;
     check_impact(&c, 0, 1);
     validator_close(&c);

@@ -120,6 +120,7 @@ struct config_callbacks {
      * through the fence key (fence.c).
      */
     bool guards_11;
+    bool approval_digests; /* true if approvals can store the digest of a draft's dependencies */
     /* True if the cluster version is below 9; passed on to the parser of mesh configs. */
     bool mesh_before_9;
     /* Authorizes a request for the caller. If NULL, everything is allowed. */
@@ -241,6 +242,13 @@ struct resolving {
     struct read_set *seen;    /* records the keys that were read; may be NULL */
     const struct rollout_view *view; /* the rollout values that this reader gets, or NULL */
     bool secrets; /* true to decrypt secrets, false to leave their references unresolved */
+    /* Optional: the environments in which a reference that names none is looked up, instead of one
+     * environment and its parents. Pass chain[0] itself to resolve as the environment. */
+    const struct span *chain;
+    size_t levels;
+    /* If set, it is called for each reference to a secret that is left unresolved. */
+    void (*on_secret)(void *context, struct span name_space, struct span path);
+    void *on_secret_context;
     /* The remaining fields are outputs of resolving: running totals for the limits, and errors. */
     size_t n, bytes;
     size_t parsed; /* bytes of JSON parsed in referenced configs and secrets */
@@ -699,6 +707,8 @@ struct draft_event {
     const struct kv_version *stands;
     struct span type, text, by;
     int64_t edit, at_ms;
+    struct span dependencies; /* of an approval: see draft_dependencies.c; may be empty */
+    bool outdated;            /* those have changed; set by draft_collect_approvals */
 };
 
 struct draft {

@@ -110,6 +110,7 @@ void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena
                                                          .by = draft_author(kv, found.items[i]),
                                                          .edit = jdoc_get_count(o, "edit", 0),
                                                          .at_ms = kv_updated_ms(found.items[i]) };
+        d->events[d->n_events - 1].dependencies = jdoc_get_text(o, "dependencies");
     }
 }
 
@@ -237,7 +238,7 @@ static void put_state(struct change_set *c, const struct draft *d, enum draft_st
 }
 
 static void put_event(struct change_set *c, const struct draft *d, const struct kv *kv,
-                      const char *type, struct span text, struct arena *arena)
+                      const char *type, struct span dependencies, struct arena *arena)
 {
     struct span key = event_key(arena, d->id, next_number(kv, d->id, arena));
     struct buf b;
@@ -247,7 +248,8 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
     jsonw_object(&w);
     jsonw_put_string(&w, "type", type);
     jsonw_put_number(&w, "edit", kv_version(d->record));
-    jsonw_put_text(&w, "text", text);
+    jsonw_put_text(&w, "text", c->draft->text);
+    jsonw_put_text_if_set(&w, "dependencies", dependencies);
     jsonw_object_end(&w);
     add_compare(c, key, NULL);
     add_put(c, key, &b, arena);
@@ -395,12 +397,17 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     change_build_txn(c, arena, out);
 }
 
-static void add_approvals_error(struct change_set *c, size_t given,
+static void add_approvals_error(struct change_set *c, const struct draft *d, size_t given,
                                 const struct draft_required_approvals *g, struct arena *arena)
 {
+    const char *note = g->author_too ? "" : "; its author's own does not count";
+    for (size_t i = 0; i < d->n_events; i++)
+        if (d->events[i].outdated)
+            note = "; a value that it refers to or inherits has changed since it was approved: "
+                   "have it approved again";
     add_error(c, ERR_DRAFT_STATE,
               arena_format(arena, "it has %zu of %lld approvals%s", given, (long long)g->approvals,
-                           g->author_too ? "" : "; its author's own does not count"));
+                           note));
 }
 
 /* If a large draft leaves no room for one compare per approval, one range covers all events. */
@@ -436,7 +443,7 @@ static void check_approvals(struct change_set *c, struct draft *d, const struct 
     if (g.over)
         add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
     else if ((int64_t)given < g.approvals)
-        add_approvals_error(c, given, &g, arena);
+        add_approvals_error(c, d, given, &g, arena);
     else if (g.approvals && !g.author_too &&
              (draft_authorize_read(c, author, arena) != ERR_OK ||
               draft_authorize_propose(c, author) != ERR_OK))
@@ -541,9 +548,15 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
     if (d->state != DRAFT_OPEN && d->state != DRAFT_FAILED && d->state != DRAFT_SCHEDULED)
         add_error(c, ERR_DRAFT_STATE, "it is published or rejected already");
     add_error_if_failed(c, draft_authorize_reviewer(c, kv, arena));
+    struct span dependencies = SPAN_NONE;
+    if (good && !c->n_faults && c->world->approval_digests) {
+        dependencies = draft_dependencies_digest(c, kv, arena);
+        if (!dependencies.len)
+            add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
+    }
     c->n = 0;
     require_draft_unchanged(c, d, arena);
-    put_event(c, d, kv, good ? "approve" : "reject", c->draft->text, arena);
+    put_event(c, d, kv, good ? "approve" : "reject", dependencies, arena);
     if (!good)
         put_state(c, d, DRAFT_REJECTED, 0, SPAN_NONE, arena);
 }
@@ -592,7 +605,7 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
         draft_load_events(kv, d, arena);
         events = d->n_events;
         require_draft_unchanged(c, d, arena);
-        put_event(c, d, kv, "comment", c->draft->text, arena);
+        put_event(c, d, kv, "comment", SPAN_NONE, arena);
         break;
     case DRAFT_APPROVE:
     case DRAFT_REJECT:

@@ -142,9 +142,11 @@ size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
     struct guard_demands demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
     size_t n = 0;
     struct span author = draft_author(kv, d->record);
+    if (!demands.over)
+        (void)draft_mark_outdated_approvals(c, kv, d, arena);
     for (size_t i = 0; i < d->n_events && !demands.over; i++) {
         const struct draft_event *v = &d->events[i];
-        bool counts = span_is(v->type, "approve") && is_for_current_edit(v, d) &&
+        bool counts = span_is(v->type, "approve") && is_for_current_edit(v, d) && !v->outdated &&
                       (author_too || !span_equal(v->by, author));
         for (size_t k = 0; k < n && counts; k++)
             counts = !span_equal(given[k]->by, v->by);

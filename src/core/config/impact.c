@@ -17,7 +17,7 @@ void impact_charge(struct impact *m, size_t work)
     m->over = m->over || m->work > IMPACT_WORK_MAX;
 }
 
-static struct span store_key(enum link_kind kind, struct span environment, struct span name,
+struct span impact_store_key(enum link_kind kind, struct span environment, struct span name,
                              struct arena *arena)
 {
     if (kind == LINK_RULE)
@@ -118,6 +118,16 @@ static const struct fval *rules_of(struct impact *m, struct impact_environment *
     return e->rule_values[side];
 }
 
+bool impact_find_rule(struct impact *m, struct impact_environment *level, enum impact_side side,
+                      struct span name, struct found *out)
+{
+    const struct fval *rules = rules_of(m, level, side);
+    int64_t at = rules ? shared_rules_find(level->rules[side], name) : -1;
+    if (at >= 0)
+        *out = (struct found){ rules->members[at].raw, KV_JSON };
+    return at >= 0;
+}
+
 /* ---- one value ---- */
 
 static bool find_in_level(struct impact *m, const struct impact_value *v, enum impact_side side,
@@ -128,18 +138,14 @@ static bool find_in_level(struct impact *m, const struct impact_value *v, enum i
     impact_charge(m, IMPACT_LOOKUP_COST);
     if (v->kind != LINK_RULE)
         return config_lookup_after_txn(m->kv, txn_of(m, side), m->seen, key, 0, &written, out);
-    const struct fval *rules = rules_of(m, level, side);
-    int64_t at = rules ? shared_rules_find(level->rules[side], v->name) : -1;
-    if (at >= 0)
-        *out = (struct found){ rules->members[at].raw, KV_JSON };
-    return at >= 0;
+    return impact_find_rule(m, level, side, v->name, out);
 }
 
 static void look_up(struct impact *m, struct impact_value *v, enum impact_side side)
 {
     for (size_t i = 0; i < v->environment->levels[side] && !v->source[side].len; i++) {
         struct impact_environment *level = v->environment->chain[side][i];
-        struct span key = store_key(v->kind, level->name, v->name, &m->scratch);
+        struct span key = impact_store_key(v->kind, level->name, v->name, &m->scratch);
         if (find_in_level(m, v, side, level, key, &v->stored[side]))
             v->source[side] = arena_copy(m->arena, key);
     }
@@ -172,10 +178,8 @@ static bool config_differs(struct impact *m, struct impact_value *v)
         if (!impact_resolve(m, side, v->source[side], v->environment->name, &read[side],
                             &m->scratch))
             v->unresolved = true;
-    /* An unresolved reference to a secret looks like its escaped form, but reads differently. */
-    if (v->unresolved || (edited && resolve_has_references(read[IMPACT_AFTER].value)))
-        return edited;
-    return !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]);
+    /* An edit counts even if it resolves to the same: not all readers resolve references. */
+    return edited || (!v->unresolved && !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]));
 }
 
 static enum impact_change compare_sides(struct impact *m, struct impact_value *v)
@@ -254,7 +258,7 @@ struct follower {
 };
 
 /* A kill switch passes to a dependent flag as such, unless it can switch that flag on. */
-static enum impact_change passed_change(const struct follower *f, const struct impact_value *v)
+static enum impact_change passed_change(const struct follower *f, struct impact_value *v)
 {
     struct span own = v->stored[IMPACT_AFTER].value, other = f->target->stored[IMPACT_AFTER].value;
     if (f->target->change != IMPACT_KILL)
@@ -262,6 +266,7 @@ static enum impact_change passed_change(const struct follower *f, const struct i
     impact_charge(f->m, own.len + other.len);
     bool enables = flagset_needs_fallback(own, f->target->name, other, &f->m->scratch);
     arena_reset(&f->m->scratch);
+    v->switched_on = v->switched_on || enables;
     return enables ? IMPACT_CHANGED : IMPACT_KILL;
 }
 
@@ -354,7 +359,7 @@ static void visit_rules(struct impact *m, struct impact_environment *e,
 static void visit_level(struct impact *m, enum link_kind kind, struct impact_environment *e,
                         struct impact_environment *level, struct span cause)
 {
-    struct kv_range all = { .key = store_key(kind, level->name, SPAN_NONE, m->arena),
+    struct kv_range all = { .key = impact_store_key(kind, level->name, SPAN_NONE, m->arena),
                             .limit = IMPACT_VALUES_MAX,
                             .keys_only = true };
     struct kv_range_result found;
@@ -371,6 +376,25 @@ static void visit_level(struct impact *m, enum link_kind kind, struct impact_env
     }
 }
 
+static void visit_staged(struct impact *m, struct impact_environment *e,
+                         const struct impact_environment *level, struct span cause)
+{
+    for (size_t i = 0; m->rollouts && i < m->rollouts->n; i++) {
+        const struct rollout_plan *p = &m->rollouts->items[i]->plan;
+        impact_charge(m, p->n_changes * IMPACT_LOOKUP_COST);
+        for (const struct rollout_change *x = p->changes; x < p->changes + p->n_changes; x++) {
+            struct span environment, name;
+            rollout_split_key(x->key, &environment, &name);
+            struct impact_value *v =
+                span_equal(environment, level->name)
+                    ? visit(m, x->flag ? LINK_FLAG : LINK_CONFIG, e, name, cause)
+                    : NULL;
+            if (v)
+                raise_change(m, v, IMPACT_CHANGED, cause);
+        }
+    }
+}
+
 /* Visits everything in the ancestors that an environment gains or loses. */
 static void visit_new_chain(struct impact *m, struct impact_environment *e, struct span cause)
 {
@@ -384,6 +408,7 @@ static void visit_new_chain(struct impact *m, struct impact_environment *e, stru
             visit_level(m, LINK_CONFIG, e, e->chain[side][i], cause);
             visit_level(m, LINK_FLAG, e, e->chain[side][i], cause);
             visit_rules(m, e, e->chain[side][i], cause);
+            visit_staged(m, e, e->chain[side][i], cause);
         }
 }
 
@@ -498,7 +523,7 @@ struct impact *impact_of_changes(const struct change_set *c, const struct kv *kv
 
 struct span impact_value_key(const struct impact_value *v, struct arena *arena)
 {
-    return store_key(v->kind, v->environment->name, v->name, arena);
+    return impact_store_key(v->kind, v->environment->name, v->name, arena);
 }
 
 bool impact_is_readable(const struct impact *m, const struct impact_value *v, struct arena *arena)

@@ -67,6 +67,7 @@ struct impact_value {
     bool lost;      /* true if the change counts as a deletion of this value */
     /* true if the value's references cannot be resolved before or after the write */
     bool unresolved;
+    bool switched_on; /* the kill switch of a prerequisite can switch this flag on */
     bool queued;
     struct impact_value *next, *next_queued, *same_hash;
 };
@@ -82,6 +83,9 @@ struct impact {
      * transactions, where it is not known which branch will run.
      */
     bool ignore_values;
+    /* With ignore_values: the keys that these rollouts change in a new ancestor count as changed,
+     * even if they are not stored yet. May be NULL. */
+    const struct rollout_set *rollouts;
 
     /* The results start here. `values` lists every value examined, including unchanged ones. */
     struct impact_value *values;
@@ -120,6 +124,12 @@ struct impact *impact_of_changes(const struct change_set *c, const struct kv *kv
 /* Resolves a config regardless of the caller's permissions. Secrets stay unresolved. */
 bool impact_resolve(struct impact *m, enum impact_side side, struct span source,
                     struct span environment, struct found *value, struct arena *arena);
+/* Returns the store key of a config or flag, or that of the environment's shared rules. */
+struct span impact_store_key(enum link_kind kind, struct span environment, struct span name,
+                             struct arena *arena);
+/* Finds a shared rule that the environment itself defines. */
+bool impact_find_rule(struct impact *m, struct impact_environment *level, enum impact_side side,
+                      struct span name, struct found *out);
 /* Returns the store key that the value would have in its own environment. */
 struct span impact_value_key(const struct impact_value *v, struct arena *arena);
 /* True if the caller is allowed to read the value. */
@@ -170,6 +180,17 @@ void guard_count_deletion(struct guard_counts *all, const struct guard_walk *w, 
 bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, struct impact *m,
                                    struct arena *arena, struct config_fault *out);
 
+/* ---- draft_dependencies.c ---- */
+
+/* Returns the digest of the values on which guarded values depend only once the changes are
+ * applied. It is empty if a limit was exceeded. */
+struct span draft_dependencies_digest(const struct change_set *c, const struct kv *kv,
+                                      struct arena *arena);
+/* Sets `outdated` in the loaded approvals whose digest differs from the present one. Returns true
+ * if there are any. `c` must hold the draft's changes. */
+bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *kv,
+                                   const struct draft *d, struct arena *arena);
+
 /* ---- guard_raw.c ---- */
 
 /*
@@ -179,9 +200,15 @@ bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, str
  */
 struct span guard_find_leased_key(const struct config_callbacks *world, const struct kv *kv,
                                   const struct guard *g, struct span name, struct arena *arena);
+
+/* ---- impact_reads.c ---- */
+
 /* True if the transaction makes the value depend on a key with a lease. The impact must have
  * ignore_values, because a value can gain such a dependency and stay the same. */
 bool impact_adds_lease(struct impact *m, const struct impact_value *v, struct arena *arena);
+/* The same for a key that one of m->rollouts changes. Returns that rollout, or NULL. */
+const struct rollout *impact_adds_rollout(struct impact *m, const struct impact_value *v,
+                                          struct arena *arena);
 
 /* ---- guard_plan.c ---- */
 

@@ -164,10 +164,15 @@ static const char *why_missing(struct span environment)
 static bool resolve_config(struct resolving *r, const struct frame *at, struct span environment,
                            struct span key, struct span reference, struct found *out)
 {
-    struct span chain[ENVIRONMENT_LEVELS_MAX], full = SPAN_NONE;
+    struct span parents[ENVIRONMENT_LEVELS_MAX], full = SPAN_NONE;
     struct found found;
     bool there = false, fresh = false;
-    size_t n = environment_chain_after(r->kv, r->txn, environment, r->revision, r->arena, chain);
+    /* Compares addresses: a reference that names this environment means its own chain. */
+    bool given = r->chain && environment.data == r->chain[0].data;
+    const struct span *chain = given ? r->chain : parents;
+    size_t n =
+        given ? r->levels
+              : environment_chain_after(r->kv, r->txn, environment, r->revision, r->arena, parents);
     bool known = environment_chain_is_retained(r->kv, r->revision, r->arena, chain, n);
     for (size_t i = 0; i < n && !there && known; i++) {
         const struct kv_version *v;
@@ -235,6 +240,8 @@ static bool resolve_secret(struct resolving *r, const struct reference *ref, str
 {
     struct span data, reference = ref->text;
     if (!r->secrets) { /* leave the reference unresolved */
+        if (ref->secret && r->on_secret)
+            r->on_secret(r->on_secret_context, ref->name_space, ref->key);
         *out = (struct found){ ARENA_JOIN(r->arena, SPAN("${"), reference, SPAN("}")), KV_STRING };
         return true;
     }

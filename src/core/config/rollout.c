@@ -285,7 +285,7 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
 {
     struct change_set *c = s->set;
     struct rollout *r = &s->rollout;
-    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + c->n_ops + 2);
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + c->n_ops + 3);
     size_t n = c->n_ops;
     r->text = rollout_plan_encode(&r->plan, arena);
     if (r->text.len > ROLLOUT_PLAN_BYTES_MAX)
@@ -296,7 +296,10 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
     for (const struct change *x = c->items; x < c->items + c->n; x++)
         if (!x->deletes)
             ops[n++] = put_op(staged_key(r->id, false, x->key, arena), x->value, x->type);
-    CHECK(c->n_guards < CHANGE_GUARDS_MAX);
+    /* A concurrent write that leads a guarded value to these keys is then validated again. */
+    if (c->world->guards_11 && config_rule_count(kv, KEYS_GUARD, arena))
+        ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);
+    CHECK(n <= KV_OPS_MAX && c->n_guards < CHANGE_GUARDS_MAX);
     c->guards[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
                                                   .range_end = keys_prefix_end(KEYS_ROLLOUT_STATE),
                                                   .target = KV_IF_CREATE,
@@ -366,14 +369,17 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
     struct draft d;
     if (demands.over)
         return IMPACT_OVER_MESSAGE;
-    if (demands.indirect || demands.approvals > r->plan.approvals) {
-        bool found = r->plan.draft && draft_find(kv, r->plan.draft, arena, &d);
-        if (found)
-            draft_load_events(kv, &d, arena);
-        if (!found || (int64_t)draft_collect_approvals(c, kv, &d, demands.author_too, given,
-                                                       arena) < demands.approvals)
-            return "it now reaches a guard whose approvals it lacks: abort it, and propose a draft";
-    }
+    bool found = r->plan.draft && draft_find(kv, r->plan.draft, arena, &d);
+    if (found)
+        draft_load_events(kv, &d, arena);
+    bool outdated = found && demands.approvals && draft_mark_outdated_approvals(c, kv, &d, arena);
+    if ((outdated || demands.indirect || demands.approvals > r->plan.approvals) &&
+        (!found || (int64_t)draft_collect_approvals(c, kv, &d, demands.author_too, given, arena) <
+                       demands.approvals))
+        return outdated ? "a value that its draft refers to or inherits has changed since it was "
+                          "approved: abort it, and have the draft approved again"
+                        : "it now reaches a guard whose approvals it lacks: abort it, and propose "
+                          "a draft";
     if (!guard_find_demands(c, kv, GUARD_ROLLOUT, arena).guarded)
         return NULL;
     struct rollout_plan *wanted = ARENA_NEW(arena, struct rollout_plan);

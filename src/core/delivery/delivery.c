@@ -267,6 +267,7 @@ struct delivery_client *delivery_hello(struct delivery_table *t, struct span cli
     drop_subs(t, c);
     name(t, c, labels);
     c->owner = owner;
+    c->left = false;
     c->since_ms = now_ms;
     return c;
 }
@@ -280,6 +281,12 @@ void delivery_gone(struct delivery_table *t, struct delivery_client *c, int64_t 
     c->gone_before = t->gone_last;
     *t->gone_last = c;
     t->gone_last = &c->gone_next;
+}
+
+void delivery_leave(struct delivery_table *t, struct delivery_client *c, int64_t now_ms)
+{
+    delivery_gone(t, c, now_ms);
+    c->left = true;
 }
 
 void delivery_sweep(struct delivery_table *t, int64_t now_ms)
@@ -345,7 +352,8 @@ void delivery_waves(struct delivery_table *t, struct delivery_client *c, struct 
 
 void delivery_reads(struct delivery_table *t, struct delivery_sub *sub, struct span prefix)
 {
-    CHECK(!sub->reads);
+    if (sub->reads)
+        delivery_scope_drop(t, sub->reads);
     sub->reads =
         delivery_scope(t, DELIVERY_PREFIX, sub->scope->own, sub->scope->environment, prefix);
 }
@@ -353,6 +361,93 @@ void delivery_reads(struct delivery_table *t, struct delivery_sub *sub, struct s
 void delivery_due(struct delivery_sub *sub, int64_t revision)
 {
     sub->due = revision;
+}
+
+void delivery_expect_acks(struct delivery_sub *sub)
+{
+    sub->acks = true;
+}
+
+static struct delivery_client *find_client(const struct delivery_table *t, struct span client,
+                                           struct span instance, struct span user)
+{
+    struct delivery_client key = { .client = client, .instance = instance, .user = user };
+    return client_of(tree_find(&t->clients, &key));
+}
+
+bool delivery_is_connected(const struct delivery_table *t, struct span client, struct span instance,
+                           struct span user)
+{
+    const struct delivery_client *c = find_client(t, client, instance, user);
+    return c && c->owner;
+}
+
+void delivery_forget(struct delivery_table *t, struct span client, struct span instance,
+                     struct span user)
+{
+    struct delivery_client *c = find_client(t, client, instance, user);
+    if (c)
+        drop_client(t, c);
+}
+
+/* Finds or adds the subscription to the scope. It may replace the one read longest ago. */
+static struct delivery_sub *polled_sub(struct delivery_table *t, struct delivery_client *c,
+                                       struct delivery_scope *scope)
+{
+    struct delivery_sub *oldest = c->subs;
+    size_t n = 0;
+    for (struct delivery_sub *s = c->subs; s; s = s->next, n++) {
+        if (s->scope == scope)
+            return s;
+        oldest = s->last_poll_ms < oldest->last_poll_ms ? s : oldest;
+    }
+    if (n == DELIVERY_POLL_SCOPES_MAX)
+        delivery_unsubscribe(t, c, oldest);
+    return delivery_subscribe(t, c, scope);
+}
+
+struct delivery_sub *delivery_poll(struct delivery_table *t, const struct delivery_poll *p,
+                                   int64_t now_ms)
+{
+    struct delivery_client key = { .client = p->client, .instance = p->instance, .user = p->user };
+    struct delivery_client *c = find_client(t, p->client, p->instance, p->user);
+    CHECK(!t->n_connected);
+    if (c)
+        leave_gone(t, c);
+    else
+        c = make_client(t, &key);
+    c->owner = t; /* it counts as connected during this call */
+    t->n_connected++;
+    forget(t->alloc, &c->waves);
+    delivery_waves(t, c, p->waves);
+    struct delivery_sub *sub = polled_sub(t, c, p->scope);
+    if (!sub->first_poll_ms)
+        sub->first_poll_ms = sub->last_poll_ms = now_ms;
+    if (now_ms - sub->last_poll_ms > sub->longest_gap_ms)
+        sub->longest_gap_ms = now_ms - sub->last_poll_ms;
+    sub->last_poll_ms = now_ms;
+    sub->revision = p->revision;
+    delivery_gone(t, c, now_ms);
+    return sub;
+}
+
+/* A burst of reads at an application's start does not show that it will read again. */
+static int64_t poll_due_ms(const struct delivery_sub *s)
+{
+    enum { BURST_MS = 1000, GAPS = 3, GRACE_MS = 5000 };
+    if (s->last_poll_ms - s->first_poll_ms < BURST_MS)
+        return 0;
+    return s->last_poll_ms + GAPS * s->longest_gap_ms + GRACE_MS;
+}
+
+void delivery_secret_due(struct delivery_sub *sub, int64_t revision)
+{
+    sub->secret_due = revision;
+}
+
+bool delivery_runs_old_secret(const struct delivery_sub *sub)
+{
+    return sub->revision && sub->revision < sub->secret_due;
 }
 
 bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *cursor, size_t max,
@@ -378,6 +473,10 @@ bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *curso
                                                    .error = span_of(s->memory.data, s->memory.size),
                                                    .first = s == c->subs,
                                                    .connected = c->owner != NULL,
+                                                   .left = c->left,
+                                                   .acks = s->acks,
+                                                   .since_ms = c->since_ms,
+                                                   .poll_due_ms = poll_due_ms(s),
                                                    .scope = s->scope,
                                                    .reads = s->reads,
                                                    .revision = s->revision,

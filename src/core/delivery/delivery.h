@@ -31,6 +31,8 @@ enum {
     DELIVERY_PAGE_MAX = 1000,      /* clients */
     DELIVERY_PAGE_BYTES = 1 << 20, /* a page ends behind the client that reaches it */
     DELIVERY_QUERY_BYTES = 4096,   /* delivery_query_write makes no more */
+    DELIVERY_POLLERS_MAX = 10000,  /* polling clients that a member remembers */
+    DELIVERY_POLL_SCOPES_MAX = 32, /* keys and prefixes that it remembers for each */
     DELIVERY_PAGES_MAX = 32,       /* put together at once */
 };
 
@@ -105,6 +107,8 @@ struct delivery_client *delivery_hello(struct delivery_table *t, struct span cli
                                        void *owner, int64_t now_ms, void **before);
 /* Its connection has ended: the entry stays for a while, and c and its subs are not to be used. */
 void delivery_gone(struct delivery_table *t, struct delivery_client *c, int64_t now_ms);
+/* Like delivery_gone, for a client that has announced an orderly shutdown. */
+void delivery_leave(struct delivery_table *t, struct delivery_client *c, int64_t now_ms);
 void delivery_sweep(struct delivery_table *t, int64_t now_ms); /* forgets who is gone too long */
 
 struct delivery_sub *delivery_subscribe(struct delivery_table *t, struct delivery_client *c,
@@ -125,10 +129,36 @@ void delivery_reads(struct delivery_table *t, struct delivery_sub *sub, struct s
 /* This revision changed the values of one subscription, maybe not those of its whole scope. */
 void delivery_due(struct delivery_sub *sub, int64_t revision);
 
+/* The client will acknowledge this subscription, even if it has not done so yet. */
+void delivery_expect_acks(struct delivery_sub *sub);
+
+/* A read by a client that does not subscribe. */
+struct delivery_poll {
+    struct span client, instance, user, waves;
+    struct delivery_scope *scope;
+    int64_t revision;
+};
+/* Records a read as an acknowledged subscription of a client that is gone, so that it expires after
+ * keep_ms. The table must have no connected clients. */
+struct delivery_sub *delivery_poll(struct delivery_table *t, const struct delivery_poll *p,
+                                   int64_t now_ms);
+/* Removes a client that is gone, if there is one. */
+void delivery_forget(struct delivery_table *t, struct span client, struct span instance,
+                     struct span user);
+bool delivery_is_connected(const struct delivery_table *t, struct span client, struct span instance,
+                           struct span user);
+
+/* This revision changed a secret that the subscriber uses. */
+void delivery_secret_due(struct delivery_sub *sub, int64_t revision);
+bool delivery_runs_old_secret(const struct delivery_sub *sub);
+
 struct delivery_row { /* one subscription */
     struct span client, instance, user, waves, error;
-    bool first; /* of its client */
-    bool connected;
+    bool first;                 /* of its client */
+    bool connected, left, acks; /* see delivery_leave and delivery_expect_acks */
+    int64_t since_ms;           /* when the connection began or ended */
+    /* For a client that polls regularly: the time by which it should have polled again; else 0. */
+    int64_t poll_due_ms;
     const struct delivery_scope *scope, *reads; /* reads: NULL, all of the scope */
     int64_t revision, failed;                   /* as acknowledged; 0: none */
 };
@@ -153,13 +183,16 @@ struct delivery_query {
     struct span client, after_client, after_instance;
     /* True if the page includes users. Members below cluster version 11 reject such a query. */
     bool with_users;
+    /* True if items report old_secret, which members below cluster version 13 cannot read. It is
+     * not encoded: the member that writes the page sets it. */
+    bool with_secrets;
     uint64_t after_user; /* with_users: delivery_user_rank of the previous page's last client */
     uint32_t limit;      /* clients: 1 to DELIVERY_PAGE_MAX */
 };
 
 struct delivery_item { /* one subscription */
     uint8_t kind, state;
-    bool own;
+    bool own, old_secret;
     struct span environment, text, error;
     int64_t due, revision, revision_ms; /* 0: none */
     int64_t failed;                     /* the revision of error */

@@ -10,8 +10,11 @@ struct delivery_sub {
     int64_t revision, revision_ms; /* acknowledged, and when first; 0: none */
     struct delivery_scope *reads;  /* held; NULL: all of the scope */
     int64_t due;                   /* as the scope's, of changes that were its own */
+    int64_t secret_due;            /* the last change of a secret that it uses */
     int64_t failed;                /* revision of the error */
     struct delivery_memory memory; /* the error */
+    int64_t first_poll_ms, last_poll_ms, longest_gap_ms; /* see delivery_poll */
+    bool acks; /* the client has promised acknowledgements */
 };
 
 struct delivery_client {
@@ -20,6 +23,7 @@ struct delivery_client {
     struct delivery_memory memory, waves;
     void *owner; /* NULL: gone */
     int64_t since_ms;
+    bool left; /* it is gone after an orderly shutdown */
     struct delivery_sub *subs;
     struct delivery_client *gone_next, **gone_before;
 };
@@ -43,5 +47,6 @@ static inline struct delivery_client *client_of(struct tree_node *node)
 
 static inline int64_t due_of(const struct delivery_sub *s)
 {
-    return s->due > s->scope->due ? s->due : s->scope->due;
+    int64_t due = s->due > s->scope->due ? s->due : s->scope->due;
+    return due > s->secret_due ? due : s->secret_due;
 }

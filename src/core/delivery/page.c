@@ -17,6 +17,8 @@ enum query_flag {
     QUERY_FLAGS = 127
 };
 
+enum item_flag { ITEM_OWN = 1, ITEM_OLD_SECRET = 2 };
+
 struct reader {
     struct span rest;
     bool bad;
@@ -144,12 +146,13 @@ static bool judge(const struct delivery_client *c, const struct delivery_query *
 /* ---- writing ---- */
 
 static void write_item(const struct delivery_client *c, const struct delivery_sub *s,
-                       struct buf *out)
+                       bool with_secrets, struct buf *out)
 {
     const struct delivery_scope *scope = s->reads ? s->reads : s->scope;
     buf_u8(out, (uint8_t)scope->kind);
     buf_u8(out, (uint8_t)state_of(c, s));
-    buf_u8(out, scope->own);
+    bool old_secret = with_secrets && delivery_runs_old_secret(s);
+    buf_u8(out, (uint8_t)((scope->own ? ITEM_OWN : 0) | (old_secret ? ITEM_OLD_SECRET : 0)));
     buf_sized(out, scope->environment);
     buf_sized(out, scope->text);
     buf_varint(out, (uint64_t)due_of(s));
@@ -175,7 +178,7 @@ static void write_entry(const struct delivery_client *c, const struct delivery_q
     buf_varint(out, n);
     for (const struct delivery_sub *s = c->subs; s; s = s->next)
         if (hears(s, q))
-            write_item(c, s, out);
+            write_item(c, s, q->with_secrets, out);
 }
 
 struct walk {
@@ -257,7 +260,9 @@ static void read_item(struct reader *r, struct delivery_item *i)
 {
     i->kind = (uint8_t)take_number(r, DELIVERY_KINDS - 1);
     i->state = (uint8_t)take_number(r, DELIVERY_STATES - 1);
-    i->own = take_number(r, 1);
+    uint64_t flags = take_number(r, ITEM_OWN | ITEM_OLD_SECRET);
+    i->own = flags & ITEM_OWN;
+    i->old_secret = flags & ITEM_OLD_SECRET;
     i->environment = take_text(r, SIZE_MAX);
     i->text = take_text(r, SIZE_MAX);
     i->due = (int64_t)take_number(r, INT64_MAX);

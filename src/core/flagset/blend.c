@@ -140,9 +140,8 @@ bool flagset_needs_fallback(struct span definition, struct span name, struct spa
         if (!flag || !variant || !span_equal(fval_span(flag), name))
             continue;
         bool matches = span_equal(fval_span(variant), default_variant(&other));
-        bool falls_back = flagset_is_killed(&other) && falls_back_to_on(&def);
         /* The empty name matches a flag that serves no variant. */
-        if (!fval_span(variant).len || (!is_disabled(&other) && (matches || falls_back)))
+        if (!fval_span(variant).len || (!is_disabled(&other) && matches) || falls_back_to_on(&def))
             return true;
     }
     return false;

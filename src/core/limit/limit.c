@@ -331,9 +331,22 @@ static int64_t look(struct limit_table *t, struct entry *e, int64_t now_ms)
     return wait_of(e, now_ms);
 }
 
-/* Skips the entries that have the current stamp. */
+/* Returns the longest wait among the limits whose prefixes extend this one. */
+static int64_t look_below(struct limit_table *t, struct span prefix, int64_t now_ms)
+{
+    const struct entries *v = &t->of[LIMIT_PREFIX];
+    int64_t wait = 0;
+    for (size_t i = upto(v, prefix); i < v->n && span_starts(v->items[i]->public.rule.name, prefix);
+         i++) {
+        int64_t this = look(t, v->items[i], now_ms);
+        wait = this > wait ? this : wait;
+    }
+    return wait;
+}
+
+/* Skips the entries that have the current stamp. With `trees`, the keys are prefixes. */
 static int64_t take(struct limit_table *t, struct entry *who, const struct span *keys, size_t n,
-                    int64_t now_ms)
+                    bool trees, int64_t now_ms)
 {
     int64_t wait = 0;
     t->looked.n = 0;
@@ -344,6 +357,10 @@ static int64_t take(struct limit_table *t, struct entry *who, const struct span 
             int64_t this = look(t, e, now_ms);
             wait = this > wait ? this : wait;
         }
+    for (size_t i = 0; trees && i < n; i++) {
+        int64_t this = look_below(t, keys[i], now_ms);
+        wait = this > wait ? this : wait;
+    }
     for (size_t i = 0; !wait && i < t->looked.n; i++)
         t->looked.items[i]->tokens -= TOKEN;
     return wait;
@@ -353,7 +370,14 @@ int64_t limit_take(struct limit_table *t, struct span user, const struct span *k
                    int64_t now_ms)
 {
     t->stamp++;
-    return take(t, find(&t->of[LIMIT_USER], user), keys, n, now_ms);
+    return take(t, find(&t->of[LIMIT_USER], user), keys, n, false, now_ms);
+}
+
+int64_t limit_take_trees(struct limit_table *t, struct span user, const struct span *prefixes,
+                         size_t n, int64_t now_ms)
+{
+    t->stamp++;
+    return take(t, find(&t->of[LIMIT_USER], user), prefixes, n, true, now_ms);
 }
 
 int64_t limit_take_more(struct limit_table *t, const struct span *counted, size_t n_counted,
@@ -363,7 +387,7 @@ int64_t limit_take_more(struct limit_table *t, const struct span *counted, size_
     for (size_t i = 0; i < n_counted; i++)
         for (struct entry *e = longest(t, counted[i]); e; e = e->parent)
             e->stamp = t->stamp;
-    return take(t, NULL, keys, n, now_ms);
+    return take(t, NULL, keys, n, false, now_ms);
 }
 
 /* ---- checkpoint: varint count; then each: kind, name, keys, bytes, rate, burst ---- */

@@ -90,6 +90,10 @@ void limit_change_held(struct limit_table *t);
  * monotonic. */
 int64_t limit_take(struct limit_table *t, struct span user, const struct span *keys, size_t n,
                    int64_t now_ms);
+/* The same for a request that reads everything below these prefixes, so that it also touches the
+ * limits of longer ones. */
+int64_t limit_take_trees(struct limit_table *t, struct span user, const struct span *prefixes,
+                         size_t n, int64_t now_ms);
 /* The same for further keys of a request that limit_take has already counted with the keys in
  * `counted`. Applies only the prefix limits that those did not touch. */
 int64_t limit_take_more(struct limit_table *t, const struct span *counted, size_t n_counted,

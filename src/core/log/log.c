@@ -200,6 +200,14 @@ enum err log_reader_batch(struct log_reader *r, struct span *records)
     return begun ? ERR_TORN : ERR_END;
 }
 
+size_t log_reader_torn_bytes(const struct log_reader *r)
+{
+    size_t left = r->bytes.len - r->offset;
+    CHECK(left >= BATCH_HEAD);
+    size_t size = BATCH_HEAD + (size_t)get_u32(r->bytes.data + r->offset + 8);
+    return size < left ? size : left;
+}
+
 enum err log_record_next(struct span *records, struct log_record *out)
 {
     uint8_t type = 0;

@@ -88,5 +88,7 @@ enum err log_reader_open(struct log_reader *r, struct span bytes) MUST_CHECK;
  * knows of later segments: TORN or END in a segment that is not the last is corruption, if the
  * later one has batches that go on from a higher number than batch_next. */
 enum err log_reader_batch(struct log_reader *r, struct span *records) MUST_CHECK;
+/* After ERR_TORN, returns the size of the torn batch as far as its header tells. */
+size_t log_reader_torn_bytes(const struct log_reader *r);
 /* Takes one record from the front. ERR_CORRUPT for bytes that no writer made. */
 enum err log_record_next(struct span *records, struct log_record *out) MUST_CHECK;

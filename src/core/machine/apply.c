@@ -81,12 +81,13 @@ static enum err within_limits(const struct machine *m, const struct kv_txn *txn,
 
 enum err machine_would(const struct machine *m, const struct request *r, struct arena *arena)
 {
-    return r->type == REQUEST_TXN ? within_limits(m, &r->txn, arena) : ERR_OK;
+    return r->type == REQUEST_TXN && !r->reserve.passes_quotas ? within_limits(m, &r->txn, arena)
+                                                               : ERR_OK;
 }
 
 static enum err admit(struct apply *a, const struct kv_txn *txn)
 {
-    return within_limits(a->machine, txn, a->arena);
+    return a->request->reserve.passes_quotas ? ERR_OK : within_limits(a->machine, txn, a->arena);
 }
 
 static enum err apply_put(struct apply *a)

@@ -4,6 +4,7 @@
 
 enum put_flag { PUT_PREV_KV = 1, PUT_IGNORE_VALUE = 2, PUT_IGNORE_LEASE = 4, PUT_FLAGS = 7 };
 enum { KEEP_DAYS_MAX = 1000000 }; /* beyond it the sums would not do */
+enum { RESERVE_CLASS_MASK = 3, RESERVE_PASSES_QUOTAS = 4, RESERVE_FLAGS = 7 };
 enum delete_flag { DELETE_PREV_KV = 1, DELETE_FLAGS = 1 };
 enum range_flag { RANGE_KEYS_ONLY = 1, RANGE_COUNT_ONLY = 2, RANGE_FILTERS = 4, RANGE_FLAGS = 7 };
 
@@ -605,6 +606,10 @@ void machine_command(const struct request *r, int64_t now_ms, int64_t lease_id, 
         buf_u8(out, COMMAND_WITH_ID);
         buf_put(out, r->id, REGION_REQUEST_BYTES);
     }
+    if (r->reserve.class) {
+        buf_u8(out, COMMAND_RESERVE);
+        buf_u8(out, (uint8_t)(r->reserve.class | r->reserve.passes_quotas * RESERVE_PASSES_QUOTAS));
+    }
     if (r->auth_revision) {
         buf_u8(out, COMMAND_PROVEN);
         buf_varint(out, r->auth_revision);
@@ -619,7 +624,8 @@ void machine_command(const struct request *r, int64_t now_ms, int64_t lease_id, 
 }
 
 /* The number, and behind it what it is a number of; PROVEN is looked through. */
-static enum err read_number(struct reader *r, uint8_t *number, uint64_t *proven, struct span *id)
+static enum err read_number(struct reader *r, uint8_t *number, uint64_t *proven, struct span *id,
+                            struct request_reserve *reserve)
 {
     *proven = 0;
     *number = take_byte(r, UINT8_MAX);
@@ -627,6 +633,13 @@ static enum err read_number(struct reader *r, uint8_t *number, uint64_t *proven,
     if (*number == COMMAND_WITH_ID) {
         r->bad = !span_take(&r->rest, REGION_REQUEST_BYTES, id);
         *number = take_byte(r, UINT8_MAX);
+    }
+    if (*number == COMMAND_RESERVE) {
+        uint8_t flags = take_byte(r, RESERVE_FLAGS);
+        reserve->class = flags & RESERVE_CLASS_MASK;
+        reserve->passes_quotas = flags & RESERVE_PASSES_QUOTAS;
+        *number = take_byte(r, UINT8_MAX);
+        r->bad = r->bad || reserve->class == RESERVE_NONE;
     }
     if (*number == COMMAND_PROVEN) {
         *proven = take_varint(r, UINT64_MAX);
@@ -645,7 +658,9 @@ bool machine_command_of_auth(struct span command)
     uint8_t number;
     uint64_t proven;
     struct span id;
-    return read_number(&r, &number, &proven, &id) == ERR_OK && request_of_auth(codecs[number].type);
+    struct request_reserve reserve;
+    return read_number(&r, &number, &proven, &id, &reserve) == ERR_OK &&
+           request_of_auth(codecs[number].type);
 }
 
 enum err machine_command_read(struct span command, struct arena *arena, struct request *out)
@@ -663,7 +678,7 @@ enum err command_decode(struct span bytes, struct arena *arena, struct command *
     uint8_t number;
     uint64_t proven;
     struct span id;
-    enum err e = read_number(&r, &number, &proven, &id);
+    enum err e = read_number(&r, &number, &proven, &id, &out->request.reserve);
     if (e != ERR_OK)
         return e;
     out->number = (enum command_number)number;

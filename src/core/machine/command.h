@@ -5,13 +5,15 @@
  * have their length before them.
  *
  * When the author was proven, COMMAND_PROVEN and the revision of auth stand before all that.
- * A request id stands first of all, behind COMMAND_WITH_ID. */
+ * A request id stands first of all, behind COMMAND_WITH_ID.
+ * Between the two may stand COMMAND_RESERVE and a byte: the class, plus 4 if it passes quotas. */
 #pragma once
 #include "core/machine/machine.h"
 
 enum {
     COMMAND_PROVEN = 16,                /* of the numbers in command.def, but no command */
     COMMAND_WITH_ID = 51,               /* the same */
+    COMMAND_RESERVE = 52,               /* the same */
     COMMAND_DEPTH_MAX = KV_OPS_MAX + 1, /* of nested transactions: each level takes an op */
 };
 

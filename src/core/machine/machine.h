@@ -32,7 +32,7 @@
  * guessing. The number is the version of the peer protocol that came with it: a release has one for
  * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 12
+#define MACHINE_LEVEL 13
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
@@ -57,13 +57,20 @@ enum {
 
     MACHINE_LEVEL_GUARDS = 11,       /* guards for flags and raw writes; the fence key */
     MACHINE_LEVEL_PUT_PROPOSES = 11, /* the verbs put and delete allow writing drafts */
+    MACHINE_LEVEL_APPROVALS = 13,    /* an approval stores the digest of new dependencies */
+    MACHINE_LEVEL_ROSTER = 13,       /* rollouts track processes and count polling clients */
+    MACHINE_LEVEL_OLD_SECRET = 13,   /* pages of deliveries mark clients with an old secret */
     MACHINE_LEVEL_OWNERS = 11,       /* sessions and pages of deliveries name their user */
     MACHINE_LEVEL_RECORD_BYTES = 10, /* a write whose region record is too large is refused */
     MACHINE_LEVEL_RECOVERY = 12,     /* see region_set_recovery_rules */
     MACHINE_LEVEL_TOKEN_BOUNDS = 11, /* a Vault token records its creators and unknown names */
     MACHINE_LEVEL_TOKEN_ORIGIN = 10, /* a Vault token records the credential that created it */
 
-    MACHINE_LEVEL_REGIONS = 12, /* the region table can be upgraded: see regions_upgraded */
+    MACHINE_LEVEL_CLUSTER_CA = 13, /* only root may write the keys below confman/cluster/ */
+    MACHINE_LEVEL_REGIONS = 12,    /* the region table can be upgraded: see regions_upgraded */
+
+    MACHINE_LEVEL_RESERVE = 13, /* a command may carry a struct request_reserve */
+    MACHINE_LEVEL_VITALS = 13,  /* all members report their clocks */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 
@@ -188,12 +195,23 @@ enum { AUTH_TOKEN_HASH_BYTES = 32 };
 /* The node itself asks: nothing is refused to it. */
 #define REQUEST_BY_NODE UINT64_MAX
 
+/* The writes that a full store still accepts (core/reserve), from the least to the most urgent. The
+ * numbers are stored in the log. */
+enum reserve_class { RESERVE_NONE, RESERVE_LOGIN, RESERVE_UPKEEP, RESERVE_EMERGENCY };
+
+/* The proposing member decides this. The NOSPACE alarm does not refuse a write with a class. */
+struct request_reserve {
+    enum reserve_class class;
+    bool passes_quotas; /* neither do the quotas of prefixes */
+};
+
 /* Spans point into the request's memory (message or arena). */
 struct request {
     enum request_type type;
     bool serializable; /* reads: the node's own state will do, no read index */
     /* A client wrote it as it is, no door made it: see machine_trusts_door. */
     bool plain;
+    struct request_reserve reserve;
     struct span author; /* who asks; "" unknown */
     /* author was proven to be, as of this revision of auth; 0: it was not; REQUEST_BY_NODE */
     uint64_t auth_revision;
@@ -255,7 +273,8 @@ struct request {
             uint64_t id;
             struct span name, peer_url;
             bool learner;
-        } member; /* MEMBER_..., MOVE_LEADER: to id */
+            uint64_t incarnation; /* MEMBER_ADD: the id of its data directory, if known */
+        } member;                 /* MEMBER_..., MOVE_LEADER: to id */
     };
 };
 
@@ -314,8 +333,8 @@ bool machine_trusts_door(const struct request *r);
 int64_t request_cost(const struct request *r);
 
 /* What an alarm refuses (etcd apply/corrupt.go, capped.go). ERR_CORRUPT_CLUSTER: CORRUPT, and it
- * reads or writes what may be wrong; ERR_NOSPACE: NOSPACE, and it costs. machine_apply and
- * machine_read ask it, so that all nodes refuse the same. */
+ * reads or writes what may be wrong; ERR_NOSPACE: NOSPACE, and it costs and has no reserve
+ * class. machine_apply and machine_read ask it, so that all nodes refuse the same. */
 enum err request_barred(const struct alarms *alarms, const struct request *r) MUST_CHECK;
 
 /* ---- replies ---- */

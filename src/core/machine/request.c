@@ -53,6 +53,8 @@ unsigned request_since(const struct request *r)
 #undef COMMAND
     };
     CHECK(r->type > REQUEST_NONE && r->type < REQUEST_TYPE_COUNT);
+    if (r->reserve.class)
+        return MACHINE_LEVEL_RESERVE;
     if (r->type == REQUEST_COMPACT && r->compact.keep_versions)
         return levels[REQUEST_COMPACT_KEEP];
     return levels[r->id ? REQUEST_REGION : r->type];
@@ -137,5 +139,6 @@ enum err request_barred(const struct alarms *alarms, const struct request *r)
     };
     if (trusts[r->type] && alarm_any(alarms, ALARM_CORRUPT))
         return ERR_CORRUPT_CLUSTER;
-    return alarm_any(alarms, ALARM_NOSPACE) && request_cost(r) > 0 ? ERR_NOSPACE : ERR_OK;
+    bool full = alarm_any(alarms, ALARM_NOSPACE) && !r->reserve.class;
+    return full && request_cost(r) > 0 ? ERR_NOSPACE : ERR_OK;
 }

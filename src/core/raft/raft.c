@@ -326,8 +326,8 @@ static enum err unreachable(struct raft *r, const struct raft_event *event)
         r->lease_ms == 0 && may_stand(r)) {
         r->leader = 0;
         r->loyal_until = r->now_ms;
-        r->timeout_ms = r->now_ms + r->election_ms / 20 +
-                        (int64_t)prng_below(&r->prng, r->election_ms / 4);
+        r->timeout_ms =
+            r->now_ms + r->election_ms / 20 + (int64_t)prng_below(&r->prng, r->election_ms / 4);
     }
     return ERR_OK;
 }
@@ -396,9 +396,9 @@ static enum err installed(struct raft *r, const struct raft_event *event)
 /* ---- the step ---- */
 
 static enum err (*const handlers[RAFT_EVENT_TYPES])(struct raft *, const struct raft_event *) = {
-    [RAFT_START] = start,         [RAFT_TIMEOUT] = timeout,   [RAFT_SUBMIT] = submit,
-    [RAFT_PERSISTED] = persisted, [RAFT_READ] = read,         [RAFT_RECEIVE] = receive,
-    [RAFT_CHANGE] = change,       [RAFT_TRANSFER] = transfer, [RAFT_UNREACHABLE] = unreachable,
+    [RAFT_START] = start,         [RAFT_TIMEOUT] = timeout,     [RAFT_SUBMIT] = submit,
+    [RAFT_PERSISTED] = persisted, [RAFT_READ] = read,           [RAFT_RECEIVE] = receive,
+    [RAFT_CHANGE] = change,       [RAFT_TRANSFER] = transfer,   [RAFT_UNREACHABLE] = unreachable,
     [RAFT_SNAPSHOT] = snapshot,   [RAFT_INSTALLED] = installed,
 };
 
@@ -519,6 +519,11 @@ const struct raft_member *raft_members_before(const struct raft *r, size_t *n)
 bool raft_is_level(const struct raft *r)
 {
     return r->role == RAFT_LEADER || r->commit >= r->told_commit;
+}
+
+uint64_t raft_cluster_commit(const struct raft *r)
+{
+    return r->leader_commit > r->commit ? r->leader_commit : r->commit;
 }
 
 uint32_t raft_members_digest(const struct raft *r)

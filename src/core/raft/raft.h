@@ -72,28 +72,28 @@ enum err raft_members_decode(struct span data, struct raft_member *out, size_t *
 /* ---- messages ---- */
 
 enum raft_message_type {
-    RAFT_PREVOTE = 1,     /* would you vote for me in this term? (Raft 9.6) */
+    RAFT_PREVOTE = 1, /* would you vote for me in this term? (Raft 9.6) */
     RAFT_PREVOTE_REPLY,
     RAFT_VOTE,
     RAFT_VOTE_REPLY,
-    RAFT_APPEND,          /* entries, or none: a heartbeat */
+    RAFT_APPEND, /* entries, or none: a heartbeat */
     RAFT_APPEND_REPLY,
-    RAFT_TIMEOUT_NOW,     /* take over (Raft 3.10) */
+    RAFT_TIMEOUT_NOW, /* take over (Raft 3.10) */
     RAFT_MESSAGE_TYPES
 };
 
 struct raft_message {
     enum raft_message_type type;
     uint64_t to, from;
-    uint64_t term;             /* PREVOTE and its granting reply: the term asked for */
+    uint64_t term;              /* PREVOTE and its granting reply: the term asked for */
     uint64_t index, index_term; /* VOTE, PREVOTE: of the sender's last entry; APPEND: of the entry
                                  * before; APPEND_REPLY: index up to which all is on disk, or, when
                                  * rejected, where the leader should try again */
-    uint64_t rejected;         /* APPEND_REPLY: the APPEND's index that does not fit, or 0 */
-    uint64_t commit;           /* APPEND */
-    uint64_t round;            /* APPEND and its reply: of read indexes (Raft 6.4) */
-    bool granted;              /* replies of votes */
-    bool transfer;             /* VOTE: the leader wishes it, no need to be loyal to it */
+    uint64_t rejected;          /* APPEND_REPLY: the APPEND's index that does not fit, or 0 */
+    uint64_t commit;            /* APPEND */
+    uint64_t round;             /* APPEND and its reply: of read indexes (Raft 6.4) */
+    bool granted;               /* replies of votes */
+    bool transfer;              /* VOTE: the leader wishes it, no need to be loyal to it */
     const struct raft_entry *entries; /* APPEND: they follow one another */
     size_t n_entries;
 };
@@ -110,8 +110,8 @@ struct raft_start {
     const struct raft_entry *entries; /* on disk after the snapshot, in order without gaps */
     size_t n_entries;
     uint64_t commit_index, commit_term; /* an entry known to be committed, if the log has it */
-    uint64_t random;     /* seed for election time-outs */
-    uint64_t keep_bytes; /* applied entries to keep for followers */
+    uint64_t random;                    /* seed for election time-outs */
+    uint64_t keep_bytes;                /* applied entries to keep for followers */
     /* Reads without a round of messages while a quorum was heard from less than this ago; 0: never.
      * At most election_ms less what clocks may drift apart in that time. Every member must
      * have the same. */
@@ -189,9 +189,9 @@ struct raft_update {
     uint64_t leader; /* 0: unknown */
     const struct raft_read *reads;
     size_t n_reads;
-    bool reads_lost;            /* reads that wait will never come: leadership is gone */
-    bool members_changed;       /* raft_members has others, or other infos */
-    const uint64_t *snapshots;  /* followers for which the entries are gone: send them a checkpoint;
+    bool reads_lost;           /* reads that wait will never come: leadership is gone */
+    bool members_changed;      /* raft_members has others, or other infos */
+    const uint64_t *snapshots; /* followers for which the entries are gone: send them a checkpoint;
                                  * told once, then RAFT_SNAPSHOT is awaited */
     size_t n_snapshots;
     int64_t timeout_ms; /* when to send TIMEOUT, INT64_MAX: never */
@@ -225,7 +225,9 @@ const struct raft_member *raft_members(const struct raft *r, size_t *n);
 const struct raft_member *raft_members_before(const struct raft *r, size_t *n);
 /* Whether everything is here that the leader has told to be committed. */
 bool raft_is_level(const struct raft *r);
-uint64_t raft_members_index(const struct raft *r); /* of the entry that it came with; after a start
+/* The highest index that is known to be committed, even if this log lacks the entry. */
+uint64_t raft_cluster_commit(const struct raft *r);
+uint64_t raft_members_index(const struct raft *r);  /* of the entry that it came with; after a start
                                                     * from a checkpoint: at most the checkpoint's */
 uint32_t raft_members_digest(const struct raft *r); /* the same on all that have the same one */
 /* Whether a snapshot of index would bring anything new: install no other, it could take entries

@@ -18,7 +18,7 @@ enum {
 /* One membership, in force from its entry on. */
 struct config {
     uint64_t index;
-    uint64_t undoes; /* the leader's: index of the one that it takes back; 0: none */
+    uint64_t undoes;             /* the leader's: index of the one that it takes back; 0: none */
     struct raft_member *members; /* their infos point into bytes */
     size_t n;
     struct buf bytes;
@@ -80,14 +80,15 @@ struct raft {
     VEC(struct writing) writing;
 
     /* follower */
-    uint64_t matched;     /* up to here our log is the leader's of this term */
-    uint64_t acked;       /* told the leader so, and that it is on disk */
-    uint64_t round_seen;  /* newest of this leader */
-    uint64_t told_commit; /* by any leader; ours may be less, as long as entries are missing */
-    int64_t loyal_until;  /* before this no vote against a leader that may live */
+    uint64_t matched;        /* up to here our log is the leader's of this term */
+    uint64_t acked;          /* told the leader so, and that it is on disk */
+    uint64_t round_seen;     /* newest of this leader */
+    uint64_t leader_commit;  /* like told_commit, but also from appends that did not fit our log */
+    uint64_t told_commit;    /* by any leader; ours may be less, as long as entries are missing */
+    int64_t loyal_until;     /* before this no vote against a leader that may live */
     struct raft_known known; /* by the leader's newest message that tells it */
-    bool excused;         /* an election was put off because our own timer came late */
-    uint64_t promised_to; /* a vote, once it is on disk; 0: none */
+    bool excused;            /* an election was put off because our own timer came late */
+    uint64_t promised_to;    /* a vote, once it is on disk; 0: none */
 
     /* candidate */
     bool asked;    /* for votes: once our own is on disk */

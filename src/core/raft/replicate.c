@@ -349,6 +349,8 @@ void on_append(struct raft *r, const struct raft_message *m)
     r->loyal_until = r->now_ms + r->election_ms;
     if (m->round > r->round_seen)
         r->round_seen = m->round;
+    if (m->commit > r->leader_commit)
+        r->leader_commit = m->commit;
     uint64_t base = r->entries.base_index;
     if (m->index > last_index(r) ||
         (m->index >= base && entries_term(&r->entries, m->index) != m->index_term)) {

@@ -47,6 +47,10 @@ void rollout_encode_census_client(const struct rollout_client *c, struct buf *ou
     buf_varint(out, c->place.waves);
     buf_varint(out, c->flags | user_len << USER_SHIFT);
     buf_whole(out, c->critical_ms);
+    if (c->flags & ROLLOUT_HAS_PROCESS) {
+        buf_varint(out, c->process);
+        buf_whole(out, c->gone_ms);
+    }
 }
 
 bool rollout_census_add_clients(struct rollout_census *c, struct span bytes, struct arena *arena)
@@ -68,28 +72,65 @@ bool rollout_census_add_clients(struct rollout_census *c, struct span bytes, str
         x->place.waves = take_number(&t);
         x->flags = (uint32_t)take_number(&t);
         x->critical_ms = (int64_t)(take_number(&t) & INT64_MAX);
+        x->process = x->flags & ROLLOUT_HAS_PROCESS ? (uint32_t)take_number(&t) : 0;
+        x->gone_ms = x->flags & ROLLOUT_HAS_PROCESS ? (int64_t)(take_number(&t) & INT64_MAX) : 0;
         split_error(x);
         c->n += !t.bad;
     }
     return !t.bad;
 }
 
-/* Radix sort by bucket, one byte per pass. */
+static uint8_t sort_digit(const struct rollout_client *x, int shift)
+{
+    return (uint8_t)(((uint64_t)x->place.bucket << 32 | x->process) >> shift);
+}
+
+/* True if record a adds nothing to record b of the same process. A subscription says more than a
+ * read, a read of the new values more than an older one, and a connection more than its end. */
+static bool is_superseded(const struct rollout_client *a, const struct rollout_client *b)
+{
+    if (!(a->flags & ROLLOUT_HAS_PROCESS) || a->place.bucket != b->place.bucket ||
+        a->process != b->process)
+        return false;
+    if (a->flags & ROLLOUT_POLLS)
+        return !(b->flags & ROLLOUT_POLLS) || b->flags & ROLLOUT_ACKED ||
+               a->flags & ROLLOUT_IS_SILENT ||
+               !((a->flags ^ b->flags) & (ROLLOUT_ACKED | ROLLOUT_IS_SILENT));
+    return a->flags & ROLLOUT_IS_GONE && !(a->flags & (ROLLOUT_FAILED | ROLLOUT_CRITICAL)) &&
+           !(b->flags & (ROLLOUT_IS_GONE | ROLLOUT_POLLS));
+}
+
+/* A client that has moved, or that polls through a load balancer, is known to several members. */
+static void drop_superseded(struct rollout_census *c)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < c->n; i++) {
+        if (n && is_superseded(&c->clients[i], &c->clients[n - 1]))
+            continue;
+        while (n && is_superseded(&c->clients[n - 1], &c->clients[i]))
+            n--;
+        c->clients[n++] = c->clients[i];
+    }
+    c->n = n;
+}
+
+/* Radix sort, one byte per pass. */
 void rollout_census_sort(struct rollout_census *c, struct arena *arena)
 {
     struct rollout_client *other = arena_alloc(arena, (c->n + 1) * sizeof(*other));
-    for (int shift = 0; shift < 32; shift += 8) {
+    for (int shift = 0; shift < 64; shift += 8) {
         size_t starts[257] = { 0 };
         struct rollout_client *from = c->clients;
         for (size_t i = 0; i < c->n; i++)
-            starts[(from[i].place.bucket >> shift & 255) + 1]++;
+            starts[sort_digit(&from[i], shift) + 1]++;
         for (size_t i = 1; i < 256; i++)
             starts[i] += starts[i - 1];
         for (size_t i = 0; i < c->n; i++)
-            other[starts[from[i].place.bucket >> shift & 255]++] = from[i];
+            other[starts[sort_digit(&from[i], shift)]++] = from[i];
         c->clients = other;
         other = from;
     }
+    drop_superseded(c);
 }
 
 /* ---- units ---- */
@@ -114,6 +155,7 @@ bool rollout_census_next_unit(const struct rollout_state *s, const struct rollou
         out->place = (struct rollout_place){ x->place.bucket, out->place.waves | x->place.waves };
         out->in = out->in || in;
         out->speaks = out->speaks || !(x->flags & ROLLOUT_IS_SILENT);
+        out->subscribes = out->subscribes || !(x->flags & ROLLOUT_POLLS);
         if (x->flags & ROLLOUT_FAILED)
             out->failed = x;
         else if (in && !(x->flags & (ROLLOUT_ACKED | ROLLOUT_IS_SILENT)))
@@ -144,12 +186,48 @@ static void count_client(const struct rollout_client *x, struct rollout_counts *
         k->a_critical = x;
 }
 
+/* Counts the units that have shut down since the wave last grew: left[1] with the new values, and
+ * left[0] without. */
+static void count_left_units(const struct rollout_state *s, const struct rollout_census *c,
+                             int64_t left[2])
+{
+    for (size_t i = 0; i < c->n;) {
+        struct rollout_place place = c->clients[i].place;
+        bool lately = false, connected = false;
+        for (; i < c->n && c->clients[i].place.bucket == place.bucket; i++) {
+            lately = lately || c->clients[i].flags & ROLLOUT_LEFT_LATELY;
+            connected = connected || rollout_is_participant(&c->clients[i]);
+        }
+        left[rollout_first_wave_reaching(s, place) > 0] += lately && !connected;
+    }
+}
+
+/* The roster knows which units are missing. Without a complete one, the difference in numbers has
+ * to do, although added units hide lost ones. */
+static void count_away(const struct rollout_state *s, const struct rollout_census *c,
+                       struct rollout_counts *k)
+{
+    int64_t left[2] = { 0, 0 }, lost = rollout_roster_count(&s->roster, c, k);
+    count_left_units(s, c, left);
+    int64_t fewer = s->units - (k->in - k->polling) - left[1];
+    int64_t fewer_others = s->others - (k->units - k->in - k->others_polling) - left[0];
+    bool complete = s->roster.grown_ms && !s->roster.partial;
+    k->away = complete || lost > fewer ? lost : fewer;
+    k->others_away = fewer_others > 0 ? fewer_others : 0;
+}
+
+void rollout_record_unit_counts(struct rollout_state *s, const struct rollout_counts *k)
+{
+    s->units = k->in - k->polling;
+    s->others = k->units - k->in - k->others_polling;
+}
+
 struct rollout_counts rollout_count_units(const struct rollout_state *s,
                                           const struct rollout_census *c)
 {
     struct rollout_counts k = { 0 };
     struct rollout_unit u;
-    int64_t newest = 0, speaking = 0;
+    int64_t speaking = 0;
     for (size_t i = 0; i < c->n; i++)
         count_client(&c->clients[i], &k);
     for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
@@ -160,12 +238,13 @@ struct rollout_counts rollout_count_units(const struct rollout_state *s,
         k.silent += u.in && !u.speaks;
         k.pending += u.pending != NULL;
         k.a_pending = u.pending ? u.pending : k.a_pending;
-        newest += of_newest;
+        k.polling += u.in && !u.subscribes;
+        k.others_polling += !u.in && !u.subscribes;
+        k.newest += of_newest;
         speaking += of_newest && u.speaks;
     }
-    k.wave_silent = newest && !speaking;
-    k.away = s->units > k.in ? s->units - k.in : 0;
-    k.others_away = s->others > k.units - k.in ? s->others - (k.units - k.in) : 0;
+    k.wave_silent = k.newest && !speaking;
+    count_away(s, c, &k);
     return k;
 }
 

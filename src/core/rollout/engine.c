@@ -160,9 +160,11 @@ static bool fill_wave(struct step_context *x)
         return continue_rollout(x);
     s->bounds[s->n_waves - 1] =
         bound > rollout_current_wave_bound(s) ? bound : rollout_current_wave_bound(s);
+    if (x->f->tracks)
+        rollout_roster_grow(s, x->f, x->arena);
     struct rollout_counts k = rollout_count_units(s, x->f->census);
-    s->units = k.in;
-    s->others = k.units - k.in;
+    rollout_record_unit_counts(s, &k);
+    s->roster.populated = x->f->tracks && k.newest;
     s->skip = false;
     continue_rollout(x);
     return true;
@@ -185,6 +187,31 @@ static bool open_wave(struct step_context *x)
     enter_phase(x, ROLLOUT_GOING, "wave", rollout_wave_name(w, x->arena));
     fill_wave(x);
     return true;
+}
+
+/* A wave without units has shown nothing. If they have shut down in an orderly way, it grows to
+ * include others. */
+static bool refill_wave(struct step_context *x)
+{
+    struct rollout_state *s = x->s, before = *s;
+    before.n_waves--;
+    int64_t goal = rollout_compute_wave_bound(&x->r->plan, &before, x->f->census);
+    if (!s->roster.vacated || goal <= rollout_current_wave_bound(s))
+        return rollout_hold_for_gate(s, "wave", SPAN("no unit of this wave is left"),
+                                     x->f->wall_ms);
+    s->goal = goal;
+    return fill_wave(x);
+}
+
+/* A unit that has restarted, in any region, has not shown yet that it can run for the bake time. */
+static void rebake_after_restarts(struct step_context *x)
+{
+    uint32_t rebakes = x->s->roster.rebakes;
+    for (size_t i = 0; i < x->f->n_regions; i++)
+        rebakes += x->f->regions[i].roster.rebakes;
+    if (rebakes != x->m->rebakes || x->m->empty_ms)
+        x->m->baking_ms = 0;
+    x->m->rebakes = rebakes;
 }
 
 /* Resets the timers when a wave starts or grows, because earlier observations say nothing about the
@@ -213,6 +240,8 @@ static bool advance(struct step_context *x)
     bool baked = full && (s->skip || x->f->now_ms >= bake_end_ms(x->r, x->m));
     if (is_blocked(x, baked, &writes))
         return writes;
+    if (x->m->empty_ms && !s->skip)
+        return refill_wave(x);
     if (!full)
         return fill_wave(x);
     if (!baked)
@@ -229,15 +258,18 @@ bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_s
                                 struct rollout_state *next)
 {
     struct step_context x = { r, m, f, arena, next };
-    struct rollout_counts k = rollout_count_units(&r->state, f->census);
     CHECK(r->state.phase < ROLLOUT_DONE && f->now_ms > 0);
     *next = r->state;
     sync_with_wave(r, m, f->now_ms);
+    bool changed =
+        rollout_roster_update(&r->plan, next, f, rollout_census_interval_ms(m, f->now_ms), arena);
+    struct rollout_counts k = rollout_count_units(next, f->census);
     rollout_evaluate_local_gates(r, m, f, &k);
+    rebake_after_restarts(&x);
     struct span gate = SPAN_NONE;
     const char *why = rollback_reason(&x, &gate);
     if (!why)
-        return next->phase != ROLLOUT_PAUSED && advance(&x);
+        return (next->phase != ROLLOUT_PAUSED && advance(&x)) || changed;
     enter_phase(&x, ROLLOUT_UNDONE, "undone", why);
     next->gate = gate;
     return true;

@@ -39,10 +39,14 @@ static int64_t duration_true_ms(int64_t *since_ms, bool holds, int64_t now_ms)
 }
 
 /* True if client groups with the new values disconnect at a higher rate than those with the old
- * values. */
-static bool has_excess_disconnects(const struct rollout_state *s, const struct rollout_counts *k)
+ * values. If there are none to compare with, a lost process of the roster counts as failed. */
+static bool has_excess_disconnects(const struct rollout *r, const struct rollout_counts *k)
 {
-    return s->others ? k->away * s->others > k->others_away * s->units : k->away * 10 > s->units;
+    const struct rollout_state *s = &r->state;
+    if (s->others)
+        return k->away * s->others > k->others_away * s->units;
+    return k->away * 10 > s->units ||
+           (k->a_lost && k->away + k->failed + k->looping > r->plan.errors_max);
 }
 
 /* Describes a client's error. The user name comes first, because it is the only authenticated part
@@ -54,34 +58,28 @@ static struct rollout_gate_result client_error_result(const struct rollout_clien
                                c->user.len ? ", " : "", CLIENT_ARGS(c), SPAN_ARG(c->error));
 }
 
-static struct rollout_gate_result evaluate_clients(const struct rollout *r,
-                                                   struct rollout_leader_state *m,
-                                                   const struct rollout_inputs *f,
-                                                   const struct rollout_counts *k)
+static struct rollout_gate_result disconnected_result(enum rollout_verdict verdict,
+                                                      const struct rollout_state *s,
+                                                      const struct rollout_counts *k)
 {
-    struct span silent = f->census->silent;
-    int64_t limit_ms = r->plan.away_s * 1000;
-    int64_t away = duration_true_ms(&m->away_ms, !silent.len && k->away, f->now_ms);
-    int64_t losing = duration_true_ms(
-        &m->losing_ms, !silent.len && has_excess_disconnects(&r->state, k), f->now_ms);
-    if (silent.len || !m->unsettled_ms)
-        m->unsettled_ms = f->now_ms;
-    if (k->failed > r->plan.errors_max)
-        return client_error_result(k->a_failed);
-    if (silent.len)
-        return rollout_gate_result(ROLLOUT_HOLDS, "member %.*s does not report its clients",
-                                   SPAN_ARG(silent));
-    if (losing >= 0 || (away >= 0 && (away < limit_ms || !k->in)))
-        return rollout_gate_result(losing >= limit_ms ? ROLLOUT_BREAKS : ROLLOUT_PENDING,
-                                   "%lld of %lld units with the new values have disconnected",
-                                   (long long)k->away, (long long)r->state.units);
-    if (k->others_away && f->now_ms - m->unsettled_ms < ROLLOUT_RECONNECT_MS)
-        return rollout_gate_result(ROLLOUT_PENDING, "waiting for %lld units to reconnect",
-                                   (long long)k->others_away);
+    return rollout_gate_result(
+        verdict, "%lld of %lld units with the new values have disconnected%s%.*s",
+        (long long)k->away, (long long)(s->units > k->away ? s->units : k->away),
+        k->a_lost ? ", such as " : "", SPAN_ARG(k->a_lost ? k->a_lost->name : SPAN("")));
+}
+
+/* Evaluates the units that are connected. */
+static struct rollout_gate_result evaluate_acknowledgements(const struct rollout_counts *k)
+{
     if (k->pending)
         return rollout_gate_result(
             ROLLOUT_PENDING, "%lld of %lld have not acknowledged, such as " CLIENT_FORMAT,
             (long long)k->pending, (long long)k->in, CLIENT_ARGS(k->a_pending));
+    if (k->wave_silent && k->polling)
+        return rollout_gate_result(ROLLOUT_HOLDS,
+                                   "no client of this wave sends acknowledgements; one that polls "
+                                   "must read the new values, and needs a health check, or a query "
+                                   "or hook gate");
     if (k->wave_silent)
         return rollout_gate_result(ROLLOUT_HOLDS, "no client of this wave sends acknowledgements");
     if (!k->in)
@@ -90,14 +88,58 @@ static struct rollout_gate_result evaluate_clients(const struct rollout *r,
                                (long long)k->in);
 }
 
+static struct rollout_gate_result evaluate_clients(const struct rollout *r,
+                                                   struct rollout_leader_state *m,
+                                                   const struct rollout_inputs *f,
+                                                   const struct rollout_counts *k)
+{
+    struct span silent = f->census->silent;
+    int64_t limit_ms = r->plan.away_s * 1000;
+    int64_t away = duration_true_ms(&m->away_ms, !silent.len && k->away, f->now_ms);
+    int64_t losing =
+        duration_true_ms(&m->losing_ms, !silent.len && has_excess_disconnects(r, k), f->now_ms);
+    int64_t empty = duration_true_ms(
+        &m->empty_ms, !silent.len && r->state.roster.populated && !k->newest, f->now_ms);
+    if (silent.len || !m->unsettled_ms)
+        m->unsettled_ms = f->now_ms;
+    if (k->failed > r->plan.errors_max)
+        return client_error_result(k->a_failed);
+    if (k->failed + k->looping > r->plan.errors_max)
+        return rollout_gate_result(ROLLOUT_BREAKS,
+                                   "%.*s is in a crash loop: it has restarted %u times",
+                                   SPAN_ARG(k->a_looping->name), k->a_looping->streak);
+    if (silent.len)
+        return rollout_gate_result(ROLLOUT_HOLDS, "member %.*s does not report its clients",
+                                   SPAN_ARG(silent));
+    if (losing >= 0 || (away >= 0 && (away < limit_ms || !k->in)))
+        return disconnected_result(losing >= limit_ms ? ROLLOUT_BREAKS : ROLLOUT_PENDING, &r->state,
+                                   k);
+    if (empty >= 0 && empty < limit_ms && empty < ROLLOUT_RECONNECT_MS)
+        return rollout_gate_result(ROLLOUT_PENDING, "waiting for a unit of this wave to come back");
+    if (k->others_away && f->now_ms - m->unsettled_ms < ROLLOUT_RECONNECT_MS)
+        return rollout_gate_result(ROLLOUT_PENDING, "waiting for %lld units to reconnect",
+                                   (long long)k->others_away);
+    return evaluate_acknowledgements(k);
+}
+
 static struct rollout_gate_result evaluate_health(const struct rollout *r,
+                                                  struct rollout_leader_state *m, int64_t now_ms,
                                                   const struct rollout_counts *k)
 {
     const struct rollout_client *worst = k->a_critical;
+    int64_t unregistered =
+        duration_true_ms(&m->unregistered_ms, k->unregistered > r->plan.errors_max, now_ms);
     if (worst)
         return rollout_gate_result(
             worst->critical_ms >= r->plan.unhealthy_s * 1000 ? ROLLOUT_BREAKS : ROLLOUT_PENDING,
             CLIENT_FORMAT " turned critical after its change", CLIENT_ARGS(worst));
+    /* A process registers shortly after it has acknowledged, so the limit has a minimum. */
+    if (unregistered >= 0)
+        return rollout_gate_result(
+            unregistered >= r->plan.away_s * 1000 && unregistered >= ROLLOUT_RECONNECT_MS
+                ? ROLLOUT_BREAKS
+                : ROLLOUT_PENDING,
+            "%.*s was healthy and has not registered again", SPAN_ARG(k->a_unregistered->name));
     if (k->health_unknown)
         return rollout_gate_result(ROLLOUT_HOLDS, "the health of %lld instances is not known",
                                    (long long)k->health_unknown);
@@ -123,7 +165,7 @@ void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader
     struct rollout_gate_result *clients = &m->gates[ROLLOUT_CLIENTS];
     *clients = evaluate_clients(r, m, f, k);
     rollout_keep_worse_result(clients, rollout_evaluate_regions(r, f, k->failed));
-    m->gates[ROLLOUT_HEALTH] = evaluate_health(r, k);
+    m->gates[ROLLOUT_HEALTH] = evaluate_health(r, m, f->now_ms, k);
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind == ROLLOUT_PERSON)
             m->gates[ROLLOUT_BUILTIN_GATES + i] = evaluate_approvals(r, r->plan.gates[i].persons);
@@ -239,6 +281,15 @@ static struct rollout_gate_result read_query(const struct rollout_gate *g, int s
     if (!span_is(type, "vector") && !span_is(type, "scalar"))
         return rollout_gate_result(
             ROLLOUT_HOLDS, "the query gives a %.*s, not a vector or a scalar", SPAN_ARG(type));
+    /* With warnings, the result covers only the data that could be collected. VictoriaMetrics sets
+     * isPartial instead. */
+    const struct jdoc *warnings = rollout_get_list(o, "warnings");
+    if (warnings->n || jdoc_get_bool(o, "isPartial")) {
+        bool explained = warnings->n && warnings->items->type == JDOC_STRING;
+        return rollout_gate_result(ROLLOUT_HOLDS, "the metrics server's answer is partial%s%.*s",
+                                   explained ? ": " : "",
+                                   SPAN_ARG(explained ? warnings->items->text : SPAN("")));
+    }
     struct rollout_gate_result a =
         evaluate_samples(g, rollout_get_list(data, "result"), span_is(type, "scalar"));
     a.understood = true;

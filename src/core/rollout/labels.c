@@ -123,7 +123,7 @@ struct span rollout_labels_to_json(struct span labels, struct arena *arena)
     jsonw_open(&w, &b);
     jsonw_object(&w);
     while (next_label(&labels, &name, &value)) {
-        if (span_is(name, "client") || span_is(name, "instance"))
+        if (span_is(name, "client") || span_is(name, "instance") || span_is(name, "boot_id"))
             continue;
         jsonw_key(&w, name);
         jsonw_text(&w, value);

@@ -32,6 +32,7 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
         .units = count_in(o, "units_then"),
         .others = count_in(o, "others_then"),
         .why = jdoc_get_text(o, "why"),
+        .roster = rollout_roster_read(o, arena),
     };
     for (enum rollout_verdict i = 0; i < ROLLOUT_BREAKS; i++)
         if (span_is(jdoc_get_text(o, "verdict"), rollout_verdict_name(i)))
@@ -75,14 +76,20 @@ struct span rollout_build_region_report(const struct rollout *shared,
     struct rollout *r = ARENA_NEW(arena, struct rollout);
     struct rollout_state *s = &r->state;
     *r = *shared;
+    s->roster = own->roster;
+    rollout_roster_update(&r->plan, s, f, rollout_census_interval_ms(m, f->now_ms), arena);
     struct rollout_counts k = rollout_count_units(s, f->census);
     if (!is_current(own, s)) {
         if (f->census->silent.len && k.failed <= r->plan.errors_max)
             return SPAN_NONE;
         /* Clients that disappeared since the last report may have crashed because of the new
          * values, so they are counted as having had them. */
-        s->units = k.in + (own->tally.units > k.units ? own->tally.units - k.units : 0);
-        s->others = k.units - k.in;
+        int64_t fewer = own->tally.units > k.units ? own->tally.units - k.units : 0;
+        rollout_record_unit_counts(s, &k);
+        s->units += fewer;
+        if (f->tracks)
+            rollout_roster_grow(s, f, arena);
+        s->roster.partial = s->roster.partial || fewer; /* those are not in the roster */
         k = rollout_count_units(s, f->census);
     }
     rollout_evaluate_local_gates(r, m, f, &k);
@@ -110,6 +117,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
     jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
     jsonw_put_text_if_set(&w, "why", span_text(worst.why));
     rollout_write_field_if_true(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
+    rollout_roster_write(&w, &s->roster, false);
     jsonw_object_end(&w);
     return arena_take(arena, &b);
 }

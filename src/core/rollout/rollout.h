@@ -9,7 +9,7 @@
  *   confman/rollout-seen/R/ID   the report of region R, which is not the home region
  *
  * The value that a caller gets depends only on these keys and the caller's labels (struct
- * rollout_view). All members therefore give the same answer, and no per-client state is stored. The
+ * rollout_view). All members therefore give the same answer. The
  * leader counts the clients (struct rollout_census), evaluates the gates, and writes the next state
  * (rollout_compute_next_state).
  *
@@ -58,6 +58,10 @@ enum {
     ROLLOUT_PENDING_MAX_MS = 30000,
     /* Time for the clients of a failed member to reconnect elsewhere. */
     ROLLOUT_RECONNECT_MS = 10000,
+    ROLLOUT_ROSTER_MAX = 250, /* processes that a rollout tracks individually */
+    /* A crash loop is this many restarts, each within ROLLOUT_CRASH_LOOP_MS of the previous one. */
+    ROLLOUT_CRASH_LOOP_RESTARTS = 3,
+    ROLLOUT_CRASH_LOOP_MS = 10 * 60 * 1000,
     /* A rollout that is held or paused for this long is reported as overdue. */
     ROLLOUT_OVERDUE_MS = 24 * 3600 * 1000,
     /* A rollout held or paused this long is rolled back. */
@@ -75,7 +79,7 @@ const char *rollout_parse_labels_header(struct span header, struct arena *arena,
 /* Builds the labels from a client's hello message. json is an object of strings, or empty. */
 struct span rollout_labels_from_hello(struct span client, struct span instance, struct span json,
                                       struct arena *arena);
-/* Returns the labels as a JSON object, without "client" and "instance". */
+/* Returns the labels as a JSON object, without "client", "instance" and "boot_id". */
 struct span rollout_labels_to_json(struct span labels, struct arena *arena);
 /* Returns the label's value, or an empty span. */
 struct span rollout_get_label(struct span labels, struct span name);
@@ -179,6 +183,33 @@ struct rollout_event {
     struct span by, what, why;
 };
 
+/* These values are stored and must never change. */
+enum rollout_process_flag {
+    ROLLOUT_JOINED_LATER = 1, /* it appeared after the wave last grew, and replaced no process */
+    ROLLOUT_WAS_HEALTHY = 2,  /* it or a predecessor was registered and healthy */
+    ROLLOUT_WAS_CRITICAL = 4, /* it was critical when it was last connected */
+    ROLLOUT_WAS_DISCONNECTED = 8, /* its current absence has been counted */
+};
+/* A process that has the new values. Its successor inherits the entry. */
+struct rollout_process {
+    uint32_t bucket, id, flags;
+    uint32_t restarts, streak, disconnects; /* streak: restarts in short succession */
+    int64_t restarted_ms, left_ms; /* times of its last restart and its orderly shutdown, or 0 */
+    struct span name;
+};
+/* The processes that have the new values (roster.c), ordered by bucket. */
+struct rollout_roster {
+    const struct rollout_process *items;
+    size_t n;
+    struct span region; /* the region whose clients these are */
+    int64_t grown_ms;   /* when the wave last grew; 0 if there is no roster */
+    uint32_t restarts, disconnects;
+    uint32_t rebakes; /* the bake time starts again whenever this changes */
+    bool partial;     /* some processes found no room */
+    bool populated;   /* the wave had units when it last grew */
+    bool vacated;     /* a process has shut down since then */
+};
+
 struct rollout_state {
     enum rollout_phase phase;
     size_t n_waves; /* waves started so far */
@@ -189,6 +220,7 @@ struct rollout_state {
     /* Numbers of connected client groups with the new values (units) and without them (others) when
      * the current wave last grew. */
     int64_t units, others;
+    struct rollout_roster roster;
     int64_t since_ms; /* when the phase began */
     /* The reason for the phase, and the name of the gate that holds the rollout or rolled it
      * back. */
@@ -382,6 +414,13 @@ enum rollout_client_flag {
     ROLLOUT_CRITICAL = 256, /* health became critical after the client got the new values */
     /* Bits 16 to 23 are reserved: on the wire they carry the length of the user name. */
     ROLLOUT_HEALTH_UNKNOWN = 512,
+    /* The remaining flags are sent from MACHINE_LEVEL_ROSTER on. */
+    ROLLOUT_HAS_PROCESS = 1 << 10, /* the fields process and gone_ms are sent */
+    ROLLOUT_HAS_BOOT_ID = 1 << 11, /* `process` differs after each restart */
+    ROLLOUT_LEFT = 1 << 12,        /* the client is gone after an orderly shutdown */
+    ROLLOUT_LEFT_LATELY = 1 << 13, /* it left after the wave last grew */
+    ROLLOUT_HEALTHY = 1 << 14,     /* it is registered and not critical, with any values */
+    ROLLOUT_POLLS = 1 << 15,       /* it reads configs without subscribing */
 };
 struct rollout_client {
     struct span client, instance, host, error;
@@ -390,17 +429,27 @@ struct rollout_client {
     struct rollout_place place;
     uint32_t flags;
     int64_t critical_ms; /* how long the client's health check has been critical */
+    uint32_t process;    /* see rollout_process_id */
+    int64_t gone_ms;     /* how long ago its connection ended */
 };
+uint32_t rollout_process_id(struct span user, struct span client, struct span instance,
+                            struct span labels);
+/* True if an active rollout tracks this process and has not recorded its shutdown. */
+bool rollout_set_expects_process(const struct rollout_set *s, uint32_t id);
+/* Returns the roster's entry for a client, or NULL. */
+const struct rollout_process *rollout_roster_find(const struct rollout_roster *r,
+                                                  const struct rollout_client *c);
 void rollout_encode_census_client(const struct rollout_client *c, struct buf *out);
 
 struct rollout_census {
-    struct rollout_client *clients; /* ordered by bucket after rollout_census_sort */
+    struct rollout_client *clients; /* see rollout_census_sort */
     size_t n, cap;
     struct span silent; /* name of a member that did not respond; empty if all did */
 };
 /* Decodes clients written by rollout_encode_census_client and adds copies. Returns false on
  * malformed input. */
 bool rollout_census_add_clients(struct rollout_census *c, struct span bytes, struct arena *arena);
+/* Orders the clients by bucket and process, and drops outdated records of a process. */
 void rollout_census_sort(struct rollout_census *c, struct arena *arena);
 struct span rollout_zone_label(const struct rollout_plan *p);
 
@@ -411,6 +460,12 @@ struct rollout_counts {
     /* Units with and without the new values that have disconnected since the current wave last
      * grew. */
     int64_t away, others_away;
+    /* Units that only poll, and so cannot disconnect; with and without the new values. */
+    int64_t polling, others_polling;
+    int64_t newest; /* units of the current wave */
+    /* Units in a crash loop, and units that were healthy and are no longer registered. */
+    int64_t looping, unregistered;
+    const struct rollout_process *a_looping, *a_lost, *a_unregistered;
     /* These count individual clients, not groups of clients. */
     int64_t unnamed, registered, health_unknown;
     /* True if the current wave has clients, but none of them sends acknowledgements. */
@@ -484,6 +539,8 @@ struct rollout_leader_state {
     size_t n_waves; /* number of started waves when the timers below were last reset */
     int64_t bound;  /* the current wave's hash bound when the timers below were last reset */
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
+    int64_t census_ms, empty_ms, unregistered_ms;
+    uint32_t rebakes; /* sum over the rosters of all regions at the previous step */
     struct rollout_gate_result gates[ROLLOUT_BUILTIN_GATES + ROLLOUT_GATES_MAX];
     int64_t asked_ms[ROLLOUT_GATES_MAX]; /* when the latest result was requested */
     bool outside[ROLLOUT_GATES_MAX];     /* the query's latest result was outside its thresholds */
@@ -496,6 +553,8 @@ struct rollout_inputs {
     /* Reports of the other regions, if this is the home region. */
     const struct rollout_region_report *regions;
     size_t n_regions;
+    bool tracks;        /* the cluster version allows a roster */
+    struct span region; /* this cluster's region */
 };
 
 /* Evaluates the gates and computes the rollout's next state. Returns true if *next must be written.
@@ -535,6 +594,7 @@ struct rollout_region_report {
     int64_t goal;
     enum rollout_verdict verdict;
     struct span why;
+    struct rollout_roster roster;
     bool silent; /* the region is not responding; set by the node */
 };
 struct span rollout_region_report_key(struct span region, int64_t id, struct arena *arena);

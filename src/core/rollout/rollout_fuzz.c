@@ -11,7 +11,7 @@ static void step(struct rollout *r, struct span clients, struct arena *arena)
     struct rollout_census census = { 0 };
     struct rollout_leader_state memory = { 0 };
     struct rollout_tally tallies[ROLLOUT_ALL_WAVES_MAX];
-    struct rollout_inputs facts = { .census = &census, .now_ms = 1, .wall_ms = 1 };
+    struct rollout_inputs facts = { .census = &census, .now_ms = 1, .wall_ms = 1, .tracks = true };
     struct rollout_state next;
     rollout_census_add_clients(&census, clients, arena);
     rollout_census_sort(&census, arena);

@@ -40,12 +40,33 @@ int64_t rollout_wave_share(const struct rollout_wave *w);
 struct rollout_unit {
     const struct rollout_client *first, *pending, *failed;
     struct rollout_place place;
-    bool in, speaks;
+    bool in, speaks, subscribes;
 };
 bool rollout_is_participant(const struct rollout_client *c);
 /* Iterates over the units. *at is the cursor and starts at 0. Returns false at the end. */
 bool rollout_census_next_unit(const struct rollout_state *s, const struct rollout_census *c,
                               size_t *at, struct rollout_unit *out);
+
+/* Stores the numbers of subscribing units with and without the new values in s. */
+void rollout_record_unit_counts(struct rollout_state *s, const struct rollout_counts *k);
+
+/* ---- roster.c ---- */
+
+/* Read and write the field "roster" of a JSON object. An ended rollout keeps only the processes
+ * that have restarted or disconnected. */
+struct rollout_roster rollout_roster_read(const struct jdoc *parent, struct arena *arena);
+void rollout_roster_write(struct jsonw *w, const struct rollout_roster *r, bool ended);
+/* Compares s->roster with the census; elapsed_ms is the time since the previous one. Returns true
+ * if the roster has changed. */
+bool rollout_roster_update(const struct rollout_plan *plan, struct rollout_state *s,
+                           const struct rollout_inputs *f, int64_t elapsed_ms, struct arena *arena);
+/* Adds the processes that the wave reaches after it has grown. */
+void rollout_roster_grow(struct rollout_state *s, const struct rollout_inputs *f,
+                         struct arena *arena);
+/* Fills in the counts that come from the roster. Returns the number of units that lack a process
+ * which did not shut down in an orderly way. */
+int64_t rollout_roster_count(const struct rollout_roster *r, const struct rollout_census *c,
+                             struct rollout_counts *k);
 
 /* ---- waves.c ---- */
 
@@ -63,6 +84,14 @@ int64_t rollout_limit_bound_by_restarts(const struct rollout_plan *p, const stru
 /* Evaluates the gates that need no remote call: clients, health and approvals. */
 void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader_state *m,
                                   const struct rollout_inputs *f, const struct rollout_counts *k);
+
+/* Returns the time since the previous call, or 0 on the first. */
+static inline int64_t rollout_census_interval_ms(struct rollout_leader_state *m, int64_t now_ms)
+{
+    int64_t elapsed_ms = m->census_ms ? now_ms - m->census_ms : 0;
+    m->census_ms = now_ms;
+    return elapsed_ms;
+}
 
 /* ---- regions.c ---- */
 

@@ -249,3 +249,149 @@ TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
         }
     }
 }
+
+static void setup_roster(const char *members, int units)
+{
+    setup(members, units);
+    facts.tracks = true;
+    step(1);
+}
+
+static void replace_process(size_t i)
+{
+    census.clients[i].process++;
+    step(1000);
+}
+
+TEST(rollout_restarts_far_apart_are_no_crash_loop)
+{
+    setup_roster(HALF ",\"bake_s\":86400", 2);
+    for (int i = 0; i < 5; i++) {
+        step(ROLLOUT_CRASH_LOOP_MS);
+        replace_process(0);
+    }
+    EXPECT(r.state.phase == ROLLOUT_GOING && r.state.roster.restarts == 5);
+    replace_process(0);
+    replace_process(0);
+    EXPECT(r.state.phase == ROLLOUT_UNDONE && r.state.roster.n == 1);
+}
+
+TEST(rollout_the_shutdown_of_a_critical_unit_is_a_loss)
+{
+    for (int critical = 0; critical < 2; critical++) {
+        setup_roster(HALF, 4);
+        census.clients[0].flags |= critical ? ROLLOUT_CRITICAL : 0;
+        step(1);
+        census.clients[0].flags = ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE | ROLLOUT_LEFT;
+        step(1);
+        EXPECT(step(61000) == (critical ? ROLLOUT_UNDONE : ROLLOUT_GOING));
+    }
+}
+
+TEST(rollout_a_disconnection_is_a_restart_only_without_a_boot_id)
+{
+    for (uint32_t has_id = 0; has_id < 2; has_id++) {
+        setup_roster(HALF, 2);
+        census.clients[0].flags |= ROLLOUT_IS_GONE | has_id * ROLLOUT_HAS_BOOT_ID;
+        census.clients[0].gone_ms = 900;
+        step(1000);
+        step(1000);
+        census.clients[0].flags &= ~(uint32_t)ROLLOUT_IS_GONE;
+        step(1000);
+        EXPECT(r.state.roster.disconnects == 1 && r.state.roster.restarts == !has_id);
+    }
+}
+
+TEST(rollout_a_full_roster_prefers_the_newest_wave)
+{
+    setup_roster(HALF ",\"bake_s\":1", 2 * ROLLOUT_ROSTER_MAX);
+    EXPECT(!r.state.roster.partial);
+    step(1);
+    step(1000);
+    EXPECT(r.state.n_waves == 2 && r.state.roster.partial);
+    EXPECT(rollout_roster_find(&r.state.roster, &census.clients[census.n - 1]));
+    for (size_t i = 0; i < 100; i++)
+        census.clients[i].flags |= ROLLOUT_IS_GONE;
+    step(1);
+    EXPECT(step(60000) == ROLLOUT_UNDONE);
+}
+
+TEST(rollout_a_process_that_several_members_know_is_listed_once)
+{
+    static const uint32_t records[] = { ROLLOUT_POLLS | ROLLOUT_IS_SILENT, ROLLOUT_POLLS,
+                                        ROLLOUT_POLLS | ROLLOUT_ACKED, ROLLOUT_IS_GONE, 0 };
+    for (size_t a = 0; a < 5; a++)
+        for (size_t b = 0; b < 5; b++) {
+            setup(HALF, 2);
+            census.clients[1] = census.clients[0];
+            census.clients[0].flags = records[a] | ROLLOUT_HAS_PROCESS;
+            census.clients[1].flags = records[b] | ROLLOUT_HAS_PROCESS;
+            rollout_census_sort(&census, &arena);
+            EXPECT(census.n == (a == b && a >= 3 ? 2U : 1U));
+            EXPECT(census.clients[0].flags == (records[a > b ? a : b] | ROLLOUT_HAS_PROCESS));
+        }
+}
+
+/* Lets the last client of the census connect only after the single wave has begun. */
+static struct rollout_client *join_later(uint32_t flags)
+{
+    setup("\"waves\":[{}],\"bake_s\":86400", 3);
+    facts.tracks = true;
+    census.n--;
+    step(1);
+    census.clients[census.n++].flags |= flags;
+    step(1);
+    return &census.clients[census.n - 1];
+}
+
+TEST(rollout_a_later_process_is_missed_only_if_it_was_healthy)
+{
+    for (uint32_t healthy = 0; healthy < 2; healthy++) {
+        join_later(healthy * ROLLOUT_HEALTHY)->flags |= ROLLOUT_IS_GONE;
+        step(1);
+        EXPECT(step(61000) == (healthy ? ROLLOUT_UNDONE : ROLLOUT_GOING));
+    }
+}
+
+TEST(rollout_a_repeated_passive_job_is_no_crash_loop)
+{
+    for (uint32_t passive = 0; passive < 2; passive++) {
+        join_later(passive * ROLLOUT_IS_SILENT);
+        for (int i = 0; i < ROLLOUT_CRASH_LOOP_RESTARTS; i++)
+            replace_process(census.n - 1);
+        EXPECT(r.state.phase == (passive ? ROLLOUT_GOING : ROLLOUT_UNDONE));
+    }
+}
+
+/* Builds the report of a region other than the home, as a new leader there would. */
+static void report_again(struct rollout_region_report *own)
+{
+    struct rollout_leader_state fresh = { 0 };
+    struct span text = rollout_build_region_report(&r, own, &fresh, &facts, &arena);
+    const struct jdoc *o = rollout_parse_object(text, &arena);
+    *own = (struct rollout_region_report){
+        .revision = 1,
+        .wave = rollout_get_number(o, "wave"),
+        .bound = rollout_get_number(o, "bound"),
+        .verdict = jdoc_get_bool(o, "stop") ? ROLLOUT_BREAKS : ROLLOUT_GOOD,
+        .roster = rollout_roster_read(o, &arena),
+    };
+}
+
+TEST(rollout_restarts_in_another_region_bake_again_and_roll_back)
+{
+    struct rollout_region_report own = { 0 };
+    setup_roster(HALF ",\"bake_s\":60", 2);
+    report_again(&own);
+    facts.regions = &own;
+    facts.n_regions = 1;
+    for (uint32_t restarts = 1; restarts <= ROLLOUT_CRASH_LOOP_RESTARTS; restarts++) {
+        step(1);
+        EXPECT(step(50000) == ROLLOUT_GOING && r.state.n_waves == 1);
+        census.clients[0].process = restarts; /* only the other region sees this process */
+        report_again(&own);
+        census.clients[0].process = 0;
+        EXPECT(own.roster.restarts == restarts && !r.state.roster.restarts);
+    }
+    EXPECT(own.verdict == ROLLOUT_BREAKS && step(1) == ROLLOUT_UNDONE);
+}

@@ -42,6 +42,7 @@ bool rollout_state_read(struct span text, struct arena *arena, struct rollout_st
     *out = (struct rollout_state){ .goal = rollout_get_number(o, "goal"),
                                    .units = rollout_get_number(o, "units"),
                                    .others = rollout_get_number(o, "others"),
+                                   .roster = rollout_roster_read(o, arena),
                                    .since_ms = rollout_get_number(o, "since_ms"),
                                    .why = jdoc_get_text(o, "why"),
                                    .gate = jdoc_get_text(o, "gate"),
@@ -49,6 +50,7 @@ bool rollout_state_read(struct span text, struct arena *arena, struct rollout_st
     while (out->phase < ROLLOUT_PHASES &&
            !span_is(jdoc_get_text(o, "state"), rollout_phase_name(out->phase)))
         out->phase++;
+    out->roster.populated = out->roster.populated && rollout_get_list(o, "bounds")->n;
     return out->phase < ROLLOUT_PHASES && out->goal <= ROLLOUT_BOUND_ALL &&
            out->units <= INT32_MAX && out->others <= INT32_MAX && read_lists(o, out);
 }
@@ -88,6 +90,7 @@ struct span rollout_state_encode(const struct rollout_state *s, struct arena *ar
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
+    rollout_roster_write(&w, &s->roster, s->phase >= ROLLOUT_DONE);
     jsonw_object_end(&w);
     return arena_take(arena, &b);
 }

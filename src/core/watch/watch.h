@@ -27,8 +27,9 @@ struct watcher {
     bool synced : 1, prev_kv : 1, no_put : 1, no_delete : 1, progress : 1, fragment : 1;
     bool awaits : 1; /* it was asked to begin at a revision that had not come then */
     bool spoke : 1;  /* for the owner: it heard something since the last interval of progress */
-    uint8_t run;     /* private to core/watch, as is the rest */
-    void *link[2];   /* for the owner's own lists; not touched here */
+    bool progress_due : 1; /* For the owner: its progress notification has not been sent yet. */
+    uint8_t run;           /* private to core/watch, as is the rest */
+    void *link[2];         /* for the owner's own lists; not touched here */
     /* the rest is private to core/watch */
 };
 

@@ -68,8 +68,7 @@ void cipher_seal(const uint8_t key[CIPHER_KEY], struct span bound, struct span p
     out->len += plain.len + CIPHER_NONCE + CIPHER_TAG;
 }
 
-bool cipher_open(const uint8_t key[CIPHER_KEY], struct span bound, struct span box,
-                 struct buf *out)
+bool cipher_open(const uint8_t key[CIPHER_KEY], struct span bound, struct span box, struct buf *out)
 {
     uint8_t tag[CIPHER_TAG];
     int n = 0;
@@ -126,14 +125,17 @@ static bool is_credential(const char *path)
     return len && strncmp(path, folder, len) == 0 && path[len] == '/' && !strstr(path, "/../");
 }
 
-static const char *read_key(int fd, mode_t forbidden, uint8_t *key)
+/* A key file of root's may be readable by its group, as in PostgreSQL. That is how Kubernetes
+ * mounts a Secret for a process that does not run as root. */
+static const char *read_key(int fd, bool credential, uint8_t *key)
 {
     char text[FILE_MAX + 1] = { 0 };
     struct stat st;
     if (fstat(fd, &st) != 0 || !S_ISREG(st.st_mode))
         return "this is no file:";
-    if (st.st_mode & forbidden)
-        return "others than its owner may use it (chmod 600):";
+    mode_t allowed = credential || st.st_uid == 0 ? S_IRGRP : 0;
+    if (st.st_mode & (S_IRWXG | S_IRWXO) & ~allowed)
+        return "other users can access it (chmod 600, or 440 if root owns it):";
     ssize_t n = read(fd, text, FILE_MAX);
     bool good = n == CIPHER_KEY;
     if (good)
@@ -150,9 +152,8 @@ static const char *read_key(int fd, mode_t forbidden, uint8_t *key)
 
 enum err cipher_key_file(const char *path, uint8_t key[CIPHER_KEY], char *why)
 {
-    mode_t forbidden = (S_IRWXG | S_IRWXO) & ~(is_credential(path) ? S_IRGRP : 0U);
     int fd = open(path, O_RDONLY | O_CLOEXEC);
-    const char *wrong = fd < 0 ? "cannot open" : read_key(fd, forbidden, key);
+    const char *wrong = fd < 0 ? "cannot open" : read_key(fd, is_credential(path), key);
     if (fd >= 0)
         close(fd);
     if (wrong)

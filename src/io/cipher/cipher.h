@@ -28,7 +28,7 @@ void cipher_wipe(void *data, size_t len); /* the compiler does not leave it out 
 
 /* The key in a file: its 32 bytes, or those as 64 hexadecimal digits or as base64, and a newline.
  * ERR_BAD_REQUEST with the reason, CIPHER_WHY_MAX bytes; also when others than its owner may read
- * it (but for a credential of systemd). */
+ * it. Its group may read a file of root's or a credential of systemd. */
 enum err cipher_key_file(const char *path, uint8_t key[CIPHER_KEY], char *why) MUST_CHECK;
 
 /* Makes such a file with a new key, for its owner alone; one that is there stays. */

@@ -11,8 +11,9 @@ TEST(cipher_text_of_a_file)
 {
     static const struct {
         const char *content, *text;
-    } rows[] = { { "abc\nd", "abc" }, { "abc\r\n", "abc" }, { "1234567", "1234567" },
-                 { "12345678", NULL }, { "12345678\n", NULL }, { "\nx", NULL }, { "", NULL } };
+    } rows[] = { { "abc\nd", "abc" },  { "abc\r\n", "abc" },   { "1234567", "1234567" },
+                 { "12345678", NULL }, { "12345678\n", NULL }, { "\nx", NULL },
+                 { "", NULL } };
     char path[] = "/tmp/confman-text-XXXXXX", out[8], why[CIPHER_WHY_MAX];
     int fd = mkstemp(path);
     EXPECT(fd >= 0 && cipher_file_stamp(path) != 0);
@@ -20,8 +21,7 @@ TEST(cipher_text_of_a_file)
         size_t len = strlen(rows[i].content);
         EXPECT(ftruncate(fd, 0) == 0 && pwrite(fd, rows[i].content, len, 0) == (ssize_t)len);
         enum err e = cipher_text_file(path, out, sizeof(out), why);
-        EXPECT(rows[i].text ? e == ERR_OK && strcmp(out, rows[i].text) == 0
-                            : e == ERR_BAD_REQUEST);
+        EXPECT(rows[i].text ? e == ERR_OK && strcmp(out, rows[i].text) == 0 : e == ERR_BAD_REQUEST);
     }
     EXPECT(fchmod(fd, 0604) == 0);
     EXPECT(cipher_text_file(path, out, sizeof(out), why) == ERR_BAD_REQUEST);
@@ -45,8 +45,8 @@ TEST(cipher_opens_only_what_it_sealed)
     cipher_seal(key, SPAN("here"), SPAN("clear text"), &box);
     EXPECT(box.len == 10 + CIPHER_NONCE + CIPHER_TAG);
     EXPECT(!memmem(box.data, box.len, "clear", 5));
-    EXPECT(cipher_open(key, SPAN("here"), buf_all(&box), &out) && span_is(buf_all(&out),
-                                                                         "clear text"));
+    EXPECT(cipher_open(key, SPAN("here"), buf_all(&box), &out) &&
+           span_is(buf_all(&out), "clear text"));
     buf_reset(&out);
     EXPECT(!cipher_open(other, SPAN("here"), buf_all(&box), &out) && out.len == 0);
     EXPECT(!cipher_open(key, SPAN("there"), buf_all(&box), &out) && out.len == 0);
@@ -65,10 +65,9 @@ TEST(cipher_opens_only_what_it_sealed)
 TEST(cipher_known_vector)
 {
     static const uint8_t box[] = {
-        0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00,
-        0xce, 0xa7, 0x40, 0x3d, 0x4d, 0x60, 0x6b, 0x6e, 0x07, 0x4e, 0xc5, 0xd3,
-        0xba, 0xf3, 0x9d, 0x18, 0xd0, 0xd1, 0xc8, 0xa7, 0x99, 0x99, 0x6b, 0xf0,
-        0x26, 0x5b, 0x98, 0xb5, 0xd4, 0x8a, 0xb9, 0x19,
+        0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0xce, 0xa7, 0x40,
+        0x3d, 0x4d, 0x60, 0x6b, 0x6e, 0x07, 0x4e, 0xc5, 0xd3, 0xba, 0xf3, 0x9d, 0x18, 0xd0, 0xd1,
+        0xc8, 0xa7, 0x99, 0x99, 0x6b, 0xf0, 0x26, 0x5b, 0x98, 0xb5, 0xd4, 0x8a, 0xb9, 0x19,
     };
     static const uint8_t zeros[CIPHER_KEY];
     struct alloc heap;
@@ -80,12 +79,14 @@ TEST(cipher_known_vector)
     buf_close(&out);
 }
 
+/* The file never belongs to root, for whom other rules apply. */
 static bool reads(const char *text, size_t len, mode_t mode)
 {
     char path[] = "/tmp/confman-cipher-XXXXXX", why[CIPHER_WHY_MAX];
     uint8_t key[CIPHER_KEY];
     int fd = mkstemp(path);
     bool ok = fd >= 0 && write(fd, text, len) == (ssize_t)len && fchmod(fd, mode) == 0;
+    ok = ok && (geteuid() != 0 || fchown(fd, 1, 1) == 0);
     close(fd);
     ok = ok && cipher_key_file(path, key, why) == ERR_OK && key[0] == 'a' && key[31] == 'a';
     unlink(path);

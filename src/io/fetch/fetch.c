@@ -1,13 +1,17 @@
 #include "io/fetch/fetch.h"
+#define CURL_DISABLE_TYPECHECK /* Its macros cannot call through a function pointer. */
 #include <curl/curl.h>
 #include <malloc.h>
 #include <openssl/ssl.h>
+#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <strings.h>
 #include "base/check.h"
 #include "base/redact.h"
 #include "base/text.h"
 #include "base/version.h"
+#include "io/library/library.h"
 
 /* ---- memory: requests and answers pass through libcurl, and there are keys in them ---- */
 
@@ -29,10 +33,39 @@ static void *wiping_realloc(void *p, size_t size)
     return out;
 }
 
-void fetch_prepare(void)
+/* ---- loading: libcurl needs some 25 more libraries, and most processes never use it ---- */
+
+/* clang-format off */
+#define FUNCTIONS(X)                                                                      \
+    X(curl_global_init_mem) X(curl_easy_init) X(curl_easy_setopt) X(curl_easy_perform)    \
+    X(curl_easy_getinfo) X(curl_easy_reset) X(curl_easy_cleanup) X(curl_easy_strerror)    \
+    X(curl_slist_append) X(curl_slist_free_all) X(curl_url) X(curl_url_set)               \
+    X(curl_url_get) X(curl_url_cleanup) X(curl_free)
+/* clang-format on */
+static struct {
+    FUNCTIONS(LIBRARY_POINTER)
+} lib;
+static char load_error[FETCH_WHY_MAX];
+
+static void load(void)
 {
-    CHECK(curl_global_init_mem(CURL_GLOBAL_DEFAULT, malloc, wiping_free, wiping_realloc, strdup,
-                               calloc) == CURLE_OK);
+    static const char *const names[] = { FUNCTIONS(LIBRARY_NAME) NULL };
+    const char *why = library_load("libcurl.so.4", names, &lib);
+    if (!why && lib.curl_global_init_mem(CURL_GLOBAL_DEFAULT, malloc, wiping_free, wiping_realloc,
+                                         strdup, calloc) != CURLE_OK)
+        why = "it cannot be initialized";
+    if (why)
+        snprintf(load_error, sizeof(load_error),
+                 "HTTP requests to other servers need libcurl; install the package libcurl4 and "
+                 "restart confman: %.180s",
+                 why);
+}
+
+const char *fetch_load(void)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    CHECK(pthread_once(&once, load) == 0);
+    return load_error[0] ? load_error : NULL;
 }
 
 /* OpenSSL keeps what it has decrypted last, unless it is told not to. */
@@ -45,25 +78,64 @@ static CURLcode on_tls(CURL *c, void *context, void *unused)
 
 /* ---- requests ---- */
 
-static bool is_near(const char *host)
+static bool is_near(struct span host)
 {
-    return strcmp(host, "localhost") == 0 || strcmp(host, "127.0.0.1") == 0 ||
-           strcmp(host, "[::1]") == 0;
+    return span_is(host, "localhost") || span_is(host, "127.0.0.1") || span_is(host, "[::1]");
+}
+
+static bool is_port(const char *text, const char *end)
+{
+    size_t len = (size_t)(end - text);
+    return strspn(text, "0123456789") == len && len <= 5 &&
+           (!len || strtol(text, NULL, 10) <= 65535);
+}
+
+/* Returns the host of what follows "scheme://", or an empty span if that is malformed (RFC 3986
+ * 3.2). This runs on the event loop, where libcurl's parser may not be loaded. */
+static struct span host_of(const char *rest)
+{
+    for (const char *c = rest; *c; c++)
+        if ((unsigned char)*c <= ' ' || *c == 0x7f)
+            return SPAN_NONE;
+    const char *end = rest + strcspn(rest, "/?#");
+    const char *at = memchr(rest, '@', (size_t)(end - rest)), *host = at ? at + 1 : rest;
+    size_t len = strcspn(host, ":/?#@\\[]{}!$'\"^`*<>=;,+&()");
+    if (host[0] == '[') {
+        len = strcspn(host, "]/?#@");
+        if (host[len++] != ']')
+            return SPAN_NONE;
+    }
+    bool good = host + len == end || (host[len] == ':' && is_port(host + len + 1, end));
+    return good ? span_of(host, len) : SPAN_NONE;
 }
 
 bool fetch_allows(const char *url)
 {
-    char *scheme = NULL, *host = NULL;
-    CURLU *u = curl_url();
+    if (strncasecmp(url, "https://", 8) == 0)
+        return host_of(url + 8).len > 0;
+    return strncasecmp(url, "http://", 7) == 0 && is_near(host_of(url + 7));
+}
+
+/* libcurl decides where a request goes, so it must agree that plain HTTP stays on this machine. */
+static bool curl_finds_near(const char *url)
+{
+    char *host = NULL;
+    CURLU *u = lib.curl_url();
     CHECK(u != NULL);
-    bool ok = curl_url_set(u, CURLUPART_URL, url, CURLU_NON_SUPPORT_SCHEME) == CURLUE_OK &&
-              curl_url_get(u, CURLUPART_SCHEME, &scheme, 0) == CURLUE_OK &&
-              curl_url_get(u, CURLUPART_HOST, &host, 0) == CURLUE_OK;
-    ok = ok && (strcmp(scheme, "https") == 0 || (strcmp(scheme, "http") == 0 && is_near(host)));
-    curl_free(scheme);
-    curl_free(host);
-    curl_url_cleanup(u);
-    return ok;
+    bool near = lib.curl_url_set(u, CURLUPART_URL, url, 0) == CURLUE_OK &&
+                lib.curl_url_get(u, CURLUPART_HOST, &host, 0) == CURLUE_OK &&
+                is_near(span_text(host));
+    lib.curl_free(host);
+    lib.curl_url_cleanup(u);
+    return near;
+}
+
+static bool may_send(const struct fetch *f)
+{
+    if (f->plain_anywhere && strncmp(f->url, "http://", 7) == 0)
+        return true;
+    return fetch_allows(f->url) &&
+           (strncasecmp(f->url, "https:", 6) == 0 || curl_finds_near(f->url));
 }
 
 /* Fewer bytes taken than came is an error to curl. */
@@ -87,74 +159,94 @@ static int goes_on(void *context, curl_off_t a, curl_off_t b, curl_off_t d, curl
 static struct curl_slist *set_headers(CURL *c, const struct fetch *f)
 {
     struct curl_slist *list =
-        f->json ? curl_slist_append(NULL, "Content-Type: application/json") : NULL;
+        f->json ? lib.curl_slist_append(NULL, "Content-Type: application/json") : NULL;
     for (size_t i = 0; i < f->n_headers; i++)
-        list = curl_slist_append(list, f->headers[i]);
-    curl_easy_setopt(c, CURLOPT_HTTPHEADER, list);
+        list = lib.curl_slist_append(list, f->headers[i]);
+    lib.curl_easy_setopt(c, CURLOPT_HTTPHEADER, list);
     return list;
 }
 
 static void set_up(CURL *c, struct fetch *f, char *error)
 {
-    curl_easy_setopt(c, CURLOPT_URL, f->url);
-    curl_easy_setopt(c, CURLOPT_PROTOCOLS_STR, "http,https");
-    curl_easy_setopt(c, CURLOPT_FOLLOWLOCATION, 0L);
-    curl_easy_setopt(c, CURLOPT_NOSIGNAL, 1L);
-    curl_easy_setopt(c, CURLOPT_TIMEOUT_MS, (long)f->timeout_ms);
-    curl_easy_setopt(c, CURLOPT_SSLVERSION, (long)CURL_SSLVERSION_TLSv1_2);
-    curl_easy_setopt(c, CURLOPT_USERAGENT, "confman/" CONFMAN_VERSION);
-    curl_easy_setopt(c, CURLOPT_WRITEFUNCTION, take);
-    curl_easy_setopt(c, CURLOPT_WRITEDATA, f);
-    curl_easy_setopt(c, CURLOPT_ERRORBUFFER, error);
-    curl_easy_setopt(c, CURLOPT_FORBID_REUSE, (long)!f->keeps);
+    lib.curl_easy_setopt(c, CURLOPT_URL, f->url);
+    lib.curl_easy_setopt(c, CURLOPT_PROTOCOLS_STR, "http,https");
+    lib.curl_easy_setopt(c, CURLOPT_FOLLOWLOCATION, 0L);
+    lib.curl_easy_setopt(c, CURLOPT_NOSIGNAL, 1L);
+    lib.curl_easy_setopt(c, CURLOPT_TIMEOUT_MS, (long)f->timeout_ms);
+    lib.curl_easy_setopt(c, CURLOPT_SSLVERSION, (long)CURL_SSLVERSION_TLSv1_2);
+    lib.curl_easy_setopt(c, CURLOPT_USERAGENT, "confman/" CONFMAN_VERSION);
+    lib.curl_easy_setopt(c, CURLOPT_WRITEFUNCTION, take);
+    lib.curl_easy_setopt(c, CURLOPT_WRITEDATA, f);
+    lib.curl_easy_setopt(c, CURLOPT_ERRORBUFFER, error);
+    lib.curl_easy_setopt(c, CURLOPT_FORBID_REUSE, (long)!f->keeps);
     if (f->ca_file && f->ca_file[0])
-        curl_easy_setopt(c, CURLOPT_CAINFO, f->ca_file);
+        lib.curl_easy_setopt(c, CURLOPT_CAINFO, f->ca_file);
     if (f->ca_text.len) {
         struct curl_blob pem = { (void *)(uintptr_t)f->ca_text.data, f->ca_text.len,
                                  CURL_BLOB_COPY };
-        curl_easy_setopt(c, CURLOPT_CAINFO_BLOB, &pem);
-        curl_easy_setopt(c, CURLOPT_CAPATH, NULL);
+        lib.curl_easy_setopt(c, CURLOPT_CAINFO_BLOB, &pem);
+        lib.curl_easy_setopt(c, CURLOPT_CAPATH, NULL);
     }
     if (f->form || f->json)
-        curl_easy_setopt(c, CURLOPT_POSTFIELDS, f->json ? f->json : f->form);
-    curl_easy_setopt(c, CURLOPT_SSL_CTX_FUNCTION, on_tls);
-    if (strncmp(f->url, "http:", 5) == 0)
-        curl_easy_setopt(c, CURLOPT_PROXY, ""); /* what goes to this machine stays on it */
+        lib.curl_easy_setopt(c, CURLOPT_POSTFIELDS, f->json ? f->json : f->form);
+    lib.curl_easy_setopt(c, CURLOPT_SSL_CTX_FUNCTION, on_tls);
+    if (strncasecmp(f->url, "http:", 5) == 0)
+        lib.curl_easy_setopt(c, CURLOPT_PROXY, ""); /* what goes to this machine stays on it */
     if (f->stop) {
-        curl_easy_setopt(c, CURLOPT_NOPROGRESS, 0L);
-        curl_easy_setopt(c, CURLOPT_XFERINFOFUNCTION, goes_on);
-        curl_easy_setopt(c, CURLOPT_XFERINFODATA, f);
+        lib.curl_easy_setopt(c, CURLOPT_NOPROGRESS, 0L);
+        lib.curl_easy_setopt(c, CURLOPT_XFERINFOFUNCTION, goes_on);
+        lib.curl_easy_setopt(c, CURLOPT_XFERINFODATA, f);
     }
 }
 
 void fetch_close(struct fetch *f)
 {
-    curl_easy_cleanup(f->connection);
+    if (f->connection)
+        lib.curl_easy_cleanup(f->connection);
     f->connection = NULL;
+}
+
+static const char *_Atomic disabled_reason;
+
+void fetch_disable(const char *reason)
+{
+    atomic_store(&disabled_reason, reason);
 }
 
 enum err fetch_do(struct fetch *f)
 {
     char error[CURL_ERROR_SIZE] = "";
     long status = 0;
+    curl_off_t retry_after_s = 0;
+    const char *disabled = atomic_load(&disabled_reason);
     buf_reset(f->body);
-    if (!fetch_allows(f->url) && !(f->plain_anywhere && strncmp(f->url, "http://", 7) == 0)) {
+    if (disabled && !f->essential) {
+        snprintf(f->why, FETCH_WHY_MAX, "%s", disabled);
+        return ERR_IO;
+    }
+    if (fetch_load()) {
+        snprintf(f->why, FETCH_WHY_MAX, "%s", load_error);
+        return ERR_IO;
+    }
+    if (!may_send(f)) {
         snprintf(f->why, FETCH_WHY_MAX, "%.200s: only https: is asked", f->url);
         redact_urls(f->why);
         return ERR_BAD_REQUEST;
     }
-    CURL *c = f->connection = f->connection ? f->connection : curl_easy_init();
+    CURL *c = f->connection = f->connection ? f->connection : lib.curl_easy_init();
     CHECK(c != NULL);
     set_up(c, f, error);
     struct curl_slist *headers = set_headers(c, f);
-    CURLcode e = curl_easy_perform(c);
-    curl_easy_getinfo(c, CURLINFO_RESPONSE_CODE, &status);
+    CURLcode e = lib.curl_easy_perform(c);
+    lib.curl_easy_getinfo(c, CURLINFO_RESPONSE_CODE, &status);
+    lib.curl_easy_getinfo(c, CURLINFO_RETRY_AFTER, &retry_after_s);
     if (f->keeps)
-        curl_easy_reset(c);
+        lib.curl_easy_reset(c);
     else
         fetch_close(f);
-    curl_slist_free_all(headers);
+    lib.curl_slist_free_all(headers);
     f->status = (int)status;
+    f->retry_after_s = retry_after_s;
     if (e == CURLE_OK)
         return ERR_OK;
     if (e == CURLE_WRITE_ERROR) {
@@ -163,7 +255,7 @@ enum err fetch_do(struct fetch *f)
     }
     if (e == CURLE_ABORTED_BY_CALLBACK)
         return ERR_STOPPED;
-    snprintf(f->why, FETCH_WHY_MAX, "%.250s", error[0] ? error : curl_easy_strerror(e));
+    snprintf(f->why, FETCH_WHY_MAX, "%.250s", error[0] ? error : lib.curl_easy_strerror(e));
     redact_urls(f->why);
     return ERR_IO;
 }

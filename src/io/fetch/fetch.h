@@ -14,26 +14,32 @@ enum { FETCH_WHY_MAX = 300, FETCH_HEADERS_MAX = 8 };
 /* Texts are the caller's. */
 struct fetch {
     const char *url;
-    const char *form;    /* posted as application/x-www-form-urlencoded; NULL: a GET, unless ... */
-    const char *json;    /* ... posted as application/json */
+    const char *form; /* posted as application/x-www-form-urlencoded; NULL: a GET, unless ... */
+    const char *json; /* ... posted as application/json */
     const char *headers[FETCH_HEADERS_MAX]; /* "Name: value", more than the usual */
     size_t n_headers;
+    bool essential;          /* is sent even after fetch_disable */
     bool plain_anywhere;     /* plain HTTP is allowed to other machines, too */
     const atomic_bool *stop; /* true: gives up within a second; NULL: never */
-    const char *ca_file; /* whom to trust (PEM); "": the system's authorities */
-    struct span ca_text; /* the same as text, instead of the file; empty: not given */
-    int64_t timeout_ms;  /* for all of it */
-    size_t bytes_max;    /* of the answer */
-    int status;          /* of the answer */
-    struct buf *body;    /* open; gets the answer, of any status */
+    const char *ca_file;     /* whom to trust (PEM); "": the system's authorities */
+    struct span ca_text;     /* the same as text, instead of the file; empty: not given */
+    int64_t timeout_ms;      /* for all of it */
+    size_t bytes_max;        /* of the answer */
+    int status;              /* of the answer */
+    int64_t retry_after_s;   /* the answer's Retry-After header; at most 0 if it has none */
+    struct buf *body;        /* open; gets the answer, of any status */
     char why[FETCH_WHY_MAX];
     bool keeps;       /* the connection, for the next fetch_do of this struct, until fetch_close */
     void *connection; /* NULL at first */
 };
 
-/* Before any other thread is there. What libcurl gives back of memory is wiped from then on. */
-void fetch_prepare(void);
-/* Whether fetch_do would ask there at all. */
+/* Makes all later requests of this process fail with ERR_IO and this reason, unless they are
+ * essential. The text must stay valid. */
+void fetch_disable(const char *reason);
+/* Loads libcurl once, and returns NULL or an error message. It blocks, so the event loop may call
+ * it only at startup, to reject settings that cannot work. fetch_do calls it too. */
+const char *fetch_load(void) MUST_CHECK;
+/* Whether fetch_do would ask there at all. Does not need libcurl. */
 bool fetch_allows(const char *url);
 /* ERR_BAD_REQUEST: no such URL is asked; ERR_BODY_TOO_LARGE; ERR_STOPPED; ERR_IO: no answer, and
  * why; nothing of form, json or headers is in it. */

@@ -32,6 +32,7 @@ struct loop {
     VEC(int) out; /* descriptors that the system had no room to watch (epoll_ctl(2), ENOSPC) */
     int64_t spend_until_us;
     int64_t now_ms, wall_ms;
+    int64_t anchor_ms, tolerance_ms; /* see loop_anchor_wall */
     bool stopped;
     void (*on_signal)(void *, int);
     void *signal_context;
@@ -64,6 +65,18 @@ static void look_at_clock(struct loop *loop)
 {
     loop->now_ms = loop_clock_us() / 1000;
     loop->wall_ms = loop_wall_now_ms();
+    if (!loop->tolerance_ms)
+        return;
+    int64_t anchored_ms = loop_lasting_ms() + loop->anchor_ms;
+    if (loop->wall_ms > anchored_ms + loop->tolerance_ms ||
+        loop->wall_ms < anchored_ms - loop->tolerance_ms)
+        loop->wall_ms = anchored_ms;
+}
+
+void loop_anchor_wall(struct loop *loop, int64_t base_ms, int64_t tolerance_ms)
+{
+    loop->anchor_ms = base_ms;
+    loop->tolerance_ms = tolerance_ms;
 }
 
 static void take_wake(void *context, int fd, int events)

@@ -68,11 +68,14 @@ void loop_on_wake(struct loop *loop, void (*callback)(void *context), void *cont
 
 int64_t loop_now_ms(const struct loop *loop);  /* monotonic, as of this turn's begin */
 int64_t loop_wall_ms(const struct loop *loop); /* since 1970, as of this turn's begin */
-int64_t loop_clock_us(void);                   /* monotonic, now: for measuring */
+/* From now on, whenever the system's clock is more than tolerance_ms away from loop_lasting_ms() +
+ * base_ms, loop_wall_ms returns the latter. A tolerance of 0 ends that. */
+void loop_anchor_wall(struct loop *loop, int64_t base_ms, int64_t tolerance_ms);
+int64_t loop_clock_us(void); /* monotonic, now: for measuring */
 /* Since the system started, now; time in suspend counts. Who promises others something until a time
  * asks this: a process that was stopped in a turn would go by when the turn began. */
 int64_t loop_lasting_ms(void);
-int64_t loop_wall_now_ms(void);                /* since 1970, now, on any thread */
-uint64_t loop_random(void);                    /* from the system, for seeds and ids */
+int64_t loop_wall_now_ms(void); /* the system's clock, now, on any thread */
+uint64_t loop_random(void);     /* from the system, for seeds and ids */
 /* Ends the process at once, with status 1. */
 __attribute__((noreturn)) void loop_die(void);

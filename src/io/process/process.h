@@ -49,6 +49,9 @@ enum err process_spawn(char *const argv[], char *const environment[], int *id) M
 bool process_reap(int *id, int *status);
 void process_send(int id, int number);
 void process_kill(int id);
+/* Signals a command of process_spawn, if it is still running, and those of our descendants that are
+ * in its process group. Returns how many processes were reached; signal 0 only counts them. */
+int process_signal_group(int command, bool running, int number);
 /* ---- a program that is asked something ---- */
 
 /* Runs a file without words, in a group of its own, with this environment (ended by NULL). What it

@@ -19,7 +19,7 @@
     X(rd_kafka_event_destroy) X(rd_kafka_init_transactions) X(rd_kafka_begin_transaction) \
     X(rd_kafka_commit_transaction) X(rd_kafka_producev) X(rd_kafka_consume_start) \
     X(rd_kafka_consume) X(rd_kafka_consume_stop) X(rd_kafka_message_destroy) \
-    X(rd_kafka_query_watermark_offsets)
+    X(rd_kafka_query_watermark_offsets) X(rd_kafka_message_timestamp)
 /* clang-format on */
 static struct {
     FUNCTIONS(LIBRARY_POINTER)
@@ -37,6 +37,7 @@ struct kafka {
     int timeout_ms;
     rd_kafka_t *producer;
     rd_kafka_topic_t *topics[KAFKA_TOPICS];
+    bool missing[KAFKA_TOPICS];   /* only if the connection is read-only */
     char cause[SINK_WHY_MAX / 2]; /* the last broker connection error */
     bool denied; /* true if that connection error (`cause`) was an authentication failure */
 };
@@ -157,6 +158,9 @@ static bool open_topic(struct kafka *k, enum kafka_topic topic)
     if (!k->topics[topic])
         return sink_set_error(k->fault, true, "kafka: the properties do not allow transactions");
     rd_kafka_resp_err_t e = count_partitions(k, topic, &n);
+    k->missing[topic] = k->o.read_only && e == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
+    if (k->missing[topic])
+        return true;
     if (e == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART && !(e = create_topic(k, topic))) {
         /* Brokers learn about a new topic after a short delay. */
         for (int ms = 0; ms < k->timeout_ms; ms += TOPIC_POLL_MS) {
@@ -167,14 +171,6 @@ static bool open_topic(struct kafka *k, enum kafka_topic topic)
         }
     }
     return !e || failed(k, k->o.topics[topic], e, NULL);
-}
-
-bool kafka_is_reachable(struct kafka *k)
-{
-    int n;
-    rd_kafka_resp_err_t e = count_partitions(k, KAFKA_DATA, &n);
-    rd.rd_kafka_poll(k->producer, 0);
-    return !e || failed(k, k->o.topics[KAFKA_DATA], e, NULL);
 }
 
 bool kafka_get_offset_range(struct kafka *k, int64_t *first, int64_t *end)
@@ -189,6 +185,7 @@ bool kafka_get_offset_range(struct kafka *k, int64_t *first, int64_t *end)
         *first += low;
         *end += high;
     }
+    rd.rd_kafka_poll(k->producer, 0);
     return !e || failed(k, topic, e, NULL);
 }
 
@@ -203,7 +200,8 @@ struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
         sink_set_error(fault, true, "Kafka needs the package librdkafka1: %s", why);
         return NULL;
     }
-    /* murmur2 picks the same partitions as the Java clients. */
+    /* murmur2 picks the same partitions as the Java clients. A read-only connection skips the
+     * transactional ID. */
     const char *const own[] = { "transactional.id",
                                 o->transactional_id,
                                 "partitioner",
@@ -217,7 +215,7 @@ struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
     *k = (struct kafka){
         .alloc = alloc, .fault = fault, .o = *o, .timeout_ms = (int)o->timeout_s * 1000
     };
-    k->producer = new_handle(k, RD_KAFKA_PRODUCER, own);
+    k->producer = new_handle(k, RD_KAFKA_PRODUCER, o->read_only ? own + 2 : own);
     if (k->producer && open_topic(k, KAFKA_DATA) && open_topic(k, KAFKA_POSITION))
         return k;
     kafka_close(k);
@@ -280,7 +278,9 @@ static rd_kafka_resp_err_t read_partition(struct kafka *k, rd_kafka_topic_t *top
         rd_kafka_message_t *m = rd.rd_kafka_consume(topic, partition, k->timeout_ms);
         e = m ? m->err : RD_KAFKA_RESP_ERR__TIMED_OUT;
         if (m && !e)
-            visit(context, span_of(m->key, m->key_len), span_of(m->payload, m->len));
+            visit(context,
+                  &(struct kafka_record){ span_of(m->key, m->key_len), span_of(m->payload, m->len),
+                                          partition, rd.rd_kafka_message_timestamp(m, NULL) });
         if (m)
             rd.rd_kafka_message_destroy(m);
     }
@@ -303,6 +303,8 @@ bool kafka_read_topic(struct kafka *k, enum kafka_topic topic, int64_t tail, kaf
                                        "10",
                                        NULL };
     const struct rd_kafka_metadata *m = NULL;
+    if (k->missing[topic])
+        return true;
     rd_kafka_t *consumer = new_handle(k, RD_KAFKA_CONSUMER, own);
     if (!consumer)
         return false;

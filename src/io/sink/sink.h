@@ -76,6 +76,7 @@ struct kafka_options { /* the strings must outlive the connection */
     /* Librdkafka properties, as alternating names and values, ending with NULL. */
     const char *const *properties;
     int64_t partitions, timeout_s;
+    bool read_only; /* missing topics are not created, and are read as empty */
 };
 /* Connects, and creates missing topics. */
 struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
@@ -90,11 +91,15 @@ bool kafka_begin_transaction(struct kafka *k);
 bool kafka_produce(struct kafka *k, enum kafka_topic topic, struct span key, struct span value,
                    struct span revision);
 bool kafka_commit_transaction(struct kafka *k);
-bool kafka_is_reachable(struct kafka *k);
 /* Returns the first and end offsets of the data topic, each summed over its partitions. */
 bool kafka_get_offset_range(struct kafka *k, int64_t *first, int64_t *end);
 /* kafka_read_topic visits committed records in order, up to the end of each partition. It starts
  * `tail` offsets before the end, or at the beginning if tail is 0. */
-typedef void kafka_visit(void *context, struct span key, struct span value);
+struct kafka_record {
+    struct span key, value;
+    int32_t partition;
+    int64_t written_ms;
+};
+typedef void kafka_visit(void *context, const struct kafka_record *record);
 bool kafka_read_topic(struct kafka *k, enum kafka_topic topic, int64_t tail, kafka_visit *visit,
                       void *context);

@@ -116,7 +116,7 @@ enum err tcp_listen(const struct tcp_address *a, int *fd, char *why)
     int failed = look_up(a, true, &list);
     if (failed) {
         snprintf(why, TCP_WHY_MAX, "%.200s:%s: %.100s", a->host, a->port, gai_strerror(failed));
-        return ERR_IO;
+        return ERR_NOT_FOUND;
     }
     for (first = list; first && first->ai_family != AF_INET;)
         first = first->ai_next;
@@ -131,7 +131,8 @@ enum err tcp_listen(const struct tcp_address *a, int *fd, char *why)
         return tcp_listen(&ipv4, fd, why);
     }
     snprintf(why, TCP_WHY_MAX, "%.200s:%s: %s", a->host, a->port, strerror(saved));
-    return ERR_IO;
+    bool named = !strchr(a->host, ':') && a->host[strspn(a->host, "0123456789.")];
+    return named && saved == EADDRNOTAVAIL ? ERR_NOT_FOUND : ERR_IO;
 }
 
 uint16_t tcp_port(int fd)

@@ -26,7 +26,7 @@ bool tcp_is_loopback(const struct tcp_address *a);
 /* Binds and listens, not blocking; of a name's addresses at the first of IPv4, if it has one. A
  * unix socket that a dead process left is taken over, nothing else is; its owner and group may
  * connect, as far as the process's umask lets them. why gets the reason, TCP_WHY_MAX bytes.
- * ERR_IO. */
+ * ERR_NOT_FOUND if the host is a name that resolves to no address of this machine; ERR_IO. */
 enum err tcp_listen(const struct tcp_address *a, int *fd, char *why) MUST_CHECK;
 uint16_t tcp_port(int fd); /* that a listener really has: port 0 lets the system choose */
 void tcp_unlisten(int fd); /* closes a listener; a unix socket's file goes too */

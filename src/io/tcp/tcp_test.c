@@ -20,9 +20,9 @@ TEST(tcp_addresses)
         { "unix:/run/x.sock", "/run/x.sock", "", false },
         { "unixs:///run/a:1.sock", "/run/a:1.sock", "", true },
     };
-    static const char *const bad[] = { "",      "a",       "a:",         "a:x",    "a:65536",
-                                       "::1:1", "a:1x",    "ftp://a:1:", "a:-1",   "a:+1",
-                                       "a: 1",  "a:00001x", "[::1:1",    "::1]:1", "a:123456",
+    static const char *const bad[] = { "",      "a",        "a:",         "a:x",    "a:65536",
+                                       "::1:1", "a:1x",     "ftp://a:1:", "a:-1",   "a:+1",
+                                       "a: 1",  "a:00001x", "[::1:1",     "::1]:1", "a:123456",
                                        "unix:", "unix://" };
     struct tcp_address a;
     bool tls;
@@ -127,7 +127,7 @@ TEST(tcp_says_why_not)
     tcp_close(fd);
     EXPECT(tcp_connect(&a, 1000, &again, why) == ERR_IO && strstr(why, "refused"));
     strcpy(a.host, "a..b");
-    EXPECT(tcp_listen(&a, &again, why) == ERR_IO && strstr(why, "a..b"));
+    EXPECT(tcp_listen(&a, &again, why) == ERR_NOT_FOUND && strstr(why, "a..b"));
     EXPECT(tcp_connect(&a, 1000, &again, why) == ERR_IO && !tcp_is_loopback(&a));
 }
 

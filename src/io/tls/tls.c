@@ -223,12 +223,17 @@ void tls_peer_certificate(const struct tls *t, struct buf *out)
 
 void tls_peer_name(const struct tls *t, struct buf *out)
 {
-    static const int kinds[TLS_NAMES] = { [TLS_NAME_URI] = GEN_URI,
-                                          [TLS_NAME_DNS] = GEN_DNS,
-                                          [TLS_NAME_EMAIL] = GEN_EMAIL };
+    static const int kinds[TLS_NAMES] = {
+        [TLS_NAME_URI] = GEN_URI, [TLS_NAME_DNS] = GEN_DNS, [TLS_NAME_EMAIL] = GEN_EMAIL
+    };
     X509 *cert = t->nameless ? NULL : SSL_get0_peer_certificate(t->ssl);
-    if (cert && t->named_by == TLS_NAME_CN)
-        common_name(cert, out);
-    else if (cert)
+    size_t start = out->len;
+    if (!cert)
+        return;
+    common_name(cert, out);
+    bool member = span_is(span_from(buf_all(out), start), TLS_MEMBER_NAME);
+    if (member || t->named_by != TLS_NAME_CN)
+        out->len = start;
+    if (!member && t->named_by != TLS_NAME_CN)
         alternative_name(cert, kinds[t->named_by], out);
 }

@@ -199,13 +199,25 @@ static enum err set_rules(SSL_CTX *ctx, const struct tls_options *o, char *why)
 
 /* ---- ciphers and versions ---- */
 
+/* Go still has these suites, so lists that were written for etcd name them beside better ones. */
+static bool is_retired_cipher(const char *name)
+{
+    return strstr(name, "_WITH_3DES_") || strstr(name, "_WITH_RC4_");
+}
+
 /* OpenSSL's names are other ones; and TLS 1.3 has a list of its own. */
 static enum err set_ciphers(SSL_CTX *ctx, const char *names, char *why)
 {
     char old[2048] = "", new[512] = "", one[128];
+    bool skipped = false;
     for (const char *at = names; *at;) {
         size_t len = strcspn(at, ",");
         snprintf(one, sizeof(one), "%.*s", (int)len, at);
+        at += len + (at[len] == ',');
+        if (is_retired_cipher(one)) {
+            skipped = true;
+            continue;
+        }
         size_t end = strlen(one);
         if (end > 9 && strcmp(one + end - 9, "_POLY1305") == 0) /* an older name of Go's */
             snprintf(one + end, sizeof(one) - end, "_SHA256");
@@ -216,8 +228,9 @@ static enum err set_ciphers(SSL_CTX *ctx, const char *names, char *why)
         if (!found || strcmp(found, "(NONE)") == 0 || used + strlen(found) + 2 > room)
             return tls_refuse("cipher-suites: not known:", one, why);
         snprintf(list + used, room - used, "%s%s", used ? ":" : "", found);
-        at += len + (at[len] == ',');
     }
+    if (skipped && !old[0])
+        return tls_refuse("cipher-suites: RC4 and 3DES are not supported:", names, why);
     if (old[0] && SSL_CTX_set_cipher_list(ctx, old) != 1)
         return tls_refuse("cipher-suites", old, why);
     if (new[0] && SSL_CTX_set_ciphersuites(ctx, new) != 1)
@@ -254,6 +267,17 @@ static enum err set_versions(SSL_CTX *ctx, const struct tls_options *o, char *wh
 
 /* ---- certificates ---- */
 
+/* OpenSSL loads DSA keys and keys on any curve, but clients offer neither (RFC 8446 4.2.3), so
+ * every handshake would fail. */
+static bool is_usable_key(const EVP_PKEY *key)
+{
+    char curve[64] = "";
+    if (!EVP_PKEY_is_a(key, "EC"))
+        return !EVP_PKEY_is_a(key, "DSA") && !EVP_PKEY_is_a(key, "SM2");
+    int nid = EVP_PKEY_get_group_name(key, curve, sizeof(curve), NULL) ? OBJ_txt2nid(curve) : 0;
+    return nid == NID_X9_62_prime256v1 || nid == NID_secp384r1 || nid == NID_secp521r1;
+}
+
 static enum err load_own(SSL_CTX *ctx, const struct tls_options *o, char *why)
 {
     if (given(o->cert_file) && SSL_CTX_use_certificate_chain_file(ctx, o->cert_file) != 1)
@@ -262,6 +286,14 @@ static enum err load_own(SSL_CTX *ctx, const struct tls_options *o, char *why)
         return tls_refuse("private key", o->key_file, why);
     if (given(o->key_file) && SSL_CTX_check_private_key(ctx) != 1)
         return tls_refuse("private key does not fit the certificate:", o->key_file, why);
+    if (given(o->key_file) && !is_usable_key(SSL_CTX_get0_privatekey(ctx))) {
+        ERR_clear_error();
+        snprintf(why, TLS_WHY_MAX,
+                 "private key %.120s: TLS clients do not support its type or curve; use RSA, "
+                 "Ed25519, P-256, P-384 or P-521",
+                 o->key_file);
+        return ERR_BAD_REQUEST;
+    }
     return ERR_OK;
 }
 

@@ -1,4 +1,4 @@
-/* Creates and parses the mesh's certificates with OpenSSL. */
+/* Creates and parses the certificates of the mesh and of members with OpenSSL. */
 #include "io/x509/x509.h"
 #include <openssl/err.h>
 #include <openssl/pem.h>
@@ -145,29 +145,100 @@ static bool describe_service(X509 *cert, X509 *signer, const struct x509_cert_sp
            add_extension(cert, signer, NID_subject_alt_name, names);
 }
 
-static bool describe(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
+/* The path length leaves room for the cross-certificate of a rotation. */
+static bool describe_cluster_ca(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
+{
+    char name[TEXT_MAX];
+    const uint8_t *serial = ASN1_STRING_get0_data(X509_get0_serialNumber(cert));
+    (void)o;
+    snprintf(name, sizeof(name), "confman cluster CA %02x%02x%02x%02x", serial[0], serial[1],
+             serial[2], serial[3]);
+    return add_subject_entry(cert, NID_commonName, name) &&
+           add_extension(cert, signer, NID_basic_constraints, "critical,CA:TRUE,pathlen:1") &&
+           add_extension(cert, signer, NID_key_usage, "critical,keyCertSign,cRLSign");
+}
+
+/* Copies the next host of a comma-separated list. Returns false at the end. */
+static bool next_host(const char **list, char host[TEXT_MAX])
+{
+    *list += strspn(*list, ",");
+    size_t len = strcspn(*list, ",");
+    snprintf(host, TEXT_MAX, "%.*s", (int)len, *list);
+    *list += len;
+    return len > 0;
+}
+
+static bool add_hosts(GENERAL_NAMES *names, const char *hosts)
+{
+    char host[TEXT_MAX];
+    while (next_host(&hosts, host)) {
+        ASN1_OCTET_STRING *ip = a2i_IPADDRESS(host);
+        int type = ip || strchr(host, ':') ? GEN_IPADD : GEN_DNS;
+        GENERAL_NAME *name = a2i_GENERAL_NAME(NULL, NULL, NULL, type, host, 0);
+        bool known = false;
+        ASN1_OCTET_STRING_free(ip);
+        if (!name)
+            return false;
+        for (int i = 0; i < sk_GENERAL_NAME_num(names); i++)
+            known = known || GENERAL_NAME_cmp(sk_GENERAL_NAME_value(names, i), name) == 0;
+        if (known)
+            GENERAL_NAME_free(name);
+        else
+            CHECK(sk_GENERAL_NAME_push(names, name) > 0);
+    }
+    return true;
+}
+
+static bool describe_member(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
+{
+    GENERAL_NAMES *names = GENERAL_NAMES_new();
+    CHECK(names != NULL);
+    bool good = add_hosts(names, o->hosts) && add_hosts(names, "localhost,127.0.0.1,::1") &&
+                X509_add1_ext_i2d(cert, NID_subject_alt_name, names, 0, 0) == 1;
+    GENERAL_NAMES_free(names);
+    return good && add_subject_entry(cert, NID_commonName, TLS_MEMBER_NAME) &&
+           add_extension(cert, signer, NID_basic_constraints, "critical,CA:FALSE") &&
+           add_extension(cert, signer, NID_key_usage, "critical,digitalSignature") &&
+           add_extension(cert, signer, NID_ext_key_usage, "serverAuth,clientAuth");
+}
+
+static bool set_version_and_serial(X509 *cert)
 {
     uint8_t serial[X509_SERIAL_DIGITS / 2];
     CHECK(RAND_bytes(serial, sizeof(serial)) == 1);
     /* Makes the serial number positive and avoids a leading zero. */
     serial[0] = (serial[0] & 0x3f) | 0x40;
     return X509_set_version(cert, X509_VERSION_3) &&
-           ASN1_STRING_set(X509_get_serialNumber(cert), serial, sizeof(serial)) &&
-           ASN1_TIME_set(X509_getm_notBefore(cert), o->from_s) &&
-           ASN1_TIME_set(X509_getm_notAfter(cert), o->until_s) &&
-           set_key_from_request(cert, o->request) &&
-           (o->kind == X509_KIND_SERVICE ? describe_service : describe_authority)(cert, signer,
-                                                                                  o) &&
-           X509_set_issuer_name(cert, X509_get_subject_name(signer)) &&
-           add_extension(cert, signer, NID_subject_key_identifier, "hash") &&
-           (signer == cert ||
+           ASN1_STRING_set(X509_get_serialNumber(cert), serial, sizeof(serial));
+}
+
+/* An operator's own CA may have no key identifier. */
+static bool name_issuer(X509 *cert, X509 *signer)
+{
+    return X509_set_issuer_name(cert, X509_get_subject_name(signer)) &&
+           (signer == cert || !X509_get0_subject_key_id(signer) ||
             add_extension(cert, signer, NID_authority_key_identifier, "keyid:always"));
+}
+
+static bool describe(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
+{
+    static bool (*const kinds[])(X509 *, X509 *, const struct x509_cert_spec *) = {
+        [X509_KIND_ROOT] = describe_authority,  [X509_KIND_ISSUER] = describe_authority,
+        [X509_KIND_SERVICE] = describe_service, [X509_KIND_CLUSTER_CA] = describe_cluster_ca,
+        [X509_KIND_MEMBER] = describe_member,
+    };
+    return set_version_and_serial(cert) && ASN1_TIME_set(X509_getm_notBefore(cert), o->from_s) &&
+           ASN1_TIME_set(X509_getm_notAfter(cert), o->until_s) &&
+           set_key_from_request(cert, o->request) && kinds[o->kind](cert, signer, o) &&
+           add_extension(cert, signer, NID_subject_key_identifier, "hash") &&
+           name_issuer(cert, signer);
 }
 
 struct span x509_issue_cert(const struct x509_cert_spec *order, struct arena *arena)
 {
     X509 *cert = X509_new(), *other = read_certificate(order->signer);
-    X509 *signer = order->kind == X509_KIND_ROOT ? cert : other;
+    X509 *signer =
+        order->kind == X509_KIND_ROOT || order->kind == X509_KIND_CLUSTER_CA ? cert : other;
     EVP_PKEY *key = read_key(order->signer_key);
     BIO *out = BIO_new(BIO_s_mem());
     CHECK(cert && out);
@@ -225,6 +296,130 @@ bool x509_parse_cert(struct span chain, struct span signers, struct arena *arena
     X509_free(cert);
     ERR_clear_error();
     return good;
+}
+
+/* ---- the cluster CA ---- */
+
+static STACK_OF(X509) * read_certificates(struct span pem)
+{
+    STACK_OF(X509) *all = sk_X509_new_null();
+    BIO *in = reader(pem);
+    CHECK(all != NULL);
+    for (X509 *one; (one = PEM_read_bio_X509(in, NULL, no_password, NULL)) != NULL;)
+        CHECK(sk_X509_push(all, one) > 0);
+    BIO_free(in);
+    ERR_clear_error();
+    return all;
+}
+
+bool x509_covers_hosts(struct span chain, const char *hosts)
+{
+    char host[TEXT_MAX];
+    X509 *cert = read_certificate(chain);
+    bool good = cert != NULL;
+    while (good && next_host(&hosts, host))
+        good = X509_check_ip_asc(cert, host, 0) == 1 ||
+               X509_check_host(cert, host, 0, X509_CHECK_FLAG_NEVER_CHECK_SUBJECT, NULL) == 1;
+    X509_free(cert);
+    ERR_clear_error();
+    return good;
+}
+
+static struct span fingerprint_of(const X509 *cert, struct arena *arena)
+{
+    uint8_t hash[EVP_MAX_MD_SIZE];
+    unsigned len;
+    if (!cert || !X509_digest(cert, EVP_sha256(), hash, &len))
+        return SPAN_NONE;
+    char *digits = arena_zero(arena, 2 * (size_t)len + 1);
+    hex_encode(span_of(hash, len), digits);
+    return span_of(digits, 2 * (size_t)len);
+}
+
+struct span x509_fingerprint(struct span chain, struct arena *arena)
+{
+    X509 *cert = read_certificate(chain);
+    struct span digits = fingerprint_of(cert, arena);
+    X509_free(cert);
+    ERR_clear_error();
+    return digits;
+}
+
+/* Writes all certificates if `fingerprint` is NULL. */
+static struct span select_certs(struct span pem, const struct span *fingerprint,
+                                struct arena *arena)
+{
+    STACK_OF(X509) *all = read_certificates(pem);
+    BIO *out = BIO_new(BIO_s_mem());
+    bool good = true;
+    CHECK(out != NULL);
+    for (int i = 0; i < sk_X509_num(all); i++)
+        if (!fingerprint || span_equal(fingerprint_of(sk_X509_value(all, i), arena), *fingerprint))
+            good = good && PEM_write_bio_X509(out, sk_X509_value(all, i));
+    sk_X509_pop_free(all, X509_free);
+    return finish(out, good, arena);
+}
+
+struct span x509_extract_certs(struct span pem, struct arena *arena)
+{
+    return select_certs(pem, NULL, arena);
+}
+
+struct span x509_find_cert(struct span pem, struct span fingerprint, struct arena *arena)
+{
+    return select_certs(pem, &fingerprint, arena);
+}
+
+static bool describe_cross(X509 *cert, X509 *ca, X509 *signer)
+{
+    int key_id = X509_get_ext_by_NID(ca, NID_subject_key_identifier, -1);
+    return set_version_and_serial(cert) && X509_set_subject_name(cert, X509_get_subject_name(ca)) &&
+           X509_set_pubkey(cert, X509_get0_pubkey(ca)) &&
+           X509_set1_notBefore(cert, X509_get0_notBefore(signer)) &&
+           X509_set1_notAfter(cert, X509_get0_notAfter(ca)) &&
+           add_extension(cert, signer, NID_basic_constraints, "critical,CA:TRUE,pathlen:0") &&
+           add_extension(cert, signer, NID_key_usage, "critical,keyCertSign,cRLSign") &&
+           (key_id < 0 || X509_add_ext(cert, X509_get_ext(ca, key_id), -1)) &&
+           name_issuer(cert, signer);
+}
+
+struct span x509_cross_sign(struct span ca, struct span signer, struct span signer_key,
+                            struct arena *arena)
+{
+    X509 *cert = X509_new(), *subject = read_certificate(ca), *issuer = read_certificate(signer);
+    EVP_PKEY *key = read_key(signer_key);
+    BIO *out = BIO_new(BIO_s_mem());
+    CHECK(cert && out);
+    bool good = subject && issuer && key && describe_cross(cert, subject, issuer) &&
+                X509_sign(cert, key, EVP_sha256()) > 0 && PEM_write_bio_X509(out, cert);
+    X509_free(cert);
+    X509_free(subject);
+    X509_free(issuer);
+    EVP_PKEY_free(key);
+    return finish(out, good, arena);
+}
+
+const char *x509_verify_member(struct span certificate, struct span chain, struct span trusted)
+{
+    static const int purposes[] = { X509_PURPOSE_SSL_SERVER, X509_PURPOSE_SSL_CLIENT };
+    STACK_OF(X509) *shown = read_certificates(chain), *anchors = read_certificates(trusted);
+    X509 *cert = read_certificate(certificate);
+    const char *why = cert ? NULL : "it is not a certificate";
+    for (size_t i = 0; !why && i < sizeof(purposes) / sizeof(*purposes); i++) {
+        X509_STORE_CTX *context = X509_STORE_CTX_new();
+        CHECK(context && X509_STORE_CTX_init(context, NULL, cert, shown));
+        X509_STORE_CTX_set0_trusted_stack(context, anchors);
+        X509_STORE_CTX_set_flags(context, X509_V_FLAG_PARTIAL_CHAIN);
+        X509_STORE_CTX_set_purpose(context, purposes[i]);
+        if (X509_verify_cert(context) != 1)
+            why = X509_verify_cert_error_string(X509_STORE_CTX_get_error(context));
+        X509_STORE_CTX_free(context);
+    }
+    X509_free(cert);
+    sk_X509_pop_free(shown, X509_free);
+    sk_X509_pop_free(anchors, X509_free);
+    ERR_clear_error();
+    return why;
 }
 
 /* ---- revocation lists ---- */

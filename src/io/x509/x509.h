@@ -1,5 +1,5 @@
-/* x509: the mesh's keys (P-256), signing requests, certificates and revocation lists, built on
- * OpenSSL.
+/* x509: keys (P-256), signing requests, certificates and revocation lists of the mesh and of the
+ * cluster's members, built on OpenSSL.
  *
  * Inputs and results are PEM, and results are allocated in the given arena. An empty result means
  * that an input was invalid. Times are Unix seconds. See RFC 5280 and SPIFFE's X509-SVID. */
@@ -9,7 +9,13 @@
 #include "base/arena.h"
 
 enum { X509_SERIAL_DIGITS = 32 };
-enum x509_kind { X509_KIND_ROOT, X509_KIND_ISSUER, X509_KIND_SERVICE };
+enum x509_kind {
+    X509_KIND_ROOT,
+    X509_KIND_ISSUER,
+    X509_KIND_SERVICE,
+    X509_KIND_CLUSTER_CA,
+    X509_KIND_MEMBER,
+};
 
 struct span x509_generate_key(struct arena *arena);
 struct span x509_create_csr(struct span key, struct arena *arena);
@@ -22,6 +28,9 @@ struct x509_cert_spec {
     const char *region; /* Added to the subject of an intermediate CA certificate; may be NULL. */
     /* Subject alternative names of a service certificate; dns may be NULL. */
     const char *uri, *dns;
+    /* Names and IP addresses of a member certificate, separated by commas. The certificate is also
+     * valid for the loopback addresses. */
+    const char *hosts;
     /* The signing CA's certificate and key. For a self-signed root, signer is empty and signer_key
      * is the root's own key. */
     struct span signer, signer_key;
@@ -37,6 +46,21 @@ struct x509_cert_info {
  * in it must have signed that certificate. */
 bool x509_parse_cert(struct span chain, struct span signers, struct arena *arena,
                      struct x509_cert_info *out);
+
+/* True if the first certificate is valid for all hosts of a comma-separated list. */
+bool x509_covers_hosts(struct span chain, const char *hosts);
+/* The SHA-256 of the first certificate, in lower-case hexadecimal. */
+struct span x509_fingerprint(struct span chain, struct arena *arena);
+/* Returns the certificates of a PEM text, without anything else that it holds. */
+struct span x509_extract_certs(struct span pem, struct arena *arena);
+/* Returns the certificate of a PEM text that has this fingerprint. */
+struct span x509_find_cert(struct span pem, struct span fingerprint, struct arena *arena);
+/* Returns a certificate with the name and key of the CA `ca`, signed by another CA. */
+struct span x509_cross_sign(struct span ca, struct span signer, struct span signer_key,
+                            struct arena *arena);
+/* Verifies a certificate for use by both a TLS server and a client, as one who trusts `trusted` and
+ * is shown `chain` would. Returns NULL, or the reason why it is rejected. */
+const char *x509_verify_member(struct span certificate, struct span chain, struct span trusted);
 
 /* Creates a CRL that is valid as long as the issuer. Each serial has X509_SERIAL_DIGITS digits. */
 struct span x509_create_crl(struct span issuer, struct span key, const struct span *serials,

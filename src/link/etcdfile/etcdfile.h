@@ -71,6 +71,13 @@ struct etcdfile_log {
     uint64_t after;  /* entries of the database end here */
     uint64_t beyond; /* the first one behind it that changes what a database has; 0: none */
     uint64_t last;   /* of all */
+    uint64_t cluster, member; /* the ids of the log's owner */
+    /* False while the log has only what `etcdutl snapshot restore` writes: one entry of term 1 for
+     * each member. */
+    bool has_run;
+    /* Optional. Receives each of those members, with its description in JSON. */
+    void (*on_member)(void *context, uint64_t id, struct span json);
+    void *context;
 };
 
 /* One file of it; a torn end is the end. ERR_CORRUPT: it is no log. */

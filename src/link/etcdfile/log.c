@@ -6,7 +6,7 @@
 #include "wire/protobuf/protobuf.h"
 
 enum { RECORD_METADATA = 1, RECORD_ENTRY, RECORD_STATE, RECORD_CRC, RECORD_SNAPSHOT };
-enum { ENTRY_NORMAL = 0 };
+enum { ENTRY_NORMAL = 0, ENTRY_CONF_CHANGE = 1 };
 
 /* Fields of etcdserverpb.InternalRaftRequest that change what stands in a database and is taken
  * over: put, delete, transaction, compaction, leases; users and roles. The rest is about members,
@@ -31,6 +31,33 @@ static bool matters(const struct pb_wal_entry *e)
     return false;
 }
 
+/* Reads etcdserverpb.Metadata. */
+static void read_metadata(struct etcdfile_log *l, struct span data)
+{
+    struct pb_field field = { 0 };
+    while (data.len && pb_next(&data, &field)) {
+        if (field.tag == 1 << 3)
+            l->member = field.number;
+        else if (field.tag == 2 << 3)
+            l->cluster = field.number;
+    }
+}
+
+/* Reads a raftpb.ConfChange. */
+static void read_first_member(struct etcdfile_log *l, struct span data)
+{
+    struct pb_field field = { 0 };
+    struct span json = SPAN_NONE;
+    uint64_t id = 0;
+    while (data.len && pb_next(&data, &field)) {
+        if (field.tag == 3 << 3)
+            id = field.number;
+        else if (field.tag == (4 << 3 | 2))
+            json = field.bytes;
+    }
+    l->on_member(l->context, id, json);
+}
+
 static enum err take_entry(struct etcdfile_log *l, struct span data, struct arena *arena)
 {
     struct pb_wal_entry e;
@@ -40,6 +67,9 @@ static enum err take_entry(struct etcdfile_log *l, struct span data, struct aren
         l->beyond = 0; /* what stood there before is void */
     if (e.index > l->after && !l->beyond && matters(&e))
         l->beyond = e.index;
+    l->has_run = l->has_run || e.term != 1 || e.type != ENTRY_CONF_CHANGE || e.index != l->last + 1;
+    if (!l->has_run && l->on_member)
+        read_first_member(l, e.data);
     l->last = e.index;
     return ERR_OK;
 }
@@ -64,6 +94,8 @@ enum err etcdfile_log(struct etcdfile_log *l, struct span file, struct arena *ar
         if (!any && r.type != RECORD_CRC)
             return ERR_CORRUPT;
         any = true;
+        if (r.type == RECORD_METADATA)
+            read_metadata(l, r.data);
         if (r.type == RECORD_ENTRY && take_entry(l, r.data, arena) != ERR_OK)
             return ERR_CORRUPT;
     }

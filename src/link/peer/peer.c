@@ -177,7 +177,8 @@ static void store_u32(uint8_t *p, uint32_t v)
 
 bool peer_is_greeting(unsigned type)
 {
-    return (type >= PEER_HELLO && type <= PEER_JOINED) || type == PEER_REGION;
+    return (type >= PEER_HELLO && type <= PEER_JOINED) || type == PEER_REGION ||
+           type == PEER_AUTO_JOIN;
 }
 
 void peer_encode(const struct peer_frame *f, uint8_t version, struct buf *out)
@@ -201,6 +202,7 @@ void peer_encode(const struct peer_frame *f, uint8_t version, struct buf *out)
 uint8_t peer_since(enum peer_type type)
 {
     return peer_is_greeting(type)    ? 1 /* said in that one, by whoever knows it */
+           : type > PEER_FACTS       ? 13
            : type >= PEER_FACTS_ASK  ? 12
            : type > PEER_REGION      ? 8
            : type >= PEER_PROBED     ? 7

@@ -1,4 +1,5 @@
 /* Formats a config or flag change as JSON. Redis, Kafka and webhook sinks share this format. */
+#include "base/hash.h"
 #include "base/number.h"
 #include "link/sink/sink.h"
 #include "wire/json/json.h"
@@ -67,18 +68,30 @@ void sink_message_write(const struct feed_change *c, struct buf *out)
     buf_u8(out, '}');
 }
 
-/* Returns the number after the last occurrence of a field name in a JSON message. The numeric
- * fields come after the config's value, and only strings with escaped quotes follow them, so the
- * last occurrence is the real field. */
+/* Returns the offset of the last occurrence of a field name in a JSON message, or its length. The
+ * numeric fields come after the config's value, and only strings with escaped quotes follow them,
+ * so the last occurrence is the real field. */
+static size_t last_field(struct span text, struct span name)
+{
+    for (size_t at = text.len; at-- > 0;)
+        if (text.data[at] == ',' && span_starts(span_from(text, at), name))
+            return at;
+    return text.len;
+}
+
 static int64_t last_number(struct span text, struct span name)
 {
     uint64_t number = 0;
-    for (size_t at = text.len; at-- > 0;)
-        if (text.data[at] == ',' && span_starts(span_from(text, at), name)) {
-            (void)number_digits(span_from(text, at + name.len), &number);
-            break;
-        }
+    size_t at = last_field(text, name);
+    if (at < text.len)
+        (void)number_digits(span_from(text, at + name.len), &number);
     return number <= INT64_MAX ? (int64_t)number : 0;
+}
+
+uint64_t sink_message_digest(struct span text)
+{
+    return hash_bytes(span_of(text.data, last_field(text, SPAN(",\"version\":"))),
+                      (uint64_t)last_number(text, SPAN(",\"timestamp\":")));
 }
 
 void sink_message_read(struct span text, struct feed_change *out)

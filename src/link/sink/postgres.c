@@ -1,6 +1,7 @@
 /* Turns changes into PostgreSQL statements. The SQL is constant; each column of a batch is one
  * parameter, an array in binary format (see array_recv in PostgreSQL's arrayfuncs.c). */
 #include "base/check.h"
+#include "base/hash.h"
 #include "base/number.h"
 #include "link/sink/sink.h"
 #include "wire/json/json.h"
@@ -17,14 +18,28 @@ enum { ENABLED = AUTHOR + 1, PERCENTAGE, USERS, DEFINITION }; /* further columns
     "$7::text[], $8::text[]"
 #define CONFIG_COLUMNS                                                                             \
     "key, environment, version, updated_at, updated_by, value, value_type, change_log"
-#define INSERT_FLAGS                                                                               \
-    "INSERT INTO feature_flags (flag_name, environment, version, updated_at, updated_by, "         \
-    "enabled, percentage, target_users"
-#define FLAG_VALUES ") SELECT n, e, v, t, b, o::boolean, p::integer, u::text[]"
-#define FLAG_ROWS " FROM " ARRAYS ", $9::text[]) AS r(n, e, v, t, b, o, p, u, d)"
-#define DELETE(table, name)                                                                        \
-    "DELETE FROM " table " t USING unnest($1::text[], $2::text[]) AS r(n, e) WHERE t." name        \
-    " = r.n AND t.environment = r.e"
+/* clang-format off */
+#define SAME_NAME(row, name) row "." name " = r.n AND " row ".environment = r.e"
+/* Deletes the rows of deleted names, which are passed with version 0. A table that another program
+ * filled may have several versions of a name; all but the newest are deleted too. */
+#define DELETE(table, name) \
+    "DELETE FROM " table " t USING unnest($1::text[], $2::text[], $3::bigint[]) AS r(n, e, v) " \
+    "WHERE " SAME_NAME("t", name) " AND (r.v = 0 OR EXISTS (SELECT FROM " table " o WHERE " \
+    SAME_NAME("o", name) " AND o.version > t.version))"
+/* Updates existing rows in place, so that their ids, other columns and foreign keys stay, and
+ * inserts the rest. ON CONFLICT would need a unique index on the name, which the tables lack. */
+#define UPSERT(table, name, last_type, columns, values) \
+    "WITH r AS (SELECT * FROM " ARRAYS ", $9::" last_type "[]) " \
+    "AS r(n, e, v, t, b, c6, c7, c8, c9)), " \
+    "updated AS (UPDATE " table " t SET (version, updated_at, updated_by, " columns ") = " \
+    "(r.v, r.t, r.b, " values ") FROM r WHERE " SAME_NAME("t", name) ") " \
+    "INSERT INTO " table " (" name ", environment, version, updated_at, updated_by, " columns ") " \
+    "SELECT r.n, r.e, r.v, r.t, r.b, " values " FROM r WHERE NOT EXISTS (SELECT FROM " table \
+    " t WHERE " SAME_NAME("t", name) ")"
+#define UPSERT_FLAGS(columns, values) \
+    UPSERT("feature_flags", "flag_name", "text", "enabled, percentage, target_users" columns, \
+           "r.c6::boolean, r.c7::integer, r.c8::text[]" values)
+/* clang-format on */
 
 static const struct plan {
     bool flags, newest_only, deletions;
@@ -37,12 +52,12 @@ static const struct plan {
       "ON CONFLICT (key, environment, version) DO UPDATE SET value = excluded.value, "
       "value_type = excluded.value_type, updated_at = excluded.updated_at, "
       "updated_by = excluded.updated_by, change_log = excluded.change_log" },
-    { false, true, true, 2, DELETE("configurations", "key") },
+    { false, true, true, 3, DELETE("configurations", "key") },
     { false, true, false, 9,
-      "INSERT INTO configurations (" CONFIG_COLUMNS ", created_at) SELECT * FROM " ARRAYS
-      ", $9::timestamptz[])" },
-    { true, true, true, 2, DELETE("feature_flags", "flag_name") },
-    { true, true, false, 9, INSERT_FLAGS FLAG_VALUES FLAG_ROWS },
+      UPSERT("configurations", "key", "timestamptz", "value, value_type, change_log, created_at",
+             "r.c6, r.c7, r.c8, r.c9") },
+    { true, true, true, 3, DELETE("feature_flags", "flag_name") },
+    { true, true, false, 9, UPSERT_FLAGS("", "") },
 };
 
 static void put_big_endian(struct buf *b, uint64_t v, size_t bytes)
@@ -157,23 +172,54 @@ static void put_flag(struct buf *columns, const struct feed_change *c, struct bu
     put_nullable_text(&columns[DEFINITION], flag ? c->value : SPAN_NONE);
 }
 
-static void put_row(const struct plan *p, struct buf *columns, const struct feed_change *c,
-                    struct arena *arena)
+static void put_value(struct buf *columns, const struct feed_change *c, struct arena *arena)
 {
     struct buf scratch;
-    put_text(&columns[KEY], c->key);
-    put_text(&columns[ENVIRONMENT], c->environment);
-    if (p->deletions)
-        return;
-    put_number(&columns[VERSION], (uint64_t)c->version);
-    put_time(&columns[UPDATED], c->updated_ms);
-    put_nullable_text(&columns[AUTHOR], utf8_truncate(c->author, AUTHOR_BYTES));
     buf_open(&scratch, arena->alloc);
     if (c->flag)
         put_flag(columns, c, &scratch, arena);
     else
         put_config(columns, c, &scratch);
     buf_close(&scratch);
+}
+
+static void put_row(const struct plan *p, struct buf *columns, const struct feed_change *c,
+                    struct arena *arena)
+{
+    put_text(&columns[KEY], c->key);
+    put_text(&columns[ENVIRONMENT], c->environment);
+    if (p->deletions) {
+        put_number(&columns[VERSION], !c->deleted);
+        return;
+    }
+    put_number(&columns[VERSION], (uint64_t)c->version);
+    put_time(&columns[UPDATED], c->updated_ms);
+    put_nullable_text(&columns[AUTHOR], utf8_truncate(c->author, AUTHOR_BYTES));
+    put_value(columns, c, arena);
+}
+
+uint64_t sink_postgres_row_digest(const struct span *columns, size_t n)
+{
+    uint64_t digest = 0;
+    for (size_t i = 0; i < n; i++)
+        digest = hash_bytes(columns[i].len ? columns[i] : SPAN(""), digest);
+    return digest;
+}
+
+uint64_t sink_postgres_digest(const struct feed_change *c, bool definition, struct arena *arena)
+{
+    struct buf columns[SINK_COLUMNS_MAX];
+    struct span texts[SINK_COLUMNS_MAX];
+    size_t last = !c->flag ? TYPE : definition ? DEFINITION : USERS;
+    for (size_t k = VALUE; k < SINK_COLUMNS_MAX; k++)
+        buf_open(&columns[k], arena->alloc);
+    put_value(columns, c, arena);
+    for (size_t k = VALUE; k <= last; k++)
+        texts[k] = span_from(buf_all(&columns[k]), 4); /* without the element's length */
+    uint64_t digest = sink_postgres_row_digest(texts + VALUE, last + 1 - VALUE);
+    for (size_t k = VALUE; k < SINK_COLUMNS_MAX; k++)
+        buf_close(&columns[k]);
+    return digest;
 }
 
 static void build_statement(const struct plan *p, const struct feed_change **rows, size_t n,
@@ -234,7 +280,7 @@ size_t sink_postgres_build_statements(const struct feed_change *changes, size_t 
             continue;
         build_statement(p, rows, n_rows, arena, &out[count]);
         if (definitions && p->flags && !p->deletions)
-            out[count].sql = INSERT_FLAGS ", definition" FLAG_VALUES ", d::json" FLAG_ROWS;
+            out[count].sql = UPSERT_FLAGS(", definition", ", r.c9::json");
         count++;
     }
     return count;

@@ -30,11 +30,10 @@ struct sink_entry *sink_set_find(const struct sink_set *s, const struct feed_cha
     return e;
 }
 
-bool sink_set_put_change(struct sink_set *s, const struct feed_change *c)
+struct sink_entry *sink_set_put_change(struct sink_set *s, const struct feed_change *c)
 {
     struct sink_entry *e = sink_set_find(s, c);
-    bool is_new = !e;
-    if (is_new) {
+    if (!e) {
         uint64_t hash = hash_of(c);
         e = ARENA_NEW(&s->arena, struct sink_entry);
         *e = (struct sink_entry){ .next = s->first,
@@ -48,5 +47,5 @@ bool sink_set_put_change(struct sink_set *s, const struct feed_change *c)
     e->present = !c->deleted;
     e->version = c->version;
     e->updated_ms = c->updated_ms;
-    return is_new;
+    return e;
 }

@@ -25,7 +25,8 @@ struct sink_settings {
     /* For librdkafka: name, value, ..., NULL. */
     const char *properties[2 * SINK_PROPERTIES_MAX + 1];
     size_t n_environments, n_properties;
-    int64_t ttl_s, partitions, lease_s, interval_ms, timeout_s;
+    int64_t ttl_s, partitions, lease_s, interval_ms, timeout_s, batch_bytes;
+    int64_t check_s; /* -1 if it was not given */
     bool flags, overwrite;
     uint32_t given; /* one bit for each setting that was given */
     /* Filled in by sink_settings_finish. */
@@ -50,6 +51,8 @@ const char *sink_value_type_name(uint8_t type);
 void sink_message_write(const struct feed_change *c, struct buf *out); /* appends a JSON object */
 /* Extracts the version and timestamp from a message. They are 0 if the text is not a message. */
 void sink_message_read(struct span text, struct feed_change *out);
+/* Hashes a message's name, value, type and timestamp, to compare it with another one. */
+uint64_t sink_message_digest(struct span text);
 /* Appends an id such as "config/prod/app/timeout". */
 void sink_id_write(const struct feed_change *c, struct buf *out);
 bool sink_id_read(struct span id, struct feed_change *out);
@@ -62,6 +65,10 @@ struct sink_entry {
     bool flag, present;
     bool verified; /* the cluster has, or had, exactly this version */
     int64_t version, updated_ms;
+    uint64_t digest; /* a hash of the value, in the form in which the target stores it */
+    /* Kafka only: where and when the newest record was written. */
+    int32_t partition;
+    int64_t written_ms;
 };
 struct sink_set {
     struct arena arena;
@@ -71,9 +78,8 @@ struct sink_set {
 void sink_set_open(struct sink_set *s, struct alloc *alloc);
 void sink_set_close(struct sink_set *s);
 struct sink_entry *sink_set_find(const struct sink_set *s, const struct feed_change *c);
-/* Stores the change as the newest version of its config or flag. Returns true if the set had no
- * entry for that config or flag. */
-bool sink_set_put_change(struct sink_set *s, const struct feed_change *c);
+/* Stores the change as the newest version of its config or flag. Returns its entry. */
+struct sink_entry *sink_set_put_change(struct sink_set *s, const struct feed_change *c);
 
 /* ---- PostgreSQL ---- */
 
@@ -88,6 +94,11 @@ struct sink_statement {
 size_t sink_postgres_build_statements(const struct feed_change *changes, size_t n,
                                       bool has_definition_column, struct arena *arena,
                                       struct sink_statement out[SINK_STATEMENTS]);
+/* Hashes the columns that hold a value, as text: value and value_type, or enabled, percentage,
+ * target_users and definition. */
+uint64_t sink_postgres_row_digest(const struct span *columns, size_t n);
+/* The same for the row that a change writes. A flag's definition can be left out. */
+uint64_t sink_postgres_digest(const struct feed_change *c, bool definition, struct arena *arena);
 
 /* ---- Redis ---- */
 

@@ -23,6 +23,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
             sink_infer_type(&page.changes[i], &arena);
             sink_message_write(&page.changes[i], &out);
             sink_message_read(buf_all(&out), &c);
+            (void)sink_postgres_digest(&page.changes[i], true, &arena);
             CHECK(c.version == page.changes[i].version);
         }
         (void)sink_postgres_build_statements(page.changes, page.n, true, &arena, statements);
@@ -35,6 +36,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     (void)sink_id_read(in, &c);
     (void)sink_redis_key_read(in, &arena, &c);
     sink_message_read(in, &c);
+    (void)sink_message_digest(in);
     buf_close(&out);
     arena_close(&arena);
     CHECK(heap.used == 0);

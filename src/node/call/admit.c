@@ -126,8 +126,13 @@ enum err admit_check_rate_limit(struct call *call, struct span user, const struc
     struct node *n = call->node;
     if (!limit_rates(n->machine.limit))
         return ERR_OK;
-    return refuse_if_waiting(
-        call, limit_take(n->machine.limit, user, keys, n_keys, loop_now_ms(n->loop)));
+    /* Other lists do not count for longer prefixes, or one exhausted limit would block every wide
+     * list. Spring's clients have no narrower request, so its reads do. */
+    bool trees = call->rest && call->rest->route == ROUTE_SPRING;
+    int64_t now_ms = loop_now_ms(n->loop);
+    return refuse_if_waiting(call,
+                             trees ? limit_take_trees(n->machine.limit, user, keys, n_keys, now_ms)
+                                   : limit_take(n->machine.limit, user, keys, n_keys, now_ms));
 }
 
 enum err admit_key_access(struct call *call, struct span user, const struct span *keys,

@@ -103,6 +103,8 @@ static void backups_tick(struct node *n)
     b->busy = true;
     b->began_ms = loop_now_ms(n->loop);
     b->now_s = loop_wall_ms(n->loop) / 1000;
+    /* A backup with a doubtful date is better than none, but it must not displace a good one. */
+    b->folder.keep = replica_clock_is_trusted(n) ? (size_t)n->params.backup_keep : SIZE_MAX;
     submit(b, scan_run, scan_done);
 }
 
@@ -137,13 +139,12 @@ static void health(struct node *n, struct buf *out)
 
 static bool start_backups(struct node *n)
 {
-    if (!n->params.backup_dir[0])
+    if (!n->params.backup_dir[0] || node_is_copy(n))
         return true;
     struct backups *b = n->state.serve->backups = mem_zero(&n->alloc, sizeof(*b));
     b->node = n;
     b->folder.dir = n->params.backup_dir;
     b->folder.cluster = n->header.cluster_id;
-    b->folder.keep = (size_t)n->params.backup_keep;
     b->worker = thread_open(&n->alloc, n->loop, "confman-backup", THREAD_BACKGROUND);
     return true;
 }

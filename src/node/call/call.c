@@ -55,6 +55,7 @@ static void call_free(struct call *call)
 
 void call_mark_long_lived(struct call *call)
 {
+    call_expect_wait(call);
     if (call->standing_place)
         return;
     VEC_PUSH(&call->node->state.serve->standing, &call->node->alloc, call);
@@ -105,6 +106,7 @@ void call_on_disconnect(struct call *call)
         call->conn->call = NULL;
     if (call->method && !call->ended)
         call_record_end_metrics(call, 1);
+    slow_log_end(call, err_grpc(ERR_REQUEST_CANCELED));
     call_cleanup(call);
     admit_release_call(call);
     call->conn = NULL;
@@ -144,44 +146,78 @@ void call_message_end(struct call *call)
         net_grpc_end_message(call->stream);
 }
 
+static void abort_response(struct call *call, bool cancel)
+{
+    call->ended = true;
+    call_cleanup(call);
+    if (call->stream)
+        net_stream_reset(call->stream, cancel);
+    else
+        net_close_after_flush(&call->conn->net); /* closes without the final chunk */
+}
+
+void call_abort_response(struct call *call)
+{
+    abort_response(call, false);
+}
+
+/* etcd's clients recognize an error by its exact text. Returns that text if the message adds
+ * details to it, and moves the details to a trailer. */
+static const char *split_etcd_error(struct call *call, const char *message)
+{
+    if (call->method->api != GRPC_ETCD || !span_starts(span_text(message), SPAN("etcdserver: ")))
+        return message;
+    const char *text = err_text(err_from_text(message));
+    if (!*text || strlen(message) <= strlen(text))
+        return message;
+    struct buf b;
+    buf_open(&b, &call->node->alloc);
+    grpc_encode_detail(span_text(message + strlen(text)), &b);
+    call->detail = arena_take_text(&call->arena, &b);
+    return text;
+}
+
+static size_t add_detail_header(const struct call *call, struct http_header *out)
+{
+    if (call->detail)
+        *out = (struct http_header){ SPAN(GRPC_DETAIL_HEADER), span_text(call->detail) };
+    return call->detail != NULL;
+}
+
 void call_finish(struct call *call, int code, const char *text)
 {
     struct node *n = call->node;
     CHECK(!call->ended && call->method);
     n->metrics.requests_refused += code != 0;
     call_record_end_metrics(call, code);
+    slow_log_end(call, code);
     if (code && long_range_response_started(call)) {
-        call_abort_response(call);
+        /* A status cannot follow half a message. Clients report CANCEL after their deadline as
+         * DeadlineExceeded (gRPC over HTTP2, "Errors"). */
+        abort_response(call, code == err_grpc(ERR_DEADLINE));
         return;
     }
+    if (!call->stream && !call_gateway(call)) {
+        relay_send_grpc_status(call, code, text);
+        return;
+    }
+    text = code ? split_etcd_error(call, text) : text;
     if (call_gateway(call)) {
         call_gateway_finish(call, code, text);
         return;
     }
-    if (!call->stream) {
-        relay_send_grpc_status(call, code, text);
-        return;
-    }
-    struct http_header more[REGIONAL_HEADERS_MAX];
+    struct http_header more[REGIONAL_HEADERS_MAX + 1];
+    size_t n_more = call_build_state_headers(call, more);
+    n_more += add_detail_header(call, more + n_more);
     call->ended = true;
     const struct net_status status = { .begun = call->begun,
                                        .code = code,
                                        .text = text,
                                        .retry_ms = call->retry_ms,
                                        .more = more,
-                                       .n_more = call_build_state_headers(call, more) };
+                                       .n_more = n_more };
     net_grpc_finish(call->stream, &status);
     call_cleanup(call);
-}
-
-void call_abort_response(struct call *call)
-{
-    call->ended = true;
-    call_cleanup(call);
-    if (call->stream)
-        net_stream_reset(call->stream);
-    else
-        net_close_after_flush(&call->conn->net); /* closes without the final chunk */
 }
 
 /* ---- HTTP responses ---- */
@@ -231,6 +267,7 @@ size_t call_build_headers(struct call *call, const struct http_header *own, size
         out[n++] = (struct http_header){ SPAN("x-confman-dry-run"), SPAN("true") };
     if (call->retry_ms)
         out[n++] = call_retry_header(call);
+    n += add_detail_header(call, out + n);
     return n + call_build_state_headers(call, out + n);
 }
 
@@ -269,9 +306,14 @@ static enum err error_of(const struct http_answer *a)
 void call_answer_http(struct call *call, const struct http_answer *a)
 {
     struct conn *c = call->conn;
-    struct http_answer refusal;
+    struct http_answer refusal, unknown;
     if (a->problem == ERR_ANSWER_TOO_LARGE) /* An encoder hit the response size limit. */
         admit_count_refusal(call);
+    /* The version may have been changed by this very request, whose response was lost. */
+    if (a->status == 412 && call->rest && call->rest->home_was_silent) {
+        encode_problem(call, ERR_HOME_SILENT, NULL, &unknown);
+        a = &unknown;
+    }
     if (a->status >= 400)
         call_audit_refusal(call, error_of(a));
     if (call_mcp(call))
@@ -281,6 +323,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
         call_native_respond(call, a);
         return;
     }
+    slow_log_end(call, a->status);
     if (c->relay) {
         relay_send_http_response(call, a);
         return;
@@ -751,6 +794,7 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
     struct node *n = call->node;
     enum err e = grpc_head(head, &g);
     call_record_start_metrics(call, head);
+    slow_log_begin_grpc(call);
     login_authenticate_from_headers(call, head);
     call->waiter.needs_leader = e == ERR_OK && g.has_leader;
     call->bounded = e == ERR_OK && g.bounded;
@@ -772,8 +816,8 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
         return e;
     if (g.timeout_us) {
         call->deadline = (struct loop_timer){ .callback = on_deadline, .context = call };
-        loop_timer_set(n->loop, &call->deadline,
-                       loop_now_ms(n->loop) + (g.timeout_us + 999) / 1000);
+        /* The iteration may have begun before the client's timeout did, so its time is too old. */
+        loop_timer_set(n->loop, &call->deadline, (loop_clock_us() + g.timeout_us + 999) / 1000);
     }
     if (call->method->kind == GRPC_KEEP_ALIVE || call->method->kind == GRPC_HEALTH_WATCH)
         call_mark_long_lived(call);

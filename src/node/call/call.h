@@ -40,6 +40,13 @@ enum {
 /* The protocols whose state is used outside their own module. */
 enum call_api { CALL_API_OTHER, CALL_API_FLAGD, CALL_API_GATEWAY, CALL_API_MCP, CALL_API_VAULT };
 
+/* What the log of slow requests needs from the start of a call. */
+struct slow_trace {
+    int64_t began_us; /* 0 if the call is not timed */
+    uint8_t len;
+    uint8_t subject[119]; /* The start of the key for gRPC, or else of the method and path. */
+};
+
 struct call {
     struct node *node;
     struct work handler, *work; /* bottom (protocol handler) and top of the work stack */
@@ -99,8 +106,10 @@ struct call {
     struct loop_timer deadline; /* fires at the gRPC client's timeout */
     struct http_header *cors;   /* in the arena; added to every HTTP response */
     size_t n_cors;
-    int64_t looked_ms; /* remaining lease TTL from the leader; -1 if not found */
+    int64_t looked_ms;  /* remaining lease TTL from the leader; -1 if not found */
+    const char *detail; /* The encoded details of an etcd error, in the arena; NULL if none. */
     struct caller caller;
+    struct slow_trace slow;
 };
 
 /* Each of these returns the protocol's state, or NULL if the call belongs to another protocol. */
@@ -122,6 +131,25 @@ static inline struct mcp_call *call_mcp(const struct call *call)
 static inline struct vault_work *call_vault(const struct call *call)
 {
     return call->api == CALL_API_VAULT ? call->protocol : NULL;
+}
+
+/* Keeps a call that waits on purpose, such as a blocking query, out of the log of slow requests. */
+static inline void call_expect_wait(struct call *call)
+{
+    call->slow.began_us = 0;
+}
+
+/* Returns the name of the call's protocol, for the audit log and the server's log. */
+static inline const char *call_protocol_name(const struct call *call)
+{
+    return call->handler.ops->protocol  ? call->handler.ops->protocol
+           : call_mcp(call)             ? "mcp"
+           : call_gateway(call)         ? "gateway"
+           : call_flagd(call)           ? "flagd"
+           : call->rest && call->method ? "grpc"
+           : call->method               ? "etcd"
+           : call_vault(call)           ? "vault"
+                                        : "rest";
 }
 
 /* ---- requests ---- */

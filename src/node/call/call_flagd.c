@@ -16,6 +16,8 @@ static void open_stream(struct call *call)
     struct span document;
     enum err e = cluster_can_serve_reads(call->node) ? call_authorize_store(call, &f->request)
                                                      : ERR_UNHEALTHY;
+    if (e == ERR_OK && replica_is_stalled(call->node))
+        e = ERR_UNHEALTHY;
     if (e == ERR_OK && f->ask == FLAGD_SYNC)
         e = flagset_document(flagset_of_call(call), f->hash, &document);
     if (e != ERR_OK) {

@@ -141,7 +141,7 @@ static void dispatch_json(struct call *call, struct span json)
     else if (e != ERR_OK)
         call_end(call, e);
     else if (message.len > (size_t)n->params.request_bytes_max + SLACK_BYTES)
-        call_end(call, ERR_MESSAGE_TOO_LARGE);
+        call_finish(call, err_grpc(ERR_MESSAGE_TOO_LARGE), ETCD_MESSAGE_TOO_LARGE);
     else
         call_handle_grpc_message(call, buf_all(&message), NULL);
     buf_close(&message);

@@ -60,7 +60,7 @@ void call_on_h2_stream_error(struct net_stream *s, enum err e)
 {
     struct call *call = call_of(s);
     if (e == ERR_MESSAGE_TOO_LARGE && !call->ended)
-        call_finish(call, 8, "grpc: received message larger than max");
+        call_finish(call, err_grpc(e), ETCD_MESSAGE_TOO_LARGE);
     else
         call_end(call, e);
 }

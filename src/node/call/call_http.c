@@ -127,7 +127,10 @@ static bool check_http_access(struct call *call, const struct http_request *r)
     struct http_answer options = { .status = 200 };
     struct http_header cors[GATEWAY_CORS_HEADERS];
     struct node *n = call->node;
-    enum err e = gateway_access(&n->state.serve->access, r, call->from->tls, cors, &call->n_cors);
+    struct gateway_access access = n->state.serve->access;
+    if (call->conn->serves == SERVES_STATUS && n->state.serve->status_is_public && !access.hosts[0])
+        access.hosts = "*"; /* the server's public host names are unknown */
+    enum err e = gateway_access(&access, r, call->from->tls, cors, &call->n_cors);
     if (call->n_cors)
         call->cors = ARENA_ARRAY(&call->arena, struct http_header, call->n_cors);
     for (size_t i = 0; i < call->n_cors; i++)
@@ -212,6 +215,7 @@ void call_route_http_request(struct call *call, const struct http_request *r)
     unsigned serves = call->conn->serves;
     const struct subsystem *own = call->conn->own;
     call->head_only = span_is(r->method, "HEAD");
+    slow_log_begin_http(call, r);
     if (!http_is_host(r->authority) && !call->from->local) {
         call_refuse_http(call, ERR_BAD_REQUEST,
                          "the Host header is not a valid host name or address");
@@ -262,7 +266,7 @@ bool call_authorize_rest(struct call *call)
     struct request *r = &call->rest->request;
     enum err e = cluster_can_serve_reads(n) ? call_authorize_store(call, r) : ERR_UNHEALTHY;
     if (e == ERR_OK && rest_streams_events(call->rest))
-        e = n->subsystems.hooks->stream_admit(call);
+        e = replica_is_stalled(n) ? ERR_UNHEALTHY : n->subsystems.hooks->stream_admit(call);
     if (e != ERR_OK)
         refuse_rest(call, e, NULL);
     return e == ERR_OK;

@@ -63,6 +63,7 @@ struct serve {
     struct backups *backups;               /* NULL if --backup-dir is not set */
     size_t answer_bytes, answer_bytes_max; /* memory of unsent large responses, and its limit */
     size_t queue_bytes_max;                /* limit on the memory of all connection queues */
+    bool status_is_public;                 /* an address of --listen-metrics is not loopback */
     bool auth_needed;                      /* a public listener relies on auth being enabled */
     size_t body_bytes_max;                 /* request body limit, except for imports */
     char body_limit[200];                  /* the limit as text for error messages */
@@ -73,6 +74,7 @@ struct serve {
     struct call *answering;
     bool secret_withheld;
     bool told_ready;
+    int64_t slow_requests; /* since the last tick */
     struct net_date_header date;
     int64_t age_ms; /* the value that `age` holds as text */
     char age[24];
@@ -347,6 +349,17 @@ void call_change_members(struct call *call, const struct request *r);
 /* Wraps a REST response as the tool's result, allocated in the call's arena. */
 const struct http_answer *assistant_wrap_response(struct call *call,
                                                   const struct http_answer *rest_response);
+
+/* ---- slow_log.c ---- */
+
+/* These two start timing a call once its request line or its method is known. */
+void slow_log_begin_http(struct call *call, const struct http_request *r);
+void slow_log_begin_grpc(struct call *call);
+void slow_log_note_key(struct call *call, const struct request *r);
+/* Logs the call if it was slow. status is a gRPC code or an HTTP status. Only the first use for a
+ * call has an effect. */
+void slow_log_end(struct call *call, int status);
+void slow_log_tick(struct node *n);
 
 /* ---- dry_run.c ---- */
 

@@ -13,6 +13,8 @@ static enum err permits(void *context, struct request *r)
 static enum err permits_user(void *context, struct span user, struct request *r)
 {
     struct call *call = context;
+    if (account_user_is_disabled(call->node, user))
+        return ERR_PERMISSION_DENIED;
     return call_authorize_store_user(call->node, user, r);
 }
 

@@ -23,6 +23,7 @@ static struct conn *conn_open(const struct listener *l, int fd)
     c->own = l->own;
     c->from.local = l->local;
     c->from.asks = l->asks;
+    tcp_peer(fd, c->from.peer); /* It cannot be asked for once the client has disconnected. */
     const struct net_socket socket = { .fd = fd,
                                        .tls = l->tls || l->both ? tls_open(s->tls, NULL) : NULL,
                                        .maybe_plain = l->both,

@@ -246,6 +246,9 @@ bool download_begin(struct node *n, struct call *call)
     d->call = call;
     work_push(call, &d->work, &download_work);
     d->etcd = call->method != NULL;
+    if (d->etcd && database_lacks_confman_data(&n->machine))
+        slog(SLOG_WARN, "a client takes a backup in etcd's format", "problem=%s",
+             slog_quote("it " DATABASE_LACKS));
     n->metrics.downloads++;
     audit_log_sensitive_read(call, "snapshot", NULL, NULL, 0, ERR_OK);
     open_source(d);

@@ -70,10 +70,9 @@ static bool answer_if_ineffective(struct call *call, const struct request *r)
 enum err call_dry_run_proposal(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
-    int64_t cost = request_cost(r), quota = n->params.quota_backend_bytes;
     const char *branch = NULL;
     enum err e = call_reauthorize_store(call, r);
-    if (e == ERR_OK && quota && cost && (int64_t)kv_used_bytes(n->machine.kv) + cost >= quota)
+    if (e == ERR_OK && replica_is_over_quota(n, r))
         e = ERR_NOSPACE;
     if (e == ERR_OK)
         e = replica_dry_run(n, r);
@@ -92,16 +91,38 @@ enum err call_dry_run_proposal(struct call *call, const struct request *r)
 
 static bool supports_route(const struct rest_call *c)
 {
-    static const int routes[] = { ROUTE_KEY,         ROUTE_FLAG,         ROUTE_BATCH,
-                                  ROUTE_ROLLOUT,     ROUTE_DRAFTS,       ROUTE_DRAFT,
-                                  ROUTE_REGION,      ROUTE_CONFLICT,     ROUTE_REGIONS_ACTION,
-                                  ROUTE_QUOTA_USER,  ROUTE_QUOTA_PREFIX, ROUTE_CLUSTER_CHANGE,
-                                  ROUTE_SECRETS,     ROUTE_SECRET,       ROUTE_ACCOUNT,
-                                  ROUTE_USER,        ROUTE_ROLE,         ROUTE_SINK,
-                                  ROUTE_REGISTER,    ROUTE_HEARTBEAT,    ROUTE_DEREGISTER,
-                                  ROUTE_MAINTENANCE, ROUTE_MESH_INIT,    ROUTE_MESH_ADMIT,
-                                  ROUTE_MESH_REMOVE, ROUTE_MESH_REVOKE,  ROUTE_MESH_ROTATE,
-                                  ROUTE_MESH_RENEW };
+    static const int routes[] = { ROUTE_KEY,
+                                  ROUTE_FLAG,
+                                  ROUTE_BATCH,
+                                  ROUTE_ROLLOUT,
+                                  ROUTE_DRAFTS,
+                                  ROUTE_DRAFT,
+                                  ROUTE_REGION,
+                                  ROUTE_CONFLICT,
+                                  ROUTE_REGIONS_ACTION,
+                                  ROUTE_QUOTA_USER,
+                                  ROUTE_QUOTA_PREFIX,
+                                  ROUTE_CLUSTER_CHANGE,
+                                  ROUTE_SECRETS,
+                                  ROUTE_SECRET,
+                                  ROUTE_ACCOUNT,
+                                  ROUTE_USER,
+                                  ROUTE_ROLE,
+                                  ROUTE_SINK,
+                                  ROUTE_REGISTER,
+                                  ROUTE_HEARTBEAT,
+                                  ROUTE_DEREGISTER,
+                                  ROUTE_MAINTENANCE,
+                                  ROUTE_MESH_INIT,
+                                  ROUTE_MESH_ADMIT,
+                                  ROUTE_MESH_REMOVE,
+                                  ROUTE_MESH_REVOKE,
+                                  ROUTE_MESH_ROTATE,
+                                  ROUTE_MESH_RENEW,
+                                  ROUTE_CLUSTER_CA_ROTATE,
+                                  ROUTE_CLUSTER_CA_FINISH,
+                                  ROUTE_JOIN_TOKENS,
+                                  ROUTE_JOIN_TOKEN };
     if (c->route == ROUTE_SEAL_ACTION)
         return c->secret->verb == SECRET_INIT || c->secret->verb == SECRET_ROTATE_ROOT ||
                c->secret->verb == SECRET_MIGRATE || c->secret->verb == SECRET_REWRAP;

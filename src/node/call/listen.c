@@ -120,14 +120,19 @@ static bool check_public_listener(const struct node *n, const char *text, bool t
 {
     const struct params *p = &n->params;
     bool certificates = p->trusted_ca_file[0] || p->client_cert_auth;
-    *asks = tls && !certificates && replica_auth_enabled_on_disk(n) && !p->allow_insecure_listen;
-    if (tls && (certificates || replica_auth_enabled_on_disk(n)))
+    /* A member that joins with a token gets the users only after it has started. Until then, *asks
+     * makes the listener refuse requests. */
+    bool users = replica_auth_enabled_on_disk(n) || p->initial_root_password_file[0] ||
+                 (p->managed_tls_dir[0] && p->join[0]);
+    *asks = tls && !certificates && users && !p->allow_insecure_listen;
+    if (tls && (certificates || users))
         return true;
     if (!p->allow_insecure_listen)
-        return log_failure("listen: not a loopback address, and nobody is asked who it is; give "
-                           "cert-file and key-file, and trusted-ca-file or, first, "
-                           "`confman auth enable` on a loopback address; or allow-insecure-listen",
-                           text);
+        return log_failure(
+            "listen: not a loopback address, and nobody is asked who it is; give "
+            "cert-file and key-file, and trusted-ca-file, initial-root-password-file or, first, "
+            "`confman auth enable` on a loopback address; or allow-insecure-listen",
+            text);
     slog(SLOG_WARN, "serving client traffic insecurely; this is strongly discouraged!",
          "address=%s", slog_quote(text));
     return true;
@@ -189,10 +194,15 @@ static bool open_listener(struct node *n, const char *text, unsigned serves,
     l.local = !a->port[0];
     if (l.tls && !n->state.serve->tls)
         return log_failure("listen: https needs cert-file and key-file, or auto-tls", text);
-    bool near = tcp_is_loopback(a);
-    if (!near && !n->state.serve->access.hosts[0])
+    /* Metrics and probes are open to anonymous callers on every listener, and neither a kubelet nor
+     * most load balancers can present a certificate. Such a listener must not relax the checks of
+     * the others. */
+    bool near = tcp_is_loopback(a), exposes_api = !near && serves != SERVES_STATUS;
+    if (!near && !exposes_api)
+        n->state.serve->status_is_public = true;
+    if (exposes_api && !n->state.serve->access.hosts[0])
         n->state.serve->access.hosts = "*"; /* the server's public host names are unknown */
-    if (!near && !check_public_listener(n, text, l.tls, &l.asks))
+    if (exposes_api && !check_public_listener(n, text, l.tls, &l.asks))
         return false;
     n->state.serve->auth_needed = n->state.serve->auth_needed || l.asks;
     struct listener *kept = share_existing_listener(n, &l);

@@ -238,8 +238,7 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
 {
     static const struct work_ops raising = { .replied = on_alarm_raised };
     struct node *n = call->node;
-    int64_t cost = request_cost(r), quota = n->params.quota_backend_bytes;
-    if (!quota || !cost || (int64_t)kv_used_bytes(n->machine.kv) + cost < quota)
+    if (!replica_is_over_quota(n, r))
         return false;
     struct alarm which = { n->header.member_id, ALARM_NOSPACE };
     struct request raise = { .type = REQUEST_ALARM,
@@ -431,6 +430,7 @@ void call_wait(struct call_request *request, int64_t timeout_ms)
 {
     struct serve *s = serve_of(request);
     CHECK(request->stage == CALL_RUNNING);
+    call_expect_wait(request->call);
     request->stage = CALL_WAITING;
     request->work.ops = &waiting_ops;
     request->timed_out = false;
@@ -598,6 +598,25 @@ static bool store_is_ready(const struct node *n, const struct request *r)
     return r->serializable || is_watch(r) ? cluster_can_serve_reads(n) : cluster_auth_is_loaded(n);
 }
 
+/* Without auth, this member would stop serving, or refuse to restart on its public address. */
+static enum err check_auth_is_optional(const struct node *n)
+{
+    if (n->params.initial_root_password_file[0])
+        return ERR_AUTH_REQUIRED_BY_FLAG;
+    return n->state.serve->auth_needed ? ERR_OPEN_ADDRESS : ERR_OK;
+}
+
+/* A stalled member refuses to serve keys from its own state as if they were current. A caller that
+ * accepts old data says so: with a maximum staleness, or with etcd's serializable flag. */
+static enum err store_check_stalled(struct call *call, const struct request *r)
+{
+    if (!replica_is_stalled(call->node))
+        return ERR_OK;
+    bool local = (r->type == REQUEST_RANGE || r->type == REQUEST_TXN) && r->serializable &&
+                 !request_writes(r) && !call->bounded && (call->rest || call_flagd(call));
+    return local || r->type == REQUEST_WATCH_ADD ? ERR_UNHEALTHY : ERR_OK;
+}
+
 /* A user's request is authorized later, when it is read or applied. Anonymous requests, and writes
  * to a single server, are refused here already. etcd validates keys before it authorizes, and
  * everything else afterwards. */
@@ -614,9 +633,8 @@ static enum err store_authorize(struct call *call, const struct request *r)
         e = rest_author(call->rest, r->author);
     if (e == ERR_OK && !(later && r->auth_revision))
         e = machine_permits(&n->machine, r);
-    /* With auth disabled, the server would refuse to restart on its public address. */
-    if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE && n->state.serve->auth_needed)
-        e = ERR_OPEN_ADDRESS;
+    if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE)
+        e = check_auth_is_optional(n);
     return e == ERR_OK && !keys ? request_check(r, &n->turn) : e;
 }
 
@@ -727,9 +745,10 @@ void call_dispatch(struct call *call, struct request *r, struct span message)
     struct node *n = call->node;
     if (r->type == REQUEST_NONE)
         return;
+    slow_log_note_key(call, r);
     enum err e = call_apply_consistency(call, r);
-    if (e == ERR_OK && !store_is_ready(n, r))
-        e = ERR_UNHEALTHY;
+    if (e == ERR_OK)
+        e = store_is_ready(n, r) ? store_check_stalled(call, r) : ERR_UNHEALTHY;
     if (e != ERR_OK) {
         call_end(call, e);
         return;

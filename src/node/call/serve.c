@@ -54,6 +54,7 @@ static void calls_tick(struct node *n)
 {
     if (cluster_is_leaderless(n))
         call_end_leaderless(n);
+    slow_log_tick(n);
 }
 
 static void calls_measure(struct node *n, struct gauges *g)

@@ -5,17 +5,27 @@
 
 enum { READY_LAG_MAX = 20000 }; /* entries committed but not yet applied here */
 
-static uint64_t lag(const struct node *n)
-{
-    return replica_commit_index(n) - n->machine.applied_index;
-}
-
 /* True if this member was added but cannot vote yet. Stopping another member now could lose the
  * quorum. */
 static bool awaits_vote(const struct node *n)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
     return self && (self->votes & RAFT_INVITED);
+}
+
+/* Returns why this member's state is too old to serve, or NULL. */
+static const char *why_behind(const struct node *n)
+{
+    if (replica_is_stalled(n) && replica_is_leader(n))
+        return "it cannot write its log, and has fallen behind its followers";
+    if (replica_is_stalled(n))
+        return replica_is_out_of_space(n) ? "it has no space, and has stopped following the leader"
+                                          : "it has stopped following the leader";
+    if (cluster_awaits_region(n))
+        return "it has not been added as a region yet";
+    if (!replica_has_caught_up_once(n))
+        return "it has not caught up with the leader yet";
+    return replica_lag(n) > READY_LAG_MAX ? "too far behind the leader" : NULL;
 }
 
 bool status_is_ready(const struct node *n, const char **why)
@@ -25,8 +35,9 @@ bool status_is_ready(const struct node *n, const char **why)
            : transfer_is_loading_snapshot(n) ? "a checkpoint is being loaded"
            : n->machine.applied_index < replica_last_index_at_startup(n)
                ? "the log is still being applied"
+           : cluster_lacks_required_auth(n)         ? "authentication is not enabled yet"
            : !cluster_can_serve_reads(n)            ? "it has not received any data yet"
-           : lag(n) > READY_LAG_MAX                 ? "too far behind the leader"
+           : why_behind(n)                          ? why_behind(n)
            : awaits_vote(n)                         ? "it was added and has no vote yet"
            : !replica_cluster_version_is_settled(n) ? "the level is being raised"
                                                     : "";
@@ -68,7 +79,7 @@ static void ready(struct node *n, struct arena *arena, struct http_answer *out)
     buf_format(&b, ok ? "ok\n" : "not ready: %s\n", why);
     buf_format(&b, "leader: %llx\nmember: %llx\nmembers: %zu, connected to %zu\nlag: %llu\n",
                (unsigned long long)replica_leader_id(n), (unsigned long long)n->header.member_id,
-               replica_cluster(n)->n, peers_connected_count(n), (unsigned long long)lag(n));
+               replica_cluster(n)->n, peers_connected_count(n), (unsigned long long)replica_lag(n));
     subsystems_write_health(n, &b);
     set_response(out, ok ? 200 : 503, "text/plain; charset=utf-8", arena_take(arena, &b));
 }

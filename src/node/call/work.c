@@ -7,6 +7,8 @@ void work_push(struct call *call, struct work *w, const struct work_ops *ops)
 {
     *w = (struct work){ .ops = ops, .below = call->work };
     call->work = w;
+    if (ops->endless)
+        call_expect_wait(call);
 }
 
 void work_pop(struct call *call, struct work *w)

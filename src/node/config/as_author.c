@@ -2,10 +2,13 @@
  * publishing a scheduled draft or continuing a large import. They use that user's current
  * permissions. */
 #include "node/config/config_int.h"
+#include "node/identity/identity.h"
 
 enum err authorize_as_user(void *context, struct span user, struct request *r)
 {
     const struct asker *a = context;
+    if (account_user_is_disabled(a->node, user))
+        return ERR_PERMISSION_DENIED;
     r->author = user;
     r->auth_revision = auth_revision(a->node->machine.auth);
     return machine_permits(&a->node->machine, r);

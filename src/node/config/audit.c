@@ -139,18 +139,10 @@ static struct audit_note *note_begin(struct call *call, const struct request *r)
         memcpy(from, call->from->peer, sizeof(call->from->peer));
     else if (call->conn && call->node->state.config->audit)
         tcp_peer(call->from->fd, from);
-    const char *protocol = call->handler.ops->protocol  ? call->handler.ops->protocol
-                           : call_mcp(call)             ? "mcp"
-                           : call_gateway(call)         ? "gateway"
-                           : call_flagd(call)           ? "flagd"
-                           : call->rest && call->method ? "grpc"
-                           : call->method               ? "etcd"
-                           : call_vault(call)           ? "vault"
-                                                        : "rest";
     /* A write that the node makes on a user's behalf, such as revoking a token, is attributed to
      * that user. */
     bool for_him = r->auth_revision == REQUEST_BY_NODE && call->caller.who;
-    return note_open(call->node, protocol, from,
+    return note_open(call->node, call_protocol_name(call), from,
                      for_him ? principal_name(call->caller.who) : r->author);
 }
 

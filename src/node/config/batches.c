@@ -309,7 +309,7 @@ static void on_tick(struct node *n)
     struct batches *b = n->state.config->batches;
     int64_t now = loop_now_ms(n->loop);
     if (!replica_is_home_region_leader(n) || transfer_is_loading_snapshot(n) ||
-        !cluster_can_serve_reads(n) || now < b->tidy_ms)
+        !cluster_can_serve_reads(n) || !replica_clock_is_trusted(n) || now < b->tidy_ms)
         return;
     b->tidy_ms = now + CLEANUP_MS;
     struct batch *all = ARENA_ARRAY(&n->turn, struct batch, 2 * BATCHES_KEPT);

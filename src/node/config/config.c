@@ -134,5 +134,6 @@ void config_fill_callbacks(const struct node *n, struct config_callbacks *world)
         n->machine.level >= MACHINE_LEVEL_ROLLOUTS ? config_get_rollout_index(n) : NULL;
     world->reporters = n->machine.level >= MACHINE_LEVEL_REPORTERS;
     world->guards_11 = n->machine.level >= MACHINE_LEVEL_GUARDS;
+    world->approval_digests = n->machine.level >= MACHINE_LEVEL_APPROVALS;
     world->mesh_before_9 = n->machine.level < MACHINE_LEVEL_MESH_TLS;
 }

@@ -93,7 +93,8 @@ void schedule_publish_due_drafts(struct node *n)
     struct kv_range_result found;
     int64_t now = loop_now_ms(n->loop);
     if (!replica_is_home_region_leader(n) || transfer_is_loading_snapshot(n) ||
-        now < n->state.config->schedule_ms || !cluster_can_serve_reads(n))
+        now < n->state.config->schedule_ms || !cluster_can_serve_reads(n) ||
+        !replica_clock_is_trusted(n))
         return;
     all.range_end = kv_prefix_end(all.key, &n->turn);
     enum err e = kv_range(n->machine.kv, &all, &n->turn, &found);
@@ -113,7 +114,7 @@ void schedule_remove_old_drafts(struct node *n)
     int64_t now = loop_now_ms(n->loop), revision = kv_revision(n->machine.kv);
     int64_t days = n->params.drafts_keep_days;
     if (!replica_is_home_region_leader(n) || transfer_is_loading_snapshot(n) ||
-        !cluster_can_serve_reads(n) ||
+        !cluster_can_serve_reads(n) || !replica_clock_is_trusted(n) ||
         now < n->state.config->tidied_ms +
                   (revision == n->state.config->tidied ? OLD_IDLE_SCAN_MS : OLD_SCAN_MS))
         return;

@@ -516,6 +516,7 @@ static void installed(struct node *n)
 static void tick(struct node *n)
 {
     consul_session_checks_tick(n);
+    consul_wake_on_new_permissions(n);
     consul_cache_clear(n);
 }
 

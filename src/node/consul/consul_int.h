@@ -39,6 +39,8 @@ struct consul_query {
     int64_t prefix_revision; /* a change below the prefix that the query waited on; 0 if none */
     int unready_ms;          /* time spent waiting for the catalog to be built */
     bool zips;               /* the client accepts gzip */
+    /* auth_permissions_stamp of the caller when it began to wait, and at the last check. */
+    uint64_t first_permissions, last_permissions;
     struct consul_registration *entering;
     /* Used by key, session and event requests. */
     /* Bytes of the results of earlier attempts, which the call's arena still holds. */
@@ -78,6 +80,10 @@ struct consul_deletion {
 };
 
 struct consul_waits {
+    /* The auth revision that all waiting queries have been checked against; 0 if some query needs
+     * another check. */
+    uint64_t auth_revision;
+    int64_t next_auth_check_ms;
     struct map topics; /* keyed by the hash of their subject */
     struct consul_topic *due, **due_end;
     uint32_t trees[CONSUL_TREE_MAX + 1];          /* number of topics for each prefix length */
@@ -102,6 +108,8 @@ void consul_waits_on_applied(struct node *n, const struct machine_done *d);
 void consul_wake_affected_queries(struct node *n, const struct catalog *c);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_query_catalog(const struct consul_query *q);
+/* Ends the waits of callers whose permissions have changed, since their responses are filtered. */
+void consul_wake_on_new_permissions(struct node *n);
 /* Makes all blocked queries respond, a few in each loop iteration. */
 void consul_wake_all(struct node *n);
 bool consul_resume_due_queries(struct node *n);

@@ -184,6 +184,26 @@ static bool has_old_address(struct call *call, const struct catalog_instance *i,
     return r.n_more && span_is(r.more[0].name, FOLLOWS) && !span_equal(r.address, address);
 }
 
+static enum err follow_node(struct call *call, const struct catalog_instance *stored,
+                            struct catalog_write *write)
+{
+    struct catalog_record *r = &consul_of(call)->entering->record;
+    struct span address = node_address(call);
+    CHECK(write->record == r);
+    if (!stored)
+        return ERR_INSTANCE_NOT_FOUND;
+    read_copy(call, stored, r);
+    if (has_old_address(call, stored, address))
+        r->address = address;
+    return ERR_OK;
+}
+
+/* An instance that was deregistered meanwhile needs no new address. */
+static void on_followed(struct call *call, enum err e)
+{
+    next_stage(call, e == ERR_INSTANCE_NOT_FOUND ? ERR_OK : e);
+}
+
 /* Updates the next instance that still has its node's old address. The search resumes where it
  * stopped and wraps around, since the list may change. */
 static bool put_follower(struct call *call)
@@ -196,8 +216,10 @@ static bool put_follower(struct call *call)
         if (!has_old_address(call, i, address))
             continue;
         read_copy(call, i, &x->record);
-        x->record.address = address;
-        put(call, arena_copy(&call->arena, catalog_instance_id(i)), &x->record, 0);
+        struct catalog_write ask =
+            make_write(call, CATALOG_PUT, arena_copy(&call->arena, catalog_instance_id(i)));
+        ask.record = &x->record;
+        registry_update(call, &ask, follow_node, on_followed);
         return true;
     }
     return false;

@@ -48,6 +48,7 @@ static void release(struct node *n, struct span key)
                                               &p, &free_ms);
     if (e != ERR_OK || !p.n_ops)
         return;
+    grant.reserve = r.reserve = (struct request_reserve){ RESERVE_UPKEEP, true };
     grant.lease.ttl_s = (free_ms - now_ms) / 1000 + 2;
     if (free_ms > now_ms && replica_propose(n, &grant, NULL, 0) != ERR_OK)
         return;

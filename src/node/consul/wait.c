@@ -2,7 +2,10 @@
  * changes. */
 #include "base/check.h"
 #include "base/hash.h"
+#include "core/auth/auth.h"
 #include "node/consul/consul_int.h"
+
+enum { AUTH_CHECK_MS = 1000 };
 
 struct consul_topic {
     uint64_t key;
@@ -80,6 +83,8 @@ void consul_wait(struct consul_query *q, enum consul_topic_kind about, struct sp
     name = tree ? truncate_prefix(name) : name;
     struct consul_topic *t = topic_of(n, key_of(about, ns, name), tree ? name.len + 1 : 0);
     CHECK(!q->topic);
+    if (!q->first_permissions)
+        q->first_permissions = auth_permissions_stamp(n->machine.auth, q->request.user);
     q->topic = t;
     q->next = NULL;
     q->prev = t->last;
@@ -207,6 +212,38 @@ void consul_wake_all(struct node *n)
             q->request.timed_out = true;
         if (t)
             set_due(w, t);
+    }
+}
+
+/* A role is replaced in steps, revocations first. The permissions must therefore be the same at two
+ * checks, or a client could get the empty list of an intermediate state. */
+static void check_permissions(struct node *n, struct consul_query *q)
+{
+    uint64_t stamp = auth_permissions_stamp(n->machine.auth, q->request.user);
+    bool settled = stamp == q->last_permissions;
+    q->last_permissions = stamp;
+    if (stamp == q->first_permissions)
+        return;
+    if (settled) {
+        q->request.timed_out = true;
+        set_due(waits_of(n), q->topic);
+    } else {
+        waits_of(n)->auth_revision = 0;
+    }
+}
+
+void consul_wake_on_new_permissions(struct node *n)
+{
+    struct consul_waits *w = waits_of(n);
+    int64_t now_ms = loop_now_ms(n->loop);
+    if (now_ms < w->next_auth_check_ms || w->auth_revision == auth_revision(n->machine.auth))
+        return;
+    w->auth_revision = auth_revision(n->machine.auth);
+    w->next_auth_check_ms = now_ms + AUTH_CHECK_MS;
+    for (size_t i = 0; i < w->topics.cap; i++) {
+        const struct consul_topic *t = w->topics.slots[i].value;
+        for (struct consul_query *q = t ? t->first : NULL; q; q = q->next)
+            check_permissions(n, q);
     }
 }
 

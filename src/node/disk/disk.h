@@ -87,6 +87,8 @@ enum err storage_preallocate_segment(struct storage *s, uint64_t number) MUST_CH
 /* Returns the number of a preallocated log segment left by an earlier process, or 0. storage_open
  * removes all but one. */
 uint64_t storage_leftover_spare_segment(const struct storage *s);
+/* Returns the size of the incomplete batch that storage_recover cut off the log, or 0. */
+uint64_t storage_dropped_log_bytes(const struct storage *s);
 
 /* To write a checkpoint of the state at index, call storage_checkpoint_begin, then
  * storage_checkpoint_write_piece repeatedly, then storage_checkpoint_commit or
@@ -223,6 +225,17 @@ enum err restore_dir_check(struct place *p, const char *dir, char *why) MUST_CHE
 enum err restore_dir_remove_leftovers(const struct place *p, char *why) MUST_CHECK;
 /* Durably turns the completed temporary directory (p->part) into the data directory. */
 enum err restore_dir_commit(const struct place *p, char *why) MUST_CHECK;
+
+/* Removes a directory that has only data files. */
+enum err restore_dir_remove(const char *dir) MUST_CHECK;
+
+/* A data directory is replaced by creating the new one as its subdirectory RESTORE_REPLACEMENT. */
+#define RESTORE_REPLACEMENT "replacement"
+/* If dir has a replacement, moves its own data files, or etcd's, into a subdirectory, and puts the
+ * new ones in their place. After a crash it continues where it stopped. `kept` (STORAGE_PATH_MAX
+ * bytes) gets the path of that subdirectory, which is named after now_ms, or "". */
+enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *kept,
+                                         char *why) MUST_CHECK;
 
 /* These two functions write an error message to `why` (STORAGE_WHY_MAX bytes) and return e. The
  * first describes a problem with a path, the second the last system error. */

@@ -34,7 +34,7 @@ static bool has_prefix(const char *name, const char *with)
 static bool is_data(const char *name)
 {
     return has_prefix(name, "log-") || has_prefix(name, "checkpoint") ||
-           has_prefix(name, "spare-") || has_prefix(name, "part-") ||
+           has_prefix(name, "spare-") || has_prefix(name, "part-") || has_prefix(name, "staged-") ||
            has_prefix(name, "identity") || strcmp(name, "LOCK") == 0 ||
            has_prefix(name, RESTORE_SOURCE_FILE);
 }
@@ -143,9 +143,7 @@ static enum err move_up(const struct place *p)
         e = file_rename(from, to);
     if (e == ERR_OK)
         e = file_sync_dir(p->dir);
-    if (e == ERR_OK)
-        e = move_all(p->part, NULL);
-    return e == ERR_OK ? file_remove(p->part) : e;
+    return e == ERR_OK ? restore_dir_remove(p->part) : e;
 }
 
 enum err restore_dir_commit(const struct place *p, char *why)
@@ -161,4 +159,84 @@ enum err restore_dir_commit(const struct place *p, char *why)
             e = file_sync_dir(parent);
     }
     return e == ERR_OK ? e : restore_dir_format_system_error(e, why);
+}
+
+/* ---- replacing the contents of a data directory ---- */
+
+static enum err move_if_present(const char *from_dir, const char *to_dir, const char *name)
+{
+    char from[PATH_BYTES], to[PATH_BYTES];
+    snprintf(from, sizeof(from), "%.480s/%.20s", from_dir, name);
+    snprintf(to, sizeof(to), "%.480s/%.20s", to_dir, name);
+    enum err e = file_rename(from, to);
+    return e == ERR_NOT_FOUND ? ERR_OK : e;
+}
+
+static enum err set_aside(const char *dir, int64_t now_ms, char *kept)
+{
+    static const char *const others[] = { "outbox", "member", "identity" };
+    char part[PATH_BYTES];
+    snprintf(part, sizeof(part), "%.480s/previous.part", dir);
+    snprintf(kept, PATH_BYTES, "%.480s/previous-%lld", dir, (long long)now_ms);
+    enum err e = file_make_dir(part);
+    if (e == ERR_OK)
+        e = move_all(dir, part);
+    for (size_t i = 0; e == ERR_OK && i < sizeof(others) / sizeof(*others); i++)
+        e = move_if_present(dir, part, others[i]);
+    if (e == ERR_OK)
+        e = file_sync_dir(part);
+    if (e == ERR_OK)
+        e = file_rename(part, kept);
+    return e == ERR_OK ? file_sync_dir(dir) : e;
+}
+
+static bool is_complete(const char *dir)
+{
+    bool complete = false;
+    return storage_check_dir_initialized(dir, &complete) == ERR_OK && complete;
+}
+
+static void ignore_file(void *context, const char *name)
+{
+    (void)context, (void)name;
+}
+
+/* The replacement is renamed once the old files are gone, so that after a crash its name tells
+ * whether the data files in dir are old or new. */
+enum err restore_dir_install_replacement(const char *dir, int64_t now_ms, char *kept, char *why)
+{
+    char next[PATH_BYTES], path[PATH_BYTES];
+    struct place p = { .inside = true };
+    struct file *lock;
+    kept[0] = 0;
+    snprintf(p.dir, sizeof(p.dir), "%.480s", dir);
+    snprintf(p.part, sizeof(p.part), "%.480s/" RESTORE_REPLACEMENT ".ready", dir);
+    snprintf(next, sizeof(next), "%.480s/" RESTORE_REPLACEMENT, dir);
+    bool waiting = is_complete(next);
+    if (!waiting && file_list(p.part, ignore_file, NULL) != ERR_OK)
+        return ERR_OK;
+    snprintf(path, sizeof(path), "%.480s/LOCK", dir);
+    enum err e = file_open(path, FILE_LOCK, &lock);
+    if (e != ERR_OK)
+        return restore_dir_format_system_error(e, why);
+    if (waiting && (e = set_aside(dir, now_ms, kept)) == ERR_OK)
+        e = file_rename(next, p.part);
+    if (e == ERR_OK)
+        e = file_sync_dir(dir);
+    if (e == ERR_OK && is_complete(p.part))
+        e = move_up(&p);
+    else if (e == ERR_OK)
+        e = restore_dir_remove(p.part);
+    if (e != ERR_OK) {
+        kept[0] = 0;
+        restore_dir_format_system_error(e, why);
+    }
+    file_close(lock);
+    return e;
+}
+
+enum err restore_dir_remove(const char *dir)
+{
+    enum err e = move_all(dir, NULL);
+    return e == ERR_OK ? file_remove(dir) : e;
 }

@@ -336,6 +336,11 @@ uint64_t storage_leftover_spare_segment(const struct storage *s)
     return s->spare_found;
 }
 
+uint64_t storage_dropped_log_bytes(const struct storage *s)
+{
+    return s->dropped_bytes;
+}
+
 uint64_t storage_available_disk_bytes(const struct storage *s)
 {
     return file_free_bytes(s->dir);

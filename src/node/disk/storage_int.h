@@ -32,6 +32,7 @@ struct storage {
     uint32_t segment_bytes;
     uint64_t sync_bytes; /* checkpoint bytes between syncs, which keeps each sync short */
     uint64_t spare_found;
+    uint64_t dropped_bytes;                      /* size of the torn batch that recovery cut off */
     struct numbered spares, parts, staged_found; /* files found by storage_open */
 
     /* While the threads run, only the disk thread may use the following fields and `alloc`. */

@@ -164,8 +164,10 @@ static enum err replay_segment(struct recovery *r, size_t i, struct span bytes)
     s->offset = log.offset;
     if (e == ERR_CORRUPT)
         return r->why[0] ? e : damaged(r, log.offset, "a damaged batch");
-    if (e == ERR_TORN && last)
+    if (e == ERR_TORN && last) {
+        s->dropped_bytes = log_reader_torn_bytes(&log);
         return truncate_torn_batch(r, log.offset);
+    }
     return e == ERR_TORN || e == ERR_END ? ERR_OK : e;
 }
 

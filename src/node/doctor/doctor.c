@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config.h"
+#include "core/enroll/enroll.h"
 #include "core/keys/keys.h"
 #include "node/call/pipeline.h"
 #include "node/doctor/facts.h"
@@ -169,6 +170,7 @@ static void add_member(struct survey *s, const struct member *member)
                                  .name = arena_text(arena, member->info.name),
                                  .peer = arena_text(arena, member->info.peer_url),
                                  .client = arena_text(arena, member->info.client_url),
+                                 .stalled = replica_member_is_stalled(n, member->id),
                                  .voter = member->votes & RAFT_VOTER };
     if (m->id == n->header.member_id) {
         m->name = n->params.name;
@@ -243,6 +245,14 @@ static void add_regions(struct survey *s, struct node *n, struct arena *arena)
     s->cluster.n_regions = regions.n_regions;
 }
 
+static void add_cluster_ca(struct doctor_cluster *c, const struct node *n)
+{
+    const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
+    struct enroll_ca ca;
+    c->has_ca = v && enroll_decode_ca(kv_value(v), &ca);
+    c->ca_rotating = c->has_ca && ca.previous.len;
+}
+
 static void respond(struct survey *s)
 {
     struct call *call = s->request.call;
@@ -259,11 +269,15 @@ static void respond(struct survey *s)
     c->leader = replica_leader_id(n);
     c->quorum_confirmed = read_barrier_has_passed(n, s->barrier);
     c->version = n->machine.level;
+    c->clock = replica_clock_state(n);
     c->revision = kv_revision(n->machine.kv);
     c->auth_enabled = s->request.auth_enabled;
+    c->copy = node_is_copy(n);
+    c->forced = n->params.force_new_cluster;
     c->alarms = &n->machine.alarms;
     add_sinks_and_guards(s, n, &n->turn);
     add_regions(s, n, &n->turn);
+    add_cluster_ca(c, n);
     doctor_apply_rules(c, &n->turn, &report);
     struct jsonw *w = http_json_begin(&call->arena);
     doctor_write_report(&report, w);

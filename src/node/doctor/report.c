@@ -79,9 +79,12 @@ void doctor_write_report(const struct doctor_report *r, struct jsonw *w)
     const char *without_problems = r->gaps ? "incomplete" : "healthy";
     bool problems = r->findings && r->findings->severity != DOCTOR_ADVICE;
     jsonw_put_string(w, "status", problems ? "problems" : without_problems);
+    jsonw_put_bool(w, "cluster_ca", r->cluster->has_ca);
     jsonw_put_bool(w, "writable", !r->unwritable);
     if (r->unwritable)
         jsonw_put_string(w, "unwritable_reason", r->unwritable);
+    if (r->cluster->copy)
+        jsonw_put_bool(w, "copy", true);
     jsonw_put_number(w, "revision", r->cluster->revision);
     jsonw_put_array(w, "members");
     for (size_t i = 0; i < r->cluster->n_members; i++)

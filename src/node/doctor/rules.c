@@ -4,6 +4,7 @@
 #include <string.h>
 #include "base/check.h"
 #include "base/format.h"
+#include "node/host/new_cluster.h"
 
 enum {
     LAG_ENTRIES_MAX = 1000,
@@ -132,7 +133,7 @@ static void check_quorum(struct doctor_report *r)
             v.needed);
     f->action = v.reachable < v.needed
                     ? "Start the members that are down, or repair the network. If they are lost "
-                      "for good, restore a snapshot: confman snapshot restore"
+                      "for good, start one survivor with --force-new-cluster, and add new members"
                     : "An election may be under way. If this lasts, check the network between the "
                       "members, and their logs.";
     block_writes(r, f);
@@ -190,9 +191,15 @@ static void check_member(struct doctor_report *r, const struct doctor_member *m)
     if (m->reported && !m->facts.leader && has_quorum(c))
         add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m, "%s has lost contact with the leader", m->name)
             ->action = "It serves old values. Check the network between it and the leader.";
-    if (lag > LAG_ENTRIES_MAX)
+    if (m->stalled)
+        add(r, DOCTOR_LAG, DOCTOR_ERROR, m,
+            "%s has stopped following the leader, and is %lld entries behind", m->name,
+            (long long)(lag > 0 ? lag : 0))
+            ->action = "It serves no configs or flags until it catches up. Check its disk and "
+                       "network.";
+    else if (lag > LAG_ENTRIES_MAX)
         add(r, DOCTOR_LAG, DOCTOR_WARNING, m, "%s is %lld entries behind", m->name, (long long)lag)
-            ->action = "It serves old values until it catches up. Check its disk and network.";
+            ->action = "Its data is old until it catches up. Check its disk and network.";
 }
 
 static void check_versions(struct doctor_report *r)
@@ -290,6 +297,18 @@ void doctor_list_certificates(const struct peer_facts *f,
     memcpy(out, all, sizeof(all));
 }
 
+static const char *advise_on_certificate(struct doctor_report *r, const struct doctor_member *m,
+                                         const struct doctor_certificate *x)
+{
+    if (r->cluster->has_ca && x->end_s == m->facts.peer_ca_end_s)
+        return "Replace the cluster CA: confman ca rotate, and then confman ca finish";
+    if (r->cluster->has_ca && x->end_s == m->facts.peer_certificate_end_s)
+        return "The member renews it by itself if its seal is open and it can write to "
+               "--managed-tls-dir. Its log says why that failed.";
+    return arena_format(r->arena, "Replace it in the file that --%s names. No restart is needed.",
+                        x->option);
+}
+
 static void check_certificates(struct doctor_report *r, const struct doctor_member *m)
 {
     struct doctor_certificate all[DOCTOR_CERTIFICATE_KINDS];
@@ -302,8 +321,7 @@ static void check_certificates(struct doctor_report *r, const struct doctor_memb
         add(r, DOCTOR_CERTIFICATES, expired ? DOCTOR_ERROR : DOCTOR_WARNING, m,
             expired ? "The %s of %s expired %s ago" : "The %s of %s expires in %s", x->name,
             m->name, format_duration(r, llabs(x->end_s - now_s) * 1000))
-            ->action = arena_format(
-            r->arena, "Replace it in the file that --%s names. No restart is needed.", x->option);
+            ->action = advise_on_certificate(r, m, x);
     }
 }
 
@@ -335,6 +353,21 @@ static void check_clock(struct doctor_report *r, const struct doctor_member *m,
             format_duration(r, llabs(skew_ms)), skew_ms > 0 ? "ahead of" : "behind", median->name)
             ->action = "Synchronize the clocks with NTP. Tokens, certificates and scheduled "
                        "changes depend on them.";
+}
+
+static void check_clock_trust(struct doctor_report *r)
+{
+    const struct doctor_member *self = r->cluster->self;
+    if (r->cluster->clock == CLOCK_JUMPED)
+        add(r, DOCTOR_CLOCKS, DOCTOR_WARNING, self,
+            "The clock of %s has jumped, so expiry and scheduled changes are paused", self->name)
+            ->action = "If the time is wrong, set the clock within 10 minutes of the jump. If it "
+                       "is right, wait that long or restart the member.";
+    else if (r->cluster->clock == CLOCK_DISPUTED)
+        add(r, DOCTOR_CLOCKS, DOCTOR_ERROR, NULL,
+            "No majority of the members agrees on the time, so expiry and scheduled changes are "
+            "paused")
+            ->action = "Synchronize the clocks with NTP.";
 }
 
 static void check_load(struct doctor_report *r, const struct doctor_member *m)
@@ -405,6 +438,11 @@ static void check_settings(struct doctor_report *r)
         add(r, DOCTOR_COMPACTION, DOCTOR_ADVICE, NULL, "Automatic compaction is off on %s", names)
             ->action = "Memory grows with every write. Set --auto-compaction-retention on every "
                        "member, for example to 24h.";
+    if (r->cluster->ca_rotating)
+        add(r, DOCTOR_CERTIFICATES, DOCTOR_ADVICE, NULL,
+            "A rotation of the cluster CA is not finished")
+            ->action = "The former CA is still trusted. Give your clients the file from confman ca "
+                       "export, and then run: confman ca finish";
     if (!r->cluster->auth_enabled)
         add(r, DOCTOR_AUTHENTICATION, DOCTOR_ADVICE, NULL, "Authentication is off")->action =
             "Anyone who can connect can read and change everything. Before production, add the "
@@ -492,6 +530,10 @@ static void check_regions(struct doctor_report *r)
                       SPAN_ARG(a->kind));
         f->action = arena_text(r->arena, a->text);
         f->since_ms = a->since_ms;
+        bool blocks = span_is(a->kind, "fenced") || span_is(a->kind, "standby") ||
+                      span_is(a->kind, "clock_skew");
+        if (blocks && !r->unwritable)
+            r->unwritable = f->action; /* The alarm's text starts with the cause. */
     }
     for (size_t i = 0; i < c->n_regions; i++) {
         const struct doctor_region *o = &c->regions[i];
@@ -519,6 +561,20 @@ static void check_guards(struct doctor_report *r)
                    "true. To see the guards: confman guard list";
 }
 
+static void check_recovery(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    if (c->forced)
+        add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, c->self, "%s runs with --force-new-cluster",
+            c->self->name)
+            ->action = "Remove that setting and restart the member. It acts only once, and cannot "
+                       "be used again until the member has started without it.";
+    if (c->copy)
+        add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "This cluster is a test copy")->action =
+            "It was restored with --copy, so " COPY_OMITS " are off. For production, restore the "
+            "backup without --copy.";
+}
+
 void doctor_apply_rules(const struct doctor_cluster *c, struct arena *arena,
                         struct doctor_report *out)
 {
@@ -541,10 +597,14 @@ void doctor_apply_rules(const struct doctor_cluster *c, struct arena *arena,
         check_load(out, m);
         check_seal(out, m);
     }
+    check_clock_trust(out);
     check_versions(out);
     check_settings(out);
-    check_backups(out);
-    check_sinks(out);
-    check_regions(out);
+    check_recovery(out);
+    if (!c->copy) {
+        check_backups(out);
+        check_sinks(out);
+        check_regions(out);
+    }
     check_guards(out);
 }

@@ -1,6 +1,7 @@
 /* rules: turns the facts about a cluster into findings. It uses no clock and no node. */
 #pragma once
 #include "base/arena.h"
+#include "core/clock/clock.h"
 #include "core/alarm/alarm.h"
 #include "link/peer/peer.h"
 #include "wire/json/json.h"
@@ -46,6 +47,7 @@ struct doctor_member {
     int64_t silent_ms; /* known only to the leader, else 0 */
     bool tracked;      /* the answering member leads, and knows match_index */
     uint64_t match_index;
+    bool stalled;  /* it has a leader, but does not keep up with it */
     bool reported; /* the remaining fields are set */
     struct peer_facts facts;
     /* Its clock minus that of the answering member, and how far off that measurement may be. */
@@ -72,6 +74,10 @@ struct doctor_cluster {
     unsigned version;
     int64_t revision;
     bool auth_enabled;
+    bool has_ca, ca_rotating; /* the CA that `confman init` creates */
+    bool copy;                /* the cluster was restored with --copy */
+    bool forced;              /* the answering member has --force-new-cluster */
+    enum clock_state clock;   /* of the answering member */
     const struct alarms *alarms;
     bool sinks_hidden, guards_hidden; /* the caller is not allowed to read them */
     const struct doctor_sink *sinks;

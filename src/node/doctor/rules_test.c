@@ -200,6 +200,17 @@ TEST(doctor_load_and_seal)
     EXPECT(says("audit log") && says("81 of its 100") && says("z is sealed"));
 }
 
+TEST(doctor_fenced_home_is_not_writable)
+{
+    struct peer_region_alarm alarm = { .kind = SPAN("away"), .text = SPAN("No majority") };
+    reset();
+    c.region_alarms = &alarm;
+    c.n_region_alarms = 1;
+    EXPECT(says(WRITABLE));
+    alarm.kind = SPAN("fenced");
+    EXPECT(!says(WRITABLE) && says("\"unwritable_reason\":\"No majority\""));
+}
+
 TEST(doctor_sinks_and_regions)
 {
     const struct doctor_sink sinks[] = {

@@ -24,7 +24,8 @@ static void finish(struct call *call, enum err e)
     if (e == ERR_OK)
         call_answer_http(call, &a);
     else
-        eureka_refuse(eureka_of(call), e == ERR_CHECK_NOT_FOUND ? ERR_INSTANCE_NOT_FOUND : e, NULL);
+        eureka_refuse(eureka_of(call), e == ERR_CHECK_NOT_FOUND ? ERR_INSTANCE_NOT_FOUND : e,
+                      eureka_of(call)->why);
 }
 
 /* ---- registering ---- */
@@ -52,7 +53,7 @@ static void on_registered(struct call *call, enum err e)
 
 /* Registers q->record. With `anew`, it replaces the old record entirely
  * (catalog_register_overwrite). */
-static void rewrite(struct eureka_query *q, struct span agent, bool anew)
+static void rewrite(struct eureka_query *q, struct span agent, bool anew, registry_revise *revise)
 {
     struct catalog_write ask = { .op = CATALOG_REGISTER,
                                  .ns = SPAN(CATALOG_NS),
@@ -60,16 +61,14 @@ static void rewrite(struct eureka_query *q, struct span agent, bool anew)
                                  .id = q->id,
                                  .record = &q->record,
                                  .anew = anew };
-    registry_write(q->owner, &ask, on_registered);
+    registry_update(q->owner, &ask, revise, on_registered);
 }
 
-static void write_info(struct eureka_query *q, const struct eureka_info *info, struct span agent)
+/* Sets q->record and q->id. */
+static enum err build_record(struct eureka_query *q, const struct eureka_info *info)
 {
-    const char *why = eureka_info_to_catalog_record(info, &q->owner->arena, &q->record, &q->id);
-    if (why)
-        eureka_refuse(q, ERR_BAD_REQUEST, why);
-    else
-        rewrite(q, agent, true);
+    q->why = eureka_info_to_catalog_record(info, &q->owner->arena, &q->record, &q->id);
+    return q->why ? ERR_BAD_REQUEST : ERR_OK;
 }
 
 static bool may_register(struct eureka_query *q, struct span escaped_service)
@@ -120,23 +119,39 @@ static bool authorize_vips(struct eureka_query *q, struct span list)
 }
 
 /* An operator's override of the client's status survives a new registration. */
+static enum err build_registration(struct eureka_query *q, const struct catalog_instance *previous)
+{
+    struct eureka_info info = q->call.info, before;
+    if (previous) {
+        eureka_info(previous, &q->owner->arena, &before);
+        if (before.overridden == EUREKA_UP)
+            info.overridden = EUREKA_UP;
+    }
+    return build_record(q, &info);
+}
+
+static enum err keep_override(struct call *call, const struct catalog_instance *stored,
+                              struct catalog_write *write)
+{
+    (void)write;
+    return stored ? build_registration(eureka_of(call), stored) : ERR_OK;
+}
+
 static void begin_register(struct eureka_query *q)
 {
-    struct eureka_info *info = &q->call.info, before;
-    struct arena *arena = &q->owner->arena;
+    const struct eureka_info *info = &q->call.info;
     q->call.id = eureka_instance_id(info);
     if (!authorize_vips(q, info->texts[EUREKA_VIP_NAME]) ||
         !authorize_vips(q, info->texts[EUREKA_SVIP_NAME]))
         return;
     const struct catalog_instance *i = find_instance(q);
-    if (i) {
-        eureka_info(i, arena, &before);
-        if (before.overridden == EUREKA_UP)
-            info->overridden = EUREKA_UP;
-        if (!span_equal(i->agent->text, q->agent))
-            q->moved = arena_copy(arena, i->agent->text);
-    }
-    write_info(q, info, q->agent);
+    if (i && !span_equal(i->agent->text, q->agent))
+        q->moved = arena_copy(&q->owner->arena, i->agent->text);
+    enum err e = build_registration(q, i);
+    if (e == ERR_OK)
+        rewrite(q, q->agent, true, keep_override);
+    else
+        finish(q->owner, e);
 }
 
 /* ---- changing an existing instance ---- */
@@ -154,6 +169,37 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
         finish(q->owner, ERR_OK); /* the instance has no TTL check */
 }
 
+/* Rewrites an instance with the record that `revise` derives from it. */
+static void modify(struct eureka_query *q, const struct catalog_instance *i, bool anew,
+                   registry_revise *revise)
+{
+    struct catalog_write about = make_write(q, i);
+    q->id = about.id;
+    enum err e = revise(q->owner, i, &about);
+    if (e == ERR_OK)
+        rewrite(q, about.agent, anew, revise);
+    else
+        finish(q->owner, e);
+}
+
+static enum eureka_status wanted_override(const struct eureka_query *q)
+{
+    return q->call.op == EUREKA_OVERRIDE ? EUREKA_UP : EUREKA_UNKNOWN;
+}
+
+static enum err set_override(struct call *call, const struct catalog_instance *stored,
+                             struct catalog_write *write)
+{
+    struct eureka_info info;
+    (void)write;
+    if (!stored)
+        return ERR_INSTANCE_NOT_FOUND;
+    eureka_info(stored, &call->arena, &info);
+    info.status = eureka_reported_status(stored, &call->arena);
+    info.overridden = wanted_override(eureka_of(call));
+    return build_record(eureka_of(call), &info);
+}
+
 /* Sets or removes an operator's UP override on an instance whose client reports OUT_OF_SERVICE. */
 static void override_up(struct call *call, enum err e)
 {
@@ -161,7 +207,6 @@ static void override_up(struct call *call, enum err e)
     if (e == ERR_OK && !registry_catalog(call->node))
         e = ERR_UNHEALTHY;
     const struct catalog_instance *i = e == ERR_OK ? find_instance(q) : NULL;
-    enum eureka_status want = q->call.op == EUREKA_OVERRIDE ? EUREKA_UP : EUREKA_UNKNOWN;
     struct eureka_info info;
     if (!i) {
         finish(call, e);
@@ -169,13 +214,10 @@ static void override_up(struct call *call, enum err e)
     }
     eureka_info(i, &call->arena, &info);
     bool out = eureka_reported_status(i, &call->arena) == EUREKA_OUT_OF_SERVICE;
-    if (!out || info.overridden == want) {
+    if (out && info.overridden != wanted_override(q))
+        modify(q, i, true, set_override);
+    else
         finish(call, ERR_OK);
-        return;
-    }
-    info.status = EUREKA_OUT_OF_SERVICE;
-    info.overridden = want;
-    write_info(q, &info, arena_copy(&call->arena, i->agent->text));
 }
 
 static void override(struct eureka_query *q, const struct catalog_instance *i)
@@ -188,16 +230,15 @@ static void override(struct eureka_query *q, const struct catalog_instance *i)
     registry_write(q->owner, &ask, ask.on ? finish : override_up);
 }
 
-static void change_metadata(struct eureka_query *q, const struct catalog_instance *i)
+static enum err merge_metadata(struct call *call, const struct catalog_instance *stored,
+                               struct catalog_write *write)
 {
-    struct arena *arena = &q->owner->arena;
-    struct catalog_write about = make_write(q, i);
-    q->id = about.id;
-    const char *why = eureka_merge_metadata(i, &q->call, arena, &q->record);
-    if (why)
-        eureka_refuse(q, ERR_BAD_REQUEST, why);
-    else
-        rewrite(q, about.agent, false);
+    struct eureka_query *q = eureka_of(call);
+    (void)write;
+    if (!stored)
+        return ERR_INSTANCE_NOT_FOUND;
+    q->why = eureka_merge_metadata(stored, &q->call, &call->arena, &q->record);
+    return q->why ? ERR_BAD_REQUEST : ERR_OK;
 }
 
 void eureka_write(struct eureka_query *q)
@@ -216,7 +257,7 @@ void eureka_write(struct eureka_query *q)
         ask.op = CATALOG_DEREGISTER;
         registry_write(q->owner, &ask, finish);
     } else if (q->call.op == EUREKA_METADATA) {
-        change_metadata(q, i);
+        modify(q, i, false, merge_metadata);
     } else {
         override(q, i);
     }

@@ -2,24 +2,15 @@
 #include "node/explain/explain.h"
 #include "core/account/account.h"
 #include "node/explain/explain_int.h"
+#include "node/identity/identity.h"
 #include "node/vault/vault.h"
-
-static bool is_disabled_account(const struct explanation *x, struct span *name)
-{
-    struct span user = x->query->user, prefix = SPAN(ACCOUNT_USER_PREFIX);
-    struct account account;
-    if (!span_starts(user, prefix))
-        return false;
-    *name = span_from(user, prefix.len);
-    const struct kv_version *v = kv_get(x->node->machine.kv, account_place(*name, x->arena), 0);
-    return v && account_read(kv_value(v), x->arena, &account) == ERR_OK && account.disabled;
-}
 
 static void explain_account(struct explanation *x)
 {
     struct span *name = ARENA_NEW(x->arena, struct span);
-    if (!auth_enabled(x->node->machine.auth) || !is_disabled_account(x, name))
+    if (!account_user_is_disabled(x->node, x->query->user))
         return;
+    *name = span_from(x->query->user, sizeof(ACCOUNT_USER_PREFIX) - 1);
     x->result = (struct can_i_result){
         .decided_by = "account",
         .names = name,

@@ -249,6 +249,8 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
 {
     struct health_checks *d = n->state.health;
     CHECK(d->n_probes < PROBES_MAX);
+    if (node_is_copy(n))
+        return false;
     struct probe *p = mem_zero(&n->alloc, sizeof(*p));
     arena_open_small(&p->arena, &n->alloc);
     p->node = n;

@@ -41,6 +41,8 @@ static bool is_ready_leader(const struct node *n)
 static bool is_assigned_here(struct node *n, const struct catalog_ttl *t)
 {
     const struct catalog *c = n->state.health->catalog;
+    if (node_is_copy(n))
+        return false;
     if (registry_is_cut_off(n) || kv_is_detached(t->instance->record))
         return true;
     if (!is_shared(n))

@@ -16,6 +16,7 @@
 #include "core/raft/raft.h"
 #include "io/loop/loop.h"
 #include "io/thread/thread.h"
+#include "node/host/new_cluster.h"
 #include "node/params/metric.h"
 #include "node/params/param.h"
 
@@ -181,6 +182,7 @@ struct states {
     struct geo_files *geo;  /* NULL without --geo-map */
     struct mesh *mesh;
     struct doctor *doctor;
+    struct enroll *enroll;
     bool stopping;
     bool again; /* the next loop iteration must run without waiting */
     bool room;  /* output was sent, so waiters for send buffer space may proceed */
@@ -209,3 +211,10 @@ struct node {
     struct subsystems subsystems;
     struct states state;
 };
+
+/* True in a test copy of a cluster, which must not contact any system but its own members and the
+ * key service of its seal. */
+static inline bool node_is_copy(const struct node *n)
+{
+    return cluster_id_is_copy(n->header.cluster_id);
+}

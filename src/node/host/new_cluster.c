@@ -22,6 +22,26 @@ uint64_t new_cluster_id_from_sole_member(uint64_t member)
     return id_of(span_of(&member, sizeof(member)), SPAN("alone"));
 }
 
+enum { COPY_MARK = 0x434f5059 }; /* "COPY" */
+
+uint64_t new_cluster_id_of_copy(uint64_t cluster)
+{
+    return (cluster ^ cluster << 32) >> 32 << 32 | COPY_MARK;
+}
+
+bool cluster_id_is_copy(uint64_t cluster)
+{
+    return (uint32_t)cluster == COPY_MARK;
+}
+
+uint64_t new_cluster_id_after_force(uint64_t cluster)
+{
+    uint64_t id = cluster;
+    while (id == cluster || !id)
+        id = cluster ^ loop_random() << 32;
+    return id;
+}
+
 static enum err parse_member(const struct params *p, char *text, struct raft_member *out,
                              struct buf *infos, uint64_t *self, char *why)
 {

@@ -16,3 +16,14 @@ enum err new_cluster_compute_members(const struct params *p, struct raft_member 
 
 /* Returns the cluster id of a cluster that started with only this member. */
 uint64_t new_cluster_id_from_sole_member(uint64_t member);
+
+/* A test copy (`snapshot restore --copy`) is marked in the low half of its cluster id. The mark
+ * therefore survives restarts, reaches every member that joins, cannot be removed by a write, and
+ * is not inherited by a cluster that is restored from the copy's backup. */
+uint64_t new_cluster_id_of_copy(uint64_t cluster);
+bool cluster_id_is_copy(uint64_t cluster);
+#define COPY_OMITS "sinks, health checks, regions, scheduled backups and requests to other servers"
+
+/* Returns another id for --force-new-cluster. It keeps the low half, which has the mark of a copy
+ * and seeds the checksums of the provisional journal. */
+uint64_t new_cluster_id_after_force(uint64_t cluster);

@@ -1,5 +1,6 @@
 /* Authenticates callers by the API keys of service accounts (core/account). */
 #include "node/identity/account.h"
+#include <string.h>
 #include "core/account/account.h"
 #include "node/identity/login_int.h"
 
@@ -54,4 +55,19 @@ enum err account_authenticate(struct call *call, struct span token)
     int64_t left = key->expires_ms ? key->expires_ms - wall_ms : LOGIN_TRUST_MS;
     login_cache_credential_on_conn(call, token, loop_now_ms(n->loop) + left);
     return ERR_OK;
+}
+
+bool account_user_is_disabled(struct node *n, struct span user)
+{
+    const struct span prefix = SPAN(ACCOUNT_USER_PREFIX), root = SPAN(ACCOUNT_ROOT);
+    uint8_t key[sizeof(ACCOUNT_ROOT) + ACCOUNT_NAME_MAX];
+    if (!span_starts(user, prefix) || !auth_enabled(n->machine.auth))
+        return false;
+    struct span name = span_from(user, prefix.len);
+    if (!account_name_good(name))
+        return false;
+    memcpy(key, root.data, root.len);
+    memcpy(key + root.len, name.data, name.len);
+    const struct kv_version *v = kv_get(n->machine.kv, span_of(key, root.len + name.len), 0);
+    return v && account_is_disabled(kv_value(v), &n->turn);
 }

@@ -6,7 +6,7 @@
 #include "node/identity/deleted_users.h"
 #include "node/identity/login_int.h"
 
-enum { SCAN_KEYS = 2000 /* tokens examined per tick */ };
+enum { SCAN_KEYS = 2000 /* tokens examined per tick */, TOKEN_AHEAD_MS_MAX = 3600 * 1000 };
 
 void login_hash_secret(struct span text, uint8_t hash[BEARER_HASH])
 {
@@ -82,11 +82,19 @@ static bool has_expired(struct node *n, const struct kv_version *v, const struct
     return end_ms && end_ms <= loop_wall_ms(n->loop);
 }
 
+/* A token from a clock that was far ahead would outlive its TTL by as much. It is refused but not
+ * deleted, because it may be the present clock that is wrong. */
+static bool is_from_the_future(const struct node *n, const struct bearer_token *t)
+{
+    return t->expires_ms && t->created_ms > loop_wall_ms(n->loop) + TOKEN_AHEAD_MS_MAX;
+}
+
 enum err client_token_load_if_valid(struct node *n, struct span key, struct bearer_token *out)
 {
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
     enum err e = v ? bearer_token_read(kv_value(v), out) : ERR_AUTH_TOKEN;
-    if (e == ERR_OK && (has_expired(n, v, out) || !credential_is_trusted(n, &out->origin)))
+    if (e == ERR_OK && (has_expired(n, v, out) || is_from_the_future(n, out) ||
+                        !credential_is_trusted(n, &out->origin)))
         e = ERR_AUTH_TOKEN;
     return e;
 }
@@ -213,7 +221,7 @@ void client_tokens_delete_expired(struct node *n)
     struct span root = SPAN(BEARER_TOKENS);
     struct kv_page page;
     struct txn txn = { .arena = &n->turn };
-    if (!replica_is_leader(n) || !cluster_can_serve_reads(n))
+    if (!replica_is_leader(n) || !cluster_can_serve_reads(n) || !replica_clock_is_trusted(n))
         return;
     if (!at->len)
         identity->clients_sweep_revision = kv_revision(n->machine.kv);

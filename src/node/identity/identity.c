@@ -23,7 +23,7 @@ static bool begin(struct node *n)
     password_revisions_reset(&n->state.identity->logins.ages, auth_revision(n->machine.auth));
     deleted_users_load_from_journal(n);
     replica_set_author_check(n, login_check_forwarded_author);
-    return true;
+    return initial_root_read_password(n);
 }
 
 static void end(struct node *n)
@@ -59,8 +59,15 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
     login_on_keys_changed(n, d->own, d->n_own);
 }
 
+static bool on_iteration(struct node *n)
+{
+    initial_root_propose_next_step(n);
+    return login_resume_waiting_calls(n);
+}
+
 static void on_tick(struct node *n)
 {
+    n->state.identity->initial_root.paused = false;
     login_tick(n);
     revocations_delete_expired(n);
     client_tokens_delete_expired(n);
@@ -83,7 +90,7 @@ const struct subsystem identity_subsystem = { .name = "identity",
                                               .changed = on_keys_changed,
                                               .ours_alone = true,
                                               .installed = installed,
-                                              .iteration = login_resume_waiting_calls,
+                                              .iteration = on_iteration,
                                               .tick = on_tick,
                                               .measure = measure };
 

@@ -68,7 +68,7 @@ struct origin {
     struct buf author; /* common name of the client certificate */
     /* The client certificate: PEM if it is a mesh certificate, otherwise DER. */
     struct buf certificate;
-    char peer[TCP_PEER_MAX]; /* The peer's address as text, cached; empty until first needed. */
+    char peer[TCP_PEER_MAX]; /* The peer's address as text. */
     struct proven proven;
 };
 
@@ -308,3 +308,7 @@ void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, stru
  * been revoked. */
 void oidc_handle_backchannel_logout(struct call *call);
 void oidc_continue_backchannel_logout(struct call *call);
+
+/* True if the user is a disabled service account. Its roles then count for nothing, also in what it
+ * has scheduled, started or approved. */
+bool account_user_is_disabled(struct node *n, struct span user);

@@ -538,6 +538,15 @@ enum err login_check_forwarded_author(struct node *n, const struct request *r)
     return revoked ? ERR_AUTH_TOKEN : ERR_OK;
 }
 
+static enum err check_author(struct node *n, const struct request *r)
+{
+    /* A disabled account's keys are invalid, but it can also have a certificate or a password. */
+    if (r->type != REQUEST_AUTHENTICATE && r->type != REQUEST_HEALTH &&
+        account_user_is_disabled(n, r->author))
+        return ERR_PERMISSION_DENIED;
+    return n->machine.regions && is_distrusted(n, r) ? ERR_REGION_DISTRUST : ERR_OK;
+}
+
 enum err login_set_request_author(struct call *call, struct request *r)
 {
     struct node *n = call->node;
@@ -546,7 +555,8 @@ enum err login_set_request_author(struct call *call, struct request *r)
     /* With auth disabled, a request has an author only if the connection already supplies one. */
     if (!auth_enabled(n->machine.auth)) {
         r->author = buf_all(&call->from->author);
-        return call->from->asks && r->type != REQUEST_AUTH_STATUS && r->type != REQUEST_HEALTH
+        bool required = call->from->asks || cluster_lacks_required_auth(n);
+        return required && r->type != REQUEST_AUTH_STATUS && r->type != REQUEST_HEALTH
                    ? ERR_OPEN_ADDRESS
                    : ERR_OK;
     }
@@ -567,7 +577,7 @@ enum err login_set_request_author(struct call *call, struct request *r)
         c->confirmed = true;
     if (r->author.len)
         r->auth_revision = c->granted ? REQUEST_BY_NODE : revision_for(call);
-    return n->machine.regions && is_distrusted(n, r) ? ERR_REGION_DISTRUST : ERR_OK;
+    return check_author(n, r);
 }
 
 void login_set_identity(struct call *call, struct span name, bool granted)

@@ -10,6 +10,7 @@
 #include "node/call/call.h"
 #include "base/vec.h"
 #include "io/key/key.h"
+#include "io/password/password.h"
 #include "node/identity/account.h"
 #include "node/identity/identity.h"
 #include "node/identity/login_throttle.h"
@@ -47,7 +48,20 @@ struct logins {
     size_t threads_max, queued;
 };
 
+struct initial_root {
+    struct waiter waiter; /* must be first, so that a cast recovers this struct */
+    struct node *node;
+    char hash[PASSWORD_HASH_MAX]; /* empty if there is nothing to do */
+    bool paused;                  /* until the next tick */
+};
+
+/* Hashes the password in --initial-root-password-file if it is needed. Logs the reason and returns
+ * false on failure. */
+bool initial_root_read_password(struct node *n);
+void initial_root_propose_next_step(struct node *n);
+
 struct identity {
+    struct initial_root initial_root;
     struct logins logins;
     struct oidc *oidc; /* NULL if oidc-issuer is not set */
     /* Index 0 is the primary issuer (the field `oidc`); the others come from

@@ -423,6 +423,8 @@ static void on_password_checked(struct login *l)
         }
         e = ERR_AUTH_OLD_REVISION;
     }
+    if (e == ERR_AUTH_FAILED && cluster_awaits_region(n))
+        e = ERR_REGION_JOINING; /* the users have not arrived yet */
     n->metrics.logins += e == ERR_OK;
     n->metrics.logins_failed += e == ERR_AUTH_FAILED;
     if (e == ERR_AUTH_FAILED)

@@ -42,7 +42,7 @@ static const char *validate_settings(struct oidc *o)
     if (!o->is.name[0] && p->oidc_client_secret_file[0] &&
         !read_secret(o, p->oidc_client_secret_file))
         return "oidc-client-secret-file cannot be read, is empty or too long";
-    return NULL;
+    return fetch_load();
 }
 
 /* Returns NULL, or an error message if the settings are invalid. */
@@ -56,7 +56,6 @@ static const char *add_issuer(struct node *n, size_t place, struct oidc_settings
         *texts[i] = arena_text(&o->texts, span_text(*texts[i]));
     o->node = n;
     o->is = is;
-    fetch_prepare();
     o->key_worker = thread_pool_open(&n->alloc, n->loop, "confman-oidc", THREAD_NORMAL, 1);
     o->token_workers =
         thread_pool_open(&n->alloc, n->loop, "confman-oidc", THREAD_NORMAL, OIDC_CODE_THREADS);

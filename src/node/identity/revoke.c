@@ -228,6 +228,7 @@ void revocations_delete_expired(struct node *n)
     struct txn t = { .arena = &n->turn };
     struct buf *at = &n->state.identity->revoked_swept;
     if (!replica_is_home_region_leader(n) || !cluster_can_serve_reads(n) || !revocations_count(n) ||
+        !replica_clock_is_trusted(n) ||
         kv_page(n->machine.kv, at->len ? buf_all(at) : root, root_end, kv_revision(n->machine.kv),
                 SCAN_KEYS, &n->turn, &page) != ERR_OK)
         return;

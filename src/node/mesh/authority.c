@@ -158,6 +158,10 @@ enum err mesh_create_ca(struct mesh_call *c)
         return http_refuse(
             &c->detail, ERR_MESH_STATE,
             "the mesh has an authority already; `confman mesh rotate` replaces its root");
+    if (kv_get(n->machine.kv, keys_prefix(KEYS_MESH_ROOT), 0))
+        return http_refuse(&c->detail, ERR_MESH_STATE,
+                           "the mesh has a certificate authority, but its record cannot be read; "
+                           "restore confman/mesh/root, or delete that key to give the CA up");
     c->waits = lockbox_ensure_key(c->call, &e);
     if (c->waits || e != ERR_OK)
         return e;
@@ -217,7 +221,8 @@ enum err mesh_revoke_certificate(struct mesh_call *c)
 {
     struct ca_change x;
     change_begin(&x, c->node, &c->arena);
-    if (!authority_revoke_serial(&x.authority, c->ask->serial, mesh_now_s(c->node)))
+    if (!authority_revoke_serial(&x.authority, c->ask->serial, mesh_now_s(c->node),
+                                 replica_clock_is_trusted(c->node)))
         return http_refuse(
             &c->detail, ERR_MESH_STATE,
             "1000 certificates are revoked already: remove the service, or replace the issuer");
@@ -337,7 +342,7 @@ static void adopt_revocations(struct node *n, struct arena *arena)
         return;
     change_begin(&x, n, arena);
     for (size_t i = m->authority.n_revoked; i < all.n; i++)
-        taken += authority_revoke_serial(&x.authority, all.items[i], mesh_now_s(n));
+        taken += authority_revoke_serial(&x.authority, all.items[i], mesh_now_s(n), true);
     if (taken && sign_all_revocations(&x) == ERR_OK &&
         replica_propose_txn(n, change_end(&x)) == ERR_OK)
         slog(SLOG_INFO, "the mesh's authority takes over revocations of regions", "count=%zu",
@@ -385,4 +390,43 @@ void mesh_tick_ca_rotation(struct node *n)
     else if (m->regions.n)
         adopt_revocations(n, &arena);
     arena_close(&arena);
+}
+
+/* ---- verifying a backup ---- */
+
+/* An empty `sealed` is no error: the operator keeps that key, or the signer is unused. */
+static bool verify_key(struct node *n, struct span certificate, struct span sealed, size_t *opened)
+{
+    struct span key;
+    if (sealed.len && mesh_decrypt_key(n, certificate, sealed, &n->turn, &key) != ERR_OK)
+        return false;
+    *opened += sealed.len > 0;
+    return true;
+}
+
+static bool verify_shared_ca(struct node *n, struct span name, struct span value, size_t *opened)
+{
+    struct authority a;
+    if (name.len)
+        return true; /* another key with the same prefix */
+    bool good = authority_read(value, &n->turn, &a);
+    for (size_t i = 0; good && i < authority_signer_count(&a); i++)
+        good = verify_key(n, a.signers[i].root, a.signers[i].root_key, opened) &&
+               verify_key(n, a.signers[i].issuer, a.signers[i].issuer_key, opened);
+    return good;
+}
+
+static bool verify_regional_ca(struct node *n, struct span name, struct span value, size_t *opened)
+{
+    struct authority_region r = { .name = name };
+    bool good = authority_region_read(value, &r);
+    for (size_t i = 0; good && i < r.n_issuers; i++)
+        good = verify_key(n, r.issuers[i].certificate, r.issuers[i].key, opened);
+    return good;
+}
+
+void mesh_verify_ca_keys(struct node *n, struct secrets_tally *tally)
+{
+    secrets_verify_prefix(n, keys_prefix(KEYS_MESH_ROOT), verify_shared_ca, tally);
+    secrets_verify_prefix(n, keys_prefix(KEYS_MESH_CA), verify_regional_ca, tally);
 }

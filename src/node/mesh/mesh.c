@@ -202,6 +202,8 @@ static void on_tick(struct node *n)
     if (!cluster_can_serve_reads(n) || !registry_catalog(n) || n->machine.level < MESH_LEVEL)
         return;
     mesh_store_xds_client_summary(n);
+    if (!replica_clock_is_trusted(n))
+        return;
     mesh_tick_regional_issuer(n);
     if (n->state.mesh->has_authority && replica_is_leader(n)) {
         mesh_tick_ca_rotation(n);

@@ -8,10 +8,14 @@
 struct call;
 struct mesh_name;
 struct node;
+struct secrets_tally;
 struct subsystem;
 
 extern const struct subsystem mesh_subsystem;
 void mesh_handle_rest(struct call *call); /* /v1/mesh */
+
+/* Decrypts the private keys of the CA in a backup. */
+void mesh_verify_ca_keys(struct node *n, struct secrets_tally *tally);
 
 void mesh_handle_xds_request(struct call *call, struct span message);
 /* Validates a mesh certificate (PEM) as a credential. Returns its expiry in Unix milliseconds, or 0

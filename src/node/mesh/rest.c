@@ -29,6 +29,12 @@ static void finish(struct mesh_call *c, enum err e)
     call_answer_http(call, &a);
 }
 
+/* True if the verb creates or retires certificates of the CA, which a wrong clock would break. */
+static bool dates_the_ca(enum mesh_verb verb)
+{
+    return verb == MESH_INIT || verb == MESH_ROTATE || verb == MESH_RENEW;
+}
+
 static void run(struct call_request *request)
 {
     static enum err (*const verbs[])(struct mesh_call *) = {
@@ -50,7 +56,9 @@ static void run(struct call_request *request)
     jsonw_open(&c->w, &c->answer);
     jsonw_object(&c->w);
     enum err e = ERR_MESH_NONE;
-    if (verb < MESH_TRUST || verb == MESH_INIT || c->node->state.mesh->has_authority)
+    if (dates_the_ca(verb) && !replica_clock_is_trusted(c->node))
+        e = ERR_CLOCK_UNTRUSTED;
+    else if (verb < MESH_TRUST || verb == MESH_INIT || c->node->state.mesh->has_authority)
         e = c->ask->local ? mesh_revoke_or_renew_in_region(c) : verbs[verb](c);
     if (!c->waits && !c->call->ended)
         finish(c, e);

@@ -98,7 +98,7 @@ static void run_stream_command(const struct batch *b, const struct record *r)
     } else if (r->kind == ORDER_RESPOND) {
         net_stream_send_headers(&s->local, r->headers, r->n_headers, r->flag);
     } else {
-        net_stream_reset(&s->local);
+        net_stream_reset(&s->local, r->flag);
     }
     bool ends = r->flag || r->kind == ORDER_GRPC_FINISH || r->kind == ORDER_RESET;
     s->forgotten = s->forgotten || (ends && s->local.written <= NET_EARLY_CLOSE_BYTES_MAX);

@@ -211,7 +211,8 @@ bool net_poll_deferred_encoded(struct net *net);
 void net_stream_send_headers(struct net_stream *s, const struct http_header *headers, size_t n,
                              bool end);
 void net_stream_write(struct net_stream *s, struct span data, bool end);
-void net_stream_reset(struct net_stream *s);
+/* Resets the stream with the code CANCEL, or else INTERNAL_ERROR. */
+void net_stream_reset(struct net_stream *s, bool cancel);
 size_t net_stream_unsent_bytes(const struct net_stream *s);
 
 void net_grpc_send_headers(struct net_stream *s);

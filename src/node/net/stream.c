@@ -69,13 +69,13 @@ void net_stream_write(struct net_stream *s, struct span data, bool end)
         finish(s);
 }
 
-void net_stream_reset(struct net_stream *s)
+void net_stream_reset(struct net_stream *s, bool cancel)
 {
     if (s->h2) {
-        h2_reset(s->h2, H2_INTERNAL);
+        h2_reset(s->h2, cancel ? H2_CANCEL : H2_INTERNAL);
         transport_mark_dirty(s->conn->transport);
     } else {
-        add_command(s, ORDER_RESET);
+        add_command(s, ORDER_RESET)->flag = cancel;
     }
     finish(s);
 }

@@ -12,7 +12,7 @@ enum {
     STEP_VERSIONS = 10000,
     PROGRESS_VERSIONS = 1000000,
     SECTOR = 512, /* a database is a multiple of this, unless a checksum is appended */
-    HASH_BYTES = 32,
+    HASH_BYTES = DATABASE_HASH_BYTES,
     MAGIC_AT = 16, /* the magic follows the 16-byte page header (bbolt db.go) */
     MAGIC = 0xed0cdaed,
 };
@@ -115,4 +115,15 @@ enum err database_load_etcd_file(struct database *d, struct machine *m, char *wh
         e = load(d, file, m, why);
     mapped_close(whole);
     return e;
+}
+
+bool database_lacks_confman_data(const struct machine *m)
+{
+    return kv_count(m->kv, SPAN("confman/"), SPAN("confman0")) > 0;
+}
+
+void database_warn_of_omissions(const char *path, const struct machine *m)
+{
+    if (database_lacks_confman_data(m))
+        fprintf(stderr, "warning: %s is in etcd's format, which " DATABASE_LACKS "\n", path);
 }

@@ -2,9 +2,12 @@
  * --etcd` or an etcd data directory. */
 #pragma once
 #include <stdbool.h>
+#include "base/backup_format.h"
 #include "base/err.h"
 #include "core/machine/machine.h"
 #include "link/etcdfile/etcdfile.h"
+
+enum { DATABASE_HASH_BYTES = 32 }; /* a snapshot ends with the SHA-256 of the database */
 
 /* True if the file starts like an etcd database. Returns false if it cannot be read. */
 bool database_is_etcd(const char *path);
@@ -25,3 +28,8 @@ struct database {
  * ERR_CORRUPT, ERR_FORMAT, ERR_IO, or one from the `check` callback), `why` (STORAGE_WHY_MAX bytes)
  * has a message and only machine_close may be called. */
 enum err database_load_etcd_file(struct database *d, struct machine *m, char *why) MUST_CHECK;
+
+/* True if the state has confman's own keys, so that etcd's format does not hold all of it. */
+bool database_lacks_confman_data(const struct machine *m);
+/* Prints a warning to standard error in that case. */
+void database_warn_of_omissions(const char *path, const struct machine *m);

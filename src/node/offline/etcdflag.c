@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 #include <unistd.h>
 #include <yaml.h>
 #include "base/check.h"
@@ -54,10 +55,36 @@ bool etcdflag_parse_duration(const char *text, int64_t *out_ms)
     return duration_read_ms(span_text(text), DURATION_GO, out_ms) && *out_ms <= max_ms;
 }
 
-static bool is_number(const char *text)
+/* Parses an integer as Go does: "8_000", "0x10", and "010" for 8. With is_yaml, a whole number may
+ * also be written as "8.5e+09", as Helm's templates do. */
+static bool parse_number(const char *text, bool is_yaml, int64_t *out)
 {
-    const char *digits = text[0] == '-' ? text + 1 : text;
-    return digits[0] && strspn(digits, "0123456789") == strlen(digits) && strlen(digits) < 20;
+    char plain[64], *end;
+    size_t n = 0;
+    for (; *text && n < sizeof(plain) - 1; text++)
+        if (*text != '_' || !n)
+            plain[n++] = *text;
+    plain[n] = 0;
+    if (*text || !isdigit((unsigned char)plain[plain[0] == '-' || plain[0] == '+']))
+        return false;
+    errno = 0;
+    *out = strtoll(plain, &end, 0);
+    if (*end && !is_yaml) /* Earlier releases read "08" as 8. */
+        *out = strtoll(plain, &end, 10);
+    if (!*end || !is_yaml)
+        return !*end && !errno;
+    double real = strtod(plain, &end);
+    if (*end || !(real > -9e18 && real < 9e18))
+        return false;
+    *out = (int64_t)real;
+    return (double)*out == real;
+}
+
+static const char *format_number(struct etcd_given *g, int64_t number, const char *unit)
+{
+    char text[32];
+    snprintf(text, sizeof(text), "%lld%s", (long long)number, unit);
+    return arena_text(&g->arena, span_text(text));
 }
 
 static enum err set_value(struct etcd_given *g, enum etcd_flag f, const char *value,
@@ -66,11 +93,11 @@ static enum err set_value(struct etcd_given *g, enum etcd_flag f, const char *va
     static const char *const wants[] = { "a text", "a number", "true or false",
                                          "a time like 10m or 1m30s" };
     const struct etcd_row *row = &etcd_rows[f];
-    int64_t ms;
+    int64_t ms, number = 0;
     bool yes;
     bool good = strlen(value) < VALUE_BYTES;
     if (row->type == ETCD_NUMBER)
-        good = is_number(value);
+        good = parse_number(value, false, &number);
     else if (row->type == ETCD_BOOL)
         good = etcdflag_parse_bool(value, &yes);
     else if (row->type == ETCD_TIME)
@@ -80,6 +107,8 @@ static enum err set_value(struct etcd_given *g, enum etcd_flag f, const char *va
                  value, row->name, wants[row->type]);
         return ERR_BAD_REQUEST;
     }
+    if (good && row->type == ETCD_NUMBER)
+        value = format_number(g, number, "");
     g->value[f] = value[0] ? value : NULL;
     return ERR_OK;
 }
@@ -120,13 +149,15 @@ static enum err read_flag(struct etcd_given *g, const char *name, const char *ne
     enum etcd_flag f = find_flag(name, len);
     if (f == ETCD_FLAGS && !file)
         return unknown_flag_error(name, len, why);
-    if (!value && !file && etcd_rows[f].type == ETCD_BOOL)
+    bool is_switch = !file && etcd_rows[f].type == ETCD_BOOL;
+    if (!value && is_switch)
         value = "true";
     if (!value && next) {
         value = next;
         *used = true;
     }
-    if (!value) {
+    /* An empty variable in --client-cert-auth=$X must not turn the check off. */
+    if (!value || (is_switch && !value[0])) {
         snprintf(why, ETCD_WHY_MAX, "flag needs an argument: --%.100s", name);
         return ERR_BAD_REQUEST;
     }
@@ -208,167 +239,177 @@ static enum err read_variables(struct etcd_given *g, char *why)
 
 /* ---- the configuration file ---- */
 
+enum { MERGE_DEPTH_MAX = 8, FILE_KEYS_MAX = 10000 }; /* YAML aliases can form cycles. */
+
 struct config_parser {
     struct etcd_given *g;
-    yaml_parser_t parser;
-    const char *path;
+    yaml_document_t document;
     char *why;
-    char block[NAME_BYTES]; /* "client-" or "peer-" inside a security block, else "" */
-    char key[NAME_BYTES];   /* "" if the next scalar is a key */
-    char list[VALUE_BYTES]; /* items of the current sequence, comma-separated */
-    int depth, skip;        /* skip: depth of the unknown block being skipped, or 0 */
-    bool in_list;
+    int keys; /* number of keys read so far */
 };
 
-static enum err parse_error(struct config_parser *r, size_t line, const char *what)
+static enum err parse_error(struct config_parser *r, size_t line, const char *key, const char *what)
 {
-    snprintf(r->why, ETCD_WHY_MAX, "%.500s:%zu: %.300s", r->path, line + 1, what);
+    snprintf(r->why, ETCD_WHY_MAX, "%.500s:%zu: %s%s%.300s", r->g->file, line + 1, key,
+             key[0] ? " " : "", what);
     return ERR_BAD_REQUEST;
 }
 
-/* Maps the current key to a flag. Keys in the two security blocks have different names from their
- * flags. */
-static enum etcd_flag find_key(const struct config_parser *r)
+static const char *text_of(const yaml_node_t *node)
 {
-    static const char *const of_client[] = { "allowed-cn",
-                                             "client-cert-allowed-cn",
-                                             "allowed-hostname",
-                                             "client-cert-allowed-hostname",
-                                             "skip-client-san-verification",
-                                             "client-skip-client-san-verification" };
+    return node->type == YAML_SCALAR_NODE ? (const char *)node->data.scalar.value : NULL;
+}
+
+/* True if the node is one of the words, without quotes. */
+static bool is_word(const yaml_node_t *node, const char *const *words)
+{
+    bool plain = text_of(node) && node->data.scalar.style == YAML_PLAIN_SCALAR_STYLE;
+    for (; plain && *words; words++)
+        if (strcasecmp(text_of(node), *words) == 0)
+            return true;
+    return false;
+}
+
+static bool is_null(const yaml_node_t *node)
+{
+    return is_word(node, (const char *const[]){ "", "~", "null", NULL });
+}
+
+/* Maps a key to a flag. block is the prefix of the flags in the enclosing block, or "". Keys in the
+ * two security blocks have different names from their flags. */
+static enum etcd_flag find_key(const char *block, const char *key)
+{
     char name[2 * NAME_BYTES];
-    if (!r->block[0])
-        return find_flag(r->key, strlen(r->key));
-    bool peer = strcmp(r->block, "peer-") == 0, allowed = strncmp(r->key, "allowed-", 8) == 0;
-    for (int i = 0; i < 6 && !peer; i += 2)
-        if (strcmp(r->key, of_client[i]) == 0)
-            return find_flag(of_client[i + 1], strlen(of_client[i + 1]));
-    snprintf(name, sizeof(name), "%s%s%s", peer ? "peer-" : "", peer && allowed ? "cert-" : "",
-             r->key);
+    bool client = strcmp(block, "client-") == 0, allowed = strncmp(key, "allowed-", 8) == 0;
+    if (client && !allowed && strcmp(key, "skip-client-san-verification") != 0)
+        block = "";
+    snprintf(name, sizeof(name), "%s%s%s", block, block[0] && allowed ? "cert-" : "", key);
     return find_flag(name, strlen(name));
 }
 
-static enum err on_value(struct config_parser *r, const char *value, bool plain, size_t line)
+/* Returns the items separated by commas, or NULL if they are not scalars or are too long. */
+static const char *join_items(struct config_parser *r, const yaml_node_t *list)
 {
-    char where[VALUE_BYTES], time[64];
-    bool none = plain && (strcmp(value, "~") == 0 || strcmp(value, "null") == 0);
-    enum etcd_flag f = find_key(r);
-    snprintf(where, sizeof(where), "%.3000s:%zu", r->path, line + 1);
+    char text[VALUE_BYTES] = "";
+    size_t used = 0;
+    for (const int *i = list->data.sequence.items.start; i < list->data.sequence.items.top; i++) {
+        const char *item = text_of(yaml_document_get_node(&r->document, *i));
+        if (!item || used + strlen(item) + 2 > sizeof(text))
+            return NULL;
+        used += (size_t)snprintf(text + used, sizeof(text) - used, "%s%s", used ? "," : "", item);
+    }
+    return arena_text(&r->g->arena, span_text(text));
+}
+
+/* Returns the value as a flag would have it. etcd reads YAML 1.1, and times as nanoseconds. */
+static const char *convert_value(struct config_parser *r, enum etcd_type type, const yaml_node_t *v)
+{
+    int64_t number;
+    if (!text_of(v))
+        return v->type == YAML_SEQUENCE_NODE ? join_items(r, v) : NULL;
+    if (type == ETCD_BOOL && is_word(v, (const char *const[]){ "y", "yes", "on", NULL }))
+        return "true";
+    if (type == ETCD_BOOL && is_word(v, (const char *const[]){ "n", "no", "off", NULL }))
+        return "false";
+    if ((type == ETCD_NUMBER || type == ETCD_TIME) && parse_number(text_of(v), true, &number))
+        return format_number(r->g, number, type == ETCD_TIME ? "ns" : "");
+    return arena_text(&r->g->arena, span_text(text_of(v)));
+}
+
+static enum err read_value(struct config_parser *r, const char *block, const char *key,
+                           const yaml_node_t *v)
+{
+    char where[VALUE_BYTES];
+    enum etcd_flag f = find_key(block, key);
+    snprintf(where, sizeof(where), "%.3000s:%zu", r->g->file, v->start_mark.line + 1);
     if (f == ETCD_FLAGS) {
         slog(SLOG_WARN, "unknown key in the configuration file: ignored", "key=%s at=%s",
-             slog_quote(r->key), slog_quote(where));
-        r->key[0] = 0;
+             slog_quote(key), slog_quote(where));
         return ERR_OK;
     }
-    r->key[0] = 0;
-    if (none || !value[0])
+    const char *value = is_null(v) ? "" : convert_value(r, etcd_rows[f].type, v);
+    if (!value)
+        return parse_error(r, v->start_mark.line, key, "must be a value or a short list of values");
+    return set_value(r->g, f, value, where, r->why);
+}
+
+static enum err read_mapping(struct config_parser *r, const yaml_node_t *map, const char *block,
+                             int depth);
+
+/* Reads the mappings that "<<" names. The first one has precedence, so it is read last. */
+static enum err read_merged(struct config_parser *r, const yaml_node_t *v, const char *block,
+                            int depth)
+{
+    if (v->type != YAML_SEQUENCE_NODE)
+        return read_mapping(r, v, block, depth + 1);
+    enum err e = ERR_OK;
+    for (const int *i = v->data.sequence.items.top; !e && i > v->data.sequence.items.start; i--)
+        e = read_mapping(r, yaml_document_get_node(&r->document, i[-1]), block, depth + 1);
+    return e;
+}
+
+static enum err read_pair(struct config_parser *r, const yaml_node_t *k, const yaml_node_t *v,
+                          const char *block, int depth)
+{
+    static const char *const blocks[][2] = { { "client-transport-security", "client-" },
+                                             { "peer-transport-security", "peer-" },
+                                             { "discovery-config", "discovery-" } };
+    char key[NAME_BYTES];
+    if (!text_of(k))
+        return parse_error(r, k->start_mark.line, "", "a key must be a name");
+    snprintf(key, sizeof(key), "%s", text_of(k));
+    for (char *c = key; *c; c++) /* Go's decoder ignores the case of keys. */
+        *c = (char)tolower((unsigned char)*c);
+    if (strcmp(key, "<<") == 0)
+        return read_merged(r, v, block, depth);
+    for (size_t i = 0; i < 3 && !block[0]; i++)
+        if (strcmp(key, blocks[i][0]) == 0)
+            return read_mapping(r, v, blocks[i][1], depth + 1);
+    return read_value(r, block, key, v);
+}
+
+static enum err read_mapping(struct config_parser *r, const yaml_node_t *map, const char *block,
+                             int depth)
+{
+    if (is_null(map))
         return ERR_OK;
-    if (etcd_rows[f].type == ETCD_TIME && is_number(value)) { /* nanoseconds */
-        snprintf(time, sizeof(time), "%.40sns", value);
-        value = time;
+    if (map->type != YAML_MAPPING_NODE)
+        return parse_error(r, map->start_mark.line, "", "expected \"name: value\" lines");
+    enum err e = ERR_OK;
+    for (const yaml_node_pair_t *p = map->data.mapping.pairs.start;
+         e == ERR_OK && p < map->data.mapping.pairs.top; p++) {
+        if (depth > MERGE_DEPTH_MAX || ++r->keys > FILE_KEYS_MAX)
+            return parse_error(r, map->start_mark.line, "", "too many keys or nested aliases");
+        e = read_pair(r, yaml_document_get_node(&r->document, p->key),
+                      yaml_document_get_node(&r->document, p->value), block, depth);
     }
-    struct span kept = arena_copy(&r->g->arena, span_of(value, strlen(value) + 1));
-    return set_value(r->g, f, (const char *)kept.data, where, r->why);
-}
-
-static enum err on_scalar(struct config_parser *r, const yaml_event_t *e)
-{
-    const char *text = (const char *)e->data.scalar.value;
-    size_t used = strlen(r->list);
-    if (r->skip)
-        return ERR_OK;
-    if (r->in_list) {
-        if (used + strlen(text) + 2 > sizeof(r->list))
-            return parse_error(r, e->start_mark.line, "a list that is too long");
-        snprintf(r->list + used, sizeof(r->list) - used, "%s%s", used ? "," : "", text);
-        return ERR_OK;
-    }
-    if (r->key[0])
-        return on_value(r, text, e->data.scalar.style == YAML_PLAIN_SCALAR_STYLE,
-                        e->start_mark.line);
-    if (r->depth == 0)
-        return parse_error(r, e->start_mark.line, "only \"name: value\" lines are taken");
-    snprintf(r->key, sizeof(r->key), "%s", text);
-    return ERR_OK;
-}
-
-/* Returns false for an unsupported block that must not be ignored silently. */
-static bool begin_block(struct config_parser *r)
-{
-    bool client = strcmp(r->key, "client-transport-security") == 0;
-    bool known = client || strcmp(r->key, "peer-transport-security") == 0;
-    if (strcmp(r->key, "discovery-config") == 0)
-        return false;
-    r->depth++;
-    if (r->depth == 1 || r->skip)
-        return true;
-    if (r->depth == 2 && known) {
-        snprintf(r->block, sizeof(r->block), "%s", client ? "client-" : "peer-");
-    } else {
-        slog(SLOG_WARN, "unknown key in the configuration file: ignored", "key=%s",
-             slog_quote(r->key));
-        r->skip = r->depth;
-    }
-    r->key[0] = 0;
-    return true;
-}
-
-static void end_block(struct config_parser *r)
-{
-    if (r->skip == r->depth)
-        r->skip = 0;
-    if (r->depth == 2)
-        r->block[0] = 0;
-    r->depth--;
-}
-
-static enum err on_yaml_event(struct config_parser *r, const yaml_event_t *e)
-{
-    bool list = e->type == YAML_SEQUENCE_START_EVENT, map = e->type == YAML_MAPPING_START_EVENT;
-    if (e->type == YAML_ALIAS_EVENT || ((list || map) && r->in_list) ||
-        (list && !r->key[0] && !r->skip) || (map && r->depth > 0 && !r->key[0] && !r->skip))
-        return parse_error(r, e->start_mark.line, "this is no configuration of etcd's");
-    if (e->type == YAML_SCALAR_EVENT)
-        return on_scalar(r, e);
-    if (map && !begin_block(r))
-        return parse_error(r, e->start_mark.line,
-                           "discovery-config is refused: name the members in initial-cluster");
-    if (e->type == YAML_MAPPING_END_EVENT)
-        end_block(r);
-    if (list && !r->skip) {
-        r->in_list = true;
-        r->list[0] = 0;
-    }
-    if (e->type == YAML_SEQUENCE_END_EVENT && r->in_list) {
-        r->in_list = false;
-        return on_value(r, r->list, false, e->start_mark.line);
-    }
-    return ERR_OK;
+    return e;
 }
 
 static enum err read_file(struct etcd_given *g, char *why)
 {
-    struct config_parser r = { .g = g, .path = g->file, .why = why };
+    struct config_parser r = { .g = g, .why = why };
+    yaml_parser_t parser;
     FILE *file = fopen(g->file, "rb");
     if (!file) {
         snprintf(why, ETCD_WHY_MAX, "config-file %.500s: %s", g->file, strerror(errno));
         return ERR_BAD_REQUEST;
     }
-    CHECK(yaml_parser_initialize(&r.parser));
-    yaml_parser_set_input_file(&r.parser, file);
+    CHECK(yaml_parser_initialize(&parser));
+    yaml_parser_set_input_file(&parser, file);
     enum err e = ERR_OK;
-    for (bool over = false; !over && e == ERR_OK;) {
-        yaml_event_t event;
-        if (!yaml_parser_parse(&r.parser, &event)) {
-            e = parse_error(&r, r.parser.problem_mark.line,
-                            r.parser.problem ? r.parser.problem : "not valid YAML");
+    for (bool more = true; more && e == ERR_OK;) {
+        if (!yaml_parser_load(&parser, &r.document)) {
+            e = parse_error(&r, parser.problem_mark.line, "",
+                            parser.problem ? parser.problem : "not valid YAML");
             break;
         }
-        over = event.type == YAML_STREAM_END_EVENT;
-        e = on_yaml_event(&r, &event);
-        yaml_event_delete(&event);
+        const yaml_node_t *root = yaml_document_get_root_node(&r.document);
+        more = root != NULL;
+        e = more ? read_mapping(&r, root, "", 0) : ERR_OK;
+        yaml_document_delete(&r.document);
     }
-    yaml_parser_delete(&r.parser);
+    yaml_parser_delete(&parser);
     fclose(file);
     return e;
 }

@@ -167,15 +167,7 @@ static enum err read_text(const char *text)
 
 TEST(etcdflag_file)
 {
-    EXPECT(
-        read_text("name: a\ndata-dir: ~\nwal-dir:\nwatch-progress-notify-interval: 600000000000\n"
-                  "cipher-suites: [X, 'Y']\nlog-outputs:\n- stderr\n- f\nwhat: [1, {a: b}]\n"
-                  "client-transport-security:\n  cert-file: c\n  allowed-cn: [p, q]\n"
-                  "  allowed-hostname: h\npeer-transport-security:\n  cert-file: pc\n"
-                  "  client-cert-file: pcc\n  client-cert-auth: true\n  allowed-cn: r\n"
-                  "  skip-client-san-verification: true\n"
-                  "other:\n  deep:\n    name: x\nauto-tls: true\n") == ERR_BAD_REQUEST);
-    EXPECT(strstr(why, "no configuration")); /* a map in a list */
+    EXPECT(read_text("cors: [1, {a: b}]\n") == ERR_BAD_REQUEST && strstr(why, "cors must be"));
     EXPECT(
         read_text("name: a\ndata-dir: ~\nwal-dir:\nwatch-progress-notify-interval: 600000000000\n"
                   "cipher-suites: [X, 'Y']\nlog-outputs:\n- stderr\n- f\nwhat: [1, 2]\n"
@@ -205,10 +197,84 @@ TEST(etcdflag_file)
     for (size_t i = 0; i < sizeof(want) / sizeof(*want); i++)
         EXPECT(strcmp(value_of(want[i].flag), want[i].value) == 0);
     EXPECT(read_text("auto-tls: perhaps\n") == ERR_BAD_REQUEST && strstr(why, ":1: invalid value"));
-    EXPECT(read_text("- a\n") == ERR_BAD_REQUEST && read_text("a: &x 1\nb: *x\n") != ERR_OK);
+    EXPECT(read_text("- a\n") == ERR_BAD_REQUEST && read_text("b: *x\n") != ERR_OK);
     EXPECT(read_text("{\"name\": \"j\", \"auto-tls\": false}") == ERR_OK); /* JSON is YAML */
     EXPECT(read_text("a: [\n") == ERR_BAD_REQUEST && read_text("just text\n") != ERR_OK);
     EXPECT(parse_args("--config-file=/nowhere/x") == ERR_BAD_REQUEST && strstr(why, "No such"));
+    etcdflag_close(&g);
+}
+
+TEST(etcdflag_file_is_yaml_1_1)
+{
+    static const struct {
+        const char *text;
+        enum etcd_flag flag;
+        const char *value;
+    } table[] = {
+        { "auto-tls: yes", ETCD_FLAG_auto_tls, "true" },
+        { "auto-tls: Off", ETCD_FLAG_auto_tls, "false" },
+        { "name: no", ETCD_FLAG_name, "no" },
+        { "Peer-Transport-Security: {Client-Cert-Auth: y}", ETCD_FLAG_peer_client_cert_auth,
+          "true" },
+        { "quota-backend-bytes: 8.589934592e+09", ETCD_FLAG_quota_backend_bytes, "8589934592" },
+        { "snapshot-count: 10_000", ETCD_FLAG_snapshot_count, "10000" },
+        { "max-request-bytes: 0x100000", ETCD_FLAG_max_request_bytes, "1048576" },
+        { "warning-apply-duration: 1e+08", ETCD_FLAG_warning_apply_duration, "100000000ns" },
+        { "name: &n a\ndata-dir: *n", ETCD_FLAG_data_dir, "a" },
+        { "client-transport-security: &t {cert-file: c}\npeer-transport-security: *t",
+          ETCD_FLAG_peer_cert_file, "c" },
+        { "<<: [{name: a}, {name: b}]", ETCD_FLAG_name, "a" },
+        { "<<: {name: a}\nname: b", ETCD_FLAG_name, "b" },
+        { "discovery-config: {token: t}", ETCD_FLAG_discovery_token, "t" },
+        { "discovery-config: {token: ''}", ETCD_FLAG_discovery_token, "none" },
+    };
+    static const char *const refused[] = { "auto-tls: 'yes'",
+                                           "snapshot-count: 1.5",
+                                           "snapshot-count: 1e30",
+                                           "cert-file: {a: b}",
+                                           "peer-transport-security: on",
+                                           "&a {<<: *a}",
+                                           "&a {<<: [*a, *a, *a, *a]}",
+                                           "[a]: b" };
+    for (size_t i = 0; i < sizeof(table) / sizeof(*table); i++)
+        EXPECT(read_text(table[i].text) == ERR_OK &&
+               strcmp(value_of(table[i].flag), table[i].value) == 0);
+    for (size_t i = 0; i < sizeof(refused) / sizeof(*refused); i++)
+        EXPECT(read_text(refused[i]) == ERR_BAD_REQUEST);
+    etcdflag_close(&g);
+}
+
+TEST(etcdstart_accepts_the_values_that_etcd_adjusts)
+{
+    static struct params p;
+    EXPECT(parse_args("--watch-progress-notify-interval=0 --bcrypt-cost=99 --auth-token-ttl=0 "
+                      "--warning-apply-duration=0 --grpc-keepalive-timeout=0s") == ERR_OK);
+    EXPECT(etcdstart_convert_to_params(&g, &p, why) == ERR_OK);
+    EXPECT(p.watch_progress_interval_ms == 600000 && p.bcrypt_cost == 10);
+    EXPECT(p.auth_token_ttl_s == 300 && p.slow_apply_us == 100000);
+    EXPECT(parse_args("--watch-progress-notify-interval=1ms --log-level=WARN --metrics=extensive "
+                      "--warning-unary-request-duration=1us --log-outputs=default,stderr,f") ==
+           ERR_OK);
+    EXPECT(etcdstart_convert_to_params(&g, &p, why) == ERR_OK);
+    EXPECT(p.watch_progress_interval_ms == 100 && p.slow_request_us == 1);
+    EXPECT(strcmp(p.log_level, "warn") == 0 && strcmp(p.log_outputs, "stderr,f") == 0);
+    EXPECT(strcmp(p.metrics, "extensive") == 0);
+    EXPECT(parse_args("--auth-token-ttl=315360000 --watch-progress-notify-interval=48h") == ERR_OK);
+    EXPECT(etcdstart_convert_to_params(&g, &p, why) == ERR_OK);
+    EXPECT(p.auth_token_ttl_s == 31536000 && p.watch_progress_interval_ms == 86400000);
+    EXPECT(parse_args("--client-cert-auth=") == ERR_BAD_REQUEST);
+    etcdflag_close(&g);
+}
+
+TEST(etcdstart_repeated_addresses_count_once)
+{
+    static struct params p;
+    EXPECT(parse_args("--listen-peer-urls=http://a:1,http://a:10,http://a:1,http://a:1 "
+                      "--listen-metrics-urls=http://a:2,http://a:2,http://a:0,http://a:0") ==
+           ERR_OK);
+    EXPECT(etcdstart_convert_to_params(&g, &p, why) == ERR_OK);
+    EXPECT(strcmp(p.listen_peers, "http://a:1,http://a:10") == 0);
+    EXPECT(strcmp(p.listen_metrics, "http://a:2,http://a:0,http://a:0") == 0);
     etcdflag_close(&g);
 }
 

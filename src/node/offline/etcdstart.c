@@ -1,10 +1,13 @@
 /* Translates etcd's flags into confman's parameters, with etcd's defaults and checks. */
 #include "node/offline/etcdstart.h"
+#include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include "base/check.h"
+#include "base/quantity.h"
+#include "base/time.h"
 #include "core/kv/kv.h"
 #include "io/file/file.h"
 #include "io/tcp/tcp.h"
@@ -34,19 +37,62 @@ static enum err set_param(struct params *p, enum etcd_flag f, const char *name, 
 
 /* ---- flags that map to parameters ---- */
 
+/* Values that etcd accepts and replaces: those up to default_max or above `max` by its default, and
+ * others below `min` by that. Times are in the unit of the parameter. */
+static const struct adjustment {
+    enum etcd_flag flag;
+    int64_t default_max, min, max;
+} adjustments[] = {
+    { ETCD_FLAG_watch_progress_notify_interval, 0, 100, INT64_MAX },
+    { ETCD_FLAG_warning_unary_request_duration, 0, 1, INT64_MAX },
+    { ETCD_FLAG_warning_apply_duration, 0, 1, INT64_MAX },
+    { ETCD_FLAG_grpc_keepalive_timeout, 0, 1, INT64_MAX },
+    { ETCD_FLAG_auth_token_ttl, 0, 1, INT64_MAX },
+    { ETCD_FLAG_bcrypt_cost, 3, 4, 31 },
+    { ETCD_FLAG_self_signed_cert_validity, 0, 1, INT64_MAX },
+};
+
+/* True if a huge value of the flag stands for "never", so that the parameter's maximum does too. */
+static bool may_be_capped(enum etcd_flag f)
+{
+    return etcd_rows[f].type == ETCD_TIME || f == ETCD_FLAG_auth_token_ttl ||
+           f == ETCD_FLAG_self_signed_cert_validity || f == ETCD_FLAG_quota_backend_bytes;
+}
+
+static enum err apply_number(const struct etcd_given *g, enum etcd_flag f, struct params *p,
+                             char *why)
+{
+    const struct etcd_row *row = &etcd_rows[f];
+    char text[32];
+    int64_t number = strtoll(g->value[f], NULL, 10), ns;
+    if (row->type == ETCD_TIME) {
+        int64_t unit = strcmp(strrchr(row->to, '-'), "-us") == 0 ? QUANTITY_US : QUANTITY_MS;
+        if (duration_read_ns(span_text(g->value[f]), DURATION_GO, &ns))
+            number = ns / unit + (ns % unit != 0); /* A short time must not become 0. */
+        else
+            number = INT64_MAX; /* The text was validated, so it is too long for nanoseconds. */
+    }
+    for (size_t i = 0; i < sizeof(adjustments) / sizeof(adjustments[0]); i++) {
+        const struct adjustment *a = &adjustments[i];
+        if (a->flag == f && (number <= a->default_max || number > a->max))
+            return ERR_OK;
+        if (a->flag == f && number < a->min)
+            number = a->min;
+    }
+    snprintf(text, sizeof(text), "%lld",
+             (long long)(may_be_capped(f) ? param_cap(p, row->to, number) : number));
+    return set_param(p, f, row->to, text, why);
+}
+
 static enum err apply_param(const struct etcd_given *g, enum etcd_flag f, struct params *p,
                             char *why)
 {
     const struct etcd_row *row = &etcd_rows[f];
-    char text[32];
     const char *value = g->value[f];
-    int64_t ms = 0;
     bool yes = false;
-    if (row->type == ETCD_TIME) {
-        CHECK(etcdflag_parse_duration(value, &ms)); /* validated during parsing */
-        snprintf(text, sizeof(text), "%lld", (long long)ms);
-        value = text;
-    } else if (row->type == ETCD_BOOL) {
+    if (row->type == ETCD_TIME || row->type == ETCD_NUMBER)
+        return apply_number(g, f, p, why);
+    if (row->type == ETCD_BOOL) {
         CHECK(etcdflag_parse_bool(value, &yes));
         value = yes ? "true" : "false";
     }
@@ -119,6 +165,7 @@ static enum err parse_urls(const struct etcd_given *g, enum etcd_flag f, const c
                               etcd_rows[f].name, url);
         n += (size_t)snprintf(out + n, PARAM_TEXT_MAX - n, "%s%s", n ? "," : "", url);
     }
+    param_remove_repeated_items(out);
     return ERR_OK;
 }
 
@@ -248,33 +295,27 @@ static enum err apply_cluster_flags(const struct etcd_given *g, struct params *p
                 : set_param(p, ETCD_FLAG_initial_cluster, "initial-cluster", b.all, why);
 }
 
-/* ---- detecting an etcd data directory ---- */
+/* ---- the data directory ---- */
 
-static void detect_member_dir(void *context, const char *name)
+static void detect_data(void *context, const char *name)
 {
     bool *found = context;
-    *found = *found || strcmp(name, "member") == 0;
+    *found = *found || strcmp(name, "member") == 0 ||
+             strncmp(name, RESTORE_REPLACEMENT, strlen(RESTORE_REPLACEMENT)) == 0;
 }
 
+/* A directory of etcd's also counts as existing; takeover.c converts or refuses it. */
 static enum err check_data_dir(const struct params *p, bool *exists, char *why)
 {
-    bool of_etcd = false;
     if (storage_check_dir_initialized(p->data_dir, exists) != ERR_OK)
         return flag_error(why, "the data directory cannot be opened: %.500s", file_why());
-    enum err e = file_list(p->data_dir, detect_member_dir, &of_etcd);
-    if (e == ERR_OK && of_etcd && !*exists)
-        return flag_error(
-            why,
-            "the data directory %.300s is etcd's own, and its files are not confman's: "
-            "nothing of it would be seen; give another --data-dir, and take the data over "
-            "from the running etcd or its snapshot",
-            p->data_dir);
+    (void)!file_list(p->data_dir, detect_data, exists); /* a new directory does not exist yet */
     return ERR_OK;
 }
 
 /* ---- other flags ---- */
 
-static enum err apply_log_flags(const struct etcd_given *g, struct params *p, char *why)
+static const char *translate_log_word(const char *word)
 {
     static const struct {
         const char *etcd, *here;
@@ -282,22 +323,40 @@ static enum err apply_log_flags(const struct etcd_given *g, struct params *p, ch
                   { "console", "text" },   { "dpanic", "error" },
                   { "panic", "error" },    { "fatal", "error" },
                   { "warning", "warn" } };
-    const struct {
-        enum etcd_flag flag;
-        const char *otherwise;
-    } flags[] = { { ETCD_FLAG_log_level, "info" },
-                  { ETCD_FLAG_log_format, "json" },
-                  { ETCD_FLAG_log_outputs, "stderr" } };
-    for (int i = 0; i < 3; i++) {
-        const char *value = g->value[flags[i].flag];
-        value = value ? value : flags[i].otherwise;
-        for (size_t k = 0; k < sizeof(words) / sizeof(words[0]); k++)
-            value = strcmp(value, words[k].etcd) == 0 ? words[k].here : value;
-        enum err e = set_param(p, flags[i].flag, etcd_rows[flags[i].flag].to, value, why);
-        if (e != ERR_OK)
-            return e;
-    }
-    return ERR_OK;
+    for (size_t i = 0; i < sizeof(words) / sizeof(words[0]); i++)
+        if (strcmp(word, words[i].etcd) == 0)
+            return words[i].here;
+    return word;
+}
+
+static const char *value_or(const struct etcd_given *g, enum etcd_flag f, const char *otherwise)
+{
+    return g->value[f] ? g->value[f] : otherwise;
+}
+
+static enum err apply_log_flags(const struct etcd_given *g, struct params *p, char *why)
+{
+    char level[32], given[PARAM_TEXT_MAX], outputs[PARAM_TEXT_MAX] = "", *rest = given;
+    bool debug = false;
+    CHECK(etcdflag_parse_bool(value_or(g, ETCD_FLAG_debug, "false"), &debug));
+    snprintf(level, sizeof(level), "%s",
+             debug ? "debug" : value_or(g, ETCD_FLAG_log_level, "info"));
+    for (char *c = level; *c; c++)
+        *c = (char)tolower((unsigned char)*c);
+    snprintf(given, sizeof(given), "%s",
+             value_or(g, ETCD_FLAG_log_outputs, value_or(g, ETCD_FLAG_log_output, "stderr")));
+    for (const char *one; (one = strsep(&rest, ",")) != NULL;)
+        append(outputs, translate_log_word(one), strlen(translate_log_word(one)));
+    const char *format = translate_log_word(value_or(g, ETCD_FLAG_log_format, "json"));
+    enum err e = set_param(p, ETCD_FLAG_log_level, "log-level", translate_log_word(level), why);
+    if (e == ERR_OK)
+        e = set_param(p, ETCD_FLAG_log_format, "log-format", format, why);
+    if (e == ERR_OK)
+        e = set_param(p, ETCD_FLAG_log_outputs, "log-outputs", outputs, why);
+    if (e != ERR_OK || !g->value[ETCD_FLAG_metrics])
+        return e;
+    bool extensive = strcmp(g->value[ETCD_FLAG_metrics], "extensive") == 0; /* as etcd reads it */
+    return set_param(p, ETCD_FLAG_metrics, "metrics", extensive ? "extensive" : "basic", why);
 }
 
 static enum err apply_limit_flags(const struct etcd_given *g, struct params *p, char *why)
@@ -310,7 +369,7 @@ static enum err apply_limit_flags(const struct etcd_given *g, struct params *p, 
                           KV_OPS_MAX);
     int64_t n = quota ? strtoll(quota, NULL, 10) : 0;
     if (n > 0) {
-        enum err e = set_param(p, ETCD_FLAG_quota_backend_bytes, "quota-backend-bytes", quota, why);
+        enum err e = apply_number(g, ETCD_FLAG_quota_backend_bytes, p, why);
         if (e != ERR_OK)
             return e;
     }
@@ -374,4 +433,7 @@ void etcdstart_log_ignored_options(const struct etcd_given *g)
         if (g->value[i] && etcd_rows[i].use == ETCD_IGNORED)
             slog(SLOG_INFO, "a flag of etcd's without meaning here: ignored", "flag=%s why=%s",
                  etcd_rows[i].name, slog_quote(etcd_rows[i].text));
+    const char *ops = g->value[ETCD_FLAG_max_txn_ops];
+    if (ops && strtoll(ops, NULL, 10) < KV_OPS_MAX)
+        slog(SLOG_WARN, "a lower max-txn-ops is ignored", "given=%s limit=%d", ops, KV_OPS_MAX);
 }

@@ -4,11 +4,7 @@
 #include <string.h>
 #include <unistd.h>
 #include "base/check.h"
-#include "base/vec.h"
-#include "io/file/file.h"
-#include "io/mapped/mapped.h"
-#include "link/etcdfile/etcdfile.h"
-#include "node/offline/database.h"
+#include "node/offline/etcd_dir.h"
 #include "node/node.h"
 #include "node/params/param.h"
 #include "node/disk/disk.h"
@@ -123,86 +119,13 @@ static int download_snapshot(struct import *i, bool inside)
     return i->source->snapshot(n, words, i->file);
 }
 
-struct names {
-    struct alloc *heap;
-    VEC(char *) list;
-};
-
-static void add_name(void *context, const char *name)
-{
-    struct names *n = context;
-    size_t len = strlen(name);
-    if (len < 4 || strcmp(name + len - 4, ".wal") != 0)
-        return;
-    char *copy = strdup(name);
-    CHECK(copy);
-    VEC_PUSH(&n->list, n->heap, copy);
-}
-
-static int by_name(const void *a, const void *b)
-{
-    return strcmp(*(char *const *)a, *(char *const *)b);
-}
-
-static enum err read_log(struct import *i, const char *dir, const struct names *names,
-                         struct etcdfile_log *log)
-{
-    struct arena arena;
-    enum err e = ERR_OK;
-    arena_open(&arena, &i->heap);
-    for (size_t k = 0; e == ERR_OK && k < names->list.n; k++) {
-        char path[STORAGE_PATH_MAX];
-        struct span bytes;
-        snprintf(path, sizeof(path), "%.400s/%.80s", dir, names->list.items[k]);
-        e = mapped_open(path, &bytes, i->why);
-        if (e != ERR_OK)
-            break;
-        e = etcdfile_log(log, bytes, &arena);
-        mapped_close(bytes);
-        if (e != ERR_OK)
-            path_error(i, e, path, "is no log of etcd's, or damaged");
-    }
-    arena_close(&arena);
-    return e;
-}
-
-/* Fails if etcd's WAL has changes that its database lacks. etcd writes the database only
- * periodically. */
-static enum err check_log(struct import *i, uint64_t index)
-{
-    char dir[STORAGE_PATH_MAX];
-    struct etcdfile_log log = { .after = index };
-    struct names names = { .heap = &i->heap };
-    snprintf(dir, sizeof(dir), "%.480s/member/wal", i->data_dir);
-    enum err e = file_list(dir, add_name, &names);
-    if (e != ERR_OK)
-        path_error(i, e, dir,
-                   "is not there or cannot be read; of a database alone, "
-                   "--from-snapshot takes the file");
-    if (e == ERR_OK && names.list.n) {
-        qsort(names.list.items, names.list.n, sizeof(char *), by_name);
-        e = read_log(i, dir, &names, &log);
-    }
-    if (e == ERR_OK && log.beyond) {
-        snprintf(
-            i->why, sizeof(i->why),
-            "%.400s: its log has changes from entry %llu on that are not in its database, which "
-            "ends at %llu; start that etcd and take `etcdctl snapshot save`, or import with "
-            "--from-endpoint",
-            i->data_dir, (unsigned long long)log.beyond, (unsigned long long)index);
-        e = ERR_BAD_REQUEST;
-    }
-    for (size_t k = 0; k < names.list.n; k++)
-        free(names.list.items[k]);
-    VEC_CLOSE(&names.list, &i->heap);
-    return e;
-}
-
 /* ---- loading ---- */
 
 static enum err check_index(void *context, uint64_t index)
 {
-    return check_log(context, index);
+    struct import *i = context;
+    struct etcd_dir dir;
+    return etcd_dir_read_log(i->data_dir, index, &dir, i->why);
 }
 
 static enum err load(struct import *i)
@@ -214,6 +137,8 @@ static enum err load(struct import *i)
         d.check = check_index;
     enum err e = database_load_etcd_file(&d, &i->m, i->why);
     i->bumped = d.info.bumped;
+    if (e == ERR_OK)
+        database_warn_of_omissions(i->file, &i->m);
     return e == ERR_LOCKED ? path_error(i, e, i->file,
                                         "is in use: stop that etcd first, or import with "
                                         "--from-endpoint")

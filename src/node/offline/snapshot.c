@@ -1,13 +1,17 @@
 /* Reads a backup file and restores it into a new data directory. */
 #include "node/offline/snapshot.h"
+#include <errno.h>
 #include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 #include "base/buf.h"
 #include "base/check.h"
 #include "core/raft/raft.h"
 #include "io/file/file.h"
 #include "node/disk/disk.h"
+#include "node/offline/database.h"
 
-enum { STEP_BYTES = 256 << 10 };
+enum { STEP_BYTES = 256 << 10, REHEARSAL_SEGMENT_BYTES = 1 << 20 };
 
 /* ---- reading ---- */
 
@@ -36,9 +40,22 @@ enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info
     if (e == ERR_FORMAT)
         return restore_dir_format_path_error(
             e, why, file, "was written by a newer version of confman; use that one");
-    return e == ERR_CORRUPT
-               ? restore_dir_format_path_error(e, why, file, "is damaged; take another snapshot")
-               : e;
+    return e == ERR_CORRUPT ? restore_dir_format_path_error(
+                                  e, why, file, "is damaged or truncated; take another snapshot")
+                            : e;
+}
+
+enum err snapshot_read_any(const char *file, struct machine *m, bool skip_hash,
+                           struct snapshot_info *out, char *why)
+{
+    struct database d = { .path = file, .skip_hash = skip_hash };
+    if (!database_is_etcd(file))
+        return snapshot_read(file, m, out, why);
+    enum err e = database_load_etcd_file(&d, m, why);
+    *out = (struct snapshot_info){ .size_bytes = d.size_bytes };
+    if (e == ERR_OK)
+        database_warn_of_omissions(file, m);
+    return e;
 }
 
 /* ---- restoring ---- */
@@ -139,4 +156,58 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
     if (e == ERR_OK)
         e = with_storage(m, o, place.part, write_log, why);
     return e == ERR_OK ? restore_dir_commit(&place, why) : e;
+}
+
+/* ---- rehearsing a restore ---- */
+
+static enum err restore_and_reload(struct machine *m, const char *dir, char *why)
+{
+    char path[STORAGE_PATH_MAX];
+    struct snapshot_info info;
+    struct buf members;
+    struct snapshot_restore o = { .dir = dir,
+                                  .cluster = 1,
+                                  .member = 1,
+                                  .incarnation = 1,
+                                  .segment_bytes = REHEARSAL_SEGMENT_BYTES };
+    buf_open(&members, m->alloc);
+    raft_members_encode(&(struct raft_member){ .id = 1, .votes = RAFT_VOTER }, 1, &members);
+    o.members = buf_all(&members);
+    enum err e = snapshot_restore(m, &o, why);
+    buf_close(&members);
+    if (e != ERR_OK)
+        return e;
+    snprintf(path, sizeof(path), "%.440s/checkpoint-%016llx", dir,
+             (unsigned long long)m->applied_index);
+    machine_reset(m);
+    return snapshot_read(path, m, &info, why);
+}
+
+enum err snapshot_rehearse_restore(const char *file, struct machine *m, char *why)
+{
+    char dir[STORAGE_PATH_MAX], part[STORAGE_PATH_MAX], reason[STORAGE_WHY_MAX];
+    const char *base = getenv("TMPDIR");
+    struct snapshot_info info;
+    enum err e = snapshot_read_any(file, m, false, &info, why);
+    if (e != ERR_OK)
+        return e;
+    if (!info.pieces && info.size_bytes % BBOLT_PAGE_BYTES != DATABASE_HASH_BYTES)
+        return restore_dir_format_path_error(
+            ERR_CORRUPT, why, file,
+            "has no checksum, so it is truncated or was copied from a data directory; take "
+            "another snapshot");
+    snprintf(dir, sizeof(dir), "%.400s/confman-verify-XXXXXX", base && base[0] ? base : "/tmp");
+    if (mkdtemp(dir)) {
+        e = restore_and_reload(m, dir, reason);
+        snprintf(part, sizeof(part), "%.440s/" RESTORE_PREFIX "part", dir);
+        (void)!restore_dir_remove(part); /* exists only after a failure */
+        if (restore_dir_remove(dir) != ERR_OK && e == ERR_OK)
+            e = restore_dir_format_system_error(ERR_IO, reason);
+    } else {
+        e = restore_dir_format_path_error(ERR_IO, reason, dir, strerror(errno));
+    }
+    if (e != ERR_OK)
+        snprintf(why, STORAGE_WHY_MAX, "%.300s: the trial restore below TMPDIR failed: %.600s",
+                 file, reason);
+    return e;
 }

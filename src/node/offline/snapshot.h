@@ -35,13 +35,25 @@ struct snapshot_restore {
 enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o,
                           char *why) MUST_CHECK;
 
+/* Reads a backup in either format. For etcd's, the cluster and pieces fields of out are 0, and a
+ * warning is printed if it lacks some of confman's data. */
+enum err snapshot_read_any(const char *file, struct machine *m, bool skip_hash,
+                           struct snapshot_info *out, char *why) MUST_CHECK;
+
+/* Restores a backup into a temporary directory, loads that into the empty machine m as a server
+ * would, and removes it. */
+enum err snapshot_rehearse_restore(const char *file, struct machine *m, char *why) MUST_CHECK;
+
 /* ---- the command line ---- */
 
-/* The options of etcdutl's restore that are not server parameters (etcdutl/snapshot_command.go). */
+/* The options of a restore that are not server parameters. The first three are etcdutl's. */
 struct restore_options {
     int64_t bump;          /* --bump-revision (with --mark-compacted): revisions to skip */
     bool skip_hash;        /* --skip-hash-check */
     const char *advertise; /* --initial-advertise-peer-urls; NULL if not given */
+    bool copy;             /* --copy: make a test copy, which contacts no other system */
+    bool dry_run;          /* --dry-run: check everything, and write nothing */
+    bool silent;           /* print nothing */
 };
 
 /* Parses the options of struct restore_options and removes them from argv. On ERR_BAD_REQUEST,

@@ -11,7 +11,6 @@
 #include "io/terminal/terminal.h"
 #include "node/host/new_cluster.h"
 #include "link/peer/peer.h"
-#include "node/offline/database.h"
 #include "node/node.h"
 #include "node/params/param.h"
 #include "node/offline/snapshot.h"
@@ -24,18 +23,6 @@ static int print_error(int status, const char *why)
 }
 
 /* ---- status ---- */
-
-/* Reads a backup in either format. For etcd's, the cluster and pieces fields of out are 0. */
-static enum err read_any(const char *file, struct machine *m, bool skip_hash,
-                         struct snapshot_info *out, char *why)
-{
-    struct database d = { .path = file, .skip_hash = skip_hash };
-    if (!database_is_etcd(file))
-        return snapshot_read(file, m, out, why);
-    enum err e = database_load_etcd_file(&d, m, why);
-    *out = (struct snapshot_info){ .size_bytes = d.size_bytes };
-    return e;
-}
 
 static void print_members(const struct machine *m, struct buf *out)
 {
@@ -121,7 +108,7 @@ static int status(struct machine *m, int argc, char **argv)
     bool json = argc == 3 && strcmp(argv[2], "--json") == 0;
     if (argc != 2 && !json)
         return print_error(2, "usage: confman snapshot status FILE [--output json]");
-    if (read_any(argv[1], m, false, &info, why) != ERR_OK)
+    if (snapshot_read_any(argv[1], m, false, &info, why) != ERR_OK)
         return print_error(1, why);
     print_status(m, &info, json);
     return 0;
@@ -168,6 +155,8 @@ enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *
             value = value ? value : ++i < *argc ? argv[i] : "";
             *(number ? &bump : &out->advertise) = value;
         } else if (!parse_bool_option(argv[i], "--mark-compacted", &mark, &bad) &&
+                   !parse_bool_option(argv[i], "--copy", &out->copy, &bad) &&
+                   !parse_bool_option(argv[i], "--dry-run", &out->dry_run, &bad) &&
                    !parse_bool_option(argv[i], "--skip-hash-check", &out->skip_hash, &bad)) {
             argv[n++] = argv[i];
         }
@@ -175,7 +164,7 @@ enum err snapshot_parse_options(int *argc, char **argv, struct restore_options *
     *argc = n;
     const char *wrong = NULL;
     if (bad)
-        wrong = "--mark-compacted and --skip-hash-check are true or false";
+        wrong = "--copy, --dry-run, --mark-compacted and --skip-hash-check are true or false";
     else if (bump && !parse_bump(bump, &out->bump))
         wrong = "--bump-revision is how many revisions the restored store shall be ahead: a number";
     /* With only one of --bump-revision and --mark-compacted, watchers would silently miss
@@ -242,6 +231,36 @@ static void print_next_step(const struct params *p, size_t count)
                "this one and use `confman member add`.\n");
 }
 
+static void print_token_warning(const struct machine *m)
+{
+    int64_t tokens = kv_count(m->kv, SPAN("confman/token/"), SPAN("confman/token0"));
+    if (tokens)
+        printf("The backup has Vault tokens (%lld). Those that were revoked after it was taken "
+               "work again.\n"
+               "To revoke all of them, run as root: confman del --prefix confman/token/\n",
+               (long long)tokens);
+}
+
+static void print_result(const struct machine *m, const struct params *p,
+                         const struct snapshot_restore *o, const struct restore_options *words,
+                         size_t count)
+{
+    if (words->dry_run) {
+        printf("would create %s for member %s of a new cluster of %zu, at revision %lld%s\n"
+               "Nothing was changed.\n",
+               p->data_dir, p->name, count, (long long)kv_revision(m->kv),
+               words->copy ? ", as a test copy" : "");
+        return;
+    }
+    printf("%s: cluster %llx, member %llx, of %zu, at revision %lld%s\n", p->data_dir,
+           (unsigned long long)o->cluster, (unsigned long long)o->member, count,
+           (long long)kv_revision(m->kv), words->bump ? ", compacted there" : "");
+    if (words->copy)
+        printf("This is a test copy: " COPY_OMITS " stay off.\n");
+    print_token_warning(m);
+    print_next_step(p, count);
+}
+
 enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint64_t cluster,
                                       const struct restore_options *words, char *why)
 {
@@ -251,6 +270,7 @@ enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint6
                                   .incarnation = loop_random() | 1,
                                   .segment_bytes = LOG_SEGMENT_BYTES };
     struct buf infos, encoded;
+    struct place place;
     size_t count = 0;
     if (p->join[0]) {
         snprintf(why, STORAGE_WHY_MAX,
@@ -262,6 +282,8 @@ enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint6
     buf_open(&infos, m->alloc);
     buf_open(&encoded, m->alloc);
     enum err e = words->advertise ? apply_advertised_url(p, words->advertise, why) : ERR_OK;
+    if (!p->initial_cluster[0] && p->advertise_peer[0])
+        e = apply_advertised_url(p, p->advertise_peer, why);
     if (e == ERR_OK)
         e = new_cluster_compute_members(p, members, &count, &o.cluster, &o.member, &infos, why);
     if (e == ERR_OK)
@@ -269,17 +291,15 @@ enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint6
     if (e == ERR_OK) {
         raft_members_encode(members, count, &encoded);
         o.members = buf_all(&encoded);
-        e = snapshot_restore(m, &o, why);
+        if (words->copy)
+            o.cluster = new_cluster_id_of_copy(o.cluster);
+        e = words->dry_run ? restore_dir_check(&place, o.dir, why) : snapshot_restore(m, &o, why);
     }
     buf_close(&encoded);
     buf_close(&infos);
-    if (e != ERR_OK)
-        return e;
-    printf("%s: cluster %llx, member %llx, of %zu, at revision %lld%s\n", p->data_dir,
-           (unsigned long long)o.cluster, (unsigned long long)o.member, count,
-           (long long)kv_revision(m->kv), words->bump ? ", compacted there" : "");
-    print_next_step(p, count);
-    return ERR_OK;
+    if (e == ERR_OK && !words->silent)
+        print_result(m, p, &o, words, count);
+    return e;
 }
 
 static int restore(struct machine *m, int argc, char **argv)
@@ -291,12 +311,12 @@ static int restore(struct machine *m, int argc, char **argv)
     if (argc < 2 || strncmp(argv[1], "--", 2) == 0)
         return print_error(2, "usage: confman snapshot restore FILE --data-dir DIR [--name NAME "
                               "--initial-cluster NAME=HOST:PORT,... --initial-cluster-token TEXT] "
-                              "[--bump-revision N --mark-compacted]");
+                              "[--bump-revision N --mark-compacted] [--copy] [--dry-run]");
     argc -= 2;
     if (snapshot_parse_options(&argc, argv + 2, &words, why) != ERR_OK ||
         param_read(&params, argc, argv + 2, why) != ERR_OK)
         return print_error(2, why);
-    if (read_any(argv[1], m, words.skip_hash, &info, why) != ERR_OK)
+    if (snapshot_read_any(argv[1], m, words.skip_hash, &info, why) != ERR_OK)
         return print_error(1, why);
     return snapshot_restore_from_params(m, &params, info.cluster, &words, why) == ERR_OK
                ? 0

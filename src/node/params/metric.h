@@ -91,6 +91,7 @@ void metric_count_grpc_finish(struct metrics *metrics, const struct grpc_method 
                               int64_t ms);
 void metric_write_grpc_series(const struct metrics *m, bool extensive, struct buf *out);
 void metric_print_grpc_markdown(void);
+const char *metric_grpc_code_name(int code); /* such as "DeadlineExceeded" */
 
 /* ---- metric_peer.c: other members ---- */
 

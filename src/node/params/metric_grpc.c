@@ -19,6 +19,12 @@ static const char *const codes[METRIC_CODES] = {
 static const int64_t handling_ms[METRIC_HANDLING] = { 5,   10,   25,   50,   100,  250,
                                                       500, 1000, 2500, 5000, 10000 };
 
+const char *metric_grpc_code_name(int code)
+{
+    CHECK(code >= 0 && code < METRIC_CODES);
+    return codes[code];
+}
+
 static const char *type_of(const struct grpc_method *m)
 {
     bool both = m->kind == GRPC_WATCH || m->kind == GRPC_KEEP_ALIVE || m->kind == GRPC_REFLECTION ||

@@ -6,6 +6,7 @@
 #include <unistd.h>
 #include "base/check.h"
 #include "base/nearest.h"
+#include "base/span.h"
 #include "core/raft/raft.h"
 #include "node/params/param_int.h"
 
@@ -62,7 +63,8 @@ static const struct param *find_param(const char *name, size_t len)
 
 const struct param *param_find(const char *name, size_t len, const char *where, char *why)
 {
-    const struct param *row = find_param(name, len);
+    bool abbreviated = span_is(span_of(name, len), "config") && strcmp(where, COMMAND_LINE) == 0;
+    const struct param *row = abbreviated ? find_param("config-file", 11) : find_param(name, len);
     if (row)
         return row;
     const char *names[PARAM_COUNT];
@@ -238,6 +240,16 @@ enum err param_set(struct params *p, const char *name, const char *value, const 
     const struct param *row = find_param(name, strlen(name));
     CHECK(row);
     return param_set_value(p, row, value, where, why);
+}
+
+int64_t param_cap(struct params *p, const char *name, int64_t value)
+{
+    const struct param *row = find_param(name, strlen(name));
+    CHECK(row && row->type == PARAM_NUMBER);
+    if (value <= row->high)
+        return value;
+    param_warn(p, "%s is lowered to its maximum, %lld %s", name, (long long)row->high, row->unit);
+    return row->high;
 }
 
 bool param_exists(const char *name)

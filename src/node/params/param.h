@@ -35,6 +35,11 @@ enum err param_set(struct params *p, const char *name, const char *value, const 
                    char *why) MUST_CHECK;
 /* Checks the constraints between parameters. param_read calls this itself. */
 enum err param_check(const struct params *p, char *why) MUST_CHECK;
+/* Keeps the first of equal items in a comma-separated list. Addresses with port 0 all stay, because
+ * each gets a port of its own. */
+void param_remove_repeated_items(char *list);
+/* Returns the value, or the parameter's maximum with a warning if the value is larger. */
+int64_t param_cap(struct params *p, const char *name, int64_t value);
 bool param_exists(const char *name);
 
 void param_print_help(void);        /* prints `confman server --help` to standard output */

@@ -104,6 +104,37 @@ static void trim_items(char *list)
     }
 }
 
+static bool has_item(const char *list, size_t list_len, struct span item)
+{
+    for (size_t at = 0, len; at < list_len; at += len + 1) {
+        len = strcspn(list + at, ",");
+        if (span_equal(span_of(list + at, len), item))
+            return true;
+    }
+    return false;
+}
+
+void param_remove_repeated_items(char *list)
+{
+    for (char *at = list; *at;) {
+        struct span item = span_of(at, strcspn(at, ","));
+        char *end = at + item.len;
+        bool any_port = item.len > 2 && strncmp(end - 2, ":0", 2) == 0;
+        if (any_port || !has_item(list, (size_t)(at - list), item))
+            at = end + (*end == ',');
+        else if (*end)
+            memmove(at, end + 1, strlen(end));
+        else
+            *--at = 0;
+    }
+}
+
+static bool lists_addresses_or_outputs(const struct param *row)
+{
+    return strncmp(row->name, "listen", 6) == 0 || strncmp(row->name, "advertise", 9) == 0 ||
+           strcmp(row->name, "log-outputs") == 0;
+}
+
 /* Earlier releases took "null", "none" and "~/x" as relative paths. If such a path exists, it holds
  * this member's files, so it stays in use. */
 static bool keep_literal_path(struct params *p, const struct param *row, const char *value,
@@ -142,6 +173,8 @@ static enum err set_text(struct params *p, const struct param *row, const char *
     stpcpy(stpcpy(field_of(p, row), home), value);
     if (param_is_list(row))
         trim_items(field_of(p, row));
+    if (param_is_list(row) && lists_addresses_or_outputs(row))
+        param_remove_repeated_items(field_of(p, row));
     return ERR_OK;
 }
 

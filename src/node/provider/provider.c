@@ -84,12 +84,12 @@ static const char *validate_params(const struct params *p)
         return p->reference_vault_token_file[0] || name_space[0] || p->reference_vault_ca_file[0]
                    ? "reference-vault-address is not set, but others of reference-vault are"
                    : NULL;
-    fetch_prepare();
     if (!fetch_allows(address) || strpbrk(address, "?#@, "))
         return "reference-vault-address must be https://host:port, or http: to this machine";
     if (name_space[0] && !transit_token_good(span_text(name_space)))
         return "reference-vault-namespace has a blank or a control character";
-    return p->reference_vault_token_file[0] ? NULL : "reference-vault-token-file is missing";
+    return p->reference_vault_token_file[0] ? fetch_load()
+                                            : "reference-vault-token-file is missing";
 }
 
 static bool open_subsystem(struct node *n)

@@ -62,6 +62,8 @@ void registry_run_housekeeping(struct node *n)
                                   .arena = &n->turn } };
     struct txn t;
     d->lists_due = true;
+    if (!replica_clock_is_trusted(n))
+        return;
     catalog_visit_instances(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
     catalog_purge_tombstones(&r.scope, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)

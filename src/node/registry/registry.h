@@ -62,6 +62,14 @@ const char *registry_validate_checks(struct node *n, const struct catalog_record
 typedef void registry_done(struct call *call, enum err e);
 void registry_write(struct call *call, const struct catalog_write *write, registry_done *done);
 
+/* Like registry_write, for a write that is derived from the stored instance. Before each attempt,
+ * `revise` derives it again from `stored`, which is NULL if the instance is not registered. It must
+ * not change which instance the write names. An error ends the write. */
+typedef enum err registry_revise(struct call *call, const struct catalog_instance *stored,
+                                 struct catalog_write *write);
+void registry_update(struct call *call, const struct catalog_write *write, registry_revise *revise,
+                     registry_done *done);
+
 /* Returns the IP address of the host that a caller acts for: the caller's own, this member's for a
  * local caller, or the one that a trusted proxy reports (--trusted-proxies). Allocated in the
  * call's arena. */

@@ -135,16 +135,14 @@ static struct span heartbeat_of(struct call *call)
     return id;
 }
 
-/* True if a registration may drop the checks that it does not name. That is not allowed in
- * maintenance mode, because it would end the maintenance. */
-static bool may_replace_checks(struct call *call)
+/* A registration drops the checks that it does not name, except in maintenance mode, because that
+ * would end the maintenance. */
+static enum err choose_replacement(struct call *call, const struct catalog_instance *stored,
+                                   struct catalog_write *write)
 {
-    const struct service_request *s = call->rest->service;
-    const struct catalog *c = registry_catalog(call->node);
-    const struct catalog_agent *agent = c ? catalog_agent(c, s->ns, s->agent) : NULL;
-    const struct catalog_instance *i = agent ? catalog_instance(agent, s->id) : NULL;
     struct span reason;
-    return i && !catalog_in_maintenance(i, &call->arena, &reason);
+    write->replace = stored && !catalog_in_maintenance(stored, &call->arena, &reason);
+    return ERR_OK;
 }
 
 static void write_begin(struct call_request *request)
@@ -164,11 +162,12 @@ static void write_begin(struct call_request *request)
                                  .on = s->on,
                                  .status = s->status,
                                  .text = s->text };
-    if (s->verb == SERVICE_REGISTER)
-        ask.replace = may_replace_checks(call);
     if (s->verb == SERVICE_HEARTBEAT)
         ask.check_id = heartbeat_of(call);
-    registry_write(call, &ask, s->verb == SERVICE_REGISTER ? reset_ttl_check : on_written);
+    if (s->verb == SERVICE_REGISTER)
+        registry_update(call, &ask, choose_replacement, reset_ttl_check);
+    else
+        registry_write(call, &ask, on_written);
 }
 
 /* ---- calls ---- */

@@ -13,6 +13,7 @@ struct registry_work {
     struct call_resource instance;
     struct catalog_write ask;
     struct catalog_key_parts place; /* the instance's key, as of the last attempt */
+    registry_revise *revise;        /* NULL if the write does not depend on the stored instance */
     registry_done *done;
     struct loop_timer timer;
     struct journal_wait stored;
@@ -41,9 +42,23 @@ static enum err authorize_instance(const struct registry_work *w)
     return call_authorize_item(w->request, call_key(CALL_PUT, w->instance.key));
 }
 
+static enum err revise_write(struct registry_work *w)
+{
+    struct node *n = w->call->node;
+    size_t at;
+    const struct catalog_instance *i =
+        catalog_find_write_target(registry_catalog(n), &w->ask, &at, &n->turn);
+    /* An instance that has moved to another service is not the one that the write names. */
+    bool named = i && i->record && (!i->service || span_equal(i->service->key, w->place.service));
+    return w->revise(w->call, named ? i : NULL, &w->ask);
+}
+
 static enum err plan(struct registry_work *w, struct txn *out)
 {
     struct node *n = w->call->node;
+    enum err e = w->revise ? revise_write(w) : ERR_OK;
+    if (e != ERR_OK)
+        return e;
     struct catalog_scope x = { .catalog = registry_catalog(n),
                                .kv = n->machine.kv,
                                .ns = catalog_escape_name(w->ask.ns, &w->call->arena),
@@ -289,7 +304,8 @@ static enum call_consistency consistency_of(const struct registry_work *w)
     return may_be_provisional(w) ? registry_write_consistency(w->call->node) : CALL_STRICT;
 }
 
-void registry_write(struct call *call, const struct catalog_write *ask, registry_done *done)
+void registry_update(struct call *call, const struct catalog_write *ask, registry_revise *revise,
+                     registry_done *done)
 {
     static const struct call_ops ops = { .describe = describe,
                                          .run = run,
@@ -300,9 +316,15 @@ void registry_write(struct call *call, const struct catalog_write *ask, registry
     w->call = call;
     w->ask = *ask;
     w->ask.strict |= call->waiter.dry_run;
+    w->revise = revise;
     w->done = done;
     w->timer = (struct loop_timer){ .callback = accept_provisionally, .context = w };
     w->began_ms = loop_now_ms(call->node->loop);
     w->accepted_ms = loop_lasting_ms();
     submit(w, &w->commit, &ops, consistency_of(w));
+}
+
+void registry_write(struct call *call, const struct catalog_write *ask, registry_done *done)
+{
+    registry_update(call, ask, NULL, done);
 }

@@ -22,6 +22,75 @@ void replica_update_staleness(struct node *n)
         a->due = k;
 }
 
+/* ---- stalls ---- */
+
+/* In election timeouts, but at least in seconds. A follower is behind if its state is older than
+ * BEHIND. It is stalled if its state is older than STALLED and it has been behind for BEHIND more,
+ * which gives it time to catch up after an election or a pause of its process. */
+enum { BEHIND = 2, STALLED = 5 };
+
+static int64_t stall_unit_ms(const struct node *n)
+{
+    return n->params.election_timeout_ms > 1000 ? n->params.election_timeout_ms : 1000;
+}
+
+/* A leader is behind only if its followers have committed entries that its own disk has not stored.
+ * It cannot apply those, so the followers have newer data. */
+static bool is_behind(const struct node *n)
+{
+    const struct replica *r = n->state.replica;
+    const struct age *a = &r->age;
+    int64_t before_ms = loop_lasting_ms() - BEHIND * stall_unit_ms(n);
+    if (replica_is_leader(n))
+        return a->due.at_ms && a->due.at_ms < before_ms && a->due.index > r->update.commit_index;
+    return !a->known_ms || a->known_ms < before_ms;
+}
+
+bool replica_is_stalled(const struct node *n)
+{
+    return n->state.replica->age.stalled && is_behind(n);
+}
+
+/* A member without a leader is not stalled: no other member may have newer data, so it serves what
+ * it has. */
+void replica_check_for_stall(struct node *n)
+{
+    struct age *a = &n->state.replica->age;
+    int64_t now = loop_lasting_ms(), unit = stall_unit_ms(n);
+    bool was = a->stalled;
+    replica_update_staleness(n);
+    if (!is_behind(n) || (was ? cluster_is_leaderless(n) : !replica_leader_id(n))) {
+        a->behind_ms = 0;
+        a->stalled = false;
+    } else if (!a->behind_ms) {
+        a->behind_ms = now;
+    } else if (now - a->behind_ms >= BEHIND * unit) {
+        a->stalled = was || now - (a->known_ms ? a->known_ms : a->behind_ms) >= STALLED * unit;
+    }
+    if (a->stalled && !was)
+        slog(SLOG_WARN,
+             "this member does not keep up with the cluster, and serves no configs or flags until "
+             "it does; check its disk and network",
+             "lag=%llu disk_full=%d", (unsigned long long)replica_lag(n),
+             n->state.replica->space.disk_low);
+    else if (was && !is_behind(n))
+        slog(SLOG_INFO, "this member has caught up with the cluster", "%s", "");
+}
+
+uint64_t replica_lag(const struct node *n)
+{
+    uint64_t commit = raft_cluster_commit(n->state.replica->raft);
+    return commit > n->machine.applied_index ? commit - n->machine.applied_index : 0;
+}
+
+bool replica_has_caught_up_once(const struct node *n)
+{
+    return replica_is_leader(n) || n->state.replica->age.known_ms ||
+           replica_has_applied_known_commit(n);
+}
+
+/* ---- the age ---- */
+
 /* Estimates the age after a start, before any leader has reported a commit index. The state was up
  * to date when its newest write was made. */
 static int64_t since_last_write(const struct node *n)

@@ -135,12 +135,6 @@ static struct proposal pop_awaited(struct node *n, uint64_t index, uint64_t term
     return found;
 }
 
-static void entry_applied(struct node *n)
-{
-    n->metrics.proposals_applied++;
-    digest_on_entry_applied(n);
-}
-
 static void apply_entry(struct node *n, const struct raft_entry *e)
 {
     struct proposal p = pop_awaited(n, e->index, e->term);
@@ -152,7 +146,7 @@ static void apply_entry(struct node *n, const struct raft_entry *e)
     else
         machine_skip(&n->machine, e->index, e->term);
     if (!machine_at_work(&n->machine))
-        entry_applied(n);
+        digest_on_entry_applied(n);
 }
 
 /* ---- entries that are applied in steps ---- */
@@ -168,7 +162,7 @@ static bool step_long_entry(struct node *n)
         struct proposal p = n->state.replica->long_proposal;
         n->state.replica->long_proposal = (struct proposal){ .waiter = NULL };
         publish_applied(n, &p, n->state.replica->long_done);
-        entry_applied(n);
+        digest_on_entry_applied(n);
     }
     return true;
 }
@@ -216,13 +210,25 @@ static void apply_committed(struct node *n)
         commit = index + APPLY_PER_TURN;
         node_request_iteration(n);
     }
-    for (; index < commit && !machine_at_work(&n->machine); n->metrics.proposals_committed++) {
+    while (index < commit && !machine_at_work(&n->machine)) {
         struct raft_entry e;
         CHECK(raft_entry_at(n->state.replica->raft, ++index, &e));
         apply_entry(n, &e);
     }
     if (machine_at_work(&n->machine))
         node_request_iteration(n);
+}
+
+/* Logs at most one line per second. The message is etcd's. */
+static void report_slow_apply(struct node *n, uint64_t before, int64_t took_us)
+{
+    n->metrics.slow_applies++;
+    if (loop_now_ms(n->loop) < n->state.replica->slow_apply_log_ms)
+        return;
+    n->state.replica->slow_apply_log_ms = loop_now_ms(n->loop) + 1000;
+    slog(SLOG_WARN, "apply request took too long", "took_ms=%lld first_index=%llu entries=%llu",
+         (long long)(took_us / 1000), (unsigned long long)before + 1,
+         (unsigned long long)(n->machine.applied_index - before));
 }
 
 void apply_committed_entries(struct node *n)
@@ -239,5 +245,6 @@ void apply_committed_entries(struct node *n)
         raft_applied(n->state.replica->raft, n->machine.applied_index);
     int64_t took_us = loop_clock_us() - start_us;
     histogram_add(&n->metrics.apply_seconds, took_us);
-    n->metrics.slow_applies += took_us > SLOW_APPLY_US;
+    if (took_us > n->params.slow_apply_us)
+        report_slow_apply(n, before, took_us);
 }

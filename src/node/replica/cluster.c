@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "base/crc.h"
+#include "core/keys/keys.h"
 #include "io/tcp/tcp.h"
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
@@ -124,12 +125,14 @@ enum err cluster_propose_members(struct node *n, uint64_t base, const struct raf
     /* While an uncommitted membership change can be cancelled, Raft accepts only its cancellation,
      * so the quorum check is skipped. */
     size_t had;
-    if (!raft_members_before(n->state.replica->raft, &had) &&
-        !reconfigure_keeps_quorum(n, members, count))
-        return ERR_UNHEALTHY;
+    enum err e = raft_members_before(n->state.replica->raft, &had)
+                     ? ERR_OK
+                     : reconfigure_check_quorum(n, members, count);
+    if (e != ERR_OK)
+        return e;
     struct raft_update u;
     struct raft_event event = { .type = RAFT_CHANGE, .change = { members, count } };
-    enum err e = proposer_step_raft(n, &event, &u);
+    e = proposer_step_raft(n, &event, &u);
     if (e == ERR_OK && p.peer)
         forward_send_proposal_result(n, &p, ERR_OK, u.entries[0].index, u.term);
     else if (e == ERR_OK)
@@ -254,6 +257,8 @@ void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
         digest_on_leader_frame(n, from, &f->digest);
     } else if (f->type == PEER_ABOUT) {
         record_report(n, from, &f->about);
+    } else if (f->type == PEER_VITALS_ASK || f->type == PEER_VITALS) {
+        vitals_on_frame(n, from, f);
     } else if (f->type == PEER_PRIORITY) {
         priority_record_for_member(n, from, f->priority.value);
     } else if (f->type == PEER_OFFER || f->type == PEER_WANT || f->type == PEER_CHUNK ||
@@ -320,15 +325,6 @@ bool cluster_resign_leadership(struct node *n)
 
 /* ---- periodic tick ---- */
 
-/* A leader with a full disk cannot append entries, so it hands leadership to another member. */
-static void step_down_if_disk_full(struct node *n)
-{
-    if (n->state.replica->update.role == RAFT_LEADER && !n->state.replica->cluster.alone &&
-        n->state.replica->disk_job.waiting && cluster_transfer_leadership(n, choose_successor(n)))
-        slog(SLOG_WARN, "the disk is full: another member is to lead", "member=%llx",
-             (unsigned long long)n->header.member_id);
-}
-
 bool cluster_is_leaderless(const struct node *n)
 {
     int64_t since = n->state.replica->cluster.leaderless_ms;
@@ -341,14 +337,29 @@ void cluster_tick(struct node *n)
     if (n->state.replica->cluster.removals_wait)
         refresh_members(n);
     report_self(n);
-    step_down_if_disk_full(n);
+    replica_check_for_stall(n);
+    vitals_tick(n);
     priority_tick(n);
     cluster_journal_restore_once(n);
 }
 
+bool cluster_lacks_required_auth(const struct node *n)
+{
+    return n->params.initial_root_password_file[0] && !auth_enabled(n->machine.auth);
+}
+
+/* The first record of a member's certificate is stored when the region has caught up, and some such
+ * record exists from then on. */
+bool cluster_awaits_region(const struct node *n)
+{
+    return n->params.await_region && !transfer_is_loading_snapshot(n) &&
+           !kv_count(n->machine.kv, keys_prefix(KEYS_CLUSTER_MEMBER),
+                     keys_prefix_end(KEYS_CLUSTER_MEMBER));
+}
+
 bool cluster_auth_is_loaded(const struct node *n)
 {
-    return !transfer_is_loading_snapshot(n) &&
+    return !transfer_is_loading_snapshot(n) && !cluster_lacks_required_auth(n) &&
            n->machine.applied_index >= n->state.replica->auth_index;
 }
 
@@ -379,5 +390,6 @@ bool cluster_is_catching_up_after_join(const struct node *n)
     const struct replica *r = n->state.replica;
     if (r->age.known_ms || replica_has_applied_known_commit(n))
         return false;
-    return (n->params.join[0] && r->ready_index == 0) || state_predates_self(n);
+    return ((n->params.join[0] || n->params.auto_join) && r->ready_index == 0) ||
+           state_predates_self(n);
 }

@@ -58,6 +58,8 @@ bool cluster_is_leaderless(const struct node *n);
 bool cluster_auth_is_loaded(const struct node *n); /* true if permissions can be checked */
 /* True if permissions can be checked and the state is complete enough to serve reads. */
 bool cluster_can_serve_reads(const struct node *n);
+/* True for the first member of a region that joined with a token, until it has the shared data. */
+bool cluster_awaits_region(const struct node *n);
 /* True if the member has joined but has not caught up yet, even if it restarted in between. Its
  * state may be very old, perhaps from before authentication was enabled. */
 bool cluster_is_catching_up_after_join(const struct node *n);
@@ -71,7 +73,7 @@ void cluster_tick(struct node *n); /* called every second */
 
 /* Proposes a complete new membership on the leader. base is the raft_members_digest of the
  * membership that it was derived from. ERR_NO_LEADER and ERR_CHANGE_PENDING may be retried later.
- * ERR_UNHEALTHY means that too few of the resulting voters are up. */
+ * It can also fail as reconfigure_check_quorum does. */
 enum err cluster_propose_members(struct node *n, uint64_t base_digest,
                                  const struct raft_member *members, size_t count,
                                  struct proposal p) MUST_CHECK;
@@ -87,3 +89,5 @@ bool cluster_transfer_leadership(struct node *n, uint64_t to);
 /* Hands leadership over before a clean stop. Returns true while this node is still waiting for its
  * successor. */
 bool cluster_resign_leadership(struct node *n);
+/* True if --initial-root-password-file forbids serving clients, because authentication is off. */
+bool cluster_lacks_required_auth(const struct node *n);

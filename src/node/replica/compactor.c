@@ -97,7 +97,7 @@ const struct request *compactor_add_retention(const struct node *n, const struct
         return r;
     *out = *r;
     out->compact.keep_versions = n->params.history_keep;
-    out->compact.keep_days = n->params.history_keep_days;
+    out->compact.keep_days = replica_clock_is_trusted(n) ? n->params.history_keep_days : 0;
     return out;
 }
 
@@ -106,8 +106,8 @@ const struct request *compactor_add_retention(const struct node *n, const struct
  * sinks, because a sink must never cause writes to be refused. */
 static int64_t held_by_sinks(struct node *n, int64_t revision)
 {
-    const struct sink_lag_limits bounds = { n->params.sink_hold_revisions,
-                                            n->params.sink_hold_s * 1000 };
+    int64_t hold_ms = replica_clock_is_trusted(n) ? n->params.sink_hold_s * 1000 : INT64_MAX;
+    const struct sink_lag_limits bounds = { n->params.sink_hold_revisions, hold_ms };
     if (replica_store_is_nearly_full(n))
         return revision;
     int64_t held = sink_compaction_limit(n->machine.kv, &bounds, loop_wall_ms(n->loop), &n->turn);

@@ -309,6 +309,25 @@ static void redirect_reads(struct node *n)
     }
 }
 
+/* A stalled member may never apply a read index. Its reads fail at once if its disk is full, and
+ * otherwise after the usual timeout. */
+static void fail_stalled_reads(struct node *n)
+{
+    struct forward *f = &n->state.replica->forward;
+    int64_t before = loop_now_ms(n->loop) - REQUEST_TIMEOUT_MS;
+    for (size_t k = f->batches.n; k-- > 0;) {
+        struct read_batch b = f->batches.items[k];
+        bool overdue = b.readers.n && b.readers.items[0].since_ms < before;
+        if (!b.known || b.here || !(overdue || n->state.replica->space.log_blocked))
+            continue;
+        f->batches.n--;
+        memmove(f->batches.items + k, f->batches.items + k + 1, (f->batches.n - k) * sizeof(b));
+        for (size_t i = 0; i < b.readers.n; i++)
+            refuse_reader(n, &b.readers.items[i], ERR_UNHEALTHY);
+        VEC_CLOSE(&b.readers, &n->alloc);
+    }
+}
+
 void forward_process_reads(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
@@ -318,6 +337,8 @@ void forward_process_reads(struct node *n)
     else if (f->gathered.n && forward_can_reach_leader(n))
         forward_queued_reads(n);
     serve_ready(n);
+    if (replica_is_stalled(n))
+        fail_stalled_reads(n);
 }
 
 /* ---- responses from the leader ---- */

@@ -29,6 +29,7 @@ enum {
 /* A proposed command and the parties that wait for its outcome. */
 struct proposal {
     struct waiter *waiter; /* NULL if there is none, or it timed out */
+    bool timed_out;        /* It is already counted as failed. */
     bool own; /* only the leader may propose it; dropped when this node loses leadership */
     /* If the command expires a lease or clears its TTL checkpoint: the lease's id, so that a
      * failure can be retried. Otherwise 0. */

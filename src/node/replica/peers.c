@@ -173,6 +173,55 @@ void peers_tick(struct node *n)
     }
 }
 
+static enum err listen_at(struct peers *p, const struct tcp_address *at, char *why)
+{
+    struct peer_listener *d = &p->listeners[p->n_listeners];
+    enum err e = tcp_listen(at, &d->fd, why);
+    if (e != ERR_OK)
+        return e;
+    p->n_listeners++;
+    loop_watch(p->n->loop, d->fd, LOOP_READ, peer_in_accept, d);
+    slog(SLOG_INFO, "listening for members", "host=%s port=%u tls=%s", slog_quote(at->host),
+         tcp_port(d->fd), d->tls ? "true" : "false");
+    return ERR_OK;
+}
+
+static void resolve_own_name(struct job *job)
+{
+    struct own_name *w = (struct own_name *)job;
+    char why[TCP_WHY_MAX];
+    w->n_found = tcp_resolve(&w->address, w->found, OUT_FOUND_MAX, why);
+}
+
+static void on_own_name_resolved(struct job *job)
+{
+    struct own_name *w = (struct own_name *)job;
+    char why[TCP_WHY_MAX];
+    for (size_t i = 0; i < w->n_found; i++)
+        if (listen_at(w->p, &w->found[i], why) == ERR_OK)
+            return;
+    loop_timer_set(w->p->n->loop, &w->timer, loop_now_ms(w->p->n->loop) + OWN_NAME_RETRY_MS);
+}
+
+static void on_own_name_timer(void *context)
+{
+    struct own_name *w = context;
+    w->job = (struct job){ .run = resolve_own_name, .done = on_own_name_resolved };
+    thread_submit(w->p->names, &w->job);
+}
+
+/* The name of a new pod appears in DNS only after the pod has started, and may lead to the address
+ * of its predecessor until then. */
+static void wait_for_own_name(struct peers *p, const struct tcp_address *at, const char *why)
+{
+    struct own_name *w = &p->own_name;
+    slog(SLOG_WARN, "waiting until this member's host name resolves to an address of this machine",
+         "error=%s", slog_quote(why));
+    *w = (struct own_name){ .p = p, .address = *at };
+    w->timer = (struct loop_timer){ .callback = on_own_name_timer, .context = w };
+    on_own_name_timer(w);
+}
+
 static enum err open_listener(struct peers *p, const char *text, char *why)
 {
     const struct params *a = &p->n->params;
@@ -196,12 +245,11 @@ static enum err open_listener(struct peers *p, const char *text, char *why)
             "certificates; give peer-cert-file, peer-key-file and peer-trusted-ca-file, "
             "or allow-insecure-listen",
             text);
-    if (tcp_listen(&at, &d->fd, tcp_why) != ERR_OK)
+    enum err e = listen_at(p, &at, tcp_why);
+    if (e == ERR_NOT_FOUND && p->o.waits_for_name && !strchr(a->listen_peers, ','))
+        wait_for_own_name(p, &at, tcp_why);
+    else if (e != ERR_OK)
         return config_error(why, "cannot listen for members", tcp_why);
-    p->n_listeners++;
-    loop_watch(p->n->loop, d->fd, LOOP_READ, peer_in_accept, d);
-    slog(SLOG_INFO, "listening for members", "host=%s port=%u tls=%s", slog_quote(at.host),
-         tcp_port(d->fd), d->tls ? "true" : "false");
     return ERR_OK;
 }
 
@@ -235,7 +283,7 @@ enum err peers_open(struct node *n, const struct peers_options *o, char *why)
     buf_open(&p->clear, &n->alloc);
     n->state.replica->peers = p;
     enum err e = open_tls(p, why);
-    if (e == ERR_OK && o->member)
+    if (e == ERR_OK && (o->member || o->auto_join))
         e = open_listeners(p, why);
     if (e != ERR_OK)
         peers_close(n);
@@ -258,6 +306,7 @@ void peers_close(struct node *n)
         tcp_unlisten(p->listeners[i].fd);
     }
     loop_timer_clear(n->loop, &p->timer);
+    loop_timer_clear(n->loop, &p->own_name.timer);
     if (p->server_tls)
         tls_context_close(p->server_tls);
     if (p->client_tls)

@@ -50,15 +50,22 @@ struct peers_events {
     /* Returns true if our membership is up to date. Until then we do not answer join requests,
      * because the joiner's address may have belonged to a removed member. */
     bool (*current)(const struct node *n);
+    /* Called for each join request. Returns a text if the caller is about to be
+     * added and should ask again, else NULL. */
+    const char *(*admit)(struct node *n, struct span peer_url);
 };
 
 struct peers_options {
     /* The ids of the cluster and of this node. `member` is 0 while this node does not know its id;
-     * it then does not listen, and only peers_request_join works. */
+     * it then accepts no member, and can only ask to join. */
     uint64_t cluster, member;
     uint64_t incarnation;
     const char *peer_url; /* the address that other members dial */
     const struct peers_events *events;
+    /* With `member` 0: listen, and ask with AUTO_JOIN instead of JOIN (auto_join.c). */
+    bool auto_join;
+    /* If the host name in params.listen_peers does not lead to this machine yet, keep trying. */
+    bool waits_for_name;
     int64_t greeting_ms;  /* 0 means PEER_GREETING_MS */
     int64_t again_max_ms; /* 0 means PEER_RETRY_MAX_MS */
     /* Protocol versions. If version_max is 0, the range of this build is used. */

@@ -126,13 +126,28 @@ static void on_hello(struct peer_in *i, const struct peer_hello *h)
 
 /* ---- JOIN ---- */
 
-static bool same_address(const struct tcp_address *a, struct span url)
+bool peers_same_address(const struct tcp_address *a, struct span url)
 {
     char text[PEER_URL_MAX + 1];
     struct tcp_address b;
     snprintf(text, sizeof(text), "%.*s", SPAN_ARG(url));
     return tcp_parse(text, &b, NULL) == ERR_OK && strcmp(a->host, b.host) == 0 &&
            strcmp(a->port, b.port) == 0;
+}
+
+/* Tells a machine that joined with a token to ask again, while it is being added. */
+static bool defer_admitted_join(struct peer_in *i, const struct peer_join *j)
+{
+    const struct peers_events *e = i->p->o.events;
+    const char *text = e->admit ? e->admit(i->p->n, j->peer_url) : NULL;
+    struct peer_frame f = { .type = PEER_REFUSE };
+    if (!text)
+        return false;
+    f.refuse.reason = PEER_REFUSED_NOT_READY;
+    f.refuse.text = span_text(text);
+    link_send(&i->link, &f);
+    link_flush(&i->link);
+    return true;
 }
 
 static void on_join(struct peer_in *i, const struct peer_join *j)
@@ -147,11 +162,13 @@ static void on_join(struct peer_in *i, const struct peer_join *j)
     bool current = p->members_known && (!e->current || e->current(p->n));
     for (size_t k = 0; current && k < p->outs.n; k++) {
         struct peer_out *o = p->outs.items[k];
-        if (o->member && !o->gone && same_address(&o->address, j->peer_url))
+        if (o->member && !o->gone && peers_same_address(&o->address, j->peer_url))
             found = o;
     }
     if (!negotiate_version(p, j->version_min, j->version_max)) {
         send_refusal(i, PEER_REFUSED_VERSION, &as);
+    } else if (current && defer_admitted_join(i, j)) {
+        link_mark_broken(&i->link, "it is being added");
     } else if (!found) {
         send_refusal(i, current ? PEER_REFUSED_UNKNOWN : PEER_REFUSED_NOT_READY, &as);
     } else if (found->incarnation && found->incarnation != j->incarnation) {
@@ -162,6 +179,20 @@ static void on_join(struct peer_in *i, const struct peer_join *j)
         link_flush(&i->link);
         link_mark_broken(&i->link, "it was told who it is");
     }
+}
+
+/* A node that has no member id yet listens only to answer AUTO_JOIN. Callers repeat their requests
+ * and log the answers, so neither kind of refusal is logged here. */
+static void answer_and_close(struct peer_in *i, const struct peer_frame *f)
+{
+    struct peer_frame answer = { .type = PEER_REFUSE };
+    answer.refuse.reason = PEER_REFUSED_NOT_READY;
+    answer.refuse.text = SPAN("its data directory is empty, and it has no member id yet");
+    if (f->type == PEER_AUTO_JOIN)
+        answer = auto_join_answer(i->p->n, &f->auto_join);
+    link_send(&i->link, &answer);
+    link_flush(&i->link);
+    link_mark_broken(&i->link, "it was answered");
 }
 
 /* ---- other regions ---- */
@@ -182,13 +213,15 @@ static void on_frame(void *owner, const struct peer_frame *f)
     struct peer_in *i = owner;
     struct peers *p = i->p;
     const struct raft_message *m = &f->raft.message;
-    if (i->line.link || (!i->id && f->type == PEER_REGION))
+    if (!p->o.member || (!i->id && !i->line.link && f->type == PEER_AUTO_JOIN))
+        answer_and_close(i, f);
+    else if (i->line.link || (!i->id && f->type == PEER_REGION))
         on_region(i, f);
     else if (!i->id && f->type == PEER_HELLO)
         on_hello(i, &f->hello);
     else if (!i->id && f->type == PEER_JOIN)
         on_join(i, &f->join);
-    else if (!i->id || f->type < PEER_RAFT)
+    else if (!i->id || f->type < PEER_RAFT || f->type == PEER_AUTO_JOIN)
         link_fail_protocol(&i->link, "it sent what does not belong here");
     else if (f->type == PEER_RAFT && (m->from != i->id || m->to != p->o.member))
         link_fail_protocol(&i->link, "it speaks for another member, or to another");

@@ -12,10 +12,11 @@
 #include "node/replica/peers.h"
 
 enum {
-    OUT_FOUND_MAX = 4,      /* resolved addresses tried per host name */
-    PEER_LISTENERS_MAX = 8, /* listening addresses */
-    REMOVED_MAX = 64,       /* removed members remembered; the oldest is forgotten */
-    WIRE_BYTES = 1 << 20,   /* encrypted bytes buffered ahead of the socket */
+    OUT_FOUND_MAX = 4,       /* resolved addresses tried per host name */
+    PEER_LISTENERS_MAX = 8,  /* listening addresses */
+    REMOVED_MAX = 64,        /* removed members remembered; the oldest is forgotten */
+    OWN_NAME_RETRY_MS = 500, /* between lookups of this member's own host name */
+    WIRE_BYTES = 1 << 20,    /* encrypted bytes buffered ahead of the socket */
 };
 
 struct peers;
@@ -68,10 +69,11 @@ struct peer_out {
     size_t n_found, next_found;
     bool all_refused; /* every address tried in this round refused the connection */
     struct naming *naming;
-    struct link link;  /* open in the states OUT_GREETING and OUT_UP */
-    struct line *line; /* the connection to another region; NULL for a peer in our cluster */
-    bool logged;       /* the failure to connect has been logged */
-    unsigned refused;  /* why the peer refused us; 0 after a successful handshake */
+    struct link link;      /* open in the states OUT_GREETING and OUT_UP */
+    struct line *line;     /* the connection to another region; NULL for a peer in our cluster */
+    bool logged;           /* the failure to connect has been logged */
+    unsigned refused;      /* why the peer refused us; 0 after a successful handshake */
+    uint32_t refused_text; /* checksum of that refusal's text */
 };
 
 struct peer_in {
@@ -96,6 +98,14 @@ struct peers {
         bool paused;                 /* out of file descriptors; resumes at the next peers_tick */
     } listeners[PEER_LISTENERS_MAX]; /* the peer listeners */
     size_t n_listeners;
+    /* The listener that waits for its host name to resolve to an address of this machine. */
+    struct own_name {
+        struct job job; /* must be first, so that a cast recovers this struct */
+        struct peers *p;
+        struct loop_timer timer;
+        struct tcp_address address, found[OUT_FOUND_MAX];
+        size_t n_found;
+    } own_name;
     struct worker *names; /* looks up host names */
     VEC(struct peer_out *) outs;
     VEC(struct peer_in *) ins;
@@ -146,6 +156,13 @@ void peer_out_mark_up(struct peer_out *o);
 
 void peer_in_accept(void *context, int listener, int events);
 void peer_in_free(struct peer_in *i);
+bool peers_same_address(const struct tcp_address *a, struct span url); /* ignores the scheme */
+
+/* ---- auto_join.c ---- */
+
+uint64_t auto_join_token(const struct node *n); /* The checksum of --initial-cluster-token. */
+/* Returns the JOINED or REFUSE frame that answers the request, and may change the membership. */
+struct peer_frame auto_join_answer(struct node *n, const struct peer_auto_join *j);
 
 /* ---- lines.c ---- */
 

@@ -2,6 +2,7 @@
 #include <stdio.h>
 #include "base/backoff.h"
 #include "base/check.h"
+#include "base/crc.h"
 #include "node/host/certificate.h"
 #include "node/replica/replica_int.h"
 #include "node/replica/peers_int.h"
@@ -207,12 +208,21 @@ static void on_refuse(struct peer_out *o, const struct peer_refuse *r)
     char text[PEER_TEXT_MAX + 1];
     memcpy(text, r->text.data, r->text.len);
     text[r->text.len] = 0;
-    if (o->refused != r->reason)
+    uint32_t sum = crc32c(0, r->text.data, r->text.len);
+    bool expected =
+        o->p->o.auto_join && (r->reason == PEER_REFUSED_NEW || r->reason == PEER_REFUSED_NOT_READY);
+    if (expected && sum != o->refused_text)
+        slog(SLOG_INFO, "auto-join: a member has answered", "url=%s text=%s", slog_quote(o->url),
+             slog_quote(text));
+    else if (!expected && o->refused != r->reason)
         slog(SLOG_WARN, "a member has refused us", "member=%llx url=%s reason=%s text=%s",
              (unsigned long long)o->id, slog_quote(o->url), peer_refusal_name(r->reason),
              slog_quote(text));
     o->refused = r->reason;
-    o->again_ms = o->p->o.again_max_ms;
+    o->refused_text = sum;
+    /* A join request that came too early keeps its growing delay, which starts short. */
+    if (o->id || r->reason != PEER_REFUSED_NOT_READY)
+        o->again_ms = o->p->o.again_max_ms;
     link_mark_broken(&o->link, "we were refused");
     if (e->refused)
         e->refused(o->p->n, o->id, r->reason, r->text);
@@ -255,6 +265,11 @@ static void start_handshake(struct peer_out *o)
                                        o->id,
                                        p->o.incarnation,
                                        url };
+    else if (p->o.auto_join)
+        f = (struct peer_frame){ .type = PEER_AUTO_JOIN,
+                                 .auto_join = { p->o.cluster, p->o.incarnation,
+                                                span_text(p->n->params.name), url,
+                                                span_text(o->url), auto_join_token(p->n) } };
     else
         f.join = (struct peer_join){ p->o.version_min, p->o.version_max, p->o.incarnation, url };
     bool secure = p->client_tls && certificate_url_uses_tls(o->url, true);

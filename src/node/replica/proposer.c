@@ -41,10 +41,10 @@ static enum err check_admission(struct node *n, const struct request *r, bool as
     enum err e = check_cluster_version(n, r);
     if (e == ERR_OK)
         e = check_regions(n, r);
+    if (e == ERR_OK)
+        e = space_admit(n, r);
     if (e != ERR_OK)
         return e;
-    if (n->state.replica->nospace && request_cost(r) > 0) /* commands that free space are allowed */
-        return ERR_NOSPACE;
     bool urgent = !asked || r->type == REQUEST_LEASE_REVOKE;
     return replica_is_overloaded(n, urgent) ? ERR_TOO_MANY_REQUESTS : ERR_OK;
 }
@@ -110,8 +110,19 @@ static void try_confirm(struct node *n, struct proposal *p)
     p->refused = p->waiter->ops->confirm(p->waiter);
 }
 
+/* Returns a copy of the request with its reserve class, for the leader and the state machine. */
+static struct request with_reserve_class(struct node *n, const struct request *r)
+{
+    struct request copy = *r;
+    copy.reserve = n->machine.level >= MACHINE_LEVEL_RESERVE ? space_classify(n, r)
+                                                             : (struct request_reserve){ 0 };
+    return copy;
+}
+
 enum err replica_propose(struct node *n, const struct request *r, struct waiter *t, int64_t lease)
 {
+    struct request classified = with_reserve_class(n, r);
+    r = &classified;
     struct proposal p = {
         .waiter = t, .own = is_leader_only(r), .lease = lease, .since_ms = loop_now_ms(n->loop)
     };
@@ -134,6 +145,7 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
     e = check_command_size(n->state.replica, start);
     if (e != ERR_OK)
         return e;
+    space_charge(n, r);
     if (t) {
         t->waiting++;
         p.note = t->ops->note ? t->ops->note(t, r) : NULL;
@@ -152,6 +164,8 @@ enum err replica_propose_txn(struct node *n, const struct txn *t)
 
 enum err replica_dry_run(struct node *n, const struct request *r)
 {
+    struct request classified = with_reserve_class(n, r);
+    r = &classified;
     enum err e = check_admission(n, r, true);
     if (e == ERR_OK)
         e = request_barred(&n->machine.alarms, r);
@@ -180,7 +194,10 @@ static enum err check_forwarded(struct node *n, struct span command, struct requ
         e = n->state.replica->check_author(n, r);
     if (e == ERR_OK)
         e = check_regions(n, r);
-    return e == ERR_OK && n->state.replica->nospace && request_cost(r) > 0 ? ERR_NOSPACE : e;
+    /* The log does not show which writes are raw, so only the proposing member can classify them,
+     * provided that it knows how. */
+    r->plain = n->machine.level >= MACHINE_LEVEL_RESERVE;
+    return e == ERR_OK ? space_admit(n, r) : e;
 }
 
 enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p)
@@ -202,6 +219,7 @@ enum err proposer_add_forwarded(struct node *n, struct span command, struct prop
     e = check_command_size(n->state.replica, start);
     if (e != ERR_OK)
         return e;
+    space_charge(n, &r);
     VEC_PUSH(&n->state.replica->command_ends, &n->alloc, n->state.replica->commands.len);
     VEC_PUSH(&n->state.replica->submitted, &n->alloc, p);
     return ERR_OK;
@@ -222,7 +240,7 @@ void replica_observe_last_proposal(struct node *n, struct note *note)
 
 void proposal_report_failure(struct node *n, const struct proposal *p, enum err e)
 {
-    n->metrics.proposals_failed++;
+    n->metrics.proposals_failed += !p->timed_out;
     if (p->note)
         p->note->end(n, p->note, e, NULL, NULL);
     if (p->lease) {
@@ -536,9 +554,11 @@ static void disk_done(struct job *job)
     n->state.replica->disk_busy = false;
     if (d->spare_used)
         n->state.replica->spare = 0;
+    n->state.replica->space.log_blocked = d->err == ERR_DISK_FULL;
     if (d->err == ERR_DISK_FULL) {
         d->waiting = true; /* nothing was written; retry the batch when there is space */
-        n->state.replica->nospace = true;
+        d->may_retry = false;
+        n->state.replica->space.disk_low = true;
         return;
     }
     if (d->err != ERR_OK) {
@@ -560,7 +580,8 @@ static void disk_done(struct job *job)
 static void start_disk_write(struct node *n)
 {
     struct disk_job *d = &n->state.replica->disk_job;
-    if (n->state.replica->disk_busy || (!d->waiting && n->state.replica->records.len == 0))
+    if (n->state.replica->disk_busy ||
+        (d->waiting ? !d->may_retry : !n->state.replica->records.len))
         return;
     if (!d->waiting) {
         struct buf empty = d->records;
@@ -620,6 +641,8 @@ void proposer_expire_requests(struct node *n)
         if (!t || p->since_ms >= before)
             continue;
         p->waiter = NULL;
+        p->timed_out = true;
+        n->metrics.proposals_failed++;
         waiter_deliver_error(n, t, ERR_TIMEOUT);
     }
     apply_expire_large_delete_waiter(n, before);

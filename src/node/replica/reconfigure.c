@@ -92,7 +92,9 @@ static enum err build_with_added(struct node *n, struct reconfigure *x, struct w
         return ERR_LEARNERS_TOO_MANY;
     if (w->n == RAFT_MEMBERS_MAX)
         return ERR_MEMBER_NOT_ENOUGH;
-    struct peer_info info = { .peer_url = r->member.peer_url, .name = r->member.name };
+    struct peer_info info = { .peer_url = r->member.peer_url,
+                              .name = r->member.name,
+                              .incarnation = r->member.incarnation };
     x->name = r->member.name;
     if (!x->member)
         x->member = prng_next(&n->state.replica->prng) >> 1 | 1;
@@ -163,27 +165,41 @@ static bool voters_change(const struct node *n, const struct raft_member *member
     return moved || voters != had;
 }
 
-bool reconfigure_keeps_quorum(const struct node *n, const struct raft_member *members, size_t count)
+/* As in etcd, a member counts as started once it has a name. */
+static bool is_started(const struct member *m)
 {
-    size_t voters = 0, up = 0;
+    return m && (m->info.incarnation || m->info.name.len);
+}
+
+enum err reconfigure_check_quorum(const struct node *n, const struct raft_member *members,
+                                  size_t count)
+{
+    size_t voters = 0, up = 0, started = 0;
     bool adds = false;
     if (!voters_change(n, members, count, &adds))
-        return true;
+        return ERR_OK;
     for (size_t i = 0; i < count; i++) { /* a member added as RAFT_INVITED will become a voter */
         if (!(members[i].votes & (adds ? RAFT_VOTER | RAFT_INVITED : RAFT_VOTER)))
             continue;
+        const struct member *m = cluster_find_member(n, members[i].id);
+        bool alive = m && is_alive(n, m->id);
+        if (m && !m->votes && !alive)
+            return ERR_LEARNER_BEHIND;
         voters++;
-        up += cluster_find_member(n, members[i].id) && is_alive(n, members[i].id);
+        up += alive;
+        started += alive || is_started(m);
     }
-    return (adds && voters == 2) || (voters > 0 && up >= voters / 2 + 1);
+    if ((adds && voters == 2) || up > voters / 2)
+        return ERR_OK;
+    return started > voters / 2 ? ERR_UNHEALTHY : ERR_MEMBER_NOT_ENOUGH;
 }
 
 /* Builds an error message that lists the voters that are down and says what to do. */
-static const char *explain_unhealthy(const struct node *n, struct arena *arena)
+static const char *explain_refusal(const struct node *n, enum err e, struct arena *arena)
 {
     enum { TEXT_MAX = 700 };
     char *text = ARENA_ARRAY(arena, char, TEXT_MAX);
-    int named = 0, at = snprintf(text, TEXT_MAX, "%s: ", "etcdserver: unhealthy cluster");
+    int named = 0, at = snprintf(text, TEXT_MAX, "%s: ", err_text(e));
     for (size_t i = 0; i < n->state.replica->cluster.n && named < NAMED_MAX; i++) {
         const struct member *m = &n->state.replica->cluster.members[i];
         if (!m->votes || is_alive(n, m->id))
@@ -196,8 +212,7 @@ static const char *explain_unhealthy(const struct node *n, struct arena *arena)
     }
     snprintf(text + at, (size_t)(TEXT_MAX - at), "%s",
              named ? "; start it, or remove it if it is gone for good, and then try again"
-                   : "after this change those that are up would be no majority; see "
-                     "/v1/cluster at the leader for who is away");
+                   : "after this change, the voting members that are up would not be a majority");
     return text;
 }
 
@@ -215,7 +230,7 @@ static enum err send_change(struct node *n, struct reconfigure *x, struct wanted
         e = ERR_NO_LEADER;
     } else if (peers_protocol_version(n, n->state.replica->update.leader) <
                    MACHINE_LEVEL_RECONFIGURE &&
-               !reconfigure_keeps_quorum(n, w->members, w->n)) {
+               reconfigure_check_quorum(n, w->members, w->n) != ERR_OK) {
         e = ERR_UNHEALTHY; /* an older leader would not check this */
     } else {
         struct buf b;
@@ -280,8 +295,7 @@ static enum err try_change(struct node *n, struct reconfigure *x)
     enum err e =
         type == REQUEST_MEMBER_ADD ? build_with_added(n, x, &w) : build_with_changed(n, x, &w);
     if (e == ERR_OK && x->waiter.dry_run)
-        e = !replica_is_leader(n) || reconfigure_keeps_quorum(n, w.members, w.n) ? ERR_OK
-                                                                                 : ERR_UNHEALTHY;
+        e = replica_is_leader(n) ? reconfigure_check_quorum(n, w.members, w.n) : ERR_OK;
     else if (e == ERR_OK)
         e = send_change(n, x, &w);
     buf_close(&w.infos);
@@ -405,8 +419,11 @@ static void finish_request(struct reconfigure *x)
     struct reconfigured r = { .type = x->request.type, .err = x->why, .member = x->member };
     if (x->why == ERR_OK)
         cluster_journal_member_change(x->node, &x->request, x->member, x->name);
-    if (x->why == ERR_UNHEALTHY)
-        r.why = explain_unhealthy(x->node, &x->arena);
+    bool full = x->node->state.replica->cluster.n == RAFT_MEMBERS_MAX;
+    if (x->why == ERR_UNHEALTHY || (x->why == ERR_MEMBER_NOT_ENOUGH && !full)) {
+        r.why = explain_refusal(x->node, x->why, &x->arena);
+        slog(SLOG_WARN, "refused a change of the membership", "error=%s", slog_quote(r.why));
+    }
     if (x->done)
         x->done(x->context, &r);
     free_request(x);

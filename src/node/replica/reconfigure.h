@@ -52,12 +52,12 @@ void reconfigure_advance_requests(struct node *n);
 void reconfigure_on_timer(void *context); /* only wakes up the event loop */
 void reconfigure_close(struct node *n);   /* frees all requests without answering them */
 
-/* True if the live members, as this node sees them, would form a quorum of the new membership. This
- * is etcd's strict check (server/etcdserver/server.go, mayAddMember and mayRemoveMember). A new
- * member counts as down, but a cluster of one may always grow to two. Always true if the voters do
- * not change. */
-bool reconfigure_keeps_quorum(const struct node *n, const struct raft_member *members,
-                              size_t count);
+/* Checks that the live members, as this node sees them, would form a quorum of the new membership.
+ * This is etcd's strict check, with its errors (server/etcdserver/server.go, mayAddMember,
+ * mayPromoteMember and mayRemoveMember). A new member counts as down, but a cluster of one may
+ * always grow to two. Always passes if the voters do not change. */
+enum err reconfigure_check_quorum(const struct node *n, const struct raft_member *members,
+                                  size_t count) MUST_CHECK;
 
 /* True if r undoes this leader's uncommitted membership change, by cancelling it or by removing a
  * voter that it added. Such a request must not wait for a read index, because the new membership

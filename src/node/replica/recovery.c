@@ -104,6 +104,12 @@ static enum err read_disk(struct recovered *r, char *why)
     enum err e = storage_recover(n->state.replica->storage, &reader, why);
     thread_close(reader.log_thread);
     thread_close(reader.checkpoint_thread);
+    uint64_t dropped = storage_dropped_log_bytes(n->state.replica->storage);
+    if (dropped)
+        slog(SLOG_WARN,
+             "dropped an incomplete write at the end of the log; this is normal after a crash, "
+             "but after a clean stop it means that the disk has lost data",
+             "dropped_bytes=%llu", (unsigned long long)dropped);
     return e;
 }
 

@@ -4,6 +4,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "base/err.h"
+#include "core/clock/clock.h"
 #include "core/raft/raft.h"
 #include "node/replica/cluster.h"
 #include "node/replica/lines.h"
@@ -58,6 +59,15 @@ bool upkeep_will_free_versions(const struct node *n);
 int64_t replica_staleness_ms(struct node *n);
 /* True if entries are applied moments after their commit, as opposed to log replay or catch-up. */
 bool replica_is_caught_up(struct node *n);
+/* True if there is a leader, but this member has been unable to apply what it commits for about
+ * five seconds. Other members have newer data, so this one must not serve its own as current. */
+bool replica_is_stalled(const struct node *n);
+/* The same for any member, as far as it has reported in the last seconds. */
+bool replica_member_is_stalled(const struct node *n, uint64_t id);
+/* Returns how many entries the leader has committed that are not applied here. */
+uint64_t replica_lag(const struct node *n);
+/* True once this member has caught up with a leader since it started. */
+bool replica_has_caught_up_once(const struct node *n);
 /* Records the applied index in the log, so that a restart without a leader can apply as far. */
 void replica_persist_commit_index(struct node *n);
 
@@ -107,6 +117,16 @@ bool replica_get_follower_progress(const struct node *n, uint64_t id, struct raf
 const char *replica_client_url(const struct node *n);
 void replica_set_client_url(struct node *n, const char *url); /* up to PEER_URL_MAX bytes */
 
+/* ---- the wall clock ----
+ *
+ * While a majority of the voters agree on the time, loop_wall_ms returns that time, whatever this
+ * machine's clock says. Without a majority it returns the machine's. */
+
+/* Code that deletes, publishes or rotates something because its time has come must do nothing while
+ * this is false. */
+bool replica_clock_is_trusted(const struct node *n);
+enum clock_state replica_clock_state(const struct node *n);
+
 /* ---- startup: the log on disk is applied before any client is served ---- */
 
 /* Call before replica_load_or_join. `segment_bytes` is the size of a log segment. `on_banned` is
@@ -120,8 +140,7 @@ enum replica_start_result {
     REPLICA_REFUSED, /* the reason has been logged */
 };
 enum replica_start_result replica_load_or_join(struct node *n) MUST_CHECK;
-/* True once the cluster has sent this joining node its member id; then call replica_load_or_join
- * again. */
+/* True once this joining node knows its member id; then call replica_load_or_join again. */
 bool replica_poll_join(struct node *n);
 bool replica_connect_peers(struct node *n); /* logs the reason and returns false on failure */
 
@@ -137,6 +156,12 @@ bool replica_auth_enabled_on_disk(const struct node *n);
  * author may lag behind. An error refuses the command before it enters the log. */
 typedef enum err author_check(struct node *n, const struct request *r);
 void replica_set_author_check(struct node *n, author_check *check);
+
+/* Called when a server with an empty data directory asks to join. If that address was admitted with
+ * a join token and is not a member yet, it starts the change and returns a text for the caller's
+ * log. Otherwise it returns NULL. */
+typedef const char *member_admission(struct node *n, struct span peer_url);
+void replica_set_member_admission(struct node *n, member_admission *admission);
 
 /* ---- hooks for replication between regions: called only if regions are configured ---- */
 
@@ -160,6 +185,8 @@ const char *replica_peer_url(const struct node *n); /* the address that other me
 
 /* True if writes are refused for lack of disk or memory. */
 bool replica_is_out_of_space(const struct node *n);
+/* True if --quota-backend-bytes leaves no room for the write, and neither does the reserve. */
+bool replica_is_over_quota(struct node *n, const struct request *r);
 int64_t replica_store_bytes_max(const struct node *n);
 bool replica_compacts_automatically(const struct node *n);
 bool replica_has_pending_entries(const struct node *n); /* true if a proposal waits to be applied */

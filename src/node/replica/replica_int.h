@@ -15,14 +15,14 @@
 enum {
     EXPIRE_PER_TURN = 1000, /* leases revoked per loop iteration (etcd lease/lessor.go) */
     COMPACT_STEP = 512,     /* history entries compacted per loop iteration */
-    SLOW_APPLY_US = 100000, /* a slower apply is counted as slow, as in etcd */
     APPLY_PER_TURN = 20000, /* entries applied per loop iteration */
     LONG_KEYS = 5000,       /* an entry that deletes this many keys is applied in steps */
     LONG_STEP = 500,        /* keys per step */
     LONG_US = 4000,         /* time per loop iteration for applying a large delete */
     LEARNERS_MAX = 8,
     CHECKPOINT_STEP_BYTES = 256 << 10,
-    SPACE_CHECK_MS = 500, /* interval between checks of disk and memory */
+    DISK_RESERVE_BYTES = 16 << 20, /* with less free space, the disk counts as full */
+    SPACE_CHECK_MS = 500,          /* interval between checks of disk and memory */
     /* Proposals allowed beyond pending-max for lease expiries, revocations and TTL checkpoints. */
     PENDING_RESERVE = 10000,
 };
@@ -46,6 +46,7 @@ struct disk_job {
     uint64_t last, spare;
     uint64_t number;          /* number of the newest Raft update in the batch */
     bool spare_used, waiting; /* waiting: the disk was full, so the batch must be retried */
+    bool may_retry;           /* set at each check of the disk */
     int64_t took_us;
     enum err err;
 };
@@ -68,6 +69,36 @@ struct age {
     struct raft_known due;   /* a commit index that is not applied yet; at_ms is 0 if none */
     int64_t known_ms;        /* everything committed at this time is applied; 0 if unknown */
     int64_t turn_ms, age_ms; /* the cached age, and the loop time when it was computed */
+    int64_t behind_ms;       /* since when this follower has been behind; 0 if it is not */
+    bool stalled;
+};
+
+struct space {
+    bool store_full;
+    bool disk_low;    /* the log has only the space that was preallocated for it */
+    bool log_blocked; /* that is used up too, and a batch waits */
+    bool quorum_low;  /* this member leads, and those with disk space are no quorum */
+    bool logged;      /* the log says that writes are refused */
+    bool was_needed;  /* the reserve was needed at the last check */
+    int64_t reserve_used_bytes;
+    int64_t floor_bytes; /* the store's smallest size since the reserve came into use */
+};
+
+/* Another member's last answer to PEER_VITALS_ASK. */
+struct member_vitals {
+    uint64_t id;
+    int64_t at_ms, clock_base_ms;
+    uint8_t fitness;
+    bool disk_low;
+};
+
+struct vitals {
+    struct member_vitals members[RAFT_MEMBERS_MAX];
+    struct clock_verdict clock;
+    enum clock_state logged;
+    unsigned unfit_ticks; /* for how long this member has been leading while unfit */
+    int64_t asked_ms;
+    int64_t hand_over_ms; /* earliest time for the next leadership transfer */
 };
 
 struct fences {
@@ -97,6 +128,7 @@ struct replica {
     const struct lines_events *lines; /* callbacks for other regions; may be NULL */
     const struct replica_regions *regions;
     author_check *check_author;
+    member_admission *admission;
     bool stamped; /* a pending command needs the leader's clock */
     struct storage *storage;
     struct buf records; /* log records waiting for the disk */
@@ -104,6 +136,7 @@ struct replica {
     struct worker *disk, *writer; /* the threads that write the log and the checkpoints */
     struct disk_job disk_job;
     bool disk_busy;
+    int64_t slow_apply_log_ms;     /* No slow apply is logged before this time. */
     struct proposal long_proposal; /* proposal of the entry being applied in steps */
     /* Result of the entry that is being applied in steps; NULL until it is complete. */
     const struct machine_done *long_done;
@@ -115,7 +148,8 @@ struct replica {
     int64_t level_awaited_ms;
     /* Compaction is waiting for other threads to release the key versions that they use. */
     bool recalling;
-    bool nospace;
+    struct space space;
+    struct vitals vitals;
     int64_t store_bytes_max;
     struct upkeep *upkeep;
     uint64_t spare;          /* number of a preallocated segment; 0 if none */
@@ -133,7 +167,9 @@ struct replica {
     char peer_url[PEER_URL_MAX + 1];   /* the address that other members dial */
     char client_url[PEER_URL_MAX + 1]; /* advertised client URLs, comma-separated */
     uint64_t incarnation;              /* random id of our data directory */
-    uint32_t segment_bytes;            /* LOG_SEGMENT_BYTES, except in tests */
+    bool listens_at_peer_url;          /* --listen-peers was not given */
+    bool all_are_new;       /* --auto-join has found that the cluster does not exist yet */
+    uint32_t segment_bytes; /* LOG_SEGMENT_BYTES, except in tests */
     /* Called when a peer reports that this member was removed or its data directory replaced. */
     void (*banned)(struct node *n);
     struct loop_timer lease_timer, space_timer, raft_timer;
@@ -149,6 +185,17 @@ static inline const struct replica_regions *region_hooks_of(const struct node *n
 /* Loads the data directory into the state machine and Raft. members is the initial membership for a
  * new cluster. Logs the reason and returns false on failure. */
 bool recovery_load_data_dir(struct node *n, struct raft_member *members, size_t count);
+
+/* ---- start.c, auto_join.c ---- */
+
+/* Records the ids that the cluster has given to this joining node. */
+void replica_on_joined(struct node *n, uint64_t cluster, uint64_t member);
+/* Starts asking the other initial members whether the cluster exists. On failure, writes the reason
+ * to why (PEERS_WHY_MAX bytes). */
+enum err auto_join_start(struct node *n, const struct raft_member *members, size_t count,
+                         uint64_t cluster, uint64_t self, char *why) MUST_CHECK;
+/* True if this node is asking, and every other initial member has answered that it is new. */
+bool auto_join_all_are_new(const struct node *n);
 
 /* ---- restored.c ---- */
 
@@ -180,6 +227,27 @@ void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);
 
 void replica_update_staleness(struct node *n); /* called when Raft may know a newer commit index */
+void replica_check_for_stall(struct node *n);  /* called every second */
+
+/* ---- space.c ---- */
+
+/* Measures the disk and the store. lacks_segment: no spare log segment could be allocated. */
+void space_update(struct node *n, bool lacks_segment);
+bool space_refuses_writes(const struct node *n); /* for any reason, including the alarm */
+/* Returns the class that the request already has, or else that of reserve_classify. */
+struct request_reserve space_classify(struct node *n, const struct request *r);
+enum err space_admit(struct node *n, const struct request *r) MUST_CHECK; /* ERR_NOSPACE */
+void space_charge(struct node *n, const struct request *r); /* call once a write is proposed */
+
+/* ---- vitals.c ---- */
+
+void vitals_tick(struct node *n);
+void vitals_on_iteration(struct node *n);
+void vitals_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+bool vitals_clock_is_suspect(const struct node *n);
+bool vitals_is_fit_to_lead(const struct node *n);
+/* True if the other voters with full disks leave too few for a quorum. */
+bool vitals_quorum_lacks_disk(const struct node *n);
 
 /* ---- apply.c ---- */
 

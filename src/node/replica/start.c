@@ -12,7 +12,7 @@ static bool log_failure(const char *message, const char *why)
     return false;
 }
 
-static void on_joined(struct node *n, uint64_t cluster, uint64_t member)
+void replica_on_joined(struct node *n, uint64_t cluster, uint64_t member)
 {
     n->header.cluster_id = cluster;
     n->header.member_id = member;
@@ -33,11 +33,22 @@ static void on_refused(struct node *n, uint64_t id, unsigned reason, struct span
     n->state.replica->banned(n);
 }
 
+void replica_set_member_admission(struct node *n, member_admission *admission)
+{
+    n->state.replica->admission = admission;
+}
+
+static const char *admit(struct node *n, struct span peer_url)
+{
+    return n->state.replica->admission ? n->state.replica->admission(n, peer_url) : NULL;
+}
+
 static const struct peers_events peers_events = { .frame = peers_on_frame,
                                                   .lost = peers_on_connection_lost,
                                                   .refused = on_refused,
                                                   .hello = peers_on_hello,
-                                                  .joined = on_joined,
+                                                  .joined = replica_on_joined,
+                                                  .admit = admit,
                                                   .current = replica_has_applied_known_commit };
 
 /* Starts asking the members in --join for this node's cluster id and member id. */
@@ -73,8 +84,10 @@ static void find_peer_url(struct node *n, const struct raft_member *members, siz
         snprintf(r->peer_url, sizeof(r->peer_url), "%.*s", SPAN_ARG(info.peer_url));
     else
         snprintf(r->peer_url, sizeof(r->peer_url), "%.*s", PEER_URL_MAX, p->listen_peers);
-    if (!p->listen_peers[0])
+    if (!p->listen_peers[0] || r->listens_at_peer_url) {
         snprintf(p->listen_peers, sizeof(p->listen_peers), "%s", r->peer_url);
+        r->listens_at_peer_url = true;
+    }
 }
 
 static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
@@ -95,6 +108,26 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
     return true;
 }
 
+/* Continues establish_identity for --auto-join. self is this member's id in a new cluster. */
+static bool auto_join(struct node *n, const struct raft_member *members, size_t *count,
+                      uint64_t cluster, uint64_t self, bool exists)
+{
+    char why[PEERS_WHY_MAX];
+    if (strlen(n->params.name) > PEER_NAME_MAX)
+        return log_failure("name: too long", n->params.name);
+    find_peer_url(n, members, *count, self);
+    if (!exists && *count > 1 && !n->header.member_id && !n->state.replica->all_are_new)
+        return auto_join_start(n, members, *count, cluster, self, why) == ERR_OK ||
+               log_failure("auto-join", why);
+    bool added = n->header.member_id != 0;
+    if (!open_storage(n, added ? n->header.cluster_id : cluster,
+                      added ? n->header.member_id : self))
+        return false;
+    if (n->header.member_id != self) /* An added member gets the membership from the leader. */
+        *count = 0;
+    return true;
+}
+
 /* Opens the data directory, or starts joining. Fills members with the initial membership of a new
  * cluster; a joining node gets none. */
 static bool establish_identity(struct node *n, struct raft_member *members, size_t *count,
@@ -109,6 +142,8 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
     if (n->params.join[0] && n->params.initial_cluster[0])
         return log_failure("join and initial-cluster",
                            "a node begins a cluster or joins one: give one");
+    if (n->params.auto_join && !n->params.initial_cluster[0])
+        return log_failure("auto-join", "it needs initial-cluster, the list of members to ask");
     if (storage_check_dir_initialized(n->params.data_dir, &exists) != ERR_OK)
         return log_failure("the data directory cannot be opened", file_why());
     if (n->params.join[0]) {
@@ -120,9 +155,15 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
             return start_join(n);
         return open_storage(n, n->header.cluster_id, n->header.member_id);
     }
+    if (!exists && n->params.managed_tls_dir[0] && !n->params.initial_cluster[0])
+        return log_failure("the data directory is empty, but this member belongs to a cluster; "
+                           "restore a backup, or set it up again with confman join --replace",
+                           n->params.data_dir);
     if (new_cluster_compute_members(&n->params, members, count, &cluster, &self, infos, why) !=
         ERR_OK)
         return log_failure("a new cluster", why);
+    if (n->params.auto_join)
+        return auto_join(n, members, count, cluster, self, exists);
     if (!open_storage(n, cluster, self))
         return false;
     if (!n->params.initial_cluster[0])
@@ -169,9 +210,11 @@ enum replica_start_result replica_load_or_join(struct node *n)
 bool replica_poll_join(struct node *n)
 {
     peers_flush(n);
-    if (n->header.member_id)
+    n->state.replica->all_are_new = auto_join_all_are_new(n);
+    bool over = n->header.member_id || n->state.replica->all_are_new;
+    if (over)
         peers_close(n);
-    return n->header.member_id != 0;
+    return over;
 }
 
 bool replica_connect_peers(struct node *n)
@@ -179,14 +222,17 @@ bool replica_connect_peers(struct node *n)
     char why[PEERS_WHY_MAX];
     size_t count;
     const struct raft_member *members = raft_members(n->state.replica->raft, &count);
-    find_peer_url(n, members, count, n->header.member_id);
+    /* Until the membership lists an auto-joined member, it has its address in --initial-cluster. */
+    if (!n->params.auto_join || cluster_find_member(n, n->header.member_id))
+        find_peer_url(n, members, count, n->header.member_id);
     if (n->state.replica->cluster.alone && !n->params.listen_peers[0])
         return true;
     struct peers_options o = { .cluster = n->header.cluster_id,
                                .member = n->header.member_id,
                                .incarnation = n->state.replica->incarnation,
                                .peer_url = n->state.replica->peer_url,
-                               .events = &peers_events };
+                               .events = &peers_events,
+                               .waits_for_name = n->state.replica->listens_at_peer_url };
     if (peers_open(n, &o, why) != ERR_OK)
         return log_failure("cannot listen for other members", why);
     peers_set_members(n, members, count, true);

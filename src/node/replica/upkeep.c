@@ -7,7 +7,7 @@
 #include "base/check.h"
 #include "io/process/process.h"
 
-enum { CHECKPOINT_RETRY_MS = 5000, CHECKPOINT_PACE_MS = 2, DISK_RESERVE_BYTES = 16 << 20 };
+enum { CHECKPOINT_RETRY_MS = 5000, CHECKPOINT_PACE_MS = 2 };
 
 enum writer_task { MAKE_SPARE, BEGIN, BEGIN_IN_MEMORY, PIECE, COMMIT, DROP_IN_MEMORY, TRIM };
 
@@ -337,18 +337,6 @@ void upkeep_tick(struct node *n)
     peers_record_round_trips(n);
 }
 
-/* True if the disk has no space for more log, or the store is at its limit. The condition clears
- * only with some margin (hysteresis). */
-static bool is_full(const struct node *n)
-{
-    const struct upkeep *u = n->state.replica->upkeep;
-    int64_t bound = n->state.replica->store_bytes_max -
-                    (n->state.replica->nospace ? n->state.replica->store_bytes_max / 20 : 0);
-    uint64_t reserve = DISK_RESERVE_BYTES * (n->state.replica->nospace ? 2 : 1);
-    return (int64_t)n->mem.store->used > bound || u->spare_failed ||
-           storage_available_disk_bytes(n->state.replica->storage) < reserve;
-}
-
 static void on_space_timer(void *context)
 {
     struct node *n = context;
@@ -357,18 +345,8 @@ static void on_space_timer(void *context)
         storage_available_disk_bytes(n->state.replica->storage) >
             LOG_SEGMENT_BYTES + 2 * (uint64_t)DISK_RESERVE_BYTES)
         u->spare_failed = false; /* the next iteration retries */
-    bool full = is_full(n);
-    if (full && !n->state.replica->nospace)
-        slog(SLOG_ERROR,
-             "no space: writes are refused until there is room; free disk or delete "
-             "keys and compact",
-             "store_bytes=%zu store_bytes_max=%lld disk_free_bytes=%llu", n->mem.store->used,
-             (long long)n->state.replica->store_bytes_max,
-             (unsigned long long)storage_available_disk_bytes(n->state.replica->storage));
-    if (!full && n->state.replica->nospace)
-        slog(SLOG_INFO, "there is space again: writes are taken", "store_bytes=%zu",
-             n->mem.store->used);
-    n->state.replica->nospace = full;
+    space_update(n, u->spare_failed);
+    n->state.replica->disk_job.may_retry = true;
     proposer_process_pending(n); /* a batch may be waiting for disk space */
     loop_timer_set(n->loop, &n->state.replica->space_timer, loop_now_ms(n->loop) + SPACE_CHECK_MS);
 }

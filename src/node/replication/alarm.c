@@ -1,6 +1,7 @@
 /* Raises alarms for current problems between regions. Each is logged when it begins and ends. */
 #include "node/replication/replication_int.h"
 #include "core/rollout/rollout.h"
+#include "node/secrets/secrets.h"
 
 enum {
     PENDING_MS = 10000,          /* a table change may be pending this long without an alarm */
@@ -91,6 +92,17 @@ static void check_health(struct region *r, struct span name, const struct verdic
                      region_health_name(v->standing.health), v->standing.reason);
 }
 
+/* Of two regions with different seal keys, the one that cannot decrypt its secrets is at fault. */
+static void raise_seal_alarm(struct region *r, const struct remote *x)
+{
+    struct span self = regions_own_name(r->n->machine.regions);
+    if (seal_is_unsealed(r->n))
+        alarms_raise(r, TROUBLE_SEAL, x->name, "%s has another seal key", x->channel.name);
+    else
+        alarms_raise(r, TROUBLE_SEAL, self,
+                     "The leader of %.*s is sealed: it lacks the current seal key", SPAN_ARG(self));
+}
+
 static void check_remote(struct region *r, struct remote *x)
 {
     struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
@@ -130,7 +142,7 @@ static void check_remote(struct region *r, struct remote *x)
         alarms_raise(r, TROUBLE_CLOCK_AHEAD, x->name,
                      "The comparison with %s waits: its stamps are ahead of the clock here", name);
     if (s.other_seal)
-        alarms_raise(r, TROUBLE_SEAL, x->name, "%s has another seal key", name);
+        raise_seal_alarm(r, x);
     if (s.auth != auth_enabled(r->n->machine.auth))
         alarms_raise(r, TROUBLE_AUTH, x->name, "Authentication is %s in %s, but not here",
                      s.auth ? "on" : "off", name);

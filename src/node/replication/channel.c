@@ -107,6 +107,10 @@ static void channel_up(struct region *r, struct channel *c)
 static void on_up(struct node *n, struct line *l)
 {
     struct region *r = n->state.region;
+    if (probe_of_line(r, l)) {
+        send_on(r, l, &(struct feed_frame){ FEED_HELLO, .hello = probe_hello() });
+        return;
+    }
     struct channel *c = l->owner;
     if (!c)
         return;
@@ -125,7 +129,8 @@ static void on_up(struct node *n, struct line *l)
 static enum feed_refusal validate_hello(const struct region *r, const struct feed_hello *h)
 {
     const struct node *n = r->n;
-    if (transfer_is_loading_snapshot(n) || n->state.stopping)
+    if (transfer_is_loading_snapshot(n) || n->state.stopping ||
+        (node_is_copy(n) && h->cluster != n->header.cluster_id))
         return FEED_REFUSED_NOT_READY;
     if (n->machine.level < request_since(&(struct request){ .type = REQUEST_REGION }))
         return FEED_REFUSED_LEVEL;
@@ -263,10 +268,13 @@ static bool dispatch(struct region *r, struct channel *c, const struct feed_fram
 static void on_frame(struct node *n, struct line *l, struct span bytes)
 {
     struct region *r = n->state.region;
+    struct region_probe *probe = probe_of_line(r, l);
     struct feed_frame f;
     n->metrics.region_received_bytes += bytes.len;
     if (feed_decode(bytes, &f) != ERR_OK)
         region_conn_disconnect(l, "it sent a frame that cannot be read");
+    else if (probe)
+        probe_on_frame(r, probe, &f);
     else if (!l->owner && f.type == FEED_HELLO)
         on_hello(r, l, &f.hello);
     else if (!l->owner || !dispatch(r, l->owner, &f))
@@ -277,8 +285,11 @@ static void on_frame(struct node *n, struct line *l, struct span bytes)
 static void on_down(struct node *n, struct line *l, const char *why)
 {
     struct region *r = n->state.region;
-    struct channel *c = l->owner;
-    if (c && c->remote) {
+    struct region_probe *probe = probe_of_line(r, l);
+    struct channel *c = probe ? NULL : l->owner;
+    if (probe) {
+        probe_on_disconnect(probe, why);
+    } else if (c && c->remote) {
         channel_down(r, c);
         remote_on_disconnect(r, c->remote, why);
     } else if (c) {

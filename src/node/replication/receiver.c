@@ -5,6 +5,7 @@
  * The state machine checks each record again; if it rejects one, all streams restart from the
  * applied vectors. core/region/relay.h chooses the source of each stream. */
 #include "core/region/relay.h"
+#include "core/reserve/reserve.h"
 #include "node/replication/replication_int.h"
 
 enum {
@@ -13,6 +14,7 @@ enum {
     CREDIT_BYTES_ALL = 64 << 20,
     LOGGED_MAX = 4096, /* records proposed but not yet applied; leaves capacity for clients */
     LOGGED_BYTES_MAX = 8 << 20,
+    RECORD_OVERHEAD_BYTES = 256, /* memory that an applied record takes beyond its size */
 };
 
 struct stream_receiver {
@@ -26,6 +28,8 @@ struct stream_receiver {
     size_t head;
     uint64_t logged, received, chain; /* chain: the hash after the last received record */
     int64_t credit, granted;          /* the total window; bytes that the source may still send */
+    /* While space is short: the last record examined, and the last emergency among them. */
+    uint64_t examined, emergency;
     struct region_relay relay;
     enum alarm_kind trouble;
     uint64_t trouble_number; /* the op kind, epoch or timestamp that blocks the stream */
@@ -252,6 +256,19 @@ static bool pause_for(struct stream_receiver *in, enum alarm_kind trouble, uint6
     return false;
 }
 
+/* Records cannot be skipped, and may depend on those of other streams. So a full region applies all
+ * streams until the last queued emergency is in the log, up to RESERVE_BYTES in total. */
+static bool has_space(const struct region *r)
+{
+    const struct intakes *all = &r->intakes;
+    if (!replica_is_out_of_space(r->n))
+        return true;
+    for (size_t i = 0; i < all->all.n && all->reserve_used_bytes < RESERVE_BYTES; i++)
+        if (all->all.items[i]->emergency > all->all.items[i]->logged)
+            return true;
+    return false;
+}
+
 static bool may_propose(struct region *r, struct stream_receiver *in, uint64_t chain,
                         const struct region_record *rec)
 {
@@ -266,7 +283,7 @@ static bool may_propose(struct region *r, struct stream_receiver *in, uint64_t c
     };
     switch (region_admit_record(r->n->machine.region, &a)) {
     case REGION_PROPOSE:
-        return !replica_is_out_of_space(r->n) || pause_for(in, TROUBLE_NO_SPACE, 0);
+        return has_space(r) || pause_for(in, TROUBLE_NO_SPACE, 0);
     case REGION_WAIT_RELEASE:
         return pause_for(in, TROUBLE_RELEASE, rec->unknown);
     case REGION_WAIT_EPOCH:
@@ -290,6 +307,32 @@ static bool read_queued_record(struct region *r, struct span *rest, struct regio
            region_record_decode(c->bytes, &r->arena, rec) == ERR_OK;
 }
 
+static bool is_emergency(struct region *r, const struct region_record *rec)
+{
+    for (const struct region_op *op = rec->ops; op < rec->ops + rec->n_ops; op++)
+        if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ||
+            (op->kind == REGION_OP_PUT &&
+             reserve_is_emergency(r->n->machine.kv, op->put.key, op->put.value, &r->arena)))
+            return true;
+    return false;
+}
+
+static void find_emergencies(struct region *r, struct stream_receiver *in)
+{
+    struct span rest = queued(in), skipped;
+    struct region_command c;
+    struct region_record rec;
+    if (in->examined >= in->received)
+        return;
+    for (uint64_t number = in->logged + 1; number <= in->examined; number++)
+        if (!span_u64(&rest, &c.chain) || !feed_record_read(&rest, &skipped))
+            return;
+    while (read_queued_record(r, &rest, &c, &rec))
+        if (is_emergency(r, &rec))
+            in->emergency = rec.number;
+    in->examined = in->received;
+}
+
 static bool propose_next(struct region *r, struct stream_receiver *in)
 {
     struct region_command c = { .kind = REGION_DO_RECORD,
@@ -309,6 +352,8 @@ static bool propose_next(struct region *r, struct stream_receiver *in)
     int64_t delay_ms = loop_wall_ms(r->n->loop) - region_hlc_ms(rec.hlc);
     histogram_add(&r->n->metrics.region_delay_seconds, delay_ms > 0 ? delay_ms * 1000 : 0);
     r->intakes.logged_bytes += c.bytes.len;
+    if (replica_is_out_of_space(r->n))
+        r->intakes.reserve_used_bytes += c.bytes.len + RECORD_OVERHEAD_BYTES;
     in->head = in->queue.len - rest.len;
     in->logged++;
     return true;
@@ -351,6 +396,11 @@ static bool propose_queued(struct region *r, struct stream_receiver *in)
 void receivers_propose_records(struct region *r)
 {
     struct intakes *all = &r->intakes;
+    bool full = replica_is_out_of_space(r->n);
+    if (!full)
+        all->reserve_used_bytes = 0;
+    for (size_t i = 0; full && i < all->all.n; i++)
+        find_emergencies(r, all->all.items[i]);
     for (bool moved = true; moved && log_has_room(r); all->first++) {
         moved = false;
         for (size_t i = 0; i < all->all.n; i++)

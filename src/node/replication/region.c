@@ -151,6 +151,7 @@ static void tick(struct region *r)
     for (; r->sync_refused; r->sync_refused--)
         region_sync_on_applied(r->sync);
     remotes_tick(r);
+    probes_close_unused(r);
     standby_tick(r);
     forwarded_requests_tick(r);
     clock_skew_check(r);
@@ -189,7 +190,7 @@ static void on_timer(void *context)
     if (r->advanced && r->hooks && r->hooks->advanced)
         r->hooks->advanced(r->n);
     r->advanced = false;
-    if (r->n->machine.region || r->channels.n || r->tasks.n || r->forwardings.n)
+    if (r->n->machine.region || r->channels.n || r->tasks.n || r->forwardings.n || r->probes.n)
         region_schedule_work(r, r->tick_ms > region_now_ms(r) ? r->tick_ms - region_now_ms(r) : 0);
     r->working = false;
 }
@@ -403,6 +404,7 @@ static void end(struct node *n)
     r->running = false;
     loop_timer_clear(n->loop, &r->timer);
     forwarded_requests_close(r);
+    probes_close_unused(r);
     disconnect_all(r);
     region_conn_set_callbacks(n, NULL);
     replica_set_region_hooks(n, NULL);
@@ -417,6 +419,7 @@ static void close_subsystem(struct node *n)
     unreplicated_queries_close(r);
     region_alarms_clear(r);
     region_sync_close(r->sync);
+    VEC_CLOSE(&r->probes, &n->alloc);
     VEC_CLOSE(&r->channels, &n->alloc);
     buf_close(&r->frame);
     buf_close(&r->scratch);

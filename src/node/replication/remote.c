@@ -73,7 +73,9 @@ static void dial(struct region *r, struct remote *x, struct span url)
 {
     struct channel *c = &x->channel;
     snprintf(x->url, sizeof(x->url), "%.*s", SPAN_ARG(url));
-    if (!region_conn_has_listener(r->n))
+    if (node_is_copy(r->n) && !c->member)
+        snprintf(x->error, sizeof(x->error), "this cluster is a test copy, and calls no region");
+    else if (!region_conn_has_listener(r->n))
         snprintf(x->error, sizeof(x->error), "this member was started without --listen-peers");
     else if (c->line ? !region_conn_set_address(c->line, x->url)
                      : !(c->line = region_conn_open(r->n, x->url, c)))

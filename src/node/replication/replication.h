@@ -37,6 +37,10 @@ int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if u
  * longer than --region-trust. */
 bool region_auth_is_stale(const struct node *n);
 
+/* True if a member has just answered at this peer address. The first call starts to connect, and
+ * the attempts go on while the call is repeated every tick. */
+bool region_probe_address(struct node *n, struct span url);
+
 /* The health of a region, smoothed so that it does not flap. Only regions that are up or degraded
  * get traffic. */
 enum region_health {

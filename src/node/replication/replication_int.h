@@ -123,6 +123,7 @@ struct intakes {
     VEC(struct stream_receiver *) all;
     size_t logged_bytes; /* proposed, and not yet applied */
     size_t first;        /* index in `all` of the receiver that proposes first, in round robin */
+    size_t reserve_used_bytes; /* proposed since this member ran out of space */
     bool stale; /* resubscribe from the last applied records once no proposal is in flight */
     int64_t not_before_ms;
 };
@@ -178,6 +179,7 @@ struct region {
     VEC(struct region_inquiry *) inquiries;
     VEC(struct region_rounds *) quorums;
     VEC(struct poll *) polls;
+    VEC(struct region_probe *) probes;
     struct verdict verdict;
     uint8_t fault;
     uint64_t overloads;
@@ -243,6 +245,14 @@ void channel_check_version(const struct region *r, struct channel *c);
 /* True if the peer is a member of this cluster, or its region is in the region table and its writer
  * id is not retired. */
 bool channel_is_trusted(const struct region *r, const struct channel *c);
+
+/* ---- probe.c: connections to clusters that are not regions yet ---- */
+
+struct region_probe *probe_of_line(const struct region *r, const struct line *l); /* or NULL */
+struct feed_hello probe_hello(void);
+void probe_on_frame(struct region *r, struct region_probe *p, const struct feed_frame *f);
+void probe_on_disconnect(struct region_probe *p, const char *why);
+void probes_close_unused(struct region *r); /* all of them once the subsystem has ended */
 
 /* ---- remote.c: outbound connections ---- */
 

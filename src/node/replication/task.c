@@ -355,6 +355,8 @@ static void change_logged(struct region *r, struct region_task_run *t)
     } else {
         if (e == ERR_REGION_UNKNOWN && t->task.change.kind == REGION_CHANGE_REMOVE)
             explain_repeated_removal(r, t);
+        if (e == ERR_REGION_PENDING && t->task.change.kind == REGION_CHANGE_WITHDRAW)
+            EXPLAIN(t, "another region has proposed this change; run the command there");
         explain_rule(r, t, e);
         end_task(t, e);
     }

@@ -176,6 +176,8 @@ void region_run_maintenance(struct region *r)
     struct node *n = r->n;
     struct outbox_limits bounds = { loop_wall_ms(n->loop), n->params.region_log_hours * HOUR_MS,
                                     (uint64_t)n->params.region_log_bytes };
+    if (!replica_clock_is_trusted(n))
+        bounds.now_ms = 0; /* nothing is too old */
     outbox_trim(&r->outbox, n->machine.region, &bounds);
     buf_shrink(&r->scratch, KEEP_BYTES);
     for (size_t i = 0; i < r->channels.n; i++)

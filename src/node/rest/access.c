@@ -174,6 +174,34 @@ static enum err check_permissions(const struct auth_goal *g, const char **detail
     return ERR_OK;
 }
 
+/* A grant creates a missing role, and its response says so. */
+static enum err check_role_exists(struct call *call, const char **detail)
+{
+    struct access_request *a = call->rest->access;
+    struct auth_permissions unused;
+    if (auth_role_permissions(call->node->machine.auth, a->goal.role, &call->arena, &unused) ==
+        ERR_OK)
+        return ERR_OK;
+    a->creates_role = a->verb == ACCESS_ROLE_GRANT;
+    *detail = NULL;
+    return a->verb == ACCESS_ROLE_REVOKE ? ERR_ROLE_NOT_FOUND : ERR_OK;
+}
+
+/* etcd's API reports success for a user that was created without a password, but stores none. */
+static bool refuse_ignored_password(struct call *call)
+{
+    const struct access_request *a = call->rest->access;
+    struct span hash;
+    bool no_password;
+    if (a->verb != ACCESS_USER_PASSWORD ||
+        !auth_user_secret(call->node->machine.auth, a->name, &hash, &no_password) || !no_password)
+        return false;
+    call_refuse_http(call, ERR_BAD_REQUEST,
+                     "the user was created with --no-password and cannot get one: delete the "
+                     "user, and add it again with a password");
+    return true;
+}
+
 /* A user, role or account is changed by several commands, the revocations first. The request is
  * therefore validated before the first command, once the caller is authorized. Returns true if it
  * was refused. */
@@ -187,12 +215,19 @@ static bool refuse_invalid_goal(struct call *call, const struct reply *reply)
     enum err e = check_permissions(g, &detail);
     if (e == ERR_OK && g->exact && !g->role.len)
         e = check_roles(call->node->machine.auth, g, &call->arena, &detail);
+    if (e == ERR_OK && g->role.len)
+        e = check_role_exists(call, &detail);
     if (e == ERR_OK)
         return false;
     call->node->metrics.requests_refused++;
     http_build_error(e, detail, &call->arena, &out);
     call_answer_http(call, &out);
     return true;
+}
+
+static bool refuse_invalid_request(struct call *call, const struct reply *reply)
+{
+    return refuse_invalid_goal(call, reply) || refuse_ignored_password(call);
 }
 
 static bool changes_user_or_role(enum access_verb verb)
@@ -217,7 +252,7 @@ void access_on_rest_reply(struct call *call, const struct reply *reply)
         change_own_password(call);
         return;
     }
-    if (refuse_invalid_goal(call, reply))
+    if (refuse_invalid_request(call, reply))
         return;
     enum err e = ERR_OK;
     bool of_accounts = a->verb >= ACCESS_ACCOUNTS && a->verb <= ACCESS_ACCOUNT_DELETE;

@@ -66,7 +66,7 @@ static enum err add_key(struct node *n, struct access_request *ask, struct accou
         int64_t *until = &a->keys[i].expires_ms;
         if (ask->rotates && (!*until || *until > now + ask->grace_s * 1000))
             *until = now + ask->grace_s * 1000;
-        if (!*until || *until > now)
+        if (!*until || *until > now || !replica_clock_is_trusted(n))
             a->keys[kept++] = a->keys[i];
     }
     a->n = kept;

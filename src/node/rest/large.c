@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "api/rest/change/transaction.h"
+#include "core/config/share.h"
 #include "node/rest/rest_int.h"
 
 enum {
@@ -29,6 +30,7 @@ struct large {
     struct call *call;
     struct alloc heap; /* also used by the worker thread while busy */
     struct arena arena;
+    struct span user; /* whose share of LARGE_MAX this request uses; may be empty */
     struct buf file;
     enum phase phase;
     bool busy, gone;
@@ -409,6 +411,14 @@ static void check_batch_finished(struct large *x)
 
 /* ---- the subsystem ---- */
 
+static size_t count_of_user(const struct larges *all, struct span user)
+{
+    size_t own = 0;
+    for (size_t i = 0; i < all->items.n && user.len; i++)
+        own += span_equal(all->items.items[i]->user, user);
+    return own;
+}
+
 void large_change_begin(struct call *call)
 {
     struct node *n = call->node;
@@ -420,8 +430,12 @@ void large_change_begin(struct call *call)
                          "whose members all run this release");
         return;
     }
-    if (n->state.larges->items.n >= LARGE_MAX) {
-        call_refuse_http(call, ERR_TOO_MANY_REQUESTS, NULL);
+    struct span user = share_limited_user(call->rest->world);
+    if (share_is_used_up(count_of_user(n->state.larges, user), n->state.larges->items.n,
+                         LARGE_MAX)) {
+        call_refuse_http(call, ERR_TOO_MANY_REQUESTS,
+                         "too many large imports and rollbacks are in progress on this member, or "
+                         "the remaining slots are kept for other users: try again later");
         return;
     }
     struct large *x = mem_zero(&n->alloc, sizeof(*x));
@@ -429,6 +443,7 @@ void large_change_begin(struct call *call)
     x->call = call;
     alloc_heap(&x->heap);
     arena_open(&x->arena, &x->heap);
+    x->user = arena_copy(&x->arena, user);
     buf_open(&x->file, &n->alloc);
     VEC_PUSH(&n->state.larges->items, &n->alloc, x);
     work_push(call, &x->work, &large_work);

@@ -19,9 +19,13 @@ struct client_scan {
     /* caches: rollout states by revision, and affected subscriptions by scope and user. */
     struct map states, scopes;
     struct buf *out;
+    int64_t now_ms;
+    bool tracks; /* the cluster version allows the fields that the roster needs */
+    bool polls;  /* the table of polling clients is being visited */
     /* State of the client whose subscriptions are being visited. */
     struct rollout_client client;
     bool concerned, speaks, behind, of_flags;
+    int64_t since_ms; /* when its connection began or ended */
 };
 
 /* Returns the rollout's state at a revision. For a compacted revision, uses the oldest remaining
@@ -147,6 +151,10 @@ static void evaluate_health(struct client_scan *x)
     if (!v || !catalog_key_read(kv_key(v), CATALOG_SERVICES, &place))
         return;
     const struct catalog_instance *i = catalog ? catalog_find_by_key(catalog, &place) : NULL;
+    if (x->tracks && i && i->n_checks && i->own != CATALOG_CRITICAL)
+        c->flags |= ROLLOUT_HEALTHY;
+    if (!(c->flags & ROLLOUT_DELIVERED))
+        return;
     if (!catalog || (i && i->held == CATALOG_UNCONFIRMED))
         c->flags |= ROLLOUT_HEALTH_UNKNOWN;
     if (!i || !i->n_checks)
@@ -162,23 +170,72 @@ static void evaluate_health(struct client_scan *x)
     }
 }
 
-/* Writes the current client. A disconnected client is included only if it reported an error or is
- * critical. */
+static bool has_remote_gate(const struct rollout_plan *p)
+{
+    for (size_t i = 0; i < p->n_gates; i++)
+        if (p->gates[i].kind != ROLLOUT_PERSON)
+            return true;
+    return false;
+}
+
+/* True if the roster needs the record of a disconnected client: for an orderly shutdown during the
+ * rollout, or a disconnection of a process that it lists. */
+static bool is_recent_departure(const struct client_scan *x)
+{
+    const struct rollout_client *c = &x->client;
+    if (!x->tracks || !x->rollout || x->since_ms < x->rollout->started_ms)
+        return false;
+    return (c->flags & ROLLOUT_IS_UNIT) && c->flags & (ROLLOUT_LEFT | ROLLOUT_DELIVERED);
+}
+
+/* Writes the current client. A disconnected client is included only if it reported an error, is
+ * critical, or matters to the roster. */
 static void finish_client(struct client_scan *x)
 {
     struct rollout_client *c = &x->client;
     if (!x->concerned)
         return;
     x->concerned = false;
-    if (!x->speaks)
-        c->flags |= ROLLOUT_IS_SILENT;
-    else if (c->flags & ROLLOUT_DELIVERED && !x->behind)
-        c->flags |= ROLLOUT_ACKED;
     bool gone = c->flags & ROLLOUT_IS_GONE;
-    if (c->flags & (gone ? ROLLOUT_ACKED : ROLLOUT_DELIVERED))
+    bool acked = x->speaks && c->flags & ROLLOUT_DELIVERED && !x->behind;
+    if (gone ? acked : x->tracks || c->flags & ROLLOUT_DELIVERED)
         evaluate_health(x);
-    if (!gone || c->flags & (ROLLOUT_FAILED | ROLLOUT_CRITICAL))
+    if (gone && !(c->flags & ROLLOUT_CRITICAL))
+        c->flags &= ~(uint32_t)(ROLLOUT_REGISTERED | ROLLOUT_HEALTH_UNKNOWN);
+    /* A read shows only that a client has the values. Something else must show that they work. */
+    bool verifiable =
+        !x->polls || c->flags & (ROLLOUT_HEALTHY | ROLLOUT_REGISTERED) || has_remote_gate(&x->plan);
+    if (!x->speaks || !verifiable)
+        c->flags |= ROLLOUT_IS_SILENT;
+    else if (acked)
+        c->flags |= ROLLOUT_ACKED;
+    if (!gone || c->flags & (ROLLOUT_FAILED | ROLLOUT_CRITICAL) || is_recent_departure(x))
         rollout_encode_census_client(c, x->out);
+}
+
+static void identify_process(struct client_scan *x, const struct delivery_row *row)
+{
+    struct rollout_client *c = &x->client;
+    struct span boot = rollout_get_label(row->waves, SPAN("boot_id"));
+    c->process = rollout_process_id(row->user, row->client, row->instance, row->waves);
+    c->flags |= ROLLOUT_HAS_PROCESS | (boot.len ? ROLLOUT_HAS_BOOT_ID : 0U);
+    c->flags |= x->polls ? ROLLOUT_POLLS : 0U;
+    c->flags |= row->left ? ROLLOUT_LEFT : 0U;
+    if (row->left && x->rollout && row->since_ms >= x->rollout->state.roster.grown_ms)
+        c->flags |= ROLLOUT_LEFT_LATELY;
+    if (c->flags & ROLLOUT_IS_GONE && x->now_ms > row->since_ms)
+        c->gone_ms = x->now_ms - row->since_ms;
+}
+
+/* True if the wave waits for this subscription. A polling client is waited for only while it keeps
+ * to its usual interval. */
+static bool acknowledges(struct client_scan *x, const struct delivery_row *row)
+{
+    if (span_is(rollout_get_label(row->waves, SPAN("passive")), "true"))
+        return false;
+    if (x->polls)
+        return row->poll_due_ms > x->now_ms || had_new_values(x, false, row->revision);
+    return row->acks || row->revision || row->failed;
 }
 
 static void begin_client(struct client_scan *x, const struct delivery_row *row)
@@ -191,8 +248,12 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
         .host = rollout_get_label(row->waves, SPAN("host")),
         .zone = rollout_get_label(row->waves, rollout_zone_label(&x->plan)),
         .place = rollout_place(&x->plan, row->waves, x->region),
-        .flags = (row->connected ? 0U : ROLLOUT_IS_GONE) | (restarts ? ROLLOUT_RESTARTS : 0U),
+        .flags = (row->connected || x->polls ? 0U : ROLLOUT_IS_GONE) |
+                 (restarts ? ROLLOUT_RESTARTS : 0U),
     };
+    if (x->tracks)
+        identify_process(x, row);
+    x->since_ms = row->since_ms;
     x->concerned = x->of_flags = true;
     x->speaks = x->behind = false;
 }
@@ -208,8 +269,7 @@ static void visit(void *context, const struct delivery_row *row)
         return;
     if (!x->concerned)
         begin_client(x, row);
-    bool speaks = (row->revision || row->failed) &&
-                  !span_is(rollout_get_label(row->waves, SPAN("passive")), "true");
+    bool speaks = acknowledges(x, row);
     x->of_flags = x->of_flags && flags;
     x->speaks = x->speaks || speaks;
     if (!flags && row->waves.len)
@@ -231,7 +291,11 @@ void rollout_encode_clients_page(struct node *n, int64_t id, struct span plan, s
     struct client_scan x = {
         .node = n, .kv = n->machine.kv, .region = regions_own_name(n->machine.regions), .out = out
     };
-    struct delivery_cursor at = { .instance = buf_all(cursor) };
+    x.now_ms = loop_wall_ms(n->loop);
+    x.tracks = n->machine.level >= MACHINE_LEVEL_ROSTER;
+    /* The cursor's first byte selects the table: subscribers, then polling clients. */
+    x.polls = cursor->len && cursor->data[0];
+    struct delivery_cursor at = { .instance = span_from(buf_all(cursor), cursor->len > 0) };
     if (!span_sized(&at.instance, DELIVERY_NAME_MAX, &at.client))
         at = (struct delivery_cursor){ SPAN_NONE, SPAN_NONE };
     arena_open(&x.arena, &n->alloc);
@@ -239,11 +303,19 @@ void rollout_encode_clients_page(struct node *n, int64_t id, struct span plan, s
     map_open(&x.scopes, &n->alloc);
     x.rollout = rollout_set_find(set, id);
     x.state_key = rollout_key(KEYS_ROLLOUT_STATE, id, "", &x.arena);
-    bool more = rollout_plan_read(x.rollout ? x.rollout->text : plan, &x.arena, &x.plan) &&
+    bool valid = rollout_plan_read(x.rollout ? x.rollout->text : plan, &x.arena, &x.plan);
+    bool more = valid && !x.polls &&
                 delivery_rows(subscription_get_delivery_table(n), &at, CENSUS_PAGE, visit, &x);
     finish_client(&x);
+    if (valid && !more && x.tracks) {
+        at = x.polls ? at : (struct delivery_cursor){ SPAN_NONE, SPAN_NONE };
+        x.polls = true;
+        more = delivery_rows(subscription_get_poller_table(n), &at, CENSUS_PAGE, visit, &x);
+        finish_client(&x);
+    }
     buf_reset(cursor);
     if (more) {
+        buf_u8(cursor, x.polls);
         buf_sized(cursor, at.client);
         buf_span(cursor, at.instance);
     }

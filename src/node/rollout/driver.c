@@ -60,6 +60,14 @@ const char *rollout_build_step_request(struct node *n, const struct rollout *r,
 static void log_step(struct node *n, const struct rollout *r, const struct rollout_state *next)
 {
     bool bad = next->phase == ROLLOUT_UNDONE || next->phase == ROLLOUT_HELD;
+    const struct rollout_state *s = &r->state;
+    if (next->roster.grown_ms) {
+        n->metrics.rollout_restarts += next->roster.restarts - s->roster.restarts;
+        n->metrics.rollout_disconnects += next->roster.disconnects - s->roster.disconnects;
+    }
+    if (next->phase == s->phase && span_equal(next->gate, s->gate) &&
+        !memcmp(next->bounds, s->bounds, sizeof(s->bounds)) && next->n_waves == s->n_waves)
+        return; /* only the roster has changed */
     n->metrics.rollouts_done += next->phase == ROLLOUT_DONE;
     n->metrics.rollouts_undone += next->phase == ROLLOUT_UNDONE;
     slog(bad ? SLOG_WARN : SLOG_INFO, "a rollout takes a step", "id=%lld state=%s wave=%zu why=%s",
@@ -141,6 +149,14 @@ static void query_gates(struct driver *d, const struct rollout *r, const struct 
     }
 }
 
+/* Without a trusted clock a rollout does not advance or time out, but a failure still stops it. */
+static bool clock_allows(struct node *n, const struct rollout *r, const struct rollout_state *next)
+{
+    bool stops = next->phase == ROLLOUT_UNDONE || next->phase == ROLLOUT_HELD;
+    return replica_clock_is_trusted(n) ||
+           (stops && rollout_stalled_ms(&r->state, loop_wall_ms(n->loop)) < ROLLOUT_OVERDUE_MS);
+}
+
 static void on_census_done(void *context)
 {
     struct driver *d = context;
@@ -148,14 +164,17 @@ static void on_census_done(void *context)
     const struct rollout *r = rollout_of(d);
     struct rollout_inputs f = { .census = census_get_clients(d->census),
                                 .now_ms = loop_now_ms(n->loop),
-                                .wall_ms = loop_wall_ms(n->loop) };
+                                .wall_ms = loop_wall_ms(n->loop),
+                                .tracks = n->machine.level >= MACHINE_LEVEL_ROSTER,
+                                .region = regions_own_name(n->machine.regions) };
     if (r && !d->home) {
         rollout_write_region_report(n, r, &d->memory, &f);
     } else if (r) {
         struct rollout_state next;
         f.n_regions = rollout_load_region_reports(n, r->id, &n->turn, &f.regions);
         f.ahead = rollout_find_blocker_id(rollout_active_set(config_get_rollout_index(n)), r);
-        if (rollout_compute_next_state(r, &d->memory, &f, &n->turn, &next))
+        if (rollout_compute_next_state(r, &d->memory, &f, &n->turn, &next) &&
+            clock_allows(n, r, &next))
             propose(d, r, &next);
         query_gates(d, r, &f);
         warn_overdue(d, r);

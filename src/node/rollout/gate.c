@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "io/fetch/fetch.h"
+#include "io/file/file.h"
 #include "node/rollout/rollout_int.h"
 
 struct gate_job {
@@ -17,6 +18,7 @@ struct gate_job {
     struct alloc alloc;
     struct arena arena;
     struct rollout_gate gate;
+    const char *headers_file; /* NULL if there are no headers */
     struct fetch fetch;
     struct rollout_gate_result answer;
 };
@@ -53,12 +55,66 @@ static bool is_allowed(struct node *n, struct span url)
            (n->params.rollout_metrics_insecure && span_starts(url, SPAN("http://")));
 }
 
+/* ---- headers ---- */
+
+static bool is_header(struct span line)
+{
+    size_t name = 0;
+    while (name < line.len && line.data[name] > ' ' && line.data[name] < 0x7f &&
+           line.data[name] != ':')
+        name++;
+    for (size_t i = name; i < line.len; i++)
+        if ((line.data[i] < ' ' && line.data[i] != '\t') || line.data[i] == 0x7f)
+            return false;
+    return name && name + 1 < line.len && line.data[name] == ':';
+}
+
+/* Adds the file's headers to the request. Returns NULL, or an error that does not quote the file,
+ * which may hold a token. */
+static const char *load_headers(const char *path, struct fetch *f, struct arena *arena)
+{
+    struct file *file;
+    uint64_t size = 0;
+    if (file_open(path, FILE_CACHED, &file) != ERR_OK)
+        return "it cannot be opened";
+    bool fits = file_size(file, &size) == ERR_OK && size <= GATE_HEADERS_BYTES_MAX;
+    uint8_t *text = arena_alloc(arena, fits ? size + 1 : 1);
+    bool read = fits && file_read(file, 0, text, size) == ERR_OK;
+    file_close(file);
+    if (!read)
+        return "it cannot be read, or has more than 16 KiB";
+    for (size_t from = 0, to = 0; from < size; from = ++to) {
+        while (to < size && text[to] != '\n')
+            to++;
+        bool crlf = to > from && text[to - 1] == '\r';
+        struct span line = http_trim(span_of(text + from, to - from - crlf));
+        if (!line.len)
+            continue;
+        if (!is_header(line) || f->n_headers == FETCH_HEADERS_MAX)
+            return "it must have at most 8 lines of the form \"Name: value\"";
+        f->headers[f->n_headers++] = arena_text(arena, line);
+    }
+    return NULL;
+}
+
+static bool validate_headers(struct node *n)
+{
+    const char *path = n->params.rollout_metrics_headers_file;
+    struct fetch unused = { .n_headers = 0 };
+    const char *why = path[0] ? load_headers(path, &unused, &n->turn) : NULL;
+    if (why)
+        slog(SLOG_ERROR, "rollout-metrics-headers-file is not usable", "file=%s why=%s",
+             slog_quote(path), slog_quote(why));
+    return !why;
+}
+
 bool gate_validate_configured_urls(struct node *n)
 {
+    if (!validate_headers(n))
+        return false;
     struct span name, url = span_text(n->params.rollout_metrics);
     if (!url.len && !n->params.rollout_hooks[0])
         return true;
-    fetch_prepare();
     const char *wrong = url.len && !is_allowed(n, url) ? "rollout-metrics" : NULL;
     for (const char *list = n->params.rollout_hooks; next_hook(&list, &name, &url);)
         wrong = name.len && is_allowed(n, url) ? wrong : "rollout-hooks";
@@ -78,6 +134,11 @@ static void run_job(struct job *job)
     struct buf body;
     if (atomic_load(&j->stop))
         return;
+    const char *why = j->headers_file ? load_headers(j->headers_file, &j->fetch, &j->arena) : NULL;
+    if (why) {
+        j->answer = rollout_gate_result(ROLLOUT_HOLDS, "rollout-metrics-headers-file: %s", why);
+        return;
+    }
     buf_open(&body, &j->alloc);
     j->fetch.body = &body;
     j->answer =
@@ -117,6 +178,9 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
     percent_encode(buf_all(&query), "~", &form);
     j->fetch.url = arena_format(&j->arena, "%.*s/api/v1/query", SPAN_ARG(url));
     j->fetch.form = arena_text(&j->arena, buf_all(&form));
+    const char *headers_file = j->node->params.rollout_metrics_headers_file;
+    if (headers_file[0])
+        j->headers_file = arena_text(&j->arena, span_text(headers_file));
     j->gate.min = arena_copy(&j->arena, g->min);
     j->gate.max = arena_copy(&j->arena, g->max);
     buf_close(&form);
@@ -126,7 +190,8 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
 
 /* Returns the result for a query in which $in (hosts with the new values) or $out (the other hosts)
  * is empty. That is expected for $in before the first wave and for $out in the last wave; otherwise
- * the gate holds the rollout. */
+ * the gate holds the rollout. It also holds if the first wave reaches everybody, because the query
+ * would never be evaluated. */
 static struct rollout_gate_result without_hosts(const struct rollout *r,
                                                 const struct rollout_census *clients)
 {
@@ -134,6 +199,10 @@ static struct rollout_gate_result without_hosts(const struct rollout *r,
     bool named = !k.units;
     for (size_t i = 0; i < clients->n && !named; i++)
         named = clients->clients[i].host.len > 0;
+    if (named && k.in && k.in == k.units && r->state.n_waves == 1)
+        return rollout_gate_result(ROLLOUT_HOLDS,
+                                   "the query cannot be evaluated, because the first "
+                                   "wave has left no hosts for $out");
     if (named && (!k.in || k.in == k.units))
         return rollout_gate_result(ROLLOUT_UNUSED, "%s has no hosts now", k.in ? "$out" : "$in");
     return rollout_gate_result(ROLLOUT_HOLDS, "no client has told a host for $in or $out");

@@ -17,6 +17,7 @@ enum {
     GATE_WORKERS = 4,
     GATE_TIMEOUT_MS = 5000,
     GATE_BYTES_MAX = 64 << 10,
+    GATE_HEADERS_BYTES_MAX = 16 << 10,
 };
 
 struct rollouts {

@@ -109,6 +109,7 @@ static void run_task(struct call *call)
     struct task *t = ARENA_NEW(&call->arena, struct task);
     t->call = call;
     t->running = region_task_start(call->node, &task, on_task_done, t);
+    call_expect_wait(call);
     work_push(call, &t->work, &running);
 }
 

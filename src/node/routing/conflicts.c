@@ -89,6 +89,32 @@ static const char *would_keep(const struct region_rest_request *a, const struct 
                                                  : "neither";
 }
 
+/* Describes a value that is ciphertext, for people who review the conflict. */
+static void write_summary(struct call *call, struct jsonw *w, struct span key, struct span value)
+{
+    if (span_starts(key, keys_prefix(KEYS_TRANSIT))) {
+        json_add_text(w, "summary", SPAN("an encrypted transit key"));
+        return;
+    }
+    if (!span_starts(key, keys_prefix(KEYS_SECRET)))
+        return;
+    struct secret s;
+    if (secret_read(value, &s) != ERR_OK)
+        return;
+    struct buf text;
+    buf_open(&text, &call->node->alloc);
+    buf_text(&text, s.n ? "an encrypted secret with the versions" : "a secret without versions");
+    for (const struct secret_version *v = s.versions; v < s.versions + s.n; v++) {
+        buf_format(&text, "%s %lld", v == s.versions ? "" : ",", (long long)v->number);
+        if (v->destroyed)
+            buf_text(&text, " (destroyed)");
+        else if (v->deleted_ms && v->deleted_ms <= loop_wall_ms(call->node->loop))
+            buf_text(&text, " (deleted)");
+    }
+    json_add_text(w, "summary", buf_all(&text));
+    buf_close(&text);
+}
+
 static void write_conflict(struct call *call, struct jsonw *w, const struct conflict *x)
 {
     static const char *const spaces[REGION_SPACES] = { "key", "user", "role" };
@@ -99,8 +125,10 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
     json_add_text(w, "key", c->key);
     json_add_text(w, "why", c->why);
     json_add_bool(w, "deleted", c->lost.deleted);
-    if (is_key && !c->lost.deleted)
+    if (is_key && !c->lost.deleted) {
         config_write_value_and_type(w, c->value, c->type);
+        write_summary(call, w, c->key, c->value);
+    }
     json_add_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
     if (region_restore_may_undo_revocation(c))
         json_add_bool(w, "may_undo_revocation", true);
@@ -109,6 +137,7 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
         jsonw_name(w, "current");
         jsonw_object(w);
         config_write_value_and_type(w, kv_value(now), now->type);
+        write_summary(call, w, c->key, kv_value(now));
         jsonw_object_end(w);
     }
     write_writer(w, "lost", &c->lost);
@@ -206,17 +235,8 @@ static void on_restored_at_home(struct regional *x)
 
 /* True if the current secret has a version with data that the loser never had. A restore replaces
  * the whole secret, and unlike a config's old value, that version could not be read again. */
-static bool drops_secret_versions(struct call *call, const struct region_conflict *c)
+static bool drops_versions(const struct secret *now, struct secret *lost)
 {
-    const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
-    if (!stored || !span_starts(c->key, keys_prefix(KEYS_SECRET)))
-        return false;
-    struct secret *now = ARENA_NEW(&call->arena, struct secret);
-    struct secret *lost = ARENA_NEW(&call->arena, struct secret);
-    if (secret_read(kv_value(stored), now) != ERR_OK)
-        return false;
-    if (!c->lost.deleted && secret_read(c->value, lost) != ERR_OK)
-        return true;
     for (const struct secret_version *v = now->versions; v < now->versions + now->n; v++) {
         const struct secret_version *same = secret_find(lost, v->number), *oldest = lost->versions;
         bool trimmed = lost->n && v->number < oldest->number && v->created_ms <= oldest->created_ms;
@@ -226,11 +246,58 @@ static bool drops_secret_versions(struct call *call, const struct region_conflic
     return false;
 }
 
+static bool undeletes_versions(const struct secret *now, struct secret *lost)
+{
+    for (const struct secret_version *v = now->versions; v < now->versions + now->n; v++) {
+        const struct secret_version *same = secret_find(lost, v->number);
+        if (same && !v->destroyed && v->deleted_ms && !same->deleted_ms)
+            return true;
+    }
+    return false;
+}
+
+static bool has_same_settings(const struct secret *a, const struct secret *b)
+{
+    return a->versions_max == b->versions_max && a->check_required == b->check_required &&
+           a->delete_after_ms == b->delete_after_ms && span_equal(a->custom, b->custom);
+}
+
+/* Returns why restoring a secret needs force, or NULL. After a key rotation the server writes every
+ * secret again. Such a write may carry a user's lost change, but it must not undo what was done to
+ * the secret at the other home. */
+static const char *secret_restore_objection(struct call *call, const struct region_conflict *c)
+{
+    static const char drops[] = "restoring this write would remove versions of the secret that "
+                                "another home added; read them first, and use force to restore it";
+    if (!span_starts(c->key, keys_prefix(KEYS_SECRET)))
+        return NULL;
+    const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
+    bool reencrypted = !c->lost.deleted && span_is(c->lost.author, "server");
+    if (!stored)
+        return reencrypted ? "this write re-encrypted a secret that does not exist now, and that "
+                             "may have been removed on purpose; use force to restore it"
+                           : NULL;
+    struct secret *now = ARENA_NEW(&call->arena, struct secret);
+    struct secret *lost = ARENA_NEW(&call->arena, struct secret);
+    if (secret_read(kv_value(stored), now) != ERR_OK)
+        return NULL;
+    if ((!c->lost.deleted && secret_read(c->value, lost) != ERR_OK) || drops_versions(now, lost))
+        return drops;
+    if (undeletes_versions(now, lost))
+        return "restoring this write would bring back a deleted version of the secret; review it, "
+               "and use force to restore it";
+    if (reencrypted && !has_same_settings(now, lost))
+        return "this write re-encrypted a secret that has other settings now; review them, and use "
+               "force to restore it";
+    return NULL;
+}
+
 static void restore(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;
     struct region_place place = region_place(m->regions, c->key);
     struct txn *t = ARENA_NEW(&call->arena, struct txn);
+    const char *objection = call->rest->regions->force ? NULL : secret_restore_objection(call, c);
     if (c->space != REGION_KEY) {
         call_refuse_http(call, ERR_BAD_REQUEST, "users and roles are not kept: change them again");
     } else if (!call->rest->regions->force && region_restore_may_undo_revocation(c)) {
@@ -245,10 +312,8 @@ static void restore(struct call *call, const struct region_conflict *c)
             discard(call, (struct conflict *)call->work);
     } else if (!call->rest->regions->force && !winner_is_current(m, c)) {
         refuse_superseded(call);
-    } else if (!call->rest->regions->force && drops_secret_versions(call, c)) {
-        call_refuse_http(call, ERR_PRECONDITION,
-                         "restoring this write would remove versions of the secret that another "
-                         "home added; read them first, and use force to restore it");
+    } else if (objection) {
+        call_refuse_http(call, ERR_PRECONDITION, objection);
     } else {
         const struct kv_version *now = kv_get(m->kv, c->key, 0);
         struct span value =

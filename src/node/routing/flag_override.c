@@ -43,6 +43,7 @@ bool flag_override_begin(struct regional *x)
         n->machine.level < MACHINE_LEVEL_REGIONS || !rest_switches_flags_off(rest, &n->turn))
         return false;
     rest->override_region = arena_copy(&call->arena, regions_own_name(n->machine.regions));
+    rest->home_was_silent = x->err == ERR_HOME_SILENT;
     rest->consent.keeps_unchanged = true; /* the home may have switched it on meanwhile */
     x->answerer = SPAN_NONE;
     x->go_on(call);

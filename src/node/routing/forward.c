@@ -235,6 +235,8 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
     x->target = arena_copy(&call->arena, region);
     x->answered = on_consul_response;
     x->consul_done = done;
+    if (wait_ms)
+        call_expect_wait(call);
     forward_request(x, &r, proven_user(call, &who), wait_ms + FORWARD_MS);
 }
 

@@ -1,6 +1,7 @@
 /* Enforces session tokens and consistency levels for reads that are never forwarded: subscriptions,
  * etcd's watches, flagd's and Vault's APIs, and REST views of this region's copy, such as the
- * timeline. Such a read waits until this region has what the session has seen, or is rejected. */
+ * timeline. Such a read waits until this region has what the session has seen, or is rejected. So
+ * does any read while a new region has only a part of its first copy. */
 #include "api/rest/push/push.h"
 #include "node/routing/routing_int.h"
 #include "wire/websocket/websocket.h"
@@ -20,6 +21,17 @@ struct local_read {
 static bool demands_consistency(const struct call *call)
 {
     return session_is_present(call) || call->bounded || session_level(call) >= CONSISTENCY_HOME;
+}
+
+static bool awaits_copy(const struct call *call, struct span key)
+{
+    return region_awaits_copy(call->node->machine.region, key);
+}
+
+/* A removed region has deleted its copy, and an expelled one gets no more changes. */
+static bool is_removed(const struct call *call)
+{
+    return region_place(call->node->machine.regions, HOME_KEY).may == REGION_ABSENT;
 }
 
 /* Notes the groups of a key range. x->key stays empty, because the call must not be forwarded. */
@@ -90,8 +102,13 @@ bool local_read_of_own_keys(struct call *call, void (*go_on)(struct call *call))
         call_end(call, e);
         return true;
     }
-    if (!demands_consistency(call) || (!call_vault(call) && !routing_is_authenticated(call)))
+    bool checked = demands_consistency(call) || awaits_copy(call, HOME_KEY) || is_removed(call);
+    if (!checked || (!call_vault(call) && !routing_is_authenticated(call)))
         return false;
+    if (is_removed(call)) {
+        call_end(call, ERR_REGION_ABSENT);
+        return true;
+    }
     struct regional *x = routing_get_call_state(call);
     x->anonymous = !routing_is_authenticated(call); /* Vault's API verifies its tokens later */
     x->reads = !call_vault(call);
@@ -120,6 +137,15 @@ static bool reads_own_keys(const struct call *call)
            route == ROUTE_SINK_FEED || route == ROUTE_MESH || route == ROUTE_MESH_TRUST;
 }
 
+/* True if the request's own query subscribes to shared keys. A WebSocket without one may serve only
+ * services, which are local; its messages are checked one by one. */
+static bool subscribes_by_query(const struct call *call)
+{
+    const struct push_message *m = call->rest->push;
+    return call->rest->route == ROUTE_SUBSCRIBE && m->ask == PUSH_SUBSCRIBE &&
+           (m->topic == PUSH_OF_CONFIGS || m->topic == PUSH_OF_DRAFTS);
+}
+
 static void resume_unchecked(struct regional *x)
 {
     x->local_read->go_on(x->call);
@@ -134,9 +160,15 @@ bool local_read_of_rest(struct call *call, void (*go_on)(struct call *call))
     if (level == CONSISTENCY_GLOBAL ||
         (streams && (level == CONSISTENCY_HOME || call->from->relayed)))
         return false;
-    if (!demands_consistency(call) || !(route == ROUTE_SNAPSHOT || reads_own_keys(call)) ||
-        !routing_is_authenticated(call))
+    bool lacks_copy =
+        subscribes_by_query(call) && (awaits_copy(call, HOME_KEY) || is_removed(call));
+    bool checked = demands_consistency(call) && (route == ROUTE_SNAPSHOT || reads_own_keys(call));
+    if (!(lacks_copy || checked) || !routing_is_authenticated(call))
         return false;
+    if (lacks_copy && is_removed(call)) {
+        call_end(call, ERR_REGION_ABSENT);
+        return true;
+    }
     struct regional *x = routing_get_call_state(call);
     x->reads = true;
     if (route == ROUTE_SNAPSHOT)
@@ -180,7 +212,9 @@ static void replay_messages(struct regional *x)
 
 bool local_read_of_watch(struct call *call, const struct request *r, struct span message)
 {
-    if (!demands_consistency(call))
+    bool waiting = call->regional && call->regional->local_read;
+    bool lacks_copy = r->type == REQUEST_WATCH_ADD && awaits_copy(call, r->watch.key);
+    if (!demands_consistency(call) && !waiting && !lacks_copy)
         return false;
     struct regional *x = routing_get_call_state(call);
     if (!x->local_read) {

@@ -161,7 +161,6 @@ static void on_webhook_done(struct job *job)
 static struct merging *start(struct node *n)
 {
     struct merging *m = mem_zero(&n->alloc, sizeof(*m));
-    fetch_prepare();
     m->job = (struct job){ .run = call_webhook, .done = on_webhook_done };
     m->node = n;
     m->worker = thread_open(&n->alloc, n->loop, "merge", THREAD_BACKGROUND);

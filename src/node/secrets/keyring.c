@@ -18,6 +18,19 @@ bool keyring_is_enabled(const struct node *n)
     return keyring_has_regions(n) && regions_upgraded(n->machine.regions);
 }
 
+/* A region's backup in etcd's format restores its kept keys, but not its region table. The secrets
+ * of that cluster still depend on those keys. */
+static bool has_inherited_keys(const struct node *n)
+{
+    return !n->machine.regions &&
+           kv_count(n->machine.kv, SPAN(KEYRING_KEPT), keys_prefix_end(KEYS_KEYRING)) > 0;
+}
+
+static bool keeps_keys(const struct node *n)
+{
+    return keyring_is_enabled(n) || has_inherited_keys(n);
+}
+
 static struct kv_range_result entries_below(struct node *n, struct span prefix, int64_t limit)
 {
     struct kv_range range = { .key = prefix,
@@ -62,7 +75,7 @@ static void drop_deleted(struct node *n, struct span at, struct kept_rings *kept
 struct kept_rings keyring_read(struct node *n, struct span at)
 {
     struct kept_rings out = { 0 };
-    if (!n->machine.regions)
+    if (!n->machine.regions && !has_inherited_keys(n))
         return out;
     const struct kv_range_result found[] = {
         entries_below(n, keyring_prefix(KEYRING_KEPT, at, &n->turn), 0),
@@ -206,7 +219,7 @@ static void put(struct txn *t, struct span key, struct span value)
 
 void keyring_keep(struct node *n, struct txn *t, struct span at, const struct secret_keys *keys)
 {
-    if (!keyring_is_enabled(n) || !keys->n)
+    if (!keeps_keys(n) || !keys->n)
         return;
     struct keyring_entry e = keyring_entry(KEYRING_KEPT, at, keys, t->arena);
     put(t, e.name, e.value);
@@ -236,7 +249,7 @@ void keyring_keep_seal_key(struct node *n, struct txn *t, const uint8_t *old_id,
                            const uint8_t by[CIPHER_KEY])
 {
     const uint8_t *old = find_seal_key(n, old_id);
-    if (old && keyring_is_enabled(n))
+    if (old && keeps_keys(n))
         keep_seal_key(n, t, old, by);
 }
 
@@ -265,7 +278,7 @@ int64_t keyring_count(struct node *n)
 
 void keyring_destroy(struct node *n, struct txn *t, struct span from, struct span end)
 {
-    if (keyring_is_enabled(n) && kv_count(n->machine.kv, from, end))
+    if (keeps_keys(n) && kv_count(n->machine.kv, from, end))
         txn_delete(t, from, end);
 }
 

@@ -36,3 +36,18 @@ enum err lockbox_decrypt(struct node *n, struct span bound, struct span box, str
     struct ring ring = mesh_ring();
     return ring_decrypt(n, &ring, 1, bound, box, out);
 }
+
+enum seal_source seal_copy_file_key(struct node *n, uint8_t key[CIPHER_KEY])
+{
+    const struct seal *s = seal_of(n);
+    struct secret_seal config;
+    struct secret_keys roots;
+    CHECK(s->n_keys);
+    if (seal_read_config(n, &config) != ERR_NOT_FOUND)
+        return config.type == SECRET_SEAL_SHAMIR ? SEAL_SOURCE_SHARES : SEAL_SOURCE_EXTERNAL;
+    if (seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK || !roots.n ||
+        memcmp(roots.items[roots.n - 1].by, s->ids[0], CIPHER_ID) != 0)
+        return SEAL_SOURCE_REPLACED_FILE;
+    memcpy(key, s->keys[0], CIPHER_KEY);
+    return SEAL_SOURCE_FILE;
+}

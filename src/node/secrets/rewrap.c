@@ -27,6 +27,7 @@ struct rewrap_pass {
     /* `stale` counts the key rings encrypted with an older root key. `waiting` counts those plus
      * the namespace key rings that still hold older keys. */
     size_t stale, waiting;
+    bool unreadable;   /* some ring cannot be parsed, so it may need any root key */
     struct span first; /* first namespace that still holds older keys */
 };
 
@@ -68,6 +69,8 @@ static void each_ring(struct rewrap_pass *p,
             struct ring r = { at, kinds[k].purpose, span_from(at, root.len) };
             if (secret_keys_read(kv_value(found.items[i]), &n->turn, &keys) == ERR_OK)
                 each(p, &r, &keys);
+            else
+                p->unreadable = true;
         }
     }
 }
@@ -255,8 +258,10 @@ void rewrap_tick(struct node *n)
         return;
     if (p.stale)
         each_ring(&p, rewrap_ring);
-    else if (seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1)
+    else if (seal_read_ring(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1 && !p.unreadable)
         drop_older_keys(n, SPAN(SECRET_SEAL), &roots);
+    else
+        n->metrics.secrets_rewrap_failed += p.unreadable;
     if (p.waiting)
         each_ring(&p, rewrap_namespace);
 }

@@ -36,7 +36,7 @@ static bool describes(const struct kv_version *v, const uint8_t *id)
 const struct kv_version *seal_find_config(struct node *n)
 {
     const struct kv_version *own = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
-    const uint8_t *id = n->machine.regions ? current_seal_id(n) : NULL;
+    const uint8_t *id = n->machine.regions || keyring_count(n) ? current_seal_id(n) : NULL;
     if (!id || describes(own, id))
         return own;
     const struct kv_version *shared = secrets_store_get(n, shared_config_key(n, id));

@@ -68,6 +68,7 @@ static enum err send_request(struct exchange *x, enum transit_op op, struct span
                        .body = &x->answer,
                        .headers = { "X-Vault-Request: true" },
                        .n_headers = 1,
+                       .essential = j->task != SEAL_TOKEN,
                        .stop = &x->transit->stop };
     char why[TRANSIT_WHY_MAX];
     buf_reset(&x->url);
@@ -347,6 +348,16 @@ static void start_job(struct node *n, struct seal_job *j, enum seal_task task)
     thread_submit(n->state.secrets->transit_worker, &j->job);
 }
 
+struct seal_job *transit_decrypt_and_wait(struct node *n, const struct secret_seal *config)
+{
+    struct seal_job *j = &seal_of(n)->transit->own;
+    CHECK(!j->busy);
+    *j = (struct seal_job){ .node = n, .task = SEAL_DECRYPT_KEY, .type = config->type };
+    snprintf(j->sealed, sizeof(j->sealed), "%.*s", SPAN_ARG(config->sealed));
+    (j->type == SECRET_SEAL_KMS ? kms_run_seal_job : run_job)(&j->job);
+    return j;
+}
+
 /* Chooses the next background task. Returns false if none is due. */
 static bool choose_task(struct node *n, enum seal_task *task)
 {
@@ -371,7 +382,7 @@ static bool choose_task(struct node *n, enum seal_task *task)
         return true;
     }
     *task = SEAL_TOKEN;
-    return loop_now_ms(n->loop) >= t->token_ms;
+    return !node_is_copy(n) && loop_now_ms(n->loop) >= t->token_ms;
 }
 
 void transit_start_due_job(struct node *n)
@@ -443,7 +454,7 @@ static const char *validate_addresses(const char *addresses)
         if (!fetch_allows(one) || strpbrk(one, "?#@ "))
             return "seal-transit-address must be https://host:port, or http: to this very machine; "
                    "several with commas between";
-    return count > SEAL_ADDRESSES_MAX ? "seal-transit-address: 8 addresses at most" : NULL;
+    return count > SEAL_ADDRESSES_MAX ? "seal-transit-address: 8 addresses at most" : fetch_load();
 }
 
 static const char *validate_params(const struct params *p, bool token)
@@ -504,7 +515,6 @@ bool transit_open(struct node *n)
         if (p->seal_transit_key[0] || p->seal_transit_token_file[0] || p->seal_transit_role_id[0])
             fault = "seal-transit-address is not set, but others of seal-transit are";
     } else {
-        fetch_prepare();
         if (!read_env_token(t))
             fault = "the variable " TOKEN_VARIABLE " cannot be a token";
         else

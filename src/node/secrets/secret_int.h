@@ -122,7 +122,6 @@ bool seal_has_spread(struct node *n, enum secret_verb verb);
 /* Returns true if the regions allow the call's change of the seal now. Otherwise the call has been
  * refused, or waits and runs again. *polls counts those waits, and starts at 0. */
 bool seal_admit_change(struct call *call, unsigned *polls);
-enum err seal_export(struct node *n, struct span *out, const char **detail) MUST_CHECK;
 enum err seal_import(struct call *call, struct span text, const char **detail) MUST_CHECK;
 
 /* ---- unseal.c: how this node obtains the seal key ---- */
@@ -138,6 +137,9 @@ void seal_describe_why_sealed(struct node *n, struct buf *out);
 /* Processes an unseal request. Returns ERR_SHARE if the share is malformed or the shares combine to
  * a wrong key, and ERR_SEAL_NONE if there is no seal yet. */
 enum err seal_unseal(struct node *n, const struct secret_ask *a) MUST_CHECK;
+/* Takes one share of a Shamir seal, and unseals the node at the threshold. Fails with ERR_SHARE. */
+enum err seal_add_share(struct node *n, const struct secret_seal *config,
+                        struct span text) MUST_CHECK;
 /* Starts creating a Shamir seal. Returns ERR_SEAL_THERE if a seal exists and a->renew is not set.
  * The caller keeps new_key for seal_on_initialized. */
 enum err seal_init(struct call *call, const struct secret_ask *a,
@@ -209,6 +211,8 @@ void transit_close(struct node *n);
 void transit_tick(struct node *n);
 /* Starts the next background job if one is due. */
 void transit_start_due_job(struct node *n);
+/* Has the key service decrypt the seal key on this thread, and returns the finished job. */
+struct seal_job *transit_decrypt_and_wait(struct node *n, const struct secret_seal *config);
 int seal_transit_status(const struct node *n);  /* last HTTP status; 0 if none */
 int64_t seal_token_ttl_s(const struct node *n); /* seconds until the token expires; -1 if unknown */
 /* Starts encrypting key on behalf of the call; seal_on_key_encrypted receives the result. Returns

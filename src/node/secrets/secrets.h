@@ -37,7 +37,19 @@ enum err secrets_read_for_reference(struct call *call, const struct secret_ask *
 /* Executes a request of /v1/secrets or /v1/seal, once the read of its key is authorized. */
 void secrets_on_rest_reply(struct call *call, const struct reply *reply);
 
-/* ---- lockbox.c: encrypts the private keys of the mesh CA ---- */
+/* ---- lockbox.c: encrypts the private keys of the mesh CA and the cluster CA ---- */
+
+enum seal_source {
+    SEAL_SOURCE_FILE,
+    SEAL_SOURCE_SHARES,
+    SEAL_SOURCE_EXTERNAL,      /* a transit server or a KMS */
+    SEAL_SOURCE_REPLACED_FILE, /* --seal-key-file is not yet the key that encrypts the root keys */
+};
+/* Returns where members get the seal key from. With SEAL_SOURCE_FILE it also copies the key, for a
+ * joining member. The seal must be open. */
+enum seal_source seal_copy_file_key(struct node *n, uint8_t key[CIPHER_KEY]);
+/* Returns the seal's settings for a new region, or ERR_SEAL_KIND if the seal is a key file. */
+enum err seal_export(struct node *n, struct span *out, const char **detail) MUST_CHECK;
 
 /* Creates the key that encrypts the mesh CA's private keys, if it is missing. Returns true if it
  * has started a write for that; the caller must call again once the write is applied. Otherwise
@@ -108,6 +120,28 @@ void keyring_keep(struct node *n, struct txn *t, struct span at, const struct se
 void keyring_record_deletion(struct node *n, struct txn *t, struct span at);
 /* Adds to t the deletion of the kept keys in the range, if there are any. */
 void keyring_destroy(struct node *n, struct txn *t, struct span from, struct span end);
+
+/* ---- verify.c: checking a backup, on a node that is not running ---- */
+
+enum { SECRETS_WHY_MAX = 800 };
+
+/* Obtains the seal key from the node's parameters or from `shares`, one on each line. Returns
+ * ERR_SEALED if it is not available, ERR_SHARE if it is wrong, or ERR_CORRUPT; `why`
+ * (SECRETS_WHY_MAX bytes) then has a message. */
+enum err secrets_unseal_backup(struct node *n, struct span shares, char *why) MUST_CHECK;
+
+struct secrets_tally {
+    size_t opened, failed;
+    void (*on_failure)(struct secrets_tally *tally, struct span store_key);
+};
+/* Decrypts all of one record, and adds the number of ciphertexts to *opened. `name` is its key
+ * without the prefix. */
+typedef bool secrets_verifier(struct node *n, struct span name, struct span value, size_t *opened);
+void secrets_verify_prefix(struct node *n, struct span prefix, secrets_verifier *verify,
+                           struct secrets_tally *tally);
+void secrets_verify_key_rings(struct node *n, struct secrets_tally *tally);
+void secrets_verify_versions(struct node *n, struct secrets_tally *tally);
+void secrets_verify_transit_keys(struct node *n, struct secrets_tally *tally);
 
 /* ---- requests of another protocol than REST ---- */
 

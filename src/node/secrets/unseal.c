@@ -338,7 +338,7 @@ static bool read_share(struct node *n, struct span text, uint8_t out[SECRET_SHAR
     return good;
 }
 
-static enum err add_share(struct node *n, const struct secret_seal *config, struct span text)
+enum err seal_add_share(struct node *n, const struct secret_seal *config, struct span text)
 {
     struct seal *s = seal_of(n);
     uint8_t share[SECRET_SHARE_BYTES], key[CIPHER_KEY];
@@ -406,7 +406,7 @@ enum err seal_unseal(struct node *n, const struct secret_ask *a)
         retry_unseal(n);
         return ERR_OK;
     }
-    return add_share(n, &config, a->data);
+    return seal_add_share(n, &config, a->data);
 }
 
 /* ---- creating a seal ---- */

@@ -5,6 +5,7 @@
 #include "api/rest/rest.h"
 #include "api/vault/vault.h"
 #include "node/doctor/doctor.h"
+#include "node/enroll/enroll.h"
 #include "node/eureka/eureka.h"
 #include "node/explain/explain.h"
 #include "node/mesh/mesh.h"
@@ -28,7 +29,8 @@ const struct http_api server_http_apis[] = {
  * request that rest_read_x built, which also authorizes the caller. */
 /* clang-format off */
 static const struct rest_handler
-    on_store       = { .start = call_send_rest_to_store, .catches_up = true },
+    on_store       = { .start = call_send_rest_to_store, .catches_up = true,
+                       .replied = pollers_on_rest_reply },
     on_transaction = { .start = call_send_rest_to_store, .replied = transaction_on_rest_reply },
     on_secrets     = { .start = call_send_rest_to_store, .replied = secrets_on_rest_reply },
     on_audit       = { .start = call_send_rest_to_store, .replied = audit_on_rest_reply },
@@ -36,6 +38,7 @@ static const struct rest_handler
     on_batches     = { .start = batches_handle_rest },
     on_figures     = { .start = figures_handle_rest },
     on_doctor      = { .start = doctor_handle_rest },
+    on_enroll      = { .start = enroll_handle_rest },
     on_explain     = { .start = explain_handle_rest },
     on_timeline    = { .start = timeline_handle_rest },
     on_rollouts    = { .start = rollout_handle_rest },

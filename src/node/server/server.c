@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/redact.h"
 #include "base/version.h"
+#include "io/fetch/fetch.h"
 #include "io/file/file.h"
 #include "io/process/process.h"
 #include "node/config/config.h"
@@ -199,6 +200,10 @@ static bool start_node(struct node *n)
         n->state.server->joining = true;
         return true;
     }
+    if (node_is_copy(n)) {
+        fetch_disable("this cluster is a test copy, and calls no other server");
+        slog(SLOG_WARN, "this cluster is a test copy", "off=%s", slog_quote(COPY_OMITS));
+    }
     if (!subsystems_start(n) || !replica_connect_peers(n))
         return false;
     n->state.server->tick_timer = (struct loop_timer){ .callback = on_tick, .context = n };
@@ -277,7 +282,7 @@ static int run(const struct params *p)
 {
     process_keep_memory();
     int signals = process_held_signals_open(); /* stays open until the process exits */
-    struct node *n = node_open(p, LOG_SEGMENT_BYTES);
+    struct node *n = takeover_prepare_data_dir(p) ? node_open(p, LOG_SEGMENT_BYTES) : NULL;
     if (!n)
         return 1;
     loop_watch(n->loop, signals, LOOP_READ, on_held_signal, n);
@@ -301,6 +306,12 @@ static bool print_help(int argc, char **argv)
     return false;
 }
 
+static void log_setting_warnings(const struct params *p)
+{
+    for (int i = 0; i < p->n_warnings; i++)
+        slog(SLOG_WARN, "check the settings", "problem=%s", slog_quote(p->warnings[i]));
+}
+
 int node_run(int argc, char **argv)
 {
     static struct params params;
@@ -309,14 +320,25 @@ int node_run(int argc, char **argv)
     if (print_help(argc, argv))
         return 0;
     bool good = param_read(&params, argc, argv, why) == ERR_OK && open_log(&params, why);
-    for (int i = 0; good && i < params.n_warnings; i++)
-        slog(SLOG_WARN, "check the settings", "problem=%s", slog_quote(params.warnings[i]));
+    if (good)
+        log_setting_warnings(&params);
     if (good && metric_is_valid_detail_level(params.metrics))
         return run(&params);
     if (good)
         snprintf(why, sizeof(why), "metrics must be basic or extensive");
     redact_urls(why);
     fprintf(stderr, "confman server: %s\n", why);
+    return 2;
+}
+
+int node_check_settings(int argc, char **argv)
+{
+    static struct params params;
+    char why[PARAM_WHY_MAX];
+    if (param_read(&params, argc, argv, why) == ERR_OK)
+        return 0;
+    redact_urls(why);
+    fprintf(stderr, "%s\n", why);
     return 2;
 }
 
@@ -339,6 +361,7 @@ static enum err read_etcd(struct etcd_given *g, int argc, char **argv, struct pa
         slog(SLOG_ERROR, "failed to verify flags", "error=%s", slog_quote(why));
         return ERR_BAD_REQUEST;
     }
+    log_setting_warnings(p);
     etcdstart_log_ignored_options(g);
     return ERR_OK;
 }

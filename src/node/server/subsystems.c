@@ -13,6 +13,7 @@
 #include "node/registry/registry.h"
 #include "node/dns/dns.h"
 #include "node/doctor/doctor.h"
+#include "node/enroll/enroll.h"
 #include "node/eureka/eureka.h"
 #include "node/health/health.h"
 #include "node/resolver/resolver.h"
@@ -46,6 +47,7 @@ static void server_measure(struct node *n, struct gauges *g)
     struct process_usage usage;
     process_usage(&usage);
     g->start_time_seconds = (double)n->state.server->started_wall_ms / 1000;
+    g->test_copy = node_is_copy(n);
     g->os_fd_used = (double)usage.descriptors;
     g->open_fds = (double)usage.descriptors;
     g->os_fd_limit = (double)usage.descriptors_max;
@@ -106,6 +108,7 @@ static const struct subsystem *const subsystems[] = {
     &consul_subsystem,
     &remote_catalogs_subsystem,
     &eureka_subsystem,
+    &enroll_subsystem,
     &doctor_subsystem,
     &calls_subsystem,
     &connections_subsystem,

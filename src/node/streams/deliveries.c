@@ -95,6 +95,7 @@ static void run(struct call_request *request)
     g->timer = (struct loop_timer){ .callback = on_timeout, .context = g };
     VEC_PUSH(&n->state.streams->gatherings, &n->alloc, g);
     call->rest->deliveries->with_users = n->machine.level >= MACHINE_LEVEL_OWNERS;
+    call->rest->deliveries->with_secrets = n->machine.level >= MACHINE_LEVEL_OLD_SECRET;
     buf_open(&own, &n->alloc);
     delivery_page_write(subscription_get_delivery_table(n), call->rest->deliveries, &own);
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
@@ -152,6 +153,7 @@ static void on_peer_query(struct node *n, uint64_t from, const struct peer_deliv
     struct peer_frame f = { .type = PEER_DELIVERED };
     if (delivery_query_read(d->query, &q) != ERR_OK)
         return;
+    q.with_secrets = n->machine.level >= MACHINE_LEVEL_OLD_SECRET;
     buf_open(&page, &n->alloc);
     delivery_page_write(subscription_get_delivery_table(n), &q, &page);
     f.delivered.id = d->id;

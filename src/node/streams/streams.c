@@ -1,6 +1,38 @@
 /* Defines the streams subsystem: the order in which locks, watches and subscriptions see events,
  * and their gauges. */
+#include "node/streams/secret_rotation.h"
 #include "node/streams/streams_int.h"
+#include "core/region/table.h"
+
+void progress_cancel(struct delayed_progress *d)
+{
+    struct streams *s = d->call->node->state.streams;
+    if (!d->place)
+        return;
+    struct delayed_progress *last = s->delayed.items[--s->delayed.n];
+    s->delayed.items[d->place - 1] = last;
+    last->place = d->place;
+    d->place = 0;
+}
+
+void progress_send_or_delay(struct delayed_progress *d)
+{
+    struct node *n = d->call->node;
+    if (call_queued_bytes(d->call) < admit_stream_queue_limit(n)) {
+        progress_cancel(d);
+        d->send(d->context);
+    } else if (!d->place) {
+        VEC_PUSH(&n->state.streams->delayed, &n->alloc, d);
+        d->place = n->state.streams->delayed.n;
+    }
+}
+
+/* Iterates backwards, because a notification that is sent is replaced by the last one. */
+static void send_delayed_progress(struct node *n)
+{
+    for (size_t i = n->state.streams->delayed.n; i-- > 0;)
+        progress_send_or_delay(n->state.streams->delayed.items[i]);
+}
 
 static void on_progress(void *context)
 {
@@ -38,11 +70,30 @@ static void close(struct node *n)
     watch_close(s->hub);
     loop_timer_clear(n->loop, &s->progress);
     VEC_CLOSE(&s->gatherings, &n->alloc);
+    VEC_CLOSE(&s->delayed, &n->alloc);
     mem_free(&n->alloc, s, sizeof(*s));
+}
+
+bool stream_key_is_absent(const struct node *n, struct span key)
+{
+    return n->machine.regions && region_place(n->machine.regions, key).may == REGION_ABSENT;
+}
+
+/* A region that no longer shares a prefix deletes its copy. The keys still exist elsewhere, so
+ * their streams must end before they report these deletions. */
+static void follow_region_table(struct node *n)
+{
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    if (!t || t->epoch == n->state.streams->region_epoch)
+        return;
+    n->state.streams->region_epoch = t->epoch;
+    watch_stream_end_absent(n);
+    subscription_end_absent(n);
 }
 
 static void changed(struct node *n, const struct machine_done *d)
 {
+    follow_region_table(n);
     if (d->n_changes) {
         locks_on_keys_changed(n, d);
         watch_stream_deliver_changes(n, d);
@@ -51,6 +102,7 @@ static void changed(struct node *n, const struct machine_done *d)
         watch_stream_on_env_change(n, d->own, d->n_own);
         watch_stream_send_rollout_changes(n, d->own, d->n_own);
         subscription_deliver_changes(n, d->own, d->n_own);
+        secret_rotation_on_changes(n, d->own, d->n_own);
     }
 }
 
@@ -72,11 +124,14 @@ static void installed(struct node *n)
     locks_on_state_replaced(n);
     watch_restart(n->state.streams->hub);
     subscription_on_state_replaced(n);
+    secret_rotation_on_changes(n, NULL, 0);
 }
 
 static bool step(struct node *n)
 {
     locks_resume_ready_waiters(n);
+    if (n->state.room)
+        send_delayed_progress(n);
     bool more = watch_stream_catch_up(n);
     return subscription_catch_up(n) || more;
 }
@@ -106,6 +161,9 @@ static void tick(struct node *n)
 {
     if (cluster_is_leaderless(n))
         watch_stream_end_on_leader_loss(n);
+    if (replica_is_stalled(n)) /* so that the clients move to a member that gets the changes */
+        stop_all(n);
+    follow_region_table(n);
     watch_stream_end_if_ahead_of_store(n);
     subscription_tick(n);
 }
@@ -133,5 +191,5 @@ bool streams_have_lagging_watchers(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->hub, &stats);
-    return stats.waiting || subscription_any_awaits_queue_space(n);
+    return stats.waiting || n->state.streams->delayed.n || subscription_any_awaits_queue_space(n);
 }

@@ -51,8 +51,16 @@ void subscription_handle_sse_post(struct call *call);
 
 void deliveries_handle_rest(struct call *call);
 
+/* ---- pollers.c ---- */
+
+/* Answers a REST call. If it read configs with X-Confman-Client, records its client. */
+struct reply;
+void pollers_on_rest_reply(struct call *call, const struct reply *reply);
+
 /* ---- queries for other modules ---- */
 
+/* Returns the table of the clients that have read configs here without subscribing. */
+struct delivery_table *subscription_get_poller_table(const struct node *n);
 /* Returns the table of this member's clients and the revisions that they have acknowledged. */
 struct delivery_table *subscription_get_delivery_table(const struct node *n);
 /* Returns the number of watch-stream watchers on a key. */

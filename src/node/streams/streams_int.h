@@ -13,7 +13,17 @@
 #include "node/streams/locks.h"
 #include "node/streams/streams.h"
 
+/* A periodic progress notification that waits for space in its call's send queue. */
+struct delayed_progress {
+    struct call *call;
+    void (*send)(void *context);
+    void *context;
+    size_t place; /* 1-based index in streams.delayed; 0 if it is not waiting */
+};
+
 struct streams {
+    uint64_t region_epoch; /* of the region table that the streams were last checked against */
+
     /* State of the watch streams (watch_stream.c). */
     struct watch_hub *hub;
     struct catch_up behind;
@@ -30,8 +40,16 @@ struct streams {
     uint64_t gathering_id;
 
     struct loop_timer progress;
+    VEC(struct delayed_progress *) delayed;
     struct prng prng; /* randomizes reconnect delays and endpoints */
 };
+
+/* ---- streams.c ---- */
+
+/* Calls d->send now, or as soon as the call's queue has space. A waiting notification is not queued
+ * twice. */
+void progress_send_or_delay(struct delayed_progress *d);
+void progress_cancel(struct delayed_progress *d);
 
 /* ---- watch_stream.c ---- */
 
@@ -56,6 +74,9 @@ void watch_stream_end_if_ahead_of_store(struct node *n);
 /* True if this member's state was confirmed current at some time after since_ms. */
 bool stream_member_was_current_after(struct node *n, int64_t since_ms);
 void watch_stream_stop_all(struct node *n); /* ends every stream */
+/* True if the key is shared among regions, and this region is not one of them. */
+bool stream_key_is_absent(const struct node *n, struct span key);
+void watch_stream_end_absent(struct node *n); /* ends the watches of such keys */
 
 /* ---- subscription.c ---- */
 
@@ -83,6 +104,9 @@ void subscription_on_state_replaced(
 void subscription_reauthorize(struct node *n);
 /* Sends the periodic progress notifications to idle subscriptions. */
 void subscription_notify_progress(struct node *n);
+/* Ends the streams with subscriptions to configs, flags or drafts, if this region has been
+ * removed. */
+void subscription_end_absent(struct node *n);
 void subscription_stop_all(struct node *n); /* redirects all clients to other members */
 void subscription_tick(struct node *n);     /* every second */
 void subscription_collect_gauges(const struct node *n, struct gauges *g);

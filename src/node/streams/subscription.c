@@ -2,7 +2,10 @@
  * clients send. */
 #include "base/check.h"
 #include "api/rest/push/push.h"
+#include "core/keys/keys.h"
+#include "core/region/state.h"
 #include "node/call/call.h"
+#include "node/streams/secret_rotation.h"
 #include "node/streams/subscription_view.h"
 #include "wire/websocket/websocket.h"
 
@@ -14,6 +17,7 @@ void subscription_open(struct node *n)
     subscription_init_catch_up(p);
     p->table =
         delivery_open(&n->alloc, (size_t)n->params.deliveries_max, n->params.deliveries_keep_ms);
+    p->pollers = delivery_open(&n->alloc, DELIVERY_POLLERS_MAX, n->params.deliveries_keep_ms);
     p->rest.route = ROUTE_SUBSCRIBE;
     map_open(&p->by_number, &n->alloc);
     buf_open(&p->text, &n->alloc);
@@ -26,6 +30,7 @@ void subscription_close(struct node *n)
     CHECK(!p->streams && !p->n_subscriptions && !p->summaries);
     map_close(&p->by_number);
     delivery_close(p->table);
+    delivery_close(p->pollers);
     watch_close(p->hub);
     buf_close(&p->text);
     buf_close(&p->tail);
@@ -36,6 +41,11 @@ void subscription_close(struct node *n)
 struct delivery_table *subscription_get_delivery_table(const struct node *n)
 {
     return n->state.streams->subscriptions->table;
+}
+
+struct delivery_table *subscription_get_poller_table(const struct node *n)
+{
+    return n->state.streams->subscriptions->pollers;
 }
 
 void subscription_collect_gauges(const struct node *n, struct gauges *g)
@@ -53,12 +63,19 @@ void subscription_collect_gauges(const struct node *n, struct gauges *g)
     g->deliveries = (double)delivered.clients;
     g->deliveries_connected = (double)delivered.connected;
     g->deliveries_refused = (double)delivered.refused;
+    delivery_stats(p->pollers, &delivered);
+    g->rollout_pollers = (double)delivered.clients;
+    g->deliveries_old_secrets = 0;
+    for (const struct push_stream *s = p->streams; s; s = s->next)
+        for (const struct subscription *u = s->first; u; u = u->sibling)
+            g->deliveries_old_secrets += u->known && delivery_runs_old_secret(u->known);
 }
 
 void subscription_tick(struct node *n)
 {
     subscription_reset_if_ahead_of_store(n);
     delivery_sweep(n->state.streams->subscriptions->table, loop_wall_ms(n->loop));
+    delivery_sweep(n->state.streams->subscriptions->pollers, loop_wall_ms(n->loop));
     push_refresh_delivery_stats(n);
 }
 
@@ -271,7 +288,7 @@ void subscription_drop(struct subscription *u)
     if (!u->view->first)
         view_close(n, u->view);
     n->state.streams->subscriptions->n_subscriptions--;
-    mem_free(&n->alloc, u, sizeof(*u));
+    mem_free(&n->alloc, u, sizeof(*u) + u->reads.len + u->named_secrets.len);
 }
 
 static struct subscription *find(struct push_stream *s, int64_t id)
@@ -330,20 +347,33 @@ static void hello_by_labels(struct push_stream *s)
         hello(s, &m);
 }
 
-static void subscribe(struct push_stream *s, const struct push_message *m)
+/* Returns why this region cannot serve configs, flags and drafts, or ERR_OK. */
+static enum err check_region_has_configs(const struct node *n)
+{
+    struct span key = keys_prefix(KEYS_CONFIG);
+    if (stream_key_is_absent(n, key))
+        return ERR_REGION_ABSENT;
+    return region_awaits_copy(n->machine.region, key) ? ERR_REGION_JOINING : ERR_OK;
+}
+
+static struct subscription *allocate_subscription(struct node *n, const struct push_message *m)
+{
+    struct subscription *u = mem_zero(&n->alloc, sizeof(*u) + m->reads.len + m->named_secrets.len);
+    uint8_t *texts = (uint8_t *)(u + 1);
+    u->wants_secrets = m->secrets;
+    u->reads = span_of(texts, m->reads.len);
+    u->named_secrets = span_of(texts + m->reads.len, m->named_secrets.len);
+    if (m->reads.len)
+        memcpy(texts, m->reads.data, m->reads.len);
+    if (m->named_secrets.len)
+        memcpy(texts + m->reads.len, m->named_secrets.data, m->named_secrets.len);
+    return u;
+}
+
+static void subscribe_to_keys(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
     struct subscriptions *p = n->state.streams->subscriptions;
-    if (!admit_subscription(s, m->id))
-        return;
-    if (m->topic == PUSH_OF_DELIVERIES) {
-        push_subscribe_to_delivery_stats(s, m);
-        return;
-    }
-    if (m->topic == PUSH_OF_SERVICES) {
-        p->services->subscribe(s, m);
-        return;
-    }
     hello_by_labels(s);
     struct delivery_scope *scope =
         delivery_scope(p->table, (enum delivery_kind)m->kind, m->own, m->environment, m->text);
@@ -356,7 +386,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
         push_send_error(s, PUSH_DENIED, &m->id, e, NULL);
         return;
     }
-    struct subscription *u = mem_zero(&n->alloc, sizeof(*u));
+    struct subscription *u = allocate_subscription(n, m);
     u->stream = s;
     u->id = m->id;
     u->view = view_of(n, scope);
@@ -376,15 +406,35 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
                              m->region)) { /* another region's revisions are meaningless here */
         push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
         push_send_notice(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
+        secret_rotation_on_subscribe(u, 0, 0);
         return;
     }
     int64_t runs = m->has_runs ? m->runs : m->has_revision ? m->revision : 0;
+    if (u->known && m->has_runs)
+        delivery_expect_acks(u->known);
     if (u->known && runs)
         delivery_acknowledge(p->table, u->known, runs, SPAN_NONE, loop_wall_ms(n->loop));
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id,
                      m->has_revision ? m->revision : kv_revision(n->machine.kv));
+    secret_rotation_on_subscribe(u, m->revision, runs);
     if (m->has_revision)
         subscription_resume(u, m);
+}
+
+static void subscribe(struct push_stream *s, const struct push_message *m)
+{
+    struct node *n = s->call->node;
+    if (!admit_subscription(s, m->id))
+        return;
+    enum err unavailable = check_region_has_configs(n);
+    if (m->topic == PUSH_OF_DELIVERIES)
+        push_subscribe_to_delivery_stats(s, m);
+    else if (m->topic == PUSH_OF_SERVICES)
+        n->state.streams->subscriptions->services->subscribe(s, m);
+    else if (unavailable != ERR_OK)
+        push_send_error(s, PUSH_ERROR, &m->id, unavailable, NULL);
+    else
+        subscribe_to_keys(s, m);
 }
 
 /* ---- client messages ---- */
@@ -405,7 +455,7 @@ static void hello(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
     void *before;
-    if (s->client || s->first) {
+    if (s->client || s->first || s->left) {
         push_send_error(s, PUSH_ERROR, NULL, ERR_CONFLICT,
                         "hello is said once, before the first subscription");
         return;
@@ -418,6 +468,8 @@ static void hello(struct push_stream *s, const struct push_message *m)
         m->labels.len || !s->labels.len ? m->labels : rollout_labels_to_json(s->labels, &n->turn);
     s->named = true;
     stream_get_user(s->call, &s->user);
+    s->process = rollout_process_id(s->user, m->client, m->instance, s->labels);
+    delivery_forget(subscription_get_poller_table(n), m->client, m->instance, s->user);
     s->client = delivery_hello(table, m->client, m->instance, s->user,
                                shown.len <= DELIVERY_LABELS_MAX ? shown : SPAN_NONE, s,
                                loop_wall_ms(n->loop), &before);
@@ -436,6 +488,8 @@ static void acknowledge(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
     struct subscription *u = m->has_id ? find(s, m->id) : s->first;
+    if (s->left)
+        return;
     if (!s->client || !u || (m->has_id && !u->known)) {
         push_send_error(s, PUSH_ERROR, m->has_id ? &m->id : NULL, ERR_NOT_FOUND,
                         s->client ? "there is no such subscription to acknowledge"
@@ -447,6 +501,18 @@ static void acknowledge(struct push_stream *s, const struct push_message *m)
         if (u->known)
             delivery_acknowledge(n->state.streams->subscriptions->table, u->known, m->revision,
                                  m->error, loop_wall_ms(n->loop));
+}
+
+/* The record is closed at once, so that it keeps its subscriptions while the client ends them. */
+static void leave(struct push_stream *s)
+{
+    struct node *n = s->call->node;
+    if (s->client)
+        delivery_leave(n->state.streams->subscriptions->table, s->client, loop_wall_ms(n->loop));
+    s->client = NULL;
+    s->left = true;
+    for (struct subscription *u = s->first; u; u = u->sibling)
+        u->known = NULL;
 }
 
 static void unsubscribe(struct push_stream *s, const struct push_message *m)
@@ -479,6 +545,9 @@ void push_handle_message(struct push_stream *s, const struct push_message *m)
     case PUSH_ACK:
         acknowledge(s, m);
         return;
+    case PUSH_LEAVE:
+        leave(s);
+        return;
     case PUSH_PING:
         push_send_notice(s, PUSH_PONG, m->has_id ? &m->id : NULL, kv_revision(n->machine.kv));
         return;
@@ -486,6 +555,18 @@ void push_handle_message(struct push_stream *s, const struct push_message *m)
         break;
     }
     UNREACHABLE("an ask");
+}
+
+/* The notification stays due while a subscription of the stream reads history. */
+static void send_due_progress(void *context)
+{
+    struct push_stream *s = context;
+    int64_t revision = kv_revision(s->call->node->machine.kv);
+    for (const struct subscription *u = s->first; u; u = u->sibling)
+        if (u->behind || u->seen > revision)
+            return;
+    s->progress_due = false;
+    push_send_notice(s, PUSH_PROGRESS, NULL, revision);
 }
 
 static void on_call_ended(struct call *call);
@@ -546,6 +627,8 @@ static void start_stream(struct call *call)
     const struct push_message *asked = call->rest->push;
     s->call = call;
     s->labels = call->rest->labels;
+    s->progress =
+        (struct delayed_progress){ .call = call, .send = send_due_progress, .context = s };
     work_push(call, &s->work, &subscription_work);
     s->next = p->streams;
     if (s->next)
@@ -622,6 +705,7 @@ static void on_call_ended(struct call *call)
     push_unsubscribe_all_delivery_stats(s);
     p->services->drop_all(s);
     sse_stream_unregister(s);
+    progress_cancel(&s->progress);
     if (s->prev)
         s->prev->next = s->next;
     else
@@ -630,6 +714,19 @@ static void on_call_ended(struct call *call)
         s->next->prev = s->prev;
     p->n_streams--;
     mem_free(&n->alloc, s, sizeof(*s));
+}
+
+void subscription_end_absent(struct node *n)
+{
+    if (check_region_has_configs(n) != ERR_REGION_ABSENT)
+        return;
+    for (struct push_stream *s = n->state.streams->subscriptions->streams, *next; s; s = next) {
+        next = s->next;
+        if (!s->first)
+            continue;
+        push_send_error(s, PUSH_ERROR, NULL, ERR_REGION_ABSENT, NULL);
+        call_end(s->call, ERR_REGION_ABSENT);
+    }
 }
 
 void subscription_stop_all(struct node *n)
@@ -651,14 +748,13 @@ void subscription_notify_progress(struct node *n)
     struct subscriptions *p = n->state.streams->subscriptions;
     int64_t revision = kv_revision(n->machine.kv);
     for (struct push_stream *s = p->streams; s; s = s->next) {
-        bool quiet = s->n > 0 && !s->first && !s->spoke, all = true;
-        for (const struct subscription *u = s->first; u; u = u->sibling) {
-            all = all && !u->behind && u->seen <= revision;
+        bool quiet = s->n > 0 && !s->first && !s->spoke;
+        for (const struct subscription *u = s->first; u; u = u->sibling)
             quiet = quiet || u->seen <= p->progress;
-        }
         s->spoke = false;
-        if (quiet && all && push_has_queue_space(s))
-            push_send_notice(s, PUSH_PROGRESS, NULL, revision);
+        s->progress_due |= quiet;
+        if (s->progress_due)
+            progress_send_or_delay(&s->progress);
     }
     p->progress = revision;
 }

@@ -23,8 +23,12 @@ struct push_stream {
     struct span user;   /* authenticated user, in the call's arena; empty if none */
     struct span labels; /* rollout labels, in the call's arena; empty if none */
     bool named;         /* the client has identified itself, by a hello message or its labels */
+    bool left;          /* the client has announced an orderly shutdown */
+    uint32_t process;   /* see rollout_process_id */
     uint64_t number;    /* identifies an SSE stream; 0 for a WebSocket */
     bool spoke;         /* a delivery summary was sent since the last progress interval */
+    bool progress_due;  /* The periodic progress notification has not been sent yet. */
+    struct delayed_progress progress;
 };
 
 /* Callbacks for a subscription topic that another module implements (service discovery). That
@@ -44,12 +48,14 @@ struct subscriptions {
     struct watch_hub *hub;
     struct catch_up catching;
     uint64_t step; /* counts the catch-up steps */
-    struct delivery_table *table;
+    struct delivery_table *table, *pollers;
     struct push_stream *streams;
     struct map by_number;
     int64_t n_streams, n_subscriptions, n_views, n_summaries;
     int64_t progress; /* the store's revision at the last progress interval */
     bool ahead;       /* some subscription has seen a revision newer than the state */
+    /* No secret has changed after this revision. It is 0 until a subscriber depends on that. */
+    int64_t secrets_revision;
     struct summary *summaries;
     struct rest_call rest; /* placeholder call->rest of all established WebSockets */
     /* `text` is the message being built; `tail` is the body that all subscribers of a view

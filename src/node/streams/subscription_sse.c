@@ -2,6 +2,7 @@
  * the stream. */
 #include <stdio.h>
 #include "base/check.h"
+#include "core/rollout/rollout.h"
 #include "node/streams/subscription_int.h"
 
 /* A stream's name is the ID of its member followed by its number on that member. */
@@ -95,7 +96,13 @@ void subscription_handle_sse_post(struct call *call)
         n->state.streams->subscriptions->said = &said;
         push_handle_message(s, call->rest->push);
         n->state.streams->subscriptions->said = NULL;
+        if (said.err == ERR_REGION_ABSENT || said.err == ERR_REGION_JOINING) /* as above */
+            push_send_notice(s, PUSH_COMPACTED, &call->rest->push->id, kv_revision(n->machine.kv));
     }
+    /* Until the leader has stored a shutdown, only this member knows of it. */
+    if (said.err == ERR_OK && call->rest->push->ask == PUSH_LEAVE &&
+        rollout_set_expects_process(rollout_active_set(config_get_rollout_index(n)), s->process))
+        done.status = 202;
     if (said.err == ERR_OK)
         call_answer_http(call, &done);
     else

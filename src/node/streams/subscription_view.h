@@ -39,6 +39,9 @@ struct subscription {
     /* The revision that the client resumed from, if its labels (and so its rollout values) may have
      * changed since; else 0. */
     int64_t relabeled;
+    bool wants_secrets; /* the client is notified of changed secrets */
+    /* These fields of the subscribe message are stored right after this struct. */
+    struct span reads, named_secrets;
     bool waves; /* while lagging, it also reads the history of rollouts */
 };
 

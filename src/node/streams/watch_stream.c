@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/map.h"
 #include "core/rollout/rollout.h"
+#include "node/streams/secret_rotation.h"
 
 struct watch_stream {
     struct work work;
@@ -23,14 +24,17 @@ struct watch_stream {
     struct span user;     /* authenticated user, in the call's arena; empty if none */
     bool etcd;            /* false for REST and flagd */
     bool progress_wanted; /* a progress request is waiting for lagging watchers */
+    bool progress_due;    /* A REST stream's periodic notification has not been sent yet. */
     bool asked;           /* at least one request has arrived */
     bool ends;            /* end the stream once the current batches are delivered */
     enum err ends_with;
     /* The client's revision if it is newer than the store's, and when that was noticed. */
     int64_t ahead, ahead_ms;
+    struct delayed_progress progress;
 };
 
 static void on_call_ended(struct call *call);
+static void send_due_progress(void *context);
 static const struct work_ops watch_work = { .gone = on_call_ended, .endless = true };
 
 struct watch_stream *watch_stream_open(struct call *call)
@@ -40,6 +44,8 @@ struct watch_stream *watch_stream_open(struct call *call)
     s->node = n;
     s->call = call;
     s->etcd = call->method && call->method->api == GRPC_ETCD;
+    s->progress =
+        (struct delayed_progress){ .call = call, .send = send_due_progress, .context = s };
     map_open(&s->watchers, &n->alloc);
     s->next = n->state.streams->watches;
     if (s->next)
@@ -68,6 +74,7 @@ static void on_call_ended(struct call *call)
     struct watch_stream *s = call->watch;
     struct node *n = s->node;
     call->watch = NULL;
+    progress_cancel(&s->progress);
     while (s->first)
         remove_watcher(s, s->first);
     map_close(&s->watchers);
@@ -154,6 +161,7 @@ static void send_message(struct watch_stream *s, const struct watch_batch *batch
     int64_t revision = kv_revision(n->machine.kv);
     n->metrics.watch_events += batch->n;
     batch->watcher->spoke = true;
+    batch->watcher->progress_due = s->progress_due = false;
     if (call_flagd(s->call)) {
         call_flagd_send_changes(s->call, batch);
         if (call_flagd(s->call)->over)
@@ -205,6 +213,14 @@ static void send_progress(struct watch_stream *s, int64_t id)
     int64_t revision = kv_revision(s->node->machine.kv);
     etcd_watch_progress(&s->node->header, revision, id, call_message_begin(s->call));
     call_message_end(s->call);
+}
+
+static void send_watcher_progress(struct watch_stream *s, struct watcher *w)
+{
+    if (!w->progress_due || !watch_is_level(w, kv_revision(s->node->machine.kv)))
+        return;
+    w->progress_due = false;
+    send_progress(s, w->id);
 }
 
 /* Answers RequestProgress with one response for the whole stream, with ID -1, once all its watchers
@@ -298,6 +314,23 @@ void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *o
     send_to_flag_streams(n, changes, count);
 }
 
+static bool watches_secrets(const struct watch_stream *s)
+{
+    return !s->etcd && s->call->rest && s->call->rest->watches_secrets;
+}
+
+void watch_stream_list_secret_watches(struct node *n, struct rotation *r)
+{
+    for (struct watch_stream *s = n->state.streams->watches; s; s = s->next) {
+        if (!watches_secrets(s) || !s->first || s->call->ended)
+            continue;
+        struct secret_watch w = { s->call, stream_get_user(s->call, &s->user),
+                                  s->first->synced ? kv_revision(n->machine.kv)
+                                                   : s->first->next_revision - 1 };
+        secret_rotation_add_watch(r, &w);
+    }
+}
+
 /* ---- catching up ---- */
 
 static void end_compacted(struct node *n, struct watcher *w)
@@ -343,8 +376,13 @@ static void send_history(struct node *n, const struct watch_batch *batch)
 
 static void on_caught_up(struct node *n, struct watcher *w)
 {
+    struct watch_stream *s = w->owner;
     (void)n;
-    answer_progress(w->owner);
+    answer_progress(s);
+    if (s->etcd && w->progress_due && has_queue_space(s))
+        send_watcher_progress(s, w);
+    else if (w->progress_due || s->progress_due)
+        progress_send_or_delay(&s->progress);
 }
 
 static void on_step_done(struct node *n)
@@ -412,6 +450,8 @@ static const char *refusal_reason(struct watch_stream *s, const struct request *
     if (e == ERR_OK)
         e = authorize_watch(s, request->auth_revision ? request->author : SPAN_NONE, r->key,
                             r->range_end);
+    if (e == ERR_OK && s->etcd && stream_key_is_absent(s->node, r->key))
+        return err_native_text(ERR_REGION_ABSENT);
     if (e == ERR_OK || r->start_revision < 0)
         return etcd_watch_refusal(r, taken);
     s->node->metrics.watch_denied++;
@@ -455,6 +495,9 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
         s->first->link[0] = w;
     s->first = w;
     map_set(&s->watchers, (uint64_t)id, w);
+    if (watches_secrets(s))
+        secret_rotation_on_watch(&(struct secret_watch){
+            s->call, s->user, r->start_revision ? r->start_revision - 1 : 0 });
     if (!w->synced)
         node_request_iteration(n);
 }
@@ -557,23 +600,38 @@ void watch_stream_reauthorize(struct node *n)
 
 /* ---- periodic progress notifications ---- */
 
+/* The notification of a lagging watcher stays due until the watcher has caught up. */
+static void send_due_progress(void *context)
+{
+    struct watch_stream *s = context;
+    struct node *n = s->node;
+    if (s->ends)
+        return;
+    for (struct watcher *w = s->first; s->etcd && w; w = w->link[1])
+        send_watcher_progress(s, w);
+    if (s->progress_due && all_caught_up(s)) {
+        s->progress_due = false;
+        call_send_text(
+            s->call, rest_watch_encode_progress(kv_revision(n->machine.kv), form_of(s), &n->apply));
+    }
+}
+
 /* As in etcd (sendLoop in v3rpc/watch.go), a watcher that requested progress and was idle for the
  * last interval gets the current revision, regardless of other watchers on its stream. Otherwise
  * its resume revision would eventually be compacted. REST has one resume revision per stream. */
 static void send_periodic_progress(struct watch_stream *s)
 {
-    struct node *n = s->node;
-    int64_t revision = kv_revision(n->machine.kv);
-    bool spoke = false, room = has_queue_space(s);
+    bool spoke = false, due = false;
     for (struct watcher *w = s->first; w; w = w->link[1]) {
-        if (s->etcd && w->progress && !w->spoke && room && watch_is_level(w, revision))
-            send_progress(s, w->id);
+        w->progress_due = s->etcd && w->progress && !w->spoke;
+        due = due || w->progress_due;
         spoke = spoke || w->spoke;
         w->spoke = false;
     }
+    s->progress_due = !s->etcd && !call_flagd(s->call) && !spoke;
     answer_progress(s);
-    if (!s->etcd && !call_flagd(s->call) && !spoke && room && all_caught_up(s))
-        call_send_text(s->call, rest_watch_encode_progress(revision, form_of(s), &n->apply));
+    if (due || s->progress_due)
+        progress_send_or_delay(&s->progress);
 }
 
 void watch_stream_notify_progress(struct node *n)
@@ -644,6 +702,37 @@ void watch_stream_end_on_leader_loss(struct node *n)
         next = s->next;
         if (s->call->waiter.needs_leader)
             call_end(s->call, ERR_NO_LEADER);
+    }
+}
+
+static void end_absent_watchers(struct watch_stream *s)
+{
+    struct node *n = s->node;
+    struct span key, range_end;
+    for (struct watcher *w = s->first, *next; w; w = next) {
+        int64_t id = w->id;
+        next = w->link[1];
+        watch_range(w, &key, &range_end);
+        if (!stream_key_is_absent(n, key))
+            continue;
+        if (!s->etcd) {
+            call_end(s->call, ERR_REGION_ABSENT);
+            return;
+        }
+        remove_watcher(s, w);
+        etcd_watch_canceled(&n->header, kv_revision(n->machine.kv), id, 0, false,
+                            err_native_text(ERR_REGION_ABSENT), call_message_begin(s->call));
+        call_message_end(s->call);
+    }
+    answer_progress(s);
+}
+
+void watch_stream_end_absent(struct node *n)
+{
+    for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
+        next = s->next;
+        if (!s->call->ended)
+            end_absent_watchers(s);
     }
 }
 

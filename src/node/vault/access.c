@@ -138,6 +138,9 @@ bool vault_authenticate(struct vault_work *w)
         return deny(w, w->unproven);
     if (w->caller.key.len)
         vault_set_caller(w, t);
+    /* The pipeline learns only now whose token this is. */
+    if (w->caller.key.len && w->pipeline.credential_error == ERR_REGION_DISTRUST)
+        return deny(w, ERR_REGION_DISTRUST);
     if (!t->uses)
         return true;
     /* The decremented use count is written first, so that two requests cannot share the last
@@ -340,6 +343,8 @@ bool vault_authorize(struct vault_work *w, json_t *given)
         call_identify(&w->pipeline); /* A policy may have granted what the user's roles do not. */
     }
     w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;
+    if (w->key && w->request.method == VAULT_LIST && w->names.name[0])
+        w->resource.key = span_text(VAULT_TEXT(w, "%s/", w->key)); /* the folder's keys */
     return !is_metered(w->route) || vault_check_err(w, call_admit(&w->pipeline));
 }
 

@@ -176,7 +176,7 @@ void vault_expire_secret_ids(struct node *n)
     const struct kv *kv = n->machine.kv;
     struct kv_page page;
     if (!replica_is_home_region_leader(n) || !cluster_can_serve_reads(n) ||
-        !kv_count(kv, root, end))
+        !replica_clock_is_trusted(n) || !kv_count(kv, root, end))
         return;
     struct buf *at = &vault_state(n)->swept;
     if (kv_page(kv, at->len ? buf_all(at) : root, end, kv_revision(kv), EXPIRY_SCAN_KEYS, &n->turn,

@@ -287,7 +287,7 @@ bool vault_key_rotate_if_due(struct vault_work *w, struct vault_key *k)
 {
     int64_t period_s = jsonr_get_integer(k->settings, "auto_rotate_period");
     int64_t age_s = (vault_now_ms(w) - version_of(k, k->latest)->created_ms) / 1000;
-    if ((period_s < ROTATE_MIN_S || age_s < period_s) &&
+    if ((period_s < ROTATE_MIN_S || age_s < period_s || !replica_clock_is_trusted(w->node)) &&
         reserved_count(w, count_key(w, k, k->latest)) < ENCRYPTIONS_ROTATE)
         return true;
     if (k->versions.n < SECRET_KEYS_MAX &&

@@ -1,6 +1,5 @@
 /* The Vault subsystem: its state, the token counts and periodic cleanup. */
 #include <stddef.h>
-#include "io/fetch/fetch.h"
 #include "node/vault/vault_int.h"
 
 enum { TOKENS_PER_STEP = 1000 };
@@ -14,7 +13,6 @@ struct vault_state *vault_state(struct node *n)
     s->policies = json_object();
     s->allowances = json_object();
     s->key_sets = json_object();
-    fetch_prepare(); /* does nothing if another subsystem has already called it */
     return s;
 }
 

@@ -26,7 +26,16 @@ static json_t *respond_server_status(struct vault_work *w, const struct secret_a
     return out;
 }
 
-/* Every member serves all requests, so no member reports itself as a standby. */
+/* The client can choose another status with the named parameter. */
+static bool set_health_status(struct vault_work *w, const char *parameter, int status)
+{
+    int64_t chosen = jsonr_get_integer(w->in, parameter);
+    w->out.status = chosen ? (int)chosen : status;
+    return true;
+}
+
+/* Every member serves all requests, so none is a standby. One that cannot serve them for lack of a
+ * leader or of its state responds like a standby that cannot reach Vault's active node. */
 bool vault_on_health(struct vault_work *w)
 {
     struct secret_answer s;
@@ -44,12 +53,15 @@ bool vault_on_health(struct vault_work *w)
                               "replication_performance_mode:s=disabled echo_duration_ms:i "
                               "replication_dr_mode:s=disabled replication_primary_canary_age_ms:i");
     vault_set_number(out, "server_time_utc", vault_now_ms(w) / 1000);
-    w->out.status = (int)jsonr_get_integer(w->in, !s.initialized ? "uninitcode"
-                                                  : s.sealed     ? "sealedcode"
-                                                                 : "activecode");
-    if (!w->out.status)
-        w->out.status = !s.initialized ? 501 : s.sealed ? 503 : 200;
-    return true;
+    if (!s.initialized)
+        return set_health_status(w, "uninitcode", 501);
+    if (s.sealed)
+        return set_health_status(w, "sealedcode", 503);
+    if (cluster_can_serve_reads(w->node) && !cluster_is_leaderless(w->node))
+        return set_health_status(w, "activecode", 200);
+    json_object_set_new(out, "standby", json_true());
+    json_object_set_new(out, "ha_connection_healthy", json_false());
+    return set_health_status(w, "haunhealthycode", 474);
 }
 
 bool vault_on_seal_status(struct vault_work *w)

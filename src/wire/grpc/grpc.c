@@ -176,8 +176,16 @@ struct h2_stream *grpc_request_with(struct h2 *h, struct span authority, struct 
 
 static void unescape(struct span v, struct buf *out)
 {
-    buf_reset(out);
-    out->len = percent_decode(v, buf_room(out, v.len));
+    size_t len = percent_decode(v, buf_room(out, v.len));
+    out->len += len;
+}
+
+/* A header value must not begin or end with a space (RFC 9113 8.2.1), so all spaces are encoded. */
+void grpc_encode_detail(struct span detail, struct buf *out)
+{
+    enum { BYTES_MAX = GRPC_STATUS_TEXT_MAX / 3 };
+    percent_encode(span_of(detail.data, detail.len < BYTES_MAX ? detail.len : BYTES_MAX), ":;,()/",
+                   out);
 }
 
 int grpc_status(const struct http_header *headers, size_t n, struct buf *text)
@@ -185,7 +193,10 @@ int grpc_status(const struct http_header *headers, size_t n, struct buf *text)
     int code = -1;
     for (size_t i = 0; i < n; i++) {
         struct span v = headers[i].value;
-        if (span_is(headers[i].name, "grpc-message"))
+        bool message = span_is(headers[i].name, "grpc-message");
+        if (message)
+            buf_reset(text);
+        if (message || span_is(headers[i].name, GRPC_DETAIL_HEADER))
             unescape(v, text);
         if (!span_is(headers[i].name, "grpc-status"))
             continue;

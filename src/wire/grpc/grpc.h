@@ -30,6 +30,11 @@ void grpc_finish(struct h2_stream *s, bool begun, int code, const char *text);
  * trailers. */
 void grpc_finish_later(struct h2_stream *s, bool begun, int code, const char *text,
                        int64_t retry_ms, const struct http_header *more, size_t n_more);
+/* A trailer with the continuation of a status text that must stay exact. grpc_status appends it to
+ * the text. */
+#define GRPC_DETAIL_HEADER "x-confman-detail"
+void grpc_encode_detail(struct span detail, struct buf *out);
+
 enum { GRPC_METADATA_MAX = 5 }; /* further headers of a request, or trailers of an answer */
 
 /* ---- client ---- */

@@ -278,11 +278,15 @@ class Configs(Family):
     @view
     def by_spring(self, environment, _):
         sources = self.client.rest("GET", "/spring/shop/" + environment).json["propertySources"]
-        expected = {}
-        for key, value in self.expected(environment).items():
-            application, name = key.replace("/", ".").split(".", 1)
-            expected[f"confman:{environment}/{application}", name + ".n" * (type(value) is dict)] \
-                = value["n"] if type(value) is dict else value
-        same({(source["name"], name): value for source in sources
-              if source["name"].startswith(f"confman:{environment}/")
-              for name, value in source["source"].items()}, expected)
+        root, found = environment, {}
+        while self.parents.get(root):
+            root = self.parents[root]
+        for source in sources:
+            # Spring also adds "default" to an environment that is not declared.
+            if root == "default" or not source["name"].endswith("(inherited)"):
+                application = "shop" if source["name"].startswith("confman:shop") else "application"
+                for name, value in source["source"].items():
+                    found.setdefault(application + "." + name.removesuffix(".n"),
+                                     {"n": value} if name.endswith(".n") else value)
+        same(found, {key.replace("/", "."): value
+                     for key, value in self.expected(environment).items()})

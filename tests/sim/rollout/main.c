@@ -172,8 +172,10 @@ static void bad_hook(void)
 
 static void unknown_query(void)
 {
-    static const char *const answers[] = { VECTOR(""), SAMPLE("NaN"), "{\"status\":\"error\"}",
-                                           NULL };
+    static const char partial[] = "{\"status\":\"success\",\"warnings\":[\"a store is away\"],"
+                                  "\"data\":{\"resultType\":\"scalar\",\"result\":[1,\"0\"]}}";
+    static const char *const answers[] = { VECTOR(""), partial, SAMPLE("NaN"),
+                                           "{\"status\":\"error\"}", NULL };
     query_answer = answers[0];
     start("");
     for (size_t i = 0; i < sizeof(answers) / sizeof(*answers); i++) {
@@ -252,12 +254,104 @@ static void silent_member(void)
     revive(h, 0);
 }
 
+static struct program *running_canary(void)
+{
+    struct program *p = canary();
+    UNTIL(p->ran);
+    return p;
+}
+
+static void restart_while_baking(void)
+{
+    faults = false;
+    start("");
+    struct program *p = running_canary();
+    world_run(world_us + BAKE_S * SECOND - 500 * MS);
+    program_reboot(p);
+    observed.earliest_us = world_us + BAKE_S * SECOND;
+}
+
+/* No leader sees more than one of the restarts. */
+static void restart_under_each_leader(void)
+{
+    struct program *p = held_canary();
+    for (int i = 1; i <= ROLLOUT_CRASH_LOOP_RESTARTS; i++) {
+        program_reboot(p);
+        UNTIL(observed.restarts == i && leader());
+        lose_leader(NULL, 0);
+    }
+}
+
+/* The canary is slow to reconnect each time, but nothing is wrong with it. */
+static void members_restart(void)
+{
+    faults = false;
+    struct program *p = held_canary();
+    for (int i = 0; i < ROLLOUT_CRASH_LOOP_RESTARTS; i++) {
+        world_run(world_us + 10 * SECOND);
+        for (struct host *h = hosts; h < hosts + MEMBERS; h++)
+            host_kill(h, false);
+        p->away_until_us = world_us + 8 * SECOND;
+        for (struct host *h = hosts; h < hosts + MEMBERS; h++)
+            revive(h, 0);
+    }
+    query_answer = good_query;
+}
+
+/* Returns the canary at a moment when it is subscribed. */
+static struct program *connected_canary(void)
+{
+    faults = false;
+    struct program *p = held_canary();
+    UNTIL(p->ran && p->line.open && p->line.upgraded && world_us - p->heard_us > 100 * MS);
+    return p;
+}
+
+static void canary_leaves(void)
+{
+    program_leave(connected_canary());
+    UNTIL(observed.vacated);
+    faults = true;
+    query_answer = good_query;
+}
+
+static const char *register_canary(struct program *p)
+{
+    ask("POST /v1/register", p->who, "{\"service\":\"shop\",\"port\":80,\"ttl_s\":3600}");
+    const char *id = arena_text(&memory, text_at(request.answer, "instance_id"));
+    world_run(world_us + 3 * SECOND);
+    return id;
+}
+
+static void canary_deregisters(void)
+{
+    const char *id = register_canary(connected_canary());
+    ask("POST /v1/deregister", NULL, arena_format(&memory, "{\"instance_id\":\"%s\"}", id));
+}
+
+/* One program of twelve is too few for the rule that compares numbers. */
+static void lost_in_last_wave(void)
+{
+    start("");
+    struct program *p = canary();
+    UNTIL(__builtin_popcount(observed.in) == PROGRAMS);
+    p->dead = true;
+    cable_close(&p->line);
+}
+
+static void only_pollers(void)
+{
+    faults = false;
+    world_run(world_us + 3 * BAKE_S * SECOND);
+    start("");
+}
+
 static struct story {
     const char *name;
     void (*play)(void);
     enum reaction reaction;
     const char *why; /* it is undone for this; NULL: it is done */
-    size_t wave;     /* in which */
+    size_t wave;     /* in which; 0: any */
     int64_t slowest_us;
 } stories[] = {
     { "a good value", nothing_else, RUNS_IT, NULL, 0, 0 },
@@ -273,6 +367,14 @@ static struct story {
     { "a member is silent", silent_member, RUNS_IT, "no good", 1, 0 },
     { "etcd writes one key", written_past, RUNS_IT, "c was written", 1, 0 },
     { "a key is deleted and made anew", made_anew, RUNS_IT, "c was written", 1, 0 },
+    { "the canary is in a crash loop", nothing_else, LOOPS, "crash loop", 1, 0 },
+    { "a restart under each leader", restart_under_each_leader, RUNS_IT, "crash loop", 1, 0 },
+    { "the canary restarts once", restart_while_baking, RUNS_IT, NULL, 0, 0 },
+    { "all members restart", members_restart, RUNS_IT, NULL, 0, 0 },
+    { "the canary shuts down", canary_leaves, RUNS_IT, NULL, 0, 0 },
+    { "the canary stays deregistered", canary_deregisters, RUNS_IT, "not registered", 1, 0 },
+    { "a program is lost at the end", lost_in_last_wave, RUNS_IT, "disconnected", 0, 0 },
+    { "programs only poll", only_pollers, POLLS, NULL, 0, 0 },
 };
 enum { STORIES = sizeof(stories) / sizeof(*stories) };
 
@@ -291,7 +393,7 @@ static void begin(const struct story *s)
     for (int i = 0; i < MEMBERS; i++)
         revive(&hosts[i], 0);
     observer_begin(0);
-    UNTIL(leader() && leader()->node->machine.level >= MACHINE_LEVEL_ROLLOUTS);
+    UNTIL(leader() && leader()->node->machine.level >= MACHINE_LEVEL_ROSTER);
     ask("POST /v1/txn", NULL, CHANGES("old"));
     observer_begin(number_at(request.answer, "revision"));
     programs_begin(observed.revision, s->reaction);
@@ -302,7 +404,8 @@ static void begin(const struct story *s)
 static void check_outcome(const struct story *s)
 {
     bool done = observed.phase == ROLLOUT_DONE;
-    if (done != !s->why || (s->why && (!strstr(observed.why, s->why) || observed.wave != s->wave)))
+    if (done != !s->why || (s->why && !strstr(observed.why, s->why)) ||
+        (s->wave && observed.wave != s->wave))
         violated("%s: it is %s in wave %zu: %s", s->name, rollout_phase_name(observed.phase),
                  observed.wave, observed.why);
     if (s->wave == 1 && __builtin_popcount(observed.ever) != 1)

@@ -7,7 +7,9 @@
  *   e  a wave opens only when the one before is acknowledged, and one leader has seen it bake and
  *      has then had a good answer
  *   f  after it is undone, or a key was written past it, nobody gets the new values
- *   g  a program that resumes misses no step */
+ *   g  a program that resumes misses no step
+ *   h  no more restarts are counted than programs have had, whatever happens to members and leaders
+ *   i  a wave ends only with a live program in it, and bakes anew after a restart */
 #include "node/config/config.h"
 #include "node/host/host.h"
 #include "node/replica/replica.h"
@@ -83,12 +85,29 @@ static bool check_keys(const struct kv *kv, int64_t revision, bool done)
 
 static void check_wave_ends(void)
 {
-    for (int i = 0; i < PROGRAMS; i++)
-        if (observed.in >> i & 1 && !programs[i].ran)
+    bool populated = !observed.wave;
+    for (int i = 0; i < PROGRAMS; i++) {
+        bool live = observed.in >> i & 1 && !programs[i].dead;
+        if (live && !programs[i].ran)
             violated("e: wave %zu ends, and %s does not run it", observed.wave, programs[i].who);
+        populated = populated || live;
+    }
+    if (!populated || world_us < observed.earliest_us)
+        violated("i: wave %zu ends before a program has run it for the bake time", observed.wave);
     if (!gate.earned)
         violated("e: wave %zu ends without a good answer after its bake", observed.wave);
     memset(&gate, 0, sizeof(gate));
+}
+
+static void check_roster(const struct rollout_roster *roster)
+{
+    int64_t boots = 0;
+    for (int i = 0; i < PROGRAMS; i++)
+        boots += programs[i].boots;
+    if (roster->restarts > boots || roster->restarts < observed.restarts)
+        violated("h: %u restarts are counted, of %lld", roster->restarts, (long long)boots);
+    observed.restarts = roster->restarts;
+    observed.vacated = roster->vacated;
 }
 
 static void take_revision(struct node *n, int64_t revision)
@@ -108,6 +127,7 @@ static void take_revision(struct node *n, int64_t revision)
         violated("f: it goes on after its end, at revision %lld", (long long)revision);
     if ((!back && observed.in & ~in) || (done && observed.in != EVERYBODY))
         violated("b: programs %03x had it, and %03x have it", observed.in, in);
+    check_roster(&s->roster);
     if (s->n_waves > observed.wave || (done && ends))
         check_wave_ends();
     observed.steps += !observed.id || in != observed.in || s->n_waves != observed.wave || ends;

@@ -17,6 +17,20 @@ void program_acknowledge(struct program *p)
                                      (long long)p->seen, fails ? ",\"error\":\"no good\"" : ""));
 }
 
+void program_reboot(struct program *p)
+{
+    p->boots++;
+    cable_close(&p->line);
+}
+
+void program_leave(struct program *p)
+{
+    cable_say(&p->line, "{\"type\":\"leave\"}");
+    p->dead = true;
+    world_run(world_us + 50 * MS);
+    cable_close(&p->line);
+}
+
 static void restart(struct program *p)
 {
     int down = 0;
@@ -62,6 +76,26 @@ static void on_message(struct cable *l, const struct jdoc *m)
         violated("%s has to read everything again", p->who);
 }
 
+/* Reads one config at an interval that is longer than the bake time. */
+static void poll_config(void *context, uint64_t member)
+{
+    struct program *p = context;
+    if (!running)
+        return;
+    bool waits = p->line.open;
+    if (p->line.status) {
+        p->has[0] = span_is(text_at(p->line.answer, "value"), "new");
+        p->line.status = 0;
+        world_call(world_us + 2 * BAKE_S * SECOND, poll_config, p, member);
+        return;
+    }
+    if (!waits) {
+        p->ran = p->ran || observed.in >> (p - programs) & 1;
+        cable_open(&p->line, &hosts[member], "GET /v1/config/a", p->who, "");
+    }
+    world_call(world_us + 5 * MS, poll_config, p, member);
+}
+
 static void tick(void *context, uint64_t count)
 {
     struct program *p = context;
@@ -71,8 +105,12 @@ static void tick(void *context, uint64_t count)
         cable_close(&p->line);
     if (!p->line.open && world_us >= p->away_until_us) {
         p->heard_us = world_us;
-        cable_open(&p->line, &hosts[world_below(MEMBERS)], "GET /v1/subscribe", p->who, NULL);
+        cable_open(&p->line, &hosts[world_below(MEMBERS)], "GET /v1/subscribe",
+                   p->boots ? arena_format(&memory, "%s; boot_id=%d", p->who, p->boots) : p->who,
+                   NULL);
     }
+    if (reaction == LOOPS && p->has[0] && count % 5 == 0)
+        program_reboot(p);
     if (count % 10 == 0)
         cable_say(&p->line, "{\"type\":\"ping\"}");
     if (p->runs < p->seen && !p->fails)
@@ -86,7 +124,7 @@ void programs_begin(int64_t revision, enum reaction how)
     running = true;
     for (int i = 0; i < PROGRAMS; i++) {
         programs[i] = (struct program){
-            .line = { .message = on_message },
+            .line = { .message = how == POLLS ? NULL : on_message },
             .who = arena_format(&memory, "shop; instance=i%d; host=h%u; zone=%c%s", i,
                                 (unsigned)world_random(), "abb"[i % 3],
                                 how == RESTARTS ? "; restarts" : ""),
@@ -94,7 +132,10 @@ void programs_begin(int64_t revision, enum reaction how)
             .runs = revision,
             .fails = how == REPORTS_ERROR,
         };
-        tick(&programs[i], 1);
+        if (how == POLLS)
+            poll_config(&programs[i], (uint64_t)i % MEMBERS);
+        else
+            tick(&programs[i], 1);
     }
 }
 

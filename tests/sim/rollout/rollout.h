@@ -30,10 +30,11 @@ int64_t number_at(const struct jdoc *o, const char *name);
 
 /* ---- programs.c ---- */
 
-enum reaction { RUNS_IT, REPORTS_ERROR, CRASHES, RESTARTS };
+enum reaction { RUNS_IT, REPORTS_ERROR, CRASHES, RESTARTS, LOOPS, POLLS };
 struct program {
     struct cable line;
     const char *who;
+    int boots;             /* how often its process has been replaced */
     int64_t seen, runs;    /* revisions */
     int64_t heard_us;      /* from its member */
     int64_t down_until_us; /* it restarts */
@@ -45,6 +46,8 @@ extern struct program programs[PROGRAMS];
 void programs_begin(int64_t revision, enum reaction reaction);
 void programs_end(void);
 void program_acknowledge(struct program *p);
+void program_reboot(struct program *p); /* kills its process; a new one connects shortly */
+void program_leave(struct program *p);  /* shuts it down for good, in an orderly way */
 
 /* ---- observer.c: what must hold at every revision ---- */
 
@@ -55,6 +58,9 @@ extern struct observed {
     unsigned in, ever; /* programs that have the new values, and that ever had: a bit each */
     int steps;         /* that have changed who has them */
     int64_t first_us, ended_us;
+    int64_t restarts;    /* as counted in the rollout's state */
+    int64_t earliest_us; /* the current wave must not end before this */
+    bool vacated;
     const char *why;
 } observed;
 void observer_begin(int64_t revision);

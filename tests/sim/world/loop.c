@@ -25,6 +25,7 @@ struct loop {
     VEC(struct loop_timer *) timers;
     struct worker *workers[WORKERS_MAX];
     int n_workers;
+    int64_t anchor_ms, tolerance_ms;
     bool stopped, more, woken, signaled;
     void (*on_signal)(void *, int);
     void *signal_context;
@@ -61,7 +62,17 @@ int64_t loop_now_ms(const struct loop *loop)
 
 int64_t loop_wall_ms(const struct loop *loop)
 {
-    return (world_us + loop->host->wall_us) / 1000;
+    int64_t wall_ms = (world_us + loop->host->wall_us) / 1000;
+    int64_t anchored_ms = host_clock_us(loop->host) / 1000 + loop->anchor_ms;
+    bool far =
+        wall_ms > anchored_ms + loop->tolerance_ms || wall_ms < anchored_ms - loop->tolerance_ms;
+    return loop->tolerance_ms && far ? anchored_ms : wall_ms;
+}
+
+void loop_anchor_wall(struct loop *loop, int64_t base_ms, int64_t tolerance_ms)
+{
+    loop->anchor_ms = base_ms;
+    loop->tolerance_ms = tolerance_ms;
 }
 
 uint64_t loop_random(void)

@@ -481,6 +481,17 @@ static void role_write(struct jsonw *w, const struct auth *auth, struct span rol
     jsonw_object_end(w);
 }
 
+static void requested_role_write(struct jsonw *w, const struct auth *auth,
+                                 const struct access_request *a, struct arena *arena)
+{
+    jsonw_object(w);
+    jsonw_put_text(w, "name", a->name);
+    if (a->creates_role)
+        jsonw_put_bool(w, "created", true);
+    permissions_write(w, auth, a->name, arena);
+    jsonw_object_end(w);
+}
+
 static void roles_of(struct jsonw *w, const struct auth *auth, struct span user,
                      struct arena *arena)
 {
@@ -495,8 +506,12 @@ static void roles_of(struct jsonw *w, const struct auth *auth, struct span user,
 static void user_write(struct jsonw *w, const struct auth *auth, struct span user,
                        struct arena *arena)
 {
+    struct span hash;
+    bool no_password;
     jsonw_object(w);
     jsonw_put_text(w, "name", user);
+    if (auth_user_secret(auth, user, &hash, &no_password) && no_password)
+        jsonw_put_bool(w, "no_password", true);
     roles_of(w, auth, user, arena);
     jsonw_object_end(w);
 }
@@ -672,7 +687,7 @@ void rest_respond_access(const struct rest_call *call, const struct access_facts
     case ACCESS_ROLE_SET:
     case ACCESS_ROLE_GRANT:
     case ACCESS_ROLE_REVOKE:
-        role_write(&w, f->auth, a->name, arena);
+        requested_role_write(&w, f->auth, a, arena);
         break;
     }
     http_answer_set_body(out, 200, "application/json", &b, arena);

@@ -54,6 +54,7 @@ struct access_request {
     struct span nonce;    /* the nonce with which the client began the OIDC login */
     bool cookie;          /* for ACCESS_LOGIN: return the token only in a cookie, not in the body */
     struct auth_goal goal; /* the desired state of the user or role, for a set, grant or revoke */
+    bool creates_role;     /* set by the node if a grant names a role that does not exist */
     /* The following fields are for service accounts. */
     bool disabled;   /* true to disable the service account */
     bool rotates;    /* true if the account's other API keys expire after grace_s */

@@ -60,7 +60,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
     if (span_is(name, "format")) {
         a->has_format = true;
         a->import->flags = span_is(value, "flags");
-        *a->detail = "format must be json, yaml or env; or flags, of feature flags";
+        *a->detail = "format must be json, yaml or env for configs, or flags for feature flags";
         if (format_read(value, &a->format))
             return ERR_OK;
         a->format = FORMAT_FLAGS;

@@ -100,9 +100,11 @@ static void clients_write(struct jsonw *w, const struct rollout *r, const struct
     struct rollout_tally zones[ZONES_LISTED_MAX];
     size_t n = rollout_count_units_per_zone(&r->state, c, zones, ZONES_LISTED_MAX);
     jsonw_put_object(w, "clients");
-    tally_write(w, &(struct rollout_tally){ SPAN_NONE, k.units, k.in, k.running, k.failed });
+    tally_write(
+        w, &(struct rollout_tally){ SPAN_NONE, k.units, k.in, k.running, k.failed + k.looping });
     jsonw_put_number(w, "silent", k.silent);
     jsonw_put_number(w, "away", k.away);
+    jsonw_put_number(w, "polling", k.polling + k.others_polling);
     jsonw_put_number(w, "others", k.unnamed);
     jsonw_put_text_if_set(w, "silent_member", c->silent);
     jsonw_object_end(w);
@@ -111,6 +113,26 @@ static void clients_write(struct jsonw *w, const struct rollout *r, const struct
         jsonw_object(w);
         jsonw_put_text_if_set(w, "name", zones[i].name);
         tally_write(w, &zones[i]);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
+/* Writes the totals of restarts and disconnections, and the processes that had any. */
+static void roster_write(struct jsonw *w, const struct rollout_roster *r)
+{
+    jsonw_put_number(w, "restarts", r->restarts);
+    jsonw_put_number(w, "disconnects", r->disconnects);
+    jsonw_put_array(w, "unstable");
+    for (size_t i = 0; i < r->n; i++) {
+        const struct rollout_process *p = &r->items[i];
+        if (!p->restarts && !p->disconnects)
+            continue;
+        jsonw_object(w);
+        jsonw_put_text_if_set(w, "name", p->name);
+        jsonw_put_number(w, "restarts", p->restarts);
+        jsonw_put_number(w, "disconnects", p->disconnects);
+        jsonw_put_bool(w, "crash_loop", p->streak >= ROLLOUT_CRASH_LOOP_RESTARTS);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -125,6 +147,7 @@ static void regions_write(struct jsonw *w, const struct rollout_live_status *tol
         jsonw_object(w);
         jsonw_put_text_if_set(w, "name", told->regions[i].tally.name);
         tally_write(w, &told->regions[i].tally);
+        roster_write(w, &told->regions[i].roster);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -204,6 +227,7 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
         clients_write(w, r, told->census);
     if (told->n_regions)
         regions_write(w, told);
+    roster_write(w, &r->state.roster);
     gates_write(w, r, told->report, arena);
     log_write(w, &r->state);
     http_json_end(w, told->status, arena, out);
@@ -253,6 +277,8 @@ static const char *client_state(uint32_t flags)
         return "failed";
     if (flags & ROLLOUT_CRITICAL)
         return "critical";
+    if (flags & ROLLOUT_IS_GONE)
+        return flags & ROLLOUT_LEFT ? "left" : "gone";
     if (!(flags & ROLLOUT_DELIVERED))
         return "waiting";
     if (flags & ROLLOUT_IS_SILENT)
@@ -279,7 +305,12 @@ void rest_respond_rollout_clients(const struct rollout_rest_request *ask, const 
         jsonw_put_text_if_set(w, "error", c->error);
         jsonw_put_text_if_set(w, "reporter", c->user);
         jsonw_put_number_if_set(w, "wave", (int64_t)wave);
-        jsonw_put_bool(w, "connected", !(c->flags & ROLLOUT_IS_GONE));
+        jsonw_put_bool(w, "connected", !(c->flags & (ROLLOUT_IS_GONE | ROLLOUT_POLLS)));
+        if (c->flags & ROLLOUT_POLLS)
+            jsonw_put_bool(w, "polls", true);
+        const struct rollout_process *p = rollout_roster_find(&r->state.roster, c);
+        jsonw_put_number_if_set(w, "restarts", p ? p->restarts : 0);
+        jsonw_put_number_if_set(w, "disconnects", p ? p->disconnects : 0);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);

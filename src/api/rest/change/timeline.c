@@ -100,8 +100,10 @@ enum err rest_read_timeline(const struct http_request *http, struct arena *arena
     *detail = "a percent escape in the query is not valid";
     enum err e = http_query_each(http->query, arena, parse_query_param, &a);
     if (e == ERR_OK && a.around) {
-        q->since_ms = a.around_ms - a.minutes * MINUTE_MS;
-        q->until_ms = a.around_ms + a.minutes * MINUTE_MS;
+        int64_t since_ms = a.around_ms - a.minutes * MINUTE_MS;
+        int64_t until_ms = a.around_ms + a.minutes * MINUTE_MS;
+        q->since_ms = since_ms > q->since_ms ? since_ms : q->since_ms;
+        q->until_ms = until_ms < q->until_ms ? until_ms : q->until_ms;
     }
     return e;
 }

@@ -113,8 +113,11 @@ bool rest_check(struct rest_call *call, const struct kv *kv, struct arena *arena
 
 bool rest_again(struct rest_call *call, const struct kv *kv, const struct reply *reply)
 {
-    if (reply->err != ERR_OK || reply->type != REQUEST_TXN || reply->txn.succeeded ||
-        kv_compares_hold(kv, &call->guards))
+    if (reply->err != ERR_OK || reply->type != REQUEST_TXN || reply->txn.succeeded)
+        return false;
+    /* A write of an environment has no precondition of the client: its plan made the compares. */
+    bool stale_plan = call->route == ROUTE_ENVIRONMENT && !kv_compares_hold(kv, &call->asked.txn);
+    if (!stale_plan && kv_compares_hold(kv, &call->guards))
         return false;
     call->request = call->asked;
     return true;

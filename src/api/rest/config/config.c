@@ -133,6 +133,7 @@ static void resolved_answer(const struct rest_call *call, const struct kv *kv,
         http_build_error(e, r.detail, arena, out);
         return;
     }
+    item.secret = r.revealed;
     buf_open(&b, arena->alloc);
     buf_open(&tag, arena->alloc);
     jsonw_open(&w, &b);

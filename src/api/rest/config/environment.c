@@ -25,7 +25,7 @@ static enum err read_body(struct span body, struct arena *arena, struct rest_cal
         else if (json_is_string(value) && environment_name_is_valid(name))
             call->parent = arena_copy(arena, name);
         else if (!json_is_null(value))
-            e = member_fault(&call->faults, member, ENVIRONMENT_RULE "; or null", arena, detail);
+            e = member_fault(&call->faults, member, ENVIRONMENT_RULE, arena, detail);
     }
     json_decref(json);
     return e;
@@ -97,6 +97,20 @@ static void record_write(struct jsonw *w, const struct kv_version *v, struct are
     jsonw_object_end(w);
 }
 
+static void write_without_record(struct jsonw *w, struct span name)
+{
+    jsonw_object(w);
+    jsonw_put_text(w, "name", name);
+    jsonw_put_raw(w, "parent", SPAN("null"));
+    jsonw_object_end(w);
+}
+
+static bool has_configs(const struct kv *kv, struct span name, struct arena *arena)
+{
+    struct span found, from = config_key(arena, name, SPAN_NONE);
+    return environment_iterate_names(kv, &from, arena, &found) && span_equal(found, name);
+}
+
 enum { LOOKED_AT_MAX = 5000 };
 
 /* Environments that have configs and no record. False: there are more than are looked at. */
@@ -110,10 +124,7 @@ static bool others_write(struct jsonw *w, const struct rest_call *call, const st
         struct span key = environment_key(arena, name);
         if (!environment_name_is_valid(name) || kv_get(kv, key, 0) || !filter_allows_key(call, key))
             continue;
-        jsonw_object(w);
-        jsonw_put_text(w, "name", name);
-        jsonw_put_raw(w, "parent", SPAN("null"));
-        jsonw_object_end(w);
+        write_without_record(w, name);
     }
     return true;
 }
@@ -157,9 +168,11 @@ void rest_answer_environment(const struct rest_call *call, const struct kv *kv,
     struct buf b;
     struct jsonw w;
     enum err e = find_outcome(call, reply);
-    (void)kv;
-    if (e != ERR_OK) {
-        const char *missing = "there is no such environment, or it has no parent setting";
+    bool implicit = e == ERR_NOT_FOUND && !call->deletes && has_configs(kv, call->key, arena);
+    if (e != ERR_OK && !implicit) {
+        const char *missing = call->deletes
+                                  ? "there is no such environment, or it has no parent setting"
+                                  : "there is no such environment";
         http_build_error(e, e == ERR_NOT_FOUND ? missing : NULL, arena, out);
         return;
     }
@@ -167,6 +180,8 @@ void rest_answer_environment(const struct rest_call *call, const struct kv *kv,
     jsonw_open(&w, &b);
     if (call->deletes)
         jsonw_raw(&w, SPAN("{\"deleted\":true}"));
+    else if (implicit)
+        write_without_record(&w, call->key);
     else
         record_write(&w, (call->writes ? &reply->txn.ops[1].range : &reply->range)->items[0],
                      arena);

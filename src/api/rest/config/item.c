@@ -48,6 +48,8 @@ void config_item_encode(struct jsonw *w, const struct config_item *i)
         jsonw_put_text(w, "from", own);
     config_write_value_and_type(w, i->value, i->type);
     jsonw_put_string_if_set(w, "unresolved", i->unresolved);
+    if (i->secret)
+        jsonw_put_bool(w, "secret", true);
     mark_write(w, i->mark);
     jsonw_put_number(w, "revision", i->revision);
     jsonw_put_time(w, "updated_at", i->updated_ms);

@@ -174,6 +174,7 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
                            .revision = call->revision,
                            .view = view,
                            .secrets = true };
+    bool revealed = false;
     for (page->n = 0; page->n < range->n && work < RESOLVED_PAGE_BYTES; page->n++) {
         const struct kv_version *v = range->items[page->n];
         struct config_item *item = &page->items[page->n];
@@ -181,7 +182,10 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
         config_item_load(kv, view, v, call->environment, item);
         if (!call->resolve)
             continue;
+        r.revealed = false;
         enum err e = resolve(&r, item->mark.key, call->environment, kv_value(v), v->type, &value);
+        item->secret = r.revealed;
+        revealed |= r.revealed;
         if (e == ERR_OK)
             item->value = value;
         else
@@ -194,7 +198,7 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
                                                                     call->environment, arena) };
         work += resolve_reset_limits(&r);
     }
-    return r.revealed;
+    return revealed;
 }
 
 /* Removes inherited configs that are overridden by ones that the caller may not read. */

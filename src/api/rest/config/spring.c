@@ -1,79 +1,167 @@
-/* The Spring Cloud Config endpoint GET /spring/{application}/{profile}[/{label}]. It follows
- * EnvironmentController in spring-cloud-config-server; the response is an Environment with its
- * PropertySources.
+/* The routes of Spring Cloud Config: /spring/{application}/{profiles}[/{label}], which returns
+ * property sources, and /spring[/{label}]/{application}-{profiles}.yml and its like, which merge
+ * them. They follow EnvironmentController in spring-cloud-config-server.
  *
- * A profile maps to an environment, including inherited configs. An application maps to the first
- * segment of a key, and "application" applies to all applications. The key shop/db/url is the
- * property db.url. JSON values are flattened into properties, as Spring's server does with YAML. */
+ * A profile is an environment, and an application is the first segment of a key: shop/db/url is the
+ * property db.url of "shop". A property source has one application's own configs in one
+ * environment, as a file of Spring's repository does. */
+#include "api/rest/config/spring_int.h"
 #include "api/rest/rest_int.h"
+#include "base/check.h"
 #include "base/format.h"
 #include "wire/jdoc/jdoc.h"
 
+#define SHARED "application"
+#define BASE "default"
+
 enum {
-    NAMES_MAX = 4,    /* maximum applications, and separately profiles, per request */
-    SOURCES_MAX = 16, /* property sources, each with up to ENVIRONMENT_LEVELS_MAX ranges */
-    KEYS_MAX = 10000, /* keys per range */
+    APPLICATIONS_MAX = 16,
+    PROFILES_MAX = 32,
+    KEYS_MAX = 10000, /* configs in one property source */
     /* Limits the response size plus the work of resolving references. Flattening repeats a name for
      * every value nested under it, so a small config can produce an arbitrarily large response. */
     ANSWER_BYTES_MAX = 64 << 20,
 };
 
-struct spring_source {
-    struct span environment, application;
-    size_t first, levels; /* index and number of this source's range reads in the transaction */
-};
-
 struct spring_ask {
     struct span name, label; /* as given in the path */
-    struct span applications[NAMES_MAX + 1], profiles[NAMES_MAX];
+    struct span branch;      /* "@LABEL/" if the label is a branch, else empty */
+    enum spring_format format;
+    bool placeholders; /* a merged file has Spring's placeholders replaced */
+    /* In the order of the request, in which later names override earlier ones. */
+    struct span applications[APPLICATIONS_MAX + 1], profiles[PROFILES_MAX];
     size_t n_applications, n_profiles;
-    struct spring_source sources[SOURCES_MAX];
-    size_t n_sources;
+    /* In order of precedence, highest first. Each comes with the profile that it is read for. */
+    struct span *environments, *owners;
+    size_t n_environments;
 };
+
+/* Source i is read by operation i of the transaction. The first source has the highest
+ * precedence. */
+static size_t level_of(const struct spring_ask *a, size_t source)
+{
+    return source / a->n_applications;
+}
+
+static struct span application_of(const struct spring_ask *a, size_t source)
+{
+    return a->applications[a->n_applications - 1 - source % a->n_applications];
+}
+
+static bool contains(const struct span *names, size_t n, struct span name)
+{
+    for (size_t i = 0; i < n; i++)
+        if (span_equal(names[i], name))
+            return true;
+    return false;
+}
 
 /* ---- requests ---- */
 
-/* Splits a list such as "a,b". Returns false if it has too many names or an empty one. */
-static bool parse_names(struct span list, struct span *out, size_t *n)
+/* Removes and returns the text before the separator, or all of it. */
+static struct span cut(struct span *rest, uint8_t separator)
 {
-    *n = 0;
-    while (*n < NAMES_MAX) {
-        const uint8_t *comma = list.len ? memchr(list.data, ',', list.len) : NULL;
-        out[*n] = comma ? span_of(list.data, (size_t)(comma - list.data)) : list;
-        if (!out[(*n)++].len)
-            return false;
-        if (!comma)
-            return true;
-        list = span_from(list, (size_t)(comma - list.data) + 1);
-    }
-    return false;
-}
-
-static struct span next_segment(struct span *rest)
-{
-    const uint8_t *slash = rest->len ? memchr(rest->data, '/', rest->len) : NULL;
-    struct span part = slash ? span_of(rest->data, (size_t)(slash - rest->data)) : *rest;
-    *rest = slash ? span_from(*rest, part.len + 1) : SPAN_NONE;
+    const uint8_t *at = rest->len ? memchr(rest->data, separator, rest->len) : NULL;
+    struct span part = at ? span_of(rest->data, (size_t)(at - rest->data)) : *rest;
+    *rest = at ? span_from(*rest, part.len + 1) : SPAN_NONE;
     return part;
 }
 
-/* Git's default branch names mean the latest revision, so existing client settings keep working. */
-static bool parse_label(struct span label, int64_t *revision)
+/* Spring writes a slash in an application or label as "(_)". */
+static struct span with_slashes(struct span name, struct arena *arena)
 {
-    return !label.len || span_is(label, "main") || span_is(label, "master") ||
-           (number_read(label, revision) && *revision > 0);
+    uint8_t *out = arena_alloc(arena, name.len + 1);
+    size_t len = 0;
+    while (name.len) {
+        bool slash = span_starts(name, SPAN("(_)"));
+        out[len++] = slash ? '/' : name.data[0];
+        name = span_from(name, slash ? 3 : 1);
+    }
+    return span_of(out, len);
 }
 
-/* Spring's server treats /LABEL/APPLICATION-PROFILE.yml as a request for a file, not a profile. */
-static bool is_file_request(struct span profiles)
+/* Appends the names of a list such as "a,b". As in Spring, a repeated name keeps its first place.
+ * Returns false if there are too many names or an empty one. */
+static bool parse_names(struct span list, struct span *out, size_t *n, size_t max)
 {
-    static const char *const suffixes[] = { ".yml", ".yaml", ".properties", ".json" };
-    for (size_t i = 0; i < sizeof(suffixes) / sizeof(suffixes[0]); i++) {
-        size_t len = strlen(suffixes[i]);
-        if (profiles.len > len && span_is(span_from(profiles, profiles.len - len), suffixes[i]))
-            return true;
+    do {
+        struct span name = cut(&list, ',');
+        if (contains(out, *n, name))
+            continue;
+        if (!name.len || *n == max)
+            return false;
+        out[(*n)++] = name;
+    } while (list.data);
+    return true;
+}
+
+/* Git's default branch names mean the latest revision, so existing client settings keep working. */
+static void parse_label(struct spring_ask *a, struct arena *arena, int64_t *revision)
+{
+    int64_t number;
+    if (number_read(a->label, &number) && number > 0)
+        *revision = number;
+    else if (a->label.len && !span_is(a->label, "main") && !span_is(a->label, "master"))
+        a->branch = ARENA_JOIN(arena, SPAN("@"), a->label, SPAN("/"));
+}
+
+/* Splits APPLICATION-PROFILES.EXTENSION at its last hyphen. Returns false for any other name. */
+static bool parse_file_name(struct span file, struct spring_ask *a, struct span *profiles)
+{
+    static const struct {
+        const char *suffix;
+        enum spring_format format;
+    } files[] = { { ".yml", SPRING_YAML },
+                  { ".yaml", SPRING_YAML },
+                  { ".properties", SPRING_PROPERTIES },
+                  { ".json", SPRING_JSON } };
+    for (size_t i = 0; i < sizeof(files) / sizeof(*files); i++) {
+        size_t len = strlen(files[i].suffix);
+        if (file.len <= len || !span_is(span_from(file, file.len - len), files[i].suffix))
+            continue;
+        size_t end = file.len - len, start = end;
+        while (start && file.data[start - 1] != '-')
+            start--;
+        a->format = files[i].format;
+        a->name = span_of(file.data, start ? start - 1 : 0);
+        *profiles = span_of(file.data + start, end - start);
+        return true;
     }
     return false;
+}
+
+static enum err parse_path(struct span path, struct spring_ask *a, struct arena *arena,
+                           const char **detail)
+{
+    struct span first = cut(&path, '/'), second = cut(&path, '/'), profiles = second;
+    struct span third = cut(&path, '/');
+    if (path.len)
+        return http_refuse(detail, ERR_NOT_FOUND,
+                           "plain files are not served: read the config at /v1/config/KEY");
+    a->name = first;
+    a->label = third;
+    if (!third.len && parse_file_name(second.len ? second : first, a, &profiles))
+        a->label = second.len ? first : SPAN_NONE;
+    a->name = with_slashes(a->name, arena);
+    a->label = with_slashes(a->label, arena);
+    a->applications[a->n_applications++] = SPAN(SHARED);
+    if (!parse_names(a->name, a->applications, &a->n_applications, APPLICATIONS_MAX + 1) ||
+        !parse_names(profiles, a->profiles, &a->n_profiles, PROFILES_MAX))
+        return http_refuse(detail, ERR_NOT_FOUND,
+                           "the path is /spring/APPLICATION/PROFILE or "
+                           "/spring/APPLICATION-PROFILE.yml, with up to 16 applications and 32 "
+                           "profiles separated by commas");
+    for (size_t i = 0; i < a->n_profiles; i++)
+        if (!environment_name_is_valid(a->profiles[i]))
+            return http_refuse(detail, ERR_BAD_REQUEST, ENVIRONMENT_RULE);
+    return ERR_OK;
+}
+
+static enum err parse_parameter(void *context, struct span name, struct span value)
+{
+    struct spring_ask *a = context;
+    bool known = a->format != SPRING_SOURCES && span_is(name, "resolvePlaceholders");
+    return known ? query_bool(value, &a->placeholders) : ERR_BAD_REQUEST;
 }
 
 enum err rest_read_spring(const struct http_request *http, struct arena *arena, struct rest_call *c,
@@ -81,35 +169,17 @@ enum err rest_read_spring(const struct http_request *http, struct arena *arena, 
 {
     struct spring_ask *a = ARENA_NEW(arena, struct spring_ask);
     struct span path;
-    if (http->query.len)
-        return http_refuse(detail, ERR_BAD_REQUEST, "there are no parameters here");
     enum err e = part_read(c, arena, &path, detail);
+    if (e == ERR_OK)
+        e = parse_path(path, a, arena, detail);
     if (e != ERR_OK)
         return e;
-    struct span applications = next_segment(&path), profiles = next_segment(&path);
-    a->name = applications;
-    a->label = path;
-    if (!path.len && is_file_request(profiles))
-        return http_refuse(detail, ERR_NOT_FOUND,
-                           "configs are not served as files: request /spring/APPLICATION/PROFILE, "
-                           "or use /v1/export");
-    if (!parse_names(applications, a->applications, &a->n_applications) ||
-        !parse_names(profiles, a->profiles, &a->n_profiles))
-        return http_refuse(detail, ERR_NOT_FOUND,
-                           "the path is /spring/APPLICATION/PROFILE, up to 4 of each with commas");
-    for (size_t i = 0; i < a->n_profiles; i++)
-        if (!environment_name_is_valid(a->profiles[i]))
-            return http_refuse(detail, ERR_BAD_REQUEST, ENVIRONMENT_RULE);
-    if (!parse_label(path, &c->revision))
-        return http_refuse(detail, ERR_NOT_FOUND, "a label is a revision, or main");
-    bool shared = false;
-    for (size_t i = 0; i < a->n_applications; i++)
-        shared = shared || span_is(a->applications[i], "application");
-    if (!shared) { /* add the shared "application" first, as later names override it */
-        memmove(a->applications + 1, a->applications, a->n_applications * sizeof(struct span));
-        a->applications[0] = SPAN("application");
-        a->n_applications++;
-    }
+    a->placeholders = true;
+    if (http_query_each(http->query, arena, parse_parameter, a) != ERR_OK)
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "the only parameter is resolvePlaceholders=true or false, for .yml, "
+                           ".properties and .json");
+    parse_label(a, arena, &c->revision);
     c->spring = a;
     c->resolve = true;
     c->request.serializable = true;
@@ -118,48 +188,91 @@ enum err rest_read_spring(const struct http_request *http, struct arena *arena, 
 
 /* ---- ranges ---- */
 
-static struct kv_op range_of(struct span environment, struct span application, int64_t revision,
-                             struct arena *arena)
+static struct kv_range range_of(const struct rest_call *c, struct span environment, size_t source,
+                                struct arena *arena)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_span(&b, application);
-    buf_text(&b, "/");
-    struct span prefix = config_key(arena, environment, buf_all(&b));
-    buf_close(&b);
-    return (struct kv_op){ .type = KV_OP_RANGE,
-                           .range = { .key = prefix,
-                                      .range_end = kv_prefix_end(prefix, arena),
-                                      .limit = KEYS_MAX,
-                                      .revision = revision,
-                                      .page = true,
-                                      .kept = true } };
+    const struct spring_ask *a = c->spring;
+    struct span prefix = config_key(
+        arena, environment, ARENA_JOIN(arena, a->branch, application_of(a, source), SPAN("/")));
+    return (struct kv_range){ .key = prefix,
+                              .range_end = kv_prefix_end(prefix, arena),
+                              .limit = KEYS_MAX,
+                              .revision = c->revision,
+                              .page = true,
+                              .kept = true };
 }
 
-/* Orders the sources by precedence, highest first: the last profile, and in it the last
- * application. */
-enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena *arena,
-                          const char **detail)
+/* Appends an environment, or moves it to the end. A parent that several profiles share thus comes
+ * after all of them, and what one profile inherits never overrides another's own value. */
+static void place_last(struct spring_ask *a, struct span environment, struct span owner)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < a->n_environments; i++) {
+        if (span_equal(a->environments[i], environment))
+            continue;
+        a->environments[n] = a->environments[i];
+        a->owners[n++] = a->owners[i];
+    }
+    a->environments[n] = environment;
+    a->owners[n] = owner;
+    a->n_environments = n + 1;
+}
+
+/* A role for an environment that has no parent needs no permission on "default". */
+static bool may_read_base(const struct rest_call *c, struct arena *arena)
+{
+    for (size_t i = 0; c->world && c->world->permits && i < c->spring->n_applications; i++) {
+        struct request r = { .type = REQUEST_RANGE, .range = range_of(c, SPAN(BASE), i, arena) };
+        if (c->world->permits(c->world->context, &r) != ERR_OK)
+            return false;
+    }
+    return true;
+}
+
+/* In Spring every profile adds to the properties without a profile. That holds here too, unless
+ * all profiles are environments that were declared with other parents or with none. */
+static enum err order_environments(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     struct spring_ask *a = c->spring;
-    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, SOURCES_MAX * ENVIRONMENT_LEVELS_MAX);
-    size_t n = 0;
-    a->n_sources = 0;
+    size_t max = a->n_profiles * ENVIRONMENT_LEVELS_MAX + 1;
+    bool undeclared = false;
+    a->environments = ARENA_ARRAY(arena, struct span, max);
+    a->owners = ARENA_ARRAY(arena, struct span, max);
+    a->n_environments = 0;
     for (size_t p = a->n_profiles; p-- > 0;) {
         c->environment = a->profiles[p];
         size_t levels = config_levels(c, kv, arena);
         if (levels > 1 && !environment_chain_is_retained(kv, c->revision, arena, c->chain, levels))
             return ERR_COMPACTED;
-        for (size_t i = a->n_applications; i-- > 0;) {
-            if (a->n_sources == SOURCES_MAX)
-                return http_refuse(detail, ERR_BAD_REQUEST,
-                                   "these are too many applications and profiles at once");
-            a->sources[a->n_sources++] =
-                (struct spring_source){ a->profiles[p], a->applications[i], n, levels };
-            for (size_t l = 0; l < levels; l++)
-                ops[n++] = range_of(c->chain[l], a->applications[i], c->revision, arena);
-        }
+        for (size_t i = 0; i < levels; i++)
+            place_last(a, c->chain[i], a->profiles[p]);
+        const struct kv_version *record = NULL;
+        if (kv_get_kept(kv, environment_key(arena, a->profiles[p]), c->revision, &record) !=
+            ERR_COMPACTED)
+            undeclared = undeclared || !record;
     }
+    if (undeclared && !contains(a->environments, a->n_environments, SPAN(BASE)) &&
+        may_read_base(c, arena))
+        place_last(a, SPAN(BASE), SPAN(BASE));
+    return ERR_OK;
+}
+
+enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena *arena,
+                          const char **detail)
+{
+    const struct spring_ask *a = c->spring;
+    enum err e = order_environments(c, kv, arena);
+    if (e != ERR_OK)
+        return e;
+    size_t n = a->n_environments * a->n_applications;
+    if (n > KV_OPS_MAX)
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "these applications, in these profiles and their parents, are more "
+                           "than 128 lookups: request fewer applications or profiles");
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, n);
+    for (size_t i = 0; i < n; i++)
+        ops[i] = (struct kv_op){ .type = KV_OP_RANGE,
+                                 .range = range_of(c, a->environments[level_of(a, i)], i, arena) };
     c->request.type = REQUEST_TXN;
     c->request.txn = (struct kv_txn){ .success = ops, .n_success = n };
     return ERR_OK;
@@ -168,12 +281,15 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
 /* ---- properties ---- */
 
 struct property_writer {
-    struct jsonw *w;
+    const struct rest_call *call;
     struct arena *arena;
-    const struct rollout_view *view;
-    struct buf name;        /* name of the current property */
-    size_t bytes_max, work; /* work is the cost of resolving references, in bytes */
-    enum err err;           /* any error fails the whole response */
+    struct resolving resolving;
+    struct kv_txn_result found; /* the configs of each source */
+    struct jsonw w;
+    json_t *source;  /* collects the properties for a merged file; NULL if they go to w */
+    struct buf name; /* name of the current property */
+    size_t work;     /* the cost of references and of collected properties, in bytes */
+    enum err err;    /* any error fails the whole response */
     const char *detail;
 };
 
@@ -181,27 +297,28 @@ struct property_writer {
  * its reply is pending, so the other references are still requested, in parallel. */
 static bool may_continue(struct property_writer *x)
 {
-    size_t len = x->w->out->len;
+    size_t len = x->w.out->len;
     if (x->err != ERR_OK && x->err != ERR_PROVIDER)
         return false;
-    if (len <= x->bytes_max && len + x->work <= ANSWER_BYTES_MAX)
+    if (len <= x->call->answer_bytes_max && len + x->work <= ANSWER_BYTES_MAX)
         return true;
     x->err = ERR_ANSWER_TOO_LARGE;
-    x->detail = "the properties of this application exceed 64 MiB or --answer-bytes-max: shorten "
-                "the names in its JSON configs, or use fewer configs and references";
+    x->detail = SPRING_TOO_LARGE;
     return false;
 }
 
-static void write_string_property(struct property_writer *x, struct span value)
+static void emit(struct property_writer *x, enum spring_kind kind, struct span value)
 {
-    jsonw_key(x->w, buf_all(&x->name));
-    jsonw_text(x->w, value);
-}
-
-static void write_raw_property(struct property_writer *x, struct span value)
-{
-    jsonw_key(x->w, buf_all(&x->name));
-    jsonw_raw(x->w, value);
+    if (x->source) {
+        x->work += SPRING_NODE_COST + x->name.len + value.len;
+        spring_source_set(x->source, buf_all(&x->name), kind, value, x->arena->alloc);
+        return;
+    }
+    jsonw_key(&x->w, buf_all(&x->name));
+    if (kind == SPRING_TEXT)
+        jsonw_text(&x->w, value);
+    else
+        jsonw_raw(&x->w, value);
 }
 
 /* Writes one property for each value: {"a": [1, {"b": 2}]} becomes a[0] and a[1].b. As in Spring's
@@ -210,18 +327,18 @@ static void write_flattened(struct property_writer *x, const struct jdoc *v)
 {
     size_t len = x->name.len;
     if (v->type == JDOC_STRING)
-        write_string_property(x, v->text);
+        emit(x, SPRING_TEXT, v->text);
     else if (v->type == JDOC_NUMBER)
-        write_raw_property(x, v->text);
+        emit(x, SPRING_LITERAL, v->text);
     else if (v->type == JDOC_BOOL)
-        write_raw_property(x, v->truth ? SPAN("true") : SPAN("false"));
+        emit(x, SPRING_LITERAL, v->truth ? SPAN("true") : SPAN("false"));
     else if (v->type == JDOC_NULL || !v->n)
-        write_string_property(x, SPAN_NONE);
+        emit(x, SPRING_TEXT, SPAN_NONE);
     for (uint32_t i = 0; v->type >= JDOC_ARRAY && i < v->n && may_continue(x); i++) {
         if (v->type == JDOC_ARRAY) {
             buf_format(&x->name, "[%u]", i);
         } else {
-            buf_text(&x->name, len ? "." : "");
+            buf_text(&x->name, len && !span_starts(v->items[i].name, SPAN("[")) ? "." : "");
             buf_span(&x->name, v->items[i].name);
         }
         write_flattened(x, &v->items[i]);
@@ -257,113 +374,238 @@ static void write_property(struct property_writer *x, struct span key, struct sp
                 arena_text(x->arena, key));
         }
     } else if (type == KV_NUMBER || type == KV_BOOLEAN) {
-        write_raw_property(x, value);
+        emit(x, SPRING_LITERAL, value);
     } else if (utf8_valid(value)) {
-        write_string_property(x, value);
+        emit(x, SPRING_TEXT, value);
     } else {
         struct buf b;
         buf_open(&b, x->arena->alloc);
         base64_encode(value, false, &b);
-        write_string_property(x, buf_all(&b));
+        emit(x, SPRING_TEXT, buf_all(&b));
         buf_close(&b);
     }
 }
 
-/* ---- responses ---- */
+/* ---- sources ---- */
 
-static bool source_write(const struct rest_call *c, const struct spring_source *s,
-                         const struct kv *kv, const struct kv_txn_result *all,
-                         struct property_writer *x, struct arena *arena)
+/* Returns a config's key below its application. */
+static struct span relative_key(const struct property_writer *x, size_t source,
+                                const struct kv_version *v)
 {
-    struct kv_txn_result own = { .ops = all->ops + s->first, .n_ops = s->levels };
-    struct resolving r = { .world = c->world,
-                           .kv = kv,
-                           .arena = arena,
-                           .revision = c->revision,
-                           .view = x->view,
-                           .secrets = true };
-    struct kv_range_result found;
-    configs_merge(&own, KEYS_MAX, arena, &found);
-    if (found.more) {
-        x->err = ERR_ANSWER_TOO_LARGE;
-        x->detail = "an application may have 10,000 configs here, inherited ones included";
+    return span_from(rollout_mark(x->resolving.view, v).key,
+                     x->call->request.txn.success[source].range.key.len);
+}
+
+static bool source_has(const struct property_writer *x, size_t source, struct span key)
+{
+    const struct kv_range_result *r = &x->found.ops[source].range;
+    size_t low = 0, high = r->n;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        int order = span_compare(relative_key(x, source, r->items[middle]), key);
+        if (!order)
+            return true;
+        if (order < 0)
+            low = middle + 1;
+        else
+            high = middle;
     }
-    for (size_t i = 0; i < found.n && may_continue(x); i++) {
-        const struct kv_version *v = found.items[i];
-        struct span environment, key, value;
-        struct span full = rollout_mark(x->view, v).key;
-        config_split_key(full, &environment, &key);
-        enum err e = resolve(&r, full, s->environment, kv_value(v), v->type, &value);
-        x->work += resolve_reset_limits(&r);
+    return false;
+}
+
+static bool is_object(const struct kv_version *v)
+{
+    struct span json = kv_value(v);
+    while (json.len && json.data[0] <= ' ')
+        json = span_from(json, 1);
+    return v->type == KV_JSON && span_starts(json, SPAN("{"));
+}
+
+/* Spring's server also sends the values that a higher source overrides. Two kinds are left out
+ * here. A value with references could fail the request or reveal a secret that is not needed. An
+ * inherited object is replaced as a whole, but the client would merge it; the exception is the key
+ * "APPLICATION/", which holds unrelated properties. */
+static bool is_left_out(struct property_writer *x, size_t source, const struct kv_version *v)
+{
+    const struct spring_ask *a = x->call->spring;
+    struct span key = relative_key(x, source, v);
+    bool object = is_object(v);
+    size_t level = level_of(a, source), step = object ? a->n_applications : 1;
+    bool inherited = !span_equal(a->environments[level], a->owners[level]);
+    if (object ? !key.len || !inherited : !resolve_has_references(kv_value(v)))
+        return false;
+    for (size_t higher = source % step; higher < source; higher += step) {
+        x->work += key.len;
+        if (source_has(x, higher, key))
+            return true;
+    }
+    return false;
+}
+
+static void write_properties(struct property_writer *x, size_t source)
+{
+    const struct kv_range_result *found = &x->found.ops[source].range;
+    struct resolving *r = &x->resolving;
+    if (found->more || found->n > KEYS_MAX) {
+        x->err = ERR_ANSWER_TOO_LARGE;
+        x->detail = "an application may have at most 10,000 configs in one environment";
+    }
+    for (size_t i = 0; i < found->n && may_continue(x); i++) {
+        const struct kv_version *v = found->items[i];
+        struct span value, full = rollout_mark(r->view, v).key;
+        if (is_left_out(x, source, v))
+            continue;
+        enum err e = resolve(r, full, r->chain[0], kv_value(v), v->type, &value);
+        x->work += resolve_reset_limits(r);
         if (e == ERR_OK) {
-            write_property(x, span_from(key, s->application.len + 1), value, v->type);
+            write_property(x, relative_key(x, source, v), value, v->type);
             continue;
         }
         /* An unresolved reference must fail the request. Spring would read "${secret:PATH}" as a
          * placeholder with the default PATH, and would replace an omitted property with one from a
          * lower source. The status must not be 404, which Spring treats as "no configs". */
         x->err = err_http(e) == 404 ? ERR_REFERENCE_UNKNOWN : e;
-        x->detail = resolve_error_message(&r, full, s->environment, arena);
+        x->detail = resolve_error_message(r, full, r->chain[0], x->arena);
     }
-    return r.revealed;
 }
 
-static void names_write(struct jsonw *w, const struct span *names, size_t n)
+/* The client acts on a source's name in two ways. It ranks the source above the application's own
+ * application-PROFILE.properties only if the name contains "-PROFILE". And it first requests the
+ * profile "default", whose sources replace later ones of the same name, although their references
+ * were resolved without the profiles. */
+static struct span source_name(const struct spring_ask *a, size_t source, struct arena *arena)
 {
-    jsonw_array(w);
-    for (size_t i = 0; i < n; i++)
-        jsonw_text(w, names[i]);
+    struct span application = application_of(a, source);
+    struct span environment = a->environments[level_of(a, source)];
+    struct span owner = a->owners[level_of(a, source)];
+    if (span_is(environment, BASE))
+        return ARENA_JOIN(arena, SPAN("confman:"), application,
+                          level_of(a, source) ? SPAN(" (inherited)") : SPAN(""));
+    if (contains(a->profiles, a->n_profiles, environment))
+        return ARENA_JOIN(arena, SPAN("confman:"), application, SPAN("-"), environment);
+    return ARENA_JOIN(arena, SPAN("confman:"), application, SPAN("-"), owner,
+                      SPAN(" (inherited from "), environment, SPAN(")"));
+}
+
+/* ---- responses ---- */
+
+static void write_sources(struct property_writer *x, int64_t revision)
+{
+    const struct spring_ask *a = x->call->spring;
+    struct jsonw *w = &x->w;
+    jsonw_object(w);
+    jsonw_put_text(w, "name", a->name);
+    jsonw_put_texts(w, "profiles", a->profiles, a->n_profiles);
+    jsonw_name(w, "label");
+    a->label.len ? jsonw_text(w, a->label) : jsonw_raw(w, SPAN("null"));
+    jsonw_put_string(w, "version", arena_format(x->arena, "%lld", (long long)revision));
+    jsonw_put_raw(w, "state", SPAN("null"));
+    jsonw_put_array(w, "propertySources");
+    /* Empty sources are sent too: on a refresh the client keeps a source that has disappeared. */
+    for (size_t i = 0; i < x->found.n_ops; i++) {
+        jsonw_object(w);
+        jsonw_put_text(w, "name", source_name(a, i, x->arena));
+        jsonw_put_object(w, "source");
+        write_properties(x, i);
+        jsonw_object_end(w);
+        jsonw_object_end(w);
+    }
     jsonw_array_end(w);
+    jsonw_object_end(w);
+}
+
+static void write_file(struct property_writer *x)
+{
+    const struct spring_ask *a = x->call->spring;
+    struct spring_file file = { .format = a->format,
+                                .placeholders = a->placeholders,
+                                .sources = json_array(),
+                                .arena = x->arena,
+                                .out = x->w.out };
+    for (size_t i = x->found.n_ops; i-- > 0;) {
+        x->source = json_object();
+        json_array_append_new(file.sources, x->source);
+        write_properties(x, i);
+    }
+    if (may_continue(x) && x->err == ERR_OK) {
+        file.budget = ANSWER_BYTES_MAX - x->work;
+        x->err = spring_file_write(&file, &x->detail);
+    }
+    json_decref(file.sources);
+}
+
+static struct kv_range_result keys_below(const struct property_writer *x, struct span prefix,
+                                         int64_t limit)
+{
+    struct kv_range_result found;
+    struct kv_range range = { .key = prefix,
+                              .range_end = kv_prefix_end(prefix, x->arena),
+                              .limit = limit,
+                              .keys_only = true,
+                              .page = true };
+    enum err e = kv_range(x->resolving.kv, &range, x->arena, &found);
+    CHECK(e == ERR_OK);
+    return found;
+}
+
+/* A branch exists if it has a config, of any application, in a requested or declared environment.
+ * The client's first request, for "default", must also succeed if only profiles have values. */
+static bool branch_exists(const struct property_writer *x)
+{
+    const struct spring_ask *a = x->call->spring;
+    struct span records = keys_prefix(KEYS_ENV);
+    for (size_t i = 0; i < a->n_environments; i++)
+        if (keys_below(x, config_key(x->arena, a->environments[i], a->branch), 1).n)
+            return true;
+    struct kv_range_result declared = keys_below(x, records, ENVIRONMENTS_MAX);
+    for (size_t i = 0; i < declared.n; i++) {
+        struct span name = span_from(kv_key(declared.items[i]), records.len);
+        if (keys_below(x, config_key(x->arena, name, a->branch), 1).n)
+            return true;
+    }
+    return false;
 }
 
 void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const struct reply *reply,
                         struct arena *arena, struct http_answer *out)
 {
     const struct spring_ask *a = c->spring;
-    struct buf b, name;
-    struct jsonw w;
-    bool revealed = false;
-    buf_open(&b, arena->alloc);
-    buf_open(&name, arena->alloc);
-    struct property_writer x = { .w = &w,
+    const struct rollout_view *view = view_of_call(c, kv, arena);
+    struct property_writer x = { .call = c,
                                  .arena = arena,
-                                 .view = view_of_call(c, kv, arena),
-                                 .bytes_max = c->answer_bytes_max };
-    struct kv_txn_result found = configs_served(c, x.view, &reply->txn, arena);
-    buf_open(&x.name, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_text(&w, "name", a->name);
-    jsonw_name(&w, "profiles");
-    names_write(&w, a->profiles, a->n_profiles);
-    jsonw_name(&w, "label");
-    a->label.len ? jsonw_text(&w, a->label) : jsonw_raw(&w, SPAN("null"));
-    buf_format(&name, "%lld", (long long)(c->revision ? c->revision : reply->revision));
-    jsonw_put_text(&w, "version", buf_all(&name));
-    jsonw_put_array(&w, "propertySources");
-    for (size_t i = 0; i < a->n_sources; i++) {
-        buf_reset(&name);
-        buf_text(&name, "confman:");
-        buf_span(&name, a->sources[i].environment);
-        buf_text(&name, "/");
-        buf_span(&name, a->sources[i].application);
-        jsonw_object(&w);
-        jsonw_put_text(&w, "name", buf_all(&name));
-        jsonw_put_object(&w, "source");
-        revealed = source_write(c, &a->sources[i], kv, &found, &x, arena) || revealed;
-        jsonw_object_end(&w);
-        jsonw_object_end(&w);
+                                 .found = configs_served(c, view, &reply->txn, arena),
+                                 .resolving = { .world = c->world,
+                                                .kv = kv,
+                                                .arena = arena,
+                                                .revision = c->revision,
+                                                .view = view,
+                                                .secrets = true,
+                                                .chain = a->environments,
+                                                .levels = a->n_environments } };
+    struct buf b;
+    if (a->branch.len && !branch_exists(&x)) {
+        http_build_error(ERR_NOT_FOUND,
+                         "no such label: use main, a revision, or a branch with configs below "
+                         "@LABEL/, as from confman import spring --below @LABEL/",
+                         arena, out);
+        return;
     }
-    jsonw_array_end(&w);
-    jsonw_object_end(&w);
+    buf_open(&b, arena->alloc);
+    buf_open(&x.name, arena->alloc);
+    jsonw_open(&x.w, &b);
+    if (a->format == SPRING_SOURCES)
+        write_sources(&x, c->revision ? c->revision : reply->revision);
+    else
+        write_file(&x);
     buf_close(&x.name);
-    buf_close(&name);
     if (may_continue(&x) && x.err == ERR_OK) {
-        http_answer_set_body(out, 200, "application/json", &b, arena);
+        bool json = a->format == SPRING_SOURCES || a->format == SPRING_JSON;
+        http_answer_set_body(out, 200, json ? "application/json" : "text/plain;charset=UTF-8", &b,
+                             arena);
     } else {
         buf_close(&b);
         http_build_error(x.err, x.detail, arena, out);
     }
-    if (revealed)
+    if (x.resolving.revealed)
         http_answer_add_header(out, "cache-control", SPAN("no-store"));
 }

@@ -76,6 +76,10 @@ static enum err take_subscribe(void *context, struct span name, struct span valu
                    ? ERR_OK
                    : http_refuse(a->detail, ERR_BAD_REQUEST, "own must be true or false");
     }
+    if (span_is(name, "secrets"))
+        return query_bool(value, &m->secrets) == ERR_OK
+                   ? ERR_OK
+                   : http_refuse(a->detail, ERR_BAD_REQUEST, "secrets must be true or false");
     if (span_is(name, "revision")) {
         m->has_revision = true;
         return watch_token_read(value, &m->region, &m->revision)
@@ -96,7 +100,7 @@ static enum err take_subscribe(void *context, struct span name, struct span valu
                                     : http_refuse(a->detail, ERR_BAD_REQUEST, "topic " PUSH_TOPICS);
     return http_refuse(a->detail, ERR_BAD_REQUEST,
                        "unknown query parameter; known are: topic key prefix flags environment own "
-                       "revision client instance service ns");
+                       "revision client instance service ns secrets");
 }
 
 static enum err subscribe_call(struct asking *a)
@@ -117,7 +121,7 @@ static enum err subscribe_call(struct asking *a)
         if (!watch_token_read(seen, &a->push->region, &a->push->revision))
             return http_refuse(a->detail, ERR_BAD_REQUEST, "last-event-id must be a revision");
     }
-    bool asks = a->wants || a->push->topic != PUSH_OF_CONFIGS;
+    bool asks = a->wants || a->push->secrets || a->push->topic != PUSH_OF_CONFIGS;
     a->push->ask = asks ? PUSH_SUBSCRIBE : PUSH_PING;
     const char *why = asks ? push_wants(a->push, a->wants) : NULL;
     return why ? http_refuse(a->detail, ERR_BAD_REQUEST, why) : ERR_OK;
@@ -310,6 +314,8 @@ static void item_of(struct jsonw *w, const struct delivery_item *i)
         jsonw_put_bool(w, "own", true);
     jsonw_put_string(w, "state", delivery_state_name(i->state));
     jsonw_put_number(w, "wanted_revision", i->due);
+    if (i->old_secret)
+        jsonw_put_bool(w, "old_secret", true);
     if (i->revision_ms) {
         jsonw_put_number(w, "revision", i->revision);
         jsonw_put_time(w, "revision_since", i->revision_ms);

@@ -103,6 +103,23 @@ static enum err take_labels(struct reading *r, const json_t *value)
     return ERR_OK;
 }
 
+static enum err take_named_secrets(struct reading *r, const json_t *list)
+{
+    struct span name_space, path;
+    struct buf b;
+    bool good = json_is_array(list) && json_array_size(list) <= PUSH_NAMED_SECRETS_MAX;
+    buf_open(&b, r->arena->alloc);
+    for (size_t i = 0; good && i < json_array_size(list); i++) {
+        struct span name = jsonr_span(json_array_get(list, i));
+        good = push_split_secret_name(name, &name_space, &path);
+        buf_sized(&b, name);
+    }
+    r->out->named_secrets = arena_take(r->arena, &b);
+    return good ? ERR_OK
+                : http_refuse(r->detail, ERR_BAD_REQUEST,
+                              "/uses_secrets: must be an array of at most 100 NAMESPACE/PATH");
+}
+
 static enum err take_want(struct reading *r, enum delivery_kind kind, struct span text)
 {
     r->wants++;
@@ -169,10 +186,13 @@ static enum err take_member(struct reading *r, const char *name, const json_t *v
         return take_number(r, name, value, &m->has_runs, &m->runs);
     if (strcmp(name, "labels") == 0)
         return take_labels(r, value);
-    bool *yes = strcmp(name, "own") == 0     ? &m->own
-                : strcmp(name, "waves") == 0 ? &m->waves
-                : strcmp(name, "fresh") == 0 ? &m->fresh
-                                             : NULL;
+    if (strcmp(name, "uses_secrets") == 0)
+        return take_named_secrets(r, value);
+    bool *yes = strcmp(name, "own") == 0       ? &m->own
+                : strcmp(name, "secrets") == 0 ? &m->secrets
+                : strcmp(name, "waves") == 0   ? &m->waves
+                : strcmp(name, "fresh") == 0   ? &m->fresh
+                                               : NULL;
     if (yes) {
         *yes = json_is_true(value);
         return json_is_boolean(value) ? ERR_OK : wrong_member(r, name, "must be true or false");
@@ -222,11 +242,19 @@ static const char *wants_service(struct push_message *m, size_t wants)
                : NULL;
 }
 
+static bool misplaces_secrets(const struct push_message *m)
+{
+    return (m->secrets || m->named_secrets.len) &&
+           (m->topic != PUSH_OF_CONFIGS || m->kind == DELIVERY_FLAGS);
+}
+
 const char *push_wants(struct push_message *m, size_t wants)
 {
     m->has_text = wants > 0;
     if (!environment_name_is_valid(m->environment))
         return ENVIRONMENT_RULE;
+    if (misplaces_secrets(m))
+        return "secrets and uses_secrets belong to a subscription to a key or prefix";
     if (m->topic == PUSH_OF_SERVICES)
         return wants_service(m, wants);
     if (m->service.len || m->ns.len)
@@ -250,7 +278,7 @@ static enum err read_ask(struct reading *r)
             return ERR_OK;
         }
     return http_refuse(r->detail, ERR_BAD_REQUEST,
-                       "/type: must be hello, subscribe, unsubscribe, ack or ping");
+                       "/type: must be hello, subscribe, unsubscribe, ack, leave or ping");
 }
 
 static enum err read_members(struct reading *r, json_t *json)
@@ -661,6 +689,7 @@ void push_encode_welcome(int64_t revision, uint64_t member, const char *stream, 
     jsonw_put_string_if_set(&w, "stream", stream);
     jsonw_put_number(&w, "ping_ms", ping_ms);
     jsonw_put_bool(&w, "waves", true);
+    jsonw_put_bool(&w, "secrets", true);
     jsonw_put_text_if_set(&w, "labels", labels);
     places_write(&w, p);
     jsonw_object_end(&w);

@@ -42,6 +42,9 @@ struct push_message {
     bool fresh;              /* true if the client read `revision` with this connection's labels */
     bool has_reads;          /* true if the subscribe message has the field "reads" */
     struct span reads;
+    bool secrets; /* true if the client wants to be notified of changed secrets */
+    /* The field "uses_secrets": each "NAMESPACE/PATH" as written by buf_sized. */
+    struct span named_secrets;
     struct span error;   /* in an ack message: why the client could not apply the revision */
     struct span region;  /* the region that issued `revision`; empty if not given */
     struct span service; /* the service to watch, for PUSH_OF_SERVICES; empty for all */
@@ -91,6 +94,42 @@ bool push_encode_changes(const struct kv *kv, const struct delivery_scope *s,
                          struct buf *out);
 /* Appends the start of a message: the opening brace, the type and the subscription's id. */
 void push_begin_message(enum push_server_type tell, int64_t id, struct buf *out);
+
+/* ---- secret_changes.c ---- */
+
+enum {
+    PUSH_NAMED_SECRETS_MAX = 100, /* entries of "uses_secrets" */
+    PUSH_STAGGER_RANGE = 1000,    /* the field "stagger" is below this */
+};
+
+/* Describes which secrets a subscriber uses: those that its configs refer to, also through other
+ * configs, and those that it has named. Only what world->permits allows to be read counts. */
+struct secret_user {
+    const struct kv *kv;
+    const struct config_callbacks *world;
+    const struct rollout_view *view;
+    const struct span *levels; /* the environments of its configs, nearest first */
+    size_t n_levels;
+    struct span text; /* a prefix or, if `exact`, a key */
+    bool exact;
+    struct span named; /* as push_message.named_secrets */
+    int64_t since;     /* the revision to compare with; above 0 */
+    int64_t now_ms;
+};
+struct secret_changes {
+    int64_t revision; /* of the last write to one of the secrets; 0 if none has changed */
+    struct span json; /* an array with their names and versions */
+};
+/* Finds the secrets in use whose newest version is not the one of revision user->since. */
+struct secret_changes push_find_secret_changes(const struct secret_user *user, struct arena *arena);
+/* Appends the body of a "secrets" message, which follows push_begin_message. */
+void push_encode_secret_changes(const struct secret_changes *c, int64_t revision, int stagger,
+                                struct buf *out);
+/* Splits "NAMESPACE/PATH". Returns false if it is not the name of a secret. */
+bool push_split_secret_name(struct span name, struct span *name_space, struct span *path);
+bool push_is_secret_key(struct span key);
+/* True if a stored config refers to the secret with this store key. */
+bool push_secret_is_referenced(const struct links *links, struct span key, struct arena *arena);
 
 /* Reconnection advice for a client: how long to wait, and which other members to try. */
 struct push_reconnect {

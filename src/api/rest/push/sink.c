@@ -99,8 +99,9 @@ enum err rest_read_sinks(const struct http_request *http, struct arena *arena, s
 
 static void write_status(struct jsonw *w, const struct sink_status *s)
 {
-    static const char *const reported[] = { "type",    "target",  "revision",  "error",
-                                            "changes", "retries", "snapshots", "skipped" };
+    static const char *const reported[] = { "type",     "target",  "revision",  "error",
+                                            "changes",  "retries", "snapshots", "skipped",
+                                            "repaired", "extra" };
     jsonw_object(w);
     jsonw_put_text(w, "name", s->name);
     jsonw_put_text(w, "state", s->state);

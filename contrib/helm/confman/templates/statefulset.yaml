@@ -1,0 +1,144 @@
+{{- $name := include "confman.name" . }}
+{{- $domain := include "confman.domain" . }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if and $running (not .Values.membersRemoved) }}
+{{- if lt (int .Values.replicas) (int $running.spec.replicas) }}
+{{- fail "fewer pods would leave dead members that count towards the quorum: remove them with `confman member remove`, and then set membersRemoved=true" }}
+{{- end }}
+{{- end }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "confman.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ $name }}-members
+  replicas: {{ .Values.replicas }}
+  # No member becomes ready alone, so they have to start together.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- include "confman.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "confman.labels" . | nindent 8 }}
+      annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ . | quote }}
+        {{- end }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . | quote }}
+      {{- end }}
+      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
+      {{- if .Values.oneMemberPerNode }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "confman.selector" . | nindent 18 }}
+      {{- end }}
+      containers:
+        - name: confman
+          image: {{ printf "%s:%s" (required "set image.repository to the image that you built from the Containerfile" .Values.image.repository) (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args:
+            - server
+            - --name=$(POD_NAME)
+            - --data-dir=/var/lib/confman/data
+            - --initial-cluster={{ include "confman.members" . }}
+            - --auto-join
+            - --listen=0.0.0.0:2379
+            - --listen-peers=0.0.0.0:2380
+            - --listen-metrics=http://0.0.0.0:2381
+            - --advertise-client=https://$(POD_NAME).{{ $domain }}:2379
+            - --cert-file=/etc/confman/tls/tls.crt
+            - --key-file=/etc/confman/tls/tls.key
+            {{- if .Values.tls.clientCertificates }}
+            - --trusted-ca-file=/etc/confman/tls/ca.crt
+            {{- end }}
+            - --peer-cert-file=/etc/confman/tls/tls.crt
+            - --peer-key-file=/etc/confman/tls/tls.key
+            - --peer-trusted-ca-file=/etc/confman/tls/ca.crt
+            # Other certificates of the same CA, such as those of clients, must not pass as members.
+            - --peer-cert-allowed-hostname={{ $name }}-0.{{ $domain }}
+            - --seal-key-file=/etc/confman/credentials/seal.key
+            - --initial-root-password-file=/etc/confman/credentials/root-password
+            {{- range $key, $value := .Values.settings }}
+            {{- /* Helm reads numbers as floats, and would print large ones with an exponent. */}}
+            - {{ printf "--%s=%v" $key (ternary (int64 $value) $value (kindIs "float64" $value)) | quote }}
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            # For the command line under `kubectl exec`.
+            - name: CONFMAN_ENDPOINT
+              value: $(POD_NAME).{{ $domain }}:2379
+            - name: CONFMAN_CACERT
+              value: /etc/confman/tls/ca.crt
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
+          # A member answers no probe while it waits for the others or reads its checkpoint.
+          startupProbe:
+            httpGet: {path: /health/live, port: metrics}
+            periodSeconds: 2
+            failureThreshold: 900
+          livenessProbe:
+            httpGet: {path: /health/live, port: metrics}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /health/ready, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/confman}
+            - {name: tls, mountPath: /etc/confman/tls, readOnly: true}
+            - {name: credentials, mountPath: /etc/confman/credentials, readOnly: true}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        - name: tls
+          secret:
+            secretName: {{ .Values.tls.secretName | default (printf "%s-tls" $name) | quote }}
+            defaultMode: 288  # 0440
+        - name: credentials
+          secret:
+            secretName: {{ .Values.credentials.secretName | default (printf "%s-credentials" $name) | quote }}
+            defaultMode: 288  # 0440
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ . | quote }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size | quote }}

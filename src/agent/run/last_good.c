@@ -1,0 +1,157 @@
+/* The cache of the last values that the program ran well with.
+ *
+ * --cache-file holds libconfman's snapshot of the configs, which has no secrets. If the values
+ * contain secrets and there is a --cache-key-file, a second file holds all variables and files,
+ * encrypted. That file is replaced or removed first, so it is never older than the snapshot. */
+#include <string.h>
+#include <unistd.h>
+#include "agent/run/run.h"
+#include "base/format.h"
+#include "cli/message.h"
+#include "cli/output.h"
+#include "io/cipher/cipher.h"
+#include "io/file/file.h"
+#include "libconfman/confman.h"
+
+enum { ENCRYPTED_BYTES_MAX = 64 << 20 };
+
+static const char *encrypted_path(const struct options *o, struct arena *arena)
+{
+    return arena_format(arena, "%s.secrets", option_text(o, "cache-file"));
+}
+
+/* The associated data ties the file to the options from which its contents were built. */
+static struct span associated_data(const struct options *o, struct arena *arena)
+{
+    static const char *const texts[] = { "environment", "prefix", "namespace" };
+    static const char *const lists[] = { "map", "file", "secret" };
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, "confman run cache 1");
+    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
+        buf_sized(&b, span_text(option_text_or(o, texts[i], "")));
+    for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++) {
+        const struct option_list *list = option_list(o, lists[i]);
+        buf_varint(&b, (uint64_t)list->n);
+        for (int k = 0; k < list->n; k++)
+            buf_sized(&b, span_text(list->items[k]));
+    }
+    return arena_take(arena, &b);
+}
+
+int last_good_open(struct last_good *cache, const struct options *o)
+{
+    char why[CIPHER_WHY_MAX];
+    const char *key_file = option_text(o, "cache-key-file");
+    *cache = (struct last_good){ .o = o, .has_key = key_file != NULL };
+    if (key_file && !option_text(o, "cache-file"))
+        return cli_complain(EXIT_USAGE, "run: --cache-key-file needs --cache-file");
+    if (key_file && cipher_key_file(key_file, cache->key, why) != ERR_OK)
+        return cli_complain(EXIT_USAGE, "run: --cache-key-file: %s", why);
+    return EXIT_DONE;
+}
+
+void last_good_close(struct last_good *cache)
+{
+    cipher_wipe(cache->key, sizeof(cache->key));
+}
+
+static enum err remove_if_present(const char *path)
+{
+    enum err e = file_remove(path);
+    return e == ERR_NOT_FOUND ? ERR_OK : e;
+}
+
+static enum err save_encrypted(const struct last_good *cache, const struct rendered *r,
+                               struct arena *arena)
+{
+    const char *path = encrypted_path(cache->o, arena);
+    struct buf plain, box;
+    if (!cache->has_key || !r->has_secrets)
+        return remove_if_present(path);
+    buf_open(&plain, &cli_heap);
+    buf_open(&box, &cli_heap);
+    buf_room(&plain, 4 * sizeof(uint64_t) + r->variables.len + r->files.len); /* never moved */
+    buf_u64(&plain, (uint64_t)r->revision);
+    buf_u64(&plain, r->configs_hash);
+    buf_u64(&plain, r->n_variables);
+    buf_u64(&plain, r->variables.len);
+    buf_span(&plain, buf_all(&r->variables));
+    buf_span(&plain, buf_all(&r->files));
+    cipher_seal(cache->key, associated_data(cache->o, arena), buf_all(&plain), &box);
+    cipher_wipe(plain.data, plain.len);
+    buf_close(&plain);
+    return write_private_file(path, arena_take(arena, &box));
+}
+
+void last_good_save(const struct last_good *cache, const struct rendered *r)
+{
+    struct arena arena;
+    if (!r->snapshot)
+        return;
+    arena_open(&arena, &cli_heap);
+    enum err e = save_encrypted(cache, r, &arena);
+    if (e == ERR_OK)
+        e = write_private_file(option_text(cache->o, "cache-file"),
+                               span_of(r->snapshot->body, r->snapshot->body_size));
+    if (e != ERR_OK)
+        cli_complain(EXIT_DONE, "run: the cache file is not updated: %s", file_why());
+    arena_close(&arena);
+}
+
+/* Returns nothing if the file cannot be read. */
+static struct span read_encrypted(const char *path, struct arena *arena)
+{
+    struct file *f;
+    struct span bytes = SPAN_NONE;
+    uint64_t size;
+    if (file_open(path, FILE_READ, &f) != ERR_OK)
+        return bytes;
+    if (file_size(f, &size) == ERR_OK && size && size <= ENCRYPTED_BYTES_MAX) {
+        uint8_t *data = arena_alloc(arena, size);
+        if (file_read(f, 0, data, size) == ERR_OK)
+            bytes = span_of(data, size);
+    }
+    file_close(f);
+    return bytes;
+}
+
+static bool decode(struct span plain, struct rendered *r)
+{
+    struct span variables;
+    uint64_t revision, hash, n, len;
+    if (!span_u64(&plain, &revision) || !span_u64(&plain, &hash) || !span_u64(&plain, &n) ||
+        !span_u64(&plain, &len) || !span_take(&plain, len, &variables))
+        return false;
+    r->revision = (int64_t)revision;
+    r->configs_hash = hash;
+    r->n_variables = n;
+    r->has_secrets = true;
+    buf_span(&r->variables, variables);
+    buf_span(&r->files, plain);
+    return true;
+}
+
+bool last_good_decrypt(const struct last_good *cache, struct rendered *r)
+{
+    struct arena arena;
+    struct buf plain;
+    if (!cache->has_key)
+        return false;
+    arena_open(&arena, &cli_heap);
+    buf_open(&plain, &cli_heap);
+    const char *path = encrypted_path(cache->o, &arena);
+    bool good = cipher_open(cache->key, associated_data(cache->o, &arena),
+                            read_encrypted(path, &arena), &plain) &&
+                decode(buf_all(&plain), r);
+    if (!good && access(path, F_OK) == 0)
+        cli_complain(EXIT_DONE,
+                     "run: %s is not used: it is damaged, or was written with another key or "
+                     "other options",
+                     path);
+    if (plain.cap)
+        cipher_wipe(plain.data, plain.cap);
+    buf_close(&plain);
+    arena_close(&arena);
+    return good;
+}

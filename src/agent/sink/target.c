@@ -1,0 +1,91 @@
+/* What all kinds of sink target share: their lifetime, position errors, and the comparison of their
+ * listed content with the cluster's. */
+#include <stdio.h>
+#include "agent/sink/sink.h"
+#include "io/cipher/cipher.h"
+
+const struct target_ops *target_ops_of(const struct sink_settings *settings)
+{
+    static const struct target_ops *const targets[] = { &postgres_target, &redis_target,
+                                                        &kafka_target, &webhook_target };
+    return targets[settings->type];
+}
+
+void target_init(struct target *t, const struct sink_settings *settings, const char *name)
+{
+    *t = (struct target){ .settings = settings, .name = name };
+    alloc_heap(&t->heap);
+    arena_open(&t->arena, &t->heap);
+    arena_open(&t->scratch, &t->heap);
+    sink_set_open(&t->content, &t->heap);
+}
+
+void target_free(struct target *t)
+{
+    sink_set_close(&t->content);
+    arena_close(&t->scratch);
+    arena_close(&t->arena);
+}
+
+bool target_read_password(struct target *t)
+{
+    const struct sink_settings *s = t->settings;
+    const char *file = s->secret_file ? s->secret_file : s->password_file;
+    char why[CIPHER_WHY_MAX];
+    return !file || cipher_text_file(file, t->password, sizeof(t->password), why) == ERR_OK ||
+           sink_set_error(&t->fault, true, "%s", why);
+}
+
+void sink_set_position(char position[POSITION_MAX], struct span text)
+{
+    snprintf(position, POSITION_MAX, "%.*s", SPAN_ARG(text));
+}
+
+bool target_set_position_error(struct target *t)
+{
+    return sink_set_error(
+        &t->fault, false,
+        "the target's position has changed: it lost writes, or another runner wrote");
+}
+
+bool target_check_same_cluster(struct target *t, const char *position)
+{
+    return !position[0] || span_starts(span_text(position), span_text(t->cluster)) ||
+           t->settings->overwrite ||
+           sink_set_error(&t->fault, true,
+                          "the target is filled by another cluster; overwrite takes it over");
+}
+
+bool target_entry_is_current(struct target *t, const struct sink_entry *e,
+                             const struct feed_change *c)
+{
+    if (!e || !e->present || e->version != c->version)
+        return false;
+    uint64_t digest = target_ops_of(t->settings)->digest(t, c);
+    arena_reset(&t->scratch);
+    return e->digest == digest;
+}
+
+bool target_entry_is_covered(const struct target *t, const struct sink_entry *e)
+{
+    const struct feed_change c = { .flag = e->flag, .environment = e->environment, .key = e->key };
+    return e->present && sink_exports_change(t->settings, &c);
+}
+
+struct sink_entry *target_add_message(struct target *t, struct feed_change *c, struct span message)
+{
+    sink_message_read(message, c);
+    struct sink_entry *e = sink_set_put_change(&t->content, c);
+    e->digest = message.len ? sink_message_digest(message) : 0;
+    return e;
+}
+
+uint64_t target_message_digest(struct target *t, const struct feed_change *c)
+{
+    struct buf message;
+    buf_open(&message, &t->heap);
+    sink_message_write(c, &message);
+    uint64_t digest = sink_message_digest(buf_all(&message));
+    buf_close(&message);
+    return digest;
+}

@@ -1,0 +1,206 @@
+/* `confman sink verify`: compares a sink's target with the cluster, and changes neither.
+ *
+ * It works beside an active runner. It picks a revision, waits until the runner has reached it,
+ * lists the target, and compares the list with that revision. Names that were written after that
+ * revision are left out, because the target may hold either version. Values are never printed. */
+#include <inttypes.h>
+#include <poll.h>
+#include "agent/sink/sink.h"
+#include "cli/message.h"
+#include "cli/output.h"
+
+enum { WAIT_STEP_MS = 100, PRINTED_MAX = 1000 };
+
+struct verifier {
+    struct target target;
+    struct session session;
+    struct arena arena; /* holds one page */
+    struct feed_cursor cursor;
+    struct sink_set changed; /* the names that were written after the cursor */
+    int64_t compared, differences;
+};
+
+static int read_page(struct verifier *v, const struct feed_cursor *cursor, const struct span *from,
+                     struct feed_page *page)
+{
+    arena_reset(&v->arena);
+    return session_read_feed_page(&v->session, cursor, from, &v->arena, page);
+}
+
+/* Sets *behind if an active runner has yet to write changes up to the cursor. */
+static int is_runner_behind(struct verifier *v, bool *behind)
+{
+    struct feed_page page = { .more = true };
+    int status = session_peek_status(&v->session, behind);
+    const char *colon = strrchr(v->session.report.position, ':');
+    if (status != EXIT_DONE || !*behind || !colon ||
+        !feed_cursor_read(span_text(colon + 1), &page.cursor))
+        return status;
+    while (status == EXIT_DONE && page.more && !page.n &&
+           page.cursor.revision <= v->cursor.revision) {
+        const struct feed_cursor after = page.cursor;
+        status = read_page(v, &after, NULL, &page);
+    }
+    if (status == EXIT_DONE)
+        *behind = page.n && page.changes[0].revision <= v->cursor.revision;
+    return status == SESSION_COMPACTED ? EXIT_DONE : status;
+}
+
+static int wait_for_runner(struct verifier *v)
+{
+    int64_t end_ms = loop_lasting_ms() + v->target.settings->timeout_s * 1000;
+    for (;;) {
+        bool behind;
+        int status = is_runner_behind(v, &behind);
+        if (status != EXIT_DONE || !behind)
+            return status;
+        if (loop_lasting_ms() > end_ms) {
+            puts("the sink is still catching up, so its backlog counts as differences");
+            return EXIT_DONE;
+        }
+        (void)poll(NULL, 0, WAIT_STEP_MS);
+    }
+}
+
+static int list_target(struct verifier *v)
+{
+    struct target *t = &v->target;
+    const struct target_ops *ops = target_ops_of(t->settings);
+    bool good = target_read_password(t) && ops->open(t) && ops->list(t);
+    if (t->connection)
+        (void)ops->close(t);
+    return good ? EXIT_DONE
+                : cli_complain(EXIT_UNREACHABLE, "sink %s: cannot read the target: %s", t->name,
+                               t->fault.why);
+}
+
+/* Collects the names that were written between the cursor and the cluster's current revision. */
+static int collect_later_changes(struct verifier *v)
+{
+    struct feed_page page;
+    int status = read_page(v, &(struct feed_cursor){ 0 }, &SPAN("\xff"), &page);
+    if (status != EXIT_DONE)
+        return status;
+    int64_t newest = page.cursor.revision;
+    page = (struct feed_page){ .cursor = v->cursor, .more = true };
+    while (status == EXIT_DONE && page.more && page.cursor.revision <= newest) {
+        const struct feed_cursor after = page.cursor;
+        status = read_page(v, &after, NULL, &page);
+        for (size_t i = 0; status == EXIT_DONE && i < page.n; i++)
+            (void)sink_set_put_change(&v->changed, &page.changes[i]);
+    }
+    return status;
+}
+
+static void print_difference(struct verifier *v, const char *kind, const struct feed_change *c,
+                             const char *detail)
+{
+    if (v->differences++ >= PRINTED_MAX)
+        return;
+    printf("%-8s %s ", kind, c->flag ? "flag" : "config");
+    write_name(c->key);
+    fputs(" in environment ", stdout);
+    write_name(c->environment);
+    printf("%s\n", detail);
+}
+
+static void compare_entry(struct verifier *v, const struct feed_change *c)
+{
+    struct sink_entry *e = sink_set_find(&v->target.content, c);
+    if (e)
+        e->verified = true;
+    if (sink_set_find(&v->changed, c))
+        return;
+    v->compared++;
+    if (!e || !e->present)
+        print_difference(v, "missing", c, "");
+    else if (e->version > 0 && e->version != c->version)
+        print_difference(v, "differs", c,
+                         arena_format(&v->arena,
+                                      ": the target has version %" PRId64 ", not %" PRId64,
+                                      e->version, c->version));
+    else if (!target_entry_is_current(&v->target, e, c))
+        print_difference(v, "differs", c, ": the target has other content");
+}
+
+static int compare_all(struct verifier *v)
+{
+    struct feed_page page = { .more = true };
+    struct span from = SPAN("");
+    while (page.more) {
+        int status = read_page(v, &v->cursor, &from, &page);
+        if (status != EXIT_DONE)
+            return status;
+        for (size_t i = 0; i < page.n; i++)
+            compare_entry(v, &page.changes[i]);
+        from = arena_copy(&v->target.arena, page.next);
+    }
+    for (const struct sink_entry *e = v->target.content.first; e; e = e->next) {
+        const struct feed_change c = { .flag = e->flag,
+                                       .environment = e->environment,
+                                       .key = e->key };
+        if (!e->verified && target_entry_is_covered(&v->target, e) &&
+            !sink_set_find(&v->changed, &c))
+            print_difference(v, "extra", &c, "");
+    }
+    return EXIT_DONE;
+}
+
+static int print_summary(const struct verifier *v)
+{
+    size_t changed = 0;
+    for (const struct sink_entry *e = v->changed.first; e; e = e->next)
+        changed++;
+    if (v->differences > PRINTED_MAX)
+        printf("and %" PRId64 " more\n", v->differences - PRINTED_MAX);
+    printf("configs and flags compared at revision %" PRId64 ": %" PRId64 "; differences: %" PRId64,
+           v->cursor.revision, v->compared, v->differences);
+    if (changed)
+        printf("; left out because they changed meanwhile: %zu", changed);
+    putchar('\n');
+    fflush(stdout);
+    return v->differences ? cli_complain(EXIT_REFUSED,
+                                         "sink %s: the target differs from the cluster; a running "
+                                         "sink repairs it, and --resync also deletes what is extra",
+                                         v->target.name)
+                          : EXIT_DONE;
+}
+
+static int verify(struct verifier *v)
+{
+    static int (*const steps[])(struct verifier *) = { wait_for_runner, list_target,
+                                                       collect_later_changes, compare_all };
+    struct feed_page page;
+    /* A page that starts after the last key is empty, and has the newest revision. */
+    int status = read_page(v, &v->cursor, &SPAN("\xff"), &page);
+    if (status == EXIT_DONE)
+        v->cursor = page.cursor;
+    for (size_t i = 0; status == EXIT_DONE && i < sizeof(steps) / sizeof(*steps); i++)
+        status = steps[i](v);
+    if (status == SESSION_COMPACTED)
+        return cli_complain(EXIT_UNREACHABLE,
+                            "sink %s: the history was compacted during the comparison; try again",
+                            v->target.name);
+    return status == EXIT_DONE ? print_summary(v) : status;
+}
+
+int sink_verify(const struct options *o, const struct sink_settings *settings, struct arena *arena)
+{
+    if (!target_ops_of(settings)->list)
+        return cli_complain(EXIT_USAGE,
+                            "sink %s: a %s cannot be read, so it cannot be verified; "
+                            "confman sink run --resync sends everything again",
+                            o->args[1], sink_type_name(settings->type));
+    struct verifier *v = ARENA_NEW(arena, struct verifier);
+    target_init(&v->target, settings, o->args[1]);
+    v->target.read_only = true;
+    session_init(&v->session, o, settings, arena);
+    arena_open(&v->arena, &cli_heap);
+    sink_set_open(&v->changed, &cli_heap);
+    int status = verify(v);
+    sink_set_close(&v->changed);
+    arena_close(&v->arena);
+    session_free(&v->session);
+    target_free(&v->target);
+    return status;
+}

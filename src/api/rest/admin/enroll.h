@@ -1,0 +1,30 @@
+/* enroll: the parsed requests for the cluster CA and join tokens, which node/enroll handles. */
+#pragma once
+#include <stdint.h>
+#include "base/span.h"
+
+enum enroll_verb {
+    ENROLL_GET_TRUST,
+    ENROLL_GET_STATUS,
+    ENROLL_CREATE_CA,
+    ENROLL_ROTATE_CA,
+    ENROLL_FINISH_ROTATION,
+    ENROLL_LIST_TOKENS,
+    ENROLL_CREATE_TOKEN,
+    ENROLL_REVOKE_TOKEN,
+    ENROLL_JOIN,
+};
+
+enum { ENROLL_TEXT_MAX = 16384 }; /* maximum length of any string in a request */
+
+/* Omitted fields are empty or 0. */
+struct enroll_request {
+    enum enroll_verb verb;
+    struct span certificate, key; /* the operator's own CA */
+    struct span token_id;
+    int64_t uses, ttl_s;
+    struct span region, this_region; /* for a token that admits a region */
+    struct span token, csr, name, host, replace;
+    int64_t peer_port;
+    bool own_seal; /* the joining machine has its own seal settings, and needs no key */
+};

@@ -1,0 +1,470 @@
+/* Merges property sources into one file, as EnvironmentController in spring-cloud-config-server
+ * does. A value is kept as a jansson string whose first byte is its enum spring_kind, so that
+ * numbers keep their digits. */
+#include "api/rest/config/spring_int.h"
+#include "base/format.h"
+#include "base/number.h"
+
+enum { NESTING_MAX = 64 /* of the parts of a name, and separately of placeholders */ };
+
+struct merging {
+    const struct spring_file *file;
+    json_t *lookup;   /* every property of every source, for placeholders */
+    struct span name; /* of the current property */
+    size_t cost;
+    enum err err;
+    const char *detail;
+};
+
+static bool charge(struct merging *m, size_t bytes)
+{
+    m->cost += bytes;
+    if (m->err == ERR_OK && m->cost + m->file->out->len > m->file->budget) {
+        m->err = ERR_ANSWER_TOO_LARGE;
+        m->detail = SPRING_TOO_LARGE;
+    }
+    return m->err == ERR_OK;
+}
+
+static void refuse(struct merging *m, const char *why)
+{
+    if (m->err != ERR_OK)
+        return;
+    m->err = ERR_BAD_REQUEST;
+    m->detail = arena_format(m->file->arena, "property %.200s %s",
+                             arena_text(m->file->arena, m->name), why);
+}
+
+static json_t *get(const json_t *object, struct span name)
+{
+    return json_object_getn(object, name.len ? (const char *)name.data : "", name.len);
+}
+
+/* Takes over the reference to the value, and returns the value. */
+static json_t *set(json_t *object, struct span name, json_t *value)
+{
+    json_object_setn_new_nocheck(object, name.len ? (const char *)name.data : "", name.len, value);
+    return value;
+}
+
+static struct span name_at(void *at)
+{
+    return span_of(json_object_iter_key(at), json_object_iter_key_len(at));
+}
+
+static struct span text_of(const json_t *value)
+{
+    return span_from(jsonr_span(value), 1);
+}
+
+/* Returns the index of the byte, or the length if there is none. */
+static size_t index_of(struct span s, uint8_t byte)
+{
+    const uint8_t *at = s.len ? memchr(s.data, byte, s.len) : NULL;
+    return at ? (size_t)(at - s.data) : s.len;
+}
+
+void spring_source_set(json_t *source, struct span name, enum spring_kind kind, struct span value,
+                       struct alloc *alloc)
+{
+    struct buf b;
+    buf_open(&b, alloc);
+    buf_u8(&b, (uint8_t)kind);
+    buf_span(&b, value);
+    set(source, name, json_stringn_nocheck((const char *)b.data, b.len));
+    buf_close(&b);
+}
+
+/* ---- merging ---- */
+
+/* If the name continues with an index such as [12], removes it and returns true. */
+static bool take_index(struct span *rest, int64_t *index)
+{
+    size_t end = 1;
+    if (!span_starts(*rest, SPAN("[")))
+        return false;
+    while (end < rest->len && rest->data[end] >= '0' && rest->data[end] <= '9')
+        end++;
+    if (end == rest->len || rest->data[end] != ']' ||
+        !number_read(span_of(rest->data + 1, end - 1), index))
+        return false;
+    *rest = span_from(*rest, end + 1);
+    return true;
+}
+
+/* Later sources override earlier ones. All names with the same text before "[" are replaced
+ * together, so that a list is never a mixture of two. */
+static json_t *merge(struct merging *m)
+{
+    json_t *merged = json_object(), *lists = json_object();
+    for (size_t i = 0; i < json_array_size(m->file->sources); i++) {
+        json_t *source = json_array_get(m->file->sources, i), *own = json_object();
+        for (void *at = json_object_iter(source); at; at = json_object_iter_next(source, at)) {
+            struct span name = name_at(at), root = span_of(name.data, index_of(name, '['));
+            json_t *to = root.len == name.len ? merged : get(own, root);
+            if (!to)
+                to = set(own, root, json_object());
+            set(to, name, json_incref(json_object_iter_value(at)));
+            set(m->lookup, name, json_incref(json_object_iter_value(at)));
+            if (to == merged) /* an empty list, or a list written as "a,b" */
+                json_object_deln(lists, (const char *)name.data, name.len);
+        }
+        for (void *at = json_object_iter(own); at; at = json_object_iter_next(own, at))
+            set(lists, name_at(at), json_incref(json_object_iter_value(at)));
+        json_decref(own);
+    }
+    for (void *at = json_object_iter(lists); at; at = json_object_iter_next(lists, at)) {
+        json_t *list = json_object_iter_value(at);
+        json_object_deln(merged, json_object_iter_key(at), json_object_iter_key_len(at));
+        for (void *item = json_object_iter(list); item; item = json_object_iter_next(list, item))
+            set(merged, name_at(item), json_incref(json_object_iter_value(item)));
+    }
+    json_decref(lists);
+    return merged;
+}
+
+/* ---- placeholders ---- */
+
+/* Returns the length of the placeholder at the start of the text, or 0 if there is none. */
+static size_t placeholder_len(struct merging *m, struct span text)
+{
+    size_t open = 0, i = 1;
+    if (!span_starts(text, SPAN("${")))
+        return 0;
+    do {
+        open += text.data[i] == '{';
+        open -= text.data[i] == '}';
+    } while (++i < text.len && open);
+    return charge(m, i) && !open ? i : 0;
+}
+
+static void expand(struct merging *m, struct span text, int depth, struct buf *out);
+
+/* A placeholder that names no property and has no default stays as it is. */
+static void expand_placeholder(struct merging *m, struct span whole, int depth, struct buf *out)
+{
+    struct span inside = span_of(whole.data + 2, whole.len - 3);
+    size_t colon = 0;
+    while (colon < inside.len && inside.data[colon] != ':') {
+        size_t nested = placeholder_len(m, span_from(inside, colon));
+        colon += nested ? nested : 1;
+    }
+    size_t start = out->len;
+    expand(m, span_of(inside.data, colon), depth, out);
+    const json_t *value = get(m->lookup, span_from(buf_all(out), start));
+    out->len = start;
+    if (value)
+        expand(m, text_of(value), depth, out);
+    else if (colon < inside.len)
+        expand(m, span_from(inside, colon + 1), depth, out);
+    else
+        buf_span(out, whole);
+}
+
+static void expand(struct merging *m, struct span text, int depth, struct buf *out)
+{
+    if (depth > NESTING_MAX)
+        refuse(m, "has placeholders that are circular or more than 64 deep");
+    charge(m, text.len + SPRING_NODE_COST);
+    while (text.len && m->err == ERR_OK) {
+        size_t len = placeholder_len(m, text);
+        if (len) {
+            expand_placeholder(m, span_of(text.data, len), depth + 1, out);
+        } else if (span_starts(text, SPAN("\\${"))) {
+            buf_text(out, "${");
+            len = 3;
+        } else {
+            m->cost += text.data[0] < ' ' || text.data[0] == 0x7f ? sizeof("\\u0000") : 0;
+            buf_u8(out, text.data[len++]);
+        }
+        text = span_from(text, len);
+    }
+}
+
+static void expand_all(struct merging *m, json_t *merged)
+{
+    struct buf b;
+    buf_open(&b, m->file->arena->alloc);
+    for (void *at = json_object_iter(merged); at; at = json_object_iter_next(merged, at)) {
+        struct span value = jsonr_span(json_object_iter_value(at));
+        m->name = name_at(at);
+        buf_reset(&b);
+        buf_u8(&b, value.data[0]);
+        expand(m, span_from(value, 1), 0, &b);
+        json_object_iter_set_new(merged, at, json_stringn_nocheck((const char *)b.data, b.len));
+    }
+    buf_close(&b);
+}
+
+/* ---- nesting ---- */
+
+/* Returns the length of the name's first part, which ends at a dot or before an index. */
+static size_t part_len(struct span name)
+{
+    size_t len = 0;
+    int64_t index;
+    for (; len < name.len && name.data[len] != '.'; len++) {
+        struct span rest = span_from(name, len);
+        if (take_index(&rest, &index))
+            break;
+    }
+    return len;
+}
+
+/* Returns a new reference to what holds the rest of a name: the value itself if nothing is left. */
+static json_t *holder_for(struct span rest, json_t *value)
+{
+    if (!rest.len)
+        return json_incref(value);
+    return rest.data[0] == '.' ? json_object() : json_array();
+}
+
+static bool fits(const json_t *holder, struct span rest)
+{
+    return rest.len && (rest.data[0] == '.' ? json_is_object(holder) : json_is_array(holder));
+}
+
+/* Each step function consumes one part of *rest, and returns the node that it leads to. */
+static json_t *step_into_list(struct merging *m, json_t *list, struct span *rest, json_t *value)
+{
+    int64_t index;
+    if (!take_index(rest, &index))
+        return NULL;
+    while (json_array_size(list) <= (uint64_t)index && charge(m, SPRING_NODE_COST))
+        json_array_append_new(list, json_null());
+    json_t *item = json_array_get(list, (size_t)index);
+    if (!json_is_null(item))
+        return fits(item, *rest) ? item : NULL;
+    json_array_set_new(list, (size_t)index, holder_for(*rest, value));
+    return json_array_get(list, (size_t)index);
+}
+
+/* If "a" has a value, "a.b" stays one name beside it, as with the levels of loggers. */
+static json_t *step_into_map(json_t *map, struct span *rest, json_t *value)
+{
+    struct span name = span_from(*rest, 1), key = span_of(name.data, part_len(name));
+    json_t *child = get(map, key);
+    *rest = span_from(name, key.len);
+    if (json_is_string(child) && span_starts(*rest, SPAN("."))) {
+        *rest = SPAN_NONE;
+        return set(map, name, json_incref(value));
+    }
+    if (!child)
+        return set(map, key, holder_for(*rest, value));
+    return fits(child, *rest) ? child : NULL;
+}
+
+static void insert(struct merging *m, json_t *root, struct span name, json_t *value)
+{
+    struct buf dotted;
+    buf_open(&dotted, m->file->arena->alloc);
+    buf_u8(&dotted, '.');
+    buf_span(&dotted, name);
+    struct span rest = buf_all(&dotted);
+    json_t *at = root;
+    m->name = name;
+    for (int depth = 0; at && rest.len && charge(m, SPRING_NODE_COST); depth++) {
+        if (depth == NESTING_MAX)
+            at = NULL;
+        else if (json_is_array(at))
+            at = step_into_list(m, at, &rest, value);
+        else
+            at = step_into_map(at, &rest, value);
+    }
+    if (!at)
+        refuse(m, "cannot be nested: it has more than 64 parts, or another property uses a part of "
+                  "its name as a different type; request .properties instead");
+    buf_close(&dotted);
+}
+
+static size_t count_dots(struct span name)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < name.len; i++)
+        n += name.data[i] == '.';
+    return n < NESTING_MAX ? n : NESTING_MAX;
+}
+
+/* Inserts the names with fewer dots first, so that "a" is never lost to an earlier "a.b". */
+static json_t *nest(struct merging *m, json_t *merged)
+{
+    json_t *root = json_object(), *by_dots[NESTING_MAX + 1] = { 0 };
+    for (void *at = json_object_iter(merged); at; at = json_object_iter_next(merged, at)) {
+        json_t **group = &by_dots[count_dots(name_at(at))];
+        if (!*group)
+            *group = json_object();
+        set(*group, name_at(at), json_incref(json_object_iter_value(at)));
+    }
+    for (size_t i = 0; i <= NESTING_MAX; i++) {
+        json_t *group = by_dots[i];
+        for (void *at = json_object_iter(group); at; at = json_object_iter_next(group, at))
+            insert(m, root, name_at(at), json_object_iter_value(at));
+        json_decref(group);
+    }
+    return root;
+}
+
+/* ---- output ---- */
+
+static void write_json(struct merging *m, struct jsonw *w, json_t *v)
+{
+    if (!charge(m, 0)) {
+        jsonw_raw(w, SPAN("null"));
+    } else if (json_is_object(v)) {
+        jsonw_object(w);
+        for (void *at = json_object_iter(v); at; at = json_object_iter_next(v, at)) {
+            jsonw_key(w, name_at(at));
+            write_json(m, w, json_object_iter_value(at));
+        }
+        jsonw_object_end(w);
+    } else if (json_is_array(v)) {
+        jsonw_array(w);
+        for (size_t i = 0; i < json_array_size(v); i++)
+            write_json(m, w, json_array_get(v, i));
+        jsonw_array_end(w);
+    } else if (json_is_null(v)) {
+        jsonw_raw(w, SPAN("null"));
+    } else if (jsonr_span(v).data[0] == SPRING_TEXT) {
+        jsonw_text(w, text_of(v));
+    } else {
+        jsonw_raw(w, text_of(v));
+    }
+}
+
+/* True if every YAML parser reads the text as a string without quotes. */
+static bool is_plain(struct span text)
+{
+    static const char *const reserved[] = { "y",   "n",    "yes",   "no",  "on",
+                                            "off", "true", "false", "null" };
+    char lower[8] = "";
+    for (size_t i = 0; i < text.len; i++) {
+        uint8_t c = text.data[i], low = c | 0x20;
+        if ((low < 'a' || low > 'z') && (!i || !c || !strchr("0123456789-_./", c)))
+            return false;
+        if (i < sizeof(lower) - 1)
+            lower[i] = (char)low;
+    }
+    for (size_t i = 0; i < sizeof(reserved) / sizeof(*reserved); i++)
+        if (strcmp(lower, reserved[i]) == 0)
+            return false;
+    return text.len > 0;
+}
+
+/* Returns the code of the character at the start of the text if YAML does not allow it unescaped,
+ * or reads it as a line break; otherwise -1. */
+static int unprintable(struct span text)
+{
+    const uint8_t *c = text.data;
+    if (c[0] < ' ' || c[0] == 0x7f)
+        return c[0];
+    if (text.len > 1 && c[0] == 0xc2 && c[1] < 0xa0)
+        return c[1];
+    if (text.len < 3 || (c[0] & 0xf0) != 0xe0)
+        return -1;
+    int code = (c[0] & 0x0f) << 12 | (c[1] & 0x3f) << 6 | (c[2] & 0x3f);
+    return code == 0x2028 || code == 0x2029 || code == 0xfeff || code >= 0xfffe ? code : -1;
+}
+
+static void write_yaml_text(struct buf *out, struct span text)
+{
+    if (is_plain(text)) {
+        buf_span(out, text);
+        return;
+    }
+    buf_u8(out, '"');
+    while (text.len) {
+        int code = unprintable(text);
+        if (code >= 0) {
+            buf_format(out, "\\u%04x", (unsigned)code);
+        } else {
+            buf_text(out, text.data[0] == '"' || text.data[0] == '\\' ? "\\" : "");
+            buf_u8(out, text.data[0]);
+        }
+        text = span_from(text, (size_t)(1 + (code >= 0x80) + (code >= 0x800)));
+    }
+    buf_u8(out, '"');
+}
+
+static void write_yaml(struct merging *m, json_t *v, int indent);
+
+static void write_yaml_child(struct merging *m, json_t *v, int indent)
+{
+    struct buf *out = m->file->out;
+    if (json_is_object(v) || json_is_array(v)) {
+        buf_u8(out, '\n');
+        write_yaml(m, v, indent + 2);
+        return;
+    }
+    buf_u8(out, ' ');
+    if (json_is_null(v))
+        buf_text(out, "null");
+    else if (jsonr_span(v).data[0] == SPRING_TEXT)
+        write_yaml_text(out, text_of(v));
+    else
+        buf_span(out, text_of(v));
+    buf_u8(out, '\n');
+}
+
+static void write_yaml(struct merging *m, json_t *v, int indent)
+{
+    struct buf *out = m->file->out;
+    for (size_t i = 0; i < json_array_size(v) && charge(m, 0); i++) {
+        buf_format(out, "%*s-", indent, "");
+        write_yaml_child(m, json_array_get(v, i), indent);
+    }
+    for (void *at = json_object_iter(v); at && charge(m, 0); at = json_object_iter_next(v, at)) {
+        buf_format(out, "%*s", indent, "");
+        write_yaml_text(out, name_at(at));
+        buf_u8(out, ':');
+        write_yaml_child(m, json_object_iter_value(at), indent);
+    }
+}
+
+/* Spring's server escapes nothing. Line breaks are escaped here, or they would start a property. */
+static void write_line_part(struct buf *out, struct span text)
+{
+    for (size_t i = 0; i < text.len; i++) {
+        if (text.data[i] == '\n' || text.data[i] == '\r')
+            buf_text(out, text.data[i] == '\n' ? "\\n" : "\\r");
+        else
+            buf_u8(out, text.data[i]);
+    }
+}
+
+static void write_lines(struct buf *out, json_t *merged)
+{
+    for (void *at = json_object_iter(merged); at; at = json_object_iter_next(merged, at)) {
+        buf_text(out, out->len ? "\n" : "");
+        write_line_part(out, name_at(at));
+        buf_text(out, ": ");
+        write_line_part(out, text_of(json_object_iter_value(at)));
+    }
+}
+
+static void write_nested(struct merging *m, json_t *merged)
+{
+    json_t *root = nest(m, merged);
+    struct jsonw w;
+    jsonw_open(&w, m->file->out);
+    if (m->err == ERR_OK && (m->file->format == SPRING_JSON || !json_object_size(root)))
+        write_json(m, &w, root);
+    else
+        write_yaml(m, root, 0);
+    json_decref(root);
+}
+
+enum err spring_file_write(const struct spring_file *file, const char **detail)
+{
+    struct merging m = { .file = file, .lookup = json_object() };
+    json_t *merged = merge(&m);
+    if (file->placeholders)
+        expand_all(&m, merged);
+    if (m.err == ERR_OK && file->format == SPRING_PROPERTIES)
+        write_lines(file->out, merged);
+    else if (m.err == ERR_OK)
+        write_nested(&m, merged);
+    json_decref(merged);
+    json_decref(m.lookup);
+    *detail = m.detail;
+    return m.err;
+}

@@ -1,0 +1,29 @@
+/* spring_int: merges Spring's property sources into one YAML, properties or JSON file. */
+#pragma once
+#include "base/arena.h"
+#include "base/buf.h"
+#include "base/err.h"
+#include "wire/json/json.h"
+
+enum spring_format { SPRING_SOURCES, SPRING_YAML, SPRING_PROPERTIES, SPRING_JSON };
+enum spring_kind { SPRING_TEXT = 't', SPRING_LITERAL = 'l' }; /* a literal is a number or boolean */
+enum { SPRING_NODE_COST = 128 }; /* bytes charged for each value that is kept in memory */
+
+#define SPRING_TOO_LARGE                                                                           \
+    "the properties of this application exceed 64 MiB or --answer-bytes-max: shorten the names "   \
+    "in its JSON configs, or use fewer configs and references"
+
+struct spring_file {
+    enum spring_format format;
+    bool placeholders; /* true to replace ${name} and ${name:default} */
+    json_t *sources;   /* an array of objects, with the lowest precedence first */
+    size_t budget;     /* bytes of output, memory and work that may be used */
+    struct arena *arena;
+    struct buf *out;
+};
+
+/* Adds a property to an object of spring_file.sources. */
+void spring_source_set(json_t *source, struct span name, enum spring_kind kind, struct span value,
+                       struct alloc *alloc);
+/* Returns ERR_ANSWER_TOO_LARGE, or ERR_BAD_REQUEST if the properties have no such form. */
+enum err spring_file_write(const struct spring_file *file, const char **detail) MUST_CHECK;

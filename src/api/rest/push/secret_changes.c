@@ -1,0 +1,168 @@
+/* Finds the secrets that a subscriber uses and that have changed. Nothing is decrypted. */
+#include "api/rest/push/push.h"
+#include "api/rest/rest_int.h"
+#include "base/format.h"
+#include "base/hash.h"
+#include "base/map.h"
+#include "core/secret/secret.h"
+
+struct search {
+    const struct secret_user *user;
+    struct arena *arena;
+    struct map seen;       /* store keys of the secrets that were examined, by their hash */
+    struct secret *record; /* scratch space */
+    struct jsonw w;
+    int64_t revision;
+};
+
+bool push_split_secret_name(struct span name, struct span *name_space, struct span *path)
+{
+    const uint8_t *slash = name.len ? memchr(name.data, '/', name.len) : NULL;
+    if (!slash)
+        return false;
+    *name_space = span_of(name.data, (size_t)(slash - name.data));
+    *path = span_from(name, name_space->len + 1);
+    return secret_namespace_good(*name_space) && secret_path_good(*path);
+}
+
+/* Returns the ciphertext of the newest version, or nothing if it cannot be read. Each write has a
+ * new nonce, so the ciphertext identifies a version; metadata changes and key rotations keep it. */
+static struct span newest_ciphertext(struct search *x, const struct kv_version *v, int64_t *number)
+{
+    if (!v || secret_read(kv_value(v), x->record) != ERR_OK)
+        return SPAN_NONE;
+    const struct secret_version *newest = secret_find(x->record, 0);
+    if (!newest || newest->destroyed || secret_deleted(newest, x->user->now_ms))
+        return SPAN_NONE;
+    *number = newest->number;
+    return newest->sealed;
+}
+
+static bool may_read(const struct secret_user *u, struct span key)
+{
+    struct request r = { .type = REQUEST_RANGE, .range = { .key = key } };
+    return u->world->permits(u->world->context, &r) == ERR_OK;
+}
+
+static void examine_secret(void *context, struct span name_space, struct span path)
+{
+    struct search *x = context;
+    const struct secret_user *u = x->user;
+    struct span *key = ARENA_NEW(x->arena, struct span);
+    *key = secret_store_key(name_space, path, x->arena);
+    const struct span *seen = map_get(&x->seen, hash_bytes(*key, 0));
+    if (seen && span_equal(*seen, *key))
+        return;
+    map_set(&x->seen, hash_bytes(*key, 0), key);
+    const struct kv_version *now = kv_get(u->kv, *key, 0);
+    if ((now && now->mod_revision <= u->since) || !may_read(u, *key))
+        return;
+    /* After a compaction the earlier version is unknown, and any later write counts as a change. */
+    int64_t version = 0, earlier;
+    struct span before = newest_ciphertext(x, kv_get(u->kv, *key, u->since), &earlier);
+    if (span_equal(before, newest_ciphertext(x, now, &version)))
+        return;
+    int64_t revision = now ? now->mod_revision : kv_revision(u->kv);
+    x->revision = revision > x->revision ? revision : x->revision;
+    jsonw_object(&x->w);
+    jsonw_put_text(&x->w, "namespace", name_space);
+    jsonw_put_text(&x->w, "path", path);
+    if (version)
+        jsonw_put_number(&x->w, "version", version);
+    else
+        jsonw_put_bool(&x->w, "deleted", true);
+    jsonw_object_end(&x->w);
+}
+
+static bool is_overridden(const struct secret_user *u, size_t level, struct span name,
+                          struct arena *arena)
+{
+    for (size_t i = 0; i < level; i++) {
+        struct span key = config_key(arena, u->levels[i], name);
+        if (rollout_select_version(u->view, key, kv_get(u->kv, key, 0)))
+            return true;
+    }
+    return false;
+}
+
+/* Follows the references of one config as a read would. If one fails, so would the read, and the
+ * secrets behind it are not in use. */
+static void examine_config(struct search *x, size_t level, const struct kv_version *v)
+{
+    const struct secret_user *u = x->user;
+    struct span key = rollout_mark(u->view, v).key, environment, name, value;
+    struct arena scratch;
+    arena_open(&scratch, x->arena->alloc);
+    struct resolving r = { .world = u->world,
+                           .kv = u->kv,
+                           .arena = &scratch,
+                           .view = u->view,
+                           .on_secret = examine_secret,
+                           .on_secret_context = x };
+    config_split_key(key, &environment, &name);
+    if (!is_overridden(u, level, name, &scratch))
+        r.err = resolve(&r, key, u->levels[0], kv_value(v), v->type, &value);
+    arena_close(&scratch);
+}
+
+static void examine_environment(struct search *x, size_t level)
+{
+    const struct secret_user *u = x->user;
+    struct kv_range range = { .key = config_key(x->arena, u->levels[level], u->text) };
+    struct kv_range_result found;
+    if (!u->exact)
+        range.range_end = kv_prefix_end(range.key, x->arena);
+    if (kv_range(u->kv, &range, x->arena, &found) != ERR_OK)
+        return;
+    rollout_apply_view_to_range(u->view, &range, x->arena, &found);
+    for (size_t i = 0; i < found.n; i++)
+        if (resolve_has_references(kv_value(found.items[i])))
+            examine_config(x, level, found.items[i]);
+}
+
+struct secret_changes push_find_secret_changes(const struct secret_user *user, struct arena *arena)
+{
+    struct arena scratch;
+    struct buf json;
+    struct span rest = user->named, name, name_space, path;
+    arena_open(&scratch, arena->alloc);
+    buf_open(&json, arena->alloc);
+    struct search x = { .user = user, .arena = &scratch };
+    x.record = arena_alloc(&scratch, sizeof(*x.record));
+    map_open(&x.seen, arena->alloc);
+    jsonw_open(&x.w, &json);
+    jsonw_array(&x.w);
+    while (rest.len && span_sized(&rest, rest.len, &name))
+        if (push_split_secret_name(name, &name_space, &path))
+            examine_secret(&x, name_space, path);
+    for (size_t level = 0; level < user->n_levels; level++)
+        examine_environment(&x, level);
+    jsonw_array_end(&x.w);
+    map_close(&x.seen);
+    arena_close(&scratch);
+    return (struct secret_changes){ x.revision, arena_take(arena, &json) };
+}
+
+bool push_is_secret_key(struct span key)
+{
+    return span_starts(key, keys_prefix(KEYS_SECRET));
+}
+
+bool push_secret_is_referenced(const struct links *links, struct span key, struct arena *arena)
+{
+    struct span name_space, path;
+    struct config_callbacks world = { .links = links };
+    struct config_faults referrers = { .n = 0 };
+    if (!push_split_secret_name(span_from(key, keys_prefix(KEYS_SECRET).len), &name_space, &path))
+        return false;
+    links_find_secret_referrers(&world, name_space, path, arena, &referrers);
+    return referrers.n > 0;
+}
+
+void push_encode_secret_changes(const struct secret_changes *c, int64_t revision, int stagger,
+                                struct buf *out)
+{
+    buf_format(out, "\"revision\":%lld,\"stagger\":%d,\"secrets\":", (long long)revision, stagger);
+    buf_span(out, c->json);
+    buf_u8(out, '}');
+}

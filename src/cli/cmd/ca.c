@@ -1,0 +1,305 @@
+/* `confman ca` and `confman join-token`: manage the cluster CA and the tokens for new members. */
+#include <errno.h>
+#include <sys/stat.h>
+#include "base/format.h"
+#include "cli/cmd/cmd.h"
+#include "cli/cmd/setup.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/table.h"
+#include "cli/user_file.h"
+#include "core/enroll/enroll.h"
+
+const struct cli_option opt_ca_cert = {
+    "ca-cert", OPTION_TEXT, "FILE",
+    .text = "the certificate (PEM) of your own CA, instead of a generated one"
+};
+const struct cli_option opt_ca_key = { "ca-key", OPTION_TEXT, "FILE",
+                                       .text = "its private key (PEM), which the cluster stores" };
+const struct cli_option opt_token_uses = { "uses", OPTION_NUMBER, "N",
+                                           .text =
+                                               "how many machines can join with the token (1)" };
+const struct cli_option opt_token_ttl = { "ttl", OPTION_SECONDS, "DURATION",
+                                          .text = "how long the token is valid (24h)" };
+
+static const struct cli_option opt_token_region = {
+    "region", OPTION_TEXT, "NAME",
+    .text = "the machine starts a new region of this name, instead of joining this cluster"
+};
+static const struct cli_option opt_this_region = {
+    "this-region", OPTION_TEXT, "NAME",
+    .text = "with --region: the name of this cluster, if it is not a region yet"
+};
+
+/* Sends a request. Unless --output json has printed the response, `show` prints it. */
+static int ask(const struct options *o, const char *method, const char *route, struct span body,
+               void (*show)(const json_t *answer))
+{
+    struct buf path;
+    json_t *answer;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, route);
+    int status = door_ask(o, method, &path, body, &answer);
+    if (status == EXIT_DONE && answer)
+        show(answer);
+    json_decref(answer);
+    buf_close(&path);
+    return status;
+}
+
+/* ---- confman ca ---- */
+
+static int put_file(struct jsonw *w, const char *name, const char *path)
+{
+    struct buf b;
+    if (!path)
+        return EXIT_DONE;
+    buf_open(&b, &cli_heap);
+    int status = door_file(path, &b);
+    jsonw_put_text(w, name, buf_all(&b));
+    buf_close_wiped(&b);
+    return status;
+}
+
+int ca_build_request(const struct options *o, struct arena *arena, struct span *body)
+{
+    struct buf b;
+    struct jsonw w;
+    if (option_given(o, "ca-cert") != option_given(o, "ca-key"))
+        return cli_complain(EXIT_USAGE, "--ca-cert and --ca-key must be given together");
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    int status = put_file(&w, "certificate", option_text(o, "ca-cert"));
+    if (status == EXIT_DONE)
+        status = put_file(&w, "key", option_text(o, "ca-key"));
+    jsonw_object_end(&w);
+    *body = arena_take(arena, &b);
+    return status;
+}
+
+static void show_ca(const char *label, const json_t *ca)
+{
+    if (ca)
+        printf("%-12s SHA-256 %s, expires %s\n", label, jsonr_get_string(ca, "fingerprint"),
+               jsonr_get_string(ca, "expires_at"));
+}
+
+static void show_cas(const json_t *answer)
+{
+    const json_t *previous = json_object_get(answer, "previous_ca");
+    show_ca("CA", json_object_get(answer, "ca"));
+    show_ca("previous CA", previous);
+    if (previous)
+        puts("Both are trusted. Give your clients the file from confman ca export, and then run "
+             "confman ca finish.");
+}
+
+static void show_status(const json_t *answer)
+{
+    static const struct column columns[] = {
+        { "ID", "%-16s", .field = "id" },
+        { "NAME", " %-16s", .field = "name", .otherwise = "-" },
+        { "SIGNED BY", " %-9s", .field = "signed_by", .otherwise = "-" },
+        { "EXPIRES", " %s", .field = "expires_at", .kind = COLUMN_TIME, .otherwise = "-" },
+        { 0 },
+    };
+    static const struct column region_columns[] = {
+        { "REGION", "%-16s", .field = "name" },
+        { "CERTIFICATES", " %s", .field = "state", .otherwise = "unknown" },
+        { 0 },
+    };
+    const json_t *regions = json_object_get(answer, "regions");
+    show_cas(answer);
+    table_print(columns, NULL, json_object_get(answer, "members"), NULL);
+    if (regions) {
+        puts("");
+        table_print(region_columns, NULL, regions, NULL);
+    }
+}
+
+static int ca_status(const struct options *o, struct arena *arena)
+{
+    (void)arena;
+    return ask(o, "GET", "/v1/cluster/ca", SPAN_NONE, show_status);
+}
+
+static void show_certificates(const json_t *answer)
+{
+    write_bytes(jsonr_get_text(answer, "certificates"));
+}
+
+/* The file is replaced atomically, so it may be the one that this command itself trusts. */
+static int ca_export(const struct options *o, struct arena *arena)
+{
+    struct options anonymous = *o;
+    struct buf path;
+    json_t *answer;
+    (void)arena;
+    anonymous.token = ""; /* the route needs no login, so do not ask for a password */
+    if (o->n_args == 1)
+        return ask(&anonymous, "GET", "/v1/cluster/trust", SPAN_NONE, show_certificates);
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/cluster/trust");
+    int status = door_read(&anonymous, "GET", &path, SPAN_NONE, &answer);
+    if (status == EXIT_DONE &&
+        (!cli_replace_file(o->args[1], jsonr_get_text(answer, "certificates")) ||
+         chmod(o->args[1], 0644) != 0))
+        status =
+            cli_complain(EXIT_REFUSED, "%s cannot be written: %s", o->args[1], strerror(errno));
+    if (status == EXIT_DONE && o->json)
+        puts("{\"done\":true}");
+    json_decref(answer);
+    buf_close(&path);
+    return status;
+}
+
+static int ca_rotate(const struct options *o, struct arena *arena)
+{
+    struct span body;
+    int status = ca_build_request(o, arena, &body);
+    return status == EXIT_DONE ? ask(o, "POST", "/v1/cluster/ca/rotate", body, show_cas) : status;
+}
+
+static int ca_finish(const struct options *o, struct arena *arena)
+{
+    (void)arena;
+    return ask(o, "POST", "/v1/cluster/ca/finish", SPAN("{}"), show_cas);
+}
+
+static const struct cli_verb ca_verbs[] = {
+    { "status", VERB_READS, ca_status, .text = "show the CA, and each member's certificate" },
+    { "export [FILE]", VERB_READS, ca_export,
+      .text = "print the CA certificates that clients should trust, or write them to a file" },
+    { "rotate", VERB_WRITES, ca_rotate,
+      .text = "start to replace the CA; both CAs are trusted until finish",
+      .options = { &opt_ca_cert, &opt_ca_key }, .would = "start to replace the cluster CA" },
+    { "finish", VERB_DESTROYS, ca_finish, .text = "stop trusting the former CA",
+      .would = "drop the former CA, so that clients which trust only it cannot connect" },
+    { 0 },
+};
+
+const struct cli_command ca_command = {
+    .name = "ca",
+    .group = GROUP_OPERATIONS,
+    .summary = "show and rotate the CA of the members",
+    .text = "the certificate authority that confman init created, which signs the certificates of "
+            "the members",
+    .example = "confman ca export ca.pem",
+    .verbs = ca_verbs,
+};
+
+/* ---- confman join-token ---- */
+
+int join_token_build_request(const struct options *o, struct arena *arena, struct span *body)
+{
+    int64_t uses = option_given(o, "uses") ? option_number(o, "uses") : 1;
+    int64_t ttl_s = option_given(o, "ttl") ? option_number(o, "ttl") : ENROLL_TOKEN_TTL_S;
+    const char *region = option_text_if_declared(o, "region");
+    const char *own = option_text_if_declared(o, "this-region");
+    struct buf b;
+    struct jsonw w;
+    if (uses < 1 || uses > ENROLL_USES_MAX)
+        return cli_complain(EXIT_USAGE, "--uses wants a number from 1 to %d", ENROLL_USES_MAX);
+    if (ttl_s < 1 || ttl_s > ENROLL_TOKEN_TTL_MAX_S)
+        return cli_complain(EXIT_USAGE, "--ttl wants a duration from 1s to %dd",
+                            ENROLL_TOKEN_TTL_MAX_S / 86400);
+    if (own && !region)
+        return cli_complain(EXIT_USAGE, "--this-region needs --region NAME");
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_number(&w, "uses", uses);
+    jsonw_put_number(&w, "ttl_s", ttl_s);
+    if (region)
+        jsonw_put_string(&w, "region", region);
+    if (own)
+        jsonw_put_string(&w, "this_region", own);
+    jsonw_object_end(&w);
+    *body = arena_take(arena, &b);
+    return EXIT_DONE;
+}
+
+static void show_new_token(const json_t *answer)
+{
+    puts(jsonr_get_string(answer, "token"));
+}
+
+static int token_create(const struct options *o, struct arena *arena)
+{
+    struct span body;
+    int status = join_token_build_request(o, arena, &body);
+    return status == EXIT_DONE ? ask(o, "POST", "/v1/cluster/tokens", body, show_new_token)
+                               : status;
+}
+
+static void show_tokens(const json_t *answer)
+{
+    static const struct column columns[] = {
+        { "ID", "%s", .field = "id" },
+        { "STATE", " %-8s", .field = "state" },
+        { "USED", " %s", .field = "used", .kind = COLUMN_NUMBER },
+        { "USES", "/%s", .field = "uses", .kind = COLUMN_NUMBER },
+        { "EXPIRES", " %s", .field = "expires_at", .kind = COLUMN_TIME },
+        { "REGION", " %s", .field = "region", .optional = true },
+        { "CREATED BY", " %s", .field = "created_by", .optional = true },
+        { 0 },
+    };
+    size_t i;
+    const json_t *one;
+    table_print(columns, NULL, json_object_get(answer, "tokens"), NULL);
+    fflush(stdout);
+    json_array_foreach(json_object_get(answer, "unstarted"), i, one)
+    {
+        cli_complain(EXIT_DONE, "%s (%s) has joined with token %s and has not started",
+                     jsonr_get_string(one, "name"), jsonr_get_string(one, "peer"),
+                     jsonr_get_string(one, "token_id"));
+    }
+}
+
+static int token_list(const struct options *o, struct arena *arena)
+{
+    (void)arena;
+    return ask(o, "GET", "/v1/cluster/tokens", SPAN_NONE, show_tokens);
+}
+
+static void show_revoked(const json_t *answer)
+{
+    long long withdrawn = jsonr_get_integer(answer, "withdrawn");
+    printf("join token %s is revoked\n", jsonr_get_string(answer, "id"));
+    if (withdrawn)
+        printf("machines that joined with it and can no longer start: %lld\n", withdrawn);
+}
+
+static int token_revoke(const struct options *o, struct arena *arena)
+{
+    const char *id = o->args[1];
+    if (strlen(id) != ENROLL_ID_DIGITS || id[strspn(id, "0123456789abcdef")])
+        return cli_complain(EXIT_USAGE,
+                            "join-token revoke: wants an ID from confman join-token list");
+    return ask(o, "DELETE", arena_format(arena, "/v1/cluster/tokens/%s", id), SPAN_NONE,
+               show_revoked);
+}
+
+static const struct cli_verb token_verbs[] = {
+    { "create", VERB_WRITES, token_create, .text = "print a new token, which is shown only once",
+      .options = { &opt_token_uses, &opt_token_ttl, &opt_token_region, &opt_this_region },
+      .would = "create a join token" },
+    { "list", VERB_READS, token_list,
+      .text = "list the tokens, and the machines that have joined and not started" },
+    { "revoke ID", VERB_WRITES, token_revoke,
+      .text = "revoke a token, also for machines that joined with it and have not started",
+      .would = "revoke join token $1" },
+    { 0 },
+};
+
+const struct cli_command join_token_command = {
+    .name = "join-token",
+    .group = GROUP_OPERATIONS,
+    .summary = "create, list and revoke tokens for confman join",
+    .text = "tokens with which machines join the cluster, or start a new region. Whoever has one "
+            "can get the seal key "
+            "and all data, so treat it like root's password",
+    .example = "confman join-token create --uses 2 --ttl 1h",
+    .verbs = token_verbs,
+};

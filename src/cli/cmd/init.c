@@ -1,0 +1,457 @@
+/* `confman init`: creates the first member of a secure cluster. It runs a temporary server that
+ * listens only on Unix sockets in a private directory, and sets it up through the usual API.
+ * `confman join` prepares the first member of a region in the same way. */
+#include <errno.h>
+#include <stdlib.h>
+#include <time.h>
+#include <unistd.h>
+#include "base/format.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/cmd/setup.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "core/enroll/enroll.h"
+#include "io/cipher/cipher.h"
+#include "io/process/process.h"
+
+enum {
+    POLL_MS = 20,
+    WAIT_S = 60,
+    RESTORE_WAIT_S = 3600,
+    REQUEST_TIMEOUT_S = 30,
+    LOG_TAIL_BYTES = 1500
+};
+
+struct init {
+    struct setup setup;
+    struct arena *arena;
+    const char *backup; /* the file to restore, or NULL */
+    struct span password, ca_request, token_request;
+    const char *cluster_token; /* makes the IDs differ from those of an earlier cluster */
+    char sockets[32];          /* the private directory */
+    int server;                /* the process ID, or 0 */
+    struct options client;
+    json_t *token; /* the response that has the join token */
+};
+
+static const char *random_hex(struct arena *arena)
+{
+    uint64_t random[2];
+    cipher_random(random, sizeof(random));
+    return arena_format(arena, "%016llx%016llx", (unsigned long long)random[0],
+                        (unsigned long long)random[1]);
+}
+
+/* ---- the temporary server ---- */
+
+static int report_log(const struct init *x, const char *what)
+{
+    struct buf log;
+    buf_open(&log, &cli_heap);
+    (void)door_file(setup_path(&x->setup, "setup.log"), &log);
+    size_t start = log.len > LOG_TAIL_BYTES ? log.len - LOG_TAIL_BYTES : 0;
+    cli_complain(EXIT_REFUSED, "%s: %s%s", x->setup.o->of->name, what,
+                 log.len ? "; the end of the log:" : "");
+    fprintf(stderr, "%.*s", SPAN_ARG(span_from(buf_all(&log), start)));
+    buf_close(&log);
+    return EXIT_REFUSED;
+}
+
+static bool is_for_temporary_server(const char *name)
+{
+    return word_is_listed("name data-dir advertise-client advertise-peer audit-log bcrypt-cost "
+                          "store-bytes-max",
+                          name) ||
+           strncmp(name, "seal-", 5) == 0 || strncmp(name, "managed-tls-", 12) == 0;
+}
+
+static int start_server(struct init *x)
+{
+    const struct setup *s = &x->setup;
+    char *argv[SETUP_SETTINGS_MAX + 8] = { "confman", "server", "--log-level=warn" };
+    size_t n = 3;
+    snprintf(x->sockets, sizeof(x->sockets), "/tmp/confman-XXXXXX");
+    if (!mkdtemp(x->sockets)) {
+        x->sockets[0] = 0;
+        return cli_complain(EXIT_REFUSED, "%s: /tmp cannot be written: %s", x->setup.o->of->name,
+                            strerror(errno));
+    }
+    x->client = (struct options){ .of = s->o->of,
+                                  .endpoint = arena_format(x->arena, "unix:%s/client", x->sockets),
+                                  .token = "",
+                                  .timeout = REQUEST_TIMEOUT_S };
+    argv[n++] = arena_format(x->arena, "--listen=%s", x->client.endpoint);
+    argv[n++] = arena_format(x->arena, "--listen-peers=unix:%s/peer", x->sockets);
+    argv[n++] = arena_format(x->arena, "--initial-cluster=%s=%s", s->name, s->peer);
+    argv[n++] = arena_format(x->arena, "--initial-cluster-token=%s", x->cluster_token);
+    for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)
+        if (is_for_temporary_server(one->name))
+            argv[n++] = arena_format(x->arena, "--%s=%s", one->name, one->value);
+    if (process_start(argv, setup_path(s, "setup.log"), &x->server) == ERR_OK)
+        return EXIT_DONE;
+    x->server = 0;
+    return cli_complain(EXIT_REFUSED, "%s: no server can be started: %s", x->setup.o->of->name,
+                        strerror(errno));
+}
+
+/* Returns the server's exit status. SIGINT and SIGTERM are noticed here, and count as a failure. */
+static int stop_server(struct init *x)
+{
+    int status = EXIT_DONE, how = 0, id;
+    if (x->server) {
+        process_end(x->server);
+        while ((id = process_wait(&how)) >= 0 && id != x->server)
+            status =
+                id ? status : cli_complain(EXIT_REFUSED, "%s: interrupted", x->setup.o->of->name);
+    }
+    if (x->sockets[0]) {
+        (void)unlink(arena_format(x->arena, "%s/client", x->sockets));
+        (void)unlink(arena_format(x->arena, "%s/peer", x->sockets));
+        (void)rmdir(x->sockets);
+    }
+    return how ? report_log(x, "the server did not stop cleanly") : status;
+}
+
+static int request(struct init *x, const char *method, const char *route, struct span body,
+                   json_t **out)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, route);
+    int status = door_read(&x->client, method, &path, body, out);
+    buf_close(&path);
+    return status;
+}
+
+static bool is_unsealed(struct init *x)
+{
+    json_t *seal;
+    bool open = request(x, "GET", "/v1/seal", SPAN_NONE, &seal) == EXIT_DONE &&
+                json_is_false(json_object_get(seal, "sealed"));
+    json_decref(seal);
+    return open;
+}
+
+static bool is_ready(struct init *x)
+{
+    struct span answer;
+    struct client *c = client_open(&x->client);
+    bool ready = c && client_http(c, "GET", "/health/ready", SPAN_NONE, &answer) == EXIT_DONE;
+    if (c)
+        client_close(c);
+    return ready;
+}
+
+static bool has_certificate(struct init *x)
+{
+    return access(setup_path(&x->setup, "tls/" ENROLL_MEMBER_FILE), F_OK) == 0;
+}
+
+static int await(struct init *x, bool (*condition)(struct init *x), const char *otherwise)
+{
+    int id, how;
+    int64_t wait_s = x->backup && condition == is_ready ? RESTORE_WAIT_S : WAIT_S;
+    for (int64_t waited_ms = 0; waited_ms < wait_s * 1000; waited_ms += POLL_MS) {
+        bool hushed = cli_hush(true), met = condition(x);
+        cli_hush(hushed);
+        if (met)
+            return EXIT_DONE;
+        if (process_reap(&id, &how) && id == x->server) {
+            x->server = 0;
+            return report_log(x, "the server has stopped");
+        }
+        if (nanosleep(&(struct timespec){ .tv_nsec = POLL_MS * 1000000L }, NULL) != 0)
+            break;
+    }
+    return report_log(x, otherwise);
+}
+
+/* ---- the steps ---- */
+
+static int call_auth(struct init *x, const char *method, struct buf *message)
+{
+    struct span answer;
+    int status = grpc_once(&x->client, arena_format(x->arena, "/etcdserverpb.Auth/%s", method),
+                           message, x->arena, &answer);
+    buf_reset(message);
+    return status;
+}
+
+static int enable_authentication(struct init *x)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    pb_auth_user_add_request_encode(
+        &(struct pb_auth_user_add_request){ .name = SPAN("root"), .password = x->password }, &b);
+    int status = call_auth(x, "UserAdd", &b);
+    pb_auth_role_add_request_encode(&(struct pb_auth_role_add_request){ .name = SPAN("root") }, &b);
+    if (status == EXIT_DONE)
+        status = call_auth(x, "RoleAdd", &b);
+    pb_auth_user_grant_role_request_encode(
+        &(struct pb_auth_user_grant_role_request){ .user = SPAN("root"), .role = SPAN("root") },
+        &b);
+    if (status == EXIT_DONE)
+        status = call_auth(x, "UserGrantRole", &b);
+    if (status == EXIT_DONE)
+        status = call_auth(x, "AuthEnable", &b);
+    buf_close_wiped(&b);
+    return status;
+}
+
+static int create_cluster(struct init *x)
+{
+    json_t *ca = NULL;
+    int status = await(x, is_unsealed, "the seal did not open; check its settings");
+    if (status == EXIT_DONE)
+        status = request(x, "POST", "/v1/cluster/ca", x->ca_request, &ca);
+    json_decref(ca);
+    if (status == EXIT_DONE)
+        status = await(x, has_certificate, "the member's certificate was not written");
+    if (status == EXIT_DONE)
+        status = request(x, "POST", "/v1/cluster/tokens", x->token_request, &x->token);
+    return status == EXIT_DONE ? enable_authentication(x) : status;
+}
+
+static int create_seal_key(struct init *x)
+{
+    char why[CIPHER_WHY_MAX];
+    const char *path = setup_path(&x->setup, "seal.key");
+    const char *given = option_text(x->setup.o, "seal-key");
+    struct buf key;
+    if (x->setup.own_seal)
+        return given ? cli_complain(EXIT_USAGE,
+                                    "init: give --seal-key or the settings of a seal, not both")
+                     : EXIT_DONE;
+    if (!given && x->backup)
+        return cli_complain(EXIT_USAGE, "init: --restore needs the backup's seal key; give "
+                                        "--seal-key FILE, or the seal's settings with --set");
+    setup_set(&x->setup, "seal-key-file", path);
+    if (!given)
+        return cipher_make_key_file(path, why) == ERR_OK
+                   ? EXIT_DONE
+                   : cli_complain(EXIT_REFUSED, "init: %s", why);
+    buf_open(&key, &cli_heap);
+    int status = door_file(given, &key);
+    if (status == EXIT_DONE)
+        status = setup_write(&x->setup, "seal.key", buf_all(&key));
+    buf_close_wiped(&key);
+    return status;
+}
+
+/* Runs another confman command, and returns its exit status, or -1. */
+static int run_child(const struct init *x, char *const argv[])
+{
+    int id, how;
+    if (process_start(argv, setup_path(&x->setup, "setup.log"), &id) != ERR_OK)
+        return -1;
+    if (process_wait(&how) == id)
+        return how;
+    process_end(id);
+    (void)process_wait(&how);
+    return -1;
+}
+
+/* The seal is checked first, because the member needs the CA's key for its certificate. A backup
+ * with single damaged records is still restored. */
+static int restore_backup(const struct init *x)
+{
+    const struct setup *s = &x->setup;
+    char *backup = arena_format(x->arena, "%s", setup_absolute(x->backup, x->arena));
+    char *verify[SETUP_SETTINGS_MAX + 5] = { "confman", "snapshot", "verify", backup };
+    char *restore[] = { "confman",
+                        "snapshot",
+                        "restore",
+                        backup,
+                        arena_format(x->arena, "--data-dir=%s", setup_path(s, "data")),
+                        arena_format(x->arena, "--name=%s", s->name),
+                        arena_format(x->arena, "--initial-cluster=%s=%s", s->name, s->peer),
+                        arena_format(x->arena, "--initial-cluster-token=%s", x->cluster_token),
+                        "--bump-revision=1000000000",
+                        "--mark-compacted",
+                        option_flag(s->o, "copy") ? "--copy" : NULL,
+                        NULL };
+    size_t n = 4;
+    for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)
+        if (strncmp(one->name, "seal-", 5) == 0)
+            verify[n++] = arena_format(x->arena, "--%s=%s", one->name, one->value);
+    int verified = run_child(x, verify);
+    if (verified != EXIT_DONE && verified != EXIT_REFUSED)
+        return report_log(x, "the backup cannot be opened with this seal");
+    if (run_child(x, restore) != EXIT_DONE)
+        return report_log(x, "the backup cannot be restored");
+    if (verified != EXIT_DONE)
+        (void)report_log(x, "warning: some records of the backup cannot be decrypted");
+    return EXIT_DONE;
+}
+
+static int resume_cluster(struct init *x)
+{
+    json_t *trust;
+    bool hushed = cli_hush(true);
+    int status = request(x, "GET", "/v1/cluster/trust", SPAN_NONE, &trust);
+    cli_hush(hushed);
+    json_decref(trust);
+    if (status != EXIT_DONE)
+        return cli_complain(EXIT_REFUSED,
+                            "init: the backup has no cluster CA, so it is not from a "
+                            "cluster that init created; use confman snapshot restore");
+    return await(x, has_certificate, "the member's certificate was not written");
+}
+
+static int build_member(struct init *x)
+{
+    int status = create_seal_key(x);
+    if (status == EXIT_DONE && x->backup)
+        status = restore_backup(x);
+    if (status == EXIT_DONE)
+        status = start_server(x);
+    if (status == EXIT_DONE)
+        status = await(x, is_ready, "the server did not become ready");
+    if (status == EXIT_DONE)
+        status = x->backup ? resume_cluster(x) : create_cluster(x);
+    int stopped = stop_server(x);
+    (void)unlink(setup_path(&x->setup, "setup.log"));
+    return status == EXIT_DONE ? stopped : status;
+}
+
+static int import_seal(struct init *x, struct span config)
+{
+    struct buf b;
+    struct jsonw w;
+    json_t *answer = NULL;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_text(&w, "config", config);
+    jsonw_object_end(&w);
+    int status = request(x, "POST", "/v1/seal/import", arena_take(x->arena, &b), &answer);
+    json_decref(answer);
+    return status;
+}
+
+/* Nobody knows root's password, so nobody can write keys that would keep the cluster from being
+ * added. The other regions' root replaces it. */
+int init_prepare_region(const struct setup *s, struct span seal_config)
+{
+    struct init x = { .setup = *s,
+                      .arena = s->arena,
+                      .password = span_text(random_hex(s->arena)),
+                      .cluster_token = random_hex(s->arena) };
+    int status = start_server(&x);
+    if (status == EXIT_DONE)
+        status = await(&x, is_ready, "the server did not become ready");
+    if (status == EXIT_DONE && seal_config.len)
+        status = import_seal(&x, seal_config);
+    if (status == EXIT_DONE && (s->own_seal || !seal_config.len))
+        status = await(&x, is_unsealed, "the seal did not open; check its settings");
+    if (status == EXIT_DONE)
+        status = enable_authentication(&x);
+    int stopped = stop_server(&x);
+    (void)unlink(setup_path(s, "setup.log"));
+    return status == EXIT_DONE ? stopped : status;
+}
+
+/* ---- the result ---- */
+
+static void print_json_result(const struct init *x, bool generated)
+{
+    struct buf b;
+    struct jsonw w;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    setup_write_summary(&x->setup, &w);
+    jsonw_put_text_if_set(&w, "root_password", generated ? x->password : SPAN_NONE);
+    jsonw_put_text_if_set(&w, "token", jsonr_get_text(x->token, "token"));
+    if (!x->setup.own_seal)
+        jsonw_put_string(&w, "seal_key_file", setup_path(&x->setup, "seal.key"));
+    jsonw_object_end(&w);
+    print_json(&b);
+}
+
+static void print_result(const struct init *x, bool generated)
+{
+    long long uses = jsonr_get_integer(x->token, "uses");
+    if (x->backup) {
+        printf("Restored %s as the member %s in %s.\nThe CA and the users are those of the "
+               "backup.\n\n",
+               x->backup, x->setup.name, x->setup.dir);
+        setup_print_summary(&x->setup);
+        puts("\nOnce it runs, get a token for the other machines with confman join-token create.");
+        return;
+    }
+    printf("Created a cluster with the member %s in %s.\n\n", x->setup.name, x->setup.dir);
+    if (generated)
+        printf("The password of the user root, which is shown only now:\n  %.*s\n\n",
+               SPAN_ARG(x->password));
+    if (!x->setup.own_seal)
+        printf("Keep a copy of %s, apart from the backups.\nNo backup contains it, and without it "
+               "the secrets and the CA in a backup are lost.\n\n",
+               setup_path(&x->setup, "seal.key"));
+    setup_print_summary(&x->setup);
+    printf("\nOnce it runs, add %lld more machine%s before %s with:\n"
+           "  confman join %s --advertise HOST\n"
+           "For further machines, run confman join-token create.\n",
+           uses, uses == 1 ? "" : "s", jsonr_get_string(x->token, "expires_at"),
+           jsonr_get_string(x->token, "token"));
+}
+
+static int run_init(const struct options *o, struct arena *arena)
+{
+    struct init x = { .arena = arena, .backup = option_text(o, "restore") };
+    const char *file = option_text(o, "root-password-file");
+    if (option_flag(o, "copy") && !x.backup)
+        return cli_complain(EXIT_USAGE, "init: --copy needs --restore FILE");
+    x.cluster_token = random_hex(arena);
+    int status = setup_choose_password(o, arena, &x.password);
+    if (status == EXIT_DONE)
+        status = ca_build_request(o, arena, &x.ca_request);
+    if (status == EXIT_DONE)
+        status = join_token_build_request(o, arena, &x.token_request);
+    if (status == EXIT_DONE)
+        status = setup_begin(&x.setup, o, arena);
+    if (status != EXIT_DONE)
+        return status;
+    status = build_member(&x);
+    if (status == EXIT_DONE)
+        status = setup_commit(&x.setup);
+    setup_end(&x.setup, status, false);
+    if (status == EXIT_DONE) {
+        bool lasts = file && strcmp(file, "-") != 0 && strncmp(file, "/dev/", 5) != 0;
+        setup_store_context(&x.setup, x.setup.client, lasts ? setup_absolute(file, arena) : NULL);
+        (option_flag(o, "json") ? print_json_result : print_result)(&x, !file && !x.backup);
+    }
+    json_decref(x.token);
+    return status;
+}
+
+static const struct cli_option opt_restore = {
+    "restore", OPTION_TEXT, "FILE", .text = "start from this backup of a cluster that init created",
+    .excludes = "root-password-file uses ttl ca-cert ca-key"
+};
+static const struct cli_option opt_copy = {
+    "copy", OPTION_FLAG, .text = "with --restore: make a test copy, which contacts no other system"
+};
+static const struct cli_option opt_seal_key = {
+    "seal-key", OPTION_TEXT, "FILE",
+    .text = "copy the seal key from this file, instead of generating it"
+};
+
+static const struct cli_verb init_verbs[] = {
+    { "", VERB_WRITES, run_init,
+      .options = { SETUP_OPTIONS, &opt_root_password_file, &opt_token_uses, &opt_token_ttl,
+                   &opt_ca_cert, &opt_ca_key, &opt_restore, &opt_copy, &opt_seal_key } },
+    { 0 },
+};
+
+const struct cli_command init_command = {
+    .name = "init",
+    .group = GROUP_OPERATIONS,
+    .summary = "set up the first member of a secure cluster",
+    .text = "create a cluster for production: its CA, this member's certificate, the seal key, the "
+            "user root, a settings file and a context. Prints root's password and a join token",
+    .example = "confman init --advertise host1 --uses 2",
+    .verbs = init_verbs,
+    .offline = true,
+};

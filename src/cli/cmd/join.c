@@ -1,0 +1,306 @@
+/* `confman join`: sets up a further member, or the first member of a new region, with a join token.
+ *
+ * The token is sent only to a server whose certificate was signed by the CA that the token pins.
+ * The member's key is stored before the request, so that a second attempt sends the same CSR and
+ * the cluster does not count another use of the token. */
+#include "base/format.h"
+#include "cli/client.h"
+#include "cli/cmd/cmd.h"
+#include "cli/cmd/setup.h"
+#include "cli/door.h"
+#include "cli/endpoints.h"
+#include "cli/message.h"
+#include "core/enroll/enroll.h"
+#include "io/file/file.h"
+#include "io/x509/x509.h"
+
+#define CSR_START "-----BEGIN CERTIFICATE REQUEST-----"
+
+enum { REQUEST_TIMEOUT_S = 15, IDENTITY_BYTES_MAX = 4096, LISTED_MEMBERS_MAX = 9 };
+
+struct join {
+    struct setup setup;
+    struct arena *arena;
+    struct span token, fingerprint, key, csr;
+    const char *endpoints;
+    bool may_be_recorded; /* the cluster may have accepted this key */
+    json_t *answer;
+};
+
+static int read_token(struct join *j, const struct options *o)
+{
+    const char *file = option_text(o, "token-file");
+    struct enroll_token token;
+    struct buf b;
+    if (!file == !o->n_args)
+        return cli_complain(EXIT_USAGE, "join: wants either a TOKEN or --token-file FILE");
+    buf_open(&b, &cli_heap);
+    int status = file ? door_file(file, &b) : EXIT_DONE;
+    if (!file)
+        buf_text(&b, o->args[0]);
+    const char *text = arena_take_text(j->arena, &b);
+    j->token = span_of(text, strcspn(text, " \r\n"));
+    if (status != EXIT_DONE)
+        return status;
+    if (!enroll_parse_token(j->token, j->arena, &token) || token.kind > ENROLL_REGION)
+        return cli_complain(EXIT_USAGE,
+                            "join: the token is mistyped or incomplete; copy all of it, "
+                            "starting with cmjoin_");
+    char *digits = arena_zero(j->arena, 2 * token.pin.len + 1);
+    hex_encode(token.pin, digits);
+    j->fingerprint = span_text(digits);
+    const char *named = arena_text(j->arena, token.endpoints), *host = option_text(o, "advertise");
+    if (host && setup_is_loopback(host) && !endpoints_are_local(named))
+        return cli_complain(EXIT_USAGE,
+                            "join: the members at %s could not reach %s; give --advertise "
+                            "an address of this machine that they can",
+                            named, host);
+    j->endpoints = option_text_or(o, "server", named);
+    return endpoints_check(j->endpoints, "--server");
+}
+
+/* Takes the key and CSR of an earlier attempt from the marker file, or stores new ones there. */
+static int load_identity(struct join *j)
+{
+    struct file *marker = j->setup.marker;
+    char *text = arena_zero(j->arena, IDENTITY_BYTES_MAX + 1);
+    uint64_t size = 0;
+    if (file_size(marker, &size) == ERR_OK && size <= IDENTITY_BYTES_MAX &&
+        file_read(marker, 0, text, size) == ERR_OK && strstr(text, CSR_START) &&
+        strstr(text, "-----END CERTIFICATE REQUEST-----\n")) {
+        j->csr = span_text(strstr(text, CSR_START));
+        j->key = span_of(text, strlen(text) - j->csr.len);
+        j->may_be_recorded = true;
+        return EXIT_DONE;
+    }
+    j->key = x509_generate_key(j->arena);
+    j->csr = x509_create_csr(j->key, j->arena);
+    if (file_write(marker, 0, ARENA_JOIN(j->arena, j->key, j->csr, span_of("", 1))) != ERR_OK ||
+        file_sync(marker) != ERR_OK || file_sync_dir(j->setup.dir) != ERR_OK)
+        return cli_complain(EXIT_REFUSED, "join: %s", file_why());
+    return EXIT_DONE;
+}
+
+/* The empty token keeps stored logins from being sent. */
+static struct options connection(const struct join *j, const char *endpoint)
+{
+    return (struct options){
+        .of = j->setup.o->of, .endpoint = endpoint, .token = "", .timeout = REQUEST_TIMEOUT_S
+    };
+}
+
+/* Downloads the cluster's CAs without trusting the server, and stores the one that is pinned. */
+static int fetch_pinned_ca(struct join *j, const char *endpoint)
+{
+    struct options o = connection(j, endpoint);
+    struct buf path;
+    json_t *answer;
+    o.insecure_skip_verify = o.quiet = true;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/cluster/trust");
+    int status = door_read(&o, "GET", &path, SPAN_NONE, &answer);
+    struct span ca =
+        x509_find_cert(jsonr_get_text(answer, "certificates"), j->fingerprint, j->arena);
+    buf_close(&path);
+    json_decref(answer);
+    if (status == EXIT_UNREACHABLE)
+        return status;
+    if (status != EXIT_DONE)
+        return cli_complain(EXIT_UNREACHABLE,
+                            "%s is not ready, or is not a member of a cluster that confman init "
+                            "created; the token was not sent to it",
+                            endpoint);
+    if (!ca.len)
+        return cli_complain(EXIT_UNREACHABLE,
+                            "%s does not have the CA that the token pins, so the token was not "
+                            "sent to it. It is another cluster, or the CA was rotated since",
+                            endpoint);
+    return setup_write(&j->setup, "tls/" ENROLL_TRUST_FILE, ca);
+}
+
+static struct span build_request(const struct join *j)
+{
+    const struct setup *s = &j->setup;
+    struct buf b;
+    struct jsonw w;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_text(&w, "token", j->token);
+    jsonw_put_text(&w, "csr", j->csr);
+    jsonw_put_string(&w, "name", s->name);
+    jsonw_put_string(&w, "host", s->host);
+    jsonw_put_number(&w, "peer_port", s->peer_port);
+    jsonw_put_string_if_set(&w, "replace", option_text(s->o, "replace"));
+    jsonw_put_bool(&w, "own_seal", s->own_seal);
+    jsonw_object_end(&w);
+    return arena_take(j->arena, &b);
+}
+
+/* Returns EXIT_UNREACHABLE if another member may give a better answer. */
+static int send_request(struct join *j, const char *endpoint)
+{
+    char why[JSONR_WHY_MAX];
+    struct options o = connection(j, endpoint);
+    struct span body = SPAN_NONE;
+    json_t *answer = NULL;
+    o.cacert = setup_path(&j->setup, "tls/" ENROLL_TRUST_FILE);
+    o.quiet = true;
+    struct client *c = client_open(&o);
+    if (!c)
+        return EXIT_UNREACHABLE;
+    int status = client_http(c, "POST", "/v1/cluster/join", build_request(j), &body);
+    if (status != EXIT_UNREACHABLE && jsonr_read(body, &answer, why) != ERR_OK) {
+        answer = NULL;
+        status = cli_complain(EXIT_UNREACHABLE, "%s: the response cannot be decoded", endpoint);
+    }
+    client_close(c);
+    if (status == EXIT_REFUSED) {
+        bool final = jsonr_get_integer(answer, "status") < 500;
+        status = cli_complain(final ? EXIT_REFUSED : EXIT_UNREACHABLE, "join: %s: %s", endpoint,
+                              jsonr_get_string(answer, "detail"));
+    }
+    j->may_be_recorded = j->may_be_recorded || status != EXIT_REFUSED;
+    if (status == EXIT_DONE)
+        j->answer = answer;
+    else
+        json_decref(answer);
+    return status;
+}
+
+static int ask_cluster(struct join *j)
+{
+    char one[TCP_ADDRESS_MAX];
+    int status = EXIT_UNREACHABLE;
+    for (const char *rest = j->endpoints;
+         status == EXIT_UNREACHABLE && endpoints_next(&rest, one);) {
+        status = fetch_pinned_ca(j, one);
+        if (status == EXIT_DONE)
+            status = send_request(j, one);
+    }
+    if (status != EXIT_UNREACHABLE)
+        return status;
+    return cli_complain(status, "join: no member has accepted the request. Check that the cluster "
+                                "runs, and run the same command again; --server names a member");
+}
+
+/* Returns the addresses of the members after `first`, separated by commas. */
+static const char *list_members(const struct join *j, const char *field, const char *first)
+{
+    const json_t *members = json_object_get(j->answer, "members");
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, first);
+    for (size_t i = 0; i < json_array_size(members) && i < LISTED_MEMBERS_MAX; i++) {
+        const char *urls = jsonr_get_string(json_array_get(members, i), field);
+        if (urls[0])
+            buf_format(&b, "%s%.*s", b.len ? "," : "", (int)strcspn(urls, ","), urls);
+    }
+    return arena_take_text(j->arena, &b);
+}
+
+static int store_answer(struct join *j)
+{
+    struct setup *s = &j->setup;
+    struct span seal_key = jsonr_get_text(j->answer, "seal_key");
+    int status = setup_write(s, "tls/" ENROLL_TRUST_FILE, jsonr_get_text(j->answer, "trusted"));
+    if (status == EXIT_DONE)
+        status =
+            setup_write(s, "tls/" ENROLL_MEMBER_FILE,
+                        ARENA_JOIN(j->arena, j->key, jsonr_get_text(j->answer, "certificate")));
+    if (status == EXIT_DONE && seal_key.len) {
+        setup_set(s, "seal-key-file", setup_path(s, "seal.key"));
+        status = setup_write(s, "seal.key", ARENA_JOIN(j->arena, seal_key, SPAN("\n")));
+    }
+    if (!json_object_get(j->answer, "region")) {
+        setup_set(s, "join", list_members(j, "peer", ""));
+    } else if (status == EXIT_DONE) {
+        setup_set(s, "await-region", "true");
+        status = init_prepare_region(s, jsonr_get_text(j->answer, "seal_config"));
+    }
+    return status == EXIT_DONE ? setup_commit(s) : status;
+}
+
+static void print_result(const struct join *j)
+{
+    const struct setup *s = &j->setup;
+    struct span region = jsonr_get_text(j->answer, "region");
+    struct buf b;
+    struct jsonw w;
+    if (option_flag(s->o, "json")) {
+        buf_open(&b, &cli_heap);
+        jsonw_open(&w, &b);
+        jsonw_object(&w);
+        setup_write_summary(s, &w);
+        jsonw_put_text_if_set(&w, "region", region);
+        jsonw_object_end(&w);
+        print_json(&b);
+        return;
+    }
+    if (region.len)
+        printf("Set up %s in %s as the first member of the region %.*s.\nThe region is added at "
+               "its first start, which must be within %d days. For further members, then run "
+               "confman join-token create here.\n\n",
+               s->name, s->dir, SPAN_ARG(region), ENROLL_ADMISSION_TTL_S / 86400);
+    else
+        printf(
+            "Set up the member %s in %s.\nIt enters the cluster at its first start, which must be "
+            "within %d days, and votes once it has caught up.\n\n",
+            s->name, s->dir, ENROLL_ADMISSION_TTL_S / 86400);
+    setup_print_summary(s);
+    if (!s->own_seal && !json_object_get(j->answer, "seal_key"))
+        puts("The cluster's seal is in shares, so run confman seal unseal after each start.");
+}
+
+static int run_join(const struct options *o, struct arena *arena)
+{
+    struct join j = { .arena = arena };
+    int status = read_token(&j, o);
+    if (status == EXIT_DONE)
+        status = setup_begin(&j.setup, o, arena);
+    if (status != EXIT_DONE)
+        return status;
+    status = load_identity(&j);
+    if (status == EXIT_DONE)
+        status = ask_cluster(&j);
+    if (status == EXIT_DONE)
+        status = store_answer(&j);
+    setup_end(&j.setup, status, j.may_be_recorded);
+    if (status == EXIT_DONE) {
+        setup_store_context(&j.setup, list_members(&j, "client", j.setup.client), NULL);
+        print_result(&j);
+    }
+    json_decref(j.answer);
+    return status;
+}
+
+static const struct cli_option opt_token_file = {
+    "token-file", OPTION_TEXT, "FILE",
+    .text = "read the token from this file, or - for standard input"
+};
+static const struct cli_option opt_replace = {
+    "replace", OPTION_TEXT, "MEMBER",
+    .text = "the name or ID of a dead member, which is removed when this one starts"
+};
+static const struct cli_option opt_server = {
+    "server", OPTION_TEXT, "HOST:PORT,...",
+    .text = "client addresses of members, instead of those in the token"
+};
+
+static const struct cli_verb join_verbs[] = {
+    { "[TOKEN]", VERB_WRITES, run_join,
+      .options = { SETUP_OPTIONS, &opt_token_file, &opt_replace, &opt_server } },
+    { 0 },
+};
+
+const struct cli_command join_command = {
+    .name = "join",
+    .group = GROUP_OPERATIONS,
+    .summary = "set up a further member or region with a join token",
+    .text = "get a certificate and the seal key from the cluster, and write a settings file and a "
+            "context. The machine becomes a member, or a new region if the token names one, when "
+            "its server starts",
+    .example = "confman join --token-file token --advertise host2",
+    .verbs = join_verbs,
+    .offline = true,
+};

@@ -1,0 +1,484 @@
+/* Prepares a member's directory and settings for `confman init` and `confman join`. */
+#include "cli/cmd/setup.h"
+#include <errno.h>
+#include <ftw.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include "base/check.h"
+#include "base/format.h"
+#include "cli/client.h"
+#include "cli/contexts.h"
+#include "cli/message.h"
+#include "cli/output.h"
+#include "core/enroll/enroll.h"
+#include "io/cipher/cipher.h"
+#include "io/file/file.h"
+#include "io/password/password.h"
+#include "io/process/process.h"
+#include "io/tcp/tcp.h"
+#include "io/tls/tls.h"
+
+#define SETTINGS_FILE "confman.yaml"
+#define MARKER_FILE "unfinished"
+
+enum { DEFAULT_PORT = 2379, PASSWORD_RANDOM_BYTES = 16, CHECK_TIMEOUT_MS = 60000 };
+
+const struct cli_option opt_advertise = {
+    "advertise", OPTION_TEXT, "HOST",
+    .text = "the name or IP address at which members and clients reach this machine"
+};
+const struct cli_option opt_member_dir = {
+    "dir", OPTION_TEXT, "DIR",
+    .text = "the member's directory, for settings, keys and data (" SETUP_DEFAULT_DIR ")"
+};
+const struct cli_option opt_member_name = { "name", OPTION_TEXT, "NAME",
+                                            .text = "the member's name (from --advertise)" };
+const struct cli_option opt_bind = {
+    "bind", OPTION_TEXT, "ADDRESS",
+    .text = "listen only on this IP address; needed if --advertise is not one of this machine's"
+};
+const struct cli_option opt_port = { "port", OPTION_NUMBER, "PORT",
+                                     .text = "the port for clients (2379)" };
+const struct cli_option opt_peer_port = { "peer-port", OPTION_NUMBER, "PORT",
+                                          .text = "the port for other members (--port + 1)" };
+const struct cli_option opt_metrics_port = { "metrics-port", OPTION_NUMBER, "PORT",
+                                             .text =
+                                                 "the port for probes and metrics (--port + 2)" };
+const struct cli_option opt_set = {
+    "set", OPTION_LIST, "NAME=VALUE",
+    .text = "a server parameter for the settings file; with one of the seal, no seal key is stored"
+};
+const struct cli_option opt_setup_json = { "json", OPTION_FLAG,
+                                           .text = "print the result as JSON" };
+const struct cli_option opt_root_password_file = {
+    "root-password-file", OPTION_TEXT, "FILE",
+    .text = "take root's password from this file, or - for standard input, instead of generating it"
+};
+
+const char *setup_path(const struct setup *s, const char *file)
+{
+    return arena_format(s->arena, "%s/%s", s->dir, file);
+}
+
+const char *setup_absolute(const char *path, struct arena *arena)
+{
+    char here[PATH_MAX];
+    if (path[0] == '/' || !getcwd(here, sizeof(here)))
+        return path;
+    return arena_format(arena, "%s/%s", here, path + (strncmp(path, "./", 2) == 0 ? 2 : 0));
+}
+
+int setup_choose_password(const struct options *o, struct arena *arena, struct span *out)
+{
+    const char *file = option_text(o, "root-password-file");
+    uint8_t random[PASSWORD_RANDOM_BYTES];
+    struct buf b;
+    if (!file) {
+        char *digits = arena_zero(arena, 2 * sizeof(random) + 1);
+        cipher_random(random, sizeof(random));
+        hex_encode(span_of(random, sizeof(random)), digits);
+        *out = span_of(digits, 2 * sizeof(random));
+        return EXIT_DONE;
+    }
+    buf_open(&b, &cli_heap);
+    int status = credentials_password(file, NULL, false, &b);
+    *out = arena_take(arena, &b);
+    if (status == EXIT_DONE && (!out->len || password_fits(*out) != ERR_OK))
+        return cli_complain(EXIT_USAGE, "%s: a password has 1 to %d bytes", file,
+                            PASSWORD_BYTES_MAX);
+    return status;
+}
+
+/* ---- addresses ---- */
+
+static const char *address(const struct setup *s, const char *host, int64_t port)
+{
+    return arena_format(s->arena, strchr(host, ':') ? "[%s]:%lld" : "%s:%lld", host,
+                        (long long)port);
+}
+
+/* Only by its spelling: Debian resolves a machine's own name to a loopback address. */
+bool setup_is_loopback(const char *host)
+{
+    return word_is_listed("localhost ::1", host) ||
+           (strncmp(host, "127.", 4) == 0 && !host[strspn(host, "0123456789.")]);
+}
+
+static int check_can_listen(const struct setup *s, const char *host, int64_t port)
+{
+    char why[TCP_WHY_MAX] = "the port must be 1 to 65535";
+    struct tcp_address a;
+    int fd;
+    if (port > UINT16_MAX || tcp_parse(address(s, host, port), &a, NULL) != ERR_OK ||
+        tcp_listen(&a, &fd, why) != ERR_OK)
+        return cli_complain(EXIT_REFUSED,
+                            "this machine cannot listen on %s: %s. Check --advertise and --port; "
+                            "behind NAT, add --bind",
+                            address(s, host, port), why);
+    tcp_unlisten(fd);
+    return EXIT_DONE;
+}
+
+static const char *default_name(const struct setup *s, int64_t port)
+{
+    bool numeric = strchr(s->host, ':') || !s->host[strspn(s->host, "0123456789.")];
+    int len = (int)(numeric ? strlen(s->host) : strcspn(s->host, "."));
+    char *name = arena_format(s->arena, port == DEFAULT_PORT ? "%.*s" : "%.*s-%lld", len, s->host,
+                              (long long)port);
+    for (char *colon; (colon = strchr(name, ':')) != NULL;)
+        *colon = '_';
+    return name;
+}
+
+static int read_addresses(struct setup *s, int64_t ports[3])
+{
+    const char *bind = option_text(s->o, "bind");
+    s->host = option_text(s->o, "advertise");
+    if (!s->host || !enroll_is_host(span_text(s->host)) || word_is_listed("0.0.0.0 ::", s->host))
+        return cli_complain(EXIT_USAGE,
+                            "%s: wants --advertise HOST, the name or IP address of this machine "
+                            "without a port",
+                            s->o->of->name);
+    if (bind && !enroll_is_host(span_text(bind)))
+        return cli_complain(EXIT_USAGE, "--bind wants an IP address without a port");
+    ports[0] = option_number_or(s->o, "port", DEFAULT_PORT);
+    int64_t base = ports[0] > UINT16_MAX ? UINT16_MAX : ports[0];
+    ports[1] = s->peer_port = option_number_or(s->o, "peer-port", base + 1);
+    ports[2] = option_number_or(s->o, "metrics-port", base + 2);
+    if (ports[0] == ports[1] || ports[0] == ports[2] || ports[1] == ports[2])
+        return cli_complain(EXIT_USAGE, "--port, --peer-port and --metrics-port must differ");
+    s->name = option_text_or(s->o, "name", default_name(s, ports[0]));
+    if (!enroll_is_name(span_text(s->name)))
+        return cli_complain(EXIT_USAGE, "--name wants 1 to %d letters, digits and . _ -",
+                            ENROLL_NAME_MAX);
+    s->peer = address(s, s->host, s->peer_port);
+    s->client = arena_format(s->arena, "https://%s", address(s, s->host, ports[0]));
+    return EXIT_DONE;
+}
+
+/* ---- settings ---- */
+
+void setup_set(struct setup *s, const char *name, const char *value)
+{
+    size_t i = 0;
+    while (i < s->n_settings && strcmp(s->settings[i].name, name) != 0)
+        i++;
+    CHECK(i < SETUP_SETTINGS_MAX);
+    s->settings[i] = (struct setting){ name, value };
+    s->n_settings += i == s->n_settings;
+}
+
+static void set_defaults(struct setup *s, const int64_t ports[3])
+{
+    const char *any = strchr(s->host, ':') ? "::" : "0.0.0.0";
+    const char *bind = option_text_or(s->o, "bind", setup_is_loopback(s->host) ? s->host : any);
+    const char *member = setup_path(s, "tls/" ENROLL_MEMBER_FILE);
+    setup_set(s, "name", s->name);
+    setup_set(s, "data-dir", setup_path(s, "data"));
+    setup_set(s, "listen", address(s, bind, ports[0]));
+    setup_set(s, "advertise-client", s->client);
+    setup_set(s, "listen-peers", address(s, bind, ports[1]));
+    setup_set(s, "advertise-peer", s->peer);
+    setup_set(s, "listen-metrics",
+              arena_format(s->arena, "http://%s",
+                           address(s, setup_is_loopback(bind) ? bind : "127.0.0.1", ports[2])));
+    setup_set(s, "managed-tls-dir", setup_path(s, "tls"));
+    setup_set(s, "cert-file", member);
+    setup_set(s, "key-file", member);
+    setup_set(s, "peer-cert-file", member);
+    setup_set(s, "peer-key-file", member);
+    setup_set(s, "peer-trusted-ca-file", setup_path(s, "tls/" ENROLL_TRUST_FILE));
+    setup_set(s, "peer-cert-allowed-cn", TLS_MEMBER_NAME);
+    setup_set(s, "auto-compaction-retention", "24h");
+    setup_set(s, "backup-dir", setup_path(s, "backups"));
+    setup_set(s, "audit-log", setup_path(s, "audit.log"));
+}
+
+static bool names_path(const char *name)
+{
+    const char *last = strrchr(name, '-');
+    return (last && word_is_listed("-file -dir", last)) ||
+           word_is_listed("audit-log seal-command seal-key-file-previous sinks", name);
+}
+
+static int read_own_settings(struct setup *s)
+{
+    static const char fixed[] =
+        "name data-dir advertise-peer advertise-client managed-tls-dir join "
+        "initial-cluster config-file force-new-cluster await-region";
+    const struct option_list *given = option_list(s->o, "set");
+    for (int i = 0; i < given->n; i++) {
+        const char *item = given->items[i];
+        size_t len = strspn(item, "abcdefghijklmnopqrstuvwxyz0123456789-");
+        if (!len || item[len] != '=')
+            return cli_complain(EXIT_USAGE,
+                                "--set wants NAME=VALUE; see confman server --help-all");
+        const char *name = arena_text(s->arena, span_of(item, len)), *value = item + len + 1;
+        if (word_is_listed(fixed, name))
+            return cli_complain(EXIT_USAGE,
+                                "--set cannot change %s; use --name, --dir and --advertise", name);
+        bool relative = names_path(name) && value[0] && value[0] != '~';
+        setup_set(s, name, relative ? setup_absolute(value, s->arena) : value);
+        s->own_seal = s->own_seal || strncmp(name, "seal-", 5) == 0;
+    }
+    return EXIT_DONE;
+}
+
+/* A JSON string is also a YAML scalar. */
+static int write_settings(const struct setup *s)
+{
+    struct buf b;
+    struct jsonw w;
+    buf_open(&b, &cli_heap);
+    buf_format(&b, "# Written by confman %s. `confman server --help-all` lists the settings.\n",
+               s->o->of->name);
+    for (size_t i = 0; i < s->n_settings; i++) {
+        buf_format(&b, "%s: ", s->settings[i].name);
+        jsonw_open(&w, &b);
+        jsonw_text(&w, span_text(s->settings[i].value));
+        buf_u8(&b, '\n');
+    }
+    return setup_write(s, SETTINGS_FILE ".new", arena_take(s->arena, &b));
+}
+
+static int check_settings(const struct setup *s)
+{
+    const char *const argv[] = { "confman", "__check-settings", "--config-file",
+                                 setup_path(s, SETTINGS_FILE ".new"), NULL };
+    struct buf output;
+    struct process_filter f = { .path = PROCESS_SELF,
+                                .argv = argv,
+                                .output = &output,
+                                .output_max = 4096,
+                                .timeout_ms = CHECK_TIMEOUT_MS };
+    buf_open(&output, &cli_heap);
+    enum err e = process_filter(&f);
+    buf_close(&output);
+    const char *line = strstr(f.why, ".new:"), *problem = line ? strchr(line, ' ') : NULL;
+    return e == ERR_OK ? EXIT_DONE
+                       : cli_complain(EXIT_USAGE, "--set: %s", problem ? problem + 1 : f.why);
+}
+
+/* The servers that this command starts must not follow the shell's variables to other data. */
+static void clear_server_variables(struct arena *arena)
+{
+    for (char **entry = environ; *entry;) {
+        const char *name = arena_text(arena, span_of(*entry, strcspn(*entry, "=")));
+        bool clear =
+            strncmp(name, "CONFMAN_", 8) == 0 && strchr(*entry, '=') &&
+            !word_is_listed("CONFMAN_CONTEXT CONFMAN_CONTEXTS CONFMAN_SEAL_TRANSIT_TOKEN", name);
+        entry = clear && unsetenv(name) == 0 ? environ : entry + 1;
+    }
+    unsetenv("NOTIFY_SOCKET");
+}
+
+/* ---- the directory ---- */
+
+int setup_write(const struct setup *s, const char *file, struct span text)
+{
+    const char *path = setup_path(s, file);
+    return cli_replace_file(path, text)
+               ? EXIT_DONE
+               : cli_complain(EXIT_REFUSED, "%s cannot be written: %s", path, strerror(errno));
+}
+
+static int remove_entry(const char *path, const struct stat *s, int type, struct FTW *walk)
+{
+    (void)s, (void)type, (void)walk;
+    return remove(path);
+}
+
+/* A command that is killed in setup_write leaves FILE.XXXXXX, which may hold the seal key. */
+static void remove_if_temporary(void *context, const char *name)
+{
+    const struct setup *s = context;
+    const char *dot = strrchr(name, '.');
+    if (dot && strlen(dot) == strlen(".XXXXXX") &&
+        word_is_listed("seal.key " SETTINGS_FILE ".new",
+                       arena_text(s->arena, span_of(name, (size_t)(dot - name)))))
+        (void)unlink(setup_path(s, name));
+}
+
+static bool remove_own_files(struct setup *s)
+{
+    static const char *const own[] = {
+        "data", "data.restore", "tls", "seal.key", "audit.log", "setup.log", (SETTINGS_FILE ".new")
+    };
+    bool good = file_list(s->dir, remove_if_temporary, s) == ERR_OK;
+    for (size_t i = 0; i < sizeof(own) / sizeof(*own); i++)
+        if (nftw(setup_path(s, own[i]), remove_entry, 8, FTW_DEPTH | FTW_PHYS) && errno != ENOENT)
+            good = false;
+    return good;
+}
+
+struct contents {
+    bool settings, pending, other;
+};
+
+static void note_entry(void *context, const char *name)
+{
+    struct contents *c = context;
+    c->settings = c->settings || strcmp(name, SETTINGS_FILE) == 0;
+    c->pending = c->pending || strcmp(name, SETTINGS_FILE ".new") == 0;
+    bool half_written = span_starts(span_text(name), SPAN(SETTINGS_FILE ".new."));
+    c->other = c->other || !(half_written || word_is_listed(". .. lost+found " MARKER_FILE, name));
+}
+
+/* An attempt writes the pending settings file before its other files, and removes it after them.
+ * The marker alone proves nothing about those files, because it outlasts a failed join. */
+static int check_unused(const struct setup *s)
+{
+    struct contents c = { 0 };
+    enum err e = file_list(s->dir, note_entry, &c);
+    if (e != ERR_OK && e != ERR_NOT_FOUND)
+        return cli_complain(EXIT_REFUSED, "%s; check --dir", file_why());
+    if (c.settings)
+        return cli_complain(EXIT_REFUSED,
+                            "%s is in use: a member is already set up there. Start it with confman "
+                            "server --config %s, or give another --dir",
+                            s->dir, setup_path(s, SETTINGS_FILE));
+    if (c.other && !(c.pending && access(setup_path(s, MARKER_FILE), F_OK) == 0))
+        return cli_complain(EXIT_REFUSED, "%s is in use: it is not empty. Give another --dir",
+                            s->dir);
+    return EXIT_DONE;
+}
+
+static int claim_directory(struct setup *s)
+{
+    s->made_dir = access(s->dir, F_OK) != 0;
+    if (file_make_dir(s->dir) != ERR_OK)
+        return cli_complain(EXIT_REFUSED, "%s; run it as root, or give another --dir", file_why());
+    enum err e = file_open(setup_path(s, MARKER_FILE), FILE_LOCK, &s->marker);
+    if (e == ERR_LOCKED)
+        return cli_complain(EXIT_REFUSED, "%s is in use by another confman init or join", s->dir);
+    if (e != ERR_OK)
+        return cli_complain(EXIT_REFUSED, "%s; run it as root, or give another --dir", file_why());
+    /* Another command may have completed the directory before this one got the lock. */
+    int status = check_unused(s);
+    if (status != EXIT_DONE)
+        setup_end(s, EXIT_DONE, false);
+    return status;
+}
+
+static int prepare_directory(struct setup *s)
+{
+    if (!remove_own_files(s))
+        return cli_complain(EXIT_REFUSED, "the files of an earlier attempt in %s cannot be removed",
+                            s->dir);
+    int status = write_settings(s);
+    if (status == EXIT_DONE && file_make_dir(setup_path(s, "tls")) != ERR_OK)
+        return cli_complain(EXIT_REFUSED, "%s", file_why());
+    return status == EXIT_DONE && option_given(s->o, "set") ? check_settings(s) : status;
+}
+
+int setup_begin(struct setup *s, const struct options *o, struct arena *arena)
+{
+    int64_t ports[3] = { 0 };
+    *s = (struct setup){ .o = o, .arena = arena };
+    s->dir = setup_absolute(option_text_or(o, "dir", SETUP_DEFAULT_DIR), arena);
+    int status = read_addresses(s, ports);
+    if (status != EXIT_DONE)
+        return status;
+    set_defaults(s, ports);
+    clear_server_variables(arena);
+    status = read_own_settings(s);
+    if (status == EXIT_DONE)
+        status = check_unused(s);
+    for (int i = 0; i < 3 && status == EXIT_DONE; i++)
+        status = check_can_listen(s, option_text_or(o, "bind", s->host), ports[i]);
+    if (status == EXIT_DONE)
+        status = claim_directory(s);
+    if (status != EXIT_DONE)
+        return status;
+    uint64_t size = 0;
+    status = prepare_directory(s);
+    if (status != EXIT_DONE)
+        setup_end(s, status, file_size(s->marker, &size) == ERR_OK && size);
+    return status;
+}
+
+int setup_commit(struct setup *s)
+{
+    int status = write_settings(s);
+    if (status == EXIT_DONE &&
+        (file_sync_dir(setup_path(s, "tls")) != ERR_OK || file_sync_dir(s->dir) != ERR_OK ||
+         file_rename(setup_path(s, SETTINGS_FILE ".new"), setup_path(s, SETTINGS_FILE)) != ERR_OK))
+        return cli_complain(EXIT_REFUSED, "%s", file_why());
+    if (status == EXIT_DONE && file_sync_dir(s->dir) != ERR_OK)
+        cli_complain(EXIT_DONE, "warning: %s", file_why());
+    return status;
+}
+
+void setup_end(struct setup *s, int status, bool resumable)
+{
+    bool clean = status == EXIT_DONE || (remove_own_files(s) && !resumable);
+    if (clean)
+        (void)unlink(setup_path(s, MARKER_FILE));
+    if (status != EXIT_DONE && s->made_dir)
+        (void)rmdir(s->dir);
+    file_close(s->marker);
+}
+
+/* ---- the context and the summary ---- */
+
+/* A context of the same name is replaced only if it was made for this directory. */
+static const char *choose_context_name(const struct setup *s, const struct contexts *all,
+                                       const char *cacert)
+{
+    const char *name = s->name;
+    for (int i = 2;; i++) {
+        const json_t *other = json_object_get(all->all, name);
+        if (!other || span_is(jsonr_get_text(other, "cacert"), cacert))
+            return name;
+        name = arena_format(s->arena, "%.50s-%d", s->name, i);
+    }
+}
+
+void setup_store_context(struct setup *s, const char *endpoints, const char *password_file)
+{
+    struct contexts all;
+    struct context one = { .endpoint = endpoints,
+                           .cacert = setup_path(s, "tls/" ENROLL_TRUST_FILE),
+                           .user = "root",
+                           .password_file = password_file };
+    bool good = contexts_open(&all, true, s->arena) == EXIT_DONE;
+    if (good) {
+        one.name = choose_context_name(s, &all, one.cacert);
+        /* A context that uses this directory was made for a member that is no longer here. */
+        const char *current = json_string_value(json_object_get(all.root, "current"));
+        if (!current ||
+            span_is(jsonr_get_text(json_object_get(all.all, current), "cacert"), one.cacert))
+            json_object_set_new(all.root, "current", json_string(one.name));
+        s->context_is_current = strcmp(contexts_current(&all), one.name) == 0;
+        good = contexts_put(&all, &one) && contexts_save(&all, s->arena) == EXIT_DONE;
+    }
+    contexts_close(&all);
+    s->context = good ? one.name : NULL;
+    if (!good)
+        cli_complain(EXIT_DONE,
+                     "warning: no context was stored; use --endpoint %s --cacert %s --user root",
+                     s->client, one.cacert);
+}
+
+void setup_print_summary(const struct setup *s)
+{
+    printf("Start the member with:\n  confman server --config %s\n", setup_path(s, SETTINGS_FILE));
+    if (strcmp(s->dir, SETUP_DEFAULT_DIR) == 0)
+        puts("or as a service:\n  systemctl enable --now confman");
+    printf("Its web UI is then at %s/ui/\n", s->client);
+    if (s->context && s->context_is_current)
+        printf("The command line now uses the context %s.\n", s->context);
+    else if (s->context)
+        printf("To use this cluster from the command line:\n  confman context use %s\n",
+               s->context);
+}
+
+void setup_write_summary(const struct setup *s, struct jsonw *w)
+{
+    jsonw_put_string(w, "name", s->name);
+    jsonw_put_string(w, "config", setup_path(s, SETTINGS_FILE));
+    jsonw_put_string(w, "endpoint", s->client);
+    jsonw_put_string(w, "cacert", setup_path(s, "tls/" ENROLL_TRUST_FILE));
+    jsonw_put_string_if_set(w, "context", s->context);
+}

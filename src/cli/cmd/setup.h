@@ -1,0 +1,70 @@
+/* setup: what `confman init` and `confman join` share: the member's directory, its settings file
+ * and the command line's context.
+ *
+ * The settings file is written last, by a rename. Until then the directory holds a locked file
+ * named "unfinished", which lets the same command run again after an interruption. All functions
+ * that return int print an error and return an exit status. */
+#pragma once
+#include "cli/options.h"
+#include "wire/json/json.h"
+
+#define SETUP_DEFAULT_DIR "/var/lib/confman"
+
+enum { SETUP_SETTINGS_MAX = 32 + OPTIONS_LIST_MAX };
+
+struct setup {
+    const struct options *o;
+    struct arena *arena;
+    const char *dir, *name, *host;
+    int64_t peer_port;
+    const char *peer, *client; /* HOST:PORT and https://HOST:PORT */
+    bool own_seal;             /* --set names a seal, so no key file is written */
+    struct setting {
+        const char *name, *value;
+    } settings[SETUP_SETTINGS_MAX];
+    size_t n_settings;
+
+    struct file *marker; /* the file "unfinished" */
+    bool made_dir;
+    const char *context; /* the name of the stored context, or NULL */
+    bool context_is_current;
+};
+
+extern const struct cli_option opt_advertise, opt_member_dir, opt_member_name, opt_bind, opt_port,
+    opt_peer_port, opt_metrics_port, opt_set, opt_setup_json, opt_ca_cert, opt_ca_key,
+    opt_token_uses, opt_token_ttl;
+#define SETUP_OPTIONS                                                                              \
+    &opt_advertise, &opt_member_dir, &opt_member_name, &opt_bind, &opt_port, &opt_peer_port,       \
+        &opt_metrics_port, &opt_set, &opt_setup_json
+
+/* Validates the options, and claims the directory. After success, call setup_end. */
+int setup_begin(struct setup *s, const struct options *o, struct arena *arena);
+void setup_set(struct setup *s, const char *name, const char *value);
+const char *setup_path(const struct setup *s, const char *file);
+int setup_write(const struct setup *s, const char *file, struct span text); /* with mode 0600 */
+/* Writes the settings file, which completes the setup. */
+int setup_commit(struct setup *s);
+/* Releases the directory. Unless the status is EXIT_DONE, removes what was written, except the
+ * marker if `resumable` is set. */
+void setup_end(struct setup *s, int status, bool resumable);
+/* Stores a context for the user root. A failure only prints a warning. */
+void setup_store_context(struct setup *s, const char *endpoints, const char *password_file);
+void setup_print_summary(const struct setup *s);
+void setup_write_summary(const struct setup *s, struct jsonw *w);
+
+bool setup_is_loopback(const char *host);
+const char *setup_absolute(const char *path, struct arena *arena);
+/* Reads the password in --root-password-file, or generates one. */
+int setup_choose_password(const struct options *o, struct arena *arena, struct span *out);
+extern const struct cli_option opt_root_password_file;
+
+/* ---- init.c ---- */
+
+/* Creates the data of a new region's first member: authentication is on, and there is no CA.
+ * seal_config is the text of `confman seal export`, or empty for a key file. */
+int init_prepare_region(const struct setup *s, struct span seal_config);
+
+/* ---- ca.c: request bodies that init also sends ---- */
+
+int ca_build_request(const struct options *o, struct arena *arena, struct span *body);
+int join_token_build_request(const struct options *o, struct arena *arena, struct span *body);

@@ -1,0 +1,107 @@
+/* Parses a .properties file as Spring Boot's OriginTrackedPropertiesLoader does. Beyond
+ * java.util.Properties, it knows several documents in a file, and "name[]=a,b" for a list. */
+#include "cli/import/spring_int.h"
+#include "cli/output.h"
+#include "wire/jdoc/jdoc.h"
+#include "wire/properties/properties.h"
+
+static struct span trim_start(struct span s)
+{
+    while (s.len && (s.data[0] == ' ' || s.data[0] == '\t' || s.data[0] == '\f'))
+        s = span_from(s, 1);
+    return s;
+}
+
+static struct span take_line(struct span *text)
+{
+    size_t len = 0;
+    while (len < text->len && text->data[len] != '\n' && text->data[len] != '\r')
+        len++;
+    struct span line = span_of(text->data, len);
+    *text = span_from(*text, len);
+    *text = span_from(*text, span_starts(*text, SPAN("\r\n")) ? 2 : text->len > 0);
+    return line;
+}
+
+static void set_text(json_t *document, struct span name, struct span value)
+{
+    struct buf json;
+    buf_open(&json, &cli_heap);
+    jdoc_write_text(value, &json);
+    json_object_setn_new_nocheck(document, (const char *)name.data, name.len,
+                                 json_stringn_nocheck((const char *)json.data, json.len));
+    buf_close(&json);
+}
+
+static void set_items(json_t *document, struct span root, struct span items)
+{
+    struct buf name;
+    buf_open(&name, &cli_heap);
+    buf_span(&name, root);
+    for (size_t i = 0;; i++) {
+        const uint8_t *comma = items.len ? memchr(items.data, ',', items.len) : NULL;
+        size_t len = comma ? (size_t)(comma - items.data) : items.len;
+        name.len = root.len;
+        buf_format(&name, "[%zu]", i);
+        set_text(document, buf_all(&name), span_of(items.data, len));
+        if (!comma)
+            break;
+        items = trim_start(span_from(items, len + 1));
+    }
+    buf_close(&name);
+}
+
+static void add_property(json_t *document, struct span name, struct span value)
+{
+    while (name.len && name.data[0] <= ' ')
+        name = span_from(name, 1);
+    while (name.len && name.data[name.len - 1] <= ' ')
+        name.len--;
+    if (name.len > 2 && span_is(span_from(name, name.len - 2), "[]"))
+        set_items(document, span_of(name.data, name.len - 2), value);
+    else if (name.len)
+        set_text(document, name, value);
+}
+
+/* "#---" or "!---" starts a document, unless a comment is next to it. */
+static void on_comment(json_t *documents, struct span line, bool follows_comment)
+{
+    size_t n = json_array_size(documents);
+    bool empty = !json_object_size(json_array_get(documents, n - 1));
+    bool separates = !follows_comment && trim_start(line).len == line.len &&
+                     span_starts(span_from(line, 1), SPAN("---")) &&
+                     !trim_start(span_from(line, 4)).len;
+    if (separates && !empty)
+        json_array_append_new(documents, json_object());
+    else if (!separates && empty && n > 1)
+        json_array_remove(documents, n - 1);
+}
+
+const char *spring_parse_properties(struct span text, json_t *documents)
+{
+    enum properties_result result = PROPERTIES_PAIR;
+    struct buf name, value;
+    uint8_t previous = 0; /* the first character of the previous line */
+    buf_open(&name, &cli_heap);
+    buf_open(&value, &cli_heap);
+    json_array_append_new(documents, json_object());
+    while (text.len && result == PROPERTIES_PAIR) {
+        struct span rest = text, line = take_line(&rest), content = trim_start(line);
+        uint8_t first = content.len ? content.data[0] : 0;
+        if (first == '#' || first == '!') {
+            on_comment(documents, line, previous == first);
+        } else if (content.len) {
+            rest = text;
+            result = properties_parse_next(&rest, &name, &value);
+            add_property(json_array_get(documents, json_array_size(documents) - 1), buf_all(&name),
+                         buf_all(&value));
+            take_line(&rest);
+        }
+        previous = first;
+        text = rest;
+    }
+    buf_close(&name);
+    buf_close(&value);
+    return result == PROPERTIES_BAD_ESCAPE ? "a \\u is malformed; a backslash is written \\\\"
+                                           : NULL;
+}

@@ -1,0 +1,58 @@
+/* The majority vote on a member's clock. */
+#include "core/clock/clock.h"
+#include "base/check.h"
+
+bool clock_bases_agree(int64_t a_ms, int64_t b_ms)
+{
+    return a_ms - b_ms <= CLOCK_TOLERANCE_MS && b_ms - a_ms <= CLOCK_TOLERANCE_MS;
+}
+
+static size_t count_agreeing(const struct clock_poll *poll, int64_t base_ms)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < poll->n_bases; i++)
+        count += clock_bases_agree(poll->bases_ms[i], base_ms);
+    return count;
+}
+
+static bool remembers(const struct clock_verdict *v, const struct clock_poll *poll)
+{
+    return v->trusted_at_ms && poll->now_ms - v->trusted_at_ms < CLOCK_MEMORY_MS;
+}
+
+/* Looks for a majority against our clock. Our own time from before a jump has our vote, which
+ * settles a dispute between two members. */
+static bool find_majority(struct clock_verdict *v, const struct clock_poll *poll, size_t needed)
+{
+    for (size_t i = 0; i < poll->n_bases; i++) {
+        int64_t base_ms = poll->bases_ms[i];
+        bool was_ours = remembers(v, poll) && clock_bases_agree(base_ms, v->trusted_base_ms);
+        if (clock_bases_agree(base_ms, poll->own_base_ms) ||
+            count_agreeing(poll, base_ms) + was_ours < needed)
+            continue;
+        v->majority_base_ms = base_ms;
+        return true;
+    }
+    return false;
+}
+
+void clock_update_verdict(struct clock_verdict *v, const struct clock_poll *poll)
+{
+    CHECK(poll->n_bases < poll->electorate);
+    size_t needed = poll->electorate / 2 + 1, with_us = count_agreeing(poll, poll->own_base_ms);
+    bool alone = poll->electorate == 1;
+    bool jumped = remembers(v, poll) && !clock_bases_agree(poll->own_base_ms, v->trusted_base_ms);
+    if (alone && jumped)
+        v->state = CLOCK_JUMPED;
+    else if (with_us + 1 >= needed)
+        v->state = CLOCK_TRUSTED;
+    else if (find_majority(v, poll, needed))
+        v->state = CLOCK_OUTVOTED;
+    else
+        v->state = with_us < poll->n_bases ? CLOCK_DISPUTED : CLOCK_UNKNOWN;
+    v->has_majority = !alone && (v->state == CLOCK_TRUSTED || v->state == CLOCK_OUTVOTED);
+    if (v->state != CLOCK_TRUSTED)
+        return;
+    v->majority_base_ms = v->trusted_base_ms = poll->own_base_ms;
+    v->trusted_at_ms = poll->now_ms;
+}

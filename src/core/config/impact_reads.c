@@ -1,0 +1,117 @@
+/* Finds the keys that a value comes to depend on and that can change without passing its guards:
+ * those with a lease, and those that a running rollout changes. */
+#include "base/check.h"
+#include "core/config/impact.h"
+#include "core/flagset/flagset.h"
+
+struct search {
+    struct impact *m;
+    enum impact_side side;
+    const struct impact_environment *environment;
+    struct read_set read; /* the stored keys that the value depends on */
+};
+
+static bool read_key(struct search *s, struct span key, struct found *value)
+{
+    bool written;
+    impact_charge(s->m, IMPACT_LOOKUP_COST + s->read.n);
+    return config_lookup_after_txn(s->m->kv, s->side == IMPACT_AFTER ? s->m->txn : NULL, &s->read,
+                                   key, 0, &written, value);
+}
+
+/* Reads a flag and its shared rules, and adds its prerequisites to `names`. */
+static void read_flag(struct search *s, struct span name, struct read_set *names)
+{
+    struct impact_environment *const *chain = s->environment->chain[s->side];
+    size_t levels = s->environment->levels[s->side];
+    struct arena *arena = names->arena;
+    struct found flag, rules;
+    bool found = false;
+    for (size_t i = 0; i < levels && !found; i++)
+        found = read_key(s, flagset_key(arena, chain[i]->name, name), &flag);
+    if (!found || !link_flag_may_refer(flag.value))
+        return;
+    for (size_t i = 0; i < levels; i++)
+        (void)read_key(s, flagset_shared_key(arena, chain[i]->name), &rules);
+    impact_charge(s->m, IMPACT_COMPILE_COST * flag.value.len);
+    struct fval list = prerequisites_of(flag.value, arena);
+    for (const struct fval *one = list.items; list.n && one < list.items + list.n; one++) {
+        const struct fval *other = one->type == FVAL_OBJECT ? fval_find(one, SPAN("flag")) : NULL;
+        if (other && other->type == FVAL_TEXT)
+            read_set_add(names, fval_span(other), 0);
+    }
+}
+
+static void read_config(struct search *s, const struct impact_value *v, struct arena *arena)
+{
+    struct found value;
+    bool found = false;
+    for (size_t i = 0; i < v->environment->levels[s->side] && !found; i++)
+        found = read_key(s, config_key(arena, v->environment->chain[s->side][i]->name, v->name),
+                         &value);
+    if (!found)
+        return;
+    s->m->seen = &s->read;
+    (void)impact_resolve(s->m, s->side, v->source[s->side], v->environment->name, &value, arena);
+    s->m->seen = NULL;
+}
+
+/* Returns the keys that decide the value, including missing ones that would override it. The keys
+ * that the transaction writes are left out. */
+static struct read_set keys_of(struct impact *m, const struct impact_value *v,
+                               enum impact_side side, struct arena *arena)
+{
+    struct search s = { m, side, v->environment, { .arena = arena } };
+    struct read_set names = { .arena = arena };
+    struct found value;
+    CHECK(m->ignore_values && !m->seen);
+    for (size_t i = 0; i < v->environment->levels[side]; i++)
+        (void)read_key(&s, environment_key(arena, v->environment->chain[side][i]->name), &value);
+    if (v->kind == LINK_FLAG)
+        read_set_add(&names, v->name, 0);
+    else
+        read_config(&s, v, arena);
+    for (size_t i = 0; i < names.n && !m->over; i++)
+        read_flag(&s, names.items[i].key, &names);
+    if (side == IMPACT_AFTER && (s.read.over || names.over))
+        m->over = true; /* a key that was dropped could matter */
+    return s.read;
+}
+
+static bool has_lease(const struct kv *kv, struct read_set keys)
+{
+    for (size_t i = 0; i < keys.n; i++) {
+        const struct kv_version *stored = kv_get(kv, keys.items[i].key, 0);
+        if (stored && kv_lease(stored))
+            return true;
+    }
+    return false;
+}
+
+bool impact_adds_lease(struct impact *m, const struct impact_value *v, struct arena *arena)
+{
+    return has_lease(m->kv, keys_of(m, v, IMPACT_AFTER, arena)) &&
+           !has_lease(m->kv, keys_of(m, v, IMPACT_BEFORE, arena));
+}
+
+static bool has_key(struct read_set keys, struct span key)
+{
+    for (size_t i = 0; i < keys.n; i++)
+        if (span_equal(keys.items[i].key, key))
+            return true;
+    return false;
+}
+
+const struct rollout *impact_adds_rollout(struct impact *m, const struct impact_value *v,
+                                          struct arena *arena)
+{
+    struct read_set after = keys_of(m, v, IMPACT_AFTER, arena), before = { .arena = NULL };
+    for (size_t i = 0; i < after.n; i++) {
+        const struct rollout *r = rollout_find_by_changed_key(m->rollouts, after.items[i].key);
+        if (r && !before.arena)
+            before = keys_of(m, v, IMPACT_BEFORE, arena);
+        if (r && !has_key(before, after.items[i].key))
+            return r;
+    }
+    return NULL;
+}

@@ -1,0 +1,100 @@
+/* enroll: the formats with which machines join a cluster: the join token, and the stored records of
+ * the cluster CA, tokens, admissions and member certificates. See
+ * docs/internals/formats/enrollment.md. Decoded spans point into the input. Pure. */
+#pragma once
+#include <stdbool.h>
+#include <stdint.h>
+#include "base/arena.h"
+#include "base/buf.h"
+
+enum {
+    ENROLL_SECRET_BYTES = 24,
+    ENROLL_PIN_BYTES = 32,
+    ENROLL_ID_DIGITS = 12,
+    ENROLL_NAME_MAX = 63,
+    ENROLL_HOST_MAX = 200,
+    ENROLL_ENDPOINTS_MAX = 5, /* addresses in a token */
+    ENROLL_TOKENS_MAX = 1000,
+    ENROLL_USES_MAX = 16,
+    ENROLL_TOKEN_TTL_S = 86400,
+    ENROLL_TOKEN_TTL_MAX_S = 30 * 86400,
+    /* The time for a joined machine to start its server. An expired token is listed as long. */
+    ENROLL_ADMISSION_TTL_S = 7 * 86400,
+};
+
+/* The files in --managed-tls-dir. The member's file has its key and its certificate chain, so that
+ * one rename replaces both. */
+#define ENROLL_MEMBER_FILE "member.pem"
+#define ENROLL_TRUST_FILE "ca.pem"
+#define ENROLL_RESET_FILE "reset-root" /* a password hash that the member is to give to root */
+
+/* A member's name: letters, digits and . _ - */
+bool enroll_is_name(struct span text);
+/* A host name or an IP address, without brackets or a port. */
+bool enroll_is_host(struct span text);
+
+/* ---- the token, as the operator gets it ---- */
+
+enum enroll_kind { ENROLL_MEMBER = 1, ENROLL_REGION }; /* what a token admits */
+
+struct enroll_token {
+    uint8_t kind;
+    struct span secret;
+    struct span pin;       /* SHA-256 of the CA's certificate in DER */
+    struct span endpoints; /* client URLs of members, separated by commas */
+};
+struct span enroll_format_token(const struct enroll_token *t, struct arena *arena);
+/* Returns false if the text is not a token, or its checksum is wrong. */
+bool enroll_parse_token(struct span text, struct arena *arena, struct enroll_token *out);
+
+/* ---- stored records; a decoder returns false for a damaged one ---- */
+
+struct enroll_ca {
+    struct span certificate; /* PEM; an operator's own CA may be followed by its issuers */
+    struct span sealed_key;
+    /* During a rotation: the former `certificate`, and the new CA signed by the former one. The
+     * latter is empty if both CAs have a common issuer. */
+    struct span previous, cross_certificate;
+};
+void enroll_encode_ca(const struct enroll_ca *ca, struct buf *out);
+bool enroll_decode_ca(struct span in, struct enroll_ca *out);
+
+struct enroll_stored_token {
+    uint8_t kind;
+    struct span hash, creator; /* hash: SHA-256 of the secret */
+    int64_t uses, used, until_s;
+    uint64_t cluster; /* the id of the cluster that created it */
+    /* For ENROLL_REGION: the new region's name, and the one that this cluster takes if it is not a
+     * region by then. */
+    struct span region, founder;
+};
+void enroll_encode_stored_token(const struct enroll_stored_token *t, struct buf *out);
+bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out);
+
+/* A machine that has used a token and has not started its server yet. */
+struct enroll_admission {
+    struct span name, token_id;
+    struct span request_hash; /* SHA-256 of its CSR, by which a repeated request is recognized */
+    uint64_t replaces;        /* a member's ID, or 0 */
+    int64_t until_s;
+    uint64_t cluster;            /* the id of the cluster that admitted it */
+    struct span region, founder; /* those of the token, if the machine starts a new region */
+};
+void enroll_encode_admission(const struct enroll_admission *a, struct buf *out);
+bool enroll_decode_admission(struct span in, struct enroll_admission *out);
+
+/* The certificate that a member presents. */
+struct enroll_certificate {
+    struct span ca_fingerprint;
+    int64_t until_s;
+};
+void enroll_encode_certificate(const struct enroll_certificate *c, struct buf *out);
+bool enroll_decode_certificate(struct span in, struct enroll_certificate *out);
+
+/* A region's report on the certificates of its members. */
+struct enroll_region_report {
+    uint64_t origin; /* the region's writer id, which tells it from an earlier one of its name */
+    struct span ca_fingerprint; /* empty while a member or an admitted machine lacks that CA */
+};
+void enroll_encode_region_report(const struct enroll_region_report *r, struct buf *out);
+bool enroll_decode_region_report(struct span in, struct enroll_region_report *out);

@@ -1,0 +1,190 @@
+/* The table of writes that may use the reserve. */
+#include "core/reserve/reserve.h"
+#include "core/catalog/catalog.h"
+#include "core/flagset/flagset.h"
+#include "core/keys/keys.h"
+#include "core/rollout/rollout.h"
+#include "core/secret/secret.h"
+
+enum { FIELD_BYTES = 32 }; /* growth of a record in which one flag or time changes */
+
+/* One put of the transaction that is being classified. */
+struct write {
+    const struct kv_txn *txn;
+    const struct kv_put *put;
+    const struct kv_version *old; /* NULL if the key does not exist */
+    struct arena *arena;
+};
+
+static bool always(const struct write *w)
+{
+    (void)w;
+    return true;
+}
+
+static bool overwrites(const struct write *w)
+{
+    return w->old != NULL;
+}
+
+static bool changes_a_field(const struct write *w)
+{
+    return w->old && w->put->value.len <= w->old->value_size + FIELD_BYTES;
+}
+
+static bool deregisters(const struct write *w)
+{
+    return w->old && span_is(w->put->value, CATALOG_GONE);
+}
+
+static bool updates_instance(const struct write *w)
+{
+    return w->old && !span_is(kv_value(w->old), CATALOG_GONE) &&
+           w->put->value.len <= w->old->value_size + CATALOG_OUTPUT_MAX;
+}
+
+static bool only_switches_off(const struct write *w)
+{
+    return w->old && flagset_only_kills(kv_value(w->old), w->put->value, w->arena);
+}
+
+/* An environment that inherits a flag switches it off with a definition of its own. */
+static bool switches_off(const struct write *w)
+{
+    return flagset_kills(w->put->value, w->arena);
+}
+
+/* True if versions are deleted or destroyed, or the metadata changes. */
+static bool adds_no_version(const struct write *w)
+{
+    struct secret *s = ARENA_ARRAY(w->arena, struct secret, 2);
+    return w->old && secret_read(kv_value(w->old), &s[0]) == ERR_OK &&
+           secret_read(w->put->value, &s[1]) == ERR_OK && s[0].current == s[1].current &&
+           w->put->value.len <= w->old->value_size + s[0].n * FIELD_BYTES;
+}
+
+/* Releasing a Consul lock rewrites its key and deletes the lock's marker. */
+static bool releases_lock(const struct write *w)
+{
+    for (size_t i = 0; w->old && i < w->txn->n_success; i++) {
+        const struct kv_op *op = &w->txn->success[i];
+        if (op->type == KV_OP_DELETE && span_starts(op->del.key, keys_prefix(KEYS_KV_LOCK)))
+            return true;
+    }
+    return false;
+}
+
+/* Aborting a rollout rewrites its state, and the draft that it came from. */
+static bool ends_rollout(const struct write *w)
+{
+    for (size_t i = 0; w->old && i < w->txn->n_success; i++) {
+        const struct kv_op *op = &w->txn->success[i];
+        if (op->type == KV_OP_PUT && span_starts(op->put.key, keys_prefix(KEYS_ROLLOUT_STATE)))
+            return rollout_state_text_is_final(op->put.value);
+    }
+    return false;
+}
+
+/* The first row that fits a put decides. A row marked `bounded` adds a limited amount for each
+ * object that already exists, so the quotas of prefixes need not refuse it. */
+static const struct rule {
+    enum keys_name keys;
+    bool (*fits)(const struct write *w);
+    enum reserve_class class;
+    bool bounded;
+} rules[] = {
+    { KEYS_FLAG, only_switches_off, RESERVE_EMERGENCY, true },
+    { KEYS_FLAG, switches_off, RESERVE_EMERGENCY, false },
+    { KEYS_PENDING, always, RESERVE_EMERGENCY, true },
+    { KEYS_ROLLOUT_STATE, ends_rollout, RESERVE_EMERGENCY, true },
+    { KEYS_DRAFT, ends_rollout, RESERVE_EMERGENCY, true },
+    { KEYS_REVOKED, always, RESERVE_EMERGENCY, true },
+    { KEYS_ACCOUNT, changes_a_field, RESERVE_EMERGENCY, true },
+    { KEYS_SECRET, adds_no_version, RESERVE_EMERGENCY, false },
+    { KEYS_MESH_ROOT, overwrites, RESERVE_EMERGENCY, true },
+    { KEYS_MESH_CA, overwrites, RESERVE_EMERGENCY, true },
+    { KEYS_MESH_ISSUER, overwrites, RESERVE_EMERGENCY, true },
+    { KEYS_MESH_REVOKED, always, RESERVE_EMERGENCY, true },
+    { KEYS_MAINTENANCE, always, RESERVE_EMERGENCY, true },
+    { KEYS_SERVICE, deregisters, RESERVE_EMERGENCY, true },
+    { KEYS_SERVICE, updates_instance, RESERVE_UPKEEP, false },
+    { KEYS_HEALTH, always, RESERVE_UPKEEP, true },
+    { KEYS_SERVICES, always, RESERVE_UPKEEP, true },
+    { KEYS_CATALOG, always, RESERVE_UPKEEP, true },
+    { KEYS_PROBES, always, RESERVE_UPKEEP, true },
+    { KEYS_KV, releases_lock, RESERVE_UPKEEP, false },
+    { KEYS_KV_ABOUT, overwrites, RESERVE_UPKEEP, true },
+    { KEYS_TRANSIT_COUNT, always, RESERVE_UPKEEP, true },
+    { KEYS_TOKEN, overwrites, RESERVE_UPKEEP, true },
+    { KEYS_TOKEN, always, RESERVE_LOGIN, false },
+    { KEYS_APPROLE, changes_a_field, RESERVE_LOGIN, false },
+};
+
+static const struct rule *find_rule(const struct write *w, int keys)
+{
+    for (const struct rule *r = rules; r < rules + sizeof(rules) / sizeof(*rules); r++)
+        if ((int)r->keys == keys && r->fits(w))
+            return r;
+    return NULL;
+}
+
+/* True for the records that accompany another change: its reason, the fence, and the marker that
+ * keeps the name of a deleted policy reserved. */
+static bool is_companion(struct span key, int keys)
+{
+    return keys == KEYS_LOG || keys == KEYS_FENCE || span_starts(key, SPAN(KEYS_DELETED_POLICIES));
+}
+
+static bool only_reads(const struct kv_op *ops, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        if (ops[i].type != KV_OP_RANGE)
+            return false;
+    return true;
+}
+
+/* Every put must qualify, and the transaction gets the lowest class among them. */
+struct request_reserve reserve_classify(const struct kv *kv, const struct request *r,
+                                        struct arena *arena)
+{
+    const struct request_reserve none = { RESERVE_NONE, false };
+    struct request_reserve found = { RESERVE_EMERGENCY, true };
+    bool has_reason = false;
+    if (r->plain || r->type != REQUEST_TXN || !request_cost(r) ||
+        !only_reads(r->txn.failure, r->txn.n_failure))
+        return none;
+    for (const struct kv_op *op = r->txn.success; op < r->txn.success + r->txn.n_success; op++) {
+        has_reason = has_reason || op->type == KV_OP_DELETE;
+        if (op->type == KV_OP_TXN)
+            return none;
+        if (op->type != KV_OP_PUT)
+            continue;
+        int keys = keys_find_reserved_prefix(op->put.key);
+        if (is_companion(op->put.key, keys))
+            continue;
+        struct write w = { &r->txn, &op->put, kv_get(kv, op->put.key, 0), arena };
+        const struct rule *rule = find_rule(&w, keys);
+        if (!rule)
+            return none;
+        has_reason = true;
+        found.class = rule->class < found.class ? rule->class : found.class;
+        found.passes_quotas = found.passes_quotas && rule->bounded;
+    }
+    return has_reason ? found : none;
+}
+
+bool reserve_is_emergency(const struct kv *kv, struct span key, struct span value,
+                          struct arena *arena)
+{
+    struct kv_op op = { .type = KV_OP_PUT, .put = { .key = key, .value = value } };
+    struct request r = { .type = REQUEST_TXN, .txn = { .success = &op, .n_success = 1 } };
+    return reserve_classify(kv, &r, arena).class == RESERVE_EMERGENCY;
+}
+
+int64_t reserve_limit_bytes(enum reserve_class class)
+{
+    static const int64_t quarters[] = {
+        [RESERVE_NONE] = 0, [RESERVE_LOGIN] = 1, [RESERVE_UPKEEP] = 3, [RESERVE_EMERGENCY] = 4
+    };
+    return RESERVE_BYTES / 4 * quarters[class];
+}

@@ -1,0 +1,411 @@
+/* The roster lists the processes that have the new values. Comparing it with a census shows which
+ * of them have restarted, disconnected, shut down or disappeared.
+ *
+ * It is part of the replicated state and names no member, so it survives a change of leader and a
+ * client's move. A restart is counted when a process is replaced by another one of its unit. A
+ * disconnection is counted only if a member saw the connection end; a member that has restarted has
+ * no such record. */
+#include "base/crc.h"
+#include "base/format.h"
+#include "base/text.h"
+#include "core/rollout/rollout_int.h"
+
+enum {
+    NAME_BYTES_MAX = 80,
+    DISCONNECTED_MS = 500, /* a shorter absence is a move to another member */
+};
+
+/* ---- stored form: each process is an array of eight numbers and its name ---- */
+
+enum { NUMBERS = 8 };
+
+static bool read_process(const struct jdoc *list, struct rollout_process *p)
+{
+    int64_t v[NUMBERS];
+    if (list->type != JDOC_ARRAY || list->n <= NUMBERS || list->items[NUMBERS].type != JDOC_STRING)
+        return false;
+    for (size_t i = 0; i < NUMBERS; i++)
+        if (!rollout_parse_int_in_range(&list->items[i], 0, i < 6 ? UINT32_MAX : INT64_MAX, &v[i]))
+            return false;
+    *p = (struct rollout_process){ (uint32_t)v[0], (uint32_t)v[1], (uint32_t)v[2],
+                                   (uint32_t)v[3], (uint32_t)v[4], (uint32_t)v[5],
+                                   v[6],           v[7],           list->items[NUMBERS].text };
+    return true;
+}
+
+struct rollout_roster rollout_roster_read(const struct jdoc *parent, struct arena *arena)
+{
+    const struct jdoc *o = jdoc_get(parent, "roster"), *list = rollout_get_list(o, "processes");
+    struct rollout_roster r = { .region = jdoc_get_text(o, "region"),
+                                .grown_ms = rollout_get_number(o, "grown_ms"),
+                                .restarts = (uint32_t)rollout_get_number(o, "restarts"),
+                                .disconnects = (uint32_t)rollout_get_number(o, "disconnects"),
+                                .rebakes = (uint32_t)rollout_get_number(o, "rebakes"),
+                                .partial = jdoc_get_bool(o, "partial"),
+                                .populated = jdoc_get_bool(o, "populated"),
+                                .vacated = jdoc_get_bool(o, "vacated") };
+    if (!list->n || list->n > ROLLOUT_ROSTER_MAX)
+        return r;
+    struct rollout_process *all = ARENA_ARRAY(arena, struct rollout_process, list->n);
+    for (uint32_t i = 0; i < list->n; i++)
+        if (read_process(&list->items[i], &all[r.n]) &&
+            (!r.n || all[r.n - 1].bucket <= all[r.n].bucket))
+            r.n++;
+    r.items = all;
+    return r;
+}
+
+void rollout_roster_write(struct jsonw *w, const struct rollout_roster *r, bool ended)
+{
+    if (!r->grown_ms)
+        return;
+    jsonw_put_object(w, "roster");
+    jsonw_put_text_if_set(w, "region", r->region);
+    jsonw_put_number(w, "grown_ms", r->grown_ms);
+    jsonw_put_number_if_set(w, "restarts", r->restarts);
+    jsonw_put_number_if_set(w, "disconnects", r->disconnects);
+    jsonw_put_number_if_set(w, "rebakes", r->rebakes);
+    rollout_write_field_if_true(w, "partial", r->partial);
+    rollout_write_field_if_true(w, "populated", r->populated);
+    rollout_write_field_if_true(w, "vacated", r->vacated);
+    jsonw_put_array(w, "processes");
+    for (size_t i = 0; i < r->n; i++) {
+        const struct rollout_process *p = &r->items[i];
+        const int64_t v[NUMBERS] = { p->bucket, p->id,          p->flags,        p->restarts,
+                                     p->streak, p->disconnects, p->restarted_ms, p->left_ms };
+        if (ended && !p->restarts && !p->disconnects)
+            continue;
+        jsonw_array(w);
+        for (size_t k = 0; k < NUMBERS; k++)
+            jsonw_number(w, v[k]);
+        jsonw_text(w, p->name);
+        jsonw_array_end(w);
+    }
+    jsonw_array_end(w);
+    jsonw_object_end(w);
+}
+
+/* ---- finding a process in the census ---- */
+
+/* A process that has moved has a record at several members. */
+struct sighting {
+    const struct rollout_client *connected;
+    const struct rollout_client *gone; /* the latest record of an ended connection */
+};
+
+static struct sighting find_in_census(const struct rollout_census *c,
+                                      const struct rollout_process *p)
+{
+    struct sighting s = { NULL, NULL };
+    size_t low = 0;
+    for (size_t high = c->n; low < high;) {
+        size_t middle = (low + high) / 2;
+        const struct rollout_client *x = &c->clients[middle];
+        if (x->place.bucket != p->bucket ? x->place.bucket < p->bucket : x->process < p->id)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    for (; low < c->n; low++) {
+        const struct rollout_client *x = &c->clients[low];
+        if (x->place.bucket != p->bucket || x->process != p->id)
+            break;
+        if (x->flags & ROLLOUT_POLLS)
+            continue;
+        if (!(x->flags & ROLLOUT_IS_GONE))
+            s.connected = x;
+        else if (!s.gone || x->gone_ms < s.gone->gone_ms)
+            s.gone = x;
+    }
+    return s;
+}
+
+/* Returns the index of the first process whose bucket is not below the given one. */
+static size_t first_of_unit(const struct rollout_roster *r, uint32_t bucket)
+{
+    size_t low = 0;
+    for (size_t high = r->n; low < high;) {
+        size_t middle = (low + high) / 2;
+        if (r->items[middle].bucket < bucket)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
+}
+
+const struct rollout_process *rollout_roster_find(const struct rollout_roster *r,
+                                                  const struct rollout_client *c)
+{
+    for (size_t i = first_of_unit(r, c->place.bucket);
+         i < r->n && r->items[i].bucket == c->place.bucket; i++)
+        if (r->items[i].id == c->process)
+            return &r->items[i];
+    return NULL;
+}
+
+uint32_t rollout_process_id(struct span user, struct span client, struct span instance,
+                            struct span labels)
+{
+    struct span parts[] = { user, client, instance, rollout_get_label(labels, SPAN("boot_id")) };
+    uint32_t id = 0;
+    for (size_t i = 0; i < sizeof(parts) / sizeof(*parts); i++)
+        id = crc32c(id + 1, parts[i].data, parts[i].len);
+    return id;
+}
+
+bool rollout_set_expects_process(const struct rollout_set *s, uint32_t id)
+{
+    for (size_t i = 0; i < s->n; i++) {
+        const struct rollout_roster *r = &s->items[i]->state.roster;
+        for (size_t k = 0; k < r->n; k++)
+            if (r->items[k].id == id && !r->items[k].left_ms &&
+                !(r->items[k].flags & ROLLOUT_WAS_CRITICAL))
+                return true;
+    }
+    return false;
+}
+
+/* ---- updating ---- */
+
+struct update {
+    struct rollout_roster *roster;
+    struct rollout_process *items; /* a writable copy with room for ROLLOUT_ROSTER_MAX */
+    const struct rollout_state *state;
+    const struct rollout_inputs *f;
+    struct arena *arena;
+    bool changed;
+};
+
+static struct update begin_update(struct rollout_state *s, const struct rollout_inputs *f,
+                                  struct arena *arena)
+{
+    struct rollout_process *items = ARENA_ARRAY(arena, struct rollout_process, ROLLOUT_ROSTER_MAX);
+    CHECK(s->roster.n <= ROLLOUT_ROSTER_MAX);
+    if (s->roster.n)
+        memcpy(items, s->roster.items, s->roster.n * sizeof(*items));
+    s->roster.items = items;
+    return (struct update){ &s->roster, items, s, f, arena, false };
+}
+
+static void remove_at(struct update *u, size_t i)
+{
+    memmove(u->items + i, u->items + i + 1, (--u->roster->n - i) * sizeof(*u->items));
+    u->changed = true;
+}
+
+static void count_restart(struct update *u, struct rollout_process *p)
+{
+    bool recent = u->f->wall_ms - p->restarted_ms < ROLLOUT_CRASH_LOOP_MS;
+    p->streak = recent ? p->streak + 1 : 1;
+    p->restarts++;
+    p->restarted_ms = u->f->wall_ms;
+    p->left_ms = 0;
+    p->flags &= ROLLOUT_WAS_HEALTHY;
+    u->roster->restarts++;
+    /* A crash loop that errors_max tolerates must not keep the wave from ending. */
+    u->roster->rebakes += p->streak <= ROLLOUT_CRASH_LOOP_RESTARTS;
+    u->changed = true;
+}
+
+static void on_connected(struct update *u, struct rollout_process *p,
+                         const struct rollout_client *c)
+{
+    /* Without a boot_id, a client that returns under the same name may be a new process. */
+    if ((p->left_ms || p->flags & ROLLOUT_WAS_DISCONNECTED) && !(c->flags & ROLLOUT_HAS_BOOT_ID))
+        count_restart(u, p);
+    p->left_ms = 0;
+    p->flags &= ~(uint32_t)(ROLLOUT_WAS_DISCONNECTED | ROLLOUT_WAS_CRITICAL);
+    p->flags |= c->flags & ROLLOUT_HEALTHY ? ROLLOUT_WAS_HEALTHY : 0U;
+    p->flags |= c->flags & ROLLOUT_CRITICAL ? ROLLOUT_WAS_CRITICAL : 0U;
+}
+
+/* A record from before the previous census is that of an earlier move. */
+static void on_gone(struct update *u, struct rollout_process *p, const struct rollout_client *c,
+                    int64_t elapsed_ms)
+{
+    if (p->left_ms)
+        return;
+    if (c->flags & ROLLOUT_LEFT && !(p->flags & ROLLOUT_WAS_CRITICAL)) {
+        p->left_ms = u->f->wall_ms;
+        p->flags &= ~(uint32_t)ROLLOUT_WAS_DISCONNECTED;
+        u->roster->vacated = true;
+    } else if (!(p->flags & ROLLOUT_WAS_DISCONNECTED) && !u->f->census->silent.len &&
+               c->gone_ms >= DISCONNECTED_MS && c->gone_ms < elapsed_ms + 2 * DISCONNECTED_MS) {
+        p->flags |= ROLLOUT_WAS_DISCONNECTED;
+        p->disconnects++;
+        u->roster->disconnects++;
+    }
+}
+
+/* A new process can connect before the end of its predecessor's connection is noticed. */
+static void merge_with_successor(struct update *u, size_t at)
+{
+    struct rollout_process *p = &u->items[at];
+    for (size_t i = first_of_unit(u->roster, p->bucket);
+         i < u->roster->n && u->items[i].bucket == p->bucket; i++) {
+        if (!(u->items[i].flags & ROLLOUT_JOINED_LATER) ||
+            !find_in_census(u->f->census, &u->items[i]).connected)
+            continue;
+        p->id = u->items[i].id;
+        count_restart(u, p);
+        remove_at(u, i);
+        return;
+    }
+}
+
+static bool is_tracked(const struct update *u, const struct rollout_client *c)
+{
+    return rollout_is_participant(c) && !(c->flags & ROLLOUT_POLLS) &&
+           rollout_first_wave_reaching(u->state, c->place);
+}
+
+static void add(struct update *u, const struct rollout_client *c, uint32_t flags)
+{
+    struct rollout_roster *r = u->roster;
+    if (r->n == ROLLOUT_ROSTER_MAX) {
+        u->changed = u->changed || !r->partial;
+        r->partial = true;
+        return;
+    }
+    size_t at = first_of_unit(r, c->place.bucket);
+    struct span name = arena_format_span(u->arena, "%.*s (%.*s)", SPAN_ARG(c->client),
+                                         SPAN_ARG(c->host.len ? c->host : c->instance));
+    memmove(u->items + at + 1, u->items + at, (r->n++ - at) * sizeof(*u->items));
+    u->items[at] = (struct rollout_process){ .bucket = c->place.bucket,
+                                             .id = c->process,
+                                             .flags = flags,
+                                             .name = utf8_truncate(name, NAME_BYTES_MAX) };
+    on_connected(u, &u->items[at], c);
+    u->changed = true;
+}
+
+/* An unknown process replaces an absent one of its unit, or else has been added to the fleet. */
+static void on_unknown(struct update *u, const struct rollout_client *c, bool any_absent)
+{
+    bool undecided = false;
+    for (size_t i = first_of_unit(u->roster, c->place.bucket);
+         any_absent && i < u->roster->n && u->items[i].bucket == c->place.bucket; i++) {
+        struct rollout_process *p = &u->items[i];
+        struct sighting s = find_in_census(u->f->census, p);
+        if (s.connected)
+            continue;
+        undecided = u->f->census->silent.len && !s.gone && !p->left_ms;
+        if (undecided)
+            continue; /* it may be connected to the member that does not answer */
+        p->id = c->process;
+        count_restart(u, p);
+        on_connected(u, p, c);
+        return;
+    }
+    /* A job that runs again and again is passive, and must not look like a crash loop. */
+    if (!undecided && !(c->flags & ROLLOUT_IS_SILENT))
+        add(u, c, ROLLOUT_JOINED_LATER);
+}
+
+/* After this time, a new process in the unit of one that shut down is not its restart. */
+static bool has_left_for_good(const struct rollout_process *p, const struct rollout_plan *plan,
+                              int64_t wall_ms)
+{
+    return p->left_ms &&
+           wall_ms - p->left_ms > (p->restarts ? ROLLOUT_CRASH_LOOP_MS : plan->away_s * 1000);
+}
+
+bool rollout_roster_update(const struct rollout_plan *plan, struct rollout_state *s,
+                           const struct rollout_inputs *f, int64_t elapsed_ms, struct arena *arena)
+{
+    if (!s->roster.grown_ms)
+        return false;
+    if (!span_equal(s->roster.region, f->region)) { /* the home region has changed */
+        s->roster = (struct rollout_roster){ .n = 0 };
+        return true;
+    }
+    struct update u = begin_update(s, f, arena);
+    size_t absent = 0;
+    for (size_t i = u.roster->n; i-- > 0;) {
+        struct rollout_process *p = &u.items[i], before = *p;
+        struct sighting seen = find_in_census(f->census, p);
+        if (seen.connected)
+            on_connected(&u, p, seen.connected);
+        else if (seen.gone)
+            on_gone(&u, p, seen.gone, elapsed_ms);
+        absent += !seen.connected;
+        u.changed = u.changed || p->flags != before.flags || p->left_ms != before.left_ms;
+        if (has_left_for_good(p, plan, f->wall_ms))
+            remove_at(&u, i);
+        else if (p->flags & ROLLOUT_WAS_DISCONNECTED)
+            merge_with_successor(&u, i);
+    }
+    for (size_t i = 0; i < f->census->n; i++) {
+        const struct rollout_client *c = &f->census->clients[i];
+        if (is_tracked(&u, c) && !rollout_roster_find(u.roster, c))
+            on_unknown(&u, c, absent > 0);
+    }
+    return u.changed;
+}
+
+/* The gates have passed or were skipped, so absent processes are forgiven. If the roster is too
+ * small for all processes, those of the newest wave come first. */
+void rollout_roster_grow(struct rollout_state *s, const struct rollout_inputs *f,
+                         struct arena *arena)
+{
+    struct update u = begin_update(s, f, arena);
+    for (size_t i = u.roster->n; i-- > 0;) {
+        struct rollout_process *p = &u.items[i];
+        bool clean = !p->restarts && !p->disconnects;
+        p->flags &= ~(uint32_t)ROLLOUT_JOINED_LATER;
+        if (find_in_census(f->census, p).connected ? clean : !p->left_ms)
+            remove_at(&u, i);
+    }
+    u.roster->region = f->region;
+    u.roster->grown_ms = f->wall_ms;
+    u.roster->partial = u.roster->vacated = false;
+    for (int older = 0; older < 2; older++)
+        for (size_t i = 0; i < f->census->n; i++) {
+            const struct rollout_client *c = &f->census->clients[i];
+            if (is_tracked(&u, c) && !rollout_roster_find(u.roster, c) &&
+                (older || rollout_first_wave_reaching(s, c->place) == s->n_waves))
+                add(&u, c, 0);
+        }
+}
+
+/* ---- counting ---- */
+
+static void count_unit_once(int64_t *count, const struct rollout_process **last,
+                            const struct rollout_process *p)
+{
+    *count += !*last || (*last)->bucket != p->bucket;
+    *last = p;
+}
+
+/* A process that still has to acknowledge its first change is starting, and has its own timeout. */
+static bool lacks_registration(const struct rollout_process *p, const struct rollout_client *c)
+{
+    return p->flags & ROLLOUT_WAS_HEALTHY &&
+           !(c->flags & (ROLLOUT_HEALTHY | ROLLOUT_REGISTERED | ROLLOUT_HEALTH_UNKNOWN)) &&
+           (p->restarts || c->flags & ROLLOUT_ACKED);
+}
+
+/* A process that appeared during the wave and was never a healthy instance may be a one-off job,
+ * so its end says nothing about the values. */
+static bool is_expected_to_stay(const struct rollout_process *p)
+{
+    return !p->left_ms && (!(p->flags & ROLLOUT_JOINED_LATER) || p->flags & ROLLOUT_WAS_HEALTHY);
+}
+
+int64_t rollout_roster_count(const struct rollout_roster *r, const struct rollout_census *c,
+                             struct rollout_counts *k)
+{
+    int64_t lost = 0;
+    for (size_t i = 0; i < r->n; i++) {
+        const struct rollout_process *p = &r->items[i];
+        struct sighting s = find_in_census(c, p);
+        if (p->streak >= ROLLOUT_CRASH_LOOP_RESTARTS)
+            count_unit_once(&k->looping, &k->a_looping, p);
+        else if (!s.connected && is_expected_to_stay(p))
+            count_unit_once(&lost, &k->a_lost, p);
+        else if (s.connected && lacks_registration(p, s.connected))
+            count_unit_once(&k->unregistered, &k->a_unregistered, p);
+    }
+    return lost;
+}

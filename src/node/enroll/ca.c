@@ -1,0 +1,397 @@
+/* The cluster CA: creating it, signing with it, and replacing it.
+ *
+ * A rotation has two steps. The first stores a new CA and a cross-certificate, which is the new CA
+ * signed by the former one. Members then trust both CAs and present the cross-certificate, so a
+ * client or a stopped member that knows only the former CA still accepts them. The second step
+ * drops the former CA, and is refused while any member of any region still depends on it. */
+#include "node/enroll/enroll_int.h"
+
+#define KEY_AAD SPAN("cluster CA")
+
+enum {
+    CA_TTL_S = 3650 * 86400,
+    BACKDATE_S = 86400, /* for machines whose clocks are behind */
+};
+
+enum err enroll_read_ca(struct node *n, struct enroll_ca *out)
+{
+    const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
+    if (!v)
+        return ERR_CLUSTER_CA_NONE;
+    return enroll_decode_ca(kv_value(v), out) ? ERR_OK : ERR_CORRUPT;
+}
+
+struct span enroll_trusted_cas(const struct enroll_ca *ca, struct arena *arena)
+{
+    return ARENA_JOIN(arena, ca->certificate, ca->previous);
+}
+
+struct span enroll_ca_chain(const struct enroll_ca *ca)
+{
+    return ca->cross_certificate.len ? ca->cross_certificate : ca->certificate;
+}
+
+static enum err decrypt_key(struct node *n, const struct enroll_ca *ca, struct arena *arena,
+                            struct span *key)
+{
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    enum err e = lockbox_decrypt(n, KEY_AAD, ca->sealed_key, &b);
+    *key = arena_take(arena, &b);
+    return e;
+}
+
+/* The certificate is valid from the CA's own start, so a clock that is ahead cannot produce one
+ * that the other members reject. */
+static struct span sign(struct node *n, struct span ca, struct span key, struct span csr,
+                        const char *hosts, struct arena *arena)
+{
+    struct x509_cert_info info;
+    if (!x509_parse_cert(ca, SPAN_NONE, arena, &info))
+        return SPAN_NONE;
+    int64_t until_s = enroll_now_s(n) + n->params.managed_tls_ttl_s;
+    struct x509_cert_spec spec = { .kind = X509_KIND_MEMBER,
+                                   .request = csr,
+                                   .hosts = hosts,
+                                   .signer = ca,
+                                   .signer_key = key,
+                                   .from_s = info.from_s,
+                                   .until_s = until_s < info.until_s ? until_s : info.until_s };
+    return x509_issue_cert(&spec, arena);
+}
+
+enum err enroll_issue(struct node *n, const struct enroll_ca *ca, struct span csr,
+                      const char *hosts, struct arena *arena, struct span *out)
+{
+    struct span key;
+    enum err e = decrypt_key(n, ca, arena, &key);
+    if (e != ERR_OK)
+        return e;
+    *out = sign(n, ca->certificate, key, csr, hosts, arena);
+    return out->len ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+static bool verify_record(struct node *n, struct span name, struct span value, size_t *opened)
+{
+    struct enroll_ca ca;
+    struct buf key;
+    (void)name;
+    buf_open(&key, &n->alloc);
+    bool good =
+        enroll_decode_ca(value, &ca) && lockbox_decrypt(n, KEY_AAD, ca.sealed_key, &key) == ERR_OK;
+    buf_close_wiped(&key);
+    *opened += good;
+    return good;
+}
+
+void enroll_verify_ca_key(struct node *n, struct secrets_tally *tally)
+{
+    secrets_verify_prefix(n, keys_prefix(KEYS_CLUSTER_CA), verify_record, tally);
+}
+
+/* ---- reading ---- */
+
+enum err enroll_get_trust(struct enroll_call *c)
+{
+    struct enroll_ca ca;
+    enum err e = enroll_read_ca(c->node, &ca);
+    if (e == ERR_OK)
+        jsonw_put_text(&c->w, "certificates", enroll_trusted_cas(&ca, &c->arena));
+    return e;
+}
+
+static bool read_member_certificate(struct node *n, uint64_t id, struct enroll_certificate *out)
+{
+    const struct kv_version *v = kv_get(n->machine.kv, enroll_member_key(n, id), 0);
+    return v && enroll_decode_certificate(kv_value(v), out);
+}
+
+static bool read_region_report(struct node *n, const struct region_info *region,
+                               struct span *ca_fingerprint)
+{
+    const struct kv_version *v =
+        kv_get(n->machine.kv, enroll_key(n, KEYS_CLUSTER_REGION, region->name), 0);
+    struct enroll_region_report report;
+    if (!v || !enroll_decode_region_report(kv_value(v), &report) || report.origin != region->origin)
+        return false;
+    *ca_fingerprint = report.ca_fingerprint;
+    return true;
+}
+
+static void write_regions(struct enroll_call *c, struct span fingerprint)
+{
+    const struct region_table *t = regions_current_table(c->node->machine.regions);
+    struct span signer;
+    if (!t)
+        return;
+    jsonw_put_array(&c->w, "regions");
+    for (const struct region_info *x = t->regions; x < t->regions + t->n_regions; x++) {
+        jsonw_object(&c->w);
+        jsonw_put_text(&c->w, "name", x->name);
+        if (read_region_report(c->node, x, &signer))
+            jsonw_put_string(&c->w, "state",
+                             span_equal(signer, fingerprint) ? "current" : "waiting");
+        jsonw_object_end(&c->w);
+    }
+    jsonw_array_end(&c->w);
+}
+
+static void write_ca(struct enroll_call *c, const char *name, struct span certificate)
+{
+    struct x509_cert_info info;
+    if (!x509_parse_cert(certificate, SPAN_NONE, &c->arena, &info))
+        return;
+    jsonw_put_object(&c->w, name);
+    jsonw_put_text(&c->w, "fingerprint", x509_fingerprint(certificate, &c->arena));
+    jsonw_put_time(&c->w, "expires_at", info.until_s * 1000);
+    jsonw_object_end(&c->w);
+}
+
+enum err enroll_get_status(struct enroll_call *c)
+{
+    const struct cluster *cluster = replica_cluster(c->node);
+    struct enroll_ca ca;
+    enum err e = enroll_read_ca(c->node, &ca);
+    if (e != ERR_OK)
+        return e;
+    struct span fingerprint = x509_fingerprint(ca.certificate, &c->arena);
+    write_ca(c, "ca", ca.certificate);
+    write_ca(c, "previous_ca", ca.previous);
+    jsonw_put_array(&c->w, "members");
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
+        struct enroll_certificate has;
+        jsonw_object(&c->w);
+        jsonw_put_string(&c->w, "id", arena_format(&c->arena, "%llx", (unsigned long long)m->id));
+        jsonw_put_text(&c->w, "name", m->info.name);
+        if (read_member_certificate(c->node, m->id, &has)) {
+            bool current = span_equal(has.ca_fingerprint, fingerprint);
+            jsonw_put_string(&c->w, "signed_by", current ? "current" : "previous");
+            jsonw_put_time(&c->w, "expires_at", has.until_s * 1000);
+        }
+        jsonw_object_end(&c->w);
+    }
+    jsonw_array_end(&c->w);
+    write_regions(c, fingerprint);
+    return ERR_OK;
+}
+
+/* ---- creating and rotating ---- */
+
+struct new_ca {
+    struct enroll_ca record;
+    struct span key;
+    struct span sample; /* a member certificate that it has signed */
+};
+
+/* Generates a CA, or validates the request's. If the seal's keys must be created first, this starts
+ * that write and sets c->waits. */
+static enum err prepare_ca(struct enroll_call *c, struct new_ca *out)
+{
+    struct node *n = c->node;
+    struct arena *arena = &c->arena;
+    struct x509_cert_spec spec = { .kind = X509_KIND_CLUSTER_CA,
+                                   .from_s = enroll_now_s(n) - BACKDATE_S,
+                                   .until_s = enroll_now_s(n) + CA_TTL_S };
+    struct buf sealed;
+    enum err e;
+    if (!replica_clock_is_trusted(n))
+        return ERR_CLOCK_UNTRUSTED;
+    *out = (struct new_ca){ .key = c->args->key.len ? c->args->key : x509_generate_key(arena) };
+    spec.request = x509_create_csr(out->key, arena);
+    spec.signer_key = out->key;
+    /* Only certificates are kept, because the operator's file may also hold the key. */
+    struct span ca = c->args->key.len ? x509_extract_certs(c->args->certificate, arena)
+                                      : x509_issue_cert(&spec, arena);
+    struct span csr = x509_create_csr(x509_generate_key(arena), arena);
+    out->record.certificate = ca;
+    out->sample = sign(n, ca, out->key, csr, "localhost", arena);
+    if (!out->sample.len)
+        return enroll_refuse(c, ERR_BAD_REQUEST,
+                             "the CA's certificate and key do not match; both must be PEM, and "
+                             "the key an unencrypted RSA or ECDSA key");
+    const char *why = x509_verify_member(out->sample, ca, ca);
+    if (why)
+        return enroll_refuse(c, ERR_BAD_REQUEST, "the CA cannot sign member certificates: %s", why);
+    c->waits = lockbox_ensure_key(c->request.call, &e);
+    if (c->waits || e != ERR_OK)
+        return e;
+    buf_open(&sealed, arena->alloc);
+    e = lockbox_encrypt(n, KEY_AAD, out->key, &sealed);
+    out->record.sealed_key = arena_take(arena, &sealed);
+    return e;
+}
+
+static enum err store_ca(struct enroll_call *c, const struct enroll_ca *ca)
+{
+    struct node *n = c->node;
+    struct txn t = { .arena = &n->turn };
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    enroll_encode_ca(ca, &b);
+    txn_if_unchanged(&t, n->machine.kv, keys_prefix(KEYS_CLUSTER_CA));
+    txn_put(&t, keys_prefix(KEYS_CLUSTER_CA), &b);
+    write_ca(c, "ca", ca->certificate);
+    write_ca(c, "previous_ca", ca->previous);
+    return enroll_commit(c, &t);
+}
+
+/* Only the home region changes the CA, and only if every other region has reported that it renews
+ * its own certificates. To `finish`, these must all be of the current CA. */
+static enum err check_regions(struct enroll_call *c, const struct enroll_ca *ca, bool finish)
+{
+    const struct regions *regions = c->node->machine.regions;
+    const struct region_table *t = regions_current_table(regions);
+    struct region_place place = region_place(regions, keys_prefix(KEYS_CLUSTER_CA));
+    struct span fingerprint = x509_fingerprint(ca->certificate, &c->arena), signer;
+    if (place.may == REGION_ELSEWHERE)
+        return enroll_refuse(c, ERR_REGION_ELSEWHERE,
+                             "the CA is changed in the home region; run this command against a "
+                             "member of %.*s",
+                             SPAN_ARG(place.home));
+    for (size_t i = 0; t && i < t->n_regions; i++) {
+        const struct region_info *x = &t->regions[i];
+        if (span_equal(x->name, regions_own_name(regions)))
+            continue;
+        if (!read_region_report(c->node, x, &signer))
+            return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                                 "region %.*s has not reported that it renews its certificates. "
+                                 "Its members need cluster version %d and --managed-tls-dir; if "
+                                 "it has just joined, try again",
+                                 SPAN_ARG(x->name), MACHINE_LEVEL_CLUSTER_CA);
+        if (finish && !span_equal(signer, fingerprint))
+            return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                                 "region %.*s has not reported that all its members have "
+                                 "certificates of the new CA; see confman ca status there, and "
+                                 "confman region status",
+                                 SPAN_ARG(x->name));
+    }
+    return ERR_OK;
+}
+
+enum err enroll_create_ca(struct enroll_call *c)
+{
+    struct enroll_ca existing;
+    struct new_ca fresh;
+    if (c->node->machine.level < MACHINE_LEVEL_CLUSTER_CA)
+        return ERR_LEVEL;
+    if (enroll_read_ca(c->node, &existing) != ERR_CLUSTER_CA_NONE)
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                             "the cluster already has a CA; to replace it, run confman ca rotate");
+    if (regions_current_table(c->node->machine.regions))
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                             "a cluster CA cannot be created while there are regions");
+    enum err e = prepare_ca(c, &fresh);
+    return c->waits || e != ERR_OK ? e : store_ca(c, &fresh.record);
+}
+
+/* Makes the new CA's certificates acceptable to those who trust only the former CA. */
+static enum err link_to_former_ca(struct enroll_call *c, const struct enroll_ca *former,
+                                  struct new_ca *fresh)
+{
+    struct enroll_ca *ca = &fresh->record;
+    struct x509_cert_info info;
+    struct span key;
+    ca->previous = former->certificate;
+    bool expired = x509_parse_cert(ca->previous, SPAN_NONE, &c->arena, &info) &&
+                   info.until_s <= enroll_now_s(c->node);
+    if (expired || !x509_verify_member(fresh->sample, ca->certificate, ca->previous))
+        return ERR_OK;
+    enum err e = decrypt_key(c->node, former, &c->arena, &key);
+    if (e != ERR_OK)
+        return e;
+    ca->cross_certificate = x509_cross_sign(ca->certificate, ca->previous, key, &c->arena);
+    const char *why = x509_verify_member(fresh->sample, ca->cross_certificate, ca->previous);
+    if (!why)
+        return ERR_OK;
+    return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                         "the present CA cannot sign the new one (%s); give a new CA that has the "
+                         "same issuer, with --ca-cert and --ca-key",
+                         why);
+}
+
+enum err enroll_rotate_ca(struct enroll_call *c)
+{
+    struct enroll_ca former;
+    struct new_ca fresh;
+    enum err e = enroll_read_ca(c->node, &former);
+    if (e == ERR_OK && former.previous.len)
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                             "a rotation is in progress; complete it with confman ca finish");
+    if (e == ERR_OK)
+        e = check_regions(c, &former, false);
+    if (e == ERR_OK)
+        e = prepare_ca(c, &fresh);
+    if (c->waits || e != ERR_OK)
+        return e;
+    if (span_equal(fresh.record.certificate, former.certificate))
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE, "the cluster already has this CA");
+    e = link_to_former_ca(c, &former, &fresh);
+    return e == ERR_OK ? store_ca(c, &fresh.record) : e;
+}
+
+/* Returns NULL, or a message about a machine of this cluster that may lack this CA's signature. */
+static const char *find_outdated_machine(struct node *n, struct span fingerprint)
+{
+    const struct cluster *cluster = replica_cluster(n);
+    struct kv_range_result admissions = enroll_list(n, KEYS_CLUSTER_JOIN);
+    struct enroll_certificate has;
+    struct enroll_admission a;
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
+        if (!read_member_certificate(n, m->id, &has) ||
+            !span_equal(has.ca_fingerprint, fingerprint))
+            return arena_format(&n->turn,
+                                "member %llx (%.*s) has no certificate of the new CA yet; start "
+                                "or unseal it, or remove it, and try again",
+                                (unsigned long long)m->id, SPAN_ARG(m->info.name));
+    for (size_t i = 0; i < admissions.n; i++)
+        if (enroll_read_admission(n, admissions.items[i], &a))
+            return arena_format(&n->turn,
+                                "%.*s has joined but has not started; start it, or run confman "
+                                "join-token revoke %.*s",
+                                SPAN_ARG(a.name), SPAN_ARG(a.token_id));
+    return NULL;
+}
+
+void enroll_report_region(struct node *n)
+{
+    const struct regions *regions = n->machine.regions;
+    struct span key = enroll_key(n, KEYS_CLUSTER_REGION, regions_own_name(regions));
+    const struct kv_version *stored = kv_get(n->machine.kv, key, 0);
+    struct txn t = { .arena = &n->turn };
+    struct enroll_ca ca;
+    struct buf b;
+    if (enroll_read_ca(n, &ca) != ERR_OK || region_place(regions, key).may != REGION_WRITABLE)
+        return;
+    struct enroll_region_report report = { regions_own_origin(regions),
+                                           x509_fingerprint(ca.certificate, &n->turn) };
+    if (find_outdated_machine(n, report.ca_fingerprint))
+        report.ca_fingerprint = SPAN_NONE;
+    buf_open(&b, &n->alloc);
+    enroll_encode_region_report(&report, &b);
+    if (stored && span_equal(kv_value(stored), buf_all(&b))) {
+        buf_close(&b);
+        return;
+    }
+    txn_if_unchanged(&t, n->machine.kv, key);
+    txn_put(&t, key, &b);
+    if (replica_propose_txn(n, &t) == ERR_OK)
+        node_request_iteration(n);
+}
+
+enum err enroll_finish_rotation(struct enroll_call *c)
+{
+    struct enroll_ca ca;
+    enum err e = enroll_read_ca(c->node, &ca);
+    if (e == ERR_OK && !ca.previous.len)
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                             "no rotation is in progress; confman ca rotate starts one");
+    if (e == ERR_OK)
+        e = check_regions(c, &ca, true);
+    if (e != ERR_OK)
+        return e;
+    const char *why = find_outdated_machine(c->node, x509_fingerprint(ca.certificate, &c->arena));
+    if (why)
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE, "%s", why);
+    ca.previous = ca.cross_certificate = SPAN_NONE;
+    return store_ca(c, &ca);
+}

@@ -1,0 +1,105 @@
+/* The subsystem, and its helpers for keys and files. */
+#include "io/file/file.h"
+#include "node/enroll/enroll_int.h"
+
+enum { FILE_BYTES_MAX = 1 << 20 };
+
+int64_t enroll_now_s(const struct node *n)
+{
+    return loop_wall_ms(n->loop) / 1000;
+}
+
+struct span enroll_key(struct node *n, enum keys_name prefix, struct span name)
+{
+    return ARENA_JOIN(&n->turn, keys_prefix(prefix), name);
+}
+
+struct span enroll_member_key(struct node *n, uint64_t id)
+{
+    return enroll_key(n, KEYS_CLUSTER_MEMBER,
+                      arena_format_span(&n->turn, "%llx", (unsigned long long)id));
+}
+
+struct kv_range_result enroll_list(struct node *n, enum keys_name prefix)
+{
+    struct kv_range range = { .key = keys_prefix(prefix), .range_end = keys_prefix_end(prefix) };
+    struct kv_range_result found;
+    enum err e = kv_range(n->machine.kv, &range, &n->turn, &found);
+    CHECK(e == ERR_OK);
+    return found;
+}
+
+const char *enroll_path(struct node *n, const char *file)
+{
+    return arena_format(&n->turn, "%s/%s", n->params.managed_tls_dir, file);
+}
+
+struct span enroll_read_file(struct node *n, const char *file, struct arena *arena)
+{
+    struct file *f;
+    struct span text = SPAN_NONE;
+    uint64_t size;
+    if (file_open(enroll_path(n, file), FILE_CACHED, &f) != ERR_OK)
+        return text;
+    if (file_size(f, &size) == ERR_OK && size && size <= FILE_BYTES_MAX) {
+        void *data = arena_alloc(arena, size);
+        if (file_read(f, 0, data, size) == ERR_OK)
+            text = span_of(data, size);
+    }
+    file_close(f);
+    return text;
+}
+
+static bool on_open(struct node *n)
+{
+    n->state.enroll = mem_zero(&n->alloc, sizeof(*n->state.enroll));
+    return true;
+}
+
+static bool on_begin(struct node *n)
+{
+    replica_set_member_admission(n, enroll_admit_member);
+    return true;
+}
+
+static void on_end(struct node *n)
+{
+    struct enroll *s = n->state.enroll;
+    if (s->change)
+        reconfigure_cancel_callback(s->change);
+    s->change = NULL;
+    if (s->regions.task)
+        region_task_cancel(n, s->regions.task);
+    s->regions.task = NULL;
+}
+
+static void on_close(struct node *n)
+{
+    mem_free(&n->alloc, n->state.enroll, sizeof(*n->state.enroll));
+}
+
+static void on_tick(struct node *n)
+{
+    if (n->state.stopping)
+        return;
+    enroll_maintain_regions(n);
+    if (!n->params.managed_tls_dir[0])
+        return;
+    enroll_renew_if_due(n);
+    enroll_reset_root_if_requested(n);
+}
+
+static void measure(struct node *n, struct gauges *g)
+{
+    struct enroll_ca ca;
+    g->certificate_renewal_failing = n->state.enroll->failing;
+    g->cluster_ca_rotating = enroll_read_ca(n, &ca) == ERR_OK && ca.previous.len;
+}
+
+const struct subsystem enroll_subsystem = { .name = "enroll",
+                                            .open = on_open,
+                                            .begin = on_begin,
+                                            .end = on_end,
+                                            .close = on_close,
+                                            .tick = on_tick,
+                                            .measure = measure };

@@ -1,0 +1,18 @@
+/* enroll: the server's side of `confman init` and `confman join`: the cluster CA, join tokens, the
+ * admission of new members, and the renewal of this member's certificate.
+ *
+ * The CA's key is in the store, encrypted by the seal, so each member signs its own renewals. A
+ * join only records an admission; the membership changes when the new server first connects. See
+ * docs/internals/formats/enrollment.md. */
+#pragma once
+
+struct call;
+struct node;
+struct secrets_tally;
+struct subsystem;
+
+extern const struct subsystem enroll_subsystem;
+
+void enroll_handle_rest(struct call *call);
+/* Decrypts the CA's key in a state that was loaded from a backup. */
+void enroll_verify_ca_key(struct node *n, struct secrets_tally *tally);

@@ -1,0 +1,139 @@
+/* enroll_int: what the files of node/enroll share. */
+#pragma once
+#include "api/rest/admin/enroll.h"
+#include "api/rest/rest.h"
+#include "base/check.h"
+#include "base/format.h"
+#include "core/enroll/enroll.h"
+#include "core/keys/keys.h"
+#include "core/region/table.h"
+#include "core/txn/txn.h"
+#include "io/password/password.h"
+#include "io/x509/x509.h"
+#include "node/call/pipeline.h"
+#include "node/config/config.h"
+#include "node/enroll/enroll.h"
+#include "node/host/host.h"
+#include "node/params/slog.h"
+#include "node/replica/replica.h"
+#include "node/replication/replication.h"
+#include "node/secrets/secrets.h"
+
+struct enroll {
+    /* The renewal of this member's certificate. */
+    uint64_t barrier;
+    bool current;        /* the state is at least as new as it was anywhere when we started */
+    int64_t ca_revision; /* of the CA's record at the last check */
+    int64_t check_ms;    /* time of the next check */
+    int64_t logged_ms;   /* when a failure was last logged */
+    bool failing;
+
+    /* The membership change for a joined machine that has started. There is one at a time. */
+    struct reconfigure *change;
+    char change_peer[PEER_URL_MAX + 1];
+    enum err change_error; /* of the last change */
+
+    /* The leader's own changes of the region table. There is one at a time. */
+    struct region_changes {
+        struct region_task_run *task;
+        char name[REGION_NAME_MAX + 1]; /* the region that the task is about */
+        size_t attempts;
+        int64_t retry_ms;
+        enum err logged; /* the result of the last task */
+    } regions;
+
+    struct password_reset {
+        struct waiter waiter; /* must be first, so that a cast recovers this struct */
+        struct node *node;
+        char hash[PASSWORD_HASH_MAX]; /* the one that was proposed */
+    } reset;
+};
+
+/* One REST request. */
+struct enroll_call {
+    struct call_request request;
+    struct node *node;
+    const struct enroll_request *args;
+    struct call_resource resource;
+    struct alloc wiping;
+    struct arena arena; /* wiped when the call ends, because it holds keys */
+    struct buf answer;
+    struct jsonw w;
+    const char *detail; /* of an error */
+    bool waits;         /* a write is in progress */
+    bool final_write;   /* the response is sent when that write is applied */
+    struct span token_id;
+};
+
+/* ---- enroll.c ---- */
+
+int64_t enroll_now_s(const struct node *n);
+struct span enroll_key(struct node *n, enum keys_name prefix, struct span name);
+struct span enroll_member_key(struct node *n, uint64_t id);
+struct kv_range_result enroll_list(struct node *n, enum keys_name prefix);
+/* The path of a file in --managed-tls-dir. */
+const char *enroll_path(struct node *n, const char *file);
+/* Reads such a file. The result is empty if it cannot be read. */
+struct span enroll_read_file(struct node *n, const char *file, struct arena *arena);
+
+/* ---- rest.c ---- */
+
+/* Sets the error's detail and returns e. */
+__attribute__((format(printf, 3, 4))) enum err enroll_refuse(struct enroll_call *c, enum err e,
+                                                             const char *format, ...);
+/* Commits t, and then sends the response that has been written to c->w. Returns ERR_OK. */
+enum err enroll_commit(struct enroll_call *c, const struct txn *t);
+
+/* ---- ca.c ---- */
+
+/* Fails with ERR_CLUSTER_CA_NONE or ERR_CORRUPT. */
+enum err enroll_read_ca(struct node *n, struct enroll_ca *out) MUST_CHECK;
+struct span enroll_trusted_cas(const struct enroll_ca *ca, struct arena *arena);
+/* The certificates that a member presents after its own. */
+struct span enroll_ca_chain(const struct enroll_ca *ca);
+/* Signs a member's certificate for a list of hosts. Fails with ERR_SEALED or ERR_CORRUPT, or with
+ * ERR_BAD_REQUEST if the CSR or a host is invalid. The arena must be one that is wiped. */
+enum err enroll_issue(struct node *n, const struct enroll_ca *ca, struct span csr,
+                      const char *hosts, struct arena *arena, struct span *out) MUST_CHECK;
+/* Tells the other regions which CA has signed this region's certificates, if that has changed. */
+void enroll_report_region(struct node *n);
+enum err enroll_get_trust(struct enroll_call *c);
+enum err enroll_get_status(struct enroll_call *c);
+enum err enroll_create_ca(struct enroll_call *c);
+enum err enroll_rotate_ca(struct enroll_call *c);
+enum err enroll_finish_rotation(struct enroll_call *c);
+
+/* ---- token.c ---- */
+
+enum err enroll_list_tokens(struct enroll_call *c);
+enum err enroll_create_token(struct enroll_call *c);
+enum err enroll_revoke_token(struct enroll_call *c);
+/* Finds the record of the request's token, and sets c->token_id. Does not check its uses. */
+enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *out) MUST_CHECK;
+
+/* ---- join.c ---- */
+
+/* Decodes an admission. Returns false if v is NULL, damaged or expired. */
+bool enroll_read_admission(const struct node *n, const struct kv_version *v,
+                           struct enroll_admission *out);
+struct span enroll_admitted_peer(const struct kv_version *admission);
+enum err enroll_join(struct enroll_call *c);
+const char *enroll_admit_member(struct node *n, struct span peer_url); /* see member_admission */
+
+/* ---- region.c ---- */
+
+/* Validates the names in a request for a region's token. */
+enum err enroll_check_region_token(struct enroll_call *c) MUST_CHECK;
+/* Fails if the table cannot take a region with this name and address. The address may be empty. */
+enum err enroll_check_new_region(struct enroll_call *c, struct span name,
+                                 struct span peer) MUST_CHECK;
+void enroll_maintain_regions(struct node *n); /* on each tick */
+
+/* ---- renew.c ---- */
+
+/* Brings the files in --managed-tls-dir up to date, if a check is due. */
+void enroll_renew_if_due(struct node *n);
+
+/* ---- root.c ---- */
+
+void enroll_reset_root_if_requested(struct node *n);

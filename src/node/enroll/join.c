@@ -1,0 +1,298 @@
+/* Admits new members, in two steps. A join request exchanges a token for a certificate and the seal
+ * key, and records an admission under the machine's peer address. When that machine's server first
+ * connects, the member that it calls changes the membership. A machine that is never started
+ * therefore costs the cluster nothing. */
+#include <stdio.h>
+#include "io/cipher/cipher.h"
+#include "node/enroll/enroll_int.h"
+
+bool enroll_read_admission(const struct node *n, const struct kv_version *v,
+                           struct enroll_admission *out)
+{
+    return v && enroll_decode_admission(kv_value(v), out) && enroll_now_s(n) < out->until_s &&
+           out->cluster == n->header.cluster_id;
+}
+
+struct span enroll_admitted_peer(const struct kv_version *admission)
+{
+    return span_from(kv_key(admission), keys_prefix(KEYS_CLUSTER_JOIN).len);
+}
+
+static bool is_running(const struct node *n, uint64_t id)
+{
+    return id == n->header.member_id || peers_connected(n, id);
+}
+
+/* Ignores a scheme, which members that etcd's clients added have in their address. */
+static bool has_address(const struct member *m, struct span peer)
+{
+    struct span url = m->info.peer_url;
+    return span_equal(span_starts(url, SPAN("https://")) ? span_from(url, 8) : url, peer);
+}
+
+/* ---- the join request ---- */
+
+static enum err find_replaced(struct enroll_call *c, uint64_t *out)
+{
+    const struct cluster *cluster = replica_cluster(c->node);
+    struct span wanted = c->args->replace;
+    uint64_t id = 0;
+    size_t matches = 0;
+    if (!wanted.len)
+        return ERR_OK;
+    bool is_id = hex_parse_u64(wanted, &id) && cluster_find_member(c->node, id);
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
+        if (is_id ? m->id == id : span_equal(m->info.name, wanted)) {
+            *out = m->id;
+            matches++;
+        }
+    }
+    if (matches != 1)
+        return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                             "%s member is named %.*s; give a name or an ID from confman member "
+                             "list",
+                             matches ? "more than one" : "no", SPAN_ARG(wanted));
+    if (is_running(c->node, *out))
+        return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                             "member %.*s is running; stop it before you replace it",
+                             SPAN_ARG(wanted));
+    return ERR_OK;
+}
+
+static enum err check_members(struct enroll_call *c, struct span peer, uint64_t replaced)
+{
+    const struct cluster *cluster = replica_cluster(c->node);
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
+        bool same_address = has_address(m, peer);
+        if (m->id != replaced && (same_address || span_equal(m->info.name, c->args->name)))
+            return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                                 "member %.*s at %.*s already has this %s; choose another, or if "
+                                 "that member is gone for good, add --replace %llx",
+                                 SPAN_ARG(m->info.name), SPAN_ARG(m->info.peer_url),
+                                 same_address ? "address" : "name", (unsigned long long)m->id);
+    }
+    if (cluster->n == RAFT_MEMBERS_MAX && !replaced)
+        return enroll_refuse(c, ERR_JOIN_CONFLICT, "the cluster has %d members, which is the limit",
+                             RAFT_MEMBERS_MAX);
+    return ERR_OK;
+}
+
+static enum err check_region(struct enroll_call *c, struct span region, struct span peer)
+{
+    const struct cluster *cluster = replica_cluster(c->node);
+    if (c->args->replace.len)
+        return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                             "the token starts the region %.*s, so it cannot replace a member",
+                             SPAN_ARG(region));
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
+        if (has_address(m, peer))
+            return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                                 "member %.*s already has the address %.*s; choose another",
+                                 SPAN_ARG(m->info.name), SPAN_ARG(peer));
+    return enroll_check_new_region(c, region, peer);
+}
+
+/* Sets *repeated if this machine has sent the request before, perhaps with another address. An
+ * admission of another machine for the same address is superseded. */
+static enum err check_admissions(struct enroll_call *c, const struct enroll_admission *own,
+                                 struct span key, struct txn *t, bool *repeated)
+{
+    struct kv_range_result found = enroll_list(c->node, KEYS_CLUSTER_JOIN);
+    struct enroll_admission a;
+    for (size_t i = 0; i < found.n; i++) {
+        if (!enroll_read_admission(c->node, found.items[i], &a))
+            continue;
+        bool same_address = span_equal(kv_key(found.items[i]), key);
+        bool same_machine = span_equal(a.request_hash, own->request_hash);
+        *repeated = *repeated || (same_machine && span_equal(a.token_id, own->token_id));
+        if (same_machine && !same_address && t->n_ops < TXN_MAX - 2)
+            txn_delete(t, kv_key(found.items[i]), SPAN_NONE);
+        if (same_machine || same_address || !span_equal(a.region, own->region))
+            continue;
+        if (a.region.len)
+            return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                                 "another machine has joined as the region %.*s and has not "
+                                 "started; start it, or run confman join-token revoke %.*s",
+                                 SPAN_ARG(a.region), SPAN_ARG(a.token_id));
+        if (span_equal(a.name, own->name))
+            return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                                 "another machine has joined as %.*s and has not started; choose "
+                                 "another name, or run confman join-token revoke %.*s",
+                                 SPAN_ARG(a.name), SPAN_ARG(a.token_id));
+    }
+    return ERR_OK;
+}
+
+static enum err write_seal(struct enroll_call *c)
+{
+    static const char *const obstacles[] = {
+        [SEAL_SOURCE_EXTERNAL] = "the cluster's seal is a transit server or a KMS; give its "
+                                 "settings to confman join with --set seal-...=VALUE",
+        [SEAL_SOURCE_REPLACED_FILE] = "the cluster's seal key is being replaced; complete that "
+                                      "with confman secret rotate, and try again",
+    };
+    uint8_t *key = arena_alloc(&c->arena, CIPHER_KEY);
+    char *digits = arena_zero(&c->arena, 2 * CIPHER_KEY + 1);
+    if (c->args->own_seal)
+        return ERR_OK;
+    enum seal_source source = seal_copy_file_key(c->node, key);
+    if (source == SEAL_SOURCE_SHARES)
+        return ERR_OK;
+    if (source != SEAL_SOURCE_FILE)
+        return enroll_refuse(c, ERR_JOIN_CONFLICT, "%s", obstacles[source]);
+    /* The API alone can create a CA and a token, so this also needs a setting on the machine. */
+    if (!c->node->params.managed_tls_dir[0])
+        return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                             "a member without --managed-tls-dir does not send its seal key; copy "
+                             "the key, and give confman join --set seal-key-file=FILE");
+    hex_encode(span_of(key, CIPHER_KEY), digits);
+    jsonw_put_string(&c->w, "seal_key", digits);
+    return ERR_OK;
+}
+
+static void write_members(struct enroll_call *c, uint64_t replaced)
+{
+    const struct cluster *cluster = replica_cluster(c->node);
+    jsonw_put_array(&c->w, "members");
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
+        if (m->id == replaced)
+            continue;
+        jsonw_object(&c->w);
+        jsonw_put_text(&c->w, "peer", m->info.peer_url);
+        jsonw_put_text(&c->w, "client", m->info.client_url);
+        jsonw_object_end(&c->w);
+    }
+    jsonw_array_end(&c->w);
+}
+
+/* A new region has a store of its own, so it also needs the seal's stored settings. */
+static void write_region(struct enroll_call *c, struct span name)
+{
+    struct span config;
+    const char *unused;
+    jsonw_put_text(&c->w, "region", name);
+    if (seal_export(c->node, &config, &unused) == ERR_OK)
+        jsonw_put_text(&c->w, "seal_config", config);
+}
+
+static enum err write_response(struct enroll_call *c, const struct enroll_admission *a)
+{
+    const char *hosts = arena_format(&c->arena, "%.*s", SPAN_ARG(c->args->host));
+    struct enroll_ca ca;
+    struct span certificate;
+    enum err e = enroll_read_ca(c->node, &ca);
+    if (e == ERR_OK)
+        e = enroll_issue(c->node, &ca, c->args->csr, hosts, &c->arena, &certificate);
+    if (e == ERR_BAD_REQUEST)
+        return enroll_refuse(c, e, "csr must be a signing request for a P-256 key, and host valid");
+    if (e != ERR_OK)
+        return e;
+    jsonw_put_text(&c->w, "certificate", ARENA_JOIN(&c->arena, certificate, enroll_ca_chain(&ca)));
+    jsonw_put_text(&c->w, "trusted", enroll_trusted_cas(&ca, &c->arena));
+    if (a->region.len)
+        write_region(c, a->region);
+    else
+        write_members(c, a->replaces);
+    return write_seal(c);
+}
+
+enum err enroll_join(struct enroll_call *c)
+{
+    struct node *n = c->node;
+    const struct enroll_request *r = c->args;
+    struct txn t = { .arena = &n->turn };
+    struct enroll_stored_token token;
+    struct buf b;
+    uint8_t hash[CIPHER_HASH];
+    bool repeated = false, v6 = memchr(r->host.data, ':', r->host.len) != NULL;
+    if (!c->request.call->from || !c->request.call->from->tls)
+        return enroll_refuse(c, ERR_BAD_REQUEST, "a machine can join only over TLS");
+    enum err e = enroll_verify_token(c, &token);
+    if (e != ERR_OK)
+        return e;
+    cipher_hash(r->csr, hash);
+    struct span peer = arena_format_span(&n->turn, v6 ? "[%.*s]:%d" : "%.*s:%d", SPAN_ARG(r->host),
+                                         (int)r->peer_port);
+    struct span key = enroll_key(n, KEYS_CLUSTER_JOIN, peer);
+    struct span token_key = enroll_key(n, KEYS_CLUSTER_TOKEN, c->token_id);
+    struct enroll_admission admission = { r->name,
+                                          c->token_id,
+                                          span_of(hash, sizeof(hash)),
+                                          0,
+                                          enroll_now_s(n) + ENROLL_ADMISSION_TTL_S,
+                                          n->header.cluster_id,
+                                          token.region,
+                                          token.founder };
+    e = check_admissions(c, &admission, key, &t, &repeated);
+    if (!repeated && token.used >= token.uses)
+        return enroll_refuse(c, ERR_JOIN_TOKEN,
+                             "the join token has already been used; get a new one with confman "
+                             "join-token create");
+    if (e == ERR_OK && !token.region.len)
+        e = find_replaced(c, &admission.replaces);
+    if (e == ERR_OK)
+        e = token.region.len ? check_region(c, token.region, peer)
+                             : check_members(c, peer, admission.replaces);
+    if (e == ERR_OK)
+        e = write_response(c, &admission);
+    if (e != ERR_OK)
+        return e;
+    token.used += !repeated;
+    txn_if_unchanged(&t, n->machine.kv, keys_prefix(KEYS_CLUSTER_CA));
+    txn_if_unchanged(&t, n->machine.kv, token_key);
+    buf_open(&b, &n->alloc);
+    enroll_encode_stored_token(&token, &b);
+    txn_put(&t, token_key, &b);
+    buf_open(&b, &n->alloc);
+    enroll_encode_admission(&admission, &b);
+    txn_put(&t, key, &b);
+    return enroll_commit(c, &t);
+}
+
+/* ---- the first start of an admitted machine ---- */
+
+static void on_membership_changed(void *context, const struct reconfigured *r)
+{
+    struct node *n = context;
+    struct enroll *s = n->state.enroll;
+    s->change = NULL;
+    s->change_error = r->err;
+    if (r->err == ERR_OK)
+        slog(SLOG_INFO,
+             r->type == REQUEST_MEMBER_ADD ? "added a member that joined with a token"
+                                           : "removed a member that is being replaced",
+             "member=%llx new_peer=%s", (unsigned long long)r->member, slog_quote(s->change_peer));
+}
+
+/* The caller repeats its request until it is a member, so each call takes one step. Several
+ * members may take the same step at once; the leader accepts only the first. */
+const char *enroll_admit_member(struct node *n, struct span peer_url)
+{
+    struct enroll *s = n->state.enroll;
+    const struct cluster *cluster = replica_cluster(n);
+    struct request r = { .author = SPAN("join"), .auth_revision = REQUEST_BY_NODE };
+    struct enroll_admission a;
+    if (n->state.stopping || transfer_is_loading_snapshot(n) ||
+        !enroll_read_admission(
+            n, kv_get(n->machine.kv, enroll_key(n, KEYS_CLUSTER_JOIN, peer_url), 0), &a) ||
+        a.region.len)
+        return NULL;
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
+        if (m->id != a.replaces && has_address(m, peer_url))
+            return NULL;
+    bool removes = a.replaces && cluster_find_member(n, a.replaces);
+    if (removes && is_running(n, a.replaces))
+        return "the member that this one is to replace is running; stop it";
+    if (!s->change) {
+        r.type = removes ? REQUEST_MEMBER_REMOVE : REQUEST_MEMBER_ADD;
+        r.member.id = removes ? a.replaces : 0;
+        r.member.name = a.name;
+        r.member.peer_url = peer_url;
+        snprintf(s->change_peer, sizeof(s->change_peer), "%.*s", SPAN_ARG(peer_url));
+        s->change = reconfigure_begin(n, &r, on_membership_changed, n);
+        node_request_iteration(n);
+    }
+    return s->change_error == ERR_UNHEALTHY
+               ? "this member is added when enough of the others are up; see confman doctor"
+               : "the cluster is adding this member; it starts in a moment";
+}

@@ -1,0 +1,188 @@
+/* Adds the regions that have joined with a token, and keeps this region's addresses in the region
+ * table equal to those of its members.
+ *
+ * A proposed table blocks all other changes until every region has confirmed it. So the leader
+ * proposes a new region only once that region's first member answers, and withdraws the proposal if
+ * it does not complete. Each step follows from the stored state, so a new leader continues. */
+#include <stdio.h>
+#include "node/enroll/enroll_int.h"
+
+enum { CHANGE_TIMEOUT_MS = 15000, RETRY_MS = 3000 };
+
+/* ---- validating requests ---- */
+
+static bool lists_address(const struct region_info *region, struct span peer)
+{
+    for (size_t i = 0; i < region->n_urls; i++)
+        if (span_equal(region->urls[i], peer))
+            return true;
+    return false;
+}
+
+enum err enroll_check_new_region(struct enroll_call *c, struct span name, struct span peer)
+{
+    const struct regions *regions = c->node->machine.regions;
+    const struct region_table *t = regions_current_table(regions);
+    if (!t)
+        return ERR_OK;
+    if (regions_removal_reason(regions))
+        return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                             "this region was removed; create the token in another region");
+    if (region_find(t, name) >= 0)
+        return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                             "there is already a region named %.*s; choose another name, or if it "
+                             "is gone for good, run confman region remove %.*s --force",
+                             SPAN_ARG(name), SPAN_ARG(name));
+    if (t->n_regions == REGIONS_MAX)
+        return enroll_refuse(c, ERR_JOIN_CONFLICT, "there are %d regions, which is the limit",
+                             REGIONS_MAX);
+    for (const struct region_info *x = t->regions; x < t->regions + t->n_regions; x++)
+        if (lists_address(x, peer))
+            return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                                 "region %.*s already has the address %.*s; choose another",
+                                 SPAN_ARG(x->name), SPAN_ARG(peer));
+    return ERR_OK;
+}
+
+enum err enroll_check_region_token(struct enroll_call *c)
+{
+    const struct enroll_request *r = c->args;
+    struct span own = regions_own_name(c->node->machine.regions);
+    if (!own.len && !r->this_region.len)
+        return enroll_refuse(c, ERR_BAD_REQUEST,
+                             "this cluster is not a region yet; give it a name with --this-region "
+                             "NAME");
+    if (own.len && r->this_region.len && !span_equal(own, r->this_region))
+        return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                             "this cluster is already the region %.*s; leave out --this-region",
+                             SPAN_ARG(own));
+    return enroll_check_new_region(c, r->region, SPAN_NONE);
+}
+
+/* ---- changing the table ---- */
+
+static void on_change_done(void *context, const struct region_result *result)
+{
+    struct node *n = context;
+    struct region_changes *s = &n->state.enroll->regions;
+    const char *why = result->detail[0] ? result->detail : err_native_text(result->err);
+    s->task = NULL;
+    if (result->err != ERR_OK)
+        s->retry_ms = loop_now_ms(n->loop) + RETRY_MS;
+    if (result->err != ERR_OK && result->err != s->logged)
+        slog(SLOG_WARN, "a change of the region table has failed, and is tried again",
+             "region=%s error=%s", s->name, slog_quote(why));
+    s->logged = result->err;
+}
+
+static void start_change(struct node *n, struct region_change change)
+{
+    struct region_changes *s = &n->state.enroll->regions;
+    struct region_task task = { .kind = REGION_TASK_CHANGE,
+                                .change = change,
+                                .timeout_ms = CHANGE_TIMEOUT_MS };
+    CHECK(!s->task);
+    snprintf(s->name, sizeof(s->name), "%.*s", SPAN_ARG(change.name));
+    s->attempts++;
+    s->task = region_task_start(n, &task, on_change_done, n);
+}
+
+/* ---- new regions ---- */
+
+static void end_admission(struct node *n, const struct kv_version *v, bool added)
+{
+    struct txn t = { .arena = &n->turn };
+    txn_if_revision(&t, kv_key(v), v->mod_revision);
+    txn_delete(&t, kv_key(v), SPAN_NONE);
+    if (replica_propose_txn(n, &t) != ERR_OK)
+        return;
+    node_request_iteration(n);
+    slog(added ? SLOG_INFO : SLOG_ERROR,
+         added ? "added a region that joined with a token"
+               : "a region that joined with a token is not added, because its name is taken",
+         "peer=%s", slog_quote(arena_text(&n->turn, enroll_admitted_peer(v))));
+}
+
+static void advance_admission(struct node *n, const struct kv_version *v,
+                              const struct enroll_admission *a)
+{
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    const struct region_table *next = regions_proposed_table(n->machine.regions);
+    const struct region_changes *s = &n->state.enroll->regions;
+    struct span peer = enroll_admitted_peer(v);
+    int at = t ? region_find(t, a->region) : -1;
+    if (at >= 0) {
+        end_admission(n, v, lists_address(&t->regions[at], peer));
+        return;
+    }
+    bool answers = region_probe_address(n, peer);
+    if (s->task || loop_now_ms(n->loop) < s->retry_ms)
+        return;
+    if (next && region_find(next, a->region) >= 0 && regions_unconfirmed_mask(n->machine.regions))
+        start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
+    else if (answers && !t)
+        start_change(n, (struct region_change){ REGION_CHANGE_FOUND, .name = a->founder });
+    else if (answers && !next)
+        start_change(n, (struct region_change){ REGION_CHANGE_ADD, .name = a->region, .urls = &peer,
+                                                .n_urls = 1 });
+}
+
+/* Each attempt starts at another admission, so one that keeps failing does not block the rest. */
+static void add_admitted_regions(struct node *n)
+{
+    struct kv_range_result found = enroll_list(n, KEYS_CLUSTER_JOIN);
+    size_t first = n->state.enroll->regions.attempts;
+    struct enroll_admission a;
+    for (size_t i = 0; i < found.n; i++) {
+        const struct kv_version *v = found.items[(first + i) % found.n];
+        if (enroll_read_admission(n, v, &a) && a.region.len)
+            advance_admission(n, v, &a);
+    }
+}
+
+/* ---- this region's addresses ---- */
+
+static bool all_regions_are_connected(struct node *n)
+{
+    struct region_status status;
+    region_status(n, &n->turn, &status);
+    for (const struct region_overview *x = status.regions; x < status.regions + status.n_regions;
+         x++)
+        if (!x->self && (!x->connected || x->silent_ms > REGION_AWAY_MS))
+            return false;
+    return true;
+}
+
+/* A list without any member's address is the operator's own, for example for a proxy. */
+static void update_addresses(struct node *n, const struct region_table *t)
+{
+    const struct cluster *cluster = replica_cluster(n);
+    struct span urls[REGION_URLS_MAX];
+    struct region_change c = { REGION_CHANGE_URLS, .name = regions_own_name(n->machine.regions),
+                               .urls = urls };
+    int at = region_find(t, c.name);
+    size_t listed = 0;
+    for (; at >= 0 && c.n_urls < cluster->n && c.n_urls < REGION_URLS_MAX; c.n_urls++) {
+        urls[c.n_urls] = cluster->members[c.n_urls].info.peer_url;
+        listed += lists_address(&t->regions[at], urls[c.n_urls]);
+    }
+    if (listed && (listed < c.n_urls || listed < t->regions[at].n_urls) &&
+        all_regions_are_connected(n))
+        start_change(n, c);
+}
+
+void enroll_maintain_regions(struct node *n)
+{
+    const struct region_changes *s = &n->state.enroll->regions;
+    if (!replica_is_established_leader(n) ||
+        !kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0))
+        return;
+    add_admitted_regions(n);
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    if (!t || !n->params.managed_tls_dir[0])
+        return;
+    enroll_report_region(n);
+    if (!s->task && loop_now_ms(n->loop) >= s->retry_ms &&
+        !regions_proposed_table(n->machine.regions))
+        update_addresses(n, t);
+}

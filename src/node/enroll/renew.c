@@ -1,0 +1,207 @@
+/* Keeps this member's certificate and trusted CAs in --managed-tls-dir up to date, and reports the
+ * certificate to the cluster. The TLS listeners reload the files by themselves.
+ *
+ * A member that replays its log or catches up passes through old states, whose CA may have been
+ * replaced long ago. So the files follow the stored CA only after a read barrier has passed. Before
+ * that, the member only renews a certificate with the CA that signed it, which lets it reconnect
+ * after its certificate expired while it was down. */
+#include "io/file/file.h"
+#include "io/tcp/tcp.h"
+#include "node/enroll/enroll_int.h"
+
+enum { CHECK_MS_MAX = 60000, CHECKS_PER_TTL = 10, LOG_INTERVAL_MS = 600000 };
+
+struct renewal {
+    struct node *node;
+    struct arena arena; /* wiped, because it holds keys */
+    struct enroll_ca ca;
+    const char *why; /* of a failure */
+};
+
+static bool fail(struct renewal *r, const char *why)
+{
+    r->why = arena_format(&r->arena, "%s", why);
+    return false;
+}
+
+static bool replace_file(struct renewal *r, const char *name, struct span text)
+{
+    const char *path = enroll_path(r->node, name);
+    const char *temporary = arena_format(&r->arena, "%s.new", path);
+    struct file *f;
+    if (file_open(temporary, FILE_CREATE, &f) != ERR_OK)
+        return fail(r, file_why());
+    bool good = file_write(f, 0, text) == ERR_OK && file_sync(f) == ERR_OK;
+    file_close(f);
+    good = good && file_rename(temporary, path) == ERR_OK &&
+           file_sync_dir(r->node->params.managed_tls_dir) == ERR_OK;
+    return good || fail(r, file_why());
+}
+
+static void add_hosts(struct renewal *r, const char *addresses, struct buf *out)
+{
+    char *rest = arena_text(&r->arena, span_text(addresses));
+    struct tcp_address a;
+    for (char *one; (one = strsep(&rest, ",")) != NULL;)
+        if (tcp_parse(one, &a, NULL) == ERR_OK && a.port[0] && enroll_is_host(span_text(a.host)))
+            buf_format(out, "%s%s", out->len ? "," : "", a.host);
+}
+
+static const char *list_hosts(struct renewal *r)
+{
+    const struct params *p = &r->node->params;
+    struct buf b;
+    buf_open(&b, r->arena.alloc);
+    add_hosts(r, replica_peer_url(r->node), &b);
+    add_hosts(r, replica_client_url(r->node), &b);
+    if (p->managed_tls_hosts[0])
+        buf_format(&b, "%s%s", b.len ? "," : "", p->managed_tls_hosts);
+    return arena_take_text(&r->arena, &b);
+}
+
+/* A certificate is renewed in the last third of its lifetime, unless the CA expires with it. A
+ * dispute about the time does not delay that, because the member could be locked out. */
+static bool expires_soon(struct renewal *r, const struct x509_cert_info *certificate)
+{
+    struct x509_cert_info ca;
+    return replica_clock_state(r->node) != CLOCK_JUMPED &&
+           certificate->until_s - enroll_now_s(r->node) <= r->node->params.managed_tls_ttl_s / 3 &&
+           x509_parse_cert(r->ca.certificate, SPAN_NONE, &r->arena, &ca) &&
+           certificate->until_s < ca.until_s;
+}
+
+static bool has_chain(struct renewal *r, struct span file)
+{
+    struct span chain = enroll_ca_chain(&r->ca);
+    return file.len >= chain.len && span_equal(span_from(file, file.len - chain.len), chain);
+}
+
+static bool renew(struct renewal *r, const char *hosts)
+{
+    struct span key = x509_generate_key(&r->arena), certificate;
+    enum err e = enroll_issue(r->node, &r->ca, x509_create_csr(key, &r->arena), hosts, &r->arena,
+                              &certificate);
+    if (e != ERR_OK)
+        return fail(r, e == ERR_BAD_REQUEST ? "a host in --managed-tls-hosts is not valid"
+                                            : err_text(e));
+    if (!replace_file(r, ENROLL_MEMBER_FILE,
+                      ARENA_JOIN(&r->arena, key, certificate, enroll_ca_chain(&r->ca))))
+        return false;
+    r->node->metrics.certificate_renewals++;
+    slog(SLOG_INFO, "renewed this member's certificate", "hosts=%s", slog_quote(hosts));
+    return true;
+}
+
+/* Deletes the records of members that were removed. */
+static void delete_stale_reports(struct node *n, struct txn *t)
+{
+    struct kv_range_result found = enroll_list(n, KEYS_CLUSTER_MEMBER);
+    for (size_t i = 0; i < found.n && t->n_ops < TXN_MAX; i++) {
+        struct span key = kv_key(found.items[i]);
+        uint64_t id;
+        if (!hex_parse_u64(span_from(key, keys_prefix(KEYS_CLUSTER_MEMBER).len), &id) ||
+            !cluster_find_member(n, id))
+            txn_delete(t, key, SPAN_NONE);
+    }
+}
+
+/* Records the certificate. The first report also deletes the admission that made this machine a
+ * member. Returns true if the record was already up to date. */
+static bool report(struct renewal *r, int64_t until_s)
+{
+    struct node *n = r->node;
+    struct txn t = { .arena = &n->turn };
+    struct span key = enroll_member_key(n, n->header.member_id);
+    struct span admission = enroll_key(n, KEYS_CLUSTER_JOIN, span_text(replica_peer_url(n)));
+    struct enroll_certificate own = { x509_fingerprint(r->ca.certificate, &r->arena), until_s };
+    const struct kv_version *stored = kv_get(n->machine.kv, key, 0);
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    enroll_encode_certificate(&own, &b);
+    if (stored && span_equal(kv_value(stored), buf_all(&b))) {
+        buf_close(&b);
+        return true;
+    }
+    txn_if_unchanged(&t, n->machine.kv, key);
+    txn_put(&t, key, &b);
+    if (!stored && kv_get(n->machine.kv, admission, 0))
+        txn_delete(&t, admission, SPAN_NONE);
+    delete_stale_reports(n, &t);
+    if (replica_propose_txn(n, &t) == ERR_OK)
+        node_request_iteration(n);
+    return false;
+}
+
+/* Returns true if there is nothing more to do until the next periodic check. */
+static bool update_files(struct renewal *r)
+{
+    struct node *n = r->node;
+    struct x509_cert_info info;
+    const char *hosts = list_hosts(r);
+    struct span file = enroll_read_file(n, ENROLL_MEMBER_FILE, &r->arena);
+    struct span trusted = enroll_trusted_cas(&r->ca, &r->arena);
+    bool ours = x509_parse_cert(file, r->ca.certificate, &r->arena, &info) && has_chain(r, file);
+    bool due = !ours || expires_soon(r, &info) || !x509_covers_hosts(file, hosts);
+    if (!n->state.enroll->current) {
+        if (ours && due)
+            renew(r, hosts);
+        return false;
+    }
+    if (!span_equal(enroll_read_file(n, ENROLL_TRUST_FILE, &r->arena), trusted) &&
+        !replace_file(r, ENROLL_TRUST_FILE, trusted))
+        return false;
+    /* A new certificate is reported by the next check, when the listeners have loaded it. */
+    if (due && renew(r, hosts))
+        return false;
+    return ours && report(r, info.until_s) && !due;
+}
+
+static void update_currency(struct node *n)
+{
+    struct enroll *s = n->state.enroll;
+    if (s->current)
+        return;
+    s->current =
+        read_barrier_is_unnecessary(n) || (s->barrier && read_barrier_has_passed(n, s->barrier));
+    if (!s->current) {
+        uint64_t barrier = read_barrier_request(n);
+        s->barrier = s->barrier ? s->barrier : barrier;
+    }
+}
+
+static void record_outcome(struct renewal *r)
+{
+    struct node *n = r->node;
+    struct enroll *s = n->state.enroll;
+    if (r->why && (!s->failing || loop_now_ms(n->loop) - s->logged_ms >= LOG_INTERVAL_MS)) {
+        slog(SLOG_ERROR, "this member's certificate cannot be renewed", "dir=%s error=%s",
+             slog_quote(n->params.managed_tls_dir), slog_quote(r->why));
+        s->logged_ms = loop_now_ms(n->loop);
+    }
+    s->failing = r->why != NULL;
+}
+
+void enroll_renew_if_due(struct node *n)
+{
+    struct enroll *s = n->state.enroll;
+    struct renewal r = { .node = n };
+    struct alloc wiping;
+    const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
+    int64_t now = loop_now_ms(n->loop), pause = n->params.managed_tls_ttl_s * 1000 / CHECKS_PER_TTL;
+    update_currency(n);
+    if (cluster_awaits_region(n) && regions_is_joining(n->machine.regions, 1))
+        return; /* the CA may arrive before the keys that decrypt it */
+    if (!v || (v->mod_revision == s->ca_revision && now < s->check_ms))
+        return;
+    s->ca_revision = v->mod_revision;
+    s->check_ms = now;
+    alloc_heap(&wiping);
+    wiping.wipes = true;
+    arena_open(&r.arena, &wiping);
+    if (enroll_read_ca(n, &r.ca) != ERR_OK)
+        r.why = "the stored CA is damaged";
+    else if (update_files(&r))
+        s->check_ms = now + (pause < CHECK_MS_MAX ? pause : CHECK_MS_MAX);
+    record_outcome(&r);
+    arena_close(&r.arena);
+}

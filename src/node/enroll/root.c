@@ -1,0 +1,49 @@
+/* Sets root's password to the hash that `confman reset-root` leaves in --managed-tls-dir. Whoever
+ * can write there already has the member's key. The file is removed only after the change has been
+ * applied, which is how that command learns of its success. */
+#include "io/file/file.h"
+#include "node/enroll/enroll_int.h"
+
+static void on_reply(struct waiter *w, const struct reply *reply)
+{
+    const struct password_reset *reset = (struct password_reset *)w;
+    struct node *n = reset->node;
+    struct span stored = SPAN_NONE;
+    bool no_password;
+    if (!span_is(enroll_read_file(n, ENROLL_RESET_FILE, &n->turn), reset->hash))
+        return; /* the request was withdrawn, and the file may be another one's */
+    if (reply->err != ERR_OK)
+        slog(SLOG_ERROR, "root's password cannot be reset", "error=%s",
+             slog_quote(err_text(reply->err)));
+    else if (!auth_user_secret(n->machine.auth, SPAN("root"), &stored, &no_password) || no_password)
+        slog(SLOG_ERROR, "root's password cannot be reset", "error=%s",
+             slog_quote("root was added with --no-password"));
+    else if (file_remove(enroll_path(n, ENROLL_RESET_FILE)) != ERR_OK ||
+             file_sync_dir(n->params.managed_tls_dir) != ERR_OK)
+        slog(SLOG_ERROR, "the request to reset root's password cannot be removed", "error=%s",
+             slog_quote(file_why()));
+    else
+        slog(SLOG_WARN, "root's password was reset on this machine", "dir=%s",
+             slog_quote(n->params.managed_tls_dir));
+}
+
+void enroll_reset_root_if_requested(struct node *n)
+{
+    static const struct waiter_ops ops = { .replied = on_reply };
+    struct password_reset *reset = &n->state.enroll->reset;
+    struct request r = { .type = REQUEST_USER_PASSWORD,
+                         .author = SPAN("reset-root"),
+                         .auth_revision = REQUEST_BY_NODE };
+    if (reset->waiter.waiting || !replica_leader_id(n))
+        return;
+    r.auth.user = SPAN("root");
+    r.auth.hash = enroll_read_file(n, ENROLL_RESET_FILE, &n->turn);
+    if (!span_starts(r.auth.hash, SPAN("$2")) || r.auth.hash.len >= sizeof(reset->hash))
+        return;
+    *reset = (struct password_reset){ .waiter.ops = &ops, .node = n };
+    memcpy(reset->hash, r.auth.hash.data, r.auth.hash.len);
+    if (replica_propose(n, &r, &reset->waiter, 0) != ERR_OK)
+        return;
+    audit_log_internal_write(n, &r, "reset-root");
+    node_request_iteration(n);
+}

@@ -1,0 +1,209 @@
+/* Creates, lists, revokes and verifies join tokens. Only the hash of a token's secret is stored. */
+#include "io/cipher/cipher.h"
+#include "node/enroll/enroll_int.h"
+
+/* Returns the token's ID, which is the start of the hash in hexadecimal. */
+static struct span hash_secret(struct span secret, uint8_t hash[CIPHER_HASH], struct arena *arena)
+{
+    char *digits = arena_zero(arena, ENROLL_ID_DIGITS + 1);
+    cipher_hash(secret, hash);
+    hex_encode(span_of(hash, ENROLL_ID_DIGITS / 2), digits);
+    return span_of(digits, ENROLL_ID_DIGITS);
+}
+
+/* A restore ends all tokens, because they may have been used or revoked since the backup. */
+static bool is_expired(const struct node *n, const struct enroll_stored_token *t)
+{
+    return enroll_now_s(n) >= t->until_s || t->cluster != n->header.cluster_id;
+}
+
+enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *out)
+{
+    struct node *n = c->node;
+    struct enroll_token token;
+    uint8_t hash[CIPHER_HASH];
+    if (!enroll_parse_token(c->args->token, &c->arena, &token))
+        return enroll_refuse(c, ERR_JOIN_TOKEN, "the join token is mistyped or incomplete");
+    c->token_id = hash_secret(token.secret, hash, &c->arena);
+    const struct kv_version *v =
+        kv_get(n->machine.kv, enroll_key(n, KEYS_CLUSTER_TOKEN, c->token_id), 0);
+    if (!v || !enroll_decode_stored_token(kv_value(v), out) || out->kind > ENROLL_REGION ||
+        !span_equal(out->hash, span_of(hash, sizeof(hash))))
+        return enroll_refuse(c, ERR_JOIN_TOKEN,
+                             "the join token is unknown or was revoked; get a new one with "
+                             "confman join-token create");
+    if (is_expired(n, out))
+        return enroll_refuse(c, ERR_JOIN_TOKEN,
+                             "the join token has expired; get a new one with confman join-token "
+                             "create");
+    return ERR_OK;
+}
+
+static void write_token(struct enroll_call *c, struct span id, const struct enroll_stored_token *t)
+{
+    const char *state = t->used >= t->uses ? "used" : "valid";
+    if (t->used < t->uses && is_expired(c->node, t))
+        state = "expired";
+    jsonw_put_text(&c->w, "id", id);
+    jsonw_put_string(&c->w, "state", state);
+    jsonw_put_number(&c->w, "uses", t->uses);
+    jsonw_put_number(&c->w, "used", t->used);
+    jsonw_put_time(&c->w, "expires_at", t->until_s * 1000);
+    jsonw_put_text_if_set(&c->w, "region", t->region);
+    jsonw_put_text_if_set(&c->w, "created_by", t->creator);
+}
+
+enum err enroll_list_tokens(struct enroll_call *c)
+{
+    struct kv_range_result found = enroll_list(c->node, KEYS_CLUSTER_TOKEN);
+    struct enroll_stored_token t;
+    struct enroll_admission a;
+    jsonw_put_array(&c->w, "tokens");
+    for (size_t i = 0; i < found.n; i++) {
+        if (!enroll_decode_stored_token(kv_value(found.items[i]), &t))
+            continue;
+        jsonw_object(&c->w);
+        write_token(c, span_from(kv_key(found.items[i]), keys_prefix(KEYS_CLUSTER_TOKEN).len), &t);
+        jsonw_object_end(&c->w);
+    }
+    jsonw_array_end(&c->w);
+    found = enroll_list(c->node, KEYS_CLUSTER_JOIN);
+    jsonw_put_array(&c->w, "unstarted");
+    for (size_t i = 0; i < found.n; i++) {
+        if (!enroll_read_admission(c->node, found.items[i], &a))
+            continue;
+        jsonw_object(&c->w);
+        jsonw_put_text(&c->w, "name", a.name);
+        jsonw_put_text(&c->w, "peer", enroll_admitted_peer(found.items[i]));
+        jsonw_put_text_if_set(&c->w, "region", a.region);
+        jsonw_put_text(&c->w, "token_id", a.token_id);
+        jsonw_put_time(&c->w, "expires_at", a.until_s * 1000);
+        jsonw_object_end(&c->w);
+    }
+    jsonw_array_end(&c->w);
+    return ERR_OK;
+}
+
+/* ---- creating ---- */
+
+static void add_endpoint(struct buf *list, size_t *count, struct span urls)
+{
+    const uint8_t *comma = urls.len ? memchr(urls.data, ',', urls.len) : NULL;
+    if (!span_starts(urls, SPAN("https://")) || *count == ENROLL_ENDPOINTS_MAX)
+        return;
+    if ((*count)++)
+        buf_u8(list, ',');
+    buf_put(list, urls.data, comma ? (size_t)(comma - urls.data) : urls.len);
+}
+
+/* The client URLs of this member, and then of those that it can reach. */
+static struct span list_endpoints(struct node *n, struct arena *arena)
+{
+    const struct cluster *cluster = replica_cluster(n);
+    struct buf list;
+    size_t count = 0;
+    buf_open(&list, arena->alloc);
+    add_endpoint(&list, &count, span_text(replica_client_url(n)));
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
+        if (m->id != n->header.member_id && peers_connected(n, m->id))
+            add_endpoint(&list, &count, m->info.client_url);
+    return arena_take(arena, &list);
+}
+
+static void delete_if_unchanged(struct txn *t, const struct kv_version *v)
+{
+    txn_if_revision(t, kv_key(v), v->mod_revision);
+    txn_delete(t, kv_key(v), SPAN_NONE);
+}
+
+/* Old records are deleted along with the creation of a token, so they need no background task.
+ * Returns the number of tokens that remain. */
+static size_t delete_old_records(struct node *n, struct txn *t)
+{
+    struct kv_range_result tokens = enroll_list(n, KEYS_CLUSTER_TOKEN);
+    struct kv_range_result admissions = enroll_list(n, KEYS_CLUSTER_JOIN);
+    struct enroll_stored_token token;
+    struct enroll_admission a;
+    if (!replica_clock_is_trusted(n))
+        return tokens.n;
+    for (size_t i = 0; i < tokens.n && t->n_ops < TXN_MAX / 2; i++)
+        if (enroll_decode_stored_token(kv_value(tokens.items[i]), &token) &&
+            enroll_now_s(n) > token.until_s + ENROLL_ADMISSION_TTL_S)
+            delete_if_unchanged(t, tokens.items[i]);
+    size_t remaining = tokens.n - t->n_ops;
+    for (size_t i = 0; i < admissions.n && t->n_ops < TXN_MAX - 1; i++)
+        if (!enroll_read_admission(n, admissions.items[i], &a))
+            delete_if_unchanged(t, admissions.items[i]);
+    return remaining;
+}
+
+enum err enroll_create_token(struct enroll_call *c)
+{
+    struct node *n = c->node;
+    struct txn t = { .arena = &n->turn };
+    struct enroll_ca ca;
+    struct buf b;
+    uint8_t *secret = arena_alloc(&c->arena, ENROLL_SECRET_BYTES);
+    uint8_t pin[ENROLL_PIN_BYTES], hash[CIPHER_HASH];
+    enum err e = enroll_read_ca(n, &ca);
+    if (e == ERR_OK && c->args->region.len)
+        e = enroll_check_region_token(c);
+    if (e != ERR_OK)
+        return e;
+    struct span fingerprint = x509_fingerprint(ca.certificate, &c->arena);
+    if (fingerprint.len != 2 * sizeof(pin) || !hex_decode(fingerprint, pin))
+        return ERR_CORRUPT;
+    struct enroll_token token = { c->args->region.len ? ENROLL_REGION : ENROLL_MEMBER,
+                                  span_of(secret, ENROLL_SECRET_BYTES), span_of(pin, sizeof(pin)),
+                                  list_endpoints(n, &c->arena) };
+    if (!token.endpoints.len)
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                             "no member has an https:// address in --advertise-client");
+    if (delete_old_records(n, &t) >= ENROLL_TOKENS_MAX)
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE, "there are %d join tokens; revoke some",
+                             ENROLL_TOKENS_MAX);
+    cipher_random(secret, ENROLL_SECRET_BYTES);
+    struct span id = hash_secret(token.secret, hash, &c->arena);
+    struct span key = enroll_key(n, KEYS_CLUSTER_TOKEN, id);
+    struct enroll_stored_token stored = {
+        .kind = token.kind,
+        .hash = span_of(hash, sizeof(hash)),
+        .creator = c->request.user,
+        .cluster = n->header.cluster_id,
+        .region = c->args->region,
+        .founder = c->args->this_region,
+        .uses = c->args->uses ? c->args->uses : 1,
+        .until_s = enroll_now_s(n) + (c->args->ttl_s ? c->args->ttl_s : ENROLL_TOKEN_TTL_S),
+    };
+    buf_open(&b, &n->alloc);
+    enroll_encode_stored_token(&stored, &b);
+    txn_if_revision(&t, key, 0);
+    txn_put(&t, key, &b);
+    jsonw_put_text(&c->w, "token", enroll_format_token(&token, &c->arena));
+    write_token(c, id, &stored);
+    return enroll_commit(c, &t);
+}
+
+/* Also withdraws the admissions of the machines that used the token and have not started. */
+enum err enroll_revoke_token(struct enroll_call *c)
+{
+    _Static_assert((int)ENROLL_USES_MAX < (int)TXN_MAX,
+                   "a token and its admissions fit a transaction");
+    struct node *n = c->node;
+    struct txn t = { .arena = &n->turn };
+    struct kv_range_result admissions = enroll_list(n, KEYS_CLUSTER_JOIN);
+    struct enroll_admission a;
+    const struct kv_version *v =
+        kv_get(n->machine.kv, enroll_key(n, KEYS_CLUSTER_TOKEN, c->args->token_id), 0);
+    if (!v)
+        return enroll_refuse(c, ERR_NOT_FOUND,
+                             "there is no join token with this ID; see confman join-token list");
+    delete_if_unchanged(&t, v);
+    for (size_t i = 0; i < admissions.n && t.n_ops < TXN_MAX; i++)
+        if (enroll_decode_admission(kv_value(admissions.items[i]), &a) &&
+            span_equal(a.token_id, c->args->token_id))
+            delete_if_unchanged(&t, admissions.items[i]);
+    jsonw_put_text(&c->w, "id", c->args->token_id);
+    jsonw_put_number(&c->w, "withdrawn", (int64_t)t.n_ops - 1);
+    return enroll_commit(c, &t);
+}

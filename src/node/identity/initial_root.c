@@ -1,0 +1,67 @@
+/* --initial-root-password-file: creates the user root and enables authentication at the first
+ * start. Until then the member serves no client (cluster_lacks_required_auth).
+ *
+ * Every member with the flag proposes the next missing step as an anonymous caller. A second
+ * USER_ADD fails, and so does any step that is applied after AUTH_ENABLE, so members that race
+ * agree, and an existing password is never replaced. */
+#include "base/check.h"
+#include "io/cipher/cipher.h"
+#include "node/identity/login_int.h"
+
+static void on_reply(struct waiter *t, const struct reply *reply)
+{
+    struct initial_root *root = (struct initial_root *)t;
+    if (reply->err == ERR_OK && reply->type == REQUEST_USER_ADD)
+        slog(SLOG_INFO, "created the user root", "password_file=%s",
+             slog_quote(root->node->params.initial_root_password_file));
+    /* After an error the next tick tries again. */
+    root->paused = reply->err != ERR_OK;
+    node_request_iteration(root->node);
+}
+
+bool initial_root_read_password(struct node *n)
+{
+    static const struct waiter_ops ops = { .replied = on_reply };
+    struct initial_root *root = &n->state.identity->initial_root;
+    const char *path = n->params.initial_root_password_file;
+    char password[PASSWORD_BYTES_MAX + 1], why[CIPHER_WHY_MAX];
+    uint8_t salt[PASSWORD_SALT];
+    if (!path[0] || replica_auth_enabled_on_disk(n))
+        return true;
+    bool good = cipher_text_file(path, password, sizeof(password), why) == ERR_OK;
+    if (good) {
+        *root = (struct initial_root){ .waiter.ops = &ops, .node = n };
+        login_fill_random(salt, sizeof(salt));
+        /* No client is served yet, so the time that this takes delays nobody. */
+        password_hash(span_text(password), (int)n->params.bcrypt_cost, salt, root->hash);
+    } else {
+        slog(SLOG_ERROR,
+             "initial-root-password-file must have a password of 1 to 72 bytes in its first line",
+             "error=%s", slog_quote(why));
+    }
+    password_wipe(password, sizeof(password));
+    return good;
+}
+
+void initial_root_propose_next_step(struct node *n)
+{
+    struct initial_root *root = &n->state.identity->initial_root;
+    const struct auth *auth = n->machine.auth;
+    if (!root->hash[0] || root->waiter.waiting || root->paused || transfer_is_loading_snapshot(n))
+        return;
+    if (auth_enabled(auth)) {
+        root->hash[0] = 0;
+        return;
+    }
+    if (!replica_is_established_leader(n) && !replica_is_caught_up(n))
+        return;
+    struct request r = { .type = REQUEST_AUTH_ENABLE };
+    if (!auth_who(auth, AUTH_ROOT))
+        r = (struct request){ .type = REQUEST_USER_ADD,
+                              .auth = { .user = AUTH_ROOT, .hash = span_text(root->hash) } };
+    else if (!auth_has_role(auth, AUTH_ROOT, AUTH_ROOT))
+        r = (struct request){ .type = REQUEST_USER_GRANT,
+                              .auth = { .user = AUTH_ROOT, .role = AUTH_ROOT } };
+    root->paused = replica_propose(n, &r, &root->waiter, 0) != ERR_OK;
+    node_request_iteration(n);
+}

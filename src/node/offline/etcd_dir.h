@@ -1,0 +1,17 @@
+/* etcd_dir: reads the data directory of a stopped etcd. */
+#pragma once
+#include "node/offline/database.h"
+#include "node/params/param.h"
+
+struct etcd_dir {
+    struct etcdfile_log log;
+    /* The first membership in the log, in the form of --initial-cluster, and the name that the
+     * directory's own member has in it. */
+    char members[PARAM_TEXT_MAX], name[PARAM_TEXT_MAX];
+};
+
+/* Reads DIR/member/wal. `index` is the last entry that the database has. Returns ERR_NOT_FOUND if
+ * there is no log, and ERR_BAD_REQUEST if it has changes that the database lacks, because etcd
+ * writes that only periodically. `why` (STORAGE_WHY_MAX bytes) then has a message. */
+enum err etcd_dir_read_log(const char *dir, uint64_t index, struct etcd_dir *out,
+                           char *why) MUST_CHECK;

@@ -1,0 +1,321 @@
+/* Implements etcd's two ways to recover a cluster: --force-new-cluster, and starting in a directory
+ * that `etcdutl snapshot restore` has made.
+ *
+ * Unlike etcd, a forced cluster gets a new id. With the old one, a majority of the old members
+ * could come back, elect a leader and overwrite this member's log. Sinks and other regions also
+ * notice by the id that revisions may have been lost. */
+#include "node/offline/takeover.h"
+#include <stdio.h>
+#include <string.h>
+#include "base/check.h"
+#include "base/vec.h"
+#include "core/raft/raft.h"
+#include "io/file/file.h"
+#include "io/loop/loop.h"
+#include "link/peer/peer.h"
+#include "node/host/new_cluster.h"
+#include "node/offline/etcd_dir.h"
+#include "node/offline/snapshot.h"
+#include "node/params/slog.h"
+
+/* Exists from a start with --force-new-cluster until the next start without it. */
+#define FORCED_FILE "forced"
+
+struct takeover {
+    struct params params;
+    struct alloc heap;
+    struct arena arena;
+    struct machine m;
+    VEC(struct log_record) entries; /* the log after the checkpoint */
+    struct etcd_dir etcd;
+    char next[STORAGE_PATH_MAX]; /* where the new directory is built */
+    char why[STORAGE_WHY_MAX];
+};
+
+static enum err refuse(struct takeover *t, const char *what)
+{
+    return restore_dir_format_path_error(ERR_BAD_REQUEST, t->why, t->params.data_dir, what);
+}
+
+/* The recorded incarnation tells the first start that --initial-cluster and --join describe the old
+ * cluster, and must not be compared with the directory. */
+static enum err write_sole_member(struct takeover *t, uint64_t cluster, uint64_t member,
+                                  struct span peer_url)
+{
+    const struct params *p = &t->params;
+    struct buf info, members;
+    struct snapshot_restore o = { .dir = t->next,
+                                  .cluster = cluster,
+                                  .member = member,
+                                  .salt = loop_random(),
+                                  .incarnation = loop_random() | 1,
+                                  .segment_bytes = LOG_SEGMENT_BYTES };
+    struct peer_info self = { .name = span_text(p->name),
+                              .peer_url = peer_url,
+                              .incarnation = o.incarnation };
+    if (p->advertise_peer[0])
+        self.peer_url = span_text(p->advertise_peer);
+    if (self.name.len > PEER_NAME_MAX || self.peer_url.len > PEER_URL_MAX)
+        return refuse(t, "--name or the peer address is too long");
+    buf_open(&info, &t->heap);
+    buf_open(&members, &t->heap);
+    peer_info_encode(&self, &info);
+    raft_members_encode(&(struct raft_member){ member, RAFT_VOTER, buf_all(&info) }, 1, &members);
+    o.members = buf_all(&members);
+    enum err e = snapshot_restore(&t->m, &o, t->why);
+    buf_close(&members);
+    buf_close(&info);
+    return e;
+}
+
+/* ---- confman's own directory ---- */
+
+static enum err on_piece(void *context, struct span piece, uint32_t crc)
+{
+    struct takeover *t = context;
+    return machine_load_summed(&t->m, piece, crc);
+}
+
+static enum err on_checkpoint(void *context, uint64_t index, uint64_t term)
+{
+    struct takeover *t = context;
+    enum err e = machine_load_end(&t->m);
+    return e == ERR_OK && (t->m.applied_index != index || t->m.applied_term != term) ? ERR_CORRUPT
+                                                                                     : e;
+}
+
+static enum err on_record(void *context, const struct log_record *record)
+{
+    struct takeover *t = context;
+    while (record->type == LOG_TRUNCATE && t->entries.n &&
+           t->entries.items[t->entries.n - 1].index >= record->index)
+        t->entries.n--;
+    if (record->type != LOG_ENTRY)
+        return ERR_OK;
+    if (record->index != t->m.applied_index + t->entries.n + 1)
+        return ERR_CORRUPT;
+    struct log_record copy = *record;
+    copy.data = arena_copy(&t->arena, record->data);
+    VEC_PUSH(&t->entries, &t->heap, copy);
+    return ERR_OK;
+}
+
+/* Applies the whole log. This member may not know that its last entries were committed, and their
+ * writers may have been told so. */
+static enum err apply_log(struct takeover *t)
+{
+    struct arena scratch;
+    enum err e = ERR_OK;
+    arena_open(&scratch, &t->heap);
+    for (size_t i = 0; e == ERR_OK && i < t->entries.n; i++) {
+        const struct log_record *r = &t->entries.items[i];
+        const struct kv_change *changes;
+        struct reply reply;
+        size_t count;
+        if (r->entry_type == RAFT_COMMAND)
+            e = machine_apply(&t->m, r->index, r->term, r->data, 0, &scratch, &reply, &changes,
+                              &count);
+        else if (r->entry_type == RAFT_MEMBERS)
+            machine_members(&t->m, r->index, r->term, r->data);
+        else if (r->entry_type == RAFT_EMPTY)
+            machine_skip(&t->m, r->index, r->term);
+        else
+            e = ERR_FORMAT;
+        arena_reset(&scratch);
+    }
+    arena_close(&scratch);
+    return e == ERR_OK ? e : refuse(t, "its log has an entry that this release cannot apply");
+}
+
+static enum err force_loaded(struct takeover *t, uint64_t cluster, uint64_t self)
+{
+    struct raft_member members[RAFT_MEMBERS_MAX];
+    struct peer_info info = { .peer_url = span_text(t->params.listen_peers) }, stored;
+    size_t count = 0;
+    if (!t->m.applied_index ||
+        raft_members_decode(machine_members_now(&t->m), members, &count) != ERR_OK)
+        return refuse(t, "this member has received no data from its cluster; use "
+                         "--force-new-cluster on another member, or restore a backup");
+    if (count == 1 && members[0].id == self && members[0].votes == RAFT_VOTER)
+        return ERR_OK;
+    for (size_t i = 0; i < count; i++)
+        if (members[i].id == self && peer_info_decode(members[i].info, &stored) == ERR_OK)
+            info = stored;
+    slog(SLOG_WARN,
+         "forcing a new cluster of one member; writes that only the other members have are lost",
+         "members_before=%zu revision=%lld", count, (long long)kv_revision(t->m.kv));
+    return write_sole_member(t, new_cluster_id_after_force(cluster), self, info.peer_url);
+}
+
+static enum err force_own_dir(struct takeover *t)
+{
+    struct storage_options o = { .dir = t->params.data_dir,
+                                 .salt = loop_random(),
+                                 .incarnation = loop_random() | 1,
+                                 .segment_bytes = LOG_SEGMENT_BYTES };
+    struct storage_reader reader = { t, on_piece, on_checkpoint, on_record, NULL, NULL };
+    struct storage *s;
+    enum err e = storage_open(&t->heap, &o, &s, t->why);
+    if (e != ERR_OK)
+        return e;
+    e = storage_recover(s, &reader, t->why);
+    if (e == ERR_OK)
+        e = apply_log(t);
+    if (e == ERR_OK)
+        e = force_loaded(t, storage_cluster_id(s), storage_member_id(s));
+    storage_close(s);
+    return e;
+}
+
+/* ---- etcd's directory ---- */
+
+static const char etcd_refusal[] =
+    "is etcd's own data directory, and not a fresh one from `etcdutl snapshot restore`. Convert it "
+    "with `confman import etcd`, or start one member alone with --force-new-cluster";
+
+/* The members of a cluster that has run have stopped at different revisions, so their directories
+ * cannot form one cluster again. */
+static enum err check_etcd_log(void *context, uint64_t index)
+{
+    struct takeover *t = context;
+    enum err e = etcd_dir_read_log(t->params.data_dir, index, &t->etcd, t->why);
+    bool fresh = !t->etcd.log.has_run && t->etcd.name[0];
+    if (!t->params.force_new_cluster && !fresh)
+        return refuse(t, etcd_refusal);
+    /* Older runbooks put only a snapshot at member/snap/db. */
+    return e == ERR_NOT_FOUND ? ERR_OK : e;
+}
+
+static enum err convert_etcd_dir(struct takeover *t)
+{
+    char file[STORAGE_PATH_MAX];
+    struct params *p = &t->params;
+    struct database d = { .path = file, .bare = true, .check = check_etcd_log, .context = t };
+    snprintf(file, sizeof(file), "%.480s/member/snap/db", p->data_dir);
+    enum err e = database_load_etcd_file(&d, &t->m, t->why);
+    if (e != ERR_OK)
+        return e == ERR_NOT_FOUND ? refuse(t, etcd_refusal) : e;
+    if (database_lacks_confman_data(&t->m))
+        slog(SLOG_WARN, "confman's data is restored from etcd's format", "problem=%s",
+             slog_quote("it " DATABASE_LACKS));
+    slog(SLOG_INFO, "converting etcd's data directory", "revision=%lld",
+         (long long)kv_revision(t->m.kv));
+    if (p->force_new_cluster)
+        return write_sole_member(t, loop_random() | 1, loop_random() >> 1 | 1,
+                                 span_text(p->listen_peers));
+    snprintf(p->name, sizeof(p->name), "%s", t->etcd.name);
+    snprintf(p->initial_cluster, sizeof(p->initial_cluster), "%s", t->etcd.members);
+    snprintf(p->initial_cluster_token, sizeof(p->initial_cluster_token), "etcd");
+    snprintf(p->data_dir, sizeof(p->data_dir), "%s", t->next);
+    p->join[0] = 0;
+    return snapshot_restore_from_params(&t->m, p, t->etcd.log.cluster,
+                                        &(struct restore_options){ .silent = true }, t->why);
+}
+
+static void detect_etcd_dir(void *context, const char *name)
+{
+    bool *found = context;
+    *found = *found || strcmp(name, "snap") == 0 || strcmp(name, "wal") == 0;
+}
+
+static void detect_forced_file(void *context, const char *name)
+{
+    bool *found = context;
+    *found = *found || strcmp(name, FORCED_FILE) == 0;
+}
+
+static bool was_forced(const char *dir)
+{
+    bool found = false;
+    (void)!file_list(dir, detect_forced_file, &found); /* a new directory does not exist yet */
+    return found;
+}
+
+/* A flag that stays in the settings would otherwise split this member off at its next start, and
+ * both sides would accept writes. */
+static enum err record_force(const struct params *p, char *why)
+{
+    char path[STORAGE_PATH_MAX];
+    struct file *lock, *f;
+    if (was_forced(p->data_dir) == !!p->force_new_cluster)
+        return ERR_OK;
+    snprintf(path, sizeof(path), "%.480s/LOCK", p->data_dir);
+    enum err e = file_open(path, FILE_LOCK, &lock);
+    if (e != ERR_OK) /* a directory in use is reported when the server opens it */
+        return e == ERR_LOCKED ? ERR_OK : restore_dir_format_system_error(e, why);
+    snprintf(path, sizeof(path), "%.480s/" FORCED_FILE, p->data_dir);
+    if (!p->force_new_cluster)
+        e = file_remove(path);
+    else if ((e = file_open(path, FILE_CREATE, &f)) == ERR_OK)
+        file_close(f);
+    if (e == ERR_OK)
+        e = file_sync_dir(p->data_dir);
+    file_close(lock);
+    return e == ERR_OK ? e : restore_dir_format_system_error(e, why);
+}
+
+static enum err build_replacement(struct takeover *t)
+{
+    char member[STORAGE_PATH_MAX];
+    bool ours = false, of_etcd = false;
+    snprintf(member, sizeof(member), "%.480s/member", t->params.data_dir);
+    if (storage_check_dir_initialized(t->params.data_dir, &ours) != ERR_OK)
+        return ERR_OK; /* reported when the server opens the directory */
+    (void)!file_list(member, detect_etcd_dir, &of_etcd);
+    if (ours && of_etcd)
+        return refuse(t, "has both confman's files and etcd's directory `member`. To start from "
+                         "etcd's data, move all other files away; otherwise move `member` away");
+    if (of_etcd)
+        return convert_etcd_dir(t);
+    if (!t->params.force_new_cluster)
+        return ERR_OK;
+    if (ours && was_forced(t->params.data_dir)) {
+        slog(SLOG_WARN, "--force-new-cluster was already carried out, so it drops no members now",
+             "advice=%s", slog_quote("to force again, first start once without it"));
+        return ERR_OK;
+    }
+    return ours ? force_own_dir(t)
+                : refuse(t, "has no data for --force-new-cluster; check --data-dir, or start "
+                            "without that flag to create an empty cluster");
+}
+
+static enum err install_replacement(const char *dir, char *why)
+{
+    char kept[STORAGE_PATH_MAX];
+    enum err e = restore_dir_install_replacement(dir, loop_wall_now_ms(), kept, why);
+    if (kept[0])
+        slog(SLOG_WARN,
+             "the data directory now belongs to a new cluster; remove the previous files once all "
+             "is well",
+             "previous=%s", slog_quote(kept));
+    return e;
+}
+
+bool takeover_prepare_data_dir(const struct params *p)
+{
+    struct alloc heap;
+    alloc_heap(&heap);
+    struct takeover *t = mem_zero(&heap, sizeof(*t));
+    t->params = *p;
+    alloc_heap(&t->heap);
+    arena_open(&t->arena, &t->heap);
+    machine_open(&t->m, &t->heap);
+    snprintf(t->next, sizeof(t->next), "%.480s/" RESTORE_REPLACEMENT, p->data_dir);
+    enum err e = install_replacement(p->data_dir, t->why); /* left by a crash */
+    if (e == ERR_OK)
+        e = build_replacement(t);
+    if (e == ERR_OK)
+        e = install_replacement(p->data_dir, t->why);
+    if (e == ERR_OK)
+        e = record_force(p, t->why);
+    if (e != ERR_OK)
+        slog(SLOG_ERROR, "the data directory cannot be opened", "error=%s", slog_quote(t->why));
+    else if (p->force_new_cluster)
+        slog(SLOG_WARN, "remove --force-new-cluster before the next start", "data_dir=%s",
+             slog_quote(p->data_dir));
+    machine_close(&t->m);
+    VEC_CLOSE(&t->entries, &t->heap);
+    arena_close(&t->arena);
+    mem_free(&heap, t, sizeof(*t));
+    return e == ERR_OK;
+}

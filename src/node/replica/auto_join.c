@@ -1,0 +1,175 @@
+/* --auto-join: a member with an empty data directory asks all others in --initial-cluster whether
+ * the cluster exists, because it cannot tell a first start from a lost disk.
+ *
+ * It takes its initial member id only if every other member answers that no election has begun.
+ * Whatever an earlier disk promised under that id is then void, since a candidate stores its term
+ * before it asks for votes. In every other case it waits for the leader, which removes the old
+ * member and adds one with a new id. Silence never counts as an answer, so a member that is cut off
+ * creates no second cluster. */
+#include <stdio.h>
+#include "base/check.h"
+#include "base/crc.h"
+#include "node/replica/peers_int.h"
+
+enum { ASK_INTERVAL_MS = 500 };
+
+uint64_t auto_join_token(const struct node *n)
+{
+    struct span token = span_text(n->params.initial_cluster_token);
+    return crc32c(0, token.data, token.len);
+}
+
+/* ---- the member with an empty directory ---- */
+
+enum err auto_join_start(struct node *n, const struct raft_member *members, size_t count,
+                         uint64_t cluster, uint64_t self, char *why)
+{
+    static const struct peers_events events = { .joined = replica_on_joined };
+    struct replica *r = n->state.replica;
+    struct peers_options o = { .cluster = cluster,
+                               .incarnation = r->incarnation,
+                               .peer_url = r->peer_url,
+                               .events = &events,
+                               .again_max_ms = ASK_INTERVAL_MS,
+                               .auto_join = true,
+                               .waits_for_name = r->listens_at_peer_url };
+    CHECK(count > 1);
+    enum err e = peers_open(n, &o, why);
+    for (size_t i = 0; e == ERR_OK && i < count; i++) {
+        struct peer_info info;
+        if (members[i].id == self)
+            continue;
+        if (peer_info_decode(members[i].info, &info) != ERR_OK ||
+            !peer_out_open(r->peers, 0, info.peer_url)) {
+            snprintf(why, PEERS_WHY_MAX, "initial-cluster has an address that cannot be dialed");
+            e = ERR_BAD_REQUEST;
+        }
+    }
+    if (e == ERR_OK)
+        slog(SLOG_INFO,
+             "the data directory is empty; waiting until all other members are new too, or until "
+             "their leader adds this one",
+             "url=%s", slog_quote(r->peer_url));
+    return e;
+}
+
+bool auto_join_all_are_new(const struct node *n)
+{
+    const struct peers *p = n->state.replica->peers;
+    if (!p->o.auto_join || n->header.member_id)
+        return false;
+    CHECK(p->outs.n > 0);
+    for (size_t i = 0; i < p->outs.n; i++)
+        if (p->outs.items[i]->refused != PEER_REFUSED_NEW)
+            return false;
+    return true;
+}
+
+/* ---- the members that it asks ---- */
+
+static bool is_address(struct span url, const char *text)
+{
+    struct tcp_address a;
+    return tcp_parse(text, &a, NULL) == ERR_OK && peers_same_address(&a, url);
+}
+
+/* Finds the member that the caller is, or is to replace. */
+static const struct member *find_caller(struct node *n, const struct peer_auto_join *j)
+{
+    const struct cluster *c = &n->state.replica->cluster;
+    const char *url = arena_text(&n->state.replica->peers->arena, j->peer_url);
+    const struct member *named = NULL;
+    for (size_t i = 0; i < c->n; i++) {
+        if (is_address(c->members[i].info.peer_url, url))
+            return &c->members[i];
+        if (j->name.len && span_equal(c->members[i].info.name, j->name))
+            named = &c->members[i];
+    }
+    return named;
+}
+
+/* True if this member holds only the initial membership, which is entry 1 of term 1, and has never
+ * met another data directory of the caller. A restored member has applied its checkpoint. */
+static bool is_new_to(struct node *n, const struct member *caller)
+{
+    const struct replica *r = n->state.replica;
+    const struct peer_out *o = caller ? peer_out_find(r->peers, caller->id) : NULL;
+    return o && !o->incarnation && r->update.term == 1 && raft_last_index(r->raft) == 1 &&
+           n->machine.applied_index == 0;
+}
+
+static void on_changed(void *context, const struct reconfigured *r)
+{
+    (void)context;
+    if (r->err != ERR_OK)
+        slog(SLOG_WARN, "auto-join: the membership change failed and will be tried again",
+             "error=%s", slog_quote(r->why ? r->why : err_text(r->err)));
+    else if (r->type == REQUEST_MEMBER_REMOVE)
+        slog(SLOG_WARN, "auto-join: removed a member that came back with an empty data directory",
+             "member=%llx", (unsigned long long)r->member);
+    else
+        slog(SLOG_INFO, "auto-join: added a member", "member=%llx", (unsigned long long)r->member);
+}
+
+/* Starts the next change that the caller needs, and returns what it has to wait for. The caller
+ * asks again, so a new leader continues where this one stopped. */
+static const char *change_membership(struct node *n, const struct peer_auto_join *j,
+                                     const struct member *old)
+{
+    struct request r = { .type = old ? REQUEST_MEMBER_REMOVE : REQUEST_MEMBER_ADD,
+                         .author = SPAN("auto-join") };
+    if (!n->params.auto_join)
+        return "the leader runs without --auto-join; restart it with that flag";
+    if (old && (old->id == n->header.member_id || peers_connected(n, old->id)))
+        return "a member with this name or address is still running";
+    if (old) {
+        r.member.id = old->id;
+    } else {
+        r.member.name = j->name;
+        r.member.peer_url = j->peer_url;
+        r.member.incarnation = j->incarnation;
+    }
+    enum err e = reconfigure_check(n, &r);
+    if (e != ERR_OK)
+        return err_text(e);
+    if (!n->state.replica->reconfigures.n)
+        reconfigure_begin(n, &r, on_changed, NULL);
+    return "the leader is changing the membership";
+}
+
+static struct peer_frame refusal(enum peer_refusal reason, const char *text)
+{
+    struct peer_frame f = { .type = PEER_REFUSE };
+    struct span all = span_text(text ? text : peer_refusal_text(reason));
+    f.refuse.reason = (uint8_t)reason;
+    f.refuse.text = span_of(all.data, all.len < PEER_TEXT_MAX ? all.len : PEER_TEXT_MAX);
+    return f;
+}
+
+struct peer_frame auto_join_answer(struct node *n, const struct peer_auto_join *j)
+{
+    const struct replica *r = n->state.replica;
+    const struct peers *p = r->peers;
+    /* A stale DNS record may lead the caller to one member twice, or to itself. */
+    if (!is_address(j->to, p->peer_url) || !j->incarnation)
+        return refusal(PEER_REFUSED_MEMBER, NULL);
+    /* The cluster id cannot be compared with that of a running cluster, because it changes with
+     * --initial-cluster. */
+    if (j->token != auto_join_token(n))
+        return refusal(PEER_REFUSED_CLUSTER, "it has another --initial-cluster-token");
+    const struct member *m = p->o.member ? find_caller(n, j) : NULL;
+    if (!p->o.member || is_new_to(n, m))
+        return j->cluster == p->o.cluster
+                   ? refusal(PEER_REFUSED_NEW, NULL)
+                   : refusal(PEER_REFUSED_CLUSTER, "it has another --initial-cluster");
+    if (!replica_is_established_leader(n) || n->state.stopping)
+        return refusal(PEER_REFUSED_NOT_READY,
+                       r->update.leader ? "the cluster exists, and its leader adds members"
+                                        : "the cluster exists but has no leader; start a majority "
+                                          "of its members, or restore it from a backup");
+    if (!m || m->info.incarnation != j->incarnation)
+        return refusal(PEER_REFUSED_NOT_READY, change_membership(n, j, m));
+    if (raft_members_index(r->raft) > r->update.commit_index)
+        return refusal(PEER_REFUSED_NOT_READY, "the leader is changing the membership");
+    return (struct peer_frame){ .type = PEER_JOINED, .joined = { p->o.cluster, m->id } };
+}

@@ -1,0 +1,123 @@
+/* Tracks whether this member's disk or store is full, and admits writes accordingly. A full member
+ * refuses writes that need space, except for a limited amount of those that core/reserve lists. */
+#include "node/replica/replica_int.h"
+#include "core/reserve/reserve.h"
+
+static struct space *space_of(const struct node *n)
+{
+    return &n->state.replica->space;
+}
+
+bool replica_is_out_of_space(const struct node *n)
+{
+    return space_of(n)->disk_low || space_of(n)->store_full;
+}
+
+/* The leader also stops when too few members have disk space to form a quorum. Otherwise ordinary
+ * writes would use up the log space that those members need for deletes and emergencies. */
+static bool refuses_ordinary_writes(const struct node *n)
+{
+    return replica_is_out_of_space(n) || space_of(n)->quorum_low;
+}
+
+static bool exceeds_backend_quota(const struct node *n, int64_t cost)
+{
+    int64_t quota = n->params.quota_backend_bytes;
+    return quota && cost && (int64_t)kv_used_bytes(n->machine.kv) + cost >= quota;
+}
+
+bool space_refuses_writes(const struct node *n)
+{
+    return refuses_ordinary_writes(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE);
+}
+
+/* ---- the reserve ---- */
+
+static bool needs_reserve(const struct node *n, int64_t cost)
+{
+    return space_refuses_writes(n) || exceeds_backend_quota(n, cost);
+}
+
+/* On disk, even the smallest write may take a whole block of the log. */
+static int64_t charge_of(const struct node *n, int64_t cost)
+{
+    return cost + (space_of(n)->disk_low || space_of(n)->quorum_low ? LOG_BLOCK : 0);
+}
+
+struct request_reserve space_classify(struct node *n, const struct request *r)
+{
+    return r->reserve.class ? r->reserve : reserve_classify(n->machine.kv, r, &n->turn);
+}
+
+static bool fits_reserve(struct node *n, const struct request *r, int64_t cost)
+{
+    return space_of(n)->reserve_used_bytes + charge_of(n, cost) <=
+           reserve_limit_bytes(space_classify(n, r).class);
+}
+
+bool replica_is_over_quota(struct node *n, const struct request *r)
+{
+    int64_t cost = request_cost(r);
+    return exceeds_backend_quota(n, cost) && !fits_reserve(n, r, cost);
+}
+
+enum err space_admit(struct node *n, const struct request *r)
+{
+    int64_t cost = request_cost(r);
+    if (!cost || !needs_reserve(n, cost))
+        return ERR_OK;
+    if (space_classify(n, r).class)
+        return fits_reserve(n, r, cost) ? ERR_OK : ERR_NOSPACE;
+    /* Under the alarm, the state machine refuses the write, after it has checked permissions. */
+    return refuses_ordinary_writes(n) ? ERR_NOSPACE : ERR_OK;
+}
+
+void space_charge(struct node *n, const struct request *r)
+{
+    int64_t cost = request_cost(r);
+    if (cost && needs_reserve(n, cost) && space_classify(n, r).class)
+        space_of(n)->reserve_used_bytes += charge_of(n, cost);
+}
+
+/* Returns to the reserve what deletes and compaction have freed. Log space does not come back that
+ * way, so a full disk gets nothing back. */
+static void refill_reserve(struct node *n)
+{
+    struct space *s = space_of(n);
+    int64_t used = (int64_t)kv_used_bytes(n->machine.kv);
+    if (!s->was_needed || used < s->floor_bytes)
+        s->floor_bytes = used;
+    s->was_needed = needs_reserve(n, 1);
+    if (!s->disk_low && !s->quorum_low && s->reserve_used_bytes > used - s->floor_bytes)
+        s->reserve_used_bytes = used - s->floor_bytes;
+}
+
+/* ---- measuring ---- */
+
+/* Both conditions clear only with some margin (hysteresis). */
+void space_update(struct node *n, bool lacks_segment)
+{
+    struct replica *r = n->state.replica;
+    struct space *s = &r->space;
+    uint64_t free_bytes = storage_available_disk_bytes(r->storage);
+    int64_t limit = r->store_bytes_max - (s->store_full ? r->store_bytes_max / 20 : 0);
+    s->store_full = (int64_t)n->mem.store->used > limit;
+    s->disk_low = s->log_blocked || lacks_segment ||
+                  free_bytes < (uint64_t)DISK_RESERVE_BYTES * (s->disk_low ? 2 : 1);
+    s->quorum_low = replica_is_leader(n) && vitals_quorum_lacks_disk(n);
+    if (!transfer_is_loading_snapshot(n))
+        refill_reserve(n);
+    bool full = refuses_ordinary_writes(n);
+    if (full && !s->logged)
+        slog(SLOG_ERROR,
+             replica_is_out_of_space(n)
+                 ? "no space: writes are refused until there is room; free disk or delete keys "
+                   "and compact"
+                 : "no space: writes are refused, because the disks of too many members are full",
+             "store_bytes=%zu store_bytes_max=%lld disk_free_bytes=%llu", n->mem.store->used,
+             (long long)r->store_bytes_max, (unsigned long long)free_bytes);
+    if (!full && s->logged)
+        slog(SLOG_INFO, "there is space again: writes are taken", "store_bytes=%zu",
+             n->mem.store->used);
+    s->logged = full;
+}

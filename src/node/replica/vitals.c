@@ -1,0 +1,282 @@
+/* Members ask each other every second for their clock and their fitness to lead. The answers decide
+ * whether this member's clock is trusted, and whether the leader hands over. */
+#include "node/replica/replica_int.h"
+#include "node/replica/peers.h"
+
+enum {
+    ROUND_TRIP_MS_MAX = 4000, /* a slower answer says too little about the sender's clock */
+    ASK_AGAIN_MS = 50,
+    FITNESS_VALID_MS = 3500,
+    HAND_OVER_RETRY_MS = 5000,
+};
+
+/* From best to worst. The numbers are part of the peer protocol. */
+enum fitness { FIT, UNFIT_CLOCK, UNFIT_STORE, UNFIT_DISK_LOW, UNFIT_DISK_FULL, UNFIT_STALLED };
+
+static struct vitals *vitals_of(const struct node *n)
+{
+    return &n->state.replica->vitals;
+}
+
+static bool can_be_asked(const struct node *n, uint64_t id)
+{
+    return peers_protocol_version(n, id) >= peer_since(PEER_VITALS_ASK);
+}
+
+static bool is_other_voter(const struct node *n, const struct member *m)
+{
+    return m->id != n->header.member_id && (m->votes & RAFT_VOTER);
+}
+
+/* Returns the member's last answer, or NULL if it is older than max_age_ms. */
+static const struct member_vitals *answer_of(const struct node *n, uint64_t id, int64_t max_age_ms)
+{
+    const struct member_vitals *all = vitals_of(n)->members;
+    for (const struct member_vitals *v = all; v < all + RAFT_MEMBERS_MAX; v++)
+        if (v->id == id)
+            return loop_lasting_ms() - v->at_ms <= max_age_ms ? v : NULL;
+    return NULL;
+}
+
+/* ---- the clock ---- */
+
+bool replica_clock_is_trusted(const struct node *n)
+{
+    const struct clock_verdict *v = &vitals_of(n)->clock;
+    /* The second test notices a jump since the last vote. */
+    return v->state == CLOCK_TRUSTED &&
+           clock_bases_agree(loop_wall_ms(n->loop) - loop_lasting_ms(), v->trusted_base_ms);
+}
+
+enum clock_state replica_clock_state(const struct node *n)
+{
+    return vitals_of(n)->clock.state;
+}
+
+bool vitals_clock_is_suspect(const struct node *n)
+{
+    return replica_clock_state(n) != CLOCK_TRUSTED && replica_clock_state(n) != CLOCK_UNKNOWN;
+}
+
+static void log_clock_state(struct node *n, int64_t own_base_ms)
+{
+    static const char *const texts[] = {
+        [CLOCK_JUMPED] = "the clock has jumped: expiry and scheduled changes pause for 10 minutes, "
+                         "or until it is set back",
+        [CLOCK_DISPUTED] = "the members' clocks disagree: expiry and scheduled changes pause until "
+                           "they are synchronized",
+        [CLOCK_OUTVOTED] = "this member's clock is wrong: it uses the time of the majority until "
+                           "the clock is set",
+    };
+    struct vitals *s = vitals_of(n);
+    enum clock_state state = s->clock.state;
+    if (state == CLOCK_UNKNOWN || state == s->logged)
+        return;
+    if (state != CLOCK_TRUSTED)
+        slog(SLOG_ERROR, texts[state], "offset_ms=%lld",
+             (long long)(s->clock.majority_base_ms ? own_base_ms - s->clock.majority_base_ms : 0));
+    else if (s->logged != CLOCK_UNKNOWN)
+        slog(SLOG_INFO, "the clock is trusted again", "%s", "");
+    s->logged = state;
+}
+
+/* A member that may run an older release has no vote, so that nothing pauses during an upgrade. */
+static void vote_on_clock(struct node *n)
+{
+    const struct cluster *c = &n->state.replica->cluster;
+    struct clock_verdict *verdict = &vitals_of(n)->clock;
+    int64_t bases_ms[RAFT_MEMBERS_MAX];
+    struct clock_poll poll = { .now_ms = loop_lasting_ms(), .bases_ms = bases_ms, .electorate = 1 };
+    poll.own_base_ms = loop_wall_now_ms() - poll.now_ms;
+    for (const struct member *m = c->members; m < c->members + c->n; m++) {
+        if (!is_other_voter(n, m))
+            continue;
+        const struct member_vitals *v = answer_of(n, m->id, CLOCK_MEMORY_MS);
+        if (v)
+            bases_ms[poll.n_bases++] = v->clock_base_ms;
+        poll.electorate += v || can_be_asked(n, m->id) || n->machine.level >= MACHINE_LEVEL_VITALS;
+    }
+    clock_update_verdict(verdict, &poll);
+    loop_anchor_wall(n->loop, verdict->majority_base_ms,
+                     verdict->has_majority ? CLOCK_TOLERANCE_MS : 0);
+    log_clock_state(n, poll.own_base_ms);
+}
+
+/* ---- fitness ---- */
+
+static enum fitness own_fitness(const struct node *n)
+{
+    const struct space *s = &n->state.replica->space;
+    if (replica_is_stalled(n))
+        return UNFIT_STALLED;
+    if (s->disk_low)
+        return s->log_blocked ? UNFIT_DISK_FULL : UNFIT_DISK_LOW;
+    if (s->store_full)
+        return UNFIT_STORE;
+    return vitals_clock_is_suspect(n) ? UNFIT_CLOCK : FIT;
+}
+
+bool vitals_is_fit_to_lead(const struct node *n)
+{
+    return own_fitness(n) == FIT;
+}
+
+bool replica_member_is_stalled(const struct node *n, uint64_t id)
+{
+    const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
+    return id == n->header.member_id ? replica_is_stalled(n) : v && v->fitness == UNFIT_STALLED;
+}
+
+bool vitals_quorum_lacks_disk(const struct node *n)
+{
+    const struct cluster *c = &n->state.replica->cluster;
+    size_t voters = 0, low = 0;
+    for (const struct member *m = c->members; m < c->members + c->n; m++) {
+        const struct member_vitals *v = answer_of(n, m->id, FITNESS_VALID_MS);
+        voters += (m->votes & RAFT_VOTER) != 0;
+        low += is_other_voter(n, m) && v && v->disk_low;
+    }
+    return low && voters - low <= voters / 2;
+}
+
+/* A member of an older release does not report its fitness. It takes over only from a leader that
+ * cannot write its log at all. */
+static unsigned fitness_of(const struct node *n, uint64_t id)
+{
+    const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
+    if (!peers_connected(n, id))
+        return UNFIT_STALLED;
+    if (!can_be_asked(n, id))
+        return UNFIT_DISK_LOW;
+    return v ? v->fitness : UNFIT_STALLED;
+}
+
+/* Returns the fittest voter that is fitter than `own`, or 0. The longest log breaks a tie. */
+static uint64_t choose_fitter_member(const struct node *n, enum fitness own)
+{
+    const struct cluster *c = &n->state.replica->cluster;
+    uint64_t best = 0, best_match = 0;
+    unsigned best_fitness = own;
+    struct raft_progress p;
+    for (const struct member *m = c->members; m < c->members + c->n; m++) {
+        if (!is_other_voter(n, m) || !replica_get_follower_progress(n, m->id, &p))
+            continue;
+        unsigned fitness = fitness_of(n, m->id);
+        if (fitness < best_fitness || (best && fitness == best_fitness && p.match > best_match)) {
+            best = m->id;
+            best_match = p.match;
+            best_fitness = fitness;
+        }
+    }
+    return best;
+}
+
+static const char *explain_hand_over(enum fitness own)
+{
+    if (own == UNFIT_CLOCK)
+        return "this member's clock is wrong, so another one takes the lead";
+    return own == UNFIT_STALLED
+               ? "this member cannot write its log in time, so another one takes the lead"
+               : "the disk is full: another member is to lead";
+}
+
+/* Leadership moves only to a member that is better off, so it cannot go round in circles. The
+ * leader waits one tick first, for answers that are newer than its own trouble. All members hold
+ * the same data, so a full store is no reason to hand over. */
+static void hand_over_if_unfit(struct node *n)
+{
+    struct vitals *s = vitals_of(n);
+    enum fitness own = own_fitness(n);
+    bool unfit = replica_is_leader(n) && own != FIT && own != UNFIT_STORE;
+    s->unfit_ticks = unfit ? s->unfit_ticks + 1 : 0;
+    if (s->unfit_ticks < 2 || loop_now_ms(n->loop) < s->hand_over_ms)
+        return;
+    uint64_t to = choose_fitter_member(n, own);
+    if (!cluster_transfer_leadership(n, to))
+        return;
+    s->hand_over_ms = loop_now_ms(n->loop) + HAND_OVER_RETRY_MS;
+    slog(SLOG_WARN, explain_hand_over(own), "member=%llx", (unsigned long long)to);
+}
+
+/* ---- asking and answering ---- */
+
+static void ask(struct node *n, uint64_t id)
+{
+    struct peer_frame f = { .type = PEER_VITALS_ASK };
+    f.vitals_ask.asked_ms = (uint64_t)loop_lasting_ms();
+    if (can_be_asked(n, id))
+        peers_send(n, id, &f);
+}
+
+static void answer(struct node *n, uint64_t to, uint64_t asked_ms)
+{
+    struct peer_frame f = { .type = PEER_VITALS };
+    f.vitals = (struct peer_vitals){ .asked_ms = asked_ms,
+                                     .wall_ms = loop_wall_now_ms(),
+                                     .fitness = (uint8_t)own_fitness(n),
+                                     .disk_low = n->state.replica->space.disk_low };
+    if (can_be_asked(n, to))
+        peers_send(n, to, &f);
+}
+
+/* Returns the member's slot, or else the one that has been unused for the longest time. */
+static struct member_vitals *slot_of(struct node *n, uint64_t id)
+{
+    struct member_vitals *all = vitals_of(n)->members, *oldest = all;
+    for (struct member_vitals *v = all; v < all + RAFT_MEMBERS_MAX; v++) {
+        if (v->id == id)
+            return v;
+        oldest = v->at_ms < oldest->at_ms ? v : oldest;
+    }
+    return oldest;
+}
+
+static void record(struct node *n, uint64_t from, const struct peer_vitals *f)
+{
+    int64_t now_ms = loop_lasting_ms();
+    uint64_t round_trip_ms = (uint64_t)now_ms - f->asked_ms;
+    if (round_trip_ms > ROUND_TRIP_MS_MAX || f->wall_ms < 0 || f->wall_ms > INT64_MAX / 4)
+        return;
+    *slot_of(n, from) = (struct member_vitals){
+        .id = from,
+        .at_ms = now_ms,
+        .clock_base_ms = f->wall_ms - (now_ms - (int64_t)round_trip_ms / 2),
+        .fitness = f->fitness,
+        .disk_low = f->disk_low,
+    };
+    vote_on_clock(n);
+}
+
+void vitals_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+{
+    if (f->type == PEER_VITALS_ASK)
+        answer(n, from, f->vitals_ask.asked_ms);
+    else
+        record(n, from, &f->vitals);
+}
+
+static void ask_all(struct node *n)
+{
+    const struct cluster *c = &n->state.replica->cluster;
+    vitals_of(n)->asked_ms = loop_now_ms(n->loop);
+    for (const struct member *m = c->members; m < c->members + c->n; m++)
+        if (m->id != n->header.member_id)
+            ask(n, m->id);
+}
+
+void vitals_tick(struct node *n)
+{
+    vote_on_clock(n);
+    hand_over_if_unfit(n);
+    ask_all(n);
+}
+
+/* After a start, the clock should be confirmed without waiting for the next tick. */
+void vitals_on_iteration(struct node *n)
+{
+    if (replica_clock_state(n) != CLOCK_UNKNOWN || !replica_leader_id(n) ||
+        loop_now_ms(n->loop) - vitals_of(n)->asked_ms < ASK_AGAIN_MS)
+        return;
+    vote_on_clock(n);
+    ask_all(n);
+}

@@ -1,0 +1,87 @@
+/* Finds out whether a cluster that is not yet a region can be reached. The probe is a HELLO without
+ * a federation. Every member refuses that, but only after the mutual TLS handshake, and it changes
+ * nothing on either side. */
+#include "node/replication/replication_int.h"
+
+enum {
+    UNUSED_MS = 3000, /* a probe that nobody has asked about for this long is closed */
+    FRESH_MS = 2 * PEER_RETRY_MAX_MS,
+};
+
+struct region_probe {
+    struct line *line;
+    char url[REGION_URL_MAX + 1];
+    char error[FEED_TEXT_MAX + 1]; /* the last one that was logged */
+    int64_t asked_ms, answered_until_ms;
+    bool answered; /* on the current connection */
+};
+
+bool region_probe_address(struct node *n, struct span url)
+{
+    struct region *r = n->state.region;
+    struct region_probe *p = NULL;
+    if (!r->running || !region_conn_has_listener(n) || url.len > REGION_URL_MAX)
+        return false;
+    for (size_t i = 0; i < r->probes.n; i++)
+        if (span_is(url, r->probes.items[i]->url))
+            p = r->probes.items[i];
+    if (!p) {
+        p = mem_zero(&n->alloc, sizeof(*p));
+        snprintf(p->url, sizeof(p->url), "%.*s", SPAN_ARG(url));
+        p->line = region_conn_open(n, p->url, p);
+        VEC_PUSH(&r->probes, &n->alloc, p);
+        region_schedule_work(r, TICK_MS);
+    }
+    p->asked_ms = region_now_ms(r);
+    return region_now_ms(r) < p->answered_until_ms;
+}
+
+struct region_probe *probe_of_line(const struct region *r, const struct line *l)
+{
+    for (size_t i = 0; i < r->probes.n; i++)
+        if (r->probes.items[i]->line == l)
+            return r->probes.items[i];
+    return NULL;
+}
+
+struct feed_hello probe_hello(void)
+{
+    return (struct feed_hello){ .version_min = FEED_VERSION_MIN,
+                                .version_max = FEED_VERSION,
+                                .region = SPAN("probe"),
+                                .wanted = SPAN("probe") };
+}
+
+void probe_on_frame(struct region *r, struct region_probe *p, const struct feed_frame *f)
+{
+    p->answered = f->type == FEED_REFUSE && f->refuse.reason == FEED_REFUSED_FEDERATION;
+    if (p->answered)
+        p->answered_until_ms = region_now_ms(r) + FRESH_MS;
+    region_conn_disconnect(p->line, "the server is not ready");
+}
+
+void probe_on_disconnect(struct region_probe *p, const char *why)
+{
+    bool answered = p->answered;
+    p->answered = false;
+    if (answered)
+        return;
+    p->answered_until_ms = 0;
+    if (strncmp(p->error, why, FEED_TEXT_MAX) != 0)
+        slog(SLOG_INFO, "waiting for the first member of a new region", "url=%s error=%s",
+             slog_quote(p->url), slog_quote(why));
+    snprintf(p->error, sizeof(p->error), "%s", why);
+}
+
+void probes_close_unused(struct region *r)
+{
+    for (size_t i = r->probes.n; i-- > 0;) {
+        struct region_probe *p = r->probes.items[i];
+        if (r->running && region_now_ms(r) - p->asked_ms < UNUSED_MS)
+            continue;
+        r->probes.items[i] = r->probes.items[--r->probes.n];
+        if (p->line)
+            region_conn_close(p->line);
+        mem_free(&r->n->alloc, p, sizeof(*p));
+    }
+}

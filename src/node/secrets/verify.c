@@ -1,0 +1,180 @@
+/* Opens the seal of a state that was loaded from a backup, and decrypts all that it protects. The
+ * node is not running: it has only its parameters, its state machine and this subsystem. */
+#include <stdio.h>
+#include "node/secrets/secret_int.h"
+
+enum { PAGE_KEYS = 100 };
+
+/* ---- obtaining the seal key ---- */
+
+static enum err unseal_with_shares(struct node *n, const struct secret_seal *config,
+                                   struct span lines, char *why)
+{
+    enum err e = ERR_OK;
+    while (e == ERR_OK && lines.len && !seal_is_unsealed(n)) {
+        size_t len = 0;
+        while (len < lines.len && lines.data[len] > ' ')
+            len++;
+        if (len)
+            e = seal_add_share(n, config, span_of(lines.data, len));
+        lines = span_from(lines, len < lines.len ? len + 1 : len);
+    }
+    if (e == ERR_OK && seal_is_unsealed(n))
+        return ERR_OK;
+    snprintf(why, SECRETS_WHY_MAX, "%s",
+             e == ERR_OK
+                 ? "its seal needs more shares: give them with --share-file, one on each line"
+                 : "the shares do not open its seal; use those that were current when the "
+                   "backup was made");
+    return e == ERR_OK ? ERR_SEALED : ERR_SHARE;
+}
+
+static enum err unseal_externally(struct node *n, const struct secret_seal *config, char *why)
+{
+    if (!seal_type_is_configured(&n->params, config->type)) {
+        snprintf(why, SECRETS_WHY_MAX, "its seal needs the server's %s",
+                 config->type == SECRET_SEAL_KMS ? "--seal-command or --seal-pkcs11 options"
+                                                 : "--seal-transit options");
+        return ERR_SEALED;
+    }
+    struct seal_job *j = transit_decrypt_and_wait(n, config);
+    enum err e = j->err == ERR_OK ? seal_install_key(n, j->key) : ERR_SEALED;
+    cipher_wipe(j->key, sizeof(j->key));
+    snprintf(why, SECRETS_WHY_MAX, "the key service did not return its seal key: %s",
+             j->err == ERR_OK ? "it returned another key" : j->why);
+    return e;
+}
+
+enum err secrets_unseal_backup(struct node *n, struct span shares, char *why)
+{
+    struct secret_seal config;
+    struct secret_keys roots;
+    enum err e = seal_read_config(n, &config);
+    if (seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK ||
+        (e != ERR_OK && e != ERR_NOT_FOUND)) {
+        snprintf(why, SECRETS_WHY_MAX, "the record of its seal is damaged; use another backup");
+        return ERR_CORRUPT;
+    }
+    if (!roots.n || seal_is_unsealed(n))
+        return ERR_OK;
+    if (e == ERR_OK)
+        return config.type == SECRET_SEAL_SHAMIR ? unseal_with_shares(n, &config, shares, why)
+                                                 : unseal_externally(n, &config, why);
+    snprintf(why, SECRETS_WHY_MAX, "%s",
+             seal_of(n)->n_keys ? "--seal-key-file does not open its seal; use the key that was "
+                                  "current when the backup was made"
+                                : "its seal needs a key: give it with --seal-key-file");
+    return seal_of(n)->n_keys ? ERR_SHARE : ERR_SEALED;
+}
+
+/* ---- decrypting ---- */
+
+void secrets_verify_prefix(struct node *n, struct span prefix, secrets_verifier *verify,
+                           struct secrets_tally *tally)
+{
+    struct kv_page page = { 0 };
+    struct buf from;
+    buf_open(&from, &n->alloc);
+    buf_span(&from, prefix);
+    while (!page.over) {
+        enum err e = kv_page(n->machine.kv, buf_all(&from), kv_prefix_end(prefix, &n->apply),
+                             kv_revision(n->machine.kv), PAGE_KEYS, &n->apply, &page);
+        CHECK(e == ERR_OK);
+        for (size_t i = 0; i < page.n; i++) {
+            struct span key = kv_key(page.items[i]);
+            if (!verify(n, span_from(key, prefix.len), kv_value(page.items[i]), &tally->opened))
+                tally->on_failure(tally, key);
+            arena_reset(&n->turn);
+        }
+        buf_reset(&from);
+        buf_span(&from, page.next);
+        arena_reset(&n->apply);
+    }
+    buf_close(&from);
+}
+
+static bool verify_key(struct node *n, enum secret_purpose purpose, struct span name,
+                       const struct secret_key *k)
+{
+    uint8_t root[CIPHER_KEY], key[CIPHER_KEY];
+    struct buf material;
+    buf_open(&material, &n->alloc);
+    bool good = seal_get_root_key(n, k->by, root) == ERR_OK &&
+                seal_unwrap_key(n, root, seal_build_aad(n, purpose, name, SPAN_NONE, k->number),
+                                k->box, key) == ERR_OK;
+    if (good && k->material.len)
+        good = cipher_open(key, seal_build_aad(n, SECRET_OF_MATERIAL, name, SPAN_NONE, k->number),
+                           k->material, &material);
+    buf_close_wiped(&material);
+    cipher_wipe(root, sizeof(root));
+    cipher_wipe(key, sizeof(key));
+    return good;
+}
+
+/* Includes the keys that regions have kept after they left the ring. */
+static bool verify_ring(struct node *n, const char *prefix, enum secret_purpose purpose,
+                        struct span name, struct span value, size_t *opened)
+{
+    struct secret_keys current;
+    if (secret_keys_read(value, &n->turn, &current) != ERR_OK)
+        return false;
+    struct kept_rings kept = keyring_read(n, ARENA_JOIN(&n->turn, span_text(prefix), name));
+    for (size_t i = 0; i <= kept.n; i++) {
+        const struct secret_keys *keys = i < kept.n ? &kept.items[i] : &current;
+        for (size_t k = 0; k < keys->n; k++, ++*opened)
+            if (!verify_key(n, purpose, name, &keys->items[k]))
+                return false;
+    }
+    return true;
+}
+
+static bool verify_namespace(struct node *n, struct span name, struct span value, size_t *opened)
+{
+    return verify_ring(n, SECRET_SEAL "/", SECRET_OF_NAMESPACE, name, value, opened);
+}
+
+static bool verify_transit(struct node *n, struct span name, struct span value, size_t *opened)
+{
+    return verify_ring(n, SECRET_TRANSIT, SECRET_OF_TRANSIT, name, value, opened);
+}
+
+static bool verify_lockbox(struct node *n, struct span name, struct span value, size_t *opened)
+{
+    return verify_ring(n, SECRET_MESH, SECRET_OF_MESH, name, value, opened);
+}
+
+static bool verify_secret(struct node *n, struct span name, struct span value, size_t *opened)
+{
+    struct secret s;
+    const uint8_t *slash = name.len ? memchr(name.data, '/', name.len) : NULL;
+    if (!slash || secret_read(value, &s) != ERR_OK)
+        return false;
+    size_t len = (size_t)(slash - name.data);
+    struct secret_ask a = { .name_space = span_of(name.data, len),
+                            .path = span_from(name, len + 1) };
+    for (size_t i = 0; i < s.n; i++) {
+        struct span data;
+        if (s.versions[i].destroyed)
+            continue;
+        if (secrets_decrypt_version(n, &a, &s.versions[i], &data) != ERR_OK)
+            return false;
+        ++*opened;
+    }
+    return true;
+}
+
+void secrets_verify_key_rings(struct node *n, struct secrets_tally *tally)
+{
+    secrets_verify_prefix(n, SPAN(SECRET_SEAL "/"), verify_namespace, tally);
+    secrets_verify_prefix(n, SPAN(SECRET_MESH), verify_lockbox, tally);
+}
+
+void secrets_verify_versions(struct node *n, struct secrets_tally *tally)
+{
+    secrets_verify_prefix(n, SPAN(SECRET_ROOT), verify_secret, tally);
+}
+
+void secrets_verify_transit_keys(struct node *n, struct secrets_tally *tally)
+{
+    secrets_verify_prefix(n, SPAN(SECRET_TRANSIT), verify_transit, tally);
+}

@@ -1,0 +1,157 @@
+/* `confman snapshot verify`: restores a backup into a temporary directory, loads that as a server
+ * would, and decrypts everything that the seal protects. */
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include "io/terminal/terminal.h"
+#include "node/enroll/enroll.h"
+#include "node/mesh/mesh.h"
+#include "node/node.h"
+#include "node/offline/offline.h"
+#include "node/params/slog.h"
+#include "node/secrets/secrets.h"
+#include "node/server/server_int.h"
+#include "wire/json/json.h"
+
+enum { VERIFIED, DAMAGED, USAGE, KEY_MISSING = 4, KEY_WRONG = 5 }; /* exit statuses */
+enum { FAILURES_SHOWN = 20, SHARE_FILE_BYTES_MAX = 16384 };
+
+static const struct {
+    const char *name;
+    void (*verify)(struct node *n, struct secrets_tally *tally);
+} kinds[] = { { "encryption_keys", secrets_verify_key_rings },
+              { "secret_versions", secrets_verify_versions },
+              { "transit_keys", secrets_verify_transit_keys },
+              { "mesh_ca_keys", mesh_verify_ca_keys },
+              { "cluster_ca_keys", enroll_verify_ca_key } };
+
+static int fail(int status, const char *file, const char *why)
+{
+    fflush(stdout);
+    fprintf(stderr, "confman snapshot: %s%s%s\n", file ? file : "", file ? ": " : "", why);
+    return status;
+}
+
+static void print_failure(struct secrets_tally *tally, struct span key)
+{
+    if (++tally->failed <= FAILURES_SHOWN)
+        fprintf(stderr, "cannot be decrypted: %.*s\n", SPAN_ARG(key));
+}
+
+static int verify_secrets(struct node *n, const char *file, struct span shares)
+{
+    char why[SECRETS_WHY_MAX], text[SECRETS_WHY_MAX + 80];
+    struct secrets_tally tally = { .on_failure = print_failure };
+    enum err e = secrets_unseal_backup(n, shares, why);
+    if (e != ERR_OK) {
+        snprintf(text, sizeof(text), "restores, but its secrets were not verified: %s", why);
+        return fail(e == ERR_SEALED  ? KEY_MISSING
+                    : e == ERR_SHARE ? KEY_WRONG
+                                     : DAMAGED,
+                    file, text);
+    }
+    for (size_t i = 0; i < sizeof(kinds) / sizeof(*kinds); i++) {
+        tally.opened = 0;
+        kinds[i].verify(n, &tally);
+        printf("%-17s %zu\n", kinds[i].name, tally.opened);
+    }
+    if (tally.failed) {
+        snprintf(text, sizeof(text),
+                 "restores, but %zu of its records cannot be decrypted; check them on the cluster, "
+                 "and keep the older backups",
+                 tally.failed);
+        return fail(DAMAGED, file, text);
+    }
+    printf("%s restores, and all that its seal protects can be decrypted.\n", file);
+    return VERIFIED;
+}
+
+static int verify(struct node *n, const char *file, struct span shares)
+{
+    char why[STORAGE_WHY_MAX];
+    struct kv_stats stats;
+    if (snapshot_rehearse_restore(file, &n->machine, why) != ERR_OK)
+        return fail(DAMAGED, NULL, why);
+    kv_stats(n->machine.kv, &stats);
+    printf("%-17s %lld\n%-17s %lld\n", "revision", (long long)kv_revision(n->machine.kv), "keys",
+           (long long)stats.keys);
+    return verify_secrets(n, file, shares);
+}
+
+static bool read_shares(const char *path, struct buf *out)
+{
+    FILE *f = strcmp(path, "-") == 0 ? stdin : fopen(path, "re");
+    if (!f)
+        return false;
+    out->len = fread(buf_room(out, SHARE_FILE_BYTES_MAX), 1, SHARE_FILE_BYTES_MAX, f);
+    bool good = !ferror(f);
+    if (f != stdin)
+        fclose(f);
+    return good;
+}
+
+/* Removes --share-file from the arguments, and returns its value or NULL. */
+static const char *take_share_file(int *argc, char **argv)
+{
+    static const char option[] = "--share-file=";
+    const char *path = NULL;
+    int kept = 0;
+    for (int i = 0; i < *argc; i++) {
+        if (strncmp(argv[i], option, strlen(option)) == 0)
+            path = argv[i] + strlen(option);
+        else if (strcmp(argv[i], "--share-file") == 0)
+            path = ++i < *argc ? argv[i] : "";
+        else
+            argv[kept++] = argv[i];
+    }
+    *argc = kept;
+    return path;
+}
+
+static int run(struct node *n, int argc, char **argv)
+{
+    char why[PARAM_WHY_MAX];
+    struct buf shares;
+    const char *share_file = take_share_file(&argc, argv);
+    if (argc < 1 || strncmp(argv[0], "--", 2) == 0)
+        return fail(USAGE, NULL,
+                    "usage: confman snapshot verify FILE [--seal-key-file FILE | --share-file FILE "
+                    "| --config-file FILE]");
+    if (param_read(&n->params, argc - 1, argv + 1, why) != ERR_OK)
+        return fail(USAGE, NULL, why);
+    int status;
+    buf_open(&shares, &n->alloc);
+    if (!secrets_subsystem.open(n))
+        status = fail(USAGE, NULL, "the seal options cannot be used; nothing was verified");
+    else if (share_file && !read_shares(share_file, &shares))
+        status = fail(USAGE, share_file, strerror(errno));
+    else
+        status = verify(n, argv[0], buf_all(&shares));
+    secrets_subsystem.end(n);
+    buf_close_wiped(&shares);
+    return status;
+}
+
+int node_verify_snapshot(int argc, char **argv)
+{
+    struct alloc heap;
+    terminal_enable_escaping(); /* key names are untrusted text */
+    slog_set_level(SLOG_ERROR);
+    alloc_heap(&heap);
+    struct node *n = mem_zero(&heap, sizeof(*n));
+    alloc_heap(&n->alloc);
+    n->loop = loop_open(&n->alloc);
+    arena_open(&n->turn, &n->alloc);
+    arena_open(&n->apply, &n->alloc);
+    alloc_heap(&n->mem.json);
+    jsonr_use(&n->mem.json);
+    machine_open(&n->machine, &heap);
+    int status = run(n, argc, argv);
+    machine_close(&n->machine);
+    arena_close(&n->apply);
+    arena_close(&n->turn);
+    loop_close(n->loop);
+    mem_free(&heap, n, sizeof(*n));
+    return fflush(stdout) == 0 ? status : fail(DAMAGED, NULL, "standard output cannot be written");
+}

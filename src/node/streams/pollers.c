@@ -1,0 +1,100 @@
+/* Records the clients that read configs with X-Confman-Client, so that rollouts can count those
+ * that never subscribe. They have a table of their own, because /v1/deliveries lists only
+ * subscribers. */
+#include "base/format.h"
+#include "core/rollout/rollout.h"
+#include "node/call/call.h"
+#include "node/streams/subscription_int.h"
+
+struct poll {
+    struct node *node;
+    struct delivery_poll read;
+    bool resolves;
+};
+
+static void record(struct poll *p, enum delivery_kind kind, bool own, struct span environment,
+                   struct span text, const struct span *levels, size_t n)
+{
+    struct delivery_table *t = subscription_get_poller_table(p->node);
+    p->read.scope = delivery_scope(t, kind, own, environment, text);
+    delivery_scope_levels(t, p->read.scope, levels, n);
+    struct delivery_sub *sub = delivery_poll(t, &p->read, loop_wall_ms(p->node->loop));
+    if (p->resolves)
+        delivery_reads(t, sub, text);
+    delivery_scope_drop(t, p->read.scope);
+}
+
+static bool split_range(const struct kv_op *op, struct span *environment, struct span *prefix)
+{
+    if (op->type != KV_OP_RANGE || !span_starts(op->range.key, keys_prefix(KEYS_CONFIG)))
+        return false;
+    rollout_split_key(op->range.key, environment, prefix);
+    return true;
+}
+
+static bool contains(const struct span *list, size_t n, struct span s)
+{
+    while (n && !span_equal(list[n - 1], s))
+        n--;
+    return n > 0;
+}
+
+/* A Spring request reads each application's prefix in several environments, in order of precedence.
+ * Each prefix becomes one scope, which is named after that list of environments. */
+static void record_ranges(struct poll *p, const struct kv_txn *txn, struct arena *arena)
+{
+    struct span *done = ARENA_ARRAY(arena, struct span, txn->n_success + 1);
+    size_t n_done = 0;
+    for (size_t i = 0; i < txn->n_success; i++) {
+        struct span levels[DELIVERY_LEVELS_MAX], name = SPAN_NONE, environment, prefix, other;
+        size_t n = 0;
+        if (!split_range(&txn->success[i], &environment, &prefix) || contains(done, n_done, prefix))
+            continue;
+        done[n_done++] = prefix;
+        for (size_t k = i; k < txn->n_success && n < DELIVERY_LEVELS_MAX; k++)
+            if (split_range(&txn->success[k], &environment, &other) && span_equal(other, prefix) &&
+                !contains(levels, n, environment)) {
+                name = n ? ARENA_JOIN(arena, name, SPAN(","), environment) : environment;
+                levels[n++] = environment;
+            }
+        record(p, DELIVERY_PREFIX, true, name, prefix, levels, n);
+    }
+}
+
+static void record_call(struct call *call)
+{
+    struct node *n = call->node;
+    const struct rest_call *rest = call->rest;
+    struct span levels[DELIVERY_LEVELS_MAX] = { rest->environment };
+    struct poll p = { .node = n,
+                      .read = { .client = rollout_get_label(rest->labels, SPAN("client")),
+                                .instance = rollout_get_label(rest->labels, SPAN("instance")),
+                                .user = rest->request.author,
+                                .waves = rest->labels,
+                                .revision = kv_revision(n->machine.kv) },
+                      .resolves = rest->resolve };
+    if (!p.read.instance.len)
+        p.read.instance = rollout_get_label(rest->labels, SPAN("host"));
+    if (p.read.user.len > DELIVERY_USER_MAX ||
+        delivery_is_connected(subscription_get_delivery_table(n), p.read.client, p.read.instance,
+                              p.read.user))
+        return;
+    if (rest->route == ROUTE_SPRING && rest->request.type == REQUEST_TXN)
+        record_ranges(&p, &rest->request.txn, &n->turn);
+    if (rest->route != ROUTE_CONFIG && rest->route != ROUTE_CONFIG_LIST)
+        return;
+    size_t count =
+        rest->own ? 1
+                  : environment_load_chain(n->machine.kv, rest->environment, 0, &n->turn, levels);
+    bool one = rest->route == ROUTE_CONFIG;
+    record(&p, one ? DELIVERY_KEY : DELIVERY_PREFIX, rest->own, rest->environment,
+           one ? rest->key : rest->prefix, levels, count);
+}
+
+void pollers_on_rest_reply(struct call *call, const struct reply *reply)
+{
+    const struct rest_call *rest = call->rest;
+    if (rest->labels.len && reply->err == ERR_OK && !rest->revision && !rest->stable)
+        record_call(call);
+    call_answer_rest(call, reply);
+}

@@ -1,0 +1,307 @@
+#include "node/streams/secret_rotation.h"
+#include <stdlib.h>
+#include "base/format.h"
+#include "api/rest/push/watch.h"
+#include "base/hash.h"
+
+struct notification {
+    struct call *call;
+    const struct subscription *subscription; /* NULL for a watch */
+    const struct secret_changes *changes;
+    int64_t revision;
+    uint64_t application; /* hash of the client's name */
+};
+
+/* The result of a search, which subscribers with the same configs and user share. */
+struct cached_changes {
+    struct span key;
+    struct secret_changes changes;
+};
+
+struct rotation {
+    struct node *node;
+    struct arena arena;
+    struct config_callbacks world;
+    struct span user; /* whose permissions `world` checks */
+    int64_t since;
+    bool referenced; /* a config may refer to one of the changed secrets */
+    struct map cache;
+    VEC(struct notification) notifications;
+};
+
+static enum err permits(void *context, struct request *request)
+{
+    const struct rotation *r = context;
+    return call_authorize_user(r->node, r->user, call_key(CALL_READ, request->range.key));
+}
+
+static bool has_provider(void *context, struct span name)
+{
+    const struct rotation *r = context;
+    return r->node->subsystems.hooks->provides(r->node, name);
+}
+
+static void rotation_open(struct rotation *r, struct node *n)
+{
+    *r = (struct rotation){ .node = n, .world = { .provides = has_provider, .context = r } };
+    config_fill_callbacks(n, &r->world);
+    r->world.permits = permits;
+    /* The index of references lacks the values that a rollout has staged. */
+    r->referenced = rollout_active_set(config_get_rollout_index(n))->n > 0;
+    arena_open(&r->arena, &n->alloc);
+    map_open(&r->cache, &n->alloc);
+}
+
+static void rotation_close(struct rotation *r)
+{
+    VEC_CLOSE(&r->notifications, &r->node->alloc);
+    map_close(&r->cache);
+    arena_close(&r->arena);
+}
+
+/* ---- searching ---- */
+
+static struct span cache_key(struct rotation *r, const struct secret_user *u, struct buf *b)
+{
+    buf_u64(b, (uint64_t)u->since);
+    buf_u64(b, u->view->in);
+    buf_u8(b, u->exact);
+    buf_sized(b, r->user);
+    buf_sized(b, u->text);
+    buf_sized(b, u->named);
+    for (size_t i = 0; i < u->n_levels; i++)
+        buf_sized(b, u->levels[i]);
+    return buf_all(b);
+}
+
+/* Completes `u` and searches. The caller has set r->user. */
+static const struct secret_changes *search(struct rotation *r, struct secret_user u,
+                                           struct span labels)
+{
+    static const struct secret_changes none;
+    struct node *n = r->node;
+    struct buf b;
+    u.n_levels = r->referenced ? u.n_levels : 0;
+    if (!u.n_levels && !u.named.len)
+        return &none;
+    struct rollout_view view = rollout_view(rollout_active_set(config_get_rollout_index(n)),
+                                            n->machine.kv, kv_revision(n->machine.kv), labels);
+    u.kv = n->machine.kv;
+    u.world = &r->world;
+    u.view = &view;
+    u.now_ms = loop_wall_ms(n->loop);
+    buf_open(&b, &n->alloc);
+    struct span key = cache_key(r, &u, &b);
+    struct cached_changes *c = map_get(&r->cache, hash_bytes(key, 0));
+    if (!c || !span_equal(c->key, key)) {
+        c = ARENA_NEW(&r->arena, struct cached_changes);
+        c->key = arena_copy(&r->arena, key);
+        c->changes = push_find_secret_changes(&u, &r->arena);
+        map_set(&r->cache, hash_bytes(key, 0), c);
+    }
+    buf_close(&b);
+    return &c->changes;
+}
+
+static const struct secret_changes *search_subscription(struct rotation *r,
+                                                        const struct subscription *u, int64_t since)
+{
+    const struct delivery_scope *scope = u->view->scope;
+    r->user = stream_get_user(u->stream->call, &u->stream->user);
+    return search(r,
+                  (struct secret_user){ .levels = scope->levels,
+                                        .n_levels = scope->n_levels,
+                                        .text = u->reads.len ? u->reads : scope->text,
+                                        .exact = scope->kind == DELIVERY_KEY,
+                                        .named = u->named_secrets,
+                                        .since = since },
+                  u->stream->labels);
+}
+
+static bool may_use_secrets(const struct subscription *u)
+{
+    enum delivery_kind kind = u->view->scope->kind;
+    return (kind == DELIVERY_KEY || kind == DELIVERY_PREFIX) && (u->known || u->wants_secrets);
+}
+
+static void queue_for_subscription(struct rotation *r, const struct subscription *u,
+                                   const struct secret_changes *c)
+{
+    struct notification x = { u->stream->call, u, c, c->revision,
+                              hash_bytes(rollout_get_label(u->stream->labels, SPAN("client")), 0) };
+    VEC_PUSH(&r->notifications, &r->node->alloc, x);
+}
+
+void secret_rotation_add_watch(struct rotation *r, const struct secret_watch *w)
+{
+    const struct watch_request *range = &w->call->rest->request.watch;
+    struct secret_user u = { .levels = &w->call->rest->environment,
+                             .n_levels = 1,
+                             .exact = !range->range_end.len,
+                             .since = r->since };
+    u.text = span_from(range->key, keys_prefix(KEYS_CONFIG).len + u.levels[0].len + 1);
+    r->user = w->user;
+    struct notification x = { w->call, NULL, search(r, u, SPAN_NONE), w->revision, 0 };
+    if (x.changes->revision)
+        VEC_PUSH(&r->notifications, &r->node->alloc, x);
+}
+
+/* ---- notifying ---- */
+
+static void send_notification(struct node *n, const struct notification *x, int stagger)
+{
+    const struct subscription *u = x->subscription;
+    bool sse = !u && !call_is_websocket(x->call) && x->call->rest->form == REST_SSE;
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    if (u)
+        push_begin_message(PUSH_SECRETS, u->id, &b);
+    else
+        buf_text(&b, sse ? "event: secrets\ndata: {" : "{\"type\":\"secrets\",");
+    push_encode_secret_changes(x->changes, x->revision, stagger, &b);
+    buf_text(&b, sse ? "\n\n" : "");
+    if (u)
+        push_send_message(u->stream, PUSH_SECRETS, 0, buf_all(&b), SPAN_NONE);
+    else
+        call_send_text(x->call, buf_all(&b));
+    buf_close(&b);
+    n->metrics.secret_notifications++;
+}
+
+static int by_application(const void *a, const void *b)
+{
+    const struct notification *x = a, *y = b;
+    return (x->application > y->application) - (x->application < y->application);
+}
+
+/* Spaces the instances of each application evenly over the range of staggers. Each application on
+ * each member starts at another offset, so that applications with one instance differ too. */
+static void send_staggered(struct rotation *r)
+{
+    struct node *n = r->node;
+    struct notification *all = r->notifications.items;
+    size_t count = r->notifications.n, applications = 0, member = 0;
+    size_t members = replica_cluster(n)->n ? replica_cluster(n)->n : 1;
+    if (!count)
+        return;
+    qsort(all, count, sizeof(*all), by_application);
+    for (size_t i = 0; i < count; i++)
+        applications += !i || all[i].application != all[i - 1].application;
+    for (size_t i = 0; i < replica_cluster(n)->n; i++)
+        member += replica_cluster(n)->members[i].id < n->header.member_id;
+    uint64_t offsets = applications * members, offset = member % members;
+    for (size_t first = 0, end = 0; first < count; first = end, offset += members) {
+        while (end < count && all[end].application == all[first].application)
+            end++;
+        for (size_t i = first; i < end; i++)
+            send_notification(n, &all[i],
+                              (int)(((i - first) * offsets + offset) * PUSH_STAGGER_RANGE /
+                                    ((end - first) * offsets)));
+    }
+}
+
+/* Notifications cannot be replayed from history, so they are sent even if the queue is full. A
+ * client that still does not read is disconnected, and is notified again when it resumes. */
+static void disconnect_slow_clients(struct rotation *r)
+{
+    struct map ended;
+    map_open(&ended, &r->node->alloc);
+    for (size_t i = 0; i < r->notifications.n; i++) {
+        struct call *call = r->notifications.items[i].call;
+        if (map_get(&ended, (uintptr_t)call) ||
+            call_queued_bytes(call) / 2 <= admit_stream_queue_limit(r->node))
+            continue;
+        map_set(&ended, (uintptr_t)call, r);
+        call_end(call, ERR_OVERLOADED);
+    }
+    map_close(&ended);
+}
+
+/* ---- events ---- */
+
+static void visit_subscriptions(struct rotation *r)
+{
+    for (struct push_stream *s = r->node->state.streams->subscriptions->streams; s; s = s->next)
+        for (struct subscription *u = s->first; u; u = u->sibling) {
+            if (!may_use_secrets(u))
+                continue;
+            const struct secret_changes *c = search_subscription(r, u, r->since);
+            if (c->revision && u->known)
+                delivery_secret_due(u->known, c->revision);
+            if (c->revision && u->wants_secrets)
+                queue_for_subscription(r, u, c);
+        }
+}
+
+void secret_rotation_on_changes(struct node *n, const struct kv_change *changes, size_t count)
+{
+    struct subscriptions *p = n->state.streams->subscriptions;
+    struct rotation r;
+    size_t i = 0;
+    while (i < count && !push_is_secret_key(kv_key(changes[i].now)))
+        i++;
+    if ((changes && i == count) || !p->secrets_revision)
+        return;
+    rotation_open(&r, n);
+    r.since = changes ? changes[i].now->mod_revision - 1 : p->secrets_revision;
+    r.referenced = r.referenced || !changes;
+    for (; i < count && !r.referenced; i++)
+        r.referenced = push_is_secret_key(kv_key(changes[i].now)) &&
+                       push_secret_is_referenced(r.world.links, kv_key(changes[i].now), &r.arena);
+    p->secrets_revision = kv_revision(n->machine.kv);
+    visit_subscriptions(&r);
+    watch_stream_list_secret_watches(n, &r);
+    send_staggered(&r);
+    disconnect_slow_clients(&r);
+    rotation_close(&r);
+}
+
+/* Opens a search for a client that resumes, unless no secret can have changed since then. */
+static bool open_for_resume(struct rotation *r, struct node *n, int64_t since)
+{
+    struct subscriptions *p = n->state.streams->subscriptions;
+    if (!p->secrets_revision)
+        p->secrets_revision = kv_revision(n->machine.kv);
+    if (!since || since >= p->secrets_revision)
+        return false;
+    rotation_open(r, n);
+    r->since = since;
+    r->referenced = r->referenced || links_count(r->world.links) > 0;
+    return true;
+}
+
+/* Clients that resume are notified one by one, so their stagger is random. */
+static void close_after_resume(struct rotation *r)
+{
+    if (r->notifications.n)
+        send_notification(r->node, &r->notifications.items[0],
+                          (int)prng_below(&r->node->state.streams->prng, PUSH_STAGGER_RANGE));
+    rotation_close(r);
+}
+
+void secret_rotation_on_subscribe(struct subscription *u, int64_t seen, int64_t runs)
+{
+    struct rotation r;
+    if (!may_use_secrets(u) ||
+        !open_for_resume(&r, u->stream->call->node, runs && (runs < seen || !seen) ? runs : seen))
+        return;
+    const struct secret_changes *unseen = seen ? search_subscription(&r, u, seen) : NULL;
+    int64_t due = runs && u->known ? search_subscription(&r, u, runs)->revision : 0;
+    /* `due` may be a later write of metadata, but the client has already read the new version. */
+    if (unseen && !unseen->revision && due > seen)
+        due = seen;
+    if (due)
+        delivery_secret_due(u->known, due);
+    if (unseen && unseen->revision && u->wants_secrets)
+        queue_for_subscription(&r, u, unseen);
+    close_after_resume(&r);
+}
+
+void secret_rotation_on_watch(const struct secret_watch *w)
+{
+    struct rotation r;
+    if (!open_for_resume(&r, w->call->node, w->revision))
+        return;
+    secret_rotation_add_watch(&r, w);
+    close_after_resume(&r);
+}

@@ -1,0 +1,28 @@
+/* secret_rotation: marks the users of a changed secret as behind, and notifies those that asked.
+ *
+ * Which secrets a subscriber uses is not stored. It is derived from the configs, with the
+ * subscriber's current permissions, when a secret changes and when a subscriber resumes. */
+#pragma once
+#include "node/streams/subscription_view.h"
+
+/* One search for changed secrets, on behalf of any number of subscribers. */
+struct rotation;
+
+/* `changes` has the applied changes, or is NULL after the state was replaced. */
+void secret_rotation_on_changes(struct node *n, const struct kv_change *changes, size_t count);
+/* Handles the secrets that changed before a subscription began. The client has read the revision
+ * `seen` and runs the revision `runs`; 0 means none. */
+void secret_rotation_on_subscribe(struct subscription *u, int64_t seen, int64_t runs);
+
+/* A watch of /v1/watch with secrets=true. */
+struct secret_watch {
+    struct call *call;
+    struct span user;
+    int64_t revision; /* the watch has got all configs up to this revision */
+};
+void secret_rotation_add_watch(struct rotation *r, const struct secret_watch *w);
+/* The same as secret_rotation_on_subscribe, for a watch that resumes after w->revision. */
+void secret_rotation_on_watch(const struct secret_watch *w);
+
+/* watch_stream.c: calls secret_rotation_add_watch for each such watch. */
+void watch_stream_list_secret_watches(struct node *n, struct rotation *r);

@@ -1,0 +1,315 @@
+"""The Helm chart and the compose file. `make conformance` calls it, as root.
+
+Helm installs the chart on a real kube-apiserver, and the StatefulSet controller creates the pods.
+There is no kubelet or container runtime: each container's command line runs as its user in its own
+network and mount namespaces, with a read-only root, the same files and modes, and a new address at
+every start. Nothing is reachable from outside this program's network namespace.
+"""
+import json
+import os
+import pathlib
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+import unittest
+import urllib.request
+
+from lib import wan
+from lib.control_plane import ControlPlane, program
+from lib.node import ROOT, Node, confman_bin, wait_until
+
+CHART = os.path.join(ROOT, "contrib/helm/confman")
+DOMAIN = "confman-members.confman.svc.cluster.local"
+PODS = "/api/v1/namespaces/confman/pods"
+SECONDS = 120
+USER = 65532
+
+
+def run(*command, **options):
+    done = subprocess.run([str(word) for word in command], capture_output=True, text=True,
+                          check=False, **options)
+    assert done.returncode == 0, "%s\n%s%s" % (command, done.stdout, done.stderr)
+    return done.stdout
+
+
+def give_to_group(path, mode):
+    os.chown(path, 0, USER)
+    os.chmod(path, mode)
+
+
+class Container:
+    """One start of a container. `mounts` maps paths inside it to (source, writable)."""
+
+    def __init__(self, host, name, args, env, mounts):
+        self.host, self.name, self.mounts = host, name, mounts
+        self.env = dict(env, PATH="/image:/usr/sbin:/usr/bin")
+        self.log = host.folder / (name + ".log")
+        self.network = subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec cat"],
+                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self.network.stdout.readline()
+        self.address = host.connect(self.network.pid)
+        with open(self.log, "ab") as log:
+            self.process = subprocess.Popen(self.command(["confman", *args]), env=self.env,
+                                            stdout=log, stderr=log)
+
+    def command(self, words):
+        root = self.host.root
+        mounts = {"/usr": ("/usr", False), **self.mounts}
+        lines = ["set -e", "mount --bind -o ro %s %s" % (root, root),
+                 "mount -t proc proc %s/proc" % root, "mount --rbind /dev %s/dev" % root]
+        for inside, (source, writable) in mounts.items():
+            target = root / inside[1:]
+            (target if os.path.isdir(source) else target.parent).mkdir(parents=True, exist_ok=True)
+            if not target.exists():
+                target.touch()
+            lines.append("mount --bind -o %s %s %s" % ("rw" if writable else "ro", source, target))
+        lines.append("exec chroot --userspec %d:%d --groups %d %s %s" % (
+            USER, USER, USER, root, shlex.join(words)))
+        return ["nsenter", "-t", str(self.network.pid), "--net", "unshare", "--mount", "sh", "-c",
+                "\n".join(lines)]
+
+    def execute(self, *words):
+        return subprocess.run(self.command(words), env=self.env, capture_output=True, text=True,
+                              stdin=subprocess.DEVNULL, check=False)
+
+    def probe(self, port, path):
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        try:
+            with opener.open("http://%s:%d%s" % (self.address, port, path), timeout=5):
+                return True
+        except OSError:
+            return False
+
+    def wait(self, condition, what):
+        def running():
+            assert self.process.poll() is None, "%s has exited" % self.name
+            return condition()
+        try:
+            wait_until(running, SECONDS, "%s: %s" % (self.name, what))
+        except AssertionError as e:
+            raise AssertionError("%s\n%s" % (e, self.log.read_text()[-4000:])) from None
+
+    def kill(self):
+        for process in (self.process, self.network):
+            with process:
+                process.kill()
+
+
+class Host:
+    """The image's root directory, a bridge, and the names of the containers."""
+
+    def __init__(self, *certificate_names):
+        self.folder = pathlib.Path(tempfile.mkdtemp(prefix="confman-containers-"))
+        self.root, self.secrets = self.folder / "root", self.folder / "secrets"
+        self.containers, self.connected = {}, 1
+        for name in ("etc", "proc", "dev", "image"):
+            (self.root / name).mkdir(parents=True)
+        for name in ("bin", "lib", "lib64"):
+            (self.root / name).symlink_to("usr/" + name)
+        shutil.copy(confman_bin(), self.root / "image/confman")
+        (self.root / "etc/nsswitch.conf").write_text("hosts: files\n")
+        (self.root / "etc/hosts").touch()
+        run(os.path.join(ROOT, "contrib/make-secrets"), self.secrets, *certificate_names)
+        self.password = (self.secrets / "root-password").read_text().strip()
+        run("ip", "-batch", "-", input="link add pods type bridge\nlink set pods up\n"
+            "address add 10.88.0.1/24 dev pods\n")
+
+    def connect(self, pid):
+        self.connected += 1
+        device, address = "veth%d" % pid, "10.88.0.%d" % self.connected
+        run("ip", "-batch", "-", input="link add %s type veth peer name eth0 netns %d\n"
+            "link set %s master pods up\n" % (device, pid, device))
+        run("nsenter", "-t", pid, "--net", "ip", "-batch", "-",
+            input="link set lo up\nlink set eth0 up\naddress add %s/24 dev eth0\n" % address)
+        return address
+
+    def start(self, name, args, env, mounts):
+        """The name resolves only after the container has started."""
+        container = self.containers[name] = Container(self, name, args, env, mounts)
+        container.wait(container.log.read_text, "it starts")
+        (self.root / "etc/hosts").write_text("127.0.0.1 localhost\n" + "".join(
+            "%s %s\n" % (c.address, n) for n, c in self.containers.items()))
+        return container
+
+    def volume(self, name):
+        path = self.folder / "volumes" / name
+        if not path.exists():
+            (path / "lost+found").mkdir(0o700, parents=True)
+            give_to_group(path, 0o2775)
+        return path
+
+    def secret_volume(self, name, files, mode):
+        path = self.folder / name
+        if not path.exists():
+            (path / "..2026").mkdir(parents=True)
+            (path / "..data").symlink_to("..2026")
+            for file in files:
+                give_to_group(shutil.copy(self.secrets / file, path / "..2026"), mode)
+                (path / file).symlink_to("..data/" + file)
+        return path
+
+    def close(self):
+        for container in self.containers.values():
+            container.kill()
+        run("ip", "link", "delete", "pods")
+        shutil.rmtree(self.folder)
+
+
+class Deployment(unittest.TestCase):
+    """What both kinds of deployment have to survive."""
+    client_options = ()
+
+    def confman(self, container, *words):
+        done = container.execute("confman", *words, "--user", "root:" + self.host.password,
+                                 "--timeout", "30s", *self.client_options)
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+        return done.stdout
+
+    def members(self, container):
+        listed = json.loads(self.confman(container, "member", "list", "--output", "json"))
+        return {m["name"]: m.get("id") or m["ID"] for m in listed["members"]}
+
+    def survive(self, names, start, wait_ready):
+        first, second, third = (start(name) for name in names)
+        wait_ready(first, second, third)
+        anonymous = first.execute("confman", "config", "get", "a", *self.client_options)
+        self.assertRegex(anonymous.stderr, "log in|authenticat")
+        self.confman(first, "secret", "put", "db", "password=kept")
+        before = self.members(first)
+        for container in (first, second, third):
+            self.assertNotRegex(container.log.read_text(), "check the settings|level=error")
+
+        second.kill()  # It comes back with its volume, at another address.
+        second = start(names[1])
+        wait_ready(second)
+        self.assertEqual(self.members(second), before)
+
+        first.kill()
+        shutil.rmtree(self.host.volume(names[0]))
+        first = start(names[0])
+        wait_ready(first)
+        after = self.members(first)
+        self.assertEqual(sorted(after), names)
+        self.assertEqual([n for n in names if before[n] != after[n]], names[:1])
+        self.assertIn("kept", self.confman(first, "secret", "get", "db"))
+        return first
+
+
+class HelmTest(Deployment):
+    def setUp(self):
+        store = Node(kind="confman")
+        self.addCleanup(store.close)
+        self.plane = ControlPlane([store.start().endpoint], "statefulset,serviceaccount,disruption")
+        self.addCleanup(self.plane.close)
+        self.host = Host("*." + DOMAIN, "confman.confman.svc")
+        self.addCleanup(self.host.close)
+        self.plane.ask("/api/v1/namespaces", {"metadata": {
+            "name": "confman", "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
+
+    def helm(self, *settings):
+        command = [program("helm"), "upgrade", "--install", "confman", CHART, "-n", "confman",
+                   "--kubeconfig", self.plane.path("config"), "--set", "image.repository=confman",
+                   "--set", "tls.clientCertificates=true"]
+        return subprocess.run(command + ["--set=" + s for s in settings], capture_output=True,
+                              text=True, check=False,
+                              env=dict(os.environ, HOME=str(self.host.folder)))
+
+    def start(self, name):
+        self.plane.wait("pod " + name, lambda: self.plane.ask("%s/%s" % (PODS, name)))
+        spec = self.plane.ask("%s/%s" % (PODS, name))["spec"]
+        self.container, = spec["containers"]
+        context = spec["securityContext"]
+        self.assertEqual({context[k] for k in ("runAsUser", "runAsGroup", "fsGroup")}, {USER})
+        files = {"confman-tls": ("tls.crt", "tls.key", "ca.crt"),
+                 "confman-credentials": ("seal.key", "root-password")}
+        sources = {"data": self.host.volume(name)}
+        for volume in (v for v in spec["volumes"] if "secret" in v):
+            secret = volume["secret"]["secretName"]
+            sources[volume["name"]] = self.host.secret_volume(secret, files[secret],
+                                                              volume["secret"]["defaultMode"])
+        env = {}
+
+        def expand(text):
+            return re.sub(r"\$\((\w+)\)", lambda m: env[m[1]], text)
+        for variable in self.container["env"]:
+            env[variable["name"]] = expand(variable["value"]) if "value" in variable else name
+        return self.host.start(
+            "%s.%s.confman.svc.cluster.local" % (spec["hostname"], spec["subdomain"]),
+            [expand(word) for word in self.container["args"]], env,
+            {m["mountPath"]: (sources[m["name"]], not m.get("readOnly"))
+             for m in self.container["volumeMounts"]})
+
+    def wait_ready(self, *containers):
+        ports = {p["name"]: p["containerPort"] for p in self.container["ports"]}
+        for c in containers:
+            for kind in ("startupProbe", "readinessProbe", "livenessProbe"):
+                get = self.container[kind]["httpGet"]
+                c.wait(lambda c=c, get=get: c.probe(ports[get["port"]], get["path"]), kind)
+
+    def test_chart(self):
+        self.client_options = ("--cert", "/etc/confman/tls/tls.crt",
+                               "--key", "/etc/confman/tls/tls.key")
+        run(program("helm"), "lint", "--strict", CHART, "--set", "image.repository=confman")
+        self.assertIn("replicas", self.helm("replicas=2").stderr)
+        installed = self.helm()
+        self.assertEqual(installed.returncode, 0, installed.stderr)
+        names = ["confman-%d" % i for i in range(5)]
+        first = self.survive(names[:3], self.start, self.wait_ready)
+
+        self.assertEqual(self.helm("replicas=5").returncode, 0)
+        self.wait_ready(*(self.start(name) for name in names[3:]))
+        self.assertEqual(sorted(self.members(first)), names)
+        self.assertIn("confman member remove", self.helm("replicas=3").stderr)
+        for name in names[3:]:
+            self.confman(first, "member", "remove", name)
+        self.assertEqual(self.helm("replicas=3", "membersRemoved=true").returncode, 0)
+        self.assertEqual(sorted(self.members(first)), names[:3])
+
+
+class ComposeTest(Deployment):
+    def setUp(self):
+        self.host = Host("n1", "n2", "n3")
+        self.addCleanup(self.host.close)
+        self.project = json.loads(run(
+            program("docker-compose"), "-f", os.path.join(ROOT, "contrib/compose.yaml"), "config",
+            "--format", "json", env=dict(os.environ, CONFMAN_SECRETS=str(self.host.secrets))))
+
+    def start(self, name):
+        service = self.project["services"][name]
+        self.assertEqual(service["user"], "%d:%d" % (USER, USER))
+        mounts = {v["target"]: (self.host.volume(v["source"]), True) for v in service["volumes"]}
+        for secret in service["secrets"]:
+            file = self.project["secrets"][secret["source"]]["file"]
+            give_to_group(file, 0o444 if file.endswith(".crt") else 0o440)
+            mounts[secret["target"]] = (file, False)
+        return self.host.start(name, ["server"], service["environment"], mounts)
+
+    def wait_ready(self, *containers):
+        for c in containers:
+            check = self.project["services"][c.name]["healthcheck"]["test"][1:]
+            c.wait(lambda c=c, check=check: c.execute(*check).returncode == 0, "healthy")
+
+    def test_compose_file(self):
+        self.client_options = ("--endpoint", "localhost:2379", "--cacert", "/run/secrets/ca.crt")
+        self.survive(["n1", "n2", "n3"], self.start, self.wait_ready)
+
+
+def main():
+    needed = ("kube-apiserver", "kube-controller-manager", "helm", "docker-compose")
+    if os.getuid() or not all(map(program, needed)):
+        print("containers: skipped; it needs root, %s" % ", ".join(needed))
+        print("0 passed, 0 failed, 1 skipped")
+        return 0
+    wan.isolate()
+    run("ip", "link", "set", "lo", "up")
+    result = unittest.main(exit=False).result
+    failed = len(result.failures) + len(result.errors)
+    print("%d passed, %d failed" % (max(result.testsRun - failed, 0), failed))
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,117 @@
+"""Members of a cluster whose disks fill up."""
+import os
+import subprocess
+import time
+import unittest
+
+import pytest
+
+from lib.cluster import Cluster
+from lib.events import Events
+from lib.isolated import isolated
+from lib.node import confman_only, wait_until
+from lib.protocols import Exchange
+
+FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
+ROOMY, FULL = "size=600m", "size=135m"  # a log segment and its spare take 128 MiB
+SECONDS = 60
+
+
+def ask(member, method, path, body=None):
+    return Exchange(member.port, method, path, body, {}, SECONDS).read()
+
+
+def evaluate(member):
+    return ask(member, "POST", "/ofrep/v1/evaluate/flags/checkout", dict(context={}))
+
+
+def resize(member, size):
+    subprocess.run(["mount", "-o", "remount," + size, member.folder + "/disk"], check=True)
+
+
+def await_event(condition, what):
+    start = time.monotonic()
+    wait_until(condition, SECONDS, what)
+    print("%5.1f s until %s" % (time.monotonic() - start, what))
+
+
+def await_metric(members, name, value):
+    await_event(lambda: all(m.metrics()[name] == value for m in members),
+                "%s is %d on %s" % (name, value, ", ".join(m.name for m in members)))
+
+
+@pytest.mark.check
+@confman_only
+class FullDisks(unittest.TestCase):
+    def start(self):
+        cluster = Cluster(3)
+        for m in cluster.members.values():
+            os.mkdir(m.folder + "/disk")
+            subprocess.run(["mount", "-t", "tmpfs", "-o", ROOMY, "tmpfs", m.folder + "/disk"],
+                           check=True)
+            m.small_disk, m.data = True, m.folder + "/disk/data"
+        self.cluster = self.enterContext(cluster)
+        for name in ("checkout", "search"):
+            self.assertEqual(ask(cluster.leader(), "PUT", "/v1/flags/" + name, FLAG).status, 201)
+
+    def switch_off(self, member, name):
+        answer = ask(member, "PUT", "/v1/flags/" + name, dict(FLAG, state="DISABLED"))
+        self.assertEqual(answer.status, 200, answer.body)
+
+    def all_disks_are_full(self):
+        """The followers' disks fill first, so the leader never has a better member to turn to."""
+        leader, followers = self.cluster.leader(), self.cluster.followers()
+        for m in followers:
+            resize(m, FULL)
+        await_metric([leader, *followers], "confman_nospace", 1)
+        self.assertEqual(ask(leader, "PUT", "/v1/keys/k", b"v").status, 507)
+        resize(leader, FULL)
+        time.sleep(4)  # nothing must happen; a handover would take two seconds
+        self.assertNotIn("another member is to lead", leader.log())
+        self.switch_off(followers[0], "search")
+        for m in followers:
+            resize(m, ROOMY)
+
+    def the_leader_hands_over(self, full):
+        await_event(lambda: self.cluster.leader() is not full, "a member with space leads")
+        await_event(lambda: ask(self.cluster.leader(), "PUT", "/v1/keys/k", b"v").status < 300,
+                    "writes work")
+
+    def the_follower_stalls(self, full):
+        leader = self.cluster.leader()
+        stream = Events(full.port, "/v1/watch?prefix=shop/")
+        self.addCleanup(stream.close)
+        self.assertEqual(stream.answer.status, 200)
+        for _ in range(145):
+            self.assertLess(ask(leader, "PUT", "/v1/keys/k", bytes(1 << 20)).status, 300)
+        self.switch_off(leader, "checkout")
+        await_event(lambda: not full.ready(), "the full member is not ready")
+        page = ask(full, "GET", "/health/ready").body.decode()
+        print(page)
+        self.assertIn("has stopped following", page)
+        applied = [m.status().raftAppliedIndex for m in (leader, full)]
+        self.assertIn("lag: %d\n" % (applied[0] - applied[1]), page)
+        self.assertEqual(full.metrics()["confman_stalled"], 1)
+        for answer in (evaluate(full), *(ask(full, "GET", path) for path in (
+                "/v1/flags/checkout", "/v1/config", "/v1/config?consistency=linearizable",
+                "/spring/shop/default", "/v1/watch?prefix=shop/", "/readyz", "/health"))):
+            self.assertEqual(answer.status, 503, answer.body)
+        self.assertIn(b"has stopped following", ask(full, "GET", "/v1/doctor").body)
+        while stream.next():
+            pass
+        for path in ("/livez", "/v1/status", "/v1/services",
+                     "/v1/flags/checkout?max_staleness_ms=3600000"):
+            self.assertEqual(ask(full, "GET", path).status, 200, path)
+
+    @isolated
+    def test_full_disks(self):
+        self.start()
+        full = self.cluster.leader()
+        self.all_disks_are_full()
+        self.the_leader_hands_over(full)
+        self.the_follower_stalls(full)
+        resize(full, ROOMY)
+        await_event(full.ready, "the member is ready again")
+        await_event(lambda: b"DISABLED" in evaluate(full).body, "it serves the flag as disabled")
+        await_metric([full], "confman_nospace", 0)
+        self.cluster.settle()

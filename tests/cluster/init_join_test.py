@@ -1,0 +1,278 @@
+"""confman init and join: a secure cluster on loopback, its certificates, and bad input."""
+import base64
+import glob
+import json
+import os
+import shutil
+import socket
+import ssl
+import subprocess
+import unittest
+
+import pytest
+
+from lib.machines import PASSWORD, Site
+from lib.node import confman_only, free_port, wait_until
+
+NEW_CERTIFICATE = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30"
+
+
+def signers(machine):
+    return [m.get("signed_by") for m in machine.json("ca", "status")["members"]]
+
+
+def make_certificate(folder, name, more=""):
+    subprocess.run((NEW_CERTIFICATE + " -subj /CN={0} -keyout {0}.key -out {0}.pem ".format(name)
+                    + more).split(), cwd=folder, check=True, capture_output=True)
+    return os.path.join(folder, name + ".pem"), os.path.join(folder, name + ".key")
+
+
+def peer_port_accepts(machine, certificate, key):
+    context = ssl.create_default_context(cafile=machine.path("tls/ca.pem"))
+    context.maximum_version = ssl.TLSVersion.TLSv1_2    # reports a refusal in the handshake
+    context.load_cert_chain(certificate, key)
+    try:
+        with socket.create_connection(("127.0.0.1", machine.peer_port), 30) as s:
+            context.wrap_socket(s, server_hostname="127.0.0.1").close()
+    except (ssl.SSLError, ConnectionError):
+        return False
+    return True
+
+
+@confman_only
+@pytest.mark.soak
+class ThreeMembers(unittest.TestCase):
+    def test_from_nothing_through_a_rotation_and_a_replacement(self):
+        site = self.enterContext(Site())
+        a, b, c = map(site.machine, "abc")
+        token = a.init("--uses", 2, "--ttl", "1h")
+        a.start()
+        b.join(token, "--json")
+        c.run("join", "--token-file", "-", *c.options(), "--bind", "127.0.0.1", text=token + "\n")
+        self.assertEqual(a.voters(), ["a"])     # machines that have not started cost nothing
+        for machine in (b.launch(), c.launch()):
+            machine.await_ready()
+        wait_until(lambda: a.voters() == list("abc") and signers(a) == ["current"] * 3, 30, "votes")
+        a.root("secret", "put", "s", "k=v")
+        self.assertIn("v", c.root("secret", "get", "s").stdout)
+        self.assertEqual([f for f in b.json("doctor")["findings"]
+                          if f["check"] not in ("load", "space")], [])  # those depend on the host
+
+        # A rotation cuts off neither a member that is down nor a client with the old CA.
+        old_ca = shutil.copy(a.path("tls/ca.pem"), site.folder)
+        with_old_ca = ("get", "k", "--endpoint", a.endpoint, "--cacert", old_ca, "--user", "root")
+        c.stop()
+        wait_until(lambda: a.root("put", "k", "v", status=None).returncode == 0, 30, "a leader")
+        a.root("ca", "rotate")
+        wait_until(lambda: signers(a).count("current") == 2, 30, "new certificates")
+        self.assertIn("(c) has no certificate of the new CA",
+                      a.root("ca", "finish", status=1).stderr)
+        self.assertIn("rotation of the cluster CA", a.root("doctor", status=None).stdout)
+        a.root(*with_old_ca)
+        c.start()
+        wait_until(lambda: signers(a) == ["current"] * 3, 30, "c renews its certificate")
+        a.run("ca", "export", "new.pem")
+        a.root("ca", "finish")
+        wait_until(lambda: a.root(*with_old_ca, status=None).returncode == 3, 30, "old CA ends")
+        a.root("get", "k", "--endpoint", a.endpoint, "--cacert", "new.pem", "--user", "root")
+
+        # The new machine has the name and the address of the dead one.
+        new = site.machine("c")
+        token = a.token()
+        self.assertIn("is running", new.join(token, "--replace", "c", status=1).stderr)
+        c.stop()
+        new.peer_port = c.peer_port
+        wait_until(lambda: a.voters() == list("ab"), 30, "c is seen to be down")
+        self.assertIn("--replace", new.join(token, status=1).stderr)
+        new.join(token, "--replace", "c")
+        new.start()
+        wait_until(lambda: a.voters() == list("abc"), 30, "the new c votes")
+        self.assertEqual(len(a.json("member", "list")["members"]), 3)
+        self.assertIn("v", new.root("secret", "get", "s").stdout)
+
+        password = b.run("reset-root", "--dir", b.dir, "--wait", "60s").stdout
+        a.root("get", "k", status=1)
+        a.run("get", "k", "--password-file", "-", text=password)
+        wait_until(lambda: b'"door":"reset-root"' in b.read("audit.log"), 30, "the audit record")
+        a.run("reset-root", "--dir", a.dir, "--wait", "60s", "--root-password-file", "-",
+              text=PASSWORD)
+        a.root("get", "k")
+
+
+@confman_only
+@pytest.mark.check
+class OneMember(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.site = cls.enterClassContext(Site())
+        cls.first = cls.site.machine("first")
+        cls.first.init()
+        cls.first.start()
+
+    def state(self):
+        return self.first.json("get", "--prefix", "confman/cluster/token/", "--keys-only")["kvs"]
+
+    def assert_refused(self, token, text, *words, status=1):
+        machine, before = self.site.machine("new"), self.state()
+        self.assertIn(text, machine.join(token, *words, status=status).stderr)
+        self.assertEqual((os.listdir(machine.home), self.state()), ([], before))
+
+    def test_bad_tokens_change_nothing(self):
+        token, short = self.first.token(), self.first.json("join-token", "create", "--ttl", "1s")
+        for mistyped in (token[:-3], token[:20] + "AB"[token[20] == "A"] + token[21:], "x"):
+            self.assert_refused(mistyped, "mistyped", status=2)
+        self.site.machine("once").join(token)
+        self.assert_refused(token, "already been used")
+        wait_until(lambda: (short["id"], "expired") in [
+            (t["id"], t["state"]) for t in self.first.json("join-token", "list")["tokens"]],
+            30, "the token expires")
+        self.assert_refused(short["token"], "has expired")
+        self.first.root("join-token", "revoke", short["id"])
+        self.assert_refused(short["token"], "revoked")
+        wait_until(lambda: b'"result":"join_token"' in self.first.read("audit.log"), 30, "audit")
+
+    def test_bad_addresses_and_settings_change_nothing(self):
+        token = self.first.token()
+        self.assert_refused(token, "cannot listen", "--port", self.first.port)
+        self.assert_refused(token, "without a port", "--advertise", "127.0.0.1:1", status=2)
+        self.assert_refused(token, "already has this name", "--name", "first")
+        self.assert_refused(token, "no member is named", "--replace", "nobody")
+        self.assert_refused(token, "unknown parameter", "--set", "bakup-dir=b", status=2)
+        self.assert_refused(token, "cannot connect", "--server", "127.0.0.1:%d" % free_port(),
+                            status=3)
+        for words in (["init"], ["join", token]):
+            self.assertIn("in use", self.first.run(*words, *self.first.options(), status=1).stderr)
+
+    def test_a_join_whose_answer_was_lost_can_be_repeated(self):
+        machine, token = self.site.machine("again"), self.first.token()
+        # A link keeps the file with the key, which a join that is interrupted leaves behind.
+        kept = os.path.join(machine.home, "kept")
+        open(kept, "wb").close()
+        for _ in range(2):
+            os.makedirs(machine.dir)
+            os.link(kept, machine.path("unfinished"))
+            machine.join(token)
+            shutil.rmtree(machine.dir)
+        machine.join(token, status=1)
+        waiting = [x for x in self.first.json("join-token", "list")["unstarted"]
+                   if x["name"] == "again"]
+        self.assertEqual(self.first.json("join-token", "revoke", waiting[0]["token_id"])
+                         ["withdrawn"], 1)
+
+    def test_a_join_replaces_what_earlier_ones_have_left(self):
+        machine, token = self.site.machine("former"), self.first.token("--uses", 2)
+        machine.join(token)
+        os.rename(machine.path("confman.yaml"), machine.path("confman.yaml.new"))
+        os.rename(machine.path("seal.key"), machine.path("seal.key.a1B2c3"))
+        open(machine.path("unfinished"), "wb").close()
+        self.assertIn("now uses the context latter", machine.join(token, "--name", "latter").stdout)
+        self.assertEqual(sorted(os.listdir(machine.dir)), ["confman.yaml", "seal.key", "tls"])
+
+    def test_a_join_that_was_killed_at_its_first_write_can_be_repeated(self):
+        machine = self.site.machine("killed")
+        os.makedirs(machine.dir)
+        for name in ("unfinished", "confman.yaml.new.a1B2c3"):
+            open(machine.path(name), "wb").close()
+        machine.join(self.first.token())
+        self.assertEqual(sorted(os.listdir(machine.dir)), ["confman.yaml", "seal.key", "tls"])
+
+    def test_keys_stay_private(self):
+        first, token = self.first, self.first.token()
+        files = [path for path in glob.glob(first.dir + "/**", recursive=True)
+                 if os.path.isfile(path)]
+        self.assertEqual({os.stat(path).st_mode & 0o077 for path in files}, {0})
+        first.root("snapshot", "save", "backup")
+        seal_key = first.read("seal.key")
+        secret = base64.urlsafe_b64decode(token[len("cmjoin_"):][:40])[2:26]
+        for content in (first.read("../backup"), first.read("audit.log")):
+            for hidden in (seal_key, seal_key.hex().encode(), secret, token.encode(),
+                           b"PRIVATE KEY", PASSWORD.encode()):
+                self.assertNotIn(hidden, content)
+        first.root("user", "add", "ann:p")
+        first.root("role", "add", "r")
+        first.root("role", "grant-permission", "r", "readwrite", "confman/cluster/", "--prefix")
+        first.root("user", "grant-role", "ann", "r")
+        for line in ("get confman/cluster/ca", "put confman/cluster/token/x y", "ca rotate"):
+            self.assertIn("permission", first.run(*line.split(), "--user=ann:p", status=1).stderr)
+
+    def test_a_restored_backup_issues_certificates(self):
+        first, restored = self.first, self.site.machine("restored")
+        first.root("snapshot", "save", "whole")
+        words = ("init", *restored.options(), "--restore", first.path("../whole"), "--seal-key")
+        self.assertIn("this seal", restored.run(*words, "-", text="00" * 32, status=1).stderr)
+        self.assertEqual(os.listdir(restored.home), [])
+        restored.run(*words, first.path("seal.key"))
+        self.assertEqual(restored.read("tls/ca.pem"), first.read("tls/ca.pem"))
+        self.site.machine("second").join(restored.start().token())
+
+
+@confman_only
+@pytest.mark.soak
+class Outages(unittest.TestCase):
+    def test_an_expired_certificate_and_a_lost_quorum(self):
+        site = self.enterContext(Site())
+        a, b, c = map(site.machine, "abc")
+        token = a.init("--set", "managed-tls-ttl=12s")
+        a.start()
+        b.join(token, "--set", "managed-tls-ttl=12s")
+        b.start()
+        wait_until(lambda: a.voters() == list("ab") and signers(a) == ["current"] * 2, 30, "votes")
+        b.stop()
+        member = b.path("tls/member.pem")
+        wait_until(lambda: subprocess.run(["openssl", "x509", "-checkend", "0", "-in", member],
+                                          capture_output=True, check=False).returncode,
+                   60, "the certificate expires")
+        b.start("--managed-tls-ttl=1h").root("put", "k", "v")
+        a.stop()
+        b.stop()
+        b.start("--force-new-cluster").stop()
+        c.join(b.start().token())
+        self.assertIn("v", c.start().root("get", "k").stdout)
+
+
+@confman_only
+@pytest.mark.soak
+class OwnKeys(unittest.TestCase):
+    def test_own_ca_and_seal(self):
+        site = self.enterContext(Site())
+        a, b, other = map(site.machine, ("a", "b", "other"))
+        ca, ca_key = make_certificate(site.folder, "ca")
+        user = make_certificate(site.folder, "root",
+                                "-CA ca.pem -CAkey ca.key -extensions usr_cert")
+        seal = os.path.join(site.folder, "seal")
+        with open(seal, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as f:
+            f.write(os.urandom(32))
+        done = a.run("init", *a.options(), "--ca-cert", ca, "--ca-key", user[1], status=1)
+        self.assertIn("do not match", done.stderr)
+        self.assertEqual(os.listdir(a.home), [])
+        token = a.init("--ca-cert", ca, "--ca-key", ca_key, "--set", "seal-key-file=" + seal,
+                       "--set", "managed-tls-ttl=9s")
+        a.start()
+        b.join(token, "--set", "seal-key-file=" + seal)
+        self.assertEqual(glob.glob(site.folder + "/*/member/seal.key"), [])
+        wait_until(lambda: a.metric("confman_certificate_renewals_total"), 30, "a renewal")
+
+        # A token is not sent to a cluster with another CA.
+        password = json.loads(other.run("init", *other.options(), "--json").stdout)["root_password"]
+        other.start().run("user", "list", "--password-file", "-", text=password)
+        done = site.machine("new").join(token, "--server", other.endpoint, status=3)
+        self.assertIn("does not have the CA", done.stderr)
+        self.assertEqual(other.metric("confman_joins_refused_total"), 0)
+
+        # Although one CA has signed both, a user is no member and a member is no user.
+        member = a.path("tls/member.pem")
+        a.stop()
+        a.start("--managed-tls-ttl=1h", "--trusted-ca-file", ca, "--client-cert-auth")
+        wait_until(lambda: a.metric("confman_tls_reloads_total"), 30, "a lasting certificate")
+        self.assertTrue(peer_port_accepts(a, member, member))
+        self.assertFalse(peer_port_accepts(a, *user))
+
+        def with_certificate(certificate, key, *words, status=0):
+            return b.run(*words, "--endpoint", a.endpoint, "--cacert", ca, "--cert", certificate,
+                         "--key", key, "--token", "", status=status)
+        with_certificate(*user, "user", "add", "confman-member", "--no-password")
+        with_certificate(*user, "user", "grant-role", "confman-member", "root")
+        with_certificate(member, member, "user", "list", status=1)
+        second, second_key = make_certificate(site.folder, "second")
+        with_certificate(*user, "ca", "rotate", "--ca-cert", second, "--ca-key", second_key)
+        wait_until(lambda: a.read("tls/ca.pem").count(b"BEGIN") == 2, 30, "both CAs are trusted")

@@ -1,0 +1,54 @@
+"""Recovering a cluster that `confman init` made: from a backup, and from a surviving member."""
+import shutil
+import unittest
+
+import pytest
+
+from lib.machines import Site
+from lib.node import confman_only, wait_until
+
+pytestmark = pytest.mark.check
+
+
+@confman_only
+class Recovery(unittest.TestCase):
+    def grow(self, first, name):
+        new = first.site.machine(name)
+        new.join(first.token())
+        new.start()
+        wait_until(lambda: first.voters() == sorted([first.name, name]), 60, name + " votes")
+        self.assertIn("kept", new.root("secret", "get", "s").stdout)
+        return new
+
+    def test_a_backup_on_a_new_machine_and_then_a_lost_quorum(self):
+        site = self.enterContext(Site())
+        old, a = site.machine("old"), site.machine("a")
+        token = old.init()
+        old.start()
+        old.root("secret", "put", "s", "k=kept")
+        backup, key = site.folder + "/backup.snap", shutil.copy(old.path("seal.key"), site.folder)
+        old.root("snapshot", "save", backup)
+        old.stop()
+        self.assertRegex(a.run("snapshot", "verify", backup, "--seal-key-file", key).stdout,
+                         "cluster_ca_keys +1")
+
+        a.endpoint = "https://localhost:%d" % a.port
+        restore = ("init", *a.options("--advertise", "localhost", "--bind", "127.0.0.1"))
+        self.assertIn("needs --restore", a.run(*restore, "--copy", status=2).stderr)
+        a.run(*restore, "--restore", backup, "--seal-key", key)
+        a.start()
+        a.root("put", "k", "v", "--endpoint", a.endpoint, "--cacert", old.path("tls/ca.pem"),
+               "--user", "root")
+        self.assertIn("expired", site.machine("late").join(
+            token, "--server", "localhost:%d" % a.port, status=1).stderr)
+        b = self.grow(a, "b")
+
+        b.stop(), a.stop()
+        b.start("--force-new-cluster").stop()
+        b.start()
+        self.assertEqual(b.voters(), ["b"])
+        self.grow(b, "c")
+
+        copy = site.machine("copy")
+        copy.run("init", *copy.options(), "--restore", backup, "--seal-key", key, "--copy")
+        self.assertEqual(copy.start().metric("confman_test_copy"), 1)

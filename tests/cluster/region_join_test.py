@@ -1,0 +1,140 @@
+"""Regions that join with a token: their members, users, secrets, certificates, and bad input."""
+import json
+import os
+import shutil
+import unittest
+
+import pytest
+
+from lib.machines import Site
+from lib.node import confman_only, wait_until
+
+WAIT_S = 60
+
+
+def regions(machine):
+    return {r["name"]: r for r in machine.json("region", "status").get("regions", [])}
+
+
+def certificates(machine):
+    return [r.get("state") for r in machine.json("ca", "status")["regions"]]
+
+
+def findings(machine):
+    report = json.loads(machine.root("doctor", "--json", status=None).stdout)
+    return {f["check"] for f in report["findings"]} - {"load", "space"}  # those depend on the host
+
+
+def succeeds(machine, *words):
+    return machine.root(*words, status=None).returncode == 0
+
+
+@confman_only
+@pytest.mark.check
+class RegionsByToken(unittest.TestCase):
+    def test_a_region_joins_grows_and_follows_a_rotation(self):
+        site = self.enterContext(Site())
+        eu, us, us2 = map(site.machine, ("eu1", "us1", "us2"))
+        eu.init()
+        eu.start()
+        eu.root("secret", "put", "s", "k=from-eu")
+        token = eu.token("--region", "us", "--this-region", "eu")
+        self.assertEqual(json.loads(us.join(token, "--json").stdout)["region"], "us")
+        self.assertEqual(regions(eu), {})   # a machine that has not started changes nothing
+        us.start()
+        self.assertIn("from-eu", us.root("secret", "get", "s").stdout)
+        us.root("config", "set", "greeting", "hello")
+        self.assertIn("hello", eu.root("config", "get", "greeting").stdout)
+        self.assertIn("already a region named us",
+                      eu.root("join-token", "create", "--region", "us", status=1).stderr)
+
+        us2.join(us.token())
+        us2.start()
+        self.assertIn("from-eu", us2.root("secret", "get", "s").stdout)
+        wait_until(lambda: "127.0.0.1:%d" % us2.peer_port in json.dumps(regions(eu)["us"]), WAIT_S,
+                   "the table lists the new member")
+        wait_until(lambda: certificates(eu) == ["current"] * 2, WAIT_S, "both regions report")
+
+        # A rotation waits for a region that is down, and does not cut it off.
+        self.assertIn("member of eu", us.root("ca", "rotate", status=1).stderr)
+        old_ca = shutil.copy(eu.path("tls/ca.pem"), site.folder)
+        us2.stop()
+        us.stop()
+        eu.root("ca", "rotate")
+        wait_until(lambda: certificates(eu) == ["current", "waiting"], WAIT_S, "eu has renewed")
+        self.assertIn("region us has not reported", eu.root("ca", "finish", status=1).stderr)
+        for machine in (us.launch(), us2.launch()):
+            machine.await_ready()
+        wait_until(lambda: certificates(eu) == ["current"] * 2, WAIT_S, "us has renewed")
+        eu.root("ca", "finish")
+        wait_until(lambda: not succeeds(us2, "get", "k", "--endpoint", us2.endpoint, "--cacert",
+                                        old_ca, "--user", "root"), WAIT_S, "the old CA ends in us")
+        eu.stop()
+        eu.start()
+        wait_until(lambda: succeeds(us2, "config", "set", "greeting", "again"), WAIT_S,
+                   "the regions connect with the new CA")
+
+    def test_refusals_and_a_join_that_is_not_started_change_nothing(self):
+        site = self.enterContext(Site())
+        eu, us, other = map(site.machine, ("eu1", "us1", "other"))
+        eu.init()
+        eu.start()
+        for words, status, text in (("--region us", 1, "--this-region"),
+                                    ("--this-region eu", 2, "needs --region"),
+                                    ("--region eu --this-region eu", 1, "different names"),
+                                    ("--region U_S --this-region eu", 1, "name"),
+                                    ("--region us --this-region eu --uses 2", 1, "one machine")):
+            self.assertIn(text, eu.root("join-token", "create", *words.split(),
+                                        status=status).stderr)
+        token, second = (eu.token("--region", "us", "--this-region", "eu") for _ in range(2))
+        self.assertIn("cannot replace", us.join(token, "--replace", "eu1", status=1).stderr)
+        us.join(token)
+        self.assertIn("already been used", other.join(token, status=1).stderr)
+        self.assertIn("joined as the region us", other.join(second, status=1).stderr)
+        self.assertFalse(os.path.exists(other.dir))
+
+        # A machine whose token was revoked is never added, and lets nobody in.
+        waiting, = eu.json("join-token", "list")["unstarted"]
+        self.assertEqual(waiting["region"], "us")
+        eu.root("join-token", "revoke", waiting["token_id"])
+        us.launch()
+        wait_until(lambda: "not yet received" in us.root("get", "k", status=None).stderr, WAIT_S,
+                   "the login is refused")
+        self.assertIsNone(us.probe("/health/ready"))
+        self.assertEqual(regions(eu), {})
+
+    @pytest.mark.soak
+    def test_a_third_region_joins_through_the_second_and_renews_its_certificates(self):
+        site = self.enterContext(Site())
+        eu, us, ap, ap2, ap3 = map(site.machine, ("eu1", "us1", "ap1", "ap2", "ap3"))
+        eu.init()
+        eu.start()
+        us.join(eu.token("--region", "us", "--this-region", "eu"))
+        us.start()
+        ap.join(us.token("--region", "ap"))
+        ap.start()
+        ap.root("secret", "put", "s", "k=from-ap")
+        self.assertIn("from-ap", eu.root("secret", "get", "s").stdout)
+        token = ap.token("--uses", 2)
+        for machine in (ap2, ap3):
+            machine.join(token)
+            machine.start()
+        wait_until(lambda: not findings(ap), WAIT_S, "doctor finds nothing")
+        ap3.stop()
+        ap3.start("--managed-tls-hosts", "ap.example")
+        wait_until(lambda: "renewed this member's certificate" in ap3.log(), WAIT_S, "a renewal")
+
+    @pytest.mark.soak
+    def test_a_region_with_a_seal_in_shares_is_added_once_it_is_unsealed(self):
+        site = self.enterContext(Site())
+        eu, us = map(site.machine, ("eu1", "us1"))
+        eu.init()
+        eu.start()
+        eu.root("secret", "put", "s", "k=from-eu")
+        shares = eu.json("seal", "migrate", "shamir")["keys"]
+        us.join(eu.token("--region", "us", "--this-region", "eu"))
+        us.launch()
+        wait_until(lambda: "same seal key" in eu.log(), WAIT_S, "the sealed region is refused")
+        for share in shares[:3]:
+            us.root("seal", "unseal", "--share-file", "-", text=share + "\n")
+        self.assertIn("from-eu", us.await_ready().root("secret", "get", "s").stdout)

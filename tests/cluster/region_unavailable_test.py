@@ -1,0 +1,193 @@
+"""A region that cannot vouch for its copy says so in every API, and recovery undoes no deletion."""
+import contextlib
+import json
+import subprocess
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+
+from lib.etcd_api import pb
+from lib.events import Events
+from lib.libconfman import Driver
+from lib.node import confman_bin
+from lib.region_secrets import new_shares, put, reads, rotate_all, vault
+from lib.regions import PATIENCE, Federation, eventually, request
+
+pytestmark = pytest.mark.check
+ROOT = "Basic cm9vdDpyb290"   # root:root
+
+
+def watch(test, region, key, range_end=b""):
+    api = test.enterContext(contextlib.closing(region.door.api()))
+    create = pb.WatchCreateRequest(key=key, range_end=range_end)
+    return api.Watch(iter([pb.WatchRequest(create_request=create)]), timeout=PATIENCE)
+
+
+def events(test, region, path):
+    return test.enterContext(contextlib.closing(Events(region.door.port, "/v1/" + path)))
+
+
+def seal_alarms(region):
+    return [a["text"] for a in region.get("regions")["alarms"] if a["kind"] == "seal"]
+
+
+class Leaving(unittest.TestCase):
+    def assert_canceled(self, stream):
+        answer = next(stream)
+        self.assertTrue(answer.canceled and not answer.events, answer)
+        self.assertIn("does not share these keys", answer.cancel_reason)
+
+    def test_streams_end_without_reporting_the_deletion_of_the_copy(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.join()
+        eu.do("PUT", "config/k", dict(value="first"))
+        put(eu, "db")
+        eu.cli("region", "share", "r/", "replicated", "eu", "us")
+        eu.do("PUT", "keys/r/k", "v")
+        us.sees("r/k", "v")
+        both.settle()
+        listed, configs, local = (watch(self, us, *keys) for keys in (
+            (b"r/", b"r0"), (b"confman/config/", b"confman/config0"), (b"local",)))
+        for stream in (listed, configs, local):
+            self.assertTrue(next(stream).created)
+        streams = [events(self, us, path) for path in ("subscribe?prefix=", "watch?prefix=")]
+        library = self.enterContext(contextlib.closing(Driver(us.door.endpoint)))
+        library.ask("copy", "default", "-", 0)
+        eventually(lambda: "first" in library.ask("cget", "k"))
+
+        eu.cli("region", "share", "r/", "replicated", "eu", "--force")
+        self.assert_canceled(listed)
+        eu.cli("region", "remove", "us")
+        self.assert_canceled(configs)
+        for stream in streams:
+            self.assertNotIn("delete", json.dumps(list(iter(stream.next, None))))
+
+        self.assert_canceled(watch(self, us, b"confman/config/", b"confman/config0"))
+        self.assertEqual(events(self, us, "subscribe?flags=").answer.status, 421)
+        self.assertEqual(vault(us, "secret/data/db", "GET").status, 421)
+        us.do("PUT", "keys/local", "v")
+        self.assertEqual(next(local).events[0].kv.value, b"v")
+
+        self.assertIn("first", library.ask("cget", "k"))
+        us.cli("region", "rejoin")
+        eventually(lambda: eu.ask("PUT", "config/k", dict(value="second")).status == 200)
+        eventually(lambda: "second" in library.ask("cget", "k"))
+
+
+class Joining(unittest.TestCase):
+    def test_nothing_is_read_before_the_first_copy_is_complete(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.ready()
+        eu.cli("region", "add", "eu")
+        eu.do("PUT", "config/k", dict(value=1))
+        put(eu, "db")
+        both.proxy.tell("delay", eu.door.number, us.door.number, 300)
+
+        def watched():
+            try:
+                revision = next(watch(self, us, b"confman/config/default/k")).header.revision
+            except grpc.RpcError as e:
+                return e.code() == grpc.StatusCode.UNAVAILABLE
+            return revision >= eventually(config)["revision"]
+
+        def subscribed():
+            stream = events(self, us, "subscribe?key=k")
+            if stream.answer.status != 200:
+                return stream.answer.status == 503
+            first = next(e for e in iter(stream.next, None) if e.get("event") == "subscribed")
+            return json.loads(first["data"])["revision"] >= eventually(config)["revision"]
+
+        def config():
+            answer = us.ask("GET", "config/k")
+            return answer.status == 200 and answer.json
+
+        with ThreadPoolExecutor(4) as pool:
+            added = pool.submit(eu.cli, "region", "add", "us", "--peer", us.peers[0])
+            eventually(lambda: us.get("regions").get("epoch"))
+            streams = pool.submit(watched), pool.submit(subscribed)
+            self.assertIn(vault(us, "secret/data/db", "GET").status, (200, 503))
+            self.assertEqual([stream.result() for stream in streams], [True, True])
+            added.result()
+
+
+class Trust(unittest.TestCase):
+    def test_vault_tokens_are_refused_while_the_home_is_silent(self):
+        both = self.enterContext(Federation(eu=1, us=1, args=["--region-trust", "3",
+                                                              "--region-trust-strict"]))
+        eu, us = both.ready()
+        for r in (eu, us):
+            r.do("PUT", "users/root", dict(roles=["root"]))
+            r.do("POST", "users/root?action=password", dict(password="root"))
+            r.cli("auth", "enable")
+            r.headers["authorization"] = ROOT
+            eu.do("PUT", "regions/" + r.name, dict(peers=r.peers))
+        both.settle()
+
+        def ask(token, path, body=None):
+            return request(us.vault, "POST" if body else "GET", "/v1/" + path, body,
+                           {"X-Vault-Token": token})
+
+        put(us, "db")
+        root = ask("", "auth/userpass/login/root", dict(password="root")).json["auth"]
+        root = root["client_token"]
+        ask(root, "sys/policies/acl/app", dict(policy='path "*" { capabilities = ["read"] }'))
+        app = ask(root, "auth/token/create", dict(policies=["app"])).json["auth"]["client_token"]
+        eventually(lambda: ask(app, "secret/data/db").status == 200)
+        with both.without(eu):
+            eventually(lambda: any(a["kind"] == "trust" for a in us.get("regions")["alarms"]))
+            self.assertIn("region-trust", ask(app, "secret/data/db").json["errors"][0])
+            self.assertEqual(ask(root, "secret/data/db").status, 200)
+        eventually(lambda: ask(app, "secret/data/db").status == 200)
+
+        # A holder of a share needs no account, and the alarm names the sealed region.
+        shares = new_shares(eu, renew=True)
+        self.assertIn("us has another seal key", eventually(lambda: seal_alarms(eu))[0])
+        self.assertIn("The leader of us is sealed", eventually(lambda: seal_alarms(us))[0])
+        for share in shares:
+            subprocess.run([confman_bin(), "seal", "unseal", "--share-file", "-", "--endpoint",
+                            us.door.endpoint], input=share, text=True, check=True)
+        self.assertTrue(reads(us, "db"))
+
+
+class Recovery(unittest.TestCase):
+    def test_a_rotation_at_the_old_home_undoes_nothing(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.join()
+        for path in ("deleted", "removed", "configured"):
+            put(eu, path)
+        both.settle()
+        with both.without(eu):
+            us.cli("region", "remove", "eu", "--force")
+            rotate_all(eu)
+            us.do("DELETE", "secrets/deleted")
+            us.do("DELETE", "secrets/removed?all=true")
+            us.do("POST", "secrets/configured?action=configure", dict(max_versions=3))
+            both.proxy.tell("heal")
+            eventually(lambda: eu.ask("GET", "config/k").status == 421)
+            eu.cli("region", "rejoin")
+        self.assertIn("an encrypted secret with the versions 1\n", eu.cli("region", "conflicts"))
+        self.assertIn("left: 3", eu.cli("region", "restore-all", "eu", status=1))
+        for path in ("deleted", "removed"):
+            self.assertEqual(us.ask("GET", "secrets/" + path).status, 404)
+        self.assertEqual(us.get("secrets/configured?metadata=true")["max_versions"], 3)
+        eu.cli("region", "restore-all", "eu", "--force")
+        eventually(lambda: reads(us, "deleted") and reads(us, "removed"))
+
+        backup = both.folder + "/backup.snap"
+        self.assertEqual(vault(us, "auth/token/create", policies=["app"]).status, 200)
+        us.cli("snapshot", "save", backup)
+        restored = subprocess.run([confman_bin(), "snapshot", "restore", backup, "--data-dir",
+                                   both.folder + "/restored"], capture_output=True, text=True)
+        self.assertIn("confman del --prefix confman/token/", restored.stdout)
+
+    def test_a_flag_write_whose_answer_is_lost_does_not_fail_its_own_condition(self):
+        three = self.enterContext(Federation(eu=1, us=1, ap=1))
+        eu, us, _ = three.join()
+        flag = dict(variants=dict(on=True, off=False), defaultVariant="on")
+        version = us.do("PUT", "flags/f", flag).json["version"]
+        three.settle()
+        three.proxy.tell("cut", eu.door.number, us.door.number)
+        answer = us.ask("PUT", "flags/f", dict(flag, state="DISABLED"), if_match='"%d"' % version)
+        self.assertIn(answer.status, (200, 202, 504), answer)

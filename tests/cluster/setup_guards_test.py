@@ -1,0 +1,98 @@
+"""Mistakes around init, join and --force-new-cluster that must cost neither data nor keys."""
+import json
+import os
+import ssl
+import subprocess
+import unittest
+import urllib.error
+import urllib.request
+
+import pytest
+
+from lib.backups import SECONDS, ask, confman
+from lib.machines import Site
+from lib.node import Node, confman_only, free_port
+
+pytestmark = pytest.mark.check
+
+FORCE = "--force-new-cluster"
+
+
+@confman_only
+class SetupGuards(unittest.TestCase):
+    def test_a_forgotten_force_drops_no_members(self):
+        node = self.enterContext(Node(args=["--listen-peers", "127.0.0.1:%d" % free_port()]))
+
+        def restart_and_count(*words):
+            node.stop()
+            node.args[2:] = words
+            node.start()
+            return len(json.loads(ask(node, "member", "list", "--json"))["members"])
+        restart_and_count(FORCE)
+        ask(node, "member", "add", "new", "--peer", "127.0.0.1:%d" % free_port(), "--learner")
+        beside = subprocess.run([w for w in node.command() if w != FORCE], capture_output=True,
+                                text=True, timeout=SECONDS, check=False)
+        self.assertIn("in use", beside.stderr)
+        self.assertEqual(restart_and_count(FORCE), 2)
+        with open(node.log_path, encoding="utf-8") as log:
+            self.assertIn("was already carried out", log.read())
+        self.assertEqual(restart_and_count(), 2)
+        self.assertEqual(restart_and_count(FORCE), 1)
+
+    def test_a_failed_join_does_not_claim_later_files(self):
+        site = self.enterContext(Site())
+        first, second = site.machine("first"), site.machine("second")
+        token = first.init()
+        second.join(token, status=3)    # no server runs
+        os.makedirs(second.dir, exist_ok=True)
+        open(second.path("unfinished"), "ab").close()   # as after an answer that was lost
+        with Node() as node:
+            ask(node, "snapshot", "save", os.path.join(site.folder, "backup"))
+        confman("snapshot", "restore", os.path.join(site.folder, "backup"),
+                "--data-dir", second.path("data"))
+        identity = second.read("data/identity")
+        for words in (["init"], ["join", token]):
+            self.assertIn("in use", second.run(*words, *second.options(), status=1).stderr)
+        self.assertEqual(second.read("data/identity"), identity)
+
+    def test_an_interrupted_init_can_be_repeated(self):
+        machine = self.enterContext(Site()).machine("first")
+        os.makedirs(machine.path("data"))
+        for name in ("unfinished", "confman.yaml.new", "seal.key", "data/identity"):
+            open(machine.path(name), "wb").close()
+        machine.run("init", *machine.options(), "--set", "force-new-cluster=true", status=2)
+        self.assertTrue(machine.init())
+
+    def test_a_server_without_managed_tls_keeps_its_seal_key(self):
+        site = self.enterContext(Site())
+        seal = os.path.join(site.folder, "seal")
+        with open(seal, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as f:
+            f.write(os.urandom(32))
+        node = Node(tls=True)
+        node.args = ["--seal-key-file", seal, "--advertise-client", node.url]
+        self.enterContext(node)
+
+        def post(route, **body):
+            request = urllib.request.Request(node.url + "/v1/cluster/" + route,
+                                             json.dumps(body).encode(),
+                                             {"content-type": "application/json"})
+            try:
+                answer = urllib.request.urlopen(
+                    request, timeout=SECONDS, context=ssl.create_default_context(cafile=node.cert))
+            except urllib.error.HTTPError as refusal:
+                answer = refusal
+            with answer:
+                return json.load(answer)
+        csr = subprocess.run("openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes "
+                             "-subj /CN=new -keyout key".split(), cwd=site.folder, check=True,
+                             capture_output=True, text=True).stdout
+        post("ca")
+        join = {"token": post("tokens")["token"], "csr": csr, "name": "new", "host": "127.0.0.1",
+                "peer_port": free_port()}
+        for bad in ({"csr": "x"}, {"csr": "x" * 200000}, {"token": "x" * 5000}, {"host": "a,b"},
+                    {"host": ":::"}, {"peer_port": 65536}, {"name": "a\n"}):
+            self.assertIn(post("join", **{**join, **bad})["status"], (400, 401, 403), bad.keys())
+        answer = post("join", **join)
+        self.assertNotIn("seal_key", list(answer))
+        self.assertIn("--managed-tls-dir", answer["detail"])
+        self.assertIn("certificate", post("join", **join, own_seal=True))

@@ -1,0 +1,18 @@
+"""Reads commands from the manual's pages, so that a test runs what the reader would."""
+import os
+import re
+
+from lib.node import ROOT
+
+BLOCK = re.compile(r"^```sh\n(.*?)^```$|(?<=\n\n)((?: {4}[^\n]+\n)+)", re.M | re.S)
+
+
+def commands(page, heading, word):
+    """The lines of the first code block that has `word`, in the section with this heading."""
+    with open(os.path.join(ROOT, "docs", page), encoding="utf-8") as f:
+        section = re.search(r"^#+ %s\n(.*?)(?=^#+ |\Z)" % re.escape(heading), f.read(), re.M | re.S)
+    assert section, "%s has no section %r" % (page, heading)
+    for fenced, indented in BLOCK.findall(section[0]):
+        if word in fenced + indented:
+            return [line.strip() for line in (fenced + indented).replace("\\\n", "").splitlines()]
+    raise AssertionError("%s, %r has no code block with %r" % (page, heading, word))

@@ -1,0 +1,199 @@
+"""An approval holds for the values that its draft brings under a guard, and while its author is
+entitled to it. Changes of users and roles report what they did."""
+import datetime
+import subprocess
+import unittest
+
+import pytest
+
+from lib.fleet import QUICK, SECONDS, Program, ask
+from lib.node import Node, confman_bin, confman_only, wait_until
+
+OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+ON = dict(OFF, defaultVariant="on")
+
+
+@confman_only
+class ApprovalTest(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.node = Node(args=[*QUICK, "--bcrypt-cost", "4"])
+        cls.node.start()
+        cls.addClassCleanup(cls.node.close)
+        for user in ("root", "rev"):
+            ask(cls.node.endpoint, "PUT", "/v1/users/" + user, {"roles": ["root"]})
+            ask(cls.node.endpoint, "POST", f"/v1/users/{user}?action=password", {"password": "pw"})
+        assert ask(cls.node.endpoint, "POST", "/v3/auth/enable", {})[0] == 200
+
+    def setUp(self):
+        """Each test has its own guarded environment, with a parent."""
+        self.prod = self._testMethodName[5:45]
+        self.base = self.prod + "-base"
+        self.call("PUT", "environments/" + self.prod, {"parent": self.base})
+
+    def call(self, method, path, body=None, code=None, user="root", **headers):
+        status, answer, _ = ask(self.node.endpoint, method, "/v1/" + path, body, user=user,
+                                **headers)
+        self.assertEqual(answer["code"] if status >= 400 else None, code, answer)
+        return answer
+
+    def cli(self, *args):
+        return subprocess.run([confman_bin(), *args, "--endpoint", self.node.endpoint, "--user",
+                               "root:pw"], capture_output=True, text=True, timeout=SECONDS)
+
+    def put(self, key, value, environment=None):
+        self.call("PUT", f"config/{key}?environment={environment or self.base}", {"value": value})
+
+    def put_flag(self, name, definition, code=None):
+        return self.call("PUT", f"flags/{name}?environment={self.base}", definition, code)
+
+    def put_rules(self, **rules):
+        self.call("POST", "txn?environment=" + self.base,
+                  {"changes": [{"kind": "flagset", "value": {"$evaluators": rules}}]})
+
+    def guard(self):
+        for name, more in (("pay/", {}), ("pay", {"flags": True})):
+            self.call("PUT", "guards/" + name, dict(more, approvals=1, environments=[self.prod]))
+
+    def propose(self, *changes):
+        answer = self.call("POST", "drafts?environment=" + self.prod, {"changes": changes})
+        return "drafts/%d" % answer["id"]
+
+    def approved(self, *changes):
+        path = self.propose(*changes)
+        self.call("POST", path + ":approve", {}, user="rev")
+        return path
+
+    def assert_needs_new_approval(self, path):
+        refusal = self.call("POST", path + ":publish", {}, "draft_state")
+        self.assertIn("approved again", str(refusal))
+        self.assertTrue(self.call("GET", path)["reviews"][0]["outdated"])
+        self.call("POST", path + ":approve", {}, user="rev")
+        self.assertEqual(self.call("POST", path + ":publish", {})["approvals"]["given"], ["rev"])
+
+    def test_a_new_reference(self):
+        self.put("far", "reviewed")
+        self.put("near", "${far}")
+        self.guard()
+        path = self.approved({"key": "pay/url", "value": "${near}"})
+        self.put("far", "changed")
+        self.assertIn("inherits has changed since", self.cli("draft", "show", path[7:]).stdout)
+        self.assert_needs_new_approval(path)
+
+    def test_a_target_that_loses_its_override(self):
+        self.put("host", "other")
+        self.put("host", "reviewed", self.prod)
+        self.guard()
+        path = self.approved({"key": "pay/url", "value": "${host}"})
+        self.call("DELETE", "config/host?environment=" + self.prod)
+        self.assert_needs_new_approval(path)
+
+    def test_a_deleted_override(self):
+        self.put("pay/limit", 1, self.prod)
+        self.guard()
+        path = self.approved({"op": "delete", "key": "pay/limit"})
+        self.put("pay/limit", 99)
+        self.assert_needs_new_approval(path)
+
+    def test_a_new_parent(self):
+        self.put("pay/limit", 1, "next")
+        self.guard()
+        path = self.approved({"kind": "environment", "key": self.prod, "value": {"parent": "next"}})
+        self.put("pay/more", 2, "next")
+        self.assert_needs_new_approval(path)
+
+    def test_a_new_prerequisite_or_shared_rule(self):
+        self.put_flag("ground", OFF)
+        self.put_rules(staff={"var": "staff"})
+        self.guard()
+        needs = dict(OFF, prerequisites=[{"flag": "ground", "variant": "on"}])
+        path = self.approved({"kind": "flag", "key": "pay-a", "value": needs})
+        self.put_flag("ground", ON)
+        self.assert_needs_new_approval(path)
+        ruled = dict(OFF, targeting={"if": [{"$ref": "staff"}, "on", "off"]})
+        path = self.approved({"kind": "flag", "key": "pay-b", "value": ruled})
+        self.put_rules(staff={"var": "staff"}, unrelated={"var": "x"})
+        self.assertEqual(self.call("GET", path)["approvals"]["given"], ["rev"])
+        self.put_rules(staff={"var": "anybody"})
+        self.assert_needs_new_approval(path)
+
+    def test_values_that_are_already_guarded(self):
+        self.put("host", "a")
+        self.put("port", "1")
+        self.put("pay/url", "${host}:${port}")
+        self.guard()
+        drafts = [self.approved({"key": key, "value": "2"}) for key in ("host", "port")]
+        for path in drafts:
+            self.call("POST", path + ":publish", {})
+
+    def test_a_running_rollout(self):
+        self.put("host", "reviewed")
+        self.put("same", "x", self.prod)
+        self.put("pay/url", "old")
+        self.guard()
+        program = Program([self.node.endpoint], self.prod, "shop; instance=1", user="root")
+        self.addCleanup(program.close)
+        for changes, state, why in ((True, "held", "approved again"), (False, "done", "")):
+            draft = self.approved({"key": "pay/url", "value": "${host}${same}"},
+                                  {"key": "same", "value": "x"})
+            plan = {"draft": int(draft[7:]), "waves": [{}], "bake_s": 0, "gates": [{"person": 1}]}
+            path = "rollouts/%d" % self.call("POST", "rollouts", plan)["id"]
+            if changes:
+                self.put("host", "changed")
+            self.call("POST", path + ":approve", {}, user="rev")
+            wait_until(lambda path=path, state=state, why=why:
+                       (r := self.call("GET", path))["state"] == state and why in r.get("why", ""),
+                       SECONDS, state)
+            if changes:
+                self.call("POST", path + ":abort", {})
+
+    def test_a_kill_switch_two_flags_away(self):
+        self.put_flag("ground", {"enabled": True})
+        self.put_flag("mid", {"enabled": True,
+                              "prerequisites": [{"flag": "ground", "variant": "on"}]})
+        self.put_flag("pay-new", dict(ON, targeting={"if": [{"var": "beta"}, "on", "off"]},
+                                      prerequisites=[{"flag": "mid", "variant": "on"}]))
+        self.guard()
+        refusal = self.put_flag("ground", {"enabled": False}, "guard_approvals")
+        self.assertIn("disable that flag first", str(refusal))
+
+    def account(self, name):
+        """Creates a service account. Returns the arguments of `call` that authenticate as it."""
+        self.call("PUT", "service-accounts/" + name, {"roles": ["root"]})
+        key = self.call("POST", f"service-accounts/{name}?action=key", {})["key"]
+        return {"user": None, "authorization": "Bearer " + key}
+
+    def disable(self, name, disabled=True):
+        self.call("PUT", "service-accounts/" + name, {"roles": ["root"], "disabled": disabled})
+
+    def test_a_disabled_approver(self):
+        self.guard()
+        path = self.propose({"key": "pay/limit", "value": 1})
+        self.call("POST", path + ":approve", {}, **self.account("bot"))
+        self.disable("bot")
+        self.call("POST", path + ":publish", {}, "draft_state")
+        self.disable("bot", False)
+        self.call("POST", path + ":publish", {})
+
+    @pytest.mark.check
+    def test_a_disabled_scheduler(self):
+        account = self.account("cron")
+        path = self.propose({"key": "later", "value": 1})
+        at = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=5)
+        self.call("POST", path + ":schedule", {"at": at.strftime("%Y-%m-%dT%H:%M:%SZ")}, **account)
+        self.disable("cron")
+        if self.call("GET", path)["state"] == "published":
+            self.skipTest("the draft was due before the account was disabled")
+        wait_until(lambda: self.call("GET", path)["state"] != "scheduled", SECONDS, "the due time")
+        self.assertEqual(self.call("GET", path)["state"], "failed")
+
+    def test_a_mistyped_role(self):
+        grant = ("typo", "--environment", "default", "--verbs", "read")
+        self.assertEqual(self.cli("role", "revoke", *grant).returncode, 1)
+        self.assertIn("did not exist and was created", self.cli("role", "grant", *grant).stderr)
+        self.assertEqual(self.cli("role", "grant", *grant).stderr, "")
+        self.assertEqual(self.cli("role", "revoke", *grant).returncode, 0)
+
+    def test_a_password_that_cannot_be_stored(self):
+        self.assertEqual(self.cli("user", "add", "cert", "--no-password").returncode, 0)
+        self.call("POST", "users/cert?action=password", {"password": "pw"}, "bad_request")

@@ -1,0 +1,98 @@
+"""A write that leaves a guarded value the same cannot change what its clients get: not through a
+running rollout, and not through a reference."""
+import unittest
+
+from lib.fleet import QUICK, SECONDS, Program, ask
+from lib.node import Node, confman_only, wait_until
+
+OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+
+
+@confman_only
+class GuardStagedTest(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.node = Node(args=[*QUICK])
+        cls.node.start()
+        cls.addClassCleanup(cls.node.close)
+
+    def setUp(self):
+        """Each test has its own chain of environments: base, staging, prod."""
+        self.base, self.staging, self.prod, self.other = (
+            self._testMethodName[5:40] + suffix for suffix in ("-b", "-s", "-p", "-o"))
+        self.call("PUT", "environments/" + self.staging, {"parent": self.base})
+        self.call("PUT", "environments/" + self.prod, {"parent": self.staging})
+
+    def call(self, method, path, body=None, code=None):
+        status, answer, _ = ask(self.node.endpoint, method, "/v1/" + path, body)
+        self.assertEqual(answer["code"] if status >= 400 else None, code, answer)
+        return answer
+
+    def put(self, environment, key, value, code=None):
+        self.call("PUT", f"config/{key}?environment={environment}", {"value": value}, code)
+
+    def guard(self, **fields):
+        self.call("PUT", "guards/", dict(fields or {"approvals": 1}, flags=True,
+                                         environments=[self.prod]))
+        self.addCleanup(self.call, "DELETE", "guards/")
+
+    def roll_out(self, environment, **change):
+        """Starts a rollout, and waits until everybody has its value."""
+        program = Program([self.node.endpoint], environment, "shop; instance=1")
+        self.addCleanup(program.close)
+        plan = {"changes": [change], "waves": [{}], "bake_s": 3600}
+        path = "rollouts/%d" % self.call("POST", "rollouts?environment=" + environment, plan)["id"]
+        wait_until(lambda: self.call("GET", path)["wave"] == 1, SECONDS, "the first wave")
+        return path
+
+    def assert_waits_for(self, rollout, method, path, body=None):
+        refusal = self.call(method, path, body, "rollout_overlaps")
+        self.assertIn("rollout " + rollout.split("/")[1], str(refusal))
+        self.call("POST", rollout + ":abort", {})
+        self.call(method, path, body)
+
+    def test_a_deleted_override(self):
+        for environment in (self.base, self.staging):
+            self.put(environment, "limit", 1)
+        self.guard(rollout=True)
+        rollout = self.roll_out(self.base, key="limit", value=2)
+        self.assert_waits_for(rollout, "DELETE", "config/limit?environment=" + self.staging)
+
+    def test_a_deleted_override_of_a_flag(self):
+        for environment in (self.base, self.staging):
+            self.call("PUT", "flags/beta?environment=" + environment, OFF)
+        self.guard()
+        rollout = self.roll_out(self.base, kind="flag", key="beta",
+                                value=dict(OFF, defaultVariant="on"))
+        self.assert_waits_for(rollout, "DELETE", "flags/beta?environment=" + self.staging)
+
+    def test_a_new_parent_in_which_a_key_is_being_created(self):
+        self.call("PUT", "environments/" + self.other, {"parent": self.base})
+        self.guard()
+        rollout = self.roll_out(self.other, key="new", value=1)
+        self.assert_waits_for(rollout, "PUT", "environments/" + self.staging,
+                              {"parent": self.other})
+
+    def test_an_approved_reference(self):
+        self.put(self.other, "host", "reviewed")
+        self.guard(approvals=1, author_may_approve=True)
+        rollout = self.roll_out(self.other, key="host", value="unreviewed")
+        changes = [{"key": "url", "environment": self.prod, "value": "${%s:host}" % self.other}]
+        draft = "drafts/%d" % self.call("POST", "drafts", {"changes": changes})["id"]
+        self.call("POST", draft + ":approve", {})
+        self.assert_waits_for(rollout, "POST", draft + ":publish", {})
+
+    def test_a_dependency_from_before_the_rollout(self):
+        self.put(self.base, "host", "a")
+        self.put(self.base, "url", "${host}")
+        self.guard(rollout=True)
+        rollout = self.roll_out(self.base, key="host", value="b")
+        self.put(self.staging, "url", "${host}")
+        self.call("POST", rollout + ":abort", {})
+
+    def test_an_edit_that_resolves_to_the_same(self):
+        self.put(self.base, "host", "a")
+        self.put(self.base, "url", "a")
+        self.guard()
+        self.put(self.base, "url", "${host}", "guard_approvals")
+        self.put(self.staging, "url", "a")

@@ -1,0 +1,168 @@
+"""A full store refuses ordinary writes, but keeps a reserve for emergencies in every protocol."""
+import datetime
+
+import pytest
+
+from lib.command import CommandTest
+from lib.node import wait_until
+from lib.protocols import Exchange, add_listeners, b64
+from lib.seal import sealed_node
+
+FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
+EUREKA = "/eureka/apps/SHOP"
+SECONDS = 30
+
+
+@pytest.mark.check
+class Reserve(CommandTest):
+    def setUp(self):
+        self.headers = {}
+
+    def start(self, *args):
+        node = sealed_node(args=args)
+        add_listeners(node)
+        self.node = self.enterContext(node)
+
+    def ask(self, api, method, path, body=None, **headers):
+        return Exchange(self.node.ports[api], method, path, body, headers or self.headers,
+                        SECONDS).read()
+
+    def ok(self, *request, **headers):
+        answer = self.ask(*request, **headers)
+        self.assertLess(answer.status, 300, (request, answer.body))
+        return answer
+
+    def refused(self, *request):
+        answer = self.ask(*request)
+        self.assertEqual(answer.status, 507, (request, answer.body))
+
+    def metric(self, name):
+        lines = self.ok("rest", "GET", "/metrics").body.decode().splitlines()
+        return next(float(line.split()[1]) for line in lines if line.startswith(name + " "))
+
+    def login(self):
+        answer = self.ok("rest", "POST", "/v1/login", dict(user="root", password="secret"))
+        return {"Authorization": "Bearer " + answer.json["token"]}
+
+    def register(self, service, ttl_s=0):
+        body = dict(service=service, port=80, ttl_s=ttl_s)
+        return self.ok("rest", "POST", "/v1/register", body).json["instance_id"]
+
+    def instances(self, service):
+        return len(self.ok("rest", "GET", "/v1/services/" + service).json)
+
+    def fill(self):
+        wait_until(lambda: self.ask("rest", "PUT", "/v1/keys/fill", bytes(500000)).status == 507,
+                   SECONDS, "the store is full")
+        self.assertEqual(self.metric("confman_nospace"), 1)
+
+    def prepare_services(self):
+        self.ok("rest", "PUT", "/v1/flags/checkout", FLAG)
+        self.ids = {name: self.register(name, 600) for name in ("fails", "leaves", "rests")}
+        self.ok("consul", "PUT", "/v1/agent/service/register",
+                dict(Name="web", Check=dict(TTL="600s", Status="passing")))
+        self.ok("rest", "POST", EUREKA, dict(instance=dict(
+            instanceId="one", hostName="one", app="SHOP", ipAddr="127.0.0.1", status="UP",
+            dataCenterInfo=dict(name="MyOwn"))))
+
+    def check_services(self):
+        self.ok("rest", "POST", "/v1/txn", dict(change_log="outage", changes=[
+            dict(kind="flag", key="checkout", value=dict(FLAG, state="DISABLED"))]))
+        self.assertIn(b"DISABLED", self.ok("rest", "GET", "/v1/flags/checkout").body)
+        self.ok("rest", "POST", "/v1/heartbeat",
+                dict(instance_id=self.ids["fails"], status="critical"))
+        self.ok("rest", "POST", "/v1/deregister", dict(instance_id=self.ids["leaves"]))
+        self.ok("rest", "PUT", "/v1/maintenance", dict(instance_id=self.ids["rests"], on=True))
+        self.ok("consul", "PUT", "/v1/agent/check/fail/service:web")
+        self.assertEqual([self.instances(name) for name in (*self.ids, "web")], [0] * 4)
+        self.ok("consul", "PUT", "/v1/agent/service/deregister/web")
+        self.ok("rest", "DELETE", EUREKA + "/one")
+        self.refused("rest", "POST", "/v1/register", dict(service="new", port=80))
+
+    def prepare_the_rest(self):
+        self.cli("mesh", "init")
+        self.cli("secret", "put", "db", "password=x")
+        self.ok("rest", "PUT", "/v1/config/old", dict(value=1))
+        self.ok("rest", "PUT", "/v1/users/root", dict(roles=["root"]))
+        self.ok("rest", "POST", "/v1/users/root?action=password", dict(password="secret"))
+        self.cli("auth", "enable")
+        self.headers = self.login()
+        self.ok("rest", "PUT", "/v1/service-accounts/ci", dict(roles=[]))
+        self.sessions = [self.ok("consul", "PUT", "/v1/session/create", {}).json["ID"]
+                         for _ in range(2)]
+        for i, session in enumerate(self.sessions):
+            self.assertTrue(self.ok("consul", "PUT", f"/v1/kv/lock{i}?acquire={session}").json)
+        self.token = self.ok("vault", "POST", "/v1/auth/token/create",
+                             dict(ttl="1h")).json["auth"]["client_token"]
+
+    def check_the_rest(self):
+        self.assertTrue(self.ok("consul", "PUT", "/v1/kv/lock0?release=" + self.sessions[0]).json)
+        self.ok("consul", "PUT", "/v1/session/destroy/" + self.sessions[1])
+        for key in ("lock0", "lock1"):
+            self.assertFalse(self.ok("consul", "GET", "/v1/kv/" + key).json[0].get("Session"))
+        self.ok("vault", "POST", "/v1/auth/token/renew", dict(token=self.token))
+        self.ok("vault", "POST", "/v1/auth/token/revoke", dict(token=self.token))
+        self.ok("vault", "POST", "/v1/secret/delete/db", dict(versions=[1]))
+        self.ok("vault", "POST", "/v1/secret/destroy/db", dict(versions=[1]))
+        self.ok("rest", "PUT", "/v1/service-accounts/ci", dict(roles=[], disabled=True))
+        self.ok("rest", "POST", "/v1/mesh/revoke", dict(serial="4" * 32))
+        self.ok("rest", "POST", "/v1/txn", dict(change_log="make room",
+                                                changes=[dict(op="delete", key="old")]))
+        other = self.login()
+        self.ok("rest", "POST", "/v1/logout", **other)
+        self.assertEqual(self.ask("rest", "GET", "/v1/config", **other).status, 401)
+
+    def check_refusals(self):
+        self.refused("rest", "PUT", "/v1/flags/checkout", FLAG)
+        self.refused("rest", "PUT", "/v1/config/new", dict(value=1))
+        self.refused("rest", "PUT", "/v1/service-accounts/new", dict(roles=[]))
+        for api, method, path, body in (
+                ("vault", "POST", "/v1/secret/data/db", dict(data=dict(password="y"))),
+                ("consul", "PUT", "/v1/kv/lock0", b"x"),
+                # etcd's clients get no reserve, whichever keys they write.
+                ("rest", "POST", "/v3/kv/txn", dict(success=[dict(request_put=dict(
+                    key=b64("confman/health/x"), value=b64("{}")))]))):
+            self.assertRegex(self.ask(api, method, path, body).body, b"space exceeded", path)
+
+    def check_emergencies(self):
+        self.prepare_services()
+        self.prepare_the_rest()
+        self.fill()
+        self.check_services()
+        self.check_the_rest()
+        self.check_refusals()
+        self.assertGreater(self.metric("confman_reserve_used_bytes"), 0)
+
+    def test_at_the_memory_limit(self):
+        self.start("--store-bytes-max", "8000000")
+        self.check_emergencies()
+
+    def test_under_the_nospace_alarm_and_after_replaying_the_log(self):
+        self.start("--quota-backend-bytes", "2000000")
+        self.check_emergencies()
+        self.node.kill()
+        self.node.start()
+        self.headers = self.login()
+        self.assertIn(b"DISABLED", self.ok("rest", "GET", "/v1/flags/checkout").body)
+        self.assertEqual(self.metric("confman_nospace"), 1)
+
+    def test_under_a_quota_on_all_keys(self):
+        self.start()
+        self.prepare_services()
+        self.cli("quota", "set", "prefix", "", "--max-bytes", "1")
+        self.check_services()
+
+    def test_the_reserve_is_limited_and_compaction_refills_it(self):
+        self.start("--quota-backend-bytes", "2000000")
+        self.fill()
+
+        def switch_off():
+            padding = datetime.datetime.now().isoformat() + "x" * 60000
+            flag = dict(FLAG, state="DISABLED", metadata=dict(padding=padding))
+            return self.ask("rest", "PUT", "/v1/flags/large", flag).status
+        statuses = [switch_off() for _ in range(300)]
+        self.assertEqual((statuses[1], statuses[250], statuses[-1]), (200, 200, 507))
+        self.assertLessEqual(self.metric("confman_reserve_used_bytes"), 16 << 20)
+        revision = self.metric("etcd_debugging_mvcc_current_revision")
+        self.cli("compact", "%d" % revision)
+        wait_until(lambda: switch_off() == 200, SECONDS, "the reserve has room again")

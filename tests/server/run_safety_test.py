@@ -1,0 +1,100 @@
+"""`confman run` keeps a working application up, stops all of it, and caches only what ran well."""
+import os
+import shutil
+
+import pytest
+
+from lib.node import free_port, wait_until
+from lib.seal import make_key
+from lib.secret_kit import APPLICATION, SecretsCase, read_lines
+
+PRINT = 'echo "$HOST $PASSWORD"'
+
+
+@pytest.mark.check
+class RunSafetyTest(SecretsCase):
+    def once(self, *options, script=PRINT, offline=False):
+        """Returns the exit status, the output and the messages."""
+        process = self.start(*options, *(("--timeout", "1") if offline else ()), script=script,
+                             endpoint="127.0.0.1:%d" % free_port() if offline else None)
+        output, messages = process.communicate(timeout=60)
+        return process.returncode, output.strip(), messages
+
+    def test_a_value_that_fails_is_not_cached(self):
+        cache = ("--cache-file", os.path.join(self.folder, "cache"))
+        self.config("host", "good")
+        process = self.start(*cache, script='[ "$HOST" = good ] || exit 1;' + APPLICATION)
+        wait_until(lambda: os.path.exists(cache[1]), 60, "the values are cached")
+        self.config("host", "bad")
+        self.assertEqual(process.wait(60), 1)
+        self.assertEqual(self.once(*cache, script="exit 1")[0], 1)
+        self.assertEqual(self.once(*cache, offline=True)[:2], (0, "good -"))
+
+    def test_secrets_in_the_cache(self):
+        path = os.path.join(self.folder, "cache")
+        cache = ("--cache-file", path)
+        keyed = (*cache, "--cache-key-file", make_key(self.folder, "key"))
+        self.rotate("hunter2")
+        self.config("password", self.reference())
+        self.config("host", "db")
+        self.assertEqual(self.once(*keyed)[:2], (0, "db hunter2"))
+        for name in path, path + ".secrets":
+            self.assertEqual(os.stat(name).st_mode & 0o777, 0o600)
+            with open(name, "rb") as f:
+                self.assertNotIn(b"hunter2", f.read())
+        self.assertEqual(self.once(*keyed, offline=True)[:2], (0, "db hunter2"))
+        status, output, messages = self.once(
+            *cache, "--cache-key-file", make_key(self.folder, "other"), offline=True)
+        self.assertEqual((status, output), (3, ""))
+        self.assertIn("another key", messages)
+        self.assertIn("contains a secret", messages)
+        self.config("host", "new")
+        self.once(*cache)
+        self.assertFalse(os.path.exists(path + ".secrets"), "it would be out of date")
+        self.assertEqual(self.once(*cache, "--map", self.id_ + "/password=", offline=True)[:2],
+                         (0, "new -"))
+
+    def test_a_failed_write_changes_nothing(self):
+        first, folder = os.path.join(self.folder, "first"), os.path.join(self.folder, "etc")
+        os.mkdir(folder)
+        self.config("a", "old")
+        self.config("b", "old")
+        self.start("--file", "%s/a=%s" % (self.id_, first),
+                   "--file", "%s/b=%s/second" % (self.id_, folder))
+        self.await_states(("running", False))
+        self.await_line("start app - -")
+        shutil.rmtree(folder)
+        self.config("a", "new")
+        self.await_states(("failed", False))
+        self.assertEqual((read_lines(self.log), read_lines(first)), (["start app - -"], ["old"]))
+        self.assertEqual(sorted(os.listdir(self.folder)), ["first", "log"])
+        os.mkdir(folder)
+        self.await_states(("running", False))
+        self.assertEqual(read_lines(first), ["new"])
+
+    def test_all_processes_stop_before_the_next_start(self):
+        server = os.path.join(self.folder, "server")
+        with open(server, "w", encoding="utf-8") as f:
+            f.write(APPLICATION.replace("trap '", "trap 'sleep 0.3; "))
+        self.config("host", "old")
+        process = self.start(script='sh %s; echo "the server has ended"' % server)
+        self.await_line("start app old -")
+        self.config("host", "new")
+        self.await_line("start app new -")
+        process.terminate()
+        process.wait(60)
+        self.assertEqual(read_lines(self.log),
+                         ["start app old -", "stop app", "start app new -", "stop app"])
+
+    def test_unknown_environment(self):
+        self.call("PUT", "/v1/environments/empty", {"parent": "default"})
+        self.call("PUT", "/v1/config/elsewhere?environment=implicit", {"value": 1})
+        self.assertIn('there is no environment "prd"', self.once("--environment", "prd")[2])
+        for name in "empty", "implicit", "default":
+            self.assertEqual(self.once("--environment", name), (0, "- -", ""))
+
+    def test_options_that_would_do_nothing(self):
+        for options in (("--spread", "1s"), ("--follow-secrets", "--on-change", "none"),
+                        ("--follow-secrets", "--spread", "169h"), ("--cache-key-file", self.log),
+                        ("--cache-file", self.log, "--cache-key-file", self.log)):
+            self.assertEqual(self.once(*options)[:2], (2, ""), options)

@@ -1,0 +1,197 @@
+"""The order and names of Spring's property sources, labels, merged files, and how `import spring`
+reads files. spring_differ.py checks the same rules against Spring's own server."""
+import json
+import re
+import subprocess
+import tempfile
+
+import pytest
+import yaml
+
+from lib.node import ServerTest, confman_bin, confman_only, wait_until
+from lib.sink_targets import SECONDS, ask, cli
+from lib.spring_repository import PROPERTIES_FILE, YAML_FILE, properties, write_repository
+from lib.web import curl
+
+
+class SpringCase(ServerTest):
+    def put(self, environment, values):
+        ask(self.node, "/v1/import?format=json&environment=" + environment, values)
+
+    def declare(self, environment, **record):
+        ask(self.node, "/v1/environments/" + environment, record, "PUT")
+
+    def get(self, path, *options, status=200):
+        answer = curl(self.node.url + "/spring/" + path, *options)
+        self.assertEqual(answer.status, status, answer.body)
+        return answer.body.decode()
+
+    def sources(self, path, *options):
+        return {s["name"]: s["source"]
+                for s in json.loads(self.get(path, *options))["propertySources"] if s["source"]}
+
+    def seen(self, path):
+        return properties(self.node.url + "/spring/" + path)
+
+
+@confman_only
+class SourcesTest(SpringCase):
+    def test_order_and_names(self):
+        self.declare("live", parent="default")
+        self.declare("eu", parent="live")
+        self.declare("metrics", parent="default")
+        for environment in ("default", "live", "eu", "metrics"):
+            self.put(environment, {"@o/shop/x": environment, "@o/application/x": environment})
+        self.assertEqual(list(self.sources("shop/eu,metrics/o")), [
+            "confman:shop-metrics", "confman:application-metrics", "confman:shop-eu",
+            "confman:application-eu", "confman:shop-eu (inherited from live)",
+            "confman:application-eu (inherited from live)", "confman:shop (inherited)",
+            "confman:application (inherited)"])
+        self.assertEqual(list(self.sources("shop/default/o")),
+                         ["confman:shop", "confman:application"])
+        self.assertEqual(self.seen("shop/eu,live,default/o"), {"x": "eu"})
+
+    def test_references_see_all_profiles(self):
+        self.put("default", {"refs/host": "dev", "refs/url": "db://${refs/host}"})
+        self.put("a", {"refs/host": "a"})
+        self.put("b", {"refs/other": "b"})
+        self.assertEqual(self.seen("refs/b,c,d,e,a,f")["url"], "db://a")
+        self.assertEqual(self.seen("refs/unknown")["url"], "db://dev")
+        self.declare("alone")
+        self.assertEqual(self.seen("refs/alone"), {})
+
+    def test_overridden_secrets_and_objects_are_left_out(self):
+        self.declare("child", parent="default")
+        self.put("default", {"keys/jwt": "${secret:secret/none#value}", "keys/o": {"a": 1}})
+        self.put("child", {"keys/jwt": "k", "keys/o": {"b": 2}})
+        self.assertEqual(self.sources("keys/child"), {"confman:keys-child": {"jwt": "k", "o.b": 2}})
+        for path in ("keys/other", "keys-other.yml", "keys-other.json", "keys-other.properties"):
+            answer = curl(self.node.url + "/spring/" + path)
+            self.assertNotIn(answer.status, (200, 404))
+            self.assertIn("keys/jwt", answer.json["detail"])
+
+    def test_labels(self):
+        self.declare("only", parent="default")
+        self.put("only", {"@feature/x/app/a": 1})
+        self.assertEqual(self.seen("app/only/feature(_)x"), {"a": 1})
+        self.assertEqual(self.seen("other/default/feature(_)x"), {})
+        self.assertEqual(self.get("feature(_)x/app-only.properties"), "a: 1")
+        self.get("app/only/develop", status=404)
+        self.get("app/only/main/nginx.conf", status=404)
+
+    def test_merged_files(self):
+        text = "no: \"a\"\n\\ \x85\u2028ü"
+        self.put("default", {"my-app/list": [1, 2, 3], "my-app/log/org/x": "on", "my-app/t": text,
+                             "my-app/url": "$${log.org}/$${none:$${list[0].a}}/$${none}"})
+        self.put("files", {"my-app/list": [{"a": 1.5}], "my-app/log/org": "INFO"})
+        expected = {"list": [{"a": 1.5}], "log": {"org": "INFO", "org.x": "on"}, "t": text,
+                    "url": "INFO/1.5/${none}"}
+        self.assertEqual(json.loads(self.get("my-app-files.json")), expected)
+        self.assertEqual(yaml.safe_load(self.get("main/my-app-files.yaml")), expected)
+        lines = self.get("my-app-files.properties?resolvePlaceholders=false").split("\n")
+        self.assertEqual(len(lines), 5)
+        self.assertIn("url: ${log.org}/${none:${list[0].a}}/${none}", lines)
+        self.assertEqual(self.get("nobody-files.yml"), "{}")
+
+    @pytest.mark.check
+    def test_merged_files_are_limited(self):
+        doubling = {"k%d" % i: "$${k%d}" % (i + 1) * 2 for i in range(50)}
+        for i, (values, status) in enumerate((
+                ({"a": "$${b}", "b": "$${a}"}, 400), ({"a" + ".a" * 70: 1}, 400),
+                ({"a[0]": 1, "a.b": 2}, 400), ({"a[99999999999]": 1}, 413), (doubling, 413))):
+            self.put("default", {"bad%d/%s" % (i, name): value for name, value in values.items()})
+            self.get("bad%d-default.yml" % i, status=status)
+
+
+@confman_only
+class PermissionTest(SpringCase):
+    def test_a_role_for_one_environment(self):
+        self.put("default", {"shop/a": "dev", "shop/b": "dev"})
+        self.put("prod", {"shop/a": "prod"})
+        for words in (("user", "add", "root:r"), ("user", "grant-role", "root", "root"),
+                      ("user", "add", "app:p"), ("role", "add", "app"),
+                      ("user", "grant-role", "app", "app"),
+                      ("role", "grant-permission", "app", "read", "confman/config/prod/",
+                       "--prefix"), ("auth", "enable")):
+            cli(self.node, *words)
+        self.assertEqual(self.get("shop-prod.json", "-u", "root:r"), '{"a":"prod","b":"dev"}')
+        self.assertEqual(self.sources("shop/prod", "-u", "app:p"),
+                         {"confman:shop-prod": {"a": "prod"}})
+        for path in ("shop/prod,default", "shop-default.yml", "shop-prod,other.properties"):
+            self.get(path, "-u", "app:p", status=403)
+
+
+@confman_only
+class ImportTest(SpringCase):
+    def bring(self, label, files, status=0):
+        with tempfile.TemporaryDirectory() as folder:
+            return cli(self.node, "import", "spring", "--below", "@%s/" % label,
+                       write_repository(folder, files, encoding="latin-1"), status=status)
+
+    def test_yaml(self):
+        self.bring("yaml", {"shop.yml": YAML_FILE})
+        found = self.seen("shop/default/yaml")
+        for name, expected in (
+                ("numbers", [8, -8, "08", 1000, 750, 31, 3, "0o17", 5, 0,
+                             123456789012345678901234567890]),
+                ("reals", [1000.0, 1.1, 0.5, 1.0, -10.5, 90.5, 1e10, 0.0001, 0.001, 100.0,
+                           "Infinity", "NaN", "1.2.3"]),
+                ("words", [True, False, True, False, "y", "", "", "2024-01-02", "010", "010",
+                           "café"])):
+            self.assertEqual(repr([found["t.%s[%d]" % (name, i)] for i in range(len(expected))]),
+                             repr(expected))
+        self.assertEqual({name: found[name] for name in found if re.match("t.(key|mer|sec)", name)},
+                         {"t.keys[1]": "a", "t.keys[8]": "b", "t.keys[true]": "c",
+                          "t.keys[1.5]": "d", "t.keys.2": "e", "t.keys[a.b]": "f",
+                          "t.keys.a/b": "g", "t.merged.host": "h", "t.merged.port": 2,
+                          "t.second": 2})
+        self.assertEqual(found["t.inner[0].meta[a.b]"], "x")
+
+    def test_properties(self):
+        said = self.bring("text", {"shop.yml": "a: 1", "shop-prod.properties": PROPERTIES_FILE,
+                                   "shop-dev.properties": "a=\xc3\xbc"})
+        self.assertIn("shop-dev.properties: looks like UTF-8", said)
+        self.assertEqual(self.seen("shop/prod/text"), {
+            "a": 1, "t.latin": "grüß", "t.utf8": "Ã¼", "t.escapes": "é\t\\ continued ",
+            "t.array[0]": "z", "t.array[1]": "b ", "t.array[2]": "c",
+            "t.blank name": "x", "t.bare": "", "t.continued": "a#---",
+            "t.conditional": "yes"})
+
+    def test_precedence(self):
+        only = "---\nspring.config.activate.on-profile: %s\n"
+        said = self.bring("order", {
+            "application.yml": only % "prod" + "a: shared-document",
+            "shop.yml": "a: own\nlist: [1, 2]\nd: own\n" + only % "prod"
+                        + "b: document\nc: document\n---\nc: later",
+            "shop.properties": "list[0]=3",
+            "application-prod.yml": "b: shared-file\nd: shared-file", "shop-dev.yml": "b: dev"})
+        self.assertEqual(self.seen("shop/prod/order"), {
+            "a": "shared-document", "b": "shared-file", "c": "document", "d": "shared-file",
+            "list[0]": "3"})
+        self.assertEqual(re.findall(r"(\S+): is set with on-profile", said), ["a", "c"])
+        self.assertEqual(re.findall(r"(\S+): is set for several profiles", said), ["b"])
+
+    @pytest.mark.check
+    def test_following_undoes_an_edit(self):
+        folder = write_repository(self.node.folder + "/followed", {"shop.yml": "a: 1"})
+        with subprocess.Popen([confman_bin(), "import", "spring", folder, "--follow", "--below",
+                               "@follow/", "--endpoint", self.node.endpoint], text=True,
+                              stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as follower:
+            try:
+                self.assertIn("following", follower.stderr.readline())
+                self.put("default", {"@follow/shop/a": 2})
+                wait_until(lambda: self.seen("shop/default/follow") == {"a": 1}, SECONDS, "undone")
+            finally:
+                follower.terminate()
+
+    def test_refusals(self):
+        for text, why in (("a: 1\na: 2", "line 2: the key a is repeated"), ("a: !x 1", "tags"),
+                          ("a: &a [*a]", "contains itself"), ("- 1", "not a mapping"),
+                          ("a: [", "line 2")):
+            self.assertIn(why, self.bring("bad", {"a.yml": text}, status=1))
+
+    @pytest.mark.soak
+    def test_aliases_are_limited(self):
+        text = "k0: &k0 x\n" + "".join("k%d: &k%d [*k%d, *k%d]\n" % (i + 1, i + 1, i, i)
+                                       for i in range(40))
+        self.assertIn("64 MiB", self.bring("bad", {"a.yml": text}, status=1))
