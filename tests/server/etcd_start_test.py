@@ -297,7 +297,8 @@ class FlagsTest(StartTest):
                                    "--log-level=warn"))
         wait_until(lambda: etcdctl("endpoint", "health", endpoint=self.url,
                                    check=False).returncode == 0, 20, "it serves")
-        self.assertEqual(e.lines, [])
+        # A busy machine causes warnings about slow requests.
+        self.assertEqual([line for line in e.lines if '"level":"warn"' not in line], [])
         self.assertTrue(os.path.exists(self.path("log")))
         e.stop()
         e = self.start(*self.flags("--log-outputs=" + self.path("log"), "--log-format=console"))

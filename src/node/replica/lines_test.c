@@ -72,6 +72,8 @@ static struct node *node_make(uint64_t cluster)
                                .incarnation = 10,
                                .peer_url = "127.0.0.1:1",
                                .events = &none,
+                               .greeting_ms = TIMEOUT_MS,
+                               .silence_ms = TIMEOUT_MS,
                                .again_max_ms = 60 };
     enum err e = peers_open(n, &o, why);
     region_conn_set_callbacks(n, &events);

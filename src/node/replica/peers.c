@@ -272,6 +272,7 @@ enum err peers_open(struct node *n, const struct peers_options *o, char *why)
     p->n = n;
     p->o = *o;
     p->o.greeting_ms = o->greeting_ms ? o->greeting_ms : PEER_GREETING_MS;
+    p->o.silence_ms = o->silence_ms ? o->silence_ms : PEER_SILENCE_MS;
     p->o.again_max_ms = o->again_max_ms ? o->again_max_ms : PEER_RETRY_MAX_MS;
     p->o.version_min = o->version_max ? o->version_min : PEER_VERSION_MIN;
     p->o.version_max = o->version_max ? o->version_max : PEER_VERSION;

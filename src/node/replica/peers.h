@@ -67,6 +67,7 @@ struct peers_options {
     /* If the host name in params.listen_peers does not lead to this machine yet, keep trying. */
     bool waits_for_name;
     int64_t greeting_ms;  /* 0 means PEER_GREETING_MS */
+    int64_t silence_ms;   /* 0 means PEER_SILENCE_MS */
     int64_t again_max_ms; /* 0 means PEER_RETRY_MAX_MS */
     /* Protocol versions. If version_max is 0, the range of this build is used. */
     uint8_t version_min, version_max;

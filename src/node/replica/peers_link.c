@@ -44,7 +44,7 @@ void link_open(struct link *l, struct node *n, int fd, struct tls *tls, void *ow
     peer_reader_open(&l->reader, &n->alloc);
     buf_open(&l->plain.buf, &n->alloc);
     buf_open(&l->wire.buf, &n->alloc);
-    tcp_keep(fd, PEER_SILENCE_MS);
+    tcp_keep(fd, n->state.replica->peers->o.silence_ms);
     loop_watch(n->loop, fd, LOOP_READ, on_ready, l);
     if (tls && tls_start(tls, &l->wire.buf) != ERR_OK)
         link_mark_broken(l, tls_why(tls));

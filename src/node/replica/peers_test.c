@@ -113,6 +113,7 @@ static bool node_free(struct node *n)
     return clean;
 }
 
+/* The long timeouts keep connections open while a busy machine does not run this process. */
 static struct peers_options options_of(int i)
 {
     uint64_t id = (uint64_t)i + 1;
@@ -121,6 +122,8 @@ static struct peers_options options_of(int i)
                                    .incarnation = id * 10,
                                    .peer_url = "127.0.0.1:1",
                                    .events = &all_events,
+                                   .greeting_ms = TIMEOUT_MS,
+                                   .silence_ms = TIMEOUT_MS,
                                    .again_max_ms = 60 };
 }
 
