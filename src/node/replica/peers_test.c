@@ -85,8 +85,8 @@ static void on_joined(struct node *n, uint64_t cluster, uint64_t member)
     seen_of(n)->member = member;
 }
 
-static const struct peers_events all_events = { on_frame, on_lost,   on_refused,
-                                                on_hello, on_joined, NULL };
+static const struct peers_events all_events = { on_frame,  on_lost, on_refused, on_hello,
+                                                on_joined, NULL,    NULL };
 static const struct peers_events no_events;
 
 /* ---- nodes ---- */
