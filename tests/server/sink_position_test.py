@@ -11,6 +11,7 @@ from lib.node import Node, confman_bin, free_port, wait_until
 from lib.sink_case import SinkCase, raw_put, values
 from lib.sink_targets import (SECONDS, MockKafka, Postgres, Receiver, Redis, Runner, ask, cli, put,
                               status_of)
+from lib.web import curl
 
 STAGE, BOTH = ("--set", "environments=stage"), ("--set", "environments=stage,prod")
 STATUS_KEY = b"confman/sink/one/status"
@@ -84,7 +85,8 @@ class ListedTarget(AnyTarget):
 
 
 def message(key, environment):
-    return json.dumps(dict(kind="config", key=key, environment=environment, value=7, version=1))
+    return json.dumps(dict(kind="config", key=key, environment=environment, value=7, version=1),
+                      separators=(",", ":"))
 
 
 @pytest.mark.check
@@ -110,6 +112,39 @@ class RedisTest(ListedTarget, PositionCase):
         put(self.node, "a", 2)
         self.sync()
         self.assertEqual(values(self.target), dict(a=2))
+
+    def test_compacted_sink_deletes_only_what_the_cluster_deleted_since(self):
+        """The other writer's entries look older than the position, and no comparison saw them."""
+        self.node.stop()
+        self.node.args += ["--history-keep", "1"]
+        put(self.node.start(), "moved", 1)
+        cli(self.node, "config", "delete", "moved")
+        for key in ("busy", "deleted"):
+            put(self.node, key, 1)
+        self.sync()
+        cli(self.node, "config", "delete", "deleted")
+        for value in (2, 3, 4):
+            revision = put(self.node, "busy", value)["revision"]
+        cli(self.node, "compact", str(revision))
+        for key in ("theirs", "moved"):
+            self.write_foreign(key, "default")
+            self.assertIn("such as " + key, self.sync(status=1))
+            self.target.client.delete(f"config:{key}:default")
+        self.sync()
+        self.assertEqual(values(self.target), dict(busy=4))
+
+    def test_interrupted_snapshot_keeps_the_data_of_another_writer(self):
+        for key in ("kept", "deleted"):
+            put(self.node, key, 1)
+        self.sync()
+        scope = self.target.client.get("confman:sink:one").rpartition(":")[0]
+        self.target.client.set("confman:sink:one", scope + ":snapshot-0123456789abcdef")
+        cli(self.node, "config", "delete", "deleted")
+        self.write_foreign("theirs", "default")
+        self.assertIn("such as theirs", self.sync(status=1))
+        self.target.client.delete("config:theirs:default")
+        self.sync()
+        self.assertEqual(values(self.target), dict(kept=1))
 
     def test_expiry_is_turned_off(self):
         put(self.node, "kept", 1)
@@ -206,6 +241,9 @@ class KafkaTest(ListedTarget, PositionCase):
         """A transaction would fence the sink that owns the topic."""
         put(self.node, "a", 1)
         self.sync()
+        for _ in range(1000):       # as the comparisons of an idle sink leave them
+            self.target.owner.produce("changes.position", "0", "barrier", partition=0)
+        self.produce("changes.position", "barrier", "0")
         before = self.position_records()
         with Node() as other:
             self.assertIn("another cluster", self.sync(node=other, status=1))
@@ -222,6 +260,23 @@ class KafkaTest(ListedTarget, PositionCase):
         self.sync()
         self.assertEqual(sorted(self.target.journal()),
                          [("default", "a", 1), ("default", "b", 1), ("default", "b", 2)])
+
+    @pytest.mark.check
+    def test_interrupted_repair_of_a_topic_that_is_no_longer_compared(self):
+        put(self.node, "a", 1)
+        self.sync()
+        producer = confluent_kafka.Producer({"bootstrap.servers": "127.0.0.1:%d" % self.target.port,
+                                             "partitioner": "murmur2_random"})
+        for value in ["x" * 900000] * 7 + [None]:   # the mock retains 5 MB
+            producer.produce(self.target.topic, value, "config/default/a")
+        self.assertEqual(producer.flush(SECONDS), 0)
+        for repairing in (0, 1):
+            status = dict(read_status(self.node), repairing=repairing)
+            raw_put(self.node, STATUS_KEY, json.dumps(status).encode())
+            self.sync()
+            self.assertEqual([read_status(self.node)[x] for x in ("repaired", "repairing")],
+                             [repairing, 0])
+        self.assertIn(b"confman_sinks_unchecked 1", curl(self.node.url + "/metrics").body)
 
 
 def read_status(node):

@@ -11,6 +11,7 @@ from lib.node import Node, confman_only, wait_until
 from lib.sink_case import FLAG, SinkCase, values
 from lib.sink_targets import (SECONDS, MockKafka, Postgres, Receiver, Redis, Runner, ask, cli,
                               private_file, put, status_of)
+from lib.web import curl
 
 pytestmark = pytest.mark.check
 
@@ -47,6 +48,9 @@ class ListedTarget:
                          dict(lost="private", edited="private", kept="newer", theirs="edit"))
         status = status_of(self.node, "one")
         self.assertEqual((status["repaired"], status["extra"]), (2, 1))
+        metrics = curl(self.node.url + "/metrics").body.decode().splitlines()
+        self.assertLessEqual({"confman_sink_repaired_entries 2", "confman_sink_extra_entries 1",
+                              "confman_sinks_unchecked 0"}, set(metrics))
         self.compact()
         self.assertIn("did not write, such as theirs", self.sync(status=1))
         self.sync("--resync")

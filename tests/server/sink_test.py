@@ -186,11 +186,16 @@ class RedisTest(SinkCase):
                       "role grant-permission r readwrite confman/sink/one/ --prefix",
                       "auth enable"):
             cli(self.node, *words.split())
+        root = ("--user", "root:p")
         ann, prod = ("--user", "ann:p"), ("--set", "environments=prod")
         self.assertIn("denied", self.sync(*ann, status=1))
         self.assertIn("denied", self.sync(*ann, *prod, name="two", status=1))
         self.assertEqual(self.target.client.keys(), [])
-        self.sync(*ann, *prod)
+        with Runner(self.node, "one", self.target, *ann, *prod) as runner:
+            for verb, state in (("grant", "running"), ("revoke", "failing"), ("grant", "running")):
+                cli(self.node, *f"role {verb} r --environment prod --verbs read".split(), *root)
+                wait_until(lambda: state in cli(self.node, "sink", "list", *root), SECONDS, state)
+            runner.stop()
         self.assertEqual(values(self.target), dict(a=1))
 
     def test_bad_settings(self):

@@ -1,5 +1,6 @@
 """confman import from other systems. Apollo and Nacos are mocks of their documented answers;
 tests/sink/real_peers.py reads a real Consul, and compares with Spring Cloud Config's server."""
+import json
 import subprocess
 import unittest
 import urllib.parse
@@ -86,6 +87,15 @@ class SourceTest(unittest.TestCase):
         self.assertEqual(configs(self.node, "dev"), {})
         self.bring("postgres", source.url, "--source-query", "SELECT 'q', 7", "--below", "x/")
         self.assertEqual(configs(self.node), {"x/q": "7"})
+        flag = dict(enabled=True, target_users=["a\0b"])
+        source.sql("ALTER TABLE feature_flags ADD definition json; "
+                   "UPDATE feature_flags SET definition = %s; "
+                   "INSERT INTO configurations VALUES ('nul', 'dev', 1, %s, 'json')",
+                   json.dumps(flag), json.dumps(["a\0b"]))
+        self.bring("postgres", source.url)
+        self.assertEqual(configs(self.node, "dev"), dict(nul=["a\0b"]))
+        self.assertIn(json.dumps("a\0b"),
+                      json.dumps(ask(self.node, "/v1/flags/f?environment=prod")))
 
     @pytest.mark.check
     def test_redis_until_cut_over(self):

@@ -150,14 +150,17 @@ def just_now(node, root):
     return revision
 
 
-def report_sink(root, revision):
+def put_sink_key(root, name, value):
     # No sink runs here: these are the keys that its runner would write.
-    status = {"state": "running", "revision": revision, "changes": 42,
-              "target": "redis://cache.shop.example"}
-    for name, value in (("status", json.dumps(status)), ("runner", "node-a")):
-        key, value = (base64.b64encode(x.encode()).decode()
-                      for x in ("confman/sink/cache/" + name, value))
-        root.ask("POST", "/v3/kv/put", key=key, value=value)
+    key, value = (base64.b64encode(x.encode()).decode()
+                  for x in ("confman/sink/cache/" + name, value))
+    root.ask("POST", "/v3/kv/put", key=key, value=value)
+
+
+def report_sink(root, revision):
+    put_sink_key(root, "status", json.dumps({"state": "running", "revision": revision,
+                                             "changes": 42,
+                                             "target": "redis://cache.shop.example"}))
 
 
 async def program(root, name, number, revision):
@@ -177,6 +180,7 @@ async def program(root, name, number, revision):
 async def traffic(root, revision, stop):
     programs = [asyncio.create_task(program(root, name, i, revision))
                 for name in ("checkout", "payment", "search") for i in (1, 2, 3)]
+    put_sink_key(root, "runner", "node-a")
     while not stop.is_set():
         for flag in random.sample(["new-checkout", "free-returns", "ranking", "winter-sale"], 2):
             root.ask("POST", "flags/%s:evaluate?environment=prod" % flag,

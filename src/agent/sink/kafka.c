@@ -30,6 +30,13 @@ static void on_position_record(void *context, const struct kafka_record *record)
     s->reached = s->reached || span_equal(value, s->barrier);
 }
 
+/* Each comparison appends a barrier, so the position of an idle sink may lie before the tail. */
+static bool search_whole_topic(struct target *t, struct position_search *s)
+{
+    return t->position[0] ||
+           kafka_read_topic(t->connection, KAFKA_POSITION, 0, on_position_record, s);
+}
+
 static bool may_use_topic(struct target *t, const struct position_search *s)
 {
     return !s->foreign || t->settings->overwrite ||
@@ -44,7 +51,8 @@ static bool check_owner(struct target *t)
 {
     struct position_search s = { .target = t };
     return kafka_read_topic(t->connection, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s) &&
-           may_use_topic(t, &s) && target_check_same_cluster(t, t->position);
+           search_whole_topic(t, &s) && may_use_topic(t, &s) &&
+           target_check_same_cluster(t, t->position);
 }
 
 /* Reads the stored feed position. A broker may report a partition end that lies before the last
@@ -66,9 +74,7 @@ static bool read_position(struct target *t)
         if (!kafka_read_topic(k, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s))
             return false;
     }
-    if (!t->position[0] && !kafka_read_topic(k, KAFKA_POSITION, 0, on_position_record, &s))
-        return false;
-    return may_use_topic(t, &s);
+    return search_whole_topic(t, &s) && may_use_topic(t, &s);
 }
 
 /* Detects a topic that was deleted and created again, by its lower offsets. Records removed by

@@ -14,9 +14,9 @@
  * the cluster at its cursor after each connect, when a table or topic was replaced, and
  * periodically. It writes what is missing or wrong, and deletes nothing.
  *
- * A position proves that the sink owns the target's copies of the cluster's data in that scope.
- * Without a position, a snapshot needs "overwrite", or evidence that the target holds only such
- * copies.
+ * A position proves that the sink owns the target's entries whose names the cluster has, or has
+ * deleted since. Without a position, a snapshot needs "overwrite", or evidence that the target
+ * holds only copies of the cluster's data.
  *
  * Target operations run on a second thread, so that the lease is renewed while they block. */
 #include <inttypes.h>
@@ -96,7 +96,8 @@ struct runner {
     bool permitted, started;
     bool resync, waiting, unsaved, unreported;
     int64_t stop_ms, saved_ms, reported_ms, failing_ms, delay_ms;
-    int64_t check_ms, compare_ms, refresh_ms; /* when each of these is next due */
+    struct sink_schedule checks, comparisons;
+    int64_t refresh_ms; /* when the TTLs must next be renewed */
 };
 
 static int read_ahead(struct runner *r)
@@ -509,14 +510,35 @@ static const struct sink_entry *first_unverified(const struct runner *r)
     return e;
 }
 
-/* The target has this sink's position, but the changes after it are gone, so an entry that the
- * cluster lacks may be a deleted config or another writer's. Marks it as the sink's own unless the
- * last comparison found extra entries, or it has no version or is newer than the position. */
-static void mark_own_entries(struct runner *r)
+/* Marks the entries whose names the cluster has deleted after the position: the change feed would
+ * have deleted them too. If the cluster cannot tell, as when its data directory was replaced by an
+ * older copy, an entry is marked unless there is a sign of another writer: the last comparison
+ * found extra entries, or the entry has no version or is newer than the position. */
+static int mark_deleted(struct runner *r, const struct feed_cursor *position)
 {
-    int64_t stamp = r->cursor.stamp;
+    struct feed_page page = { .more = true };
+    struct span from = SPAN("");
+    int status = EXIT_DONE;
+    while (status == EXIT_DONE && page.more) {
+        tick(r, 0);
+        arena_reset(&r->arena);
+        status = r->stop_ms ? EXIT_UNREACHABLE
+                            : session_read_deletions(&r->session, position, from, &r->arena, &page);
+        for (size_t i = 0; status == EXIT_DONE && i < page.n; i++) {
+            struct sink_entry *e = sink_set_find(&r->target.content, &page.changes[i]);
+            if (e)
+                e->verified = true;
+        }
+        if (status == EXIT_DONE)
+            from = arena_copy(&r->target.content.arena, page.next);
+    }
+    if (status != SESSION_COMPACTED)
+        return status;
     for (struct sink_entry *e = r->target.content.first; e; e = e->next)
-        e->verified = !r->session.report.extra && e->version && (!stamp || e->updated_ms <= stamp);
+        if (!r->session.report.extra && e->version &&
+            (!position->stamp || e->updated_ms <= position->stamp))
+            e->verified = true;
+    return EXIT_DONE;
 }
 
 /* Fails if a snapshot would replace or delete data that this sink did not write. After a change of
@@ -529,22 +551,21 @@ static int check_ownership(struct runner *r)
     const char *last = t->position[0] ? t->position : r->session.report.position;
     enum origin origin = position_read(r, last);
     bool has_position = origin == THIS_SINK && t->position[0];
-    if (t->settings->overwrite || (has_position && (r->resync || !r->cursor.revision)))
+    if (t->settings->overwrite || (has_position && r->resync))
         return EXIT_DONE;
-    if (has_position)
-        mark_own_entries(r);
     const struct feed_cursor cursors[] = { r->cursor, { 0 } };
     for (size_t i = has_position || !r->cursor.revision; i < 2; i++) {
         bool gaps;
         r->cursor = cursors[i];
         int status = origin >= OTHER_SCOPE && first_unverified(r) ? compare(r, has_position, &gaps)
                                                                   : EXIT_DONE;
-        if (status != EXIT_DONE && status != SESSION_COMPACTED)
+        if (status != EXIT_DONE && (status != SESSION_COMPACTED || i == 1))
             return status;
     }
+    int status = has_position && first_unverified(r) ? mark_deleted(r, &cursors[0]) : EXIT_DONE;
     const struct sink_entry *e = first_unverified(r);
-    if (!e)
-        return EXIT_DONE;
+    if (status != EXIT_DONE || !e)
+        return status;
     sink_set_error(
         &t->fault, true,
         "the target has configs or flags that this sink can no longer verify or did not "
@@ -628,20 +649,16 @@ static int copy_page(struct runner *r)
     return status;
 }
 
-/* Returns when a task that began at start_ms, and has just ended, is due again. */
-static int64_t next_due_ms(int64_t start_ms, int64_t interval_ms, int64_t pause_factor)
-{
-    int64_t now_ms = loop_lasting_ms(), pause_ms = (now_ms - start_ms) * pause_factor;
-    return now_ms + (pause_ms > interval_ms ? pause_ms : interval_ms);
-}
-
 static void schedule_comparison(struct runner *r, int64_t start_ms)
 {
     int64_t check_s = r->target.settings->check_s;
+    int64_t now_ms = loop_lasting_ms();
     if (check_s < 0)
-        r->compare_ms = next_due_ms(start_ms, COMPARE_DEFAULT_S * 1000, COMPARE_PAUSE_FACTOR);
+        sink_schedule_next(&r->comparisons, start_ms, now_ms, COMPARE_DEFAULT_S * 1000,
+                           COMPARE_PAUSE_FACTOR);
     else
-        r->compare_ms = check_s ? loop_lasting_ms() + check_s * 1000 : INT64_MAX;
+        r->comparisons.due_ms = check_s ? now_ms + check_s * 1000 : INT64_MAX;
+    r->session.report.repairing = 0;
     r->target.replaced = false;
 }
 
@@ -668,10 +685,13 @@ static int delete_orphans(struct runner *r)
 
 /* ---- comparing the target with the cluster ---- */
 
+/* An interrupted repair is completed even if its own writes have made the target too large for
+ * comparisons. */
 static bool comparison_due(const struct runner *r)
 {
-    return r->ops->list && !r->target.incomparable && !r->cursor.part && !r->from.len &&
-           (r->target.replaced || loop_lasting_ms() >= r->compare_ms);
+    return r->ops->list && (!r->target.incomparable || r->session.report.repairing) &&
+           !r->cursor.part && !r->from.len &&
+           (r->target.replaced || loop_lasting_ms() >= r->comparisons.due_ms);
 }
 
 /* Writes those entries of a snapshot page that are missing or wrong at the target. */
@@ -691,7 +711,8 @@ static int repair_page(struct runner *r, struct feed_page *page, bool *repaired)
         puts("the target has missing or changed configs or flags; taking a snapshot of them");
         if (!r->failing_ms)
             set_state(r, "snapshot", "");
-        report(r, false);
+        r->session.report.repairing = r->unreported = true;
+        report(r, true);
     }
     *repaired = true;
     int status = write_batch(r, PHASE_CHANGES, page->changes, n);
@@ -719,7 +740,7 @@ static int repair(struct runner *r)
         return status;
     for (struct sink_entry *e = r->target.content.first; e; e = e->next)
         extra += target_entry_is_covered(&r->target, e);
-    r->unreported = r->unreported || extra != r->session.report.extra;
+    r->unreported |= extra != r->session.report.extra || r->session.report.repairing;
     r->session.report.extra = extra;
     r->session.report.snapshots += repaired;
     forget_content(r);
@@ -731,10 +752,14 @@ static int repair(struct runner *r)
 static int check_target(struct runner *r)
 {
     int64_t start_ms = loop_lasting_ms();
-    if (start_ms < r->check_ms)
+    if (start_ms < r->checks.due_ms)
         return EXIT_DONE;
     int status = run_target_op(r, r->ops->check);
-    r->check_ms = next_due_ms(start_ms, CHECK_MS, status == EXIT_DONE ? CHECK_PAUSE_FACTOR : 0);
+    sink_schedule_next(&r->checks, start_ms, loop_lasting_ms(), CHECK_MS,
+                       status == EXIT_DONE ? CHECK_PAUSE_FACTOR : 0);
+    bool unchecked = r->target.incomparable || r->target.forgets || !r->target.settings->check_s;
+    r->unreported |= unchecked != r->session.report.unchecked;
+    r->session.report.unchecked = unchecked;
     return status;
 }
 
@@ -813,11 +838,11 @@ static int follow(struct runner *r)
     if (r->target.replaced && comparison_due(r))
         return EXIT_DONE;
     set_state(r, "running", "");
+    report(r, false);
     if (page.more || r->from.len)
         return EXIT_DONE;
     if (once)
         return CAUGHT_UP;
-    report(r, false);
     sleep_ms(r, now_ms + r->target.settings->interval_ms - loop_lasting_ms());
     return EXIT_DONE;
 }
@@ -910,6 +935,10 @@ static int run(struct runner *r)
         else if (status != EXIT_DONE && gives_up && !r->waiting &&
                  (status != EXIT_UNREACHABLE || !r->permitted))
             return status;
+        if (status == EXIT_REFUSED && r->session.holds) {
+            set_state(r, "failing", "the server refuses the runner's requests; check its role");
+            report(r, false);
+        }
         /* Suppresses further error messages while the server is failing, so that an outage is
          * reported only once. */
         cli_hush(status != EXIT_DONE && status != TARGET_FAILED);

@@ -25,7 +25,9 @@ static const struct {
                 { "snapshots", offsetof(struct sink_report, snapshots) },
                 { "skipped", offsetof(struct sink_report, skipped) },
                 { "repaired", offsetof(struct sink_report, repaired) },
-                { "extra", offsetof(struct sink_report, extra) } };
+                { "extra", offsetof(struct sink_report, extra) },
+                { "repairing", offsetof(struct sink_report, repairing) },
+                { "unchecked", offsetof(struct sink_report, unchecked) } };
 enum { NUMBERS = sizeof(numbers) / sizeof(*numbers) };
 
 static int64_t *number_at(struct sink_report *r, size_t i)
@@ -326,7 +328,8 @@ int session_write_status(struct session *s)
 
 /* ---- reading pages of the change feed ---- */
 
-static int page_error_status(struct span answer)
+/* An older server answers a request for deletions with 400. */
+static int page_error_status(struct span answer, bool deletions)
 {
     char why[JSONR_WHY_MAX];
     const char *detail = "the answer is malformed";
@@ -334,15 +337,16 @@ static int page_error_status(struct span answer)
     json_t *problem = NULL;
     if (jsonr_read(answer, &problem, why) == ERR_OK)
         (void)json_unpack(problem, "{si ss}", "status", &http, "detail", &detail);
-    int status = http == 410 ? SESSION_COMPACTED
-                             : cli_complain(http < 429 ? EXIT_REFUSED : EXIT_UNREACHABLE,
-                                            "reading changes: %s", detail);
+    int status = http == 410 || (deletions && http == 400)
+                     ? SESSION_COMPACTED
+                     : cli_complain(http < 429 ? EXIT_REFUSED : EXIT_UNREACHABLE,
+                                    "reading changes: %s", detail);
     json_decref(problem);
     return status;
 }
 
-int session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
-                           const struct span *from, struct arena *arena, struct feed_page *out)
+static int read_page(struct session *s, const struct feed_cursor *cursor, const struct span *from,
+                     bool deletions, struct arena *arena, struct feed_page *out)
 {
     struct buf path;
     struct span answer = SPAN_NONE;
@@ -351,6 +355,7 @@ int session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
     buf_open(&path, &cli_heap);
     buf_format(&path, "/v1/changes?flags=%s", s->settings->flags ? "true" : "false");
     path_query(&path, "created", s->settings->type == SINK_POSTGRES ? "true" : NULL);
+    path_query(&path, "deletions", deletions ? "true" : NULL);
     path_query(&path, "prefix", s->settings->prefix);
     for (size_t i = 0; i < s->settings->n_environments; i++)
         path_query(&path, "environment", s->settings->environments[i]);
@@ -366,10 +371,22 @@ int session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
     int status = client_http(s->client, "GET", (const char *)path.data, SPAN_NONE, &answer);
     buf_close(&path);
     if (status == EXIT_REFUSED && answer.len)
-        status = page_error_status(answer);
+        status = page_error_status(answer, deletions);
     if (status == EXIT_DONE && !feed_decode_page(arena_copy(arena, answer), arena, out))
         status = malformed();
     for (size_t i = 0; status == EXIT_DONE && i < out->n; i++)
         sink_infer_type(&out->changes[i], arena);
     return finish_call(s, status);
+}
+
+int session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
+                           const struct span *from, struct arena *arena, struct feed_page *out)
+{
+    return read_page(s, cursor, from, false, arena, out);
+}
+
+int session_read_deletions(struct session *s, const struct feed_cursor *cursor, struct span from,
+                           struct arena *arena, struct feed_page *out)
+{
+    return read_page(s, cursor, &from, true, arena, out);
 }

@@ -120,6 +120,8 @@ struct sink_report {
     int64_t changes, retries, snapshots, skipped;
     int64_t repaired; /* entries that were missing or wrong at the target, and were written again */
     int64_t extra;    /* entries in scope that only the target had at the last comparison */
+    int64_t repairing; /* 1 from the first write of a repair until it is complete */
+    int64_t unchecked; /* 1 if the target is not checked periodically */
 };
 
 struct session {
@@ -157,6 +159,10 @@ void session_release_lease(struct session *s);
  * snapshot at the cursor's revision instead (0 means the newest), starting at that page token. */
 int session_read_feed_page(struct session *s, const struct feed_cursor *cursor,
                            const struct span *from, struct arena *arena, struct feed_page *out);
+/* Reads a page of the names that were deleted after the cursor, even if it is compacted. Returns
+ * SESSION_COMPACTED if the cursor is from another history, or the server is too old to tell. */
+int session_read_deletions(struct session *s, const struct feed_cursor *cursor, struct span from,
+                           struct arena *arena, struct feed_page *out);
 
 int sink_run(const struct options *o, const struct sink_settings *settings, struct arena *arena);
 int sink_verify(const struct options *o, const struct sink_settings *settings, struct arena *arena);

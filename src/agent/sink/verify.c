@@ -159,11 +159,13 @@ static int print_summary(const struct verifier *v)
         printf("; left out because they changed meanwhile: %zu", changed);
     putchar('\n');
     fflush(stdout);
-    return v->differences ? cli_complain(EXIT_REFUSED,
-                                         "sink %s: the target differs from the cluster; a running "
-                                         "sink repairs it, and --resync also deletes what is extra",
-                                         v->target.name)
-                          : EXIT_DONE;
+    return v->differences
+               ? cli_complain(EXIT_REFUSED,
+                              "sink %s: the target differs from the cluster; a sink that "
+                              "checks its target repairs it, and --resync writes "
+                              "everything again and deletes what is extra",
+                              v->target.name)
+               : EXIT_DONE;
 }
 
 static int verify(struct verifier *v)

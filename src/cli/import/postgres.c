@@ -9,13 +9,13 @@ static const char newest_configs[] =
     "SELECT DISTINCT ON (key, environment) key, value, environment, value_type "
     "FROM configurations ORDER BY key, environment, version DESC";
 
-/* The column "definition" is read through to_json, because the table may not have it. */
-static const char newest_flags[] =
-    "SELECT DISTINCT ON (flag_name, environment) flag_name, "
-    "coalesce((to_json(f) ->> 'definition')::json, json_strip_nulls(json_build_object("
-    "  'enabled', enabled IS TRUE, 'percentage', percentage, "
-    "  'target_users', nullif(target_users, '{}')))), environment "
-    "FROM feature_flags f ORDER BY flag_name, environment, version DESC";
+/* The definition is read as text, because PostgreSQL's JSON operators reject "\u0000". */
+#define NEWEST_FLAGS(definition)                                                                   \
+    "SELECT DISTINCT ON (flag_name, environment) flag_name, "                                      \
+    "coalesce(nullif(" definition "::text, 'null'), json_strip_nulls(json_build_object("           \
+    "  'enabled', enabled IS TRUE, 'percentage', percentage, "                                     \
+    "  'target_users', nullif(target_users, '{}')))::text), environment "                          \
+    "FROM feature_flags ORDER BY flag_name, environment, version DESC"
 
 static void on_config_row(void *context, const struct span *columns, size_t n)
 {
@@ -46,6 +46,19 @@ static void on_flag_row(void *context, const struct span *columns, size_t n)
     collector_add_flag(context, columns[2], columns[0], columns[1]);
 }
 
+static void read_flags(struct postgres *p, struct import_collector *h)
+{
+    struct postgres_query column = { .sql = "SELECT FROM pg_attribute WHERE attname = 'definition' "
+                                            "AND attrelid = 'feature_flags'::regclass" };
+    if (!postgres_run_query(p, &column))
+        return;
+    struct postgres_query q = { .sql =
+                                    column.rows ? NEWEST_FLAGS("definition") : NEWEST_FLAGS("NULL"),
+                                .row = on_flag_row,
+                                .context = h };
+    (void)postgres_run_query(p, &q);
+}
+
 void import_read_postgres(struct import_collector *h)
 {
     const struct options *o = h->o;
@@ -61,12 +74,11 @@ void import_read_postgres(struct import_collector *h)
         return;
     if (postgres_run_query(p, &begin) && postgres_run_query(p, &q) && begin.rows &&
         !option_text(o, "source-query")) {
-        q = (struct postgres_query){ .sql = newest_flags, .row = on_flag_row, .context = h };
         if (option_text(o, "source-prefix") || option_text(o, "below"))
             collector_print_note(h, SPAN("feature_flags"),
                                  "is left out, because flags have no prefix");
         else
-            (void)postgres_run_query(p, &q);
+            read_flags(p, h);
     }
     postgres_close(p);
 }

@@ -1,4 +1,5 @@
-/* Builds the pages that sinks read: either the changes after a cursor, or a part of a snapshot. */
+/* Builds the pages that sinks read: the changes after a cursor, a part of a snapshot, or a part of
+ * the names that were deleted after a cursor. */
 #include "base/check.h"
 #include "core/config/config.h"
 #include "core/sink/sink.h"
@@ -178,12 +179,50 @@ static enum err fill_history(struct page_builder *f)
     return ERR_OK;
 }
 
-/* Fills a page of a snapshot. Each page has keys from only one of the query's key prefixes. */
-static enum err fill_snapshot(struct page_builder *f, struct arena *arena)
+/* Adds the keys of [from, end) at the page's revision, and sets `next` if more remain. */
+static enum err add_snapshot(struct page_builder *f, struct span from, struct span end,
+                             struct arena *arena)
+{
+    struct kv_page found;
+    size_t i = 0;
+    enum err e =
+        kv_page_kept(f->kv, from, end, f->page.cursor.revision, SINK_PAGE_CHANGES, arena, &found);
+    if (e != ERR_OK)
+        return e;
+    for (; i < found.n && !is_full(f, false); i++)
+        add_change(f, found.items[i], false);
+    f->page.next = i < found.n ? kv_key(found.items[i]) : found.next;
+    return ERR_OK;
+}
+
+/* The same for the newest deletion of each key, if it comes after the query's cursor. */
+static void add_deletions(struct page_builder *f, struct span from, struct span end,
+                          struct arena *arena)
+{
+    int64_t first = f->query->cursor.revision + !f->query->cursor.part;
+    const struct kv_version *added = NULL;
+    struct kv_written found;
+    kv_written(f->kv, from, end, INT64_MIN, INT64_MAX, arena, &found);
+    f->page.next = found.next;
+    for (size_t i = 0; i < found.n; i++) {
+        const struct kv_version *v = found.items[i].version;
+        if (!v->tombstone || v->mod_revision < first || (added && kv_same_key(added, v)))
+            continue;
+        if (is_full(f, false)) {
+            f->page.next = kv_key(v);
+            return;
+        }
+        add_change(f, v, true);
+        added = v;
+    }
+}
+
+/* Fills a page in the order of keys. Each page has keys from only one of the query's prefixes. */
+static enum err fill_by_key(struct page_builder *f, struct arena *arena)
 {
     const struct sink_query *q = f->query;
-    struct kv_page found;
-    size_t s = 0, i = 0;
+    enum err e = ERR_OK;
+    size_t s = 0;
     if (!f->page.cursor.revision)
         f->page.cursor.revision = kv_revision(f->kv);
     while (s < q->n_scopes && span_compare(q->from, kv_prefix_end(q->scopes[s], arena)) >= 0)
@@ -191,20 +230,14 @@ static enum err fill_snapshot(struct page_builder *f, struct arena *arena)
     if (s == q->n_scopes)
         return ERR_OK;
     struct span from = span_starts(q->from, q->scopes[s]) ? q->from : q->scopes[s];
-    enum err e = kv_page_kept(f->kv, from, kv_prefix_end(q->scopes[s], arena),
-                              f->page.cursor.revision, SINK_PAGE_CHANGES, arena, &found);
-    if (e != ERR_OK)
-        return e;
-    for (; i < found.n && !is_full(f, false); i++)
-        add_change(f, found.items[i], false);
-    if (i < found.n)
-        f->page.next = kv_key(found.items[i]);
-    else if (!found.over)
-        f->page.next = found.next;
-    else if (s + 1 < q->n_scopes)
+    if (q->deletions)
+        add_deletions(f, from, kv_prefix_end(q->scopes[s], arena), arena);
+    else
+        e = add_snapshot(f, from, kv_prefix_end(q->scopes[s], arena), arena);
+    if (!f->page.next.len && s + 1 < q->n_scopes)
         f->page.next = q->scopes[s + 1];
     f->page.more = f->page.next.len > 0;
-    return ERR_OK;
+    return e;
 }
 
 enum err sink_write_page(const struct kv *kv, const struct sink_query *q, struct arena *arena,
@@ -216,7 +249,7 @@ enum err sink_write_page(const struct kv *kv, const struct sink_query *q, struct
     int64_t stamp = q->cursor.stamp ? revision_time(kv, q->cursor.revision) : 0;
     if (stamp && stamp != q->cursor.stamp)
         return ERR_COMPACTED;
-    enum err e = q->snapshot ? fill_snapshot(&f, arena) : fill_history(&f);
+    enum err e = q->snapshot || q->deletions ? fill_by_key(&f, arena) : fill_history(&f);
     if (e != ERR_OK)
         return e;
     f.page.cursor.stamp = revision_time(kv, f.page.cursor.revision);

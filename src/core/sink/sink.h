@@ -25,6 +25,9 @@ struct sink_query {
     size_t n_scopes;
     struct span prefix; /* prefix of the config names */
     bool snapshot;
+    /* Lists the names that were deleted after the cursor, in pages like a snapshot's. The store
+     * keeps deletions long after their revision is compacted. */
+    bool deletions;
     bool created;              /* look up when each key was created, which doubles the cost */
     struct feed_cursor cursor; /* for a snapshot: its revision, or 0 for the newest */
     struct span from;          /* for a snapshot: the key at which the previous page stopped */
@@ -45,7 +48,9 @@ struct sink_status {
     const struct jdoc *report; /* the runner's latest status report */
     int64_t revision, reported_ms;
     int64_t lag_revisions, lag_ms;
-    bool lost; /* the sink has no position, or its position was compacted */
+    int64_t repaired, extra; /* what the runner's comparisons have found at the target */
+    bool unchecked;          /* the runner does not check the target periodically */
+    bool lost;               /* the sink has no position, or its position was compacted */
 };
 struct span sink_format_key(struct span name, const char *suffix, struct arena *arena);
 /* Lists the first SINKS_MAX sinks by name, and returns their number. */

@@ -86,6 +86,61 @@ TEST(sink_snapshot_stays_in_its_scope_and_revision)
     close_store();
 }
 
+static void delete_prefix(const char *prefix)
+{
+    const struct kv_delete all = { .key = span_text(prefix),
+                                   .range_end = kv_prefix_end(span_text(prefix), &arena) };
+    const struct kv_change *changes;
+    struct kv_delete_result result;
+    size_t n;
+    kv_begin(kv, 1, SPAN_NONE);
+    CHECK(kv_delete(kv, &all, &arena, &result) == ERR_OK);
+    kv_end(kv, &changes, &n);
+}
+
+TEST(sink_deletions_are_listed_after_a_compaction)
+{
+    struct sink_query q = { .deletions = true };
+    open_store();
+    kv_keep_begin(kv);
+    sink_query_add_environment(&q, SPAN_NONE, true, &arena);
+    write(1, "confman/config/e/early", 1, "v");
+    delete_prefix("confman/config/e/early");
+    q.cursor.revision = kv_revision(kv);
+    write(1, "confman/config/e/many", SINK_PAGE_CHANGES + 1, "v");
+    delete_prefix("confman/config/e/many");
+    for (int i = 0; i < 3; i++) {
+        delete_prefix("confman/flag/e/f");
+        write(1, "confman/flag/e/f", 1, "{}");
+    }
+    EXPECT(kv_compact(kv, kv_revision(kv)) == ERR_OK);
+    EXPECT(next_page(&q).n == SINK_PAGE_CHANGES && next_page(&q).n == 1);
+    struct feed_page page = next_page(&q);
+    EXPECT(page.n == 1 && page.changes[0].flag && page.changes[0].deleted && !page.more);
+    close_store();
+}
+
+static bool has_state(const char *state)
+{
+    struct sink_status all[SINKS_MAX];
+    return sink_list_statuses(kv, 0, &arena, all) == 1 && span_is(all[0].state, state);
+}
+
+TEST(sink_runs_only_once_its_new_runner_has_reported)
+{
+    open_store();
+    write(0, FEED_SINKS "s" FEED_STATUS, 1, "{\"state\":\"running\",\"revision\":1}");
+    EXPECT(has_state("stopped"));
+    write(0, FEED_SINKS "s" FEED_RUNNER, 1, "a");
+    EXPECT(has_state("starting"));
+    write(0, FEED_SINKS "s" FEED_STATUS, 1, "{\"state\":\"running\",\"revision\":1}");
+    EXPECT(has_state("running"));
+    write(0, FEED_SINKS "s" FEED_STATUS, 1, "{\"state\":\"failing\",\"revision\":1}");
+    write(0, FEED_SINKS "s" FEED_RUNNER, 1, "b");
+    EXPECT(has_state("failing"));
+    close_store();
+}
+
 TEST(sink_holds_compaction_within_its_bounds)
 {
     const struct sink_lag_limits bounds = { .revisions = 2, .ms = 100 };

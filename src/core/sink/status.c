@@ -33,6 +33,24 @@ static void measure_lag(const struct kv *kv, int64_t now_ms, struct sink_status 
     s->lag_ms = now_ms > since_ms ? now_ms - since_ms : 0;
 }
 
+/* A runner that has just acquired the lease has not checked the target yet, so the "running" of its
+ * predecessor does not apply. A failure does, until the runner reports that it is over. */
+static struct span state_of(struct span reported, const struct kv_version *status,
+                            const struct kv_version *runner)
+{
+    if (!runner)
+        return SPAN("stopped");
+    bool inherited = runner->mod_revision > status->mod_revision;
+    return inherited && span_is(reported, "running") ? SPAN("starting") : reported;
+}
+
+static int64_t count_of(const struct jdoc *report, const char *name)
+{
+    const struct jdoc *v = jdoc_get_typed(report, name, JDOC_NUMBER);
+    int64_t count;
+    return v && number_read(v->text, &count) && count > 0 ? count : 0;
+}
+
 static bool read_status(const struct kv *kv, const struct kv_version *v, struct arena *arena,
                         struct sink_status *out)
 {
@@ -51,9 +69,12 @@ static bool read_status(const struct kv *kv, const struct kv_version *v, struct 
     if (!jdoc_is(revision, JDOC_NUMBER) || !jdoc_is(state, JDOC_STRING))
         return false;
     *out = (struct sink_status){ .name = name,
-                                 .state = runner ? state->text : SPAN("stopped"),
+                                 .state = state_of(state->text, v, runner),
                                  .runner = runner ? kv_value(runner) : SPAN_NONE,
                                  .report = report,
+                                 .repaired = count_of(report, "repaired"),
+                                 .extra = count_of(report, "extra"),
+                                 .unchecked = count_of(report, "unchecked") > 0,
                                  .reported_ms = kv_updated_ms(v) };
     return number_read(revision->text, &out->revision);
 }

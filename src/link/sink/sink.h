@@ -43,6 +43,16 @@ const char *sink_type_name(enum sink_type type);
 /* True if the change is within the environments and prefix that the sink exports. */
 bool sink_exports_change(const struct sink_settings *s, const struct feed_change *c);
 
+/* ---- periodic tasks ---- */
+
+struct sink_schedule {
+    int64_t due_ms, last_duration_ms;
+};
+/* Schedules a task that has just ended. The pause is interval_ms, or `factor` times the task's
+ * duration if that is longer. */
+void sink_schedule_next(struct sink_schedule *s, int64_t start_ms, int64_t now_ms,
+                        int64_t interval_ms, int64_t factor);
+
 /* ---- messages ---- */
 
 /* Infers the type of an untyped value from an etcd client: text is a string, and a flag is JSON. */

@@ -201,6 +201,9 @@ static void measure(struct node *n, struct gauges *g)
         double revisions = (double)all[i].lag_revisions, seconds = (double)all[i].lag_ms / 1000;
         g->sinks++;
         g->sinks_down += span_is(all[i].state, "stopped") || span_is(all[i].state, "failing");
+        g->sinks_unchecked += all[i].unchecked;
+        g->sink_repaired += (double)all[i].repaired;
+        g->sink_extra += (double)all[i].extra;
         if (revisions > g->sink_lag_revisions)
             g->sink_lag_revisions = revisions;
         if (seconds > g->sink_lag_seconds)

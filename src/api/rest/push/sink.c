@@ -12,11 +12,21 @@ struct query_parser {
     const char **detail;
 };
 
+static bool *boolean_param(struct query_parser *r, struct span name)
+{
+    if (span_is(name, "flags"))
+        return &r->flags;
+    if (span_is(name, "created"))
+        return &r->query->created;
+    return span_is(name, "deletions") ? &r->query->deletions : NULL;
+}
+
 static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     struct query_parser *r = context;
-    bool good = false;
-    *r->detail = "known parameters are after, at, from, environment, prefix, flags and created";
+    bool good = false, *truth = boolean_param(r, name);
+    *r->detail = "known parameters are after, at, from, environment, prefix, flags, created and "
+                 "deletions";
     if (span_is(name, "after") || span_is(name, "at")) {
         *r->detail = "after and at take the cursor of a page";
         r->query->snapshot = span_is(name, "at");
@@ -28,9 +38,8 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         *r->detail = "the prefix is longer than 256 bytes";
         r->query->prefix = value;
         good = value.len <= CONFIG_KEY_MAX;
-    } else if (span_is(name, "flags") || span_is(name, "created")) {
-        bool *truth = span_is(name, "flags") ? &r->flags : &r->query->created;
-        *r->detail = "flags and created must be true or false";
+    } else if (truth) {
+        *r->detail = "flags, created and deletions must be true or false";
         *truth = span_is(value, "true");
         good = *truth || span_is(value, "false");
     } else if (span_is(name, "environment")) {
@@ -113,6 +122,7 @@ static void write_status(struct jsonw *w, const struct sink_status *s)
             config_write_json(w, v);
         }
     }
+    jsonw_put_bool(w, "unchecked", s->unchecked);
     jsonw_put_number(w, "lag_revisions", s->lag_revisions);
     jsonw_put_number(w, "lag_ms", s->lag_ms);
     jsonw_put_bool(w, "needs_snapshot", s->lost);
