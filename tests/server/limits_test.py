@@ -3,6 +3,7 @@ under etcd's names."""
 import base64
 import collections
 import concurrent.futures
+import gzip
 import http.client
 import json
 import os
@@ -14,6 +15,7 @@ import tempfile
 import threading
 import unittest
 import urllib.parse
+import urllib.request
 
 import grpc
 import pytest
@@ -446,3 +448,8 @@ class MetricsTest(ServerTest):
     def test_basic(self):
         with Node() as node:
             self.assertNotIn(b"grpc_server_handling_seconds", curl(node.url + "/metrics").body)
+            request = urllib.request.Request(node.url + "/metrics",
+                                             headers={"Accept-Encoding": "gzip"})
+            with urllib.request.urlopen(request, timeout=60) as response:
+                self.assertEqual(response.headers["content-encoding"], "gzip")
+                self.assertIn(b"grpc_server_handled_total{", gzip.decompress(response.read()))

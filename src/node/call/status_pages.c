@@ -1,9 +1,11 @@
 /* The status pages: /metrics, /health/live, /health/ready, /health/leader and /version. */
 #include "node/call/call_int.h"
 #include "base/check.h"
+#include "node/call/gzip.h"
 #include "wire/json/json.h"
 
-enum { READY_LAG_MAX = 20000 }; /* entries committed but not yet applied here */
+enum { READY_LAG_MAX = 20000 };         /* entries committed but not yet applied here */
+enum { COMPRESS_BYTES_MIN = 16 << 10 }; /* only /metrics is larger */
 
 /* True if this member was added but cannot vote yet. Stopping another member now could lose the
  * quorum. */
@@ -113,6 +115,21 @@ static void version(struct node *n, struct arena *arena, struct http_answer *out
              "\"storage\":\"" ETCD_STORAGE_VERSION "\",\"confman\":\"" CONFMAN_VERSION "\"}"));
 }
 
+static void compress_if_accepted(const struct http_request *r, struct arena *arena,
+                                 struct http_answer *a)
+{
+    struct buf b;
+    if (a->body.len < COMPRESS_BYTES_MIN)
+        return;
+    http_answer_add_header(a, "vary", SPAN("accept-encoding"));
+    if (!http_header_lists(r, "accept-encoding", "gzip"))
+        return;
+    buf_open(&b, arena->alloc);
+    gzip_compress(a->body, &b);
+    a->body = arena_take(arena, &b);
+    http_answer_add_header(a, "content-encoding", SPAN("gzip"));
+}
+
 static const struct {
     const char *path;
     void (*answer)(struct node *n, struct arena *arena, struct http_answer *out);
@@ -131,6 +148,7 @@ bool status_page_respond(struct node *n, const struct http_request *r, struct ar
             table[i].answer(n, arena, out);
         else
             http_build_error(ERR_METHOD_NOT_ALLOWED, "GET, HEAD", arena, out);
+        compress_if_accepted(r, arena, out);
         return true;
     }
     return false;

@@ -1,7 +1,7 @@
 /* A small LRU cache of encoded and compressed discovery responses. */
 #include "node/registry/response_cache.h"
-#include <zlib.h>
 #include "base/check.h"
+#include "node/call/gzip.h"
 
 static size_t size_of(const struct share *s)
 {
@@ -70,37 +70,11 @@ void response_cache_abandon(struct shares *all, struct share *s)
     clear_entry(all, s);
 }
 
-static voidpf zlib_alloc(voidpf context, uInt items, uInt size)
-{
-    return mem_sized_alloc(context, (size_t)items * size);
-}
-
-static void zlib_free(voidpf context, voidpf address)
-{
-    mem_sized_free(context, address);
-}
-
-/* Compresses to gzip format. The fastest level is a tenth larger than the best, and ten times as
- * fast. */
-static void zip(struct alloc *alloc, struct span in, struct buf *out)
-{
-    z_stream z = { .zalloc = zlib_alloc, .zfree = zlib_free, .opaque = alloc };
-    CHECK(deflateInit2(&z, Z_BEST_SPEED, Z_DEFLATED, 15 + 16, 8, Z_DEFAULT_STRATEGY) == Z_OK);
-    size_t room = deflateBound(&z, in.len);
-    z.next_in = (Bytef *)(uintptr_t)in.data;
-    z.avail_in = (uInt)in.len;
-    z.next_out = buf_room(out, room);
-    z.avail_out = (uInt)room;
-    CHECK(deflate(&z, Z_FINISH) == Z_STREAM_END);
-    out->len += room - z.avail_out;
-    deflateEnd(&z);
-}
-
 bool response_cache_commit(struct shares *all, struct share *s, bool zips)
 {
     bool zipped = zips && s->body.len >= GZIP_BYTES_MIN && s->body.len <= GZIP_BYTES_MAX;
     if (zipped && !s->zipped.len)
-        zip(s->body.alloc, buf_all(&s->body), &s->zipped);
+        gzip_compress(buf_all(&s->body), &s->zipped);
     all->bytes += size_of(s);
     return zipped;
 }
