@@ -1,8 +1,10 @@
 """Writes that are derived from stored state lose nothing when they arrive together."""
 import signal
+from base64 import b64decode as unb64
 
-from lib.discovery import DiscoveryTest
+from lib.discovery import DiscoveryTest, b64
 from lib.eureka import info
+from lib.node import wait_until
 
 APP = "/eureka/apps/SHOP"
 INSTANCE = APP + "/one"
@@ -62,6 +64,58 @@ class ConcurrentUpdatesTest(DiscoveryTest):
                       {"Node": "db", "Address": "127.0.0.2", "Service": {"Service": "pg"}})
             self.assertEqual(self.together(*requests), [200, 200])
             self.assertEqual(self.instances("pg"), [])
+
+    def test_consul_catalog(self):
+        node = {"Node": "db", "Address": "127.0.0.2"}
+        for name in "abc":
+            self.must("PUT", "catalog/register", {**node, "Service": {"Service": name}})
+        uuid = "40e4a748-2192-161a-0510-9bf59fe950b5"
+        self.together(("PUT", "catalog/register", {**node, "ID": uuid}),
+                      ("PUT", "catalog/register", {**node, "NodeMeta": {"a": "b"}}))
+        self.assertEqual(self.must("GET", "catalog/node/db")["Node"]["ID"], uuid)
+
+        self.assertEqual(
+            self.together(("PUT", "catalog/deregister", {"Node": "db", "ServiceID": "a"}),
+                          ("PUT", "catalog/deregister", {"Node": "db"})), [200, 200])
+        self.assertEqual(list(self.must("GET", "catalog/services")), ["consul"])
+
+        self.together(*[("PUT", "agent/service/register", {"Name": n, "ID": "x"}) for n in "ab"])
+        self.must("PUT", "agent/service/deregister/x")
+        self.assertEqual(list(self.must("GET", "catalog/services")), ["consul"])
+
+        # Raw writes and merges after a partition can still leave one ID under two services.
+        self.must("PUT", "catalog/register", {**node, "Service": {"Service": "a", "ID": "x"}})
+        prefix = "confman/service/default/"
+        key = next(kv["key"] for kv in self.raw_range(prefix + "a/") if b"db" in unb64(kv["key"])
+                   and b"node-address" in unb64(kv["value"]))
+        self.put_raw({unb64(key).replace(b"/a/", b"/b/"): {"name": "b", "address": "127.0.0.9"}})
+        self.assertEqual(len(self.must("GET", "catalog/service/b")), 1)
+        self.must("PUT", "catalog/register", {**node, "Address": "127.0.0.3"})
+
+    def raw_range(self, prefix):
+        found = self.must("POST", "/v3/kv/range",
+                          {"key": b64(prefix), "range_end": b64(prefix[:-1] + "0")})
+        return found.get("kvs", [])
+
+    def test_consul_sessions_and_keys(self):
+        session = self.must("PUT", "session/create", {})["ID"]
+        self.assertTrue(self.must("PUT", "kv/k?flags=7&acquire=" + session, b"v"))
+        self.must("POST", "/v3/kv/deleterange", {"key": b64("confman/kv/k")})
+        wait_until(lambda: not self.raw_range("confman/kv-about/"), 60, "the flags are deleted")
+        self.assertEqual(self.raw_range("confman/kv-lock/"), [])
+        self.assertEqual(self.together(*[("PUT", "session/destroy/" + session)] * 2), [200, 200])
+
+    def test_roles_and_users(self):
+        wanted = [[{"right": "read", "prefix": "%s%d/" % (p, i)} for i in range(3)] for p in "ab"]
+        puts = [("PUT", "/v1/roles/r", {"permissions": permissions}) for permissions in wanted]
+        self.assertEqual(self.together(*puts), [200, 200])
+        self.assertIn(self.must("GET", "/v1/roles/r")["permissions"], wanted)
+
+        self.together(*[("PUT", "/v1/roles/" + name, {"permissions": []}) for name in "abcdef"])
+        wanted = [list("abc"), list("def")]
+        puts = [("PUT", "/v1/users/u", {"roles": roles}) for roles in wanted]
+        self.assertEqual(self.together(*puts), [200, 200])
+        self.assertIn(self.must("GET", "/v1/users/u")["roles"], wanted)
 
     def test_environments(self):
         puts = [("PUT", "/v1/environments/e%d" % i, {"parent": "default"}) for i in range(8)]

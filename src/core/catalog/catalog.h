@@ -314,6 +314,8 @@ void catalog_agent_read(const struct catalog_agent *a, struct arena *arena,
                         struct catalog_record *out);
 /* Returns the agent's newest instance with this ID, even if it is hidden, or NULL. */
 const struct catalog_instance *catalog_instance(const struct catalog_agent *a, struct span id);
+/* True if the agent has this ID under several services. */
+bool catalog_has_duplicate_id(const struct catalog_agent *a, struct span id);
 
 /* Returns any instance with this address, whichever agent registered it, or NULL. */
 const struct catalog_instance *catalog_find_by_address(const struct catalog *c, struct span ns,

@@ -233,6 +233,12 @@ const struct catalog_instance *catalog_instance(const struct catalog_agent *a, s
     return found;
 }
 
+bool catalog_has_duplicate_id(const struct catalog_agent *a, struct span id)
+{
+    const struct catalog_instance *const *all;
+    return catalog_find_instances_by_id(a, id, &all) > 1;
+}
+
 const struct catalog_instance *catalog_find_by_key(const struct catalog *c,
                                                    const struct catalog_key_parts *p)
 {

@@ -74,6 +74,10 @@ bool coordinate_get_entry(const struct kv *kv, struct span key, struct arena *ar
 void coordinate_read_entry(const struct kv *kv, const struct kv_version *v, struct arena *arena,
                            struct coordinate_entry *out);
 
+/* True if the key was deleted through etcd's API or by a lease, which left its flags or lock
+ * behind. Plans ignore such metadata, and coordinate_plan_lock_release deletes it. */
+bool coordinate_meta_is_orphaned(const struct kv *kv, struct span key, struct arena *arena);
+
 /* ---- transactions ---- */
 
 enum coordinate_verb {

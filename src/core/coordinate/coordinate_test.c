@@ -255,6 +255,24 @@ TEST(coordinate_lock_delay_survives_a_rewrite_of_the_key)
     }
 }
 
+TEST(coordinate_raw_delete_ends_the_lock)
+{
+    struct kv_op raw = { .type = KV_OP_DELETE, .del = { .key = SPAN("confman/kv/k") } };
+    setup();
+    begin_session(A, false, 5000);
+    begin_session(B, false, 5000);
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
+    write_ops(&raw, 1);
+    EXPECT_ERROR(run_one(COORDINATE_SET, "plain", "", 0), "");
+    EXPECT(!entry("k").session.len);
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
+    write_ops(&raw, 1);
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "");
+    EXPECT(entry("k").lock_index == 1);
+    EXPECT(!kv_get(w.kv, SPAN("confman/kv-lock/" A "/k"), 0));
+    EXPECT(teardown());
+}
+
 TEST(coordinate_transactions_see_their_own_writes)
 {
     setup();

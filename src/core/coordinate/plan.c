@@ -32,6 +32,7 @@ struct slot {
     bool removed;  /* true if the key was deleted, so that a later write creates it anew */
     bool read;     /* true if an operation depends on the key's value or index */
     bool outlives; /* the key's metadata must survive the expiry of its lease */
+    bool orphaned; /* see coordinate_meta_is_orphaned */
 };
 
 struct plan {
@@ -130,6 +131,10 @@ static struct slot *slot_of(struct plan *p, struct span key)
     s->entry.key = key;
     coordinate_meta_get(p->kv, key, p->arena, &s->about);
     s->locked_by = s->about.session;
+    if (!s->there && coordinate_meta_is_orphaned(p->kv, key, p->arena)) {
+        s->about = (struct coordinate_meta){ .free_ms = s->about.free_ms };
+        s->orphaned = true;
+    }
     s->outlives = s->lease && s->about.delay_ms >= DELAY_MS_MIN;
     if (s->swept)
         remove_slot(s);
@@ -686,6 +691,7 @@ enum err coordinate_plan_lock_release(const struct kv *kv, int64_t now_ms, struc
     plan_open(&p, kv, now_ms, 1, arena, out);
     struct slot *s = slot_of(&p, key);
     s->read = true;
+    s->dirty = s->orphaned;
     release_stale_lock(&p, s);
     *free_ms = s->there ? 0 : s->about.free_ms;
     if (*free_ms > now_ms) {

@@ -150,6 +150,18 @@ bool coordinate_get_entry(const struct kv *kv, struct span key, struct arena *ar
     return v != NULL;
 }
 
+bool coordinate_meta_is_orphaned(const struct kv *kv, struct span key, struct arena *arena)
+{
+    struct coordinate_meta about;
+    coordinate_meta_get(kv, key, arena, &about);
+    if (coordinate_meta_is_empty(&about) || kv_get(kv, coordinate_build_store_key(key, arena), 0))
+        return false;
+    /* A key that was deleted with its session leaves its metadata for the lock delay. */
+    if (about.session.len)
+        return kv_get(kv, coordinate_session_key(about.session, arena), 0) != NULL;
+    return about.flags || about.lock_index;
+}
+
 bool coordinate_parse_lock_key(struct span lock, struct span *session, struct span *key)
 {
     struct span front = SPAN(COORDINATE_LOCKS);

@@ -223,7 +223,7 @@ static void read_agent(struct consul_query *q, const struct catalog *c)
     consul_encode_catalog(q, c, &body, &a);
     struct span hash = header_of(&a, "x-consul-contenthash");
     if (hash.len && span_equal(hash, q->call.hash) && !q->request.timed_out)
-        wait_for_change(q, q->call.wait_ms);
+        wait_for_change(q, consul_remaining_wait_ms(q));
     /* An unknown instance may just have been registered at another member. */
     else if (a.status != 404 || call_read_barrier(&q->request, CALL_AVAILABLE))
         consul_respond(q->owner, &a);
@@ -280,12 +280,27 @@ static void committed(struct call_request *request, const struct reply *reply)
     q->step(q, reply);
 }
 
+/* A session that has ended since it was looked up is as good as destroyed. */
+static void refused(struct call_request *request, enum err e)
+{
+    struct consul_query *q = request->context;
+    struct http_answer a;
+    if (q->call.op != CONSUL_SESSION_DESTROY || e != ERR_LEASE_NOT_FOUND) {
+        call_end(q->owner, e);
+        return;
+    }
+    consul_json_response(SPAN("true"), &a);
+    consul_respond(q->owner, &a);
+}
+
 static void gone(struct call_request *request)
 {
     consul_stop_waiting(request->context);
 }
 
-static const struct call_ops query_ops = { .run = run, .committed = committed, .gone = gone };
+static const struct call_ops query_ops = {
+    .run = run, .committed = committed, .refused = refused, .gone = gone
+};
 
 /* Maps Consul's consistency mode to the pipeline's. A blocking catalog query needs no read index,
  * because it waits for a change anyway. */

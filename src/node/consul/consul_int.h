@@ -38,6 +38,7 @@ struct consul_query {
     struct consul_query *next, *prev;
     int64_t prefix_revision; /* a change below the prefix that the query waited on; 0 if none */
     int unready_ms;          /* time spent waiting for the catalog to be built */
+    int64_t deadline_ms;     /* see consul_remaining_wait_ms; 0 before the first wait */
     bool zips;               /* the client accepts gzip */
     /* auth_permissions_stamp of the caller when it began to wait, and at the last check. */
     uint64_t first_permissions, last_permissions;
@@ -95,6 +96,8 @@ struct consul_waits {
 /* Suspends a blocking query. It runs again when its result may have changed, or after wait_ms. */
 void consul_wait(struct consul_query *q, enum consul_topic_kind kind, struct span ns,
                  struct span name, int64_t wait_ms);
+/* Returns what is left of the client's wait time, for a query that may wake without a result. */
+int64_t consul_remaining_wait_ms(struct consul_query *q);
 /* True if the key (CONSUL_OF_KEY), or any key with that prefix, was deleted after revision `since`.
  * Also true if that is no longer known. */
 bool consul_was_deleted(struct node *n, enum consul_topic_kind kind, struct span key,
@@ -125,7 +128,7 @@ void consul_cache_clear(struct node *n);
 /* ---- consul.c ---- */
 
 struct consul_sessions {
-    VEC(struct span) released; /* keys whose locks were released because a session ended */
+    VEC(struct span) released; /* keys whose session has ended, or that a raw write deleted */
 };
 
 /* The index from a health check to the sessions that end when it fails. */

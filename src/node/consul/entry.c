@@ -43,6 +43,12 @@ static struct catalog_write make_write(struct call *call, enum catalog_op op, st
     };
 }
 
+/* If several services have an instance with one ID, a write to that ID reaches the newest. */
+static bool is_newest(const struct catalog_agent *a, const struct catalog_instance *i)
+{
+    return catalog_instance(a, catalog_instance_id(i)) == i;
+}
+
 /* True if the caller may write every instance on the node. */
 static bool may_write_instances(struct call *call)
 {
@@ -70,13 +76,14 @@ static bool may_remove_node(struct call *call)
 static void next_stage(struct call *call, enum err e);
 
 /* Writes an instance with n checks. A NULL record keeps the stored record. */
-static void put(struct call *call, struct span id, const struct catalog_record *record, size_t n)
+static void put(struct call *call, struct span id, const struct catalog_record *record, size_t n,
+                registry_revise *revise)
 {
     struct catalog_write ask = make_write(call, CATALOG_PUT, id);
     ask.record = record;
     ask.check = consul_of(call)->entering->checks;
     ask.n_checks = n;
-    registry_write(call, &ask, next_stage);
+    registry_update(call, &ask, revise, next_stage);
 }
 
 /* Reads a copy of the record: a compaction may free the stored one while a write is pending. */
@@ -87,15 +94,28 @@ static void read_copy(struct call *call, const struct catalog_instance *i,
 }
 
 /* A node keeps its ID unless the request gives a new one. */
-static void keep_id(struct call *call, struct catalog_record *r)
+static enum err keep_id(struct call *call, const struct catalog_instance *stored,
+                        struct catalog_write *write)
 {
-    struct catalog_record old;
+    struct consul_query *q = consul_of(call);
+    struct catalog_record old = { .n_more = 0 };
+    (void)write;
+    if (q->call.entry->facts.n_more)
+        return ERR_OK;
+    if (stored)
+        read_copy(call, stored, &old);
+    q->entering->record.more = old.more;
+    q->entering->record.n_more = old.n_more;
+    return ERR_OK;
+}
+
+static bool node_has_id(struct call *call)
+{
+    struct catalog_record r = { .n_more = 0 };
     const struct catalog_agent *a = agent_of(call);
-    if (r->n_more || !a || !a->itself)
-        return;
-    read_copy(call, a->itself, &old);
-    r->more = old.more;
-    r->n_more = old.n_more;
+    if (a && a->itself)
+        catalog_read_instance(a->itself, &call->node->turn, &r);
+    return r.n_more > 0;
 }
 
 /* Collects the request's checks for one instance, or for the node itself if id is empty. */
@@ -118,12 +138,11 @@ static bool put_node(struct call *call)
     /* If the node is identified by an IP address, its record need not repeat the address. */
     if (catalog_address_read(q->entering->agent, &a))
         q->entering->record.address = SPAN_NONE;
-    keep_id(call, &q->entering->record);
     const struct catalog_record *r = &q->entering->record;
-    bool says = r->address.len || r->n_meta || r->n_tagged || r->n_more;
+    bool says = r->address.len || r->n_meta || r->n_tagged || r->n_more || node_has_id(call);
     if (!n && (entry->skips_node || !says))
         return false;
-    put(call, SPAN_NONE, entry->skips_node ? NULL : r, n);
+    put(call, SPAN_NONE, entry->skips_node ? NULL : r, n, keep_id);
     return true;
 }
 
@@ -156,7 +175,7 @@ static bool put_service(struct call *call)
     size_t n = checks_of(q, q->call.id);
     for (size_t i = 0; i < r->n_checks && n < CATALOG_CHECKS_MAX; i++)
         q->entering->checks[n++] = r->checks[i];
-    put(call, q->call.id, r, n);
+    put(call, q->call.id, r, n, NULL);
     return true;
 }
 
@@ -170,7 +189,7 @@ static bool put_check(struct call *call)
             (q->call.entry->has_service && span_equal(c->service_id, q->call.id)))
             continue;
         q->entering->checks[0] = c->check;
-        put(call, c->service_id, NULL, 1);
+        put(call, c->service_id, NULL, 1, NULL);
         return true;
     }
     return false;
@@ -213,7 +232,7 @@ static bool put_follower(struct call *call)
     struct consul_registration *x = consul_of(call)->entering;
     for (uint32_t looked = 0; a && a->named && looked < a->instances.n; looked++) {
         const struct catalog_instance *i = a->instances.items[x->follower++ % a->instances.n];
-        if (!has_old_address(call, i, address))
+        if (!has_old_address(call, i, address) || !is_newest(a, i))
             continue;
         read_copy(call, i, &x->record);
         struct catalog_write ask =
@@ -262,8 +281,11 @@ static void remove_next(struct call *call, enum err e)
     struct span id = SPAN_NONE;
     bool any = a && a->itself;
     for (uint32_t i = 0; a && !id.len && i < a->instances.n; i++)
-        if (a->instances.items[i]->record)
+        if (a->instances.items[i]->record && is_newest(a, a->instances.items[i]))
             id = arena_copy(&call->arena, catalog_instance_id(a->instances.items[i]));
+    /* Another request may have removed the previous instance first. */
+    if (e == ERR_INSTANCE_NOT_FOUND)
+        e = ERR_OK;
     if (e != ERR_OK || (!id.len && !any)) {
         on_removed(call, e);
         return;

@@ -158,7 +158,7 @@ void consul_list_events(struct consul_query *q)
         consul_filter_readable(q, &found, LISTED_MAX);
     uint64_t index = found.n ? consul_event_list_index(kv_value(found.items[0])) : 1;
     if (q->call.blocks && !q->request.timed_out && q->call.index == index)
-        consul_wait(q, CONSUL_OF_TREE, SPAN_NONE, root, q->call.wait_ms);
+        consul_wait(q, CONSUL_OF_TREE, SPAN_NONE, root, consul_remaining_wait_ms(q));
     else
         respond_with_events(q, &found, index);
 }

@@ -1,5 +1,6 @@
 /* When a Consul session ends, the leader rewrites the keys that the session had locked, which wakes
- * the blocking queries on those keys. */
+ * the blocking queries on those keys. It also deletes the flags and lock of a key that was deleted
+ * through etcd's API. */
 #include "base/check.h"
 #include "node/consul/consul_int.h"
 
@@ -15,15 +16,23 @@ static void free_key(struct node *n, struct span key)
     mem_free(&n->alloc, (void *)(uintptr_t)key.data, key.len);
 }
 
+/* True if the deletion of this store key leaves a Consul key to clean up, which it sets in *key. */
+static bool needs_cleanup(struct node *n, struct span deleted, struct span *key)
+{
+    struct span session, keys = SPAN(COORDINATE_KEYS);
+    if (!span_starts(deleted, keys))
+        return coordinate_parse_lock_key(deleted, &session, key);
+    *key = span_from(deleted, keys.len);
+    return key->len && coordinate_meta_is_orphaned(n->machine.kv, *key, &n->turn);
+}
+
 void consul_sessions_on_applied(struct node *n, const struct machine_done *d)
 {
     struct consul_sessions *s = sessions_of(n);
-    struct span session, key;
+    struct span key;
     for (size_t i = 0; i < d->n_own; i++) {
         const struct kv_version *now = d->own[i].now;
-        struct span place = kv_key(now);
-        if (!now->tombstone || !replica_is_leader(n) ||
-            !coordinate_parse_lock_key(place, &session, &key))
+        if (!now->tombstone || !replica_is_leader(n) || !needs_cleanup(n, kv_key(now), &key))
             continue;
         uint8_t *copy = mem_alloc(&n->alloc, key.len);
         memcpy(copy, key.data, key.len);

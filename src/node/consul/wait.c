@@ -93,6 +93,14 @@ void consul_wait(struct consul_query *q, enum consul_topic_kind about, struct sp
     call_wait(&q->request, wait_ms > 0 ? wait_ms : 1);
 }
 
+int64_t consul_remaining_wait_ms(struct consul_query *q)
+{
+    int64_t now_ms = loop_now_ms(q->owner->node->loop);
+    if (!q->deadline_ms)
+        q->deadline_ms = now_ms + q->call.wait_ms;
+    return q->deadline_ms - now_ms;
+}
+
 /* ---- deletions ---- */
 
 static void record_deletion(struct node *n, const struct kv_version *gone)

@@ -18,6 +18,7 @@ struct registry_work {
     struct loop_timer timer;
     struct journal_wait stored;
     int64_t began_ms, accepted_ms, stamp;
+    bool replanned; /* true once it was planned again to remove a duplicate ID */
 };
 
 /* Sets the request's resource. Its key only selects the rate limits, because an unknown instance
@@ -232,10 +233,28 @@ static void succeed(struct registry_work *w, bool repeat)
     finish(w, ERR_OK);
 }
 
+/* True if a concurrent request has registered the same ID under another service. No compare can
+ * detect that, because the service is part of the key. */
+static bool registered_duplicate(const struct registry_work *w)
+{
+    const struct catalog *c = registry_catalog(w->call->node);
+    if (!c || (w->ask.op != CATALOG_REGISTER && w->ask.op != CATALOG_PUT))
+        return false;
+    const struct catalog_agent *a = catalog_agent(c, w->ask.ns, w->ask.agent);
+    return a && catalog_has_duplicate_id(a, w->ask.id);
+}
+
+/* A registration that is planned again removes the duplicate, as if it had come second. */
 static void committed(struct call_request *request, const struct reply *reply)
 {
+    struct registry_work *w = request->context;
     (void)reply;
-    succeed(request->context, false);
+    if (!w->replanned && registered_duplicate(w)) {
+        w->replanned = true;
+        call_resume(request);
+    } else {
+        succeed(w, false);
+    }
 }
 
 static void commit(struct registry_work *w, const struct txn *t)
