@@ -479,7 +479,9 @@ enum err resolve(struct resolving *r, struct span key, struct span environment, 
 
 size_t resolve_reset_limits(struct resolving *r)
 {
-    size_t work = r->n * RESOLVE_REFERENCE_COST + r->bytes + r->parsed;
+    /* The cost of a reference covers one environment's chain. A given chain can be longer. */
+    size_t chains = r->chain ? (r->levels - 1) / ENVIRONMENT_LEVELS_MAX + 1 : 1;
+    size_t work = r->n * chains * RESOLVE_REFERENCE_COST + r->bytes + r->parsed;
     r->n = r->bytes = r->parsed = 0;
     return work;
 }

@@ -310,7 +310,7 @@ static bool may_continue(struct property_writer *x)
 static void emit(struct property_writer *x, enum spring_kind kind, struct span value)
 {
     if (x->source) {
-        x->work += SPRING_NODE_COST + x->name.len + value.len;
+        x->work += SPRING_NAME_COPIES * (SPRING_NODE_COST + x->name.len) + value.len;
         spring_source_set(x->source, buf_all(&x->name), kind, value, x->arena->alloc);
         return;
     }

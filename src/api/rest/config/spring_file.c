@@ -125,11 +125,12 @@ static json_t *merge(struct merging *m)
 
 /* ---- placeholders ---- */
 
-/* Returns the length of the placeholder at the start of the text, or 0 if there is none. */
+/* Returns the length of the placeholder at the start of the text, or 0 if there is none. After
+ * an error nothing is scanned, because the budget no longer limits the work. */
 static size_t placeholder_len(struct merging *m, struct span text)
 {
     size_t open = 0, i = 1;
-    if (!span_starts(text, SPAN("${")))
+    if (m->err != ERR_OK || !span_starts(text, SPAN("${")))
         return 0;
     do {
         open += text.data[i] == '{';

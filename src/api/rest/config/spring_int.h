@@ -8,6 +8,7 @@
 enum spring_format { SPRING_SOURCES, SPRING_YAML, SPRING_PROPERTIES, SPRING_JSON };
 enum spring_kind { SPRING_TEXT = 't', SPRING_LITERAL = 'l' }; /* a literal is a number or boolean */
 enum { SPRING_NODE_COST = 128 }; /* bytes charged for each value that is kept in memory */
+enum { SPRING_NAME_COPIES = 4 }; /* tables that hold a property at once while a file is merged */
 
 #define SPRING_TOO_LARGE                                                                           \
     "the properties of this application exceed 64 MiB or --answer-bytes-max: shorten the names "   \

@@ -1,0 +1,68 @@
+/* Fuzzes the merging of Spring's property sources. Each line is "name=value", and an empty line
+ * starts the next source. Every format is refused or written, and the JSON is well formed. */
+#include "api/rest/config/spring_int.h"
+#include "base/check.h"
+#include "wire/jdoc/jdoc.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+enum { BUDGET = 64 << 10 }; /* small, so that inputs reach it quickly */
+
+/* Removes and returns the text before the separator, or all of it. */
+static struct span cut(struct span *s, int separator)
+{
+    const uint8_t *at = s->len ? memchr(s->data, separator, s->len) : NULL;
+    struct span part = at ? span_of(s->data, (size_t)(at - s->data)) : *s;
+    *s = span_from(*s, part.len + (at != NULL));
+    return part;
+}
+
+static json_t *read_sources(struct span text, struct alloc *alloc)
+{
+    json_t *sources = json_array();
+    while (text.len) {
+        json_t *source = json_object();
+        json_array_append_new(sources, source);
+        for (struct span line; (line = cut(&text, '\n')).len;) {
+            struct span name = cut(&line, '=');
+            spring_source_set(source, name, SPRING_TEXT, line, alloc);
+        }
+    }
+    return sources;
+}
+
+static void write_file(json_t *sources, enum spring_format format, struct arena *arena)
+{
+    struct buf out;
+    struct jdoc *tree;
+    struct jdoc_fault fault;
+    const char *detail;
+    struct spring_file file = { format, format != SPRING_YAML, sources, BUDGET, arena, &out };
+    buf_open(&out, arena->alloc);
+    enum err e = spring_file_write(&file, &detail);
+    CHECK(e == ERR_OK || detail);
+    /* Names that are not UTF-8 may become equal in JSON, so only ASCII is checked. */
+    bool ascii = true;
+    for (size_t i = 0; i < out.len; i++)
+        ascii = ascii && out.data[i] < 0x80;
+    if (e == ERR_OK && format == SPRING_JSON && ascii)
+        CHECK(jdoc_read(buf_all(&out), arena, &tree, &fault) == ERR_OK);
+    buf_close(&out);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    static struct alloc heap;
+    struct arena arena;
+    alloc_heap(&heap);
+    jsonr_use(&heap);
+    arena_open(&arena, &heap);
+    json_t *sources = read_sources(span_of(data, size), &heap);
+    write_file(sources, SPRING_YAML, &arena);
+    write_file(sources, SPRING_PROPERTIES, &arena);
+    write_file(sources, SPRING_JSON, &arena);
+    json_decref(sources);
+    arena_close(&arena);
+    CHECK(!heap.used);
+    return 0;
+}
