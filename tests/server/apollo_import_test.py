@@ -8,9 +8,11 @@ from lib.spring_repository import configs, properties
 
 class Portal(Web):
     """The first request hits a rate limit. The token has no role for the application "hr"."""
-    clusters = {"shop": ["default", "SH"], "web": ["default"], "hr": ["default"]}
-    authorized = ["shop", "web"]
+    clusters = {"shop": ["default", "SH"], "web": ["default"], "pay": ["default", "sh"],
+                "hr": ["default"]}
+    authorized = ["shop", "web", "pay"]
     limited = True
+    reads_of_web = 0
 
     def answer(self, request, body):
         path = request.path[len("/openapi/v1/"):]
@@ -27,6 +29,7 @@ class Portal(Web):
             return 200, [dict(namespaceName=name, format="properties")
                          for name in ("application", "db")]
         cluster, namespace = re.search(r"clusters/(\w+)/namespaces/(\w+)", path).groups()
+        self.reads_of_web += app == "web"
         return 403 if app == "hr" else 200, dict(configurations={namespace + ".in": cluster})
 
 
@@ -39,7 +42,9 @@ class ApolloTest(ServerTest):
         self.assertIn("hr: is left out", said)
         self.assertEqual(configs(self.node, "pro.sh"), {
             "shop/application.in": "SH", "shop/db/db.in": "SH",
+            "pay/application.in": "sh", "pay/db/db.in": "sh",
             "web/application.in": "default", "web/db/db.in": "default"})
+        self.assertEqual(portal.reads_of_web, 2, "one for each namespace")
         names = re.search(r"spring.cloud.config.name=(shop\S+)", said)[1]
         self.assertEqual(properties("%s/spring/%s/pro.sh" % (self.node.url, names))["db.in"], "SH")
         self.assertIn("hr: the token is not authorized",

@@ -148,9 +148,17 @@ void import_read_consul(struct import_collector *h)
 
 struct apollo_cluster {
     const char *app, *env, *cluster;
-    struct span environment; /* the confman environment to import into */
-    json_t *noted;           /* the set of namespaces for which a note was printed */
+    json_t *environments; /* the names of the confman environments to import into */
+    json_t *noted;        /* the set of namespaces for which a note was printed */
 };
+
+static char *lowercase(struct http_source *s, const char *text)
+{
+    char *copy = arena_text(&s->h->arena, span_text(text));
+    for (char *at = copy; *at; at++)
+        *at = (char)tolower((unsigned char)*at);
+    return copy;
+}
 
 static const char *namespaces_path(struct http_source *s, const struct apollo_cluster *p,
                                    const char *cluster)
@@ -189,24 +197,26 @@ static void import_namespace(struct http_source *s, const struct apollo_cluster 
     }
     for (uint32_t i = 0; expect(s, values, JDOC_OBJECT) && i < values->n; i++) {
         const char *key = arena_text(&h->arena, values->items[i].name);
-        collector_add_jdoc(h, p->environment,
-                           span_text(is_file ? base : arena_format(&h->arena, "%s/%s", base, key)),
-                           &values->items[i]);
+        const char *config = is_file ? base : arena_format(&h->arena, "%s/%s", base, key);
+        for (size_t k = 0; k < json_array_size(p->environments); k++)
+            collector_add_jdoc(h, jsonr_span(json_array_get(p->environments, k)), span_text(config),
+                               &values->items[i]);
     }
 }
 
-/* Imports p->cluster into the environment that stands for the cluster `target`. */
-static void import_cluster(struct http_source *s, struct apollo_cluster *p, const char *target)
+/* Adds the environment that stands for a cluster, unless --environment names another one. */
+static void add_environment(struct http_source *s, struct apollo_cluster *p, const char *cluster)
 {
     const char *chosen = option_text(s->h->o, "environment");
-    char *environment = arena_format(&s->h->arena, "%s.%s", p->env, target);
-    if (strcmp(target, "default") == 0)
+    char *environment = lowercase(s, arena_format(&s->h->arena, "%s.%s", p->env, cluster));
+    if (strcmp(cluster, "default") == 0)
         environment[strlen(p->env)] = 0;
-    for (char *at = environment; *at; at++)
-        *at = (char)tolower((unsigned char)*at);
-    if (chosen && strcmp(chosen, environment) != 0)
-        return;
-    p->environment = span_text(environment);
+    if (!chosen || strcmp(chosen, environment) == 0)
+        json_array_append_new(p->environments, json_string_nocheck(environment));
+}
+
+static void import_cluster(struct http_source *s, const struct apollo_cluster *p)
+{
     const struct jdoc *all = request(s, namespaces_path(s, p, p->cluster), NULL);
     for (uint32_t i = 0; expect(s, all, JDOC_ARRAY) && i < all->n; i++)
         import_namespace(s, p, &all->items[i]);
@@ -221,8 +231,9 @@ static json_t *set_at(json_t *parent, const char *name)
 
 struct apollo_import {
     struct http_source source;
-    json_t *apps;     /* sets of clusters, by application and environment */
-    json_t *clusters; /* the clusters of all applications, by environment */
+    /* Clusters are keyed by their names in lower case, as the environments for them are named. */
+    json_t *apps;     /* each cluster's own spelling, by application and environment */
+    json_t *clusters; /* the set of the clusters of all applications, by environment */
     json_t *noted;
 };
 
@@ -235,27 +246,45 @@ static void list_clusters(struct apollo_import *a, const char *app)
         const char *env = text_of(s, field(&envs->items[i], "env"));
         for (uint32_t k = 0; expect(s, clusters, JDOC_ARRAY) && k < clusters->n; k++) {
             const char *cluster = text_of(s, &clusters->items[k]);
-            set_at(set_at(set_at(a->apps, app), env), cluster);
-            set_at(set_at(a->clusters, env), cluster);
+            const char *key = lowercase(s, cluster);
+            json_object_set_new_nocheck(set_at(set_at(a->apps, app), env), key,
+                                        json_string_nocheck(cluster));
+            set_at(set_at(a->clusters, env), key);
         }
     }
 }
 
 /* Apollo's clients use the default cluster if their application lacks that of their data center.
  * It is copied and not inherited, because a cluster's release replaces it as a whole. */
+static void import_environment(struct apollo_import *a, const char *app, const char *env,
+                               json_t *own)
+{
+    const char *cluster, *other;
+    json_t *spelling, *unused;
+    json_object_foreach(own, cluster, spelling)
+    {
+        struct apollo_cluster p = { app, env, json_string_value(spelling), json_array(), a->noted };
+        json_t *fallbacks =
+            strcmp(cluster, "default") == 0 ? json_object_get(a->clusters, env) : NULL;
+        add_environment(&a->source, &p, cluster);
+        json_object_foreach(fallbacks, other, unused)
+        {
+            if (!json_object_get(own, other))
+                add_environment(&a->source, &p, other);
+        }
+        if (json_array_size(p.environments))
+            import_cluster(&a->source, &p);
+        json_decref(p.environments);
+    }
+}
+
 static void import_app(struct apollo_import *a, const char *app)
 {
-    const char *env, *cluster;
-    json_t *own, *unused;
+    const char *env;
+    json_t *own;
     json_object_foreach(json_object_get(a->apps, app), env, own)
     {
-        json_object_foreach(json_object_get(a->clusters, env), cluster, unused)
-        {
-            struct apollo_cluster p = { .app = app, .env = env, .noted = a->noted };
-            p.cluster = json_object_get(own, cluster) ? cluster : "default";
-            if (json_object_get(own, p.cluster))
-                import_cluster(&a->source, &p, cluster);
-        }
+        import_environment(a, app, env, own);
     }
 }
 
