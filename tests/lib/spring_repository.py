@@ -59,6 +59,7 @@ t.conditional=yes
 def write_repository(folder, files, **how):
     os.makedirs(folder, exist_ok=True)
     for name, text in files.items():
+        os.makedirs(os.path.join(folder, os.path.dirname(name)), exist_ok=True)
         with open(os.path.join(folder, name), "w", **how) as f:
             f.write(text)
     return folder

@@ -102,6 +102,15 @@ class SourcesTest(SpringCase):
             self.put("default", {"bad%d/%s" % (i, name): value for name, value in values.items()})
             self.get("bad%d-default.yml" % i, status=status)
 
+    @pytest.mark.check
+    def test_names_and_long_chains_count_as_work(self):
+        self.put("default", {"wide/a": {"n" * 100000: [1] * 200}})
+        self.get("wide-default.properties", status=413)
+        for i in range(4):
+            self.put("default", {"chain/x": 1, "chain/%d" % i: "${chain/x}" * 900})
+        self.get("chain/default")
+        self.get("chain/" + ",".join("p%d" % i for i in range(32)), status=413)
+
 
 @confman_only
 class PermissionTest(SpringCase):
@@ -187,8 +196,30 @@ class ImportTest(SpringCase):
     def test_refusals(self):
         for text, why in (("a: 1\na: 2", "line 2: the key a is repeated"), ("a: !x 1", "tags"),
                           ("a: &a [*a]", "contains itself"), ("- 1", "not a mapping"),
-                          ("a: [", "line 2")):
+                          ("a: [", "line 2"), ("a: 1\nb: \x1a", "line 2: control"),
+                          ("a: &x 1\nb: &x 2", "duplicate anchor"),
+                          ("a: [%s]" % ",".join("&a%d x" % i for i in range(1001)), "anchors"),
+                          ("spring.config.activate.onCloudPlatform: x", "on-cloud-platform")):
             self.assertIn(why, self.bring("bad", {"a.yml": text}, status=1))
+        for text, why in (("a=1\r\nb=C:\\users", "line 2: a \\u is malformed"),
+                          ("a=1".encode("utf-16-le").decode(), "byte order mark")):
+            self.assertIn(why, self.bring("bad", {"a.properties": text}, status=1))
+
+    def test_spellings_of_a_condition(self):
+        self.bring("relaxed", {"shop.yml": "a: dev\n---\na: prod\n"
+                                           "spring.config.activate.ON_PROFILE: prod"})
+        self.assertEqual([self.seen("shop/%s/relaxed" % p) for p in ("default", "prod")],
+                         [{"a": "dev"}, {"a": "prod"}])
+
+    def test_folders_that_may_be_profiles(self):
+        said = self.bring("folders", {"dev/shop.yml": "a: dev", "prod/shop.yml": "a: prod"})
+        self.assertIn("prod/shop.yml: is merged with a file in dev/", said)
+
+    @pytest.mark.soak
+    def test_expansion_is_limited(self):
+        many = "spring.profiles=%s\na=%s" % (",".join("p%d" % i for i in range(300)), "x" * 2**20)
+        for text, why in (("a" * 100000 + "[]=" + "," * 700, "64 MiB with"), (many, "exceed 256")):
+            self.assertIn(why, self.bring("bad", {"a.properties": text}, status=1))
 
     @pytest.mark.soak
     def test_aliases_are_limited(self):

@@ -1,5 +1,6 @@
 /* Import reader for a checkout of a Spring Cloud Config repository. It produces the keys that
  * /spring serves. */
+#include <ctype.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include "base/format.h"
@@ -16,6 +17,7 @@
 
 #define SHARED "application"
 #define BASE "default"
+#define REPOSITORY_TOO_LARGE "the properties of all files and profiles exceed 256 MiB"
 enum { FILES_MAX = 20000, DEPTH_MAX = 8 };
 enum extension { YAML, YML, PROPERTIES, OTHER }; /* in increasing order of precedence */
 
@@ -38,6 +40,7 @@ struct repository {
     /* Keyed by property, and then by each "PROFILE/APPLICATION" that sets it. A value is true if
      * the last setting came from a document with a condition. */
     json_t *setters;
+    size_t bytes; /* of all documents, counted once for each profile that they apply to */
 };
 
 static json_t *object_at(json_t *parent, const char *name)
@@ -138,6 +141,29 @@ static void classify_file(struct repository *r, struct source_file *f)
         f->profile = f->profile ? f->profile : f->folder;
     else if (f->folder && strcmp(f->application, SHARED) == 0 && strcmp(f->folder, "config") != 0)
         f->application = f->folder;
+}
+
+/* dev/shop.yml and prod/shop.yml are merged if nothing shows that the folders are profiles. */
+static void note_merged_folders(struct repository *r)
+{
+    struct arena *arena = &r->h->arena;
+    json_t *seen = json_object();
+    for (size_t i = 0; i < r->files.n; i++) {
+        const struct source_file *f = &r->files.items[i];
+        if (!f->folder)
+            continue;
+        const char *id =
+            arena_format(arena, "%s/%s", f->application, f->profile ? f->profile : BASE);
+        const char *other = json_string_value(json_object_get(seen, id));
+        if (other && strcmp(other, f->folder) != 0)
+            collector_print_note(r->h, span_text(f->path),
+                                 arena_format(arena,
+                                              "is merged with a file in %s/; if these folders are "
+                                              "profiles, name them with --source-profiles",
+                                              terminal_escape(other)));
+        json_object_set_new_nocheck(seen, id, json_string_nocheck(f->folder));
+    }
+    json_decref(seen);
 }
 
 /* Spring's precedence, lowest first: files without a profile, then those with one; within each, the
@@ -263,6 +289,41 @@ static void record_setters(struct repository *r, const char *profile, const stru
     }
 }
 
+/* Compares a name with one in lowercase letters and dots. Spring ignores case, "-" and "_". */
+static bool is_named(struct span name, const char *uniform)
+{
+    for (size_t i = 0; i < name.len; i++)
+        if (name.data[i] != '-' && name.data[i] != '_' &&
+            (!*uniform || tolower(name.data[i]) != *uniform++))
+            return false;
+    return !*uniform;
+}
+
+static bool depends_on_platform(json_t *document)
+{
+    const char *name;
+    json_t *value;
+    json_object_foreach(document, name, value)
+    {
+        if (is_named(span_text(name), "spring.config.activate.oncloudplatform"))
+            return true;
+    }
+    return false;
+}
+
+/* Counts a document for one profile. Returns false if the repository has become too large. */
+static bool charge_document(struct repository *r, const char *profile, json_t *document)
+{
+    const char *name;
+    json_t *value;
+    size_t each = SPRING_VALUE_COST + strlen(profile);
+    json_object_foreach(document, name, value)
+    {
+        r->bytes += each + strlen(name) + json_string_length(value);
+    }
+    return r->bytes <= IMPORT_BYTES_MAX;
+}
+
 /* Removes the document's conditions. Returns the profiles that they name, or NULL. */
 static char *take_condition(json_t *document, struct arena *arena)
 {
@@ -274,8 +335,8 @@ static char *take_condition(json_t *document, struct arena *arena)
     json_object_foreach_safe(document, next, name, value)
     {
         struct span root = span_of(name, root_len(name));
-        if (!span_is(root, "spring.config.activate.on-profile") &&
-            !span_is(root, "spring.config.activate.onProfile") && !span_is(root, "spring.profiles"))
+        if (!is_named(root, "spring.config.activate.onprofile") &&
+            !is_named(root, "spring.profiles"))
             continue;
         buf_span(&b, jsonr_span(value));
         json_object_del(document, name);
@@ -306,10 +367,11 @@ static const char *add_to_profiles(struct repository *r, const struct source_fil
                                    json_t *document)
 {
     char *profiles = take_condition(document, &r->h->scratch);
-    if ((profiles && strpbrk(profiles, "!&")) ||
-        json_object_get(document, "spring.config.activate.on-cloud-platform"))
+    if ((profiles && strpbrk(profiles, "!&")) || depends_on_platform(document))
         return "conditions with !, & or on-cloud-platform cannot be imported; name the profiles";
     note_directives(r, f, document);
+    if (!profiles && !f->profile && !charge_document(r, BASE, document))
+        return REPOSITORY_TOO_LARGE;
     if (!profiles && !f->profile)
         add_document(r, NULL, f->application, document);
     else if (!profiles)
@@ -325,6 +387,8 @@ static const char *add_to_profiles(struct repository *r, const struct source_fil
             continue;
         if (f->profile && strcmp(one, f->profile) != 0)
             return "a document needs a second profile besides that of its file";
+        if (!charge_document(r, one, document))
+            return REPOSITORY_TOO_LARGE;
         if (strcmp(one, BASE) == 0)
             collector_print_note(r->h, span_text(f->path),
                                  "the values of the profile default will apply to all profiles");
@@ -378,8 +442,9 @@ static const char *parse_file(struct repository *r, const struct source_file *f,
         fault = arena_format(arena, "line %zu: %s", line, why);
     }
     if (!fault)
-        fault = f->extension == PROPERTIES ? spring_parse_properties(text, documents)
-                                           : spring_parse_yaml(text, documents, arena);
+        fault = f->extension == PROPERTIES
+                    ? spring_parse_properties(text, SPRING_FILE_BYTES_MAX, documents, arena)
+                    : spring_parse_yaml(text, SPRING_FILE_BYTES_MAX, documents, arena);
     buf_close(&file);
     buf_close(&room);
     return fault;
@@ -494,6 +559,7 @@ void import_read_spring(struct import_collector *h)
         classify_file(&r, &r.files.items[i]);
     if (r.files.n)
         qsort(r.files.items, r.files.n, sizeof(*r.files.items), by_rank);
+    note_merged_folders(&r);
     for (size_t i = 0; i < r.files.n && !h->fault.why[0]; i++)
         import_file(&r, &r.files.items[i]);
     json_object_foreach(r.setters, name, setters)

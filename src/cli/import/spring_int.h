@@ -7,6 +7,15 @@
 #include "base/arena.h"
 #include "wire/json/json.h"
 
-/* The text must be UTF-8. */
-const char *spring_parse_yaml(struct span text, json_t *documents, struct arena *arena);
-const char *spring_parse_properties(struct span text, json_t *documents);
+enum {
+    SPRING_FILE_BYTES_MAX = 64 << 20,
+    SPRING_VALUE_COST = 64, /* bytes charged for each value, besides its name and text */
+};
+#define SPRING_FILE_TOO_LARGE "it is larger than 64 MiB with its aliases and names expanded"
+
+/* The text must be UTF-8. bytes_max limits the size of the documents, which aliases and repeated
+ * names can make arbitrarily larger than the text. */
+const char *spring_parse_yaml(struct span text, size_t bytes_max, json_t *documents,
+                              struct arena *arena);
+const char *spring_parse_properties(struct span text, size_t bytes_max, json_t *documents,
+                                    struct arena *arena);

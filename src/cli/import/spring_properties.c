@@ -1,9 +1,16 @@
 /* Parses a .properties file as Spring Boot's OriginTrackedPropertiesLoader does. Beyond
  * java.util.Properties, it knows several documents in a file, and "name[]=a,b" for a list. */
+#include "base/format.h"
 #include "cli/import/spring_int.h"
-#include "cli/output.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/properties/properties.h"
+
+struct properties_file {
+    json_t *documents;
+    struct alloc *alloc;
+    size_t cost, bytes_max;
+    const char *fault;
+};
 
 static struct span trim_start(struct span s)
 {
@@ -23,27 +30,33 @@ static struct span take_line(struct span *text)
     return line;
 }
 
-static void set_text(json_t *document, struct span name, struct span value)
+static void set_text(struct properties_file *f, struct span name, struct span value)
 {
     struct buf json;
-    buf_open(&json, &cli_heap);
+    f->cost += SPRING_VALUE_COST + name.len + value.len;
+    if (f->cost > f->bytes_max) {
+        f->fault = SPRING_FILE_TOO_LARGE;
+        return;
+    }
+    buf_open(&json, f->alloc);
     jdoc_write_text(value, &json);
-    json_object_setn_new_nocheck(document, (const char *)name.data, name.len,
+    json_object_setn_new_nocheck(json_array_get(f->documents, json_array_size(f->documents) - 1),
+                                 (const char *)name.data, name.len,
                                  json_stringn_nocheck((const char *)json.data, json.len));
     buf_close(&json);
 }
 
-static void set_items(json_t *document, struct span root, struct span items)
+static void set_items(struct properties_file *f, struct span root, struct span items)
 {
     struct buf name;
-    buf_open(&name, &cli_heap);
+    buf_open(&name, f->alloc);
     buf_span(&name, root);
-    for (size_t i = 0;; i++) {
+    for (size_t i = 0; !f->fault; i++) {
         const uint8_t *comma = items.len ? memchr(items.data, ',', items.len) : NULL;
         size_t len = comma ? (size_t)(comma - items.data) : items.len;
         name.len = root.len;
         buf_format(&name, "[%zu]", i);
-        set_text(document, buf_all(&name), span_of(items.data, len));
+        set_text(f, buf_all(&name), span_of(items.data, len));
         if (!comma)
             break;
         items = trim_start(span_from(items, len + 1));
@@ -51,16 +64,20 @@ static void set_items(json_t *document, struct span root, struct span items)
     buf_close(&name);
 }
 
-static void add_property(json_t *document, struct span name, struct span value)
+static void add_property(struct properties_file *f, struct span name, struct span value)
 {
+    if (name.len && memchr(name.data, 0, name.len)) {
+        f->fault = "a name has a zero byte; if the file is UTF-16, add a byte order mark";
+        return;
+    }
     while (name.len && name.data[0] <= ' ')
         name = span_from(name, 1);
     while (name.len && name.data[name.len - 1] <= ' ')
         name.len--;
     if (name.len > 2 && span_is(span_from(name, name.len - 2), "[]"))
-        set_items(document, span_of(name.data, name.len - 2), value);
+        set_items(f, span_of(name.data, name.len - 2), value);
     else if (name.len)
-        set_text(document, name, value);
+        set_text(f, name, value);
 }
 
 /* "#---" or "!---" starts a document, unless a comment is next to it. */
@@ -77,31 +94,42 @@ static void on_comment(json_t *documents, struct span line, bool follows_comment
         json_array_remove(documents, n - 1);
 }
 
-const char *spring_parse_properties(struct span text, json_t *documents)
+/* Returns the number of the line on which `rest`, a suffix of the text, starts. */
+static size_t line_number(struct span text, struct span rest)
 {
-    enum properties_result result = PROPERTIES_PAIR;
+    size_t line = 1;
+    for (; text.len > rest.len; take_line(&text))
+        line++;
+    return line;
+}
+
+const char *spring_parse_properties(struct span text, size_t bytes_max, json_t *documents,
+                                    struct arena *arena)
+{
+    struct properties_file f = { documents, arena->alloc, .bytes_max = bytes_max };
+    struct span rest = text, start = text;
     struct buf name, value;
     uint8_t previous = 0; /* the first character of the previous line */
-    buf_open(&name, &cli_heap);
-    buf_open(&value, &cli_heap);
+    buf_open(&name, f.alloc);
+    buf_open(&value, f.alloc);
     json_array_append_new(documents, json_object());
-    while (text.len && result == PROPERTIES_PAIR) {
-        struct span rest = text, line = take_line(&rest), content = trim_start(line);
+    while (rest.len && !f.fault) {
+        start = rest;
+        struct span line = take_line(&rest), content = trim_start(line);
         uint8_t first = content.len ? content.data[0] : 0;
         if (first == '#' || first == '!') {
             on_comment(documents, line, previous == first);
         } else if (content.len) {
-            rest = text;
-            result = properties_parse_next(&rest, &name, &value);
-            add_property(json_array_get(documents, json_array_size(documents) - 1), buf_all(&name),
-                         buf_all(&value));
+            rest = start;
+            if (properties_parse_next(&rest, &name, &value) == PROPERTIES_BAD_ESCAPE)
+                f.fault = "a \\u is malformed; a backslash is written \\\\";
+            else
+                add_property(&f, buf_all(&name), buf_all(&value));
             take_line(&rest);
         }
         previous = first;
-        text = rest;
     }
     buf_close(&name);
     buf_close(&value);
-    return result == PROPERTIES_BAD_ESCAPE ? "a \\u is malformed; a backslash is written \\\\"
-                                           : NULL;
+    return f.fault ? arena_format(arena, "line %zu: %s", line_number(text, start), f.fault) : NULL;
 }

@@ -9,13 +9,13 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "cli/import/spring_int.h"
-#include "cli/output.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/yaml/yaml.h"
 
 #define BASE_60 "(:[0-5]?[0-9])+"
 #define EXPONENT "[eE][-+]?[0-9]+"
-enum { NODE_COST = 64, NUMBER_BYTES_MAX = 1024 };
+enum { NUMBER_BYTES_MAX = 1024 };
+enum { ANCHORS_MAX = 1000 }; /* in a document; libyaml searches them all for each anchor or alias */
 enum scalar_type { NOTHING, YES, NO, INTEGER, REAL, TEXT };
 
 /* The patterns of SnakeYAML's Resolver, in the order of enum scalar_type. */
@@ -32,8 +32,10 @@ static const char *const patterns[TEXT] = {
 struct reader {
     yaml_document_t document;
     regex_t types[TEXT];
+    bool compiled[TEXT];
     struct arena *arena;
-    size_t cost; /* in bytes; aliases can make a small file arbitrarily large */
+    struct span text;
+    size_t cost, bytes_max;
     const char *fault;
 };
 
@@ -45,9 +47,9 @@ static void refuse(struct reader *r, const yaml_node_t *at, const char *why)
 
 static bool charge(struct reader *r, size_t bytes)
 {
-    r->cost += bytes + NODE_COST;
-    if (!r->fault && r->cost > YAML_BYTES_MAX)
-        r->fault = "it is larger than 64 MiB with its aliases and names expanded";
+    r->cost += bytes + SPRING_VALUE_COST;
+    if (!r->fault && r->cost > r->bytes_max)
+        r->fault = SPRING_FILE_TOO_LARGE;
     return !r->fault;
 }
 
@@ -127,13 +129,28 @@ static void write_real(const char *text, struct buf *out)
         write_double(text[0] == '-' ? -value : value, out);
 }
 
+/* Compiling a pattern takes longer than reading a typical file, so it is done on demand. */
+static bool has_type(struct reader *r, const char *text, enum scalar_type type)
+{
+    static const char *const first_bytes[TEXT] = { "~nN", "yYtToO", "nNfFoO", "-+0123456789",
+                                                   "-+0123456789." };
+    if (!strchr(first_bytes[type], text[0]))
+        return false;
+    if (!r->compiled[type]) {
+        int failed = regcomp(&r->types[type], patterns[type], REG_EXTENDED | REG_NOSUB);
+        CHECK(!failed);
+        r->compiled[type] = true;
+    }
+    return regexec(&r->types[type], text, 0, NULL, 0) == 0;
+}
+
 static enum scalar_type type_of(struct reader *r, const yaml_node_t *node)
 {
     enum scalar_type type = NOTHING;
     if (node->data.scalar.style != YAML_PLAIN_SCALAR_STYLE ||
         node->data.scalar.length > NUMBER_BYTES_MAX)
         return TEXT;
-    while (type < TEXT && regexec(&r->types[type], (char *)node->data.scalar.value, 0, NULL, 0))
+    while (type < TEXT && !has_type(r, (const char *)node->data.scalar.value, type))
         type++;
     return type;
 }
@@ -194,7 +211,7 @@ static json_t *convert_mapping(struct reader *r, const yaml_node_t *node, int de
 {
     json_t *object = json_object(), *merged = json_object();
     struct buf name;
-    buf_open(&name, &cli_heap);
+    buf_open(&name, r->arena->alloc);
     for (const yaml_node_pair_t *pair = node->data.mapping.pairs.start;
          pair < node->data.mapping.pairs.top && !r->fault; pair++) {
         const yaml_node_t *key = yaml_document_get_node(&r->document, pair->key);
@@ -236,7 +253,7 @@ static json_t *convert(struct reader *r, int index, int depth)
             json_array_append_new(array, convert(r, *item, depth + 1));
         return array;
     }
-    buf_open(&b, &cli_heap);
+    buf_open(&b, r->arena->alloc);
     write_scalar(r, node, &b);
     json_t *value = json_stringn_nocheck(b.len ? (const char *)b.data : "", b.len);
     buf_close(&b);
@@ -275,7 +292,7 @@ static void flatten(struct reader *r, json_t *v, struct buf *name, json_t *docum
         struct jsonw w;
         if (!len || !charge(r, len))
             return;
-        buf_open(&b, &cli_heap);
+        buf_open(&b, r->arena->alloc);
         jsonw_open(&w, &b);
         write_tree(&w, v);
         json_object_setn_new_nocheck(document, (const char *)name->data, len,
@@ -300,7 +317,7 @@ static void add_document(struct reader *r, json_t *documents)
     struct buf name;
     if (!json_is_object(tree) && (root->type != YAML_SCALAR_NODE || type_of(r, root) != NOTHING))
         refuse(r, root, "the document is not a mapping");
-    buf_open(&name, &cli_heap);
+    buf_open(&name, r->arena->alloc);
     flatten(r, tree, &name, document);
     json_array_append_new(documents, document);
     buf_close(&name);
@@ -309,8 +326,15 @@ static void add_document(struct reader *r, json_t *documents)
 
 static void refuse_syntax(struct reader *r, const yaml_parser_t *parser)
 {
-    r->fault = arena_format(r->arena, "line %zu: %s", parser->problem_mark.line + 1,
+    size_t line = parser->problem_mark.line + 1;
+    /* For a character that is not allowed, libyaml reports only the offset. */
+    for (size_t i = 0; i < parser->problem_offset && i < r->text.len; i++)
+        line += r->text.data[i] == '\n';
+    r->fault = arena_format(r->arena, "line %zu: %s", line,
                             parser->problem ? parser->problem : "this is not YAML");
+    if (parser->context)
+        r->fault = arena_format(r->arena, "%s (%s on line %zu)", r->fault, parser->context,
+                                parser->context_mark.line + 1);
 }
 
 static const yaml_char_t *tag_of(const yaml_event_t *event)
@@ -322,12 +346,21 @@ static const yaml_char_t *tag_of(const yaml_event_t *event)
     return event->type == YAML_SEQUENCE_START_EVENT ? event->data.sequence_start.tag : NULL;
 }
 
+static bool has_anchor(const yaml_event_t *event)
+{
+    if (event->type == YAML_SCALAR_EVENT)
+        return event->data.scalar.anchor;
+    if (event->type == YAML_MAPPING_START_EVENT)
+        return event->data.mapping_start.anchor;
+    return event->type == YAML_SEQUENCE_START_EVENT && event->data.sequence_start.anchor;
+}
+
 /* Checks what a loaded document no longer shows, or shows too late: tags, of which only !!str is
- * supported, and depth. Adds the end of each scalar with that tag to the set `strings`. */
+ * supported, depth and anchors. Adds the end of each scalar with that tag to the set `strings`. */
 static void check_events(struct reader *r, yaml_parser_t *parser, json_t *strings)
 {
     yaml_event_t event;
-    int depth = 0;
+    int depth = 0, anchors = 0;
     for (bool more = true; more && charge(r, 0); yaml_event_delete(&event)) {
         if (!yaml_parser_parse(parser, &event)) {
             refuse_syntax(r, parser);
@@ -337,8 +370,11 @@ static void check_events(struct reader *r, yaml_parser_t *parser, json_t *string
         yaml_node_t at = { .start_mark = event.start_mark };
         depth += event.type == YAML_MAPPING_START_EVENT || event.type == YAML_SEQUENCE_START_EVENT;
         depth -= event.type == YAML_MAPPING_END_EVENT || event.type == YAML_SEQUENCE_END_EVENT;
+        anchors = event.type == YAML_DOCUMENT_START_EVENT ? 0 : anchors + has_anchor(&event);
         if (depth > YAML_DEPTH_MAX)
             refuse(r, &at, "this is nested more than 64 deep");
+        else if (anchors > ANCHORS_MAX)
+            refuse(r, &at, "a document may have at most 1,000 anchors");
         else if (tag && strcmp(tag, YAML_STR_TAG) != 0)
             refuse(r, &at, "tags other than !!str cannot be imported");
         else if (tag)
@@ -366,15 +402,12 @@ static void open_parser(yaml_parser_t *parser, struct span text)
     yaml_parser_set_input_string(parser, text.len ? text.data : (const uint8_t *)"", text.len);
 }
 
-const char *spring_parse_yaml(struct span text, json_t *documents, struct arena *arena)
+const char *spring_parse_yaml(struct span text, size_t bytes_max, json_t *documents,
+                              struct arena *arena)
 {
-    struct reader r = { .arena = arena };
+    struct reader r = { .arena = arena, .text = text, .bytes_max = bytes_max };
     json_t *strings = json_object();
     yaml_parser_t parser;
-    for (size_t i = 0; i < TEXT; i++) {
-        int failed = regcomp(&r.types[i], patterns[i], REG_EXTENDED | REG_NOSUB);
-        CHECK(!failed);
-    }
     open_parser(&parser, text);
     check_events(&r, &parser, strings);
     yaml_parser_delete(&parser);
@@ -394,7 +427,8 @@ const char *spring_parse_yaml(struct span text, json_t *documents, struct arena 
     }
     yaml_parser_delete(&parser);
     for (size_t i = 0; i < TEXT; i++)
-        regfree(&r.types[i]);
+        if (r.compiled[i])
+            regfree(&r.types[i]);
     json_decref(strings);
     return r.fault;
 }

@@ -1,0 +1,55 @@
+/* Fuzzes the parsers of `import spring`. Any text is refused, or yields documents within the limit
+ * whose values are JSON. Fuzz targets link nothing from cli/, so the parsers are included. */
+#include "cli/import/spring_properties.c"
+#include "cli/import/spring_yaml.c"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+enum { FUZZ_BYTES_MAX = 64 << 10 }; /* small, so that inputs reach it quickly */
+
+static void check_document(json_t *document, struct arena *arena)
+{
+    const char *name;
+    size_t len, names = 0;
+    json_t *value;
+    json_object_keylen_foreach(document, name, len, value)
+    {
+        struct jdoc *tree;
+        struct jdoc_fault fault;
+        CHECK(len > 0 && len == strlen(name) && utf8_valid(span_text(name)));
+        CHECK(jdoc_read(jsonr_span(value), arena, &tree, &fault) == ERR_OK);
+        names += len;
+    }
+    CHECK(names <= FUZZ_BYTES_MAX);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    static struct alloc heap;
+    struct arena arena;
+    struct buf text;
+    alloc_heap(&heap);
+    jsonr_use(&heap);
+    arena_open(&arena, &heap);
+    buf_open(&text, &heap);
+    /* The parsers require UTF-8. Like the import, this reads other input as ISO 8859-1. */
+    if (utf8_valid(span_of(data, size)))
+        buf_put(&text, data, size);
+    else
+        for (size_t i = 0; i < size; i++) {
+            uint8_t *to = buf_room(&text, UTF8_BYTES_MAX);
+            text.len += utf8_encode(data[i], to);
+        }
+    for (int yaml = 0; yaml < 2; yaml++) {
+        json_t *documents = json_array();
+        const char *fault = (yaml ? spring_parse_yaml : spring_parse_properties)(
+            buf_all(&text), FUZZ_BYTES_MAX, documents, &arena);
+        for (size_t i = 0; !fault && i < json_array_size(documents); i++)
+            check_document(json_array_get(documents, i), &arena);
+        json_decref(documents);
+    }
+    buf_close(&text);
+    arena_close(&arena);
+    CHECK(!heap.used);
+    return 0;
+}
