@@ -437,10 +437,12 @@ class Alarms(Regions):
         self.assertIn("1 entries that differed", alarm(us, "repaired"))
         self.assertEqual(self.equal(), dict(k="the right value"))
 
-    def test_a_kill_switch_reaches_a_full_region(self):
+    def test_kill_switches_and_revocations_reach_a_full_region(self):
         eu, us = self.regions(eu=1, us=1)
         flag = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
         eu.do("PUT", "flags/checkout", flag)
+        eu.do("PUT", "service-accounts/ci", dict(roles=[]))
+        eu.do("PUT", "secrets/db", dict(data=dict(p="leaked")))
         self.all.settle()
         us.door.stop()
         us.door.args.append("--store-bytes-max=1")
@@ -454,6 +456,18 @@ class Alarms(Regions):
         alarm(us, "no_space")
         self.assertEqual([us.ask("GET", "keys/r/" + key).status for key in ("before", "after")],
                          [200, 404])
+
+        # These records have changed since the region last stored them.
+        eu.do("POST", "service-accounts/ci?action=key", {})
+        eu.do("PUT", "service-accounts/ci", dict(roles=[], disabled=True))
+        eventually(lambda: us.ask("GET", "service-accounts/ci").json.get("disabled"))
+        eu.do("PUT", "secrets/db", dict(data=dict(p="new")))
+        eu.do("DELETE", "secrets/db?versions=1")
+        eventually(lambda: us.ask("GET", "secrets/db?version=1").status != 200)
+
+        self.assertEqual(us.ask("GET", "secrets/db").status, 200)
+        eu.do("DELETE", "secrets/db?all=true")
+        eventually(lambda: us.ask("GET", "secrets/db").status == 404)
 
 
 @pytest.mark.check

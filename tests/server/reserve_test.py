@@ -1,5 +1,6 @@
 """A full store refuses ordinary writes, but keeps a reserve for emergencies in every protocol."""
 import datetime
+import json
 
 import pytest
 
@@ -154,15 +155,26 @@ class Reserve(CommandTest):
 
     def test_the_reserve_is_limited_and_compaction_refills_it(self):
         self.start("--quota-backend-bytes", "2000000")
+        self.ok("rest", "PUT", "/v1/flags/checkout", FLAG)
+        self.ok("rest", "PUT", "/v1/flags/ramped", dict(FLAG, state="DISABLED"))
+        self.cli("rollout", "start", "ramped", json.dumps(FLAG), "--flag", "--waves", "10%,50%")
         self.fill()
 
-        def switch_off():
+        def switch_off(name):
             padding = datetime.datetime.now().isoformat() + "x" * 60000
             flag = dict(FLAG, state="DISABLED", metadata=dict(padding=padding))
-            return self.ask("rest", "PUT", "/v1/flags/large", flag).status
-        statuses = [switch_off() for _ in range(300)]
-        self.assertEqual((statuses[1], statuses[250], statuses[-1]), (200, 200, 507))
+            return self.ask("rest", "PUT", "/v1/flags/" + name, flag).status
+        edits = [switch_off("edited") for _ in range(80)]
+        self.assertEqual((edits[1], edits[60], edits[-1]), (200, 200, 507))
+        self.assertLessEqual(self.metric("confman_reserve_used_bytes"), 4 << 20)
+        # A real kill switch still works, also in a transaction with a flag that is off already.
+        self.ok("rest", "POST", "/v1/txn", dict(changes=[
+            dict(kind="flag", key=key, value=dict(FLAG, state="DISABLED", metadata=dict(
+                padding="x" * 60000))) for key in ("edited", "checkout")]))
+        self.assertEqual(switch_off("ramped"), 200)  # It is stored as off, but partly on.
+        statuses = [switch_off("new%d" % i) for i in range(220)]
+        self.assertEqual((statuses[180], statuses[-1]), (201, 507))
         self.assertLessEqual(self.metric("confman_reserve_used_bytes"), 16 << 20)
         revision = self.metric("etcd_debugging_mvcc_current_revision")
         self.cli("compact", "%d" % revision)
-        wait_until(lambda: switch_off() == 200, SECONDS, "the reserve has room again")
+        wait_until(lambda: switch_off("last") == 201, SECONDS, "the reserve has room again")

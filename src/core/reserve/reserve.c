@@ -54,6 +54,30 @@ static bool switches_off(const struct write *w)
     return flagset_kills(w->put->value, w->arena);
 }
 
+static bool is_being_rolled_out(const struct kv *kv, struct span key, struct arena *arena)
+{
+    struct kv_range_result states = rollout_list_state_records(kv, 0, arena);
+    for (size_t i = 0; i < states.n; i++) {
+        if (rollout_state_text_is_final(kv_value(states.items[i])))
+            continue;
+        const struct rollout *r =
+            rollout_load(kv, rollout_id_from_state_key(states.items[i]), 0, arena);
+        if (r && rollout_plan_find_change(&r->plan, key))
+            return true;
+    }
+    return false;
+}
+
+/* True if the flag is off already, and the write neither adds a switch nor ends a rollout. */
+static bool was_off(const struct kv *kv, const struct write *w)
+{
+    if (!w->old || !flagset_kills(kv_value(w->old), w->arena))
+        return false;
+    if (only_switches_off(w) && !flagset_only_kills(w->put->value, kv_value(w->old), w->arena))
+        return false;
+    return !is_being_rolled_out(kv, w->put->key, w->arena);
+}
+
 /* True if versions are deleted or destroyed, or the metadata changes. */
 static bool adds_no_version(const struct write *w)
 {
@@ -143,13 +167,14 @@ static bool only_reads(const struct kv_op *ops, size_t count)
     return true;
 }
 
-/* Every put must qualify, and the transaction gets the lowest class among them. */
+/* Every put must qualify, and the transaction gets the lowest class among them. If all its flags
+ * were off already, it is no emergency, and it can be repeated without end. */
 struct request_reserve reserve_classify(const struct kv *kv, const struct request *r,
                                         struct arena *arena)
 {
     const struct request_reserve none = { RESERVE_NONE, false };
     struct request_reserve found = { RESERVE_EMERGENCY, true };
-    bool has_reason = false;
+    bool has_reason = false, has_flags = false, all_were_off = true;
     if (r->plain || r->type != REQUEST_TXN || !request_cost(r) ||
         !only_reads(r->txn.failure, r->txn.n_failure))
         return none;
@@ -169,16 +194,14 @@ struct request_reserve reserve_classify(const struct kv *kv, const struct reques
         has_reason = true;
         found.class = rule->class < found.class ? rule->class : found.class;
         found.passes_quotas = found.passes_quotas && rule->bounded;
+        if (keys == KEYS_FLAG) {
+            has_flags = true;
+            all_were_off = all_were_off && was_off(kv, &w);
+        }
     }
+    if (has_flags && all_were_off)
+        found.class = RESERVE_LOGIN;
     return has_reason ? found : none;
-}
-
-bool reserve_is_emergency(const struct kv *kv, struct span key, struct span value,
-                          struct arena *arena)
-{
-    struct kv_op op = { .type = KV_OP_PUT, .put = { .key = key, .value = value } };
-    struct request r = { .type = REQUEST_TXN, .txn = { .success = &op, .n_success = 1 } };
-    return reserve_classify(kv, &r, arena).class == RESERVE_EMERGENCY;
 }
 
 int64_t reserve_limit_bytes(enum reserve_class class)
@@ -187,4 +210,51 @@ int64_t reserve_limit_bytes(enum reserve_class class)
         [RESERVE_NONE] = 0, [RESERVE_LOGIN] = 1, [RESERVE_UPKEEP] = 3, [RESERVE_EMERGENCY] = 4
     };
     return RESERVE_BYTES / 4 * quarters[class];
+}
+
+/* ---- writes from other regions ---- */
+
+/* True if the secret has a deleted or destroyed version that the stored record does not show. */
+static bool withdraws_version(const struct kv_version *stored, struct span value,
+                              struct arena *arena)
+{
+    struct secret *s = ARENA_ARRAY(arena, struct secret, 2);
+    bool known = stored && secret_read(kv_value(stored), &s[0]) == ERR_OK;
+    if (secret_read(value, &s[1]) != ERR_OK)
+        return false;
+    for (const struct secret_version *v = s[1].versions; v < s[1].versions + s[1].n; v++) {
+        const struct secret_version *was = known ? secret_find(&s[0], v->number) : NULL;
+        if ((v->destroyed || v->deleted_ms) &&
+            !(was && was->destroyed == v->destroyed && was->deleted_ms == v->deleted_ms))
+            return true;
+    }
+    return false;
+}
+
+bool reserve_is_urgent_put(const struct kv *kv, struct span key, struct span value,
+                           struct arena *arena)
+{
+    switch (keys_find_reserved_prefix(key)) {
+    case KEYS_FLAG:
+        return flagset_kills(value, arena);
+    case KEYS_ROLLOUT_STATE:
+        return rollout_state_text_is_final(value);
+    case KEYS_SECRET:
+        return withdraws_version(kv_get(kv, key, 0), value, arena);
+    case KEYS_ACCOUNT:
+    case KEYS_REVOKED:
+    case KEYS_MESH_ROOT:
+    case KEYS_MESH_CA:
+    case KEYS_MESH_REVOKED:
+        return true;
+    default:
+        return false;
+    }
+}
+
+bool reserve_is_urgent_delete(struct span key)
+{
+    int keys = keys_find_reserved_prefix(key);
+    return keys == KEYS_ACCOUNT || keys == KEYS_APPROLE || keys == KEYS_POLICY ||
+           keys == KEYS_VAULT || keys == KEYS_SECRET;
 }

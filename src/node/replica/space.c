@@ -72,13 +72,6 @@ enum err space_admit(struct node *n, const struct request *r)
     return refuses_ordinary_writes(n) ? ERR_NOSPACE : ERR_OK;
 }
 
-void space_charge(struct node *n, const struct request *r)
-{
-    int64_t cost = request_cost(r);
-    if (cost && needs_reserve(n, cost) && space_classify(n, r).class)
-        space_of(n)->reserve_used_bytes += charge_of(n, cost);
-}
-
 /* Returns to the reserve what deletes and compaction have freed. Log space does not come back that
  * way, so a full disk gets nothing back. */
 static void refill_reserve(struct node *n)
@@ -90,6 +83,17 @@ static void refill_reserve(struct node *n)
     s->was_needed = needs_reserve(n, 1);
     if (!s->disk_low && !s->quorum_low && s->reserve_used_bytes > used - s->floor_bytes)
         s->reserve_used_bytes = used - s->floor_bytes;
+}
+
+void space_charge(struct node *n, const struct request *r)
+{
+    int64_t cost = request_cost(r);
+    if (!cost || !needs_reserve(n, cost) || !space_classify(n, r).class)
+        return;
+    /* Otherwise the next periodic check would take this write for part of the full store. */
+    if (!space_of(n)->was_needed)
+        refill_reserve(n);
+    space_of(n)->reserve_used_bytes += charge_of(n, cost);
 }
 
 /* ---- measuring ---- */

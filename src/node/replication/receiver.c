@@ -311,8 +311,9 @@ static bool is_emergency(struct region *r, const struct region_record *rec)
 {
     for (const struct region_op *op = rec->ops; op < rec->ops + rec->n_ops; op++)
         if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ||
+            (op->kind == REGION_OP_DELETE && reserve_is_urgent_delete(op->put.key)) ||
             (op->kind == REGION_OP_PUT &&
-             reserve_is_emergency(r->n->machine.kv, op->put.key, op->put.value, &r->arena)))
+             reserve_is_urgent_put(r->n->machine.kv, op->put.key, op->put.value, &r->arena)))
             return true;
     return false;
 }
