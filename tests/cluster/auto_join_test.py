@@ -167,6 +167,8 @@ class AutoJoinTest(unittest.TestCase):
         twin.launch([*pods, twin], "--initial-cluster-token", "staging")
         twin.wait(lambda: twin.log_tail().count("another --initial-cluster-token") == 3, "refused")
         twin.kill()
+        self.assertRegex(pods[0].call("GET", "/metrics").body,
+                         rb'confman_peer_refused_total\{reason="cluster"\} [1-9]')
         self.assertEqual(self.members(pods[0]), before)
 
     def test_serves_nothing_until_authentication_is_enabled(self):

@@ -145,6 +145,7 @@ static bool defer_admitted_join(struct peer_in *i, const struct peer_join *j)
         return false;
     f.refuse.reason = PEER_REFUSED_NOT_READY;
     f.refuse.text = span_text(text);
+    i->p->n->metrics.peer_refused[f.refuse.reason]++;
     link_send(&i->link, &f);
     link_flush(&i->link);
     return true;
@@ -190,6 +191,8 @@ static void answer_and_close(struct peer_in *i, const struct peer_frame *f)
     answer.refuse.text = SPAN("its data directory is empty, and it has no member id yet");
     if (f->type == PEER_AUTO_JOIN)
         answer = auto_join_answer(i->p->n, &f->auto_join);
+    if (answer.type == PEER_REFUSE)
+        i->p->n->metrics.peer_refused[answer.refuse.reason]++;
     link_send(&i->link, &answer);
     link_flush(&i->link);
     link_mark_broken(&i->link, "it was answered");
