@@ -1,4 +1,5 @@
 """Recovering a cluster that `confman init` made: from a backup, and from a surviving member."""
+import os
 import shutil
 import unittest
 
@@ -52,3 +53,24 @@ class Recovery(unittest.TestCase):
         copy = site.machine("copy")
         copy.run("init", *copy.options(), "--restore", backup, "--seal-key", key, "--copy")
         self.assertEqual(copy.start().metric("confman_test_copy"), 1)
+        self.assertIn("test copy", copy.root("join-token", "create", "--region", "us",
+                                             "--this-region", "eu", status=1).stderr)
+
+    def test_a_backup_with_a_seal_in_shares(self):
+        site = self.enterContext(Site())
+        old, new, backup = site.machine("old"), site.machine("new"), site.folder + "/backup.snap"
+        old.init()
+        old.start()
+        old.root("secret", "put", "s", "k=kept")
+        shares = old.json("seal", "migrate", "shamir", "--shares", 3, "--threshold", 2)["keys"]
+        old.root("snapshot", "save", backup)
+        old.stop()
+
+        restore = ("init", *new.options(), "--restore", backup, "--share-file", "-")
+        self.assertIn("does not open", new.run(*restore, text=shares[0], status=1).stderr)
+        self.assertFalse(os.path.exists(new.dir))
+        self.assertIn("seal unseal", new.run(*restore, text="\r\n".join(shares)).stdout)
+        new.start()
+        for share in shares[1:]:
+            new.root("seal", "unseal", "--share-file", "-", text=share + "\n")
+        self.assertIn("kept", new.root("secret", "get", "s").stdout)

@@ -27,6 +27,7 @@ struct init {
     struct setup setup;
     struct arena *arena;
     const char *backup; /* the file to restore, or NULL */
+    struct buf shares;  /* of the backup's seal, one on each line */
     struct span password, ca_request, token_request;
     const char *cluster_token; /* makes the IDs differ from those of an earlier cluster */
     char sockets[32];          /* the private directory */
@@ -219,13 +220,15 @@ static int create_seal_key(struct init *x)
     const char *path = setup_path(&x->setup, "seal.key");
     const char *given = option_text(x->setup.o, "seal-key");
     struct buf key;
+    x->setup.own_seal = x->setup.own_seal || x->shares.len;
     if (x->setup.own_seal)
         return given ? cli_complain(EXIT_USAGE,
                                     "init: give --seal-key or the settings of a seal, not both")
                      : EXIT_DONE;
     if (!given && x->backup)
         return cli_complain(EXIT_USAGE, "init: --restore needs the backup's seal key; give "
-                                        "--seal-key FILE, or the seal's settings with --set");
+                                        "--seal-key FILE, --share-file FILE, or the seal's "
+                                        "settings with --set");
     setup_set(&x->setup, "seal-key-file", path);
     if (!given)
         return cipher_make_key_file(path, why) == ERR_OK
@@ -253,7 +256,7 @@ static int run_child(const struct init *x, char *const argv[])
 }
 
 /* The seal is checked first, because the member needs the CA's key for its certificate. A backup
- * with single damaged records is still restored. */
+ * with single damaged records is still restored. Shares are checked later, by the server. */
 static int restore_backup(const struct init *x)
 {
     const struct setup *s = &x->setup;
@@ -275,7 +278,7 @@ static int restore_backup(const struct init *x)
     for (const struct setting *one = s->settings; one < s->settings + s->n_settings; one++)
         if (strncmp(one->name, "seal-", 5) == 0)
             verify[n++] = arena_format(x->arena, "--%s=%s", one->name, one->value);
-    int verified = run_child(x, verify);
+    int verified = x->shares.len ? EXIT_DONE : run_child(x, verify);
     if (verified != EXIT_DONE && verified != EXIT_REFUSED)
         return report_log(x, "the backup cannot be opened with this seal");
     if (run_child(x, restore) != EXIT_DONE)
@@ -283,6 +286,41 @@ static int restore_backup(const struct init *x)
     if (verified != EXIT_DONE)
         (void)report_log(x, "warning: some records of the backup cannot be decrypted");
     return EXIT_DONE;
+}
+
+static int send_share(struct init *x, struct span share, bool *unsealed)
+{
+    struct buf b;
+    struct jsonw w;
+    json_t *answer = NULL;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_text(&w, "share", share);
+    jsonw_object_end(&w);
+    int status = request(x, "POST", "/v1/seal/unseal", buf_all(&b), &answer);
+    *unsealed = json_is_false(json_object_get(answer, "sealed"));
+    json_decref(answer);
+    buf_close_wiped(&b);
+    return status;
+}
+
+static int unseal_with_shares(struct init *x)
+{
+    int status = EXIT_DONE;
+    bool unsealed = false;
+    for (struct span rest = buf_all(&x->shares); rest.len && status == EXIT_DONE && !unsealed;) {
+        size_t len = 0;
+        while (len < rest.len && rest.data[len] > ' ')
+            len++;
+        if (len)
+            status = send_share(x, span_of(rest.data, len), &unsealed);
+        rest = span_from(rest, len ? len : 1);
+    }
+    return unsealed ? status
+                    : cli_complain(EXIT_REFUSED,
+                                   "init: --share-file does not open the backup's seal; give "
+                                   "enough of the shares that were current when it was made");
 }
 
 static int resume_cluster(struct init *x)
@@ -296,12 +334,25 @@ static int resume_cluster(struct init *x)
         return cli_complain(EXIT_REFUSED,
                             "init: the backup has no cluster CA, so it is not from a "
                             "cluster that init created; use confman snapshot restore");
+    if (x->shares.len && unseal_with_shares(x) != EXIT_DONE)
+        return EXIT_REFUSED;
     return await(x, has_certificate, "the member's certificate was not written");
+}
+
+static int read_shares(struct init *x)
+{
+    const char *file = option_text(x->setup.o, "share-file");
+    int status = file ? door_file(file, &x->shares) : EXIT_DONE;
+    if (status == EXIT_DONE && file && !x->shares.len)
+        return cli_complain(EXIT_USAGE, "init: --share-file is empty; give one share on each line");
+    return status;
 }
 
 static int build_member(struct init *x)
 {
-    int status = create_seal_key(x);
+    int status = read_shares(x);
+    if (status == EXIT_DONE)
+        status = create_seal_key(x);
     if (status == EXIT_DONE && x->backup)
         status = restore_backup(x);
     if (status == EXIT_DONE)
@@ -378,6 +429,8 @@ static void print_result(const struct init *x, bool generated)
                "backup.\n\n",
                x->backup, x->setup.name, x->setup.dir);
         setup_print_summary(&x->setup);
+        if (x->shares.len)
+            puts("The seal is in shares, so run confman seal unseal after each start.");
         puts("\nOnce it runs, get a token for the other machines with confman join-token create.");
         return;
     }
@@ -403,6 +456,8 @@ static int run_init(const struct options *o, struct arena *arena)
     const char *file = option_text(o, "root-password-file");
     if (option_flag(o, "copy") && !x.backup)
         return cli_complain(EXIT_USAGE, "init: --copy needs --restore FILE");
+    if (option_given(o, "share-file") && !x.backup)
+        return cli_complain(EXIT_USAGE, "init: --share-file needs --restore FILE");
     x.cluster_token = random_hex(arena);
     int status = setup_choose_password(o, arena, &x.password);
     if (status == EXIT_DONE)
@@ -413,6 +468,7 @@ static int run_init(const struct options *o, struct arena *arena)
         status = setup_begin(&x.setup, o, arena);
     if (status != EXIT_DONE)
         return status;
+    buf_open(&x.shares, &cli_heap);
     status = build_member(&x);
     if (status == EXIT_DONE)
         status = setup_commit(&x.setup);
@@ -422,6 +478,7 @@ static int run_init(const struct options *o, struct arena *arena)
         setup_store_context(&x.setup, x.setup.client, lasts ? setup_absolute(file, arena) : NULL);
         (option_flag(o, "json") ? print_json_result : print_result)(&x, !file && !x.backup);
     }
+    buf_close_wiped(&x.shares);
     json_decref(x.token);
     return status;
 }
@@ -437,11 +494,17 @@ static const struct cli_option opt_seal_key = {
     "seal-key", OPTION_TEXT, "FILE",
     .text = "copy the seal key from this file, instead of generating it"
 };
+static const struct cli_option opt_share_file = {
+    "share-file", OPTION_TEXT, "FILE",
+    .text = "with --restore: the seal's shares, one on each line; - is standard input",
+    .excludes = "seal-key"
+};
 
 static const struct cli_verb init_verbs[] = {
     { "", VERB_WRITES, run_init,
       .options = { SETUP_OPTIONS, &opt_root_password_file, &opt_token_uses, &opt_token_ttl,
-                   &opt_ca_cert, &opt_ca_key, &opt_restore, &opt_copy, &opt_seal_key } },
+                   &opt_ca_cert, &opt_ca_key, &opt_restore, &opt_copy, &opt_seal_key,
+                   &opt_share_file } },
     { 0 },
 };
 

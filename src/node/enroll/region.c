@@ -48,6 +48,10 @@ enum err enroll_check_region_token(struct enroll_call *c)
 {
     const struct enroll_request *r = c->args;
     struct span own = regions_own_name(c->node->machine.regions);
+    if (node_is_copy(c->node))
+        return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                             "this cluster is a test copy, which admits no regions; restore the "
+                             "backup without --copy");
     if (!own.len && !r->this_region.len)
         return enroll_refuse(c, ERR_BAD_REQUEST,
                              "this cluster is not a region yet; give it a name with --this-region "
