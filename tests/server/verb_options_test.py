@@ -98,6 +98,7 @@ CASES = {
     ("rollback", "everything"): ("rollback 2", None),
     ("import", "format"): (None, "--format yaml"),
     ("import spring", "source-profiles"): (None, "--source-profiles prod"),
+    ("join-token create", "this-region"): ("join-token create --region us", "--this-region eu"),
     ("flag import", "format"): ("flag import unleash.json", "--format unleash"),
     ("rollout start", "draft"): ("rollout start", None),
     ("rollout start", "query"): ("rollout start k 4 --max 1", None),
