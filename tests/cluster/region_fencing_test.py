@@ -6,6 +6,7 @@ import socket
 import struct
 import tempfile
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -76,6 +77,9 @@ class WithoutAuthentication(unittest.TestCase):
             r.cli("auth", "enable")
             r.headers["authorization"] = "Basic cm9vdDpyb290"
         eventually(lambda: [a["kind"] for a in us.get("regions")["alarms"]].count("auth") == 2)
+        for change in (("add", "new", "--peer", us.peers[0]), ("add", "ap", "--peer", us.peers[0]),
+                       ("share", "r/", "replicated")):
+            self.assertIn("authentication is off", us.cli("region", *change, status=1))
         eu.door.kill()
         eventually(lambda: home(us) != "eu")
         eventually(lambda: writes(ap))
@@ -85,6 +89,17 @@ class WithoutAuthentication(unittest.TestCase):
 
 @pytest.mark.check
 class HealthyHome(unittest.TestCase):
+    @pytest.mark.soak
+    def test_a_drill_counts_fenced_writes(self):
+        f = self.enterContext(Federation(["--region-failover-seconds=600"], eu=1, us=1, ap=1))
+        eu = f.join()[0]
+        await_fencing([eu])
+        with ThreadPoolExecutor() as pool:
+            report = pool.submit(eu.cli, "region", "drill", "eu", "15")
+            eventually(lambda: eu.door.metrics()["confman_region_fenced"] == 1)
+            self.assertEqual([writes(eu), writes(eu)], [False, False])
+        self.assertIn("requests that it refused: 2;", report.result())
+
     def test_writes_wait_for_the_lease_after_a_restart(self):
         """With a region down, a restarted home has no lease for three seconds."""
         f = self.enterContext(Federation(["--region-failover-seconds=600"], eu=1, us=1, ap=1))

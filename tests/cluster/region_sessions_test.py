@@ -14,6 +14,7 @@ from lib import grpc_client
 from lib.etcd_api import load, pb
 from lib.events import Events
 from lib.libconfman import Driver
+from lib.mesh_kit import CLUSTERS, Stream
 from lib.node import ROOT, confman_bin
 from lib.regions import PATIENCE, SESSION, Federation, eventually, request
 
@@ -116,6 +117,15 @@ class Sessions(unittest.TestCase):
     def vault(self, token):
         return request(self.ap.vault, "GET", "/v1/secret/data/db", None, {SESSION: token}).status
 
+    def discovery(self, token):
+        """The outcomes of reads with Consul's and Eureka's APIs, and with xDS."""
+        reads = ((self.ap.consul, "/v1/catalog/services?dc=eu"),
+                 (self.ap.door.port, "/eureka/apps"))
+        with grpc.insecure_channel(self.ap.door.endpoint) as channel, \
+                contextlib.closing(Stream(channel, metadata=[(SESSION, token)])) as stream:
+            return [*(request(port, "GET", path, None, {SESSION: token}).status
+                      for port, path in reads), outcome(lambda: stream.fetch(CLUSTERS))]
+
     def run_program(self, token):
         path = os.path.join(self.all.folder, "session")
         with open(path, "w") as f:
@@ -138,14 +148,19 @@ class Sessions(unittest.TestCase):
         with self.all.without(self.ap), ThreadPoolExecutor() as pool:
             token = self.write("new")
             others = [pool.submit(f, token)
-                      for f in (self.vault, self.run_program, self.post_subscription)]
+                      for f in (self.vault, self.run_program, self.post_subscription,
+                                self.discovery)]
             reader = Reader(self, self.ap.door, token)
             self.assertEqual(reader.watch(b"local"), "OK")
             self.assertEqual(reader.rest("/v1/subscribe?topic=services"), 200)
             self.assert_outcomes(reader, 412, REFUSED)
-            self.assertEqual([f.result() for f in others], [412, "", (412, "compacted")])
+            self.assertEqual([f.result() for f in others],
+                             [412, "", (412, "compacted"), [412, 412, REFUSED]])
         self.assert_outcomes(reader, 200, 101, "OK")
         self.assertEqual(self.vault(token), 200)
+        self.assertEqual(self.discovery(token), [200, 200, "OK"])
+        self.assertEqual(request(self.ap.consul, "GET", "/v1/kv/none?dc=eu", None,
+                                 {SESSION: token}).status, 404)
         self.assertEqual(self.post_subscription(token), (204, "subscribed"))
         eventually(lambda: self.run_program(token) == "new\n")
 

@@ -28,7 +28,11 @@ class Standby(unittest.TestCase):
 
     def assert_on_standby(self, region):
         self.assertIn("Two clusters run as eu", alarm(region, "duplicate"))
-        self.assertEqual(region.ask("PUT", "keys/r/refused", "v").status, 503)
+        for path, body in (("keys/r/refused", "v"), ("config/refused", dict(value=1))):
+            answer = region.ask("PUT", path, body)
+            self.assertEqual(answer.status, 503)
+            self.assertIn("on standby", answer.json["detail"])
+        self.assertFalse(region.get("doctor")["writable"])
         self.assertIn("rejoin --force", region.cli("region", "rejoin", status=1))
         region.do("PUT", "keys/local", "v")
 
@@ -81,6 +85,7 @@ class Standby(unittest.TestCase):
         alarm(copy, "duplicate")
         copy.cli("flag", "disable", "sale")  # raises an alarm, so all alarms are checked again
         alarm(copy, "flag_override")
+        self.assertIn("on standby", copy.ask("PUT", "config/k", dict(value=1)).json["detail"])
         self.assertNotIn("fenced", [a["kind"] for a in copy.get("regions")["alarms"]])
 
     @pytest.mark.soak

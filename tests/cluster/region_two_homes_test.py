@@ -84,6 +84,7 @@ class TwoHomes(unittest.TestCase):
             self.assertNotIn("bob", r.cli("user", "list"))
         [c] = self.conflicts()
         self.assertEqual((c["key"], c["why"], c["lost"]["region"]), ("bob", "revoked", "us"))
+        self.assertEqual(c["won"]["region"], "eu")
         self.eu.cli("user", "add", "bob:other")
         self.all.settle()
         self.assertIn("bob", self.ap.cli("user", "list"))

@@ -1,22 +1,34 @@
 """A region that cannot vouch for its copy says so in every API, and recovery undoes no deletion."""
+import base64
 import contextlib
 import json
+import os
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import grpc
 import pytest
 
 from lib.etcd_api import pb
 from lib.events import Events
+from lib.issuer import Issuer
 from lib.libconfman import Driver
+from lib.mesh_kit import CLUSTERS, Stream
 from lib.node import confman_bin
 from lib.region_secrets import new_shares, put, reads, rotate_all, vault
 from lib.regions import PATIENCE, Federation, eventually, request
 
 pytestmark = pytest.mark.check
 ROOT = "Basic cm9vdDpyb290"   # root:root
+
+
+def enable_auth(region):
+    region.do("PUT", "users/root", dict(roles=["root"]))
+    region.do("POST", "users/root?action=password", dict(password="root"))
+    region.cli("auth", "enable")
+    region.headers["authorization"] = ROOT
 
 
 def watch(test, region, key, range_end=b""):
@@ -27,6 +39,11 @@ def watch(test, region, key, range_end=b""):
 
 def events(test, region, path):
     return test.enterContext(contextlib.closing(Events(region.door.port, "/v1/" + path)))
+
+
+def xds(test, region):
+    channel = test.enterContext(grpc.insecure_channel(region.door.endpoint))
+    return test.enterContext(contextlib.closing(Stream(channel)))
 
 
 def seal_alarms(region):
@@ -56,6 +73,8 @@ class Leaving(unittest.TestCase):
         library = self.enterContext(contextlib.closing(Driver(us.door.endpoint)))
         library.ask("copy", "default", "-", 0)
         eventually(lambda: "first" in library.ask("cget", "k"))
+        proxy = xds(self, us)
+        proxy.fetch(CLUSTERS)
 
         eu.cli("region", "share", "r/", "replicated", "eu", "--force")
         self.assert_canceled(listed)
@@ -67,6 +86,12 @@ class Leaving(unittest.TestCase):
         self.assert_canceled(watch(self, us, b"confman/config/", b"confman/config0"))
         self.assertEqual(events(self, us, "subscribe?flags=").answer.status, 421)
         self.assertEqual(vault(us, "secret/data/db", "GET").status, 421)
+        # A sink would empty its target, and a proxy would drop its rules for callers.
+        self.assertEqual(us.ask("GET", "changes").status, 421)
+        with self.assertRaisesRegex(grpc.RpcError, "does not share these keys"):
+            list(proxy.call)
+        with self.assertRaisesRegex(grpc.RpcError, "does not share these keys"):
+            xds(self, us).fetch(CLUSTERS)
         us.do("PUT", "keys/local", "v")
         self.assertEqual(next(local).events[0].kv.value, b"v")
 
@@ -74,6 +99,52 @@ class Leaving(unittest.TestCase):
         us.cli("region", "rejoin")
         eventually(lambda: eu.ask("PUT", "config/k", dict(value="second")).status == 200)
         eventually(lambda: "second" in library.ask("cget", "k"))
+        us.do("GET", "changes")
+        xds(self, us).fetch(CLUSTERS)
+
+    def test_revoked_access_stays_revoked(self):
+        issuer = self.enterContext(contextlib.closing(Issuer()))
+        self.enterContext(mock.patch.dict(os.environ, no_proxy="127.0.0.1"))
+        both = self.enterContext(Federation(eu=1, us=1, args=[
+            "--oidc-issuer", issuer.url, "--oidc-client-id", "confman",
+            "--oidc-map", "groups=g:app"]))
+        eu, us = both.ready()
+        for r in (eu, us):
+            enable_auth(r)
+            eu.do("PUT", "regions/" + r.name, dict(peers=r.peers))
+        eu.do("PUT", "roles/app", dict(permissions=[dict(right="read", prefix="local/")]))
+        eu.do("PUT", "service-accounts/ci", dict(roles=["app"]))
+        account = eu.get("service-accounts/ci")["user"]
+        eu.do("POST", f"users/{account}?action=password", dict(password="pw"))
+        both.settle()
+        token = "Bearer " + issuer.token(groups=["g"])
+
+        def admitted():
+            login = us.ask("POST", "login", dict(user=account, password="pw"), authorization="")
+            callers = (token, "Bearer " + login.json.get("token", "none"))
+            return [us.ask("GET", "keys?prefix=local/", authorization=caller).status == 200
+                    for caller in callers]
+        self.assertEqual(admitted(), [True, True])
+        us.do("POST", "logout", authorization=token)
+        us.do("PUT", "service-accounts/ci", dict(roles=["app"], disabled=True))
+        us.do("PUT", "config/k", dict(value=1))
+        both.settle()
+
+        def has_copy():
+            everything = dict(key="AA==", range_end="AA==", keys_only=True)
+            found = request(us.door.port, "POST", "/v3/kv/range", everything, us.headers).json
+            return any(b"confman/config/" in base64.b64decode(kv["key"]) for kv in found["kvs"])
+        self.assertTrue(has_copy())
+        eu.do("DELETE", "regions/us")
+        eventually(lambda: not has_copy())
+        self.assertEqual(admitted(), [False, False])
+
+        eu.do("DELETE", "service-accounts/ci")
+        us.do("POST", "regions:rejoin")
+        both.settle()
+        self.assertEqual(us.ask("GET", "service-accounts/ci").status, 404)
+        self.assertEqual(admitted(), [False, False])
+        self.assertEqual(us.get("conflicts")["items"], [])
 
 
 class Joining(unittest.TestCase):
@@ -117,21 +188,26 @@ class Trust(unittest.TestCase):
         both = self.enterContext(Federation(eu=1, us=1, args=["--region-trust", "3",
                                                               "--region-trust-strict"]))
         eu, us = both.ready()
-        for r in (eu, us):
-            r.do("PUT", "users/root", dict(roles=["root"]))
-            r.do("POST", "users/root?action=password", dict(password="root"))
-            r.cli("auth", "enable")
-            r.headers["authorization"] = ROOT
-            eu.do("PUT", "regions/" + r.name, dict(peers=r.peers))
-        both.settle()
 
         def ask(token, path, body=None):
             return request(us.vault, "POST" if body else "GET", "/v1/" + path, body,
                            {"X-Vault-Token": token})
 
+        def login():
+            answer = ask("", "auth/userpass/login/root", dict(password="root"))
+            return answer.json["auth"]["client_token"]
+
+        for r in (eu, us):
+            enable_auth(r)
+        eventually(lambda: us.door.metrics()["confman_level"] >= 13)
+        orphan = ask(login(), "auth/token/create-orphan", dict(ttl="1h")).json["auth"]
+        for r in (eu, us):
+            eu.do("PUT", "regions/" + r.name, dict(peers=r.peers))
+        both.settle()
         put(us, "db")
-        root = ask("", "auth/userpass/login/root", dict(password="root")).json["auth"]
-        root = root["client_token"]
+        self.assertEqual(ask(orphan["client_token"], "secret/data/db").status, 403)
+
+        root = login()
         ask(root, "sys/policies/acl/app", dict(policy='path "*" { capabilities = ["read"] }'))
         app = ask(root, "auth/token/create", dict(policies=["app"])).json["auth"]["client_token"]
         eventually(lambda: ask(app, "secret/data/db").status == 200)
@@ -150,6 +226,16 @@ class Trust(unittest.TestCase):
                             us.door.endpoint], input=share, text=True, check=True)
         self.assertTrue(reads(us, "db"))
 
+        # A removed region learns of no more revocations.
+        eu.do("PUT", "users/bob", dict(roles=[]))
+        us.do("POST", "users/bob?action=password", dict(password="bob"))
+        bob = "Basic " + base64.b64encode(b"bob:bob").decode()
+        eventually(lambda: us.ask("GET", "regions", authorization=bob).status == 200)
+        eu.do("DELETE", "regions/us")
+        eventually(lambda: us.ask("GET", "config/k").status == 421)
+        self.assertEqual(us.ask("GET", "regions", authorization=bob).json["code"],
+                         "region_distrust")
+
 
 class Recovery(unittest.TestCase):
     def test_a_rotation_at_the_old_home_undoes_nothing(self):
@@ -166,6 +252,7 @@ class Recovery(unittest.TestCase):
             us.do("POST", "secrets/configured?action=configure", dict(max_versions=3))
             both.proxy.tell("heal")
             eventually(lambda: eu.ask("GET", "config/k").status == 421)
+            self.assertFalse(eu.get("doctor")["writable"])
             eu.cli("region", "rejoin")
         self.assertIn("an encrypted secret with the versions 1\n", eu.cli("region", "conflicts"))
         self.assertIn("left: 3", eu.cli("region", "restore-all", "eu", status=1))

@@ -1,8 +1,10 @@
 #include "base/check.h"
 #include "base/crc.h"
+#include "core/keys/keys.h"
 #include "core/machine/long.h"
 #include "core/machine/shared.h"
 #include "core/machine/journaling.h"
+#include "core/region/table.h"
 
 /* One command at work. */
 struct apply {
@@ -413,13 +415,36 @@ static enum err apply_tell(struct apply *a)
     return ERR_OK;
 }
 
+/* The tokens of a cluster that joins were issued by its former root. Their user and policy names
+ * would now refer to those of the other regions. */
+static void revoke_vault_tokens(struct apply *a)
+{
+    static const enum keys_name rows[] = { KEYS_CUBBYHOLE, KEYS_TOKEN };
+    for (size_t i = 0; i < sizeof(rows) / sizeof(*rows); i++) {
+        struct kv_delete all = { .key = keys_prefix(rows[i]),
+                                 .range_end = keys_prefix_end(rows[i]) };
+        struct kv_delete_result gone;
+        enum err e = kv_delete(a->machine->kv, &all, a->arena, &gone);
+        CHECK(e == ERR_OK);
+    }
+}
+
 static enum err apply_region(struct apply *a)
 {
     shared_keys_open_state(a->machine);
+    bool may_join = a->request->region.kind == REGION_DO_GOSSIP &&
+                    !regions_current_table(a->machine->regions) &&
+                    a->machine->level >= MACHINE_LEVEL_JOINING;
+    region_set_revocation_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_REVOCATIONS);
     region_set_recovery_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_RECOVERY);
     struct region_done done = region_execute_command(a->machine->region, &a->request->region,
                                                      a->command->now_ms, a->arena);
-    if (done.began)
+    bool joined = may_join && regions_current_table(a->machine->regions);
+    if (joined && !done.began)
+        begin(a);
+    if (joined)
+        revoke_vault_tokens(a);
+    if (joined || done.began)
         end(a);
     a->reply->outcome = done.outcome;
     return done.err;

@@ -69,8 +69,10 @@ enum {
     MACHINE_LEVEL_CLUSTER_CA = 13, /* only root may write the keys below confman/cluster/ */
     MACHINE_LEVEL_REGIONS = 12,    /* the region table can be upgraded: see regions_upgraded */
 
-    MACHINE_LEVEL_RESERVE = 13, /* a command may carry a struct request_reserve */
-    MACHINE_LEVEL_VITALS = 13,  /* all members report their clocks */
+    MACHINE_LEVEL_RESERVE = 13,     /* a command may carry a struct request_reserve */
+    MACHINE_LEVEL_JOINING = 13,     /* joining other regions revokes the cluster's Vault tokens */
+    MACHINE_LEVEL_REVOCATIONS = 13, /* see region_set_revocation_rules */
+    MACHINE_LEVEL_VITALS = 13,      /* all members report their clocks */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

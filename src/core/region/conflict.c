@@ -14,14 +14,14 @@ static void write_hex(struct jsonw *w, const char *name, uint64_t v)
 }
 
 static void write_writer(const struct region_state *s, struct jsonw *w, const char *name,
-                         const struct entry *e)
+                         const struct entry *e, uint64_t named_origin)
 {
     jsonw_put_object(w, name);
     write_hex(w, "hlc", e->hlc);
     write_hex(w, "origin", e->origin);
     jsonw_put_number(w, "number", (int64_t)e->number);
     jsonw_put_number(w, "time_ms", e->time_ms);
-    jsonw_put_text(w, "region", region_origin_name(state_table(s), e->origin));
+    jsonw_put_text(w, "region", region_origin_name(state_table(s), named_origin));
     jsonw_put_text(w, "author", e->author);
     jsonw_put_bool(w, "deleted", e->there != THERE_VALUE);
     jsonw_object_end(w);
@@ -62,8 +62,9 @@ static bool takes_effect(const struct region_state *s, const struct entry *lost,
            span_equal(lost->value, won->value);
 }
 
-void conflict_add(struct region_state *s, uint32_t group, const struct entry *lost,
-                  const struct entry *won, const char *why)
+/* The conflict shows the region of the origin `winner` as the one that won. */
+static void add(struct region_state *s, uint32_t group, const struct entry *lost,
+                const struct entry *won, uint64_t winner, const char *why)
 {
     struct buf name, body;
     struct jsonw w;
@@ -88,8 +89,8 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
     jsonw_put_number(&w, "group", group);
     jsonw_put_string(&w, "why", why);
     jsonw_put_number(&w, "type", lost->type);
-    write_writer(s, &w, "lost", lost);
-    write_writer(s, &w, "won", won);
+    write_writer(s, &w, "lost", lost, lost->origin);
+    write_writer(s, &w, "won", won, winner);
     jsonw_object_end(&w);
     buf_u8(&body, '\n');
     if (lost->space == REGION_KEY) /* a user's value would expose the password hash */
@@ -104,6 +105,18 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
                                                .author = won->author });
     buf_close(&name);
     buf_close(&body);
+}
+
+void conflict_add(struct region_state *s, uint32_t group, const struct entry *lost,
+                  const struct entry *won, const char *why)
+{
+    add(s, group, lost, won, won->origin, why);
+}
+
+void conflict_add_revoked(struct region_state *s, const struct entry *lost, const struct entry *won,
+                          uint64_t revoker)
+{
+    add(s, AUTH_GROUP, lost, won, s->revocation_rules ? revoker : won->origin, "revoked");
 }
 
 /* ---- reading ---- */

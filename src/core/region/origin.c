@@ -291,7 +291,7 @@ enum { PURGE_MAX = 1000 };
 struct purge {
     struct span prefix, *keys;
     size_t n;
-    bool conflicts;
+    bool conflicts, keeps_revocations;
 };
 
 static bool collect_shared_key(void *context, struct span key, const struct kv_version *v)
@@ -299,6 +299,10 @@ static bool collect_shared_key(void *context, struct span key, const struct kv_v
     struct purge *p = context;
     if (!span_starts(key, p->prefix) || p->n == PURGE_MAX)
         return false;
+    /* Without these, a disabled account or a token that was logged out would work again. */
+    if (p->keeps_revocations && (span_starts(key, keys_prefix(KEYS_ACCOUNT)) ||
+                                 span_starts(key, keys_prefix(KEYS_REVOKED))))
+        return true;
     if (v->stamped || !keys_is_reserved(key) ||
         (p->conflicts && span_starts(key, keys_prefix(KEYS_CONFLICT))))
         p->keys[p->n++] = key;
@@ -319,7 +323,8 @@ void origin_purge_shared_keys(struct region_state *s, int64_t now_ms, struct are
 {
     const struct region_table *t = state_table(s);
     struct purge p = { .keys = ARENA_ARRAY(arena, struct span, PURGE_MAX),
-                       .conflicts = !s->recovery_rules };
+                       .conflicts = !s->recovery_rules,
+                       .keeps_revocations = s->revocation_rules };
     for (size_t i = 0; i < t->n_rules; i++) {
         p.prefix = t->rules[i].prefix;
         kv_scan(s->kv, p.prefix, 0, collect_shared_key, &p);

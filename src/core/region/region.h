@@ -237,6 +237,9 @@ bool region_is_catching_up(const struct region_state *s, uint32_t group);
 /* True if this region was added to the regions of the key's prefix, and has not yet received all
  * the keys that they had. */
 bool region_awaits_copy(const struct region_state *s, struct span key);
+/* Returns why this region's copy of the configs must not be passed on, or ERR_OK. A removed region
+ * deletes its copy (ERR_REGION_ABSENT), and a new one has only a part (ERR_REGION_JOINING). */
+enum err region_check_config_copy(const struct region_state *s) MUST_CHECK;
 /* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. Entries copied
  * by anti-entropy are discarded if their source region is lost, and their keys then need the
  * previous values. Use the limit when proposing, not when applying: members may disagree on it. */

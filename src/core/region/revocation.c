@@ -264,7 +264,7 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
     revocation_write_record(s, next->hlc, &op, 1, &about);
     /* A conflict would keep the very versions of a secret that were destroyed. */
     if (lost->space != REGION_KEY || keys_find_reserved_prefix(lost->key) != KEYS_SECRET)
-        conflict_add(s, AUTH_GROUP, lost, next, "revoked");
+        conflict_add_revoked(s, lost, next, cause->origin);
 }
 
 static void enforce_on_entry(struct region_state *s, uint8_t space, struct span key,

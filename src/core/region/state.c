@@ -69,6 +69,11 @@ void region_set_recovery_rules(struct region_state *s, bool enabled)
     s->recovery_rules = enabled;
 }
 
+void region_set_revocation_rules(struct region_state *s, bool enabled)
+{
+    s->revocation_rules = enabled;
+}
+
 void state_begin_txn(struct region_state *s, int64_t time_ms, struct span author)
 {
     if (!s->began)
@@ -239,6 +244,13 @@ bool region_awaits_copy(const struct region_state *s, struct span key)
     return rule->previous_group && !state_in_group(s, rule->previous_group) &&
            !span_equal(rule->founder, regions_own_name(s->table)) &&
            !table_initial_sync_done(s->table, rule);
+}
+
+enum err region_check_config_copy(const struct region_state *s)
+{
+    if (s && regions_removal_reason(s->table))
+        return ERR_REGION_ABSENT;
+    return region_awaits_copy(s, REGION_OWN_RULE) ? ERR_REGION_JOINING : ERR_OK;
 }
 
 uint64_t region_last_chain_hash(const struct region_state *s, uint32_t group, uint64_t origin)

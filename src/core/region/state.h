@@ -21,6 +21,10 @@ void region_command_begin(struct region_state *s);
  * be in both histories. A restored region trusts its own records. Call before each
  * region_execute_command. */
 void region_set_recovery_rules(struct region_state *s, bool enabled);
+/* Enables the rules that members below MACHINE_LEVEL_REVOCATIONS lack. A conflict with the reason
+ * "revoked" names the region that revoked, instead of the home that enforced it. A region that
+ * leaves keeps its service accounts and logouts. Call before each region_execute_command. */
+void region_set_revocation_rules(struct region_state *s, bool enabled);
 
 struct region_done {
     enum err err;    /* on error, nothing has changed */

@@ -111,7 +111,8 @@ struct region_state {
     int64_t settled_revision;
 
     /* State of the command that is being applied. */
-    bool recovery_rules; /* see region_set_recovery_rules */
+    bool recovery_rules;   /* see region_set_recovery_rules */
+    bool revocation_rules; /* see region_set_revocation_rules */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;
@@ -279,6 +280,9 @@ static inline bool entry_is_conflict(const struct entry *e)
 /* Stores a conflict. If `why` is NULL, the reason is derived from the two entries. */
 void conflict_add(struct region_state *s, uint32_t group, const struct entry *lost,
                   const struct entry *won, const char *why);
+/* Stores the conflict of an entry that the home has overwritten to enforce a revocation. */
+void conflict_add_revoked(struct region_state *s, const struct entry *lost, const struct entry *won,
+                          uint64_t revoker);
 /* Stores a conflict that was received from another region. */
 void conflict_store_encoded(struct region_state *s, const struct entry *e);
 

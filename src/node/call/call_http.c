@@ -294,6 +294,15 @@ void call_answer_rest(struct call *call, const struct reply *reply)
 {
     struct node *n = call->node;
     struct http_answer a;
+    /* A sink would delete what is missing here from its target. This is checked last, because the
+     * region may have been removed during the wait for the read index. */
+    enum err no_copy = call->rest->route == ROUTE_SINK_FEED && reply->err == ERR_OK
+                           ? region_check_config_copy(n->machine.region)
+                           : ERR_OK;
+    if (no_copy != ERR_OK) {
+        call_end(call, no_copy);
+        return;
+    }
     if (call_retry_if_stale(call, reply) ||
         (reply->err == ERR_OK &&
          (evaluation_try_begin_bulk(call) || export_stream_begin(call, reply))))

@@ -499,6 +499,15 @@ void call_accept(struct call *call, const struct http_request *http,
         call_on_authenticated(call);
 }
 
+/* True if the call is a read with a session token, and the regions' hook has taken it over. */
+static bool await_session(struct call *call, void (*go_on)(struct call *call))
+{
+    struct span token;
+    return http_header_find(&call->http, SESSION_HEADER, &token) && token.len &&
+           http_method_in_list("GET, HEAD", call->http.method) &&
+           call->node->subsystems.hooks->regions->local_read(call, go_on);
+}
+
 void call_on_authenticated(struct call *call)
 {
     const struct work_ops *protocol = call->handler.ops;
@@ -507,10 +516,10 @@ void call_on_authenticated(struct call *call)
         return;
     }
     enum err e = login_check_body_size(call, call->http.body.len);
-    if (e == ERR_OK)
-        protocol->decode(call);
-    else
+    if (e != ERR_OK)
         call_end(call, e);
+    else if (!await_session(call, protocol->decode))
+        protocol->decode(call);
 }
 
 void call_submit(struct call *call, struct call_request *request)

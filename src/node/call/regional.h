@@ -1,8 +1,8 @@
 /* regional: hooks through which a call interacts with other regions. node/routing implements them.
  *
- * The hooks `head`, `rest`, `message`, `local_read`, `may_subscribe` and `moved` are called in
- * every cluster, because a lagging member cannot know whether its cluster is a region. The other
- * hooks need a region table or call->regional. */
+ * The hooks `head`, `rest`, `message`, `local_read`, `may_subscribe`, `may_stream` and `moved` are
+ * called in every cluster, because a lagging member cannot know whether its cluster is a region.
+ * The other hooks need a region table or call->regional. */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
@@ -26,11 +26,15 @@ struct regional_hooks {
      * wait. */
     bool (*rest)(struct call *call, void (*go_on)(struct call *call));
     bool (*message)(struct call *call, struct request *r, struct span message);
-    /* Called before a request of flagd's or Vault's API runs. These are never forwarded. */
+    /* Called before a request of flagd's or Vault's API runs, and before a read of Consul's or
+     * Eureka's API that has a session token. */
     bool (*local_read)(struct call *call, void (*go_on)(struct call *call));
     /* Called before a posted message is handled. Returns false, and rejects the call, if it
      * subscribes and this region is behind the call's session. */
     bool (*may_subscribe)(struct call *call);
+    /* Called before an xDS stream opens. Returns false, and rejects the call, if this region is
+     * behind the call's session. */
+    bool (*may_stream)(struct call *call);
     /* Returns the session token for a subscription's changes, or nothing. */
     struct span (*push_token)(struct node *n);
     /* Called before a write is proposed. */

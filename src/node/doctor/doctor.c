@@ -241,6 +241,7 @@ static void add_regions(struct survey *s, struct node *n, struct arena *arena)
     for (size_t i = 0; i < regions.n_regions; i++)
         list[i] = (struct doctor_region){ regions.regions[i].name, regions.regions[i].lag_ms };
     s->cluster.region_alarms = s->alarms;
+    s->cluster.standby = region_is_on_standby(n);
     s->cluster.regions = list;
     s->cluster.n_regions = regions.n_regions;
 }

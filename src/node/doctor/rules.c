@@ -531,7 +531,8 @@ static void check_regions(struct doctor_report *r)
         f->action = arena_text(r->arena, a->text);
         f->since_ms = a->since_ms;
         bool blocks = span_is(a->kind, "fenced") || span_is(a->kind, "standby") ||
-                      span_is(a->kind, "clock_skew");
+                      span_is(a->kind, "clock_skew") || span_is(a->kind, "removed") ||
+                      (c->standby && span_is(a->kind, "duplicate"));
         if (blocks && !r->unwritable)
             r->unwritable = f->action; /* The alarm's text starts with the cause. */
     }

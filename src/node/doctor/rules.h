@@ -76,6 +76,7 @@ struct doctor_cluster {
     bool auth_enabled;
     bool has_ca, ca_rotating; /* the CA that `confman init` creates */
     bool copy;                /* the cluster was restored with --copy */
+    bool standby;             /* the cluster does not count as its region */
     bool forced;              /* the answering member has --force-new-cluster */
     enum clock_state clock;   /* of the answering member */
     const struct alarms *alarms;

@@ -1,6 +1,7 @@
 /* Serves GET /v1/mesh and /v1/mesh/explain, and builds the mesh information for a service's
  * subscribers. */
 #include "node/mesh/mesh_int.h"
+#include "core/region/region.h"
 
 static void write_route(struct mesh_call *c, const struct mesh_traffic *t,
                         const struct mesh_route *route)
@@ -118,7 +119,8 @@ void mesh_append_service_settings(struct node *n, const struct mesh_name *of, bo
     jsonw_object(&w);
     jsonw_put_text(&w, "domain", m->authority.domain);
     jsonw_put_text(&w, "traffic", source.text);
-    if (rules) {
+    /* A missing config would mean that all may call, so the rules are then left unknown. */
+    if (rules && region_check_config_copy(n->machine.region) == ERR_OK) {
         xds_load_caller_rules(n->machine.kv, *of, &n->turn, &callers, sources);
         source = sources[MESH_ALLOW];
         jsonw_put_text(&w, "callers",

@@ -3,6 +3,7 @@
  * faster than these passes are sent together. */
 #include "node/mesh/mesh_int.h"
 #include "base/check.h"
+#include "core/region/region.h"
 #include "node/resolver/resolver.h"
 
 enum {
@@ -59,6 +60,21 @@ static enum xds_host find_host(void *node, struct span name, struct catalog_addr
     return status == RESOLVER_PENDING ? XDS_HOST_PENDING : XDS_HOST_UNKNOWN;
 }
 
+/* Without its configs, a region would send every proxy the default rule, which admits all callers.
+ * A proxy whose stream ends keeps what it has. Returns true if the streams were ended. */
+static bool end_streams_without_configs(struct node *n)
+{
+    enum err e = region_check_config_copy(n->machine.region);
+    if (e == ERR_OK)
+        return false;
+    for (struct mesh_stream *s = n->state.mesh->streams, *next; s; s = next) {
+        next = s->next;
+        if (!s->call->ended)
+            call_refuse(&s->request, e);
+    }
+    return true;
+}
+
 static void push(void *context)
 {
     struct node *n = context;
@@ -70,7 +86,8 @@ static void push(void *context)
                               .resolve = find_host,
                               .context = n };
     int64_t began_us = loop_clock_us();
-    if (!cluster_can_serve_reads(n) || !mesh_are_catalogs_loaded(n))
+    if (!cluster_can_serve_reads(n) || end_streams_without_configs(n) ||
+        !mesh_are_catalogs_loaded(n))
         return; /* the next tick retries */
     if (!m->cursor) {
         m->cursor = m->streams;
@@ -170,7 +187,7 @@ void mesh_handle_xds_request(struct call *call, struct span message)
 {
     struct node *n = call->node;
     enum xds_type rejected;
-    if (call->work == &call->handler)
+    if (call->work == &call->handler && n->subsystems.hooks->regions->may_stream(call))
         submit(call);
     if (call->ended)
         return;

@@ -171,7 +171,8 @@ static struct span silent_home_of_users(const struct node *n)
 
 bool region_auth_is_stale(const struct node *n)
 {
-    return n->params.region_trust_strict && silent_home_of_users(n).len;
+    return n->params.region_trust_strict &&
+           (regions_removal_reason(n->machine.regions) || silent_home_of_users(n).len);
 }
 
 static bool is_unreachable(const struct region *r, struct span home, uint32_t group)

@@ -108,6 +108,12 @@ static void send_gossip(struct region *r, struct channel *c)
     channel_send_frame(r, c, &(struct feed_frame){ FEED_TABLE, .table = { buf_all(&r->scratch) } });
 }
 
+uint64_t heartbeat_count_refused(const struct region *r)
+{
+    const struct metrics *m = &r->n->metrics;
+    return r->refused + m->region_writes_fenced + m->region_sessions_refused;
+}
+
 void heartbeat_send(struct region *r, struct channel *c)
 {
     struct node *n = r->n;
@@ -122,7 +128,7 @@ void heartbeat_send(struct region *r, struct channel *c)
         .state = r->state,
         .fault = r->fault,
         .drills = heartbeat_drill_is_active(r),
-        .refused = r->refused,
+        .refused = heartbeat_count_refused(r),
         .takes_homes = n->params.region_failover_seconds != 0,
     };
     if (!c->member && standby_is_active(r)) {

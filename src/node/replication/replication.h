@@ -34,8 +34,10 @@ int64_t region_silent_ms(const struct node *n, struct span name);
 int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group);
 int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if unknown */
 /* True if --region-trust-strict is set, and the home region of users and roles has been silent for
- * longer than --region-trust. */
+ * longer than --region-trust, or this region has been removed. */
 bool region_auth_is_stale(const struct node *n);
+/* True if this cluster was restored or replaced, and does not count as its region. */
+bool region_is_on_standby(const struct node *n);
 
 /* True if a member has just answered at this peer address. The first call starts to connect, and
  * the attempts go on while the call is repeated every tick. */

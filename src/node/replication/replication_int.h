@@ -277,6 +277,8 @@ void heartbeat_on_progress(struct region *r, const struct channel *c,
 void heartbeats_send_due(struct region *r);
 uint64_t heartbeat_own_age_ms(struct node *n); /* how old this member's state may be */
 bool heartbeat_drill_is_active(const struct region *r);
+/* Counts the requests that this member has refused for lack of contact with other regions. */
+uint64_t heartbeat_count_refused(const struct region *r);
 
 /* ---- home_lease.c: fencing a home that has lost the majority of regions ---- */
 

@@ -26,6 +26,11 @@ bool standby_is_active(const struct region *r)
            (is_restored(r) || r->standby.replaced == regions_own_origin(r->n->machine.regions));
 }
 
+bool region_is_on_standby(const struct node *n)
+{
+    return standby_is_active(n->state.region);
+}
+
 static bool read_tables(struct region *r, const struct channel *c, struct region_table *now,
                         struct region_table *next)
 {

@@ -404,15 +404,22 @@ static void keep_pending_removals(struct region *r, struct region_task_run *t)
             names[c->n_names++] = arena_copy(&t->arena, x->name);
 }
 
-/* Ends the task if it may not take keys or homes away from other regions. */
+/* True if the change decides who gets the keys or the homes of other regions. */
+static bool affects_other_regions(const struct region *r, const struct region_change *c)
+{
+    if (c->kind == REGION_CHANGE_REMOVE || c->kind == REGION_CHANGE_URLS)
+        return !span_equal(c->name, region_own_name(r));
+    return c->kind == REGION_CHANGE_ADD || c->kind == REGION_CHANGE_RULE ||
+           c->kind == REGION_CHANGE_UNSHARE;
+}
+
+/* Ends the task if this region may not make the change. */
 static bool refuse_change(struct region *r, struct region_task_run *t)
 {
     const struct region_change *c = &t->task.change;
     const struct region_table *table = region_active_table(r);
     bool removes = c->kind == REGION_CHANGE_REMOVE;
-    bool takes = removes ? !span_equal(c->name, region_own_name(r))
-                         : table && region_find_rule(table, c->prefix);
-    if (takes && region_sync_lacks_auth(r->sync, 1)) {
+    if (table && affects_other_regions(r, c) && region_sync_lacks_auth(r->sync, 1)) {
         end_task(t, ERR_REGION_AUTH_OFF);
     } else if (c->kind == REGION_CHANGE_UNSHARE && !table->upgraded) {
         explain_rule(r, t, ERR_LEVEL);
@@ -449,7 +456,8 @@ static void describe_add(struct region *r, struct region_task_run *t,
     buf_reset(&r->scratch);
     buf_format(&r->scratch,
                "Joining replaces these in %.*s: the password and roles of the user root, if these "
-               "regions have one, and the keys that encrypt secrets. Its other data stays. It gets "
+               "regions have one, and the keys that encrypt secrets. Its Vault tokens are revoked, "
+               "if it has cluster version 13. Its other data stays. It gets "
                "the users and roles of these regions, and a copy of",
                SPAN_ARG(name));
     for (size_t i = 0; i < next->n_rules; i++)
@@ -824,12 +832,16 @@ static void drill_report(struct region *r, struct region_task_run *t)
         EXPLAIN(t, "the drill is over, but writes of %s are still missing", x->channel.name);
         return;
     }
+    char outcome[64] = "was removed by the other regions meanwhile";
+    if (!regions_removal_reason(r->n->machine.regions))
+        snprintf(outcome, sizeof(outcome), "caught up in %.1f s",
+                 (double)(region_now_ms(r) - t->step_ms) / 1000);
     EXPLAIN(t,
-            "%.*s was cut off for %lld s and caught up in %.1f s. Writes that only it had: %llu; "
+            "%.*s was cut off for %lld s and %s. Writes that only it had: %llu; "
             "requests that it refused: %llu; new conflicts: %llu%.*s",
-            SPAN_ARG(region_own_name(r)), (long long)t->task.drill_ms / 1000,
-            (double)(region_now_ms(r) - t->step_ms) / 1000, (unsigned long long)t->exposed,
-            (unsigned long long)(r->refused + r->refused_by_followers - t->refused),
+            SPAN_ARG(region_own_name(r)), (long long)t->task.drill_ms / 1000, outcome,
+            (unsigned long long)t->exposed,
+            (unsigned long long)(heartbeat_count_refused(r) + r->refused_by_followers - t->refused),
             (unsigned long long)(region_counts(r->n->machine.region).conflicts - t->conflicts),
             SPAN_ARG(t->homes));
     slog(SLOG_INFO, "the drill is over", "report=%s", slog_quote(t->detail));
@@ -860,7 +872,7 @@ static void drill_begin(struct region *r, struct region_task_run *t)
     list_homes(r, "; the other regions could not write", true, &r->scratch);
     t->homes = arena_copy(&t->arena, buf_all(&r->scratch));
     t->exposed = count_own_records(r);
-    t->refused = r->refused + r->refused_by_followers;
+    t->refused = heartbeat_count_refused(r) + r->refused_by_followers;
     t->conflicts = region_counts(r->n->machine.region).conflicts;
     r->drill_until_ms = region_now_ms(r) + t->task.drill_ms;
     r->heartbeat_ms = 0;

@@ -249,7 +249,8 @@ void forward_send_response(struct regional *x)
     if (!a && x->err == ERR_HOME_SILENT && quorum_is_requested(call)) {
         routing_reject_call(call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
     } else if (!a) {
-        routing_reject_call(call, x->err, "region %.*s", TEXT(x->target));
+        if (x->err != ERR_REGION_UNREACHABLE || !routing_reject_on_standby(call, x->err))
+            routing_reject_call(call, x->err, "region %.*s", TEXT(x->target));
     } else if (call->rest ? a->status < 200 || a->status > 599 : code < 0 || code > GRPC_CODE_MAX) {
         call_end(call, ERR_HOME_SILENT);
     } else if (call->rest) {

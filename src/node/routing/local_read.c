@@ -1,7 +1,7 @@
 /* Enforces session tokens and consistency levels for reads that are never forwarded: subscriptions,
- * etcd's watches, flagd's and Vault's APIs, and REST views of this region's copy, such as the
- * timeline. Such a read waits until this region has what the session has seen, or is rejected. So
- * does any read while a new region has only a part of its first copy. */
+ * etcd's watches, xDS, the APIs of flagd, Vault, Consul and Eureka, and REST views of this region's
+ * copy, such as the timeline. Such a read waits until this region has what the session has seen, or
+ * is rejected. So does any read while a new region has only a part of its first copy. */
 #include "api/rest/push/push.h"
 #include "node/routing/routing_int.h"
 #include "wire/websocket/websocket.h"
@@ -62,7 +62,7 @@ static bool check(struct regional *x)
         call_end(x->call, x->arriving ? ERR_REGION_JOINING : ERR_SESSION_NOT_READY);
     else if (session_level(x->call) == CONSISTENCY_GLOBAL && (x->groups || x->absent))
         routing_reject_call(x->call, ERR_BAD_REQUEST,
-                            "GLOBAL_QUORUM is not available for watches and flagd's API");
+                            "GLOBAL_QUORUM is not available for watches, xDS and flagd's API");
     else
         return session_check_freshness(x);
     return false;
@@ -114,6 +114,17 @@ bool local_read_of_own_keys(struct call *call, void (*go_on)(struct call *call))
     x->reads = !call_vault(call);
     wait_until_ready(x, HOME_KEY, SPAN_NONE, go_on, check_and_resume);
     return true;
+}
+
+/* xDS clients reconnect by themselves, so a stream does not wait for the region to catch up. */
+bool local_read_check_stream(struct call *call)
+{
+    if (!demands_consistency(call) || !routing_is_authenticated(call))
+        return true;
+    struct regional *x = routing_get_call_state(call);
+    x->reads = true;
+    classify(x, HOME_KEY, SPAN_NONE);
+    return check(x);
 }
 
 /* ---- REST ---- */

@@ -95,7 +95,7 @@ static bool home_settled(struct regional *x)
 
 static void on_fenced(struct regional *x)
 {
-    if (flag_override_begin(x))
+    if (flag_override_begin(x) || routing_reject_on_standby(x->call, ERR_REGION_FENCED))
         return;
     x->call->node->metrics.region_writes_fenced += !x->reads;
     call_end(x->call, ERR_REGION_FENCED);
@@ -104,8 +104,9 @@ static void on_fenced(struct regional *x)
 /* A move does not end while the new home is unreachable, and must not block a kill switch. */
 static void on_no_home(struct regional *x, struct region_place place)
 {
-    if (!flag_override_begin(x))
-        call_end(x->call, place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING);
+    enum err e = place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING;
+    if (!flag_override_begin(x) && !routing_reject_on_standby(x->call, e))
+        call_end(x->call, e);
 }
 
 static void forward_home(struct regional *x, struct span home, int64_t timeout_ms)
@@ -470,6 +471,8 @@ static bool on_propose_shared(struct call *call, struct request *r)
             reject_with_verdict(call, &v);
         return true;
     }
+    if (routing_reject_on_standby(call, ERR_REGION_JOINING))
+        return true;
     /* Only the first write of a call carries the call's request id. */
     if (x->has_id && !(x->proposed && region_find_request_revision(m->region, x->id)))
         r->id = x->id;
@@ -498,6 +501,7 @@ const struct regional_hooks federation_hooks = { .head = on_head,
                                                  .local_read = local_read_of_own_keys,
                                                  .may_subscribe =
                                                      local_read_check_posted_subscription,
+                                                 .may_stream = local_read_check_stream,
                                                  .push_token = session_token_for_push,
                                                  .propose = on_propose,
                                                  .moved = on_home_moved,

@@ -117,6 +117,9 @@ void json_add_time(struct jsonw *w, const char *name, int64_t ms);
 /* True if the caller is authenticated. Other callers must learn nothing about regions; their API
  * rejects them. */
 bool routing_is_authenticated(struct call *call);
+/* If this cluster is on standby, rejects the call with the code e and that reason, and returns
+ * true. */
+bool routing_reject_on_standby(struct call *call, enum err e);
 
 /* ---- local_read.c: the functions that take over a call return true if they did ---- */
 
@@ -124,6 +127,7 @@ bool local_read_of_own_keys(struct call *call, void (*go_on)(struct call *call))
 bool local_read_of_rest(struct call *call, void (*go_on)(struct call *call));
 bool local_read_of_watch(struct call *call, const struct request *r, struct span message);
 bool local_read_check_posted_subscription(struct call *call); /* false if it rejected the call */
+bool local_read_check_stream(struct call *call);              /* likewise */
 
 /* ---- barrier.c ---- */
 

@@ -2,7 +2,6 @@
  * clients send. */
 #include "base/check.h"
 #include "api/rest/push/push.h"
-#include "core/keys/keys.h"
 #include "core/region/state.h"
 #include "node/call/call.h"
 #include "node/streams/secret_rotation.h"
@@ -347,15 +346,6 @@ static void hello_by_labels(struct push_stream *s)
         hello(s, &m);
 }
 
-/* Returns why this region cannot serve configs, flags and drafts, or ERR_OK. */
-static enum err check_region_has_configs(const struct node *n)
-{
-    struct span key = keys_prefix(KEYS_CONFIG);
-    if (stream_key_is_absent(n, key))
-        return ERR_REGION_ABSENT;
-    return region_awaits_copy(n->machine.region, key) ? ERR_REGION_JOINING : ERR_OK;
-}
-
 static struct subscription *allocate_subscription(struct node *n, const struct push_message *m)
 {
     struct subscription *u = mem_zero(&n->alloc, sizeof(*u) + m->reads.len + m->named_secrets.len);
@@ -426,7 +416,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     struct node *n = s->call->node;
     if (!admit_subscription(s, m->id))
         return;
-    enum err unavailable = check_region_has_configs(n);
+    enum err unavailable = region_check_config_copy(n->machine.region);
     if (m->topic == PUSH_OF_DELIVERIES)
         push_subscribe_to_delivery_stats(s, m);
     else if (m->topic == PUSH_OF_SERVICES)
@@ -718,7 +708,7 @@ static void on_call_ended(struct call *call)
 
 void subscription_end_absent(struct node *n)
 {
-    if (check_region_has_configs(n) != ERR_REGION_ABSENT)
+    if (region_check_config_copy(n->machine.region) != ERR_REGION_ABSENT)
         return;
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *next; s; s = next) {
         next = s->next;
