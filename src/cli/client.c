@@ -18,6 +18,7 @@
 #include "io/tls/tls.h"
 #include "wire/grpc/grpc.h"
 
+enum { PATH_BYTES = 128 };
 enum { READ_BYTES = 64 << 10, MESSAGE_MAX = 1 << 30, DOWNLOAD_QUIET_S = 60, PATIENT_TURNS = 200 };
 
 struct client {
@@ -41,8 +42,16 @@ struct client {
     enum err expected; /* see client_expect */
     bool came;
     bool logging_in;
-    bool dry_run; /* The response is marked as that of a dry run. */
-    int http;     /* status; 0: none yet */
+    bool dry_run;        /* The response is marked as that of a dry run. */
+    int http;            /* status; 0: none yet */
+    const char *untried; /* the endpoints that follow this one */
+    bool uses_login;     /* the token is that of a stored login */
+    /* The gRPC call, kept until its first response so that another member can be asked. */
+    struct {
+        char path[PATH_BYTES];
+        struct buf messages;
+        bool kept, complete;
+    } sent;
 };
 
 /* ---- events ---- */
@@ -239,7 +248,7 @@ static bool open_one(struct client *c, const struct options *o, const char *endp
              a.port[0] && a.host[0] ? a.host : "localhost", a.port[0] ? ":" : "", a.port);
     if (!a.host[0])
         snprintf(a.host, sizeof(a.host), "127.0.0.1");
-    if (tcp_connect(&a, o->timeout * 1000, &c->fd, why) != ERR_OK)
+    if (tcp_connect(&a, o->timeout_ms, &c->fd, why) != ERR_OK)
         return false;
     if (!https && !o->cacert && !o->insecure_skip_verify)
         return true;
@@ -272,12 +281,18 @@ static bool is_first_failure(const char *endpoint)
     return true;
 }
 
+static void start_http2(struct client *c)
+{
+    struct h2_limits limits;
+    h2_limits_default(&limits);
+    c->h2 = h2_open(&cli_heap, H2_CLIENT, &limits, &events, c);
+}
+
 struct client *client_open(const struct options *o)
 {
     char one[TCP_ADDRESS_MAX], why[TCP_WHY_MAX + TLS_WHY_MAX] = "";
     const char *rest = o->endpoint;
     struct client *c = mem_zero(&cli_heap, sizeof(*c));
-    struct h2_limits limits;
     bool connected = false;
     buf_open(&c->in, &cli_heap);
     buf_open(&c->wire, &cli_heap);
@@ -285,6 +300,7 @@ struct client *client_open(const struct options *o)
     buf_open(&c->text, &cli_heap);
     buf_open(&c->given, &cli_heap);
     buf_open(&c->token, &cli_heap);
+    buf_open(&c->sent.messages, &cli_heap);
     c->options = o;
     grpc_reader_open(&c->reader, &cli_heap);
     if (has_user_information(rest)) {
@@ -300,8 +316,8 @@ struct client *client_open(const struct options *o)
     if (!connected)
         print_hint(c, why);
     if (connected) {
-        h2_limits_default(&limits);
-        c->h2 = h2_open(&cli_heap, H2_CLIENT, &limits, &events, c);
+        c->untried = rest;
+        start_http2(c);
         return c;
     }
     c->fd = -1;
@@ -309,7 +325,16 @@ struct client *client_open(const struct options *o)
     return NULL;
 }
 
-void client_close(struct client *c)
+static void forget_sent(struct client *c)
+{
+    if (c->sent.messages.len)
+        explicit_bzero(c->sent.messages.data, c->sent.messages.len); /* it may hold a password */
+    buf_close(&c->sent.messages);
+    buf_open(&c->sent.messages, &cli_heap);
+    c->sent.kept = c->sent.complete = false;
+}
+
+static void disconnect(struct client *c)
 {
     if (c->h2)
         h2_close(c->h2);
@@ -319,14 +344,56 @@ void client_close(struct client *c)
         tls_context_close(c->tls_context);
     if (c->fd >= 0)
         tcp_close(c->fd);
+}
+
+void client_close(struct client *c)
+{
+    disconnect(c);
     buf_close(&c->in);
     buf_close(&c->wire);
     buf_close(&c->plain);
     buf_close(&c->text);
     buf_close(&c->given);
     buf_close(&c->token);
+    forget_sent(c);
     grpc_reader_close(&c->reader);
     mem_free(&cli_heap, c, sizeof(*c));
+}
+
+bool client_try_next_member(struct client *c)
+{
+    char one[TCP_ADDRESS_MAX];
+    struct options there = *c->options;
+    struct client *next = NULL;
+    struct buf token;
+    bool hushed = cli_hush(true);
+    there.endpoint = one;
+    buf_open(&token, &cli_heap);
+    while (!next && c->uses_login && endpoints_next(&c->untried, one)) {
+        buf_reset(&token);
+        if (login_find(c->options, one, &token) && span_equal(buf_all(&token), buf_all(&c->token)))
+            next = client_open(&there);
+    }
+    buf_close(&token);
+    cli_hush(hushed);
+    if (!next)
+        return false;
+    disconnect(c);
+    memcpy(c->endpoint, next->endpoint, sizeof(c->endpoint));
+    memcpy(c->authority, next->authority, sizeof(c->authority));
+    c->fd = next->fd;
+    c->tls = next->tls;
+    c->tls_context = next->tls_context;
+    c->heard = next->heard;
+    buf_reset(&c->plain);
+    buf_reset(&c->wire);
+    buf_span(&c->wire, buf_all(&next->wire));
+    start_http2(c);
+    next->fd = -1;
+    next->tls = NULL;
+    next->tls_context = NULL;
+    client_close(next);
+    return true;
 }
 
 /* ---- calls ---- */
@@ -385,6 +452,11 @@ bool client_answered(const struct client *c)
     return c->over;
 }
 
+int client_http_status(const struct client *c)
+{
+    return c->http;
+}
+
 struct span client_token(const struct client *c)
 {
     return buf_all(&c->token);
@@ -403,7 +475,8 @@ static int prove(struct client *c)
         buf_text(&c->token, c->options->token);
         return EXIT_DONE;
     }
-    if (!o->user && login_find(o, c->endpoint, &c->token))
+    c->uses_login = !o->user && login_find(o, c->endpoint, &c->token);
+    if (c->uses_login)
         return EXIT_DONE;
     if (o->context && o->user == o->context->user && !connection_trusts(o, c->endpoint))
         return EXIT_DONE;
@@ -463,11 +536,39 @@ static int begin_unchecked(struct client *c, const char *path)
     if (status != EXIT_DONE)
         return status;
     clear(c);
+    forget_sent(c);
+    c->sent.kept = c->uses_login && *c->untried;
+    snprintf(c->sent.path, sizeof(c->sent.path), "%s", path);
     c->stream = begin_grpc(c, path);
     return c->stream
                ? EXIT_DONE
                : cli_complain(EXIT_UNREACHABLE,
                               "%s: the server is closing the connection; try again", c->endpoint);
+}
+
+static void write_message(struct client *c, const struct buf *message, bool last)
+{
+    struct buf *out = h2_write_begin(c->stream);
+    size_t before = out->len, start = grpc_message_begin(out);
+    buf_span(out, buf_all(message));
+    grpc_message_end(out, start);
+    if (c->sent.kept)
+        buf_span(&c->sent.messages, span_from(buf_all(out), before));
+    c->sent.complete = last;
+    h2_write_end(c->stream, last);
+}
+
+/* Repeats a gRPC call that has ended, if the member did not know the login. */
+static bool repeat_at_next_member(struct client *c)
+{
+    enum { GRPC_UNAUTHENTICATED = 16 };
+    if (!c->sent.kept || c->code != GRPC_UNAUTHENTICATED || !client_try_next_member(c))
+        return false;
+    clear(c);
+    c->stream = begin_grpc(c, c->sent.path);
+    CHECK(c->stream); /* the connection is new */
+    h2_write(c->stream, buf_all(&c->sent.messages), c->sent.complete);
+    return true;
 }
 
 static int refuse_in_dry_run(const char *path)
@@ -485,11 +586,7 @@ int client_send(struct client *c, const struct buf *message)
 {
     if (!c->stream)
         return EXIT_DONE; /* it has ended: client_next tells how */
-    struct buf *out = h2_write_begin(c->stream);
-    size_t start = grpc_message_begin(out);
-    buf_span(out, buf_all(message));
-    grpc_message_end(out, start);
-    h2_write_end(c->stream, false);
+    write_message(c, message, false);
     return send_all(c) ? EXIT_DONE : broke(c);
 }
 
@@ -506,6 +603,7 @@ int client_next(struct client *c, bool for_ever, struct span *message)
                 "%s: the response cannot be decoded; is this a confman or etcd v3 server?",
                 c->endpoint);
         if (got) {
+            forget_sent(c);
             buf_reset(&c->given); /* the reader may point into in */
             buf_span(&c->given, *message);
             buf_consume(&c->in, before - c->rest.len);
@@ -513,7 +611,7 @@ int client_next(struct client *c, bool for_ever, struct span *message)
             return EXIT_DONE;
         }
         buf_consume(&c->in, before - c->rest.len);
-        if (c->over)
+        if (c->over && !repeat_at_next_member(c))
             return ended(c, message);
         int status = turn(c, for_ever);
         if (status != EXIT_DONE)
@@ -524,14 +622,9 @@ int client_next(struct client *c, bool for_ever, struct span *message)
 static int ask_unchecked(struct client *c, const char *path, const struct buf *request)
 {
     int status = begin_unchecked(c, path);
-    if (status != EXIT_DONE)
-        return status;
-    struct buf *out = h2_write_begin(c->stream);
-    size_t start = grpc_message_begin(out);
-    buf_span(out, buf_all(request));
-    grpc_message_end(out, start);
-    h2_write_end(c->stream, true);
-    return EXIT_DONE;
+    if (status == EXIT_DONE)
+        write_message(c, request, true);
+    return status;
 }
 
 int client_ask(struct client *c, const char *path, const struct buf *request)
@@ -551,12 +644,12 @@ int client_call(struct client *c, const char *path, const struct buf *request,
                 struct span *response)
 {
     enum { GRPC_UNIMPLEMENTED = 12 };
-    char marked[128];
+    char marked[PATH_BYTES];
     struct span message = buf_all(request);
     bool dry_run = dry_run_grpc_action(path, &message) != DRY_RUN_SEND;
     snprintf(marked, sizeof(marked), "%s%s", dry_run ? DRY_RUN_PATH_PREFIX : "", path);
     int status = ask_unchecked(c, marked, request);
-    while (!c->over && status == EXIT_DONE)
+    while (status == EXIT_DONE && (!c->over || repeat_at_next_member(c)))
         status = turn(c, false);
     if (status == EXIT_DONE && dry_run && c->code == GRPC_UNIMPLEMENTED)
         return report_old_server();
@@ -703,6 +796,14 @@ static int exchange(struct client *c, const char *method, const char *path, stru
     return EXIT_DONE;
 }
 
+/* Vault's API has status 403 for an unknown token too. */
+static bool refuses_token(const struct client *c)
+{
+    static const char invalid[] = "* invalid token";
+    return c->http == 401 ||
+           (c->http == 403 && c->in.len && memmem(c->in.data, c->in.len, invalid, strlen(invalid)));
+}
+
 int client_http(struct client *c, const char *method, const char *path, struct span body,
                 struct span *answer)
 {
@@ -712,7 +813,10 @@ int client_http(struct client *c, const char *method, const char *path, struct s
     buf_format(&target, "%s%s", action == DRY_RUN_PREFIX ? DRY_RUN_PATH_PREFIX : "", path);
     path_query(&target, "dry_run", action == DRY_RUN_QUERY ? "true" : NULL);
     buf_u8(&target, 0);
-    int status = exchange(c, method, (const char *)target.data, body, answer);
+    int status;
+    do
+        status = exchange(c, method, (const char *)target.data, body, answer);
+    while (status == EXIT_DONE && refuses_token(c) && client_try_next_member(c));
     buf_close(&target);
     if (status != EXIT_DONE)
         return status;
@@ -726,9 +830,12 @@ int client_http(struct client *c, const char *method, const char *path, struct s
 static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(void *, struct span),
                void *context)
 {
-    int status = begin_http(c, "GET", path, true);
-    if (status == EXIT_DONE)
-        status = download(c, quiet_s, take, context);
+    int status;
+    do {
+        status = begin_http(c, "GET", path, true);
+        if (status == EXIT_DONE)
+            status = download(c, quiet_s, take, context);
+    } while (status == EXIT_DONE && refuses_token(c) && client_try_next_member(c));
     if (status != EXIT_DONE)
         return status;
     struct span answer = buf_all(&c->in);

@@ -13,6 +13,11 @@ void client_close(struct client *c);
 #define CLIENT_PARENT "parent:"
 bool client_answered(const struct client *c); /* true if the server ended the last call */
 
+/* A member forgets password logins when it restarts, but the others still know them. Moves the
+ * connection to the next endpoint that the stored login is for, or returns false and changes
+ * nothing. The calls below do this themselves when their status says that the login is unknown. */
+bool client_try_next_member(struct client *c);
+
 /* Makes a unary gRPC call and returns an exit status. c owns *response, which is valid until the
  * next call. */
 int client_call(struct client *c, const char *path, const struct buf *request,
@@ -40,6 +45,7 @@ int client_follow(struct client *c, const char *path, int (*take)(void *, struct
 int client_http(struct client *c, const char *method, const char *path, struct span body,
                 struct span *answer);
 
+int client_http_status(const struct client *c);   /* of the last response, or 0 */
 struct span client_token(const struct client *c); /* the token from the login, or "" */
 
 /* Stops printing gRPC errors with this code; with ERR_OK, all are printed again. Returns true if

@@ -62,11 +62,10 @@ static int read_timeout_variable(struct options *o)
     if (!text || o->timeout_given)
         return EXIT_DONE;
     o->timeout_given = true;
-    if (option_parse(OPTION_SECONDS, text, &o->timeout))
+    if (option_parse(OPTION_MS, text, &o->timeout_ms))
         return EXIT_DONE;
     return cli_complain(
-        EXIT_USAGE, "CONFMAN_TIMEOUT must be a duration in whole seconds, such as 30s, not \"%s\"",
-        text);
+        EXIT_USAGE, "CONFMAN_TIMEOUT must be a duration such as 500ms or 30s, not \"%s\"", text);
 }
 
 /* ---- the context ---- */
@@ -90,8 +89,8 @@ static void apply_context(struct options *o, const struct context *c)
         o->cert = c->cert;
         default_to(&o->key, c->key);
     }
-    if (!o->timeout_given && c->timeout)
-        o->timeout = c->timeout;
+    if (!o->timeout_given && c->timeout_ms)
+        o->timeout_ms = c->timeout_ms;
     if (!o->token && !c->token)
         default_to(&o->user, c->user);
     if (c->user && (!o->user || strcmp(o->user, c->user) == 0))

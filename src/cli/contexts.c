@@ -27,7 +27,7 @@ static bool is_valid_field(const char *name, const json_t *value)
     for (int i = 0; i < TEXTS; i++)
         if (strcmp(name, texts[i].name) == 0)
             return json_is_string(value);
-    if (strcmp(name, "timeout") == 0)
+    if (strcmp(name, "timeout") == 0 || strcmp(name, "timeout_ms") == 0)
         return json_is_integer(value) && json_integer_value(value) > 0 &&
                json_integer_value(value) <= INT32_MAX;
     return strcmp(name, "insecure_skip_tls_verify") == 0 && json_is_boolean(value);
@@ -110,6 +110,13 @@ const char *contexts_current(const struct contexts *c)
     return name && name[0] ? name : json_string_value(json_object_get(c->root, "current"));
 }
 
+/* Whole seconds are stored as "timeout", which earlier releases read too. */
+static int64_t read_timeout_ms(const json_t *stored)
+{
+    int64_t seconds = jsonr_get_integer(stored, "timeout");
+    return seconds ? seconds * 1000 : jsonr_get_integer(stored, "timeout_ms");
+}
+
 struct context *contexts_get(const struct contexts *c, const char *name, struct arena *arena)
 {
     const json_t *stored = json_object_get(c->all, name);
@@ -123,7 +130,7 @@ struct context *contexts_get(const struct contexts *c, const char *name, struct 
     struct context *one = ARENA_NEW(arena, struct context);
     *one = (struct context){
         .name = arena_text(arena, span_text(name)),
-        .timeout = jsonr_get_integer(stored, "timeout"),
+        .timeout_ms = read_timeout_ms(stored),
         .insecure_skip_verify = jsonr_get_bool(stored, "insecure_skip_tls_verify"),
     };
     for (int i = 0; i < TEXTS; i++) {
@@ -144,8 +151,10 @@ bool contexts_put(struct contexts *c, const struct context *one)
         if (text && json_object_set_new(stored, texts[i].name, json_string(text)) != 0)
             ok = false;
     }
-    if (one->timeout)
-        json_object_set_new(stored, "timeout", json_integer(one->timeout));
+    if (one->timeout_ms % 1000)
+        json_object_set_new(stored, "timeout_ms", json_integer(one->timeout_ms));
+    else if (one->timeout_ms)
+        json_object_set_new(stored, "timeout", json_integer(one->timeout_ms / 1000));
     if (one->insecure_skip_verify)
         json_object_set_new(stored, "insecure_skip_tls_verify", json_true());
     return json_object_set_new(c->all, one->name, stored) == 0 && ok;

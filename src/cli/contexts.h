@@ -8,7 +8,7 @@ struct context {
     const char *name, *endpoint, *cacert, *cert, *key, *user, *password_file;
     const char *token;   /* of the login */
     const char *members; /* the addresses that the cluster listed at that login */
-    int64_t timeout;     /* seconds */
+    int64_t timeout_ms;
     bool insecure_skip_verify;
 };
 

@@ -108,6 +108,34 @@ json_t *door_try(const struct options *o, const char *method, struct buf *path, 
     return NULL;
 }
 
+bool door_is_missing(const struct options *o, struct buf *path)
+{
+    struct options quiet = *o;
+    struct span answer;
+    struct client *c;
+    bool hushed = cli_hush(true);
+    quiet.quiet = true;
+    bool missing = request(&quiet, "GET", path, SPAN_NONE, &c, &answer) == EXIT_REFUSED &&
+                   client_http_status(c) == 404;
+    if (c)
+        client_close(c);
+    cli_hush(hushed);
+    return missing;
+}
+
+void door_warn_if_missing(const struct options *o, const char *collection, const char *kind,
+                          const char *name)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, collection);
+    path_add(&path, name, "");
+    if (door_is_missing(o, &path))
+        cli_complain(EXIT_DONE, "warning: there is no %s %s; see confman %s list", kind, name,
+                     kind);
+    buf_close(&path);
+}
+
 int door_file(const char *name, struct buf *out)
 {
     size_t n;
@@ -117,8 +145,12 @@ int door_file(const char *name, struct buf *out)
                             strerror(errno));
     while (out->len <= DOOR_FILE_MAX && (n = fread(buf_room(out, 65536), 1, 65536, f)) > 0)
         out->len += n;
+    int error = ferror(f) ? errno : 0;
     if (f != stdin)
         fclose(f);
+    if (error)
+        return cli_complain(EXIT_USAGE, "%s cannot be read: %s; check the path", name,
+                            strerror(error));
     return out->len > DOOR_FILE_MAX
                ? cli_complain(EXIT_USAGE, "%s is longer than 64 MiB; split it", name)
                : EXIT_DONE;

@@ -23,6 +23,12 @@ int door_read(const struct options *o, const char *method, struct buf *path, str
               json_t **out);
 /* Like door_read, for an optional request: prints no error, and returns NULL on failure. */
 json_t *door_try(const struct options *o, const char *method, struct buf *path, struct span body);
+/* True if a GET request ends with status 404. Prints nothing. */
+bool door_is_missing(const struct options *o, struct buf *path);
+/* For a write that the server accepts although the name may be mistyped. `kind` is the command that
+ * lists the collection, whose path ends with a slash. */
+void door_warn_if_missing(const struct options *o, const char *collection, const char *kind,
+                          const char *name);
 /* Says on stderr, once, that the server has filtered a list by permissions. */
 void note_filtered_list(void);
 /* Appends a numeric query parameter, unless value is 0. */

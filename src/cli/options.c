@@ -35,6 +35,16 @@ static bool parse_duration(const char *text, int64_t unit, int64_t *out)
     return !text[n] && quantity_duration(span_of(lower, n), unit, out);
 }
 
+static bool parse_milliseconds(const char *text, int64_t *out)
+{
+    if (!options_number(text, out))
+        return parse_duration(text, QUANTITY_MS, out);
+    if (*out < 0 || *out > INT64_MAX / 1000)
+        return false;
+    *out *= 1000;
+    return true;
+}
+
 bool option_parse(enum option_type type, const char *text, int64_t *number)
 {
     *number = 0;
@@ -47,6 +57,8 @@ bool option_parse(enum option_type type, const char *text, int64_t *number)
         return true;
     case OPTION_HEX:
         return parse_hex(text, number);
+    case OPTION_MS:
+        return parse_milliseconds(text, number);
     case OPTION_NUMBER:
     case OPTION_SECONDS:
     case OPTION_MINUTES:

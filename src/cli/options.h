@@ -28,7 +28,7 @@ struct options {
     const char *endpoint, *cacert, *cert, *key;
     const char *user, *password_file, *token;
     const char *session, *consistency;
-    int64_t timeout; /* seconds */
+    int64_t timeout_ms;
     int64_t confirm_deletions;
     bool insecure_skip_verify, json, help, dry_run, yes;
     bool insecure_given, timeout_given;

@@ -18,7 +18,7 @@ static const struct cli_option globals[] = {
       .text = "use this context instead of the current one (CONFMAN_CONTEXT)" },
     { "output", OPTION_TEXT, "table|json", .text = "the output format" },
     { "json", OPTION_FLAG, .text = "the same as --output json" },
-    { "timeout", OPTION_SECONDS, "DURATION",
+    { "timeout", OPTION_MS, "DURATION",
       .text = "how long to wait for the server (CONFMAN_TIMEOUT; 5s)" },
     { "cacert", OPTION_TEXT, "FILE",
       .text = "CA certificates to trust (PEM); turns TLS on (CONFMAN_CACERT)" },
@@ -60,7 +60,7 @@ static int apply_globals(const struct options *g, struct options *out)
     out->token = option_text(g, "token");
     out->session = option_text(g, "session");
     out->timeout_given = option_given(g, "timeout");
-    out->timeout = out->timeout_given ? option_number(g, "timeout") : 5;
+    out->timeout_ms = out->timeout_given ? option_number(g, "timeout") : 5000;
     out->insecure_given = option_given(g, "insecure-skip-tls-verify");
     out->cacert = option_text(g, "cacert");
     out->cert = option_text(g, "cert");
@@ -179,6 +179,7 @@ static int bad_value(const struct cli_option *option, const char *text)
         [OPTION_HEX] = "an ID in hexadecimal",
         [OPTION_SECONDS] = "a duration in whole seconds, such as 30, 90s, 1h30m or 7d",
         [OPTION_MINUTES] = "a duration in whole minutes, such as 30, 90m or 2h",
+        [OPTION_MS] = "a duration such as 500ms, 30s or 1m",
         [OPTION_SIZE] = "a size such as 1048576, 500MB or 2GiB",
     };
     return cli_complain(EXIT_USAGE, "--%s wants %s, not \"%s\"", option->name,

@@ -149,6 +149,9 @@ TEST(cli_types_of_values)
     EXPECT(option_parse(OPTION_SECONDS, "90", &n) && n == 90);
     EXPECT(option_parse(OPTION_SECONDS, "7d", &n) && n == 604800);
     EXPECT(option_parse(OPTION_SECONDS, "5M", &n) && n == 300);
+    EXPECT(option_parse(OPTION_MS, "500ms", &n) && n == 500);
+    EXPECT(option_parse(OPTION_MS, "2", &n) && n == 2000);
+    EXPECT(!option_parse(OPTION_MS, "1us", &n) && !option_parse(OPTION_MS, "9223372036854776", &n));
     EXPECT(option_parse(OPTION_MINUTES, "90", &n) && n == 90);
     EXPECT(option_parse(OPTION_MINUTES, "2h", &n) && n == 120);
     EXPECT(option_parse(OPTION_SIZE, "2GiB", &n) && n == INT64_C(2) << 30);

@@ -6,7 +6,7 @@
 #include "cli/dry_run.h"
 #include "cli/message.h"
 
-enum { PROBE_TIMEOUT_S = 2, PROBE_BYTES_MAX = 512 };
+enum { PROBE_TIMEOUT_MS = 2000, PROBE_BYTES_MAX = 512 };
 
 /* Leaves the page empty if the server does not answer. */
 static void read_readiness(const struct options *o, const char *endpoint, char *page)
@@ -17,7 +17,8 @@ static void read_readiness(const struct options *o, const char *endpoint, char *
                              .key = o->key,
                              .insecure_skip_verify = o->insecure_skip_verify,
                              .token = "",
-                             .timeout = o->timeout < PROBE_TIMEOUT_S ? 1 : PROBE_TIMEOUT_S,
+                             .timeout_ms =
+                                 o->timeout_ms < PROBE_TIMEOUT_MS ? 1000 : PROBE_TIMEOUT_MS,
                              .quiet = true };
     struct span answer = SPAN("");
     bool hushed = cli_hush(true);

@@ -15,6 +15,7 @@ enum option_type {
     OPTION_HEX,     /* a 64-bit ID in hexadecimal */
     OPTION_SECONDS, /* a duration such as 1h30m; a bare number counts seconds */
     OPTION_MINUTES, /* the same in minutes */
+    OPTION_MS,      /* a duration in milliseconds, such as 500ms; a bare number counts seconds */
     OPTION_SIZE,    /* bytes, or a size such as 2GiB */
 };
 

@@ -28,10 +28,24 @@ class Table(unittest.TestCase):
         self.ap.cli("region", "share", "only/", "replicated", "ap")
         for verb in ("drain", "remove"):
             self.assertIn("complete copy of only/", self.eu.cli("region", verb, "ap", status=1))
+            self.assertIn("complete copy of only/",
+                          self.eu.cli("region", verb, "ap", "--dry-run", status=1))
         self.ap.cli("put", "only/a", "1")
         self.eu.cli("region", "drain", "ap", "--force")
         self.assertIn("only complete copy", self.eu.cli("region", "remove", "ap", status=1))
         self.ap.cli("region", "rejoin")
+
+    def test_a_dry_run_fails_as_the_real_run_does(self):
+        self.eu.cli("region", "share", "dry/", "replicated")
+        self.eu.cli("put", "plain/k", "1")
+        for line in ("share dry/inner/ home", "share dry/ replicated us", "share plain/ counter",
+                     "share new/ home eu none", "unshare none/", "unshare confman/", "withdraw",
+                     "home none/ us", "home dry/ us", "home confman/ eu", "remove eu", "repair eu"):
+            with self.subTest(line):
+                self.assertEqual(self.eu.cli("region", *line.split(), "--dry-run", status=1),
+                                 self.eu.cli("region", *line.split(), status=1))
+        for line in "share new/ home", "unshare dry/", "home confman/ ap", "drain us", "repair eu":
+            self.us.cli("region", *line.split(), "--dry-run")
 
     def test_a_prefix_is_corrected(self):
         eu, us, ap = self.eu, self.us, self.ap
@@ -39,6 +53,8 @@ class Table(unittest.TestCase):
         eu.cli("put", "typo/a", "1")
         shorter = ("region", "share", "typo/", "replicated", "us", "ap")
         self.assertIn("needs --force", eu.cli(*shorter, status=1))
+        self.assertIn("regions that delete their copy: eu\n",
+                      eu.cli(*shorter, "--force", "--dry-run"))
         body = dict(prefix="typo/", policy="replicated", regions=["us", "ap"])
         self.assertEqual(eu.ask("POST", "regions:share", body).status, 409)
         eu.sees("typo/a", "1")
@@ -107,6 +123,8 @@ class Table(unittest.TestCase):
         self.assertEqual(refusal.json["code"], "region_unreachable")
         self.assertIn(b"us is away", refusal.body)
         self.assertFalse(eu.get("regions")["pending"])
+        self.assertIn("us is away", eu.cli("region", "remove", "us", "--dry-run", status=1))
+        eu.cli("region", "remove", "us", "--force", "--dry-run")
 
         eu.cli("region", "remove", "us", "--force")
         us.door.wipe()

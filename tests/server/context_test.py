@@ -71,6 +71,12 @@ class File(Home):
         self.assertIn("no context is current", self.cli("context", "rm", "a"))
         self.assertEqual(self.names(), [])
 
+    def test_a_timeout_may_be_below_a_second(self):
+        for typed, field, stored in ("500ms", "timeout_ms", 500), ("1m", "timeout", 60):
+            self.cli("context", "add", typed, "--endpoint", "unix:sock", "--timeout", typed)
+            self.assertEqual(json.loads(self.cli("context", "show", typed, "--json"))[field],
+                             stored)
+
     def test_mistakes_store_nothing(self):
         for words, said in (("add a", "--endpoint"), ("add a/b --endpoint unix:s", "a name has"),
                             ("add a --endpoint localhost", "has no port"),
@@ -241,6 +247,22 @@ class Members(Home):
         self.cli("login", "--user", "root:pw")
         self.cli("put", "k", "v", "--endpoint", three.endpoint)
         self.cli("get", "k")
+
+        lease = json.loads(self.cli("lease", "grant", "600", "--json"))["id"]
+        three.stop()  # It writes a checkpoint, so the login is not replayed from the log.
+        three.start().wait_ready()
+        self.assertIn("confman login", self.cli("get", "k", ENDPOINT=three.endpoint, status=1))
+        both = three.endpoint + "," + two.endpoint
+        for line in ("put other v", "config set a 1", "get k --stream", "snapshot save backup",
+                     "lease keep-alive --once " + lease, "approle list"):
+            self.cli(*line.split(), ENDPOINT=both)
+        self.cli("compact", "2")
+        self.assertIn("is compacted",
+                      self.cli("watch", "k", "--revision", "1", ENDPOINT=both, status=1))
+        token = json.loads((self.folder / "contexts").read_text())["contexts"]["c"]["token"]
+        self.cli("logout", ENDPOINT=both)
+        self.cli("get", "k", "--token", token, ENDPOINT=two.endpoint, status=1)
+        self.cli("login", "--user", "root:pw")
 
         two.kill()
         three.kill()

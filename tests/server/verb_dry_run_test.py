@@ -26,7 +26,7 @@ DESTROY = {"del", "compact", "lease revoke", "draft delete", "secret destroy", "
            "service-account key revoke", "service-account key rotate", "approle delete",
            "member remove", "region remove", "region discard", "region discard-all", "seal init",
            "ca finish",
-           "seal migrate", "sink delete", "secret configure"}
+           "seal migrate", "sink delete", "secret configure", "region share"}
 FAILURES = """
 put k v --lease 1
 put none --ignore-value
@@ -161,6 +161,7 @@ class DryRuns(unittest.TestCase):
         for line, loss in (("del --prefix q/", "keys that match now: 1"), ("compact 5", "before"),
                            ("secret remove s", "secret s with all its versions"),
                            ("secret configure s max_versions=1", "max_versions destroys: 1"),
+                           ("secret configure max_versions=1", "at its next write"),
                            ("user delete ann", "user ann"), ("seal init --renew", "shares")):
             with self.subTest(line):
                 status, shown = self.on_terminal(line, "")

@@ -55,6 +55,32 @@ class Outcomes(unittest.TestCase):
                                         self.stderr("secret %s s --versions 8,1,9" % verb, 0)),
                              ["8", "9"])
 
+    def test_input_is_not_dropped(self):
+        self.output("put kept v")
+        for line in ("secret put lost - a=1", "secret put lost a=- b=-", "txn spring",
+                     "apply spring"):
+            self.stderr(line, 2)
+        self.stderr("secret get lost", 1)
+        self.assertIn("is not written", self.stderr("put kept w --ignore-value", 0))
+        for text in '\nput kept w "--lease\n', 'lease("k") = "zz"\n', 'value("k") = a b\n':
+            done = self.fixture.run(["txn"], stdin=None, input=text)
+            self.assertEqual((done.returncode, done.stdout), (2, ""), done)
+
+    def test_a_write_without_effect_gets_a_warning(self):
+        for line in ("secret put gone a=1", "secret destroy gone --versions 1",
+                     "role grant wide a/b/ -e default --verbs write",
+                     "role grant wide a/ -e default --verbs write"):
+            self.output(line)
+        for line, said in (("secret configure typo max_versions=3", "no secret typo"),
+                           ("secret undelete gone --versions 1", "is destroyed"),
+                           ("secret configure gone", "no setting"),
+                           ("approle delete typo", "no approle typo"),
+                           ("quota set user typo --rate 1", "no user typo"),
+                           ("environment set e --parent typo", "typo does not exist"),
+                           ("role revoke wide a/ -e default --verbs write", 'grant on "a/b/"')):
+            self.assertIn(said, self.stderr(line, 0))
+        self.assertEqual(self.stderr("secret configure gone max_versions=3", 0), "")
+
     def test_a_listed_environment_can_be_read(self):
         self.output("config set k 1 -elisted")
         self.assertEqual(self.output("environment get listed"), "listed\t-\n")
@@ -80,8 +106,12 @@ class Outcomes(unittest.TestCase):
         endpoints = "127.0.0.1:%d,%s" % (free_port(), self.fixture.node.endpoint)
         self.assertEqual(self.stderr("config set k 1", 0, endpoints).count("cannot connect"), 1)
 
-    def test_an_unstarted_member_is_offered_by_its_id(self):
-        self.output("member add n2 --learner --peer 127.0.0.1:%d" % free_port())
+    def test_an_unstarted_member_is_removed_by_name(self):
+        add = "member add %s --learner --peer 127.0.0.1:%d"
+        self.output(add % ("n2", free_port()))
+        self.output("member remove n2")
+        taken = json.loads(self.output("member list --json"))["members"][0]["name"]
+        self.output(add % (taken, free_port()))
         self.output(re.search("run: confman (.*)", self.stderr("member remove n2", 2)).group(1))
         self.assertEqual(len(self.output("member list").splitlines()), 1)
 

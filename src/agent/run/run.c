@@ -582,7 +582,7 @@ static int follow(struct running *r, struct arena *arena)
     r->cached = what.cache_file && e.code != CONFMAN_FILE && access(what.cache_file, F_OK) == 0;
     if (e.code == CONFMAN_FILE)
         cli_complain(EXIT_DONE, "run: the last known good is not used: %s", e.text);
-    if (confman_copy_wait(r->copy, CONFMAN_LIVE, r->o->timeout * 1000, &e) == CONFMAN_OK) {
+    if (confman_copy_wait(r->copy, CONFMAN_LIVE, r->o->timeout_ms, &e) == CONFMAN_OK) {
         warn_of_unknown_environment(r, arena);
         return EXIT_DONE;
     }
@@ -705,7 +705,7 @@ int run_run(const struct options *o, struct arena *arena)
     if (!o->token && !user.len && login_find(o, o->endpoint, &kept))
         options.token = arena_text(arena, buf_all(&kept));
     buf_close(&kept);
-    options.timeout_ms = o->timeout * 1000;
+    options.timeout_ms = o->timeout_ms;
     r.signals = process_signals(); /* before there are threads */
     if (r.signals < 0 || confman_open(&options, &r.client, &e) != CONFMAN_OK)
         return cli_complain(EXIT_USAGE, "run: %s", r.signals < 0 ? "no descriptor" : e.text);

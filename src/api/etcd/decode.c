@@ -310,6 +310,7 @@ static enum err decode_member_add(struct span in, struct arena *arena, struct re
         return e;
     out->member.peer_url = only(m.peer_urls, m.n_peer_urls);
     out->member.learner = m.is_learner;
+    out->member.name = m.name;
     return ERR_OK;
 }
 

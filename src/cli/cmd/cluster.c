@@ -98,7 +98,9 @@ static int join(const struct up *u, const struct options *o, int64_t r)
 {
     const struct timespec pause = { .tv_nsec = JOIN_PAUSE_MS * 1000000L };
     char endpoint[32], joined[1024];
-    struct options first = { .of = o->of, .endpoint = endpoint, .timeout = 5, .patient = true };
+    struct options first = {
+        .of = o->of, .endpoint = endpoint, .timeout_ms = 5000, .patient = true
+    };
     int status = EXIT_UNREACHABLE;
     struct buf body;
     snprintf(joined, sizeof(joined), "%.900s/%s.joined", u->dir, region_names[r]);

@@ -109,7 +109,7 @@ static bool offer_choices(const char *list, const char *begun)
 
 /* ---- names that the server knows ---- */
 
-enum { NAMES_MAX = 200, WAIT_S = 1 };
+enum { NAMES_MAX = 200, WAIT_MS = 1000 };
 
 static const struct source {
     const char *of, *path;     /* command or option; path: ends where what was typed may follow */
@@ -160,7 +160,7 @@ static void offer_contexts(const struct typed *t)
 static bool resolve_connection(const struct typed *t, struct options *o)
 {
     *o = t->o;
-    o->timeout = WAIT_S;
+    o->timeout_ms = WAIT_MS;
     o->timeout_given = o->quiet = true;
     if (o->context_name) /* checking an --endpoint against it could prompt */
         o->endpoint = NULL;

@@ -100,11 +100,10 @@ static int read_settings(const struct options *o, struct context *c, struct aren
                            .user = o->user,
                            .password_file = o->password_file,
                            .token = o->token,
-                           .timeout = o->timeout_given ? o->timeout : 0,
+                           .timeout_ms = o->timeout_given ? o->timeout_ms : 0,
                            .insecure_skip_verify = o->insecure_skip_verify };
-    if (o->timeout_given && (!o->timeout || o->timeout > INT32_MAX))
-        return cli_complain(EXIT_USAGE, "context add: --timeout must be from 1 to %d seconds",
-                            INT32_MAX);
+    if (o->timeout_given && (!o->timeout_ms || o->timeout_ms > INT32_MAX))
+        return cli_complain(EXIT_USAGE, "context add: --timeout must be from 1ms to 24d");
     int status = read_endpoints(c, arena);
     const char *mistake = status == EXIT_DONE ? find_mistake(c) : NULL;
     if (mistake)

@@ -57,6 +57,8 @@ static int run_environment(const struct options *o, struct arena *arena)
     path_query(&path, "dry_run", writes && option_flag_if_declared(o, "dry-run") ? "true" : NULL);
     path_query(&path, "confirm", writes && option_flag_if_declared(o, "confirm") ? "true" : NULL);
     path_query(&path, "force", writes && option_flag_if_declared(o, "force") ? "true" : NULL);
+    if (option_text_if_declared(o, "parent"))
+        cli_note_unknown_environment(o, option_text(o, "parent"));
     if (strcmp(verbs[v].method, "PUT") == 0)
         set_body(o, &body);
     int status = door_ask(o, verbs[v].method, &path, buf_all(&body), &answer);

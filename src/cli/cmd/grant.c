@@ -57,7 +57,7 @@ static int check_revocation(const struct options *o, const char *scope, const ch
                             const char *prefix)
 {
     struct buf path;
-    const char *wider = NULL;
+    const char *wider = NULL, *narrower = NULL;
     const json_t *grant;
     bool exists = false;
     size_t i;
@@ -77,6 +77,9 @@ static int check_revocation(const struct options *o, const char *scope, const ch
         else if (strncmp(granted, prefix, strlen(granted)) == 0 &&
                  has_any_verb(grant, option_text(o, "verbs")))
             wider = granted;
+        else if (strncmp(granted, prefix, strlen(prefix)) == 0 &&
+                 has_any_verb(grant, option_text(o, "verbs")))
+            narrower = granted;
     }
     if (wider)
         status =
@@ -84,6 +87,9 @@ static int check_revocation(const struct options *o, const char *scope, const ch
                          "%s: role %s keeps access to \"%s\" through its grant on \"%s\"; "
                          "revoke that one, and grant narrower prefixes instead",
                          exists ? "warning" : "nothing was revoked", o->args[1], prefix, wider);
+    else if (narrower)
+        cli_complain(EXIT_DONE, "warning: role %s keeps its grant on \"%s\"; revoke that one too",
+                     o->args[1], narrower);
     else if (role && !exists)
         cli_complain(
             EXIT_DONE,

@@ -81,7 +81,7 @@ static int start_server(struct init *x)
     x->client = (struct options){ .of = s->o->of,
                                   .endpoint = arena_format(x->arena, "unix:%s/client", x->sockets),
                                   .token = "",
-                                  .timeout = REQUEST_TIMEOUT_S };
+                                  .timeout_ms = REQUEST_TIMEOUT_S * 1000 };
     argv[n++] = arena_format(x->arena, "--listen=%s", x->client.endpoint);
     argv[n++] = arena_format(x->arena, "--listen-peers=unix:%s/peer", x->sockets);
     argv[n++] = arena_format(x->arena, "--initial-cluster=%s=%s", s->name, s->peer);

@@ -84,9 +84,10 @@ static int load_identity(struct join *j)
 /* The empty token keeps stored logins from being sent. */
 static struct options connection(const struct join *j, const char *endpoint)
 {
-    return (struct options){
-        .of = j->setup.o->of, .endpoint = endpoint, .token = "", .timeout = REQUEST_TIMEOUT_S
-    };
+    return (struct options){ .of = j->setup.o->of,
+                             .endpoint = endpoint,
+                             .token = "",
+                             .timeout_ms = REQUEST_TIMEOUT_S * 1000 };
 }
 
 /* Downloads the cluster's CAs without trusting the server, and stores the one that is pinned. */

@@ -44,8 +44,12 @@ static int run_put(const struct options *o, struct arena *arena)
                                 .ignore_value = option_flag(o, "ignore-value"),
                                 .ignore_lease = option_flag(o, "ignore-lease") };
     bool from_input = o->n_args < 2 || strcmp(o->args[1], "-") == 0;
-    if (!option_flag(o, "ignore-value"))
+    if (m.ignore_value && !from_input && o->args[1][0])
+        cli_complain(EXIT_DONE, "warning: the value is not written, because of --ignore-value");
+    if (!m.ignore_value)
         m.value = from_input ? read_input(arena) : span_text(o->args[1]);
+    if (ferror(stdin))
+        return cli_complain(EXIT_USAGE, "put: standard input cannot be read; nothing was written");
     struct buf request, b;
     struct span answer;
     buf_open(&request, &cli_heap);

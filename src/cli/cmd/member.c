@@ -42,7 +42,7 @@ static struct span first(const struct span *urls, size_t n)
     return n ? urls[0] : SPAN_NONE;
 }
 
-/* The cluster learns a member's name only when that member first starts. */
+/* A member that etcdctl or an older release has added gets its name when it first starts. */
 static int report_unknown_member(const struct options *o, const struct pb_member_list_response *r)
 {
     cli_complain(EXIT_USAGE, "no member is named %s; see confman member list", o->args[1]);
@@ -230,6 +230,23 @@ static void print_tls_options(const struct pb_member_add_response *r)
                                 "--trusted-ca-file FILE if the other members have it");
 }
 
+/* Leaves the name out while another member has it, so that it still refers to that one. */
+static int choose_name(const struct options *o, struct arena *arena, struct span *name)
+{
+    struct pb_member_list_response r;
+    struct member_call *c = begin(o, arena);
+    int status = call(c, "/etcdserverpb.Cluster/MemberList");
+    if (status != EXIT_DONE)
+        return status;
+    if (pb_member_list_response_decode(c->answer, arena, &r) != ERR_OK)
+        return senseless();
+    *name = span_text(o->args[1]);
+    for (size_t i = 0; i < r.n_members; i++)
+        if (span_is(r.members[i].name, o->args[1]))
+            *name = SPAN_NONE;
+    return EXIT_DONE;
+}
+
 static int add(const struct options *o, struct arena *arena)
 {
     struct member_call *c = begin(o, arena);
@@ -244,8 +261,11 @@ static int add(const struct options *o, struct arena *arena)
         buf_close(&c->request);
         return cli_complain(EXIT_USAGE, "member add: wants --peer HOST:PORT");
     }
+    int status = choose_name(o, arena, &m.name);
+    if (status != EXIT_DONE)
+        return status;
     pb_member_add_request_encode(&m, &c->request);
-    int status = call(c, "/etcdserverpb.Cluster/MemberAdd");
+    status = call(c, "/etcdserverpb.Cluster/MemberAdd");
     if (status != EXIT_DONE)
         return status;
     if (pb_member_add_response_decode(c->answer, c->arena, &r) != ERR_OK || !r.member)

@@ -140,7 +140,10 @@ static int set_limits(const struct options *o, struct arena *arena)
     (void)arena;
     if (!path_of(o->args[1], o->args[2], path))
         return cli_complain(EXIT_USAGE, "quota set: the name is too long");
-    return set_quota(o, path);
+    int status = set_quota(o, path);
+    if (status == EXIT_DONE && strcmp(o->args[1], "user") == 0)
+        door_warn_if_missing(o, "/v1/users/", "user", o->args[2]);
+    return status;
 }
 
 static int delete_quota(const struct options *o, struct arena *arena)

@@ -2,6 +2,7 @@
 #include <string.h>
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
+#include "cli/dry_run.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/table.h"
@@ -298,6 +299,54 @@ static int run_region(const struct options *o, struct arena *arena)
     return cli_usage(o);
 }
 
+/* Lists the regions that `region share --force` takes off the prefix's list. */
+static void list_dropped_regions(const struct options *o, struct buf *out)
+{
+    struct buf path;
+    const json_t *rule, *region;
+    size_t i, k;
+    if (!option_flag(o, "force") || o->n_args == 3)
+        return;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/regions");
+    json_t *status = door_try(o, "GET", &path, SPAN_NONE);
+    buf_text(out, status ? "" : " those that are not named");
+    json_array_foreach(json_object_get(status, "prefixes"), i, rule)
+    {
+        if (strcmp(jsonr_get_string(rule, "prefix"), o->args[1]) != 0)
+            continue;
+        json_array_foreach(json_object_get(rule, "regions"), k, region)
+        {
+            bool stays = false;
+            for (int arg = 3; arg < o->n_args; arg++)
+                stays = stays || span_is(jsonr_span(region), o->args[arg]);
+            if (!stays)
+                buf_format(out, " %.*s", SPAN_ARG(jsonr_span(region)));
+        }
+    }
+    json_decref(status);
+    buf_close(&path);
+}
+
+static bool deletes_copies(const struct options *o)
+{
+    struct buf names;
+    buf_open(&names, &cli_heap);
+    list_dropped_regions(o, &names);
+    bool deletes = names.len > 0;
+    if (deletes && dry_run_is_active())
+        dry_run_detail("regions that delete their copy:%.*s", SPAN_ARG(buf_all(&names)));
+    buf_close(&names);
+    return deletes;
+}
+
+static int run_share(const struct options *o, struct arena *arena)
+{
+    if (dry_run_is_active())
+        deletes_copies(o);
+    return run_region(o, arena);
+}
+
 /* ---- confman region ---- */
 
 static const struct cli_option opt_peer = { "peer", OPTION_TEXT, "HOST:PORT,...",
@@ -352,10 +401,10 @@ static const struct cli_verb region_verbs[] = {
     { "drill NAME [SECONDS]", VERB_WRITES, run_region,
       .text = "disconnect it for a time, and report the effect on clients",
       .would = "cut region $1 off for a drill" },
-    { "share PREFIX POLICY [REGION...]", VERB_WRITES, run_region,
+    { "share PREFIX POLICY [REGION...]", VERB_WRITES, run_share,
       .text = "share a prefix with all regions or only these, or change its list",
-      .options = { &opt_webhook, &opt_share_force },
-      .would = "share prefix $1 with the policy $2" },
+      .options = { &opt_webhook, &opt_share_force }, .would = "share prefix $1 with the policy $2",
+      .destroys_if = deletes_copies },
     { "unshare PREFIX", VERB_WRITES, run_region,
       .text = "end the sharing; each region keeps its copy as local keys",
       .would = "stop sharing prefix $1" },

@@ -5,6 +5,7 @@
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/dry_run.h"
+#include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
 
@@ -93,6 +94,11 @@ static int review(const struct options *o, bool restore)
     json_t *found = json_array(), *outcomes = json_object();
     int status = fetch_conflicts(o, found);
     size_t left = 0, all = json_array_size(found);
+    if (!status && !all)
+        cli_complain(
+            EXIT_DONE,
+            "warning: no write of a region named %s awaits review; see confman region conflicts",
+            o->args[1]);
     if (!status && dry_run_is_active()) {
         dry_run_detail("writes that await review: %zu", all);
         status = dry_run_report("permissions, and the present values of the keys");

@@ -95,6 +95,10 @@ static int seal_verb(const struct options *o, const char *verb, struct buf *path
     buf_text(path, "/v1/seal");
     if (!status_only)
         buf_format(path, "/%s", verb);
+    if (migrate && strcmp(o->args[1], "shamir") != 0 &&
+        (option_given(o, "shares") || option_given(o, "threshold")))
+        cli_complain(EXIT_DONE, "warning: --shares and --threshold have no effect on a %s seal",
+                     o->args[1]);
     if (init || migrate)
         shares_body(o, migrate ? o->args[1] : "shamir", body);
     else if (strcmp(verb, "unseal") == 0)
@@ -209,6 +213,8 @@ static int approle_verb(const struct options *o, const struct verb *v, struct bu
 {
     json_t *a;
     bool put = strcmp(v->name, "put") == 0;
+    if (strcmp(v->name, "delete") == 0)
+        door_warn_if_missing(o, "/v1/auth/approle/role/", "approle", o->args[1]);
     buf_text(path, "/v1/auth/approle/role");
     if (v->wants_name) {
         buf_u8(path, '/');

@@ -21,6 +21,9 @@ static int read_input(struct buf *b)
     size_t n;
     while ((n = fread(buf_room(b, 65536), 1, 65536, stdin)) > 0 && b->len <= READ_MAX)
         b->len += n;
+    if (ferror(stdin))
+        return cli_complain(EXIT_USAGE,
+                            "secret: standard input cannot be read; nothing was written");
     return b->len > READ_MAX ? cli_complain(EXIT_USAGE, "standard input is too long") : EXIT_DONE;
 }
 
@@ -73,10 +76,28 @@ static bool takes_data(const char *verb)
     return strcmp(verb, "put") == 0 || strcmp(verb, "patch") == 0;
 }
 
+static bool reads_input_once(const struct options *o)
+{
+    int readers = 0;
+    for (int i = 2; i < o->n_args; i++) {
+        const char *equals = strchr(o->args[i], '=');
+        if (strcmp(o->args[i], "-") == 0)
+            return o->n_args == 3;
+        readers += equals && strcmp(equals, "=-") == 0;
+    }
+    return readers <= 1;
+}
+
 static int put_body(const struct options *o, struct buf *body)
 {
     json_t *data = NULL;
     int status = EXIT_DONE;
+    if (!reads_input_once(o))
+        return cli_complain(
+            EXIT_USAGE,
+            "secret %s: standard input gives either one value (NAME=-) or, as - alone, all fields; "
+            "to write several fields from it, send a JSON object",
+            o->args[0]);
     if (o->n_args == 3 && strcmp(o->args[2], "-") == 0)
         status = object_of_input(&data);
     else
@@ -109,6 +130,8 @@ static int settings_body(const struct options *o, struct buf *body)
         else
             json_object_setn_new(all, o->args[i], (size_t)(equals - o->args[i]), value);
     }
+    if (status == EXIT_DONE && !json_object_size(all))
+        cli_complain(EXIT_DONE, "warning: no setting is given; add one, such as max_versions=20");
     jsonr_write_exact(all, body);
     json_decref(all);
     return status;
@@ -196,29 +219,52 @@ static void print_answer(const char *verb, const json_t *answer)
 
 /* ---- the versions that a write affects ---- */
 
+static void metadata_path(const struct options *o, const char *name, struct buf *path)
+{
+    buf_open(path, &cli_heap);
+    buf_text(path, name ? "/v1/secrets/" : "/v1/secrets");
+    path_add(path, name ? name : "", "/");
+    path_query(path, "metadata", "true");
+    path_query(path, "namespace", option_text(o, "namespace"));
+}
+
 /* Returns the metadata of a secret, or without a name of the namespace; NULL on failure. */
 static json_t *read_metadata(const struct options *o, const char *name)
 {
     struct buf path;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, name ? "/v1/secrets/" : "/v1/secrets");
-    path_add(&path, name ? name : "", "/");
-    path_query(&path, "metadata", "true");
-    path_query(&path, "namespace", option_text(o, "namespace"));
+    metadata_path(o, name, &path);
     json_t *metadata = door_try(o, "GET", &path, SPAN_NONE);
     buf_close(&path);
     return metadata;
 }
 
-/* The number of versions with data that `secret configure` would remove by its max_versions. */
-static size_t count_excess_versions(const struct options *o)
+/* The max_versions that `secret configure` sets, or -1. */
+static int64_t new_version_limit(const struct options *o)
 {
     static const char setting[] = "max_versions=";
     int64_t limit = -1;
-    size_t excess = 0;
-    for (int i = 2; i < o->n_args; i++)
+    for (int i = 1; i < o->n_args; i++)
         if (strncmp(o->args[i], setting, strlen(setting)) == 0)
             limit = strtoll(o->args[i] + strlen(setting), NULL, 10);
+    return limit;
+}
+
+static bool lowers_namespace_limit(const struct options *o)
+{
+    int64_t limit = new_version_limit(o);
+    if (limit <= 0 || !strchr(o->args[1], '='))
+        return false;
+    json_t *defaults = read_metadata(o, NULL);
+    bool lowers = limit < jsonr_get_integer(defaults, "max_versions");
+    json_decref(defaults);
+    return lowers;
+}
+
+/* The number of versions with data that `secret configure` would remove by its max_versions. */
+static size_t count_excess_versions(const struct options *o)
+{
+    int64_t limit = new_version_limit(o);
+    size_t excess = 0;
     if (limit < 0 || strchr(o->args[1], '='))
         return 0;
     if (limit == 0) {
@@ -236,7 +282,7 @@ static size_t count_excess_versions(const struct options *o)
 
 static bool removes_versions(const struct options *o)
 {
-    return count_excess_versions(o) > 0;
+    return count_excess_versions(o) > 0 || lowers_namespace_limit(o);
 }
 
 /* The server skips a version that does not exist, as Vault does, so a typo would go unnoticed. */
@@ -247,19 +293,37 @@ static void warn_of_missing_versions(const struct options *o, const char *list)
     size_t i;
     for (; metadata && *list; list = end + (*end == ',')) {
         long long number = strtoll(list, &end, 10);
-        bool found = false;
+        const json_t *found = NULL;
         if (end == list)
             break;
         json_array_foreach(json_object_get(metadata, "versions"), i, version)
         {
-            found = found || jsonr_get_integer(version, "version") == number;
+            if (jsonr_get_integer(version, "version") == number)
+                found = version;
         }
         if (!found)
             cli_complain(EXIT_DONE,
                          "warning: secret %s has no version %lld; see confman secret versions",
                          o->args[1], number);
+        else if (jsonr_get_bool(found, "destroyed") && strcmp(o->args[0], "undelete") == 0)
+            cli_complain(
+                EXIT_DONE,
+                "warning: version %lld of secret %s is destroyed, and cannot be brought back",
+                number, o->args[1]);
     }
     json_decref(metadata);
+}
+
+/* Settings may be stored before a secret's first version, so a typo would go unnoticed. */
+static void warn_of_missing_secret(const struct options *o)
+{
+    struct buf path;
+    metadata_path(o, o->args[1], &path);
+    if (door_is_missing(o, &path))
+        cli_complain(EXIT_DONE,
+                     "warning: there is no secret %s in namespace %s; see confman secret list",
+                     o->args[1], option_text_or(o, "namespace", "secret"));
+    buf_close(&path);
 }
 
 /* ---- requests ---- */
@@ -343,6 +407,11 @@ static int run_configure(const struct options *o, struct arena *arena)
     size_t excess = dry_run_is_active() ? count_excess_versions(o) : 0;
     if (excess)
         dry_run_detail("older versions of %s that max_versions destroys: %zu", o->args[1], excess);
+    else if (dry_run_is_active() && lowers_namespace_limit(o))
+        dry_run_detail(
+            "each secret without a limit of its own loses its older versions at its next write");
+    if (o->n_args > 1 && !strchr(o->args[1], '='))
+        warn_of_missing_secret(o);
     return run_secret(o, arena);
 }
 

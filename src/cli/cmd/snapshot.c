@@ -13,7 +13,7 @@
 
 enum {
     PATH_BYTES = 512,
-    QUIET_S = 60, /* a large store takes its time before the first byte */
+    QUIET_MS = 60000, /* a large store takes its time before the first byte */
     PROGRESS_BYTES = 64 << 20,
 };
 
@@ -109,8 +109,8 @@ static int save_as(const struct options *o, const char *path)
     int n = snprintf(part, sizeof(part), "%s.part", path);
     if (n < 0 || n >= PATH_BYTES)
         return cli_complain(EXIT_USAGE, "the path is too long");
-    if (option_flag(o, "etcd") && patient.timeout < QUIET_S)
-        patient.timeout = QUIET_S;
+    if (option_flag(o, "etcd") && patient.timeout_ms < QUIET_MS)
+        patient.timeout_ms = QUIET_MS;
     return save(&patient, path, part);
 }
 
@@ -156,7 +156,7 @@ int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64
     int status = read_source_options(argc, argv, &o);
     if (status != EXIT_DONE)
         return status;
-    o.timeout = o.timeout < QUIET_S ? QUIET_S : o.timeout;
+    o.timeout_ms = o.timeout_ms < QUIET_MS ? QUIET_MS : o.timeout_ms;
     arena_open(&arena, &cli_heap);
     buf_open(&request, &cli_heap);
     pb_hash_kv_request_encode(&(struct pb_hash_kv_request){ .revision = revision }, &request);

@@ -82,7 +82,7 @@ static int read_compare(struct text_txn *t, char *line, int number)
             result = i;
     if (target < 0)
         return bad(number, "compares are of version, create, mod, value or lease");
-    if (!key || result < 0 || !value)
+    if (!key || result < 0 || !value || rest[strspn(rest, " \t")])
         return bad(number, "a compare looks like mod(\"key\") = \"3\", with =, !=, < or >");
     c.key = span_text(key);
     c.target = target;
@@ -91,10 +91,8 @@ static int read_compare(struct text_txn *t, char *line, int number)
     if (target == 3)
         c.value = span_text(value);
     int64_t n = 0;
-    errno = 0;
-    if (target == 4)
-        n = (int64_t)strtoull(value, NULL, 16);
-    else if (target != 3 && !options_number(value, &n))
+    if (target == 4 ? !option_parse(OPTION_HEX, value, &n)
+                    : target != 3 && !options_number(value, &n))
         return bad(number, "this compare wants a number");
     int64_t *numbers[] = { &c.version, &c.create_revision, &c.mod_revision, NULL, &c.lease };
     if (numbers[target])
@@ -169,6 +167,8 @@ static int read_op(struct text_txn *t, char *line, int branch, int number)
     const char *verb = next_word(&line);
     for (const char *word; n < WORDS_MAX && (word = next_word(&line)) != NULL;)
         words[n++] = (char *)(uintptr_t)word;
+    if (line[strspn(line, " \t")])
+        return bad(number, "a quotation mark is not closed, or the operation has too many words");
     for (size_t i = 0; verb && i < 3; i++) {
         struct options o;
         if (strcmp(verb, verbs[i].name) != 0)
@@ -197,6 +197,8 @@ static int read_text(struct text_txn *t, FILE *in)
         else
             status = bad(number, "there are three parts at most, with empty lines between them");
     }
+    if (status == EXIT_DONE && ferror(in))
+        status = bad(number + 1, strerror(errno));
     free(line);
     return status;
 }

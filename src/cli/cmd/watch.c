@@ -51,6 +51,15 @@ static void print_progress(int64_t revision, bool json)
     fflush(stdout);
 }
 
+enum { AT_NEXT_MEMBER = -1 }; /* not an exit status: the connection has moved, so watch again */
+
+static bool lacks_login(const struct pb_watch_response *r)
+{
+    const char *text = err_text(ERR_AUTH_TOKEN);
+    return r->cancel_reason.len &&
+           memmem(r->cancel_reason.data, r->cancel_reason.len, text, strlen(text));
+}
+
 /* Prints what one connection brings; *next is the revision to go on from. */
 static int follow(const struct options *o, struct client *c, int64_t *next)
 {
@@ -63,6 +72,10 @@ static int follow(const struct options *o, struct client *c, int64_t *next)
         arena_reset(&arena);
         if (!message.data || pb_watch_response_decode(message, &arena, &r) != ERR_OK) {
             status = EXIT_UNREACHABLE;
+            break;
+        }
+        if (r.canceled && r.created && lacks_login(&r) && client_try_next_member(c)) {
+            status = AT_NEXT_MEMBER;
             break;
         }
         if (r.canceled) {
@@ -112,11 +125,13 @@ static int run_watch(const struct options *o, struct arena *arena)
         struct buf request;
         buf_open(&request, &cli_heap);
         pb_watch_request_encode(&m, &request);
-        status = client_begin(c, "/etcdserverpb.Watch/Watch");
-        if (status == EXIT_DONE)
-            status = client_send(c, &request);
-        if (status == EXIT_DONE)
-            status = follow(o, c, &next);
+        do {
+            status = client_begin(c, "/etcdserverpb.Watch/Watch");
+            if (status == EXIT_DONE)
+                status = client_send(c, &request);
+            if (status == EXIT_DONE)
+                status = follow(o, c, &next);
+        } while (status == AT_NEXT_MEMBER);
         buf_close(&request);
         client_close(c);
     }

@@ -75,6 +75,21 @@ static bool all_delivered(const struct region_state *s)
     return !s->table->renewing;
 }
 
+static enum err check_keys_of_prefix(struct region_state *s, const struct region_change *c)
+{
+    if (c->rule_type && !table_find_rule(s->table, c->prefix) &&
+        region_prefix_has_keys(s, c->prefix))
+        return ERR_REGION_TYPE_KEYS;
+    return c->prefix.len && region_prefix_has_leases(s, c->prefix) ? ERR_REGION_LEASE : ERR_OK;
+}
+
+enum err region_check_rule_change(struct region_state *s, const struct region_change *c,
+                                  struct arena *arena)
+{
+    enum err err = check_keys_of_prefix(s, c);
+    return err ? err : regions_check_rule_change(s->table, c, arena);
+}
+
 static enum err apply_table_change(struct execution *x, const struct regions_context *around)
 {
     struct region_change c;
@@ -84,11 +99,9 @@ static enum err apply_table_change(struct execution *x, const struct regions_con
         return ERR_REGION_PENDING; /* the leader decided under another table */
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
-    if (c.rule_type && !table_find_rule(x->s->table, c.prefix) &&
-        region_prefix_has_keys(x->s, c.prefix))
-        return ERR_REGION_TYPE_KEYS;
-    if (c.prefix.len && region_prefix_has_leases(x->s, c.prefix))
-        return ERR_REGION_LEASE;
+    enum err err = check_keys_of_prefix(x->s, &c);
+    if (err)
+        return err;
     if (c.kind == REGION_CHANGE_REMOVE && span_equal(c.name, regions_own_name(x->s->table)) &&
         !all_delivered(x->s))
         return ERR_REGION_SELF;

@@ -33,6 +33,10 @@ struct region_done {
 };
 struct region_done region_execute_command(struct region_state *s, const struct region_command *c,
                                           int64_t now_ms, struct arena *arena);
+/* Returns the error that executing a RULE or UNSHARE change would, and changes nothing. */
+struct region_change;
+enum err region_check_rule_change(struct region_state *s, const struct region_change *c,
+                                  struct arena *arena) MUST_CHECK;
 
 /* ---- local writes ---- */
 

@@ -356,6 +356,9 @@ enum err regions_apply_change(struct regions *r, const struct region_change *c, 
  * the table that it would propose. */
 enum err regions_preview_add(const struct regions *r, const struct region_change *c,
                              struct arena *arena, struct region_table *out) MUST_CHECK;
+/* Returns what regions_apply_change would for a RULE or UNSHARE, and changes nothing. */
+enum err regions_check_rule_change(const struct regions *r, const struct region_change *c,
+                                   struct arena *arena) MUST_CHECK;
 
 /* Encodes the gossip message for region `to`, with the current and the proposed table. Send it when
  * a connection opens, when regions_version changes, and every few seconds while a proposal is

@@ -565,6 +565,19 @@ enum err regions_preview_add(const struct regions *r, const struct region_change
     return err;
 }
 
+enum err regions_check_rule_change(const struct regions *r, const struct region_change *c,
+                                   struct arena *arena)
+{
+    CHECK(r->now.table.epoch &&
+          (c->kind == REGION_CHANGE_RULE || c->kind == REGION_CHANGE_UNSHARE));
+    if (regions_removal_reason(r))
+        return ERR_REGION_ABSENT;
+    if (r->next.table.epoch)
+        return ERR_REGION_PENDING;
+    struct draft d = draft_of(&r->now.table, arena);
+    return c->kind == REGION_CHANGE_RULE ? add_rule(r, c, &d) : unshare(r, c, &d);
+}
+
 enum err regions_apply_change(struct regions *r, const struct region_change *c, struct arena *arena,
                               const struct regions_context *around)
 {

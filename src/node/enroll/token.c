@@ -196,8 +196,7 @@ enum err enroll_revoke_token(struct enroll_call *c)
     const struct kv_version *v =
         kv_get(n->machine.kv, enroll_key(n, KEYS_CLUSTER_TOKEN, c->args->token_id), 0);
     if (!v)
-        return enroll_refuse(c, ERR_NOT_FOUND,
-                             "there is no join token with this ID; see confman join-token list");
+        return enroll_refuse(c, ERR_NOT_FOUND, "there is no join token with this ID");
     delete_if_unchanged(&t, v);
     for (size_t i = 0; i < admissions.n && t.n_ops < TXN_MAX; i++)
         if (enroll_decode_admission(kv_value(admissions.items[i]), &a) &&

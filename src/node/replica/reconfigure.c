@@ -82,6 +82,8 @@ static enum err build_with_added(struct node *n, struct reconfigure *x, struct w
         learners += n->state.replica->cluster.members[i].votes == 0;
     if (!url_is_valid(r->member.peer_url))
         return ERR_MEMBER_BAD_URLS;
+    if (r->member.name.len > PEER_NAME_MAX)
+        return ERR_BAD_REQUEST;
     if (!n->params.listen_peers[0])
         return ERR_MEMBER_NO_PEER_ADDRESS;
     if (x->member && cluster_find_member(n, x->member))

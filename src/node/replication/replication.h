@@ -161,6 +161,10 @@ struct region_task_run;
 struct region_task_run *region_task_start(struct node *n, const struct region_task *task,
                                           region_task_callback *done, void *context);
 void region_task_cancel(struct node *n, struct region_task_run *r); /* done is not called */
+/* Returns the error that the task would end with, as far as any member can tell. `here` says that
+ * this region would run it. *detail is a sentence for the operator, or NULL. */
+enum err region_task_check(struct node *n, const struct region_task *task, bool here,
+                           struct arena *arena, const char **detail) MUST_CHECK;
 
 /* ---- status: available on any member, but only the leader knows why replication is paused ---- */
 

@@ -369,6 +369,13 @@ struct span region_rule_home(const struct region *r, const struct region_rule *r
 bool region_peer_lacks_auth(const struct region *r, struct span name);
 enum err region_propose_home_move(struct region *r, const struct region_move *m, struct waiter *t);
 
+/* ---- task_check.c: `detail` has DETAIL_BYTES ---- */
+
+/* Explains why a prefix cannot be shared, if there is more to say than the error's text. */
+void task_explain_rule(struct region *r, struct span prefix, enum err e, char *detail);
+/* True, with an explanation, if the region has the only complete copy of a shared prefix. */
+bool task_explain_last_copy(struct region *r, struct span name, char *detail);
+
 /* ---- alarm.c, status.c ---- */
 
 void alarms_check(struct region *r);

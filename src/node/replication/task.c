@@ -283,49 +283,6 @@ static bool is_a_home(const struct region *r)
     return false;
 }
 
-static bool explain_existing_key(void *task, struct span key, const struct kv_version *v)
-{
-    struct region_task_run *t = task;
-    (void)v;
-    if (span_starts(key, t->task.change.prefix))
-        EXPLAIN(t, "%.*s has the key %.*s; declare the type for another prefix",
-                SPAN_ARG(t->task.change.prefix), SPAN_ARG(key));
-    return false;
-}
-
-static const char *how_to_change(const struct region_table *table, const struct region_rule *rule)
-{
-    if (span_is(rule->prefix, "confman/"))
-        return ", and keeps it";
-    if (!table->upgraded)
-        return ", and keeps it until all regions have cluster version 12";
-    return ". Add regions by naming the whole list. Taking a region off it deletes that region's "
-           "copy and needs --force, as does a switch between home and replicated or to all "
-           "regions. To end the sharing: confman region unshare";
-}
-
-/* Explains to the operator why a prefix cannot be shared. */
-static void explain_rule(struct region *r, struct region_task_run *t, enum err e)
-{
-    const struct region_table *table = region_active_table(r);
-    struct span prefix = t->task.change.prefix;
-    if (e == ERR_REGION_TYPE_KEYS)
-        kv_scan(r->n->machine.kv, prefix, 0, explain_existing_key, t);
-    if (e == ERR_REGION_LAST_COPY && prefix.len)
-        EXPLAIN(t, "the new list needs a region that has the keys: add the new regions first");
-    if (e == ERR_LEVEL && prefix.len)
-        EXPLAIN(t, "a shared prefix can be changed once all regions have cluster version 12");
-    for (size_t i = 0; e == ERR_REGION_INSIDE && table && i < table->n_rules; i++) {
-        const struct region_rule *rule = &table->rules[i];
-        if (span_starts(prefix, rule->prefix) || span_starts(rule->prefix, prefix)) {
-            EXPLAIN(t, "%.*s has the policy %s%s", SPAN_ARG(rule->prefix),
-                    rule->kind == REGION_HOME ? "home" : region_type_name(rule->type),
-                    how_to_change(table, rule));
-            return;
-        }
-    }
-}
-
 /* A removal may complete after its command has given up, and the operator then repeats it. */
 static void explain_repeated_removal(struct region *r, struct region_task_run *t)
 {
@@ -357,33 +314,17 @@ static void change_logged(struct region *r, struct region_task_run *t)
             explain_repeated_removal(r, t);
         if (e == ERR_REGION_PENDING && t->task.change.kind == REGION_CHANGE_WITHDRAW)
             EXPLAIN(t, "another region has proposed this change; run the command there");
-        explain_rule(r, t, e);
+        task_explain_rule(r, t->task.change.prefix, e, t->detail);
         end_task(t, e);
     }
 }
 
-/* Ends the task if taking the region out would leave a shared prefix without a complete copy. */
 static bool refuse_last_copy(struct region *r, struct region_task_run *t, struct span name)
 {
-    const struct region_table *table = region_active_table(r);
-    int at = region_find(table, name);
-    uint32_t joining = 0;
-    for (size_t i = 0; i < table->n_regions; i++) {
-        const struct remote *x = remote_find(r, table->regions[i].name);
-        joining |= (uint32_t)(remote_is_alive(r, x) && x->state == FEED_JOINING) << i;
-    }
-    const struct region_rule *rule =
-        at < 0 || t->task.force || table->n_regions == 1
-            ? NULL
-            : region_find_orphaned_rule(table, UINT32_C(1) << at, joining);
-    if (!rule)
-        return false;
-    EXPLAIN(t,
-            "%.*s has the only complete copy of %.*s. Add another region to its list with confman "
-            "region share, or give its keys up with --force",
-            SPAN_ARG(name), SPAN_ARG(rule->prefix));
-    end_task(t, ERR_REGION_LAST_COPY);
-    return true;
+    bool refused = !t->task.force && task_explain_last_copy(r, name, t->detail);
+    if (refused)
+        end_task(t, ERR_REGION_LAST_COPY);
+    return refused;
 }
 
 /* A forced removal replaces this region's pending proposal. It keeps the removals in that proposal,
@@ -422,7 +363,7 @@ static bool refuse_change(struct region *r, struct region_task_run *t)
     if (table && affects_other_regions(r, c) && region_sync_lacks_auth(r->sync, 1)) {
         end_task(t, ERR_REGION_AUTH_OFF);
     } else if (c->kind == REGION_CHANGE_UNSHARE && !table->upgraded) {
-        explain_rule(r, t, ERR_LEVEL);
+        task_explain_rule(r, t->task.change.prefix, ERR_LEVEL, t->detail);
         end_task(t, ERR_LEVEL);
     }
     return !t->step || (removes && refuse_last_copy(r, t, c->name));

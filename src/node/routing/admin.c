@@ -86,7 +86,7 @@ static struct region_change change_of(const struct region_rest_request *a,
     return c;
 }
 
-static void run_task(struct call *call)
+static struct region_task task_of(const struct call *call)
 {
     static const enum region_task_kind kinds[] = {
         [REGIONS_ADD] = REGION_TASK_CHANGE,      [REGIONS_REMOVE] = REGION_TASK_CHANGE,
@@ -97,15 +97,20 @@ static void run_task(struct call *call)
         [REGIONS_DRILL] = REGION_TASK_DRILL,     [REGIONS_UNSHARE] = REGION_TASK_CHANGE,
     };
     const struct region_rest_request *a = call->rest->regions;
-    struct region_task task = { .kind = kinds[a->verb],
-                                .change = change_of(
-                                    a, regions_current_table(call->node->machine.regions)),
-                                .prefix = a->prefix,
-                                .region = a->name,
-                                .force = a->force,
-                                .dry_run = a->dry_run,
-                                .drill_ms = a->drill_s * 1000,
-                                .timeout_ms = a->wait_ms };
+    return (struct region_task){ .kind = kinds[a->verb],
+                                 .change = change_of(
+                                     a, regions_current_table(call->node->machine.regions)),
+                                 .prefix = a->prefix,
+                                 .region = a->name,
+                                 .force = a->force,
+                                 .dry_run = a->dry_run,
+                                 .drill_ms = a->drill_s * 1000,
+                                 .timeout_ms = a->wait_ms };
+}
+
+static void run_task(struct call *call)
+{
+    struct region_task task = task_of(call);
     struct task *t = ARENA_NEW(&call->arena, struct task);
     t->call = call;
     t->running = region_task_start(call->node, &task, on_task_done, t);
@@ -178,14 +183,23 @@ static struct span actor_of(const struct regions *regions, const struct region_r
     return regions_own_name(regions);
 }
 
-static void answer_dry_run(struct call *call)
+static void answer_dry_run(struct call *call, bool here)
 {
     const struct region_rest_request *a = call->rest->regions;
     const struct region_table *t = regions_current_table(call->node->machine.regions);
-    if (t && a->name.len && a->verb != REGIONS_ADD && region_find(t, a->name) < 0)
+    struct region_task task = task_of(call);
+    const char *detail;
+    if (t && a->name.len && a->verb != REGIONS_ADD && region_find(t, a->name) < 0) {
         routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(a->name));
+        return;
+    }
+    enum err e = region_task_check(call->node, &task, here, &call->arena, &detail);
+    if (e != ERR_OK)
+        call_refuse_http(call, e, detail);
+    else if (a->verb == REGIONS_ACCEPT_CLOCK || a->verb == REGIONS_RESTAMP)
+        call_answer_dry_run(call, "the clocks, and the writes that are held back", NULL);
     else
-        call_answer_dry_run(call, "whether the state of the regions allows the change", NULL);
+        call_answer_dry_run(call, "whether the other regions are ready and agree", NULL);
 }
 
 static void dispatch(struct call *call)
@@ -198,7 +212,7 @@ static void dispatch(struct call *call)
     if (!here && region_find(regions_current_table(n->machine.regions), actor) < 0)
         routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(actor));
     else if (call->waiter.dry_run)
-        answer_dry_run(call);
+        answer_dry_run(call, here);
     else if (here && (replica_is_leader(n) || !replica_leader_id(n)))
         run_here(call);
     else
@@ -233,7 +247,7 @@ static void run(struct call_request *request)
     else if (regions_current_table(call->node->machine.regions))
         dispatch(call);
     else if (verb == REGIONS_ADD && call->waiter.dry_run)
-        answer_dry_run(call);
+        answer_dry_run(call, true);
     else if (verb == REGIONS_STATUS || verb == REGIONS_ADD)
         run_here(call);
     else

@@ -1,0 +1,177 @@
+/* Finds and explains what the region table has against an operator task. Every member has the
+ * table, so a dry run needs neither the leader nor the region that would run the task. */
+#include "core/region/state.h"
+#include "node/replication/replication_int.h"
+
+#define EXPLAIN(...) snprintf(detail, DETAIL_BYTES, __VA_ARGS__)
+
+struct key_search {
+    struct span prefix;
+    char *detail;
+};
+
+static bool explain_existing_key(void *context, struct span key, const struct kv_version *v)
+{
+    const struct key_search *search = context;
+    char *detail = search->detail;
+    (void)v;
+    if (span_starts(key, search->prefix))
+        EXPLAIN("%.*s has the key %.*s; declare the type for another prefix",
+                SPAN_ARG(search->prefix), SPAN_ARG(key));
+    return false;
+}
+
+static const char *how_to_change(const struct region_table *table, const struct region_rule *rule)
+{
+    if (span_is(rule->prefix, "confman/"))
+        return ", and keeps it";
+    if (!table->upgraded)
+        return ", and keeps it until all regions have cluster version 12";
+    return ". Add regions by naming the whole list. Taking a region off it deletes that region's "
+           "copy and needs --force, as does a switch between home and replicated or to all "
+           "regions. To end the sharing: confman region unshare";
+}
+
+void task_explain_rule(struct region *r, struct span prefix, enum err e, char *detail)
+{
+    const struct region_table *table = region_active_table(r);
+    if (e == ERR_REGION_TYPE_KEYS)
+        kv_scan(r->n->machine.kv, prefix, 0, explain_existing_key,
+                &(struct key_search){ prefix, detail });
+    if (e == ERR_REGION_LAST_COPY && prefix.len)
+        EXPLAIN("the new list needs a region that has the keys: add the new regions first");
+    if (e == ERR_LEVEL && prefix.len)
+        EXPLAIN("a shared prefix can be changed once all regions have cluster version 12");
+    for (size_t i = 0; e == ERR_REGION_INSIDE && table && i < table->n_rules; i++) {
+        const struct region_rule *rule = &table->rules[i];
+        if (span_starts(prefix, rule->prefix) || span_starts(rule->prefix, prefix)) {
+            EXPLAIN("%.*s has the policy %s%s", SPAN_ARG(rule->prefix),
+                    rule->kind == REGION_HOME ? "home" : region_type_name(rule->type),
+                    how_to_change(table, rule));
+            return;
+        }
+    }
+}
+
+bool task_explain_last_copy(struct region *r, struct span name, char *detail)
+{
+    const struct region_table *table = region_active_table(r);
+    int at = region_find(table, name);
+    uint32_t joining = 0;
+    for (size_t i = 0; i < table->n_regions; i++) {
+        const struct remote *x = remote_find(r, table->regions[i].name);
+        joining |= (uint32_t)(remote_is_alive(r, x) && x->state == FEED_JOINING) << i;
+    }
+    const struct region_rule *rule =
+        at < 0 || table->n_regions == 1
+            ? NULL
+            : region_find_orphaned_rule(table, UINT32_C(1) << at, joining);
+    if (!rule)
+        return false;
+    EXPLAIN("%.*s has the only complete copy of %.*s. Add another region to its list with confman "
+            "region share, or give its keys up with --force",
+            SPAN_ARG(name), SPAN_ARG(rule->prefix));
+    return true;
+}
+
+/* ---- dry runs ---- */
+
+static enum err check_reachable(struct region *r, struct span name, char *detail)
+{
+    if (region_silent_ms(r->n, name) <= REGION_AWAY_MS)
+        return ERR_OK;
+    EXPLAIN("%.*s is away. Bring it back, or remove it with: confman region remove %.*s --force",
+            SPAN_ARG(name), SPAN_ARG(name));
+    return ERR_REGION_UNREACHABLE;
+}
+
+static enum err check_all_reachable(struct region *r, char *detail)
+{
+    const struct region_table *table = region_active_table(r);
+    enum err e = ERR_OK;
+    for (size_t i = 0; i < table->n_regions && e == ERR_OK; i++)
+        e = check_reachable(r, table->regions[i].name, detail);
+    return e;
+}
+
+static enum err check_removal(struct region *r, struct span name, char *detail)
+{
+    const struct region_table *table = region_active_table(r);
+    enum err e = check_all_reachable(r, detail);
+    if (e != ERR_OK)
+        return e;
+    if (task_explain_last_copy(r, name, detail))
+        return ERR_REGION_LAST_COPY;
+    for (const struct region_rule *x = table->rules; x < table->rules + table->n_rules; x++)
+        if (x->kind == REGION_HOME && span_equal(region_rule_home(r, x), name))
+            return ERR_REGION_HOME;
+    return ERR_OK;
+}
+
+static enum err check_rule(struct region *r, const struct region_change *c, bool here, char *detail)
+{
+    enum err e = here ? check_all_reachable(r, detail) : ERR_OK;
+    if (e != ERR_OK)
+        return e;
+    e = region_check_rule_change(r->n->machine.region, c, &r->n->turn);
+    if (!here && (e == ERR_REGION_ABSENT || e == ERR_REGION_HOME || e == ERR_REGION_JOINING))
+        return ERR_OK; /* These are about this region, not the one that would act. */
+    task_explain_rule(r, c->prefix, e, detail);
+    return e;
+}
+
+static enum err check_change(struct region *r, const struct region_change *c, bool here,
+                             char *detail)
+{
+    if (c->kind == REGION_CHANGE_RULE || c->kind == REGION_CHANGE_UNSHARE)
+        return check_rule(r, c, here, detail);
+    if (c->kind == REGION_CHANGE_REMOVE && !c->force)
+        return check_removal(r, c->name, detail);
+    if (c->kind == REGION_CHANGE_WITHDRAW && !regions_proposed_table(r->n->machine.regions) &&
+        !region_active_table(r)->target.prefix.len)
+        return ERR_REGION_NOTHING;
+    return ERR_OK;
+}
+
+static enum err check_home(struct region *r, const struct region_task *task, bool here,
+                           char *detail)
+{
+    const struct region_table *table = region_active_table(r);
+    const struct region_rule *rule = region_find_rule(table, task->prefix);
+    if (!rule || rule->kind != REGION_HOME)
+        return ERR_REGION_RULE;
+    if (!region_in_group(table, task->region, rule->group))
+        return ERR_REGION_ABSENT;
+    struct region_home home = regions_get_home(r->n->machine.regions, rule);
+    if (span_equal(home.region, task->region) && !home.handed.len)
+        return ERR_REGION_THERE;
+    return here ? check_reachable(r, task->region, detail) : ERR_OK;
+}
+
+static enum err check_task(struct region *r, const struct region_task *task, bool here,
+                           char *detail)
+{
+    if (task->kind == REGION_TASK_CHANGE)
+        return check_change(r, &task->change, here, detail);
+    if (task->kind == REGION_TASK_HOME)
+        return check_home(r, task, here, detail);
+    if (task->kind == REGION_TASK_DRAIN && !task->force)
+        return task_explain_last_copy(r, task->region, detail) ? ERR_REGION_LAST_COPY : ERR_OK;
+    if (task->kind == REGION_TASK_DRILL && here)
+        return check_all_reachable(r, detail);
+    if (task->kind != REGION_TASK_REPAIR || !task->region.len)
+        return ERR_OK;
+    return remote_find(r, task->region) ? check_reachable(r, task->region, detail)
+                                        : ERR_REGION_UNKNOWN;
+}
+
+enum err region_task_check(struct node *n, const struct region_task *task, bool here,
+                           struct arena *arena, const char **detail)
+{
+    struct region *r = n->state.region;
+    char *text = ARENA_ARRAY(arena, char, DETAIL_BYTES);
+    text[0] = 0;
+    enum err e = region_active_table(r) ? check_task(r, task, here, text) : ERR_OK;
+    *detail = text[0] ? text : NULL;
+    return e;
+}
