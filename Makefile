@@ -31,6 +31,7 @@
 # make help        print this
 MODE  ?= release
 CC_fuzz = clang-14
+CC_tsan = clang-14
 CC     = $(or $(CC_$(MODE)),gcc)
 # `make check` sets WERROR=-Werror. A new warning of another compiler must not stop a user's build.
 WARN   = -std=c11 -D_GNU_SOURCE -Wall -Wextra $(WERROR) -Wshadow -Wconversion -Wstrict-prototypes \
@@ -42,11 +43,13 @@ STRINGS      := $(shell f=-mstringop-strategy=libcall; \
 FLAGS_release = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong $(STRINGS)
 FLAGS_lto     = $(FLAGS_release) -flto=auto -g1
 FLAGS_quick   = -Og -g1 -D_FORTIFY_SOURCE=2 -fstack-protector-strong
-# A position-independent build would apply 600,000 relocations of sanitizer data at every start.
+# The tests start thousands of processes. A position-independent build would relocate sanitizer data
+# at every start, and the leak check would scan 16 MB of data for UBSan's messages at every exit. So
+# undefined behaviour traps, which is reported as ILL with a backtrace; UBSAN= brings the messages back.
+UBSAN         = -fsanitize-undefined-trap-on-error
 FLAGS_asan    = -Og -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer \
-                -fno-pie -no-pie $(if $(wildcard /usr/bin/ld.gold),-fuse-ld=gold)
-FLAGS_tsan    = -Og -g1 -fsanitize=thread
-FLAGS_syntax  = -fsyntax-only
+                $(UBSAN) -fno-pie -no-pie $(if $(wildcard /usr/bin/ld.gold),-fuse-ld=gold)
+FLAGS_tsan    = -O0 -g1 -fsanitize=thread
 FLAGS_cov     = -O0 -g --coverage -fprofile-update=atomic
 FLAGS_fuzz    = -O1 -g -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=all
 O      = build/$(MODE)

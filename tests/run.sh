@@ -95,7 +95,6 @@ analyses() {
     step tidy_test tests/tidy_test.sh
     step deps tests/py tools/deps_check.py
     step mutants tests/py tests/sim/mutant_table.py
-    step build_clang $make MODE=syntax CC=clang-14 objects
     step lint tools/lint.sh --quick
 }
 
