@@ -104,7 +104,7 @@ static struct span read_encrypted(const char *path, struct arena *arena)
 {
     struct file *f;
     struct span bytes = SPAN_NONE;
-    uint64_t size;
+    uint64_t size = 0;
     if (file_open(path, FILE_READ, &f) != ERR_OK)
         return bytes;
     if (file_size(f, &size) == ERR_OK && size && size <= ENCRYPTED_BYTES_MAX) {

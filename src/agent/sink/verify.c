@@ -50,7 +50,7 @@ static int wait_for_runner(struct verifier *v)
 {
     int64_t end_ms = loop_lasting_ms() + v->target.settings->timeout_s * 1000;
     for (;;) {
-        bool behind;
+        bool behind = false;
         int status = is_runner_behind(v, &behind);
         if (status != EXIT_DONE || !behind)
             return status;
