@@ -160,6 +160,14 @@ void rpc_start(struct confman *c, struct rpc *call)
     list_put(&c->waiting, call);
 }
 
+static bool retry_elsewhere_if_sealed(struct confman *c, struct rpc *call)
+{
+    if (call->writes || strcmp(call->error.reason, "sealed") != 0 || !fallback_leave_sealed(c))
+        return false;
+    again(c, call, 0);
+    return true;
+}
+
 /* The answer that came is no answer yet: the same once more, or what it means. */
 static void weigh(struct confman *c, struct rpc *call)
 {
@@ -172,6 +180,8 @@ static void weigh(struct confman *c, struct rpc *call)
         again(c, call, 0);
         return;
     }
+    if (retry_elsewhere_if_sealed(c, call))
+        return;
     if (code == CONFMAN_UNKNOWN || nothing_done) {
         c->second_ms = 0; /* who leads may have changed */
         call->doubt = call->doubt || code == CONFMAN_UNKNOWN;

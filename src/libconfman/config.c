@@ -71,6 +71,8 @@ struct confman_config *config_make(const struct item *item)
                                     .truth = item->truth,
                                     .secret = item->secret,
                                     .staged = item->staged,
+                                    .sealed = item->sealed,
+                                    .template_hash = item->template_hash,
                                     .version = item->version,
                                     .revision = item->revision };
     out->value = put_text(&at, item->value);

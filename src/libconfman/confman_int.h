@@ -42,6 +42,8 @@ enum {
     NAMED_SECRETS_MAX = 100,    /* in the option `secrets` of a copy */
     NAMED_SECRETS_BYTES = 3000, /* so that they fit into a subscribe message */
     SECRETS_POLL_MS = 60000,    /* for follow_secrets, while no server sends notifications */
+    SEALED_RETRY_MS = 3000,     /* between reads of a copy through a sealed server */
+    SEALED_AVOID_MS = 30000,    /* before an endpoint is tried again as a way around a sealed one */
     STAGGER_RANGE = 1000,
     PAGE = 1000,
     MERGING_TYPES = CONFMAN_MIN + 1,
@@ -61,6 +63,8 @@ struct item {
     bool truth;
     bool secret; /* The value contains a secret. */
     bool staged; /* It is the new value of a rollout. */
+    bool sealed; /* It is unresolved because the server is sealed. */
+    uint64_t template_hash;
     int64_t version, revision;
 };
 
@@ -240,6 +244,7 @@ struct confman {
     struct {
         char address[TCP_ADDRESS_MAX];
         int64_t not_before_ms;
+        int64_t avoided_until_ms; /* see fallback_leave_sealed */
         int failures;
         bool down; /* its last connection failed, or fell silent */
     } endpoints[ENDPOINTS_MAX];
@@ -322,6 +327,8 @@ enum confman_code error_set(struct confman_error *error, enum confman_code code,
 /* ---- fallback.c ---- */
 
 bool fallback_allows(const struct confman *c, int endpoint);
+/* Moves the client from a sealed server to another endpoint. False if it stays. */
+bool fallback_leave_sealed(struct confman *c);
 void fallback_turn(struct confman *c);
 
 /* ---- session.c ---- */
@@ -396,9 +403,12 @@ struct confman_copy {
     VEC(struct known) known; /* flags as heard; names and texts are of alloc */
     struct span shared;
     bool flags_changed;
-    bool no_store; /* what was read has a secret in it */
-    bool rotated;  /* A secret has changed, so the next load counts as a change. */
+    bool no_store;  /* what was read has a secret in it */
+    bool rotated;   /* A secret has changed, so the next load counts as a change. */
+    bool replacing; /* The server still has the subscriptions of replaced_id. */
+    int64_t replaced_id;
     int64_t secrets_poll_ms;
+    int64_t sealed_retry_ms; /* when to read again what a sealed server could not resolve, or 0 */
     VEC(struct rpc *) asking;
     int64_t not_before_ms, save_ms; /* save: 0 no need */
     int failures;
@@ -454,6 +464,8 @@ struct part *copy_hold(struct confman_copy *copy, struct part *const *place);
 void copy_release(struct confman_copy *copy, struct part *p);
 void copy_failed(struct confman_copy *copy, const struct confman_error *error);
 void copy_loaded(struct confman_copy *copy, struct part *configs);
+void follow_reload(struct confman_copy *copy); /* copy_follow.c */
+void follow_cancel_replaced(struct confman_copy *copy);
 /* Reads the copy again, because a secret has changed or may have (copy_follow.c). */
 void follow_rotation(struct confman_copy *copy, int64_t stagger);
 void copy_save(struct confman_copy *copy);                                 /* copy_file.c */

@@ -52,6 +52,7 @@ static bool same_configs(const struct part *a, const struct part *b)
         same = a->items[i].version == b->items[i].version &&
                a->items[i].revision == b->items[i].revision &&
                a->items[i].secret == b->items[i].secret &&
+               a->items[i].template_hash == b->items[i].template_hash &&
                span_equal(a->items[i].key, b->items[i].key) &&
                span_equal(a->items[i].environment, b->items[i].environment) &&
                span_equal(a->items[i].unresolved, b->items[i].unresolved) &&
@@ -152,10 +153,12 @@ static void end(struct confman_copy *copy)
     /* A program may end because of its configs. Its error has to stay with the server, which would
      * forget it with the subscription. */
     follow_report(copy);
-    if (copy->failed && !c->copies)
+    if (copy->failed && !c->copies) {
         c->stream_stale = true;
-    else
+    } else {
         follow_cancel(copy);
+        follow_cancel_replaced(copy);
+    }
     copy_ask_end(copy);
     if (copy->save_ms)
         copy_save(copy);
@@ -244,6 +247,10 @@ static void step(struct confman_copy *copy)
 {
     struct confman *c = copy->client;
     poll_secrets(copy);
+    /* Unsealing a server changes no config, so nothing else would cause another load. */
+    if (copy->phase == COPY_FOLLOW && copy->sealed_retry_ms &&
+        copy->sealed_retry_ms <= client_now(c))
+        follow_reload(copy);
     if (copy->phase == COPY_LOAD && copy->not_before_ms <= client_now(c))
         copy_load(copy);
     if (copy->phase == COPY_FOLLOW && (copy->gathered.n || copy->flags_changed))

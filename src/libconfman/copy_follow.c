@@ -95,6 +95,21 @@ static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
     return sent;
 }
 
+static void queue_unsubscribe(struct confman_copy *copy, int64_t id)
+{
+    struct confman *c = copy->client;
+    for (int kind = 0; kind < OF_KINDS && c->stream.len; kind++)
+        if (copy->wants[kind])
+            VEC_PUSH(&c->leaving, &c->alloc, id * OF_KINDS + kind);
+}
+
+void follow_cancel_replaced(struct confman_copy *copy)
+{
+    if (copy->replacing)
+        queue_unsubscribe(copy, copy->replaced_id);
+    copy->replacing = false;
+}
+
 void follow_create(struct confman_copy *copy)
 {
     struct confman *c = copy->client;
@@ -115,15 +130,15 @@ void follow_create(struct confman_copy *copy)
         if (copy->wants[kind] && copy->watching)
             copy->watching = say_subscribe(copy, kind, runs);
     }
+    if (copy->watching)
+        follow_cancel_replaced(copy);
 }
 
 /* Said in the next turn: we may be in the middle of what is told. */
 void follow_cancel(struct confman_copy *copy)
 {
-    struct confman *c = copy->client;
-    for (int kind = 0; kind < OF_KINDS && copy->watching && c->stream.len; kind++)
-        if (copy->wants[kind])
-            VEC_PUSH(&c->leaving, &c->alloc, id_of(copy, kind));
+    if (copy->watching)
+        queue_unsubscribe(copy, copy->id);
     copy->watching = false;
 }
 
@@ -224,9 +239,15 @@ bool follow_level(const struct confman_copy *copy)
 
 /* ---- what is told ---- */
 
-static void reload(struct confman_copy *copy)
+/* The subscription is ignored from now on, but it ends only after the next one has begun. Without
+ * one, the client would vanish from the deliveries, and a rollout would count it as lost. */
+void follow_reload(struct confman_copy *copy)
 {
-    follow_cancel(copy);
+    if (copy->watching) {
+        copy->replacing = true;
+        copy->replaced_id = copy->id;
+    }
+    copy->watching = false;
     copy_ask_end(copy);
     copy->phase = COPY_LOAD;
 }
@@ -238,7 +259,7 @@ void follow_rotation(struct confman_copy *copy, int64_t stagger)
         copy->stagger = (int)stagger;
     monitor_leave(copy->client->monitor);
     copy->rotated = true;
-    reload(copy);
+    follow_reload(copy);
 }
 
 /* Revisions of the former region mean nothing in this one. */
@@ -246,7 +267,7 @@ void follow_move(struct confman *c)
 {
     c->moved = false;
     for (struct confman_copy *copy = c->copies; copy; copy = copy->next) {
-        reload(copy);
+        follow_reload(copy);
         monitor_enter(c->monitor);
         copy->runs = copy->failed = 0;
         monitor_leave(c->monitor);
@@ -263,7 +284,7 @@ static bool take_changes(struct confman_copy *copy, int kind, const struct told 
         /* What refers to it, and what comes of the rules of all levels, is known to the server
          * alone. */
         if (x.flag ? span_is(x.name, "$evaluators") : copy->resolves) {
-            reload(copy);
+            follow_reload(copy);
             return true;
         }
         if (x.flag)
@@ -305,7 +326,7 @@ static bool take_of_copy(struct confman_copy *copy, int kind, const struct told 
         return true;
     case TOLD_COMPACTED:
     case TOLD_ENVIRONMENT:
-        reload(copy);
+        follow_reload(copy);
         return true;
     case TOLD_SECRETS:
         follow_rotation(copy, t->stagger);
@@ -335,7 +356,7 @@ static void welcomed(struct confman *c, const struct told *t)
         return;
     c->stream_stale = true; /* with other labels it may be in other waves */
     for (struct confman_copy *copy = c->copies; copy; copy = copy->next)
-        reload(copy);
+        follow_reload(copy);
 }
 
 static bool take_line(struct confman *c, struct span line, struct arena *arena)
@@ -368,7 +389,7 @@ static void skip(struct confman *c)
 {
     for (struct confman_copy *copy = c->copies; copy; copy = copy->next)
         if (copy->watching)
-            reload(copy);
+            follow_reload(copy);
 }
 
 static void on_data(struct confman *c, struct rpc *call)
@@ -419,7 +440,7 @@ static void ended(struct confman *c, struct rpc *call)
     buf_reset(&c->stream); /* nothing can be said on it any more */
     c->leaving.n = 0;
     for (struct confman_copy *copy = c->copies; copy; copy = copy->next) {
-        copy->watching = false;
+        copy->watching = copy->replacing = false;
         if (tells(code))
             copy_failed(copy, &call->error);
     }

@@ -167,6 +167,22 @@ static void ask_flags(struct confman_copy *copy, struct span after)
 
 static void ask_page(struct confman_copy *copy, struct span token);
 
+/* Returns true if the server is sealed and the load starts again at another one. */
+static bool restart_if_sealed(struct confman_copy *copy, const struct page *page)
+{
+    size_t i = 0;
+    while (i < page->n && !page->items[i].sealed)
+        i++;
+    if (i == page->n)
+        return false;
+    copy->sealed_retry_ms = client_now(copy->client) + SEALED_RETRY_MS;
+    if (!fallback_leave_sealed(copy->client))
+        return false;
+    copy_ask_end(copy);
+    copy->phase = COPY_LOAD;
+    return true;
+}
+
 static void got_page(struct confman *c, struct rpc *call)
 {
     struct confman_copy *copy = take(call);
@@ -179,8 +195,9 @@ static void got_page(struct confman *c, struct rpc *call)
          (!page.n && page.next.len)))
         error_set(&call->error, CONFMAN_PROTOCOL,
                   "the server's response cannot be decoded: is it a confman server?");
-    if (call->error.code != CONFMAN_OK) {
+    if (call->error.code != CONFMAN_OK)
         copy_failed(copy, &call->error);
+    if (call->error.code != CONFMAN_OK || restart_if_sealed(copy, &page)) {
         rpc_free(call);
         return;
     }
@@ -224,6 +241,7 @@ void copy_load(struct confman_copy *copy)
     copy_ask_end(copy);
     copy->phase = COPY_LOADING;
     copy->no_store = false;
+    copy->sealed_retry_ms = 0;
     /* The next subscription starts after this load, and reports no change that came before it. The
      * load does not show whether a named secret has changed. */
     copy->rotated |= copy->follows_secrets && copy->named_secrets && copy->configs &&

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include "base/number.h"
 #include "base/text.h"
+#include "base/hash.h"
 #include "libconfman/confman_int.h"
 #include "core/mesh/mesh.h"
 
@@ -72,9 +73,14 @@ static bool take_value(const struct jdoc *v, struct span type, struct arena *are
     return true;
 }
 
+static bool ends_with(struct span text, const char *end)
+{
+    return text.len >= strlen(end) && span_is(span_from(text, text.len - strlen(end)), end);
+}
+
 bool decode_item(const struct jdoc *v, struct arena *arena, struct item *out)
 {
-    struct span type, from;
+    struct span type, from, hash;
     *out = (struct item){ 0 };
     if (!jdoc_is(v, JDOC_OBJECT))
         return false;
@@ -90,6 +96,11 @@ bool decode_item(const struct jdoc *v, struct arena *arena, struct item *out)
     (void)text_of(v, "unresolved", &out->unresolved);
     out->secret = jdoc_get(v, "secret") != NULL;
     out->staged = jdoc_get_bool(v, "staged");
+    /* The second text is that of older servers. */
+    out->sealed = ends_with(out->unresolved, err_native_text(ERR_SEALED)) ||
+                  ends_with(out->unresolved, err_text(ERR_SEALED));
+    if (text_of(v, "template_hash", &hash))
+        out->template_hash = hash_bytes(hash, 0) | 1;
     out->json = jdoc_serialize(v, arena);
     return take_value(value, type, arena, out);
 }

@@ -67,10 +67,10 @@ class SecretsCase(unittest.TestCase):
     def await_line(self, line):
         wait_until(lambda: line in read_lines(self.log), 60, "the application logs " + line)
 
-    def start(self, *options, name="app", script=APPLICATION, endpoint=None):
+    def start(self, *options, name="app", script=APPLICATION, endpoint=None, wrapper=()):
         process = subprocess.Popen(
-            [confman_bin(), "run", "--endpoint", endpoint or self.node.endpoint, "--prefix",
-             self.id_ + "/", *options, "--", "sh", "-c", script],
+            [*wrapper, confman_bin(), "run", "--endpoint", endpoint or self.node.endpoint,
+             "--prefix", self.id_ + "/", *options, "--", "sh", "-c", script],
             env=dict(os.environ, LOG=self.log, NAME=name, HOST="-", PASSWORD="-"), text=True,
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         self.addCleanup(self.stop, process)

@@ -10,6 +10,7 @@ import pytest
 from lib.fleet import QUICK, SECONDS, Gates, Program, ask, vector
 from lib.libconfman import Driver
 from lib.node import Node, confman_bin, confman_only, free_port, wait_until
+from lib.sink_targets import private_file
 
 QUERY = [dict(query="errors", max=1)]
 
@@ -22,7 +23,10 @@ class UnitsTest(unittest.TestCase):
         cls.folder = cls.enterClassContext(tempfile.TemporaryDirectory())
         cls.write_headers("X-Scope-OrgID: shop\r\n\nAuthorization: Bearer one\n")
         cls.node = Node(args=[*QUICK, "--rollout-metrics", cls.gates.url,
-                              "--rollout-metrics-headers-file", cls.folder + "/headers"])
+                              "--rollout-metrics-headers-file", cls.folder + "/headers",
+                              "--reference-vault-address", "http://127.0.0.1:%d" % free_port(),
+                              "--reference-vault-token-file",
+                              private_file(cls.folder, "token", "unused")])
         cls.node.start()
         cls.addClassCleanup(cls.node.close)
 
@@ -117,6 +121,16 @@ class UnitsTest(unittest.TestCase):
         self.assertEqual(driver.ask("goodbye", SECONDS * 1000), "CONFMAN_OK")
         self.assertIn("no unit of this wave is left", self.until("held")["why"])
 
+    def test_a_client_that_is_reading_is_not_lost(self):
+        self.confman_run()
+        self.deliveries("running")
+        self.start(away_s=0, changes=[dict(key="app/a", value="${vault:secret/data/away#a}")])
+        self.until("going", lambda r: "have not acknowledged" in r["gates"][0].get("why", ""))
+        revision = self.call("PUT", "/v1/config/app/b?$E", dict(value=1))["revision"]
+        (client,) = self.call("GET", "/v1/deliveries?$E")["clients"]
+        self.assertEqual([(s["state"], s["wanted_revision"]) for s in client["subscriptions"]],
+                         [("behind", revision)])
+
     def test_a_failed_reload_rolls_back(self):
         self.confman_run("--on-change", 'exec:test "$A" = old')
         self.deliveries("running")
@@ -174,6 +188,23 @@ class UnitsTest(unittest.TestCase):
         self.until("going", lambda r: r["clients"]["running"] == 1)
         self.call("POST", "/v1/heartbeat", dict(instance_id=instance, status="critical"))
         self.assertIn("turned critical", self.until("undone")["why"])
+
+    def test_a_read_that_fails_does_not_count(self):
+        def read():
+            return ask(self.node.endpoint, "GET", "/spring/app/" + self.env, None, "app; host=h")[0]
+        self.assertEqual(read(), 200)
+        self.start(gates=QUERY, changes=[dict(key="app/a", value="${secret:secret/absent#a}")])
+        self.until("held", lambda r: r["wave"] == 1)
+        self.assertGreaterEqual(read(), 400)
+        self.assertEqual(self.until("held")["clients"]["running"], 0)
+
+    def test_a_departed_poller_does_not_hold_a_wave(self):
+        self.call("GET", "/v1/config/app/a?$E", who="web; host=h")
+        self.start(bake_s=600, waves=[dict(count=1)], gates=QUERY)
+        self.until("held", lambda r: r["wave"] == 1)
+        for i in range(3):
+            self.program("shop; host=h%d" % i)
+        self.assertEqual(self.until("going", lambda r: r["clients"]["running"])["wave"], 1)
 
     def test_spring_is_judged_by_metrics(self):
         def read(application):

@@ -1,6 +1,7 @@
 """`confman run` keeps a working application up, stops all of it, and caches only what ran well."""
 import os
 import shutil
+import tempfile
 
 import pytest
 
@@ -85,6 +86,27 @@ class RunSafetyTest(SecretsCase):
         process.wait(60)
         self.assertEqual(read_lines(self.log),
                          ["start app old -", "stop app", "start app new -", "stop app"])
+
+    def test_a_process_that_was_started_before_survives_a_restart(self):
+        logger = 'exec > >(cat >>"$LOG"); exec "$@"'
+        self.config("host", "old")
+        self.start(script='echo "$HOST"; exec sleep 600', wrapper=("bash", "-c", logger, "bash"))
+        self.await_line("old")
+        self.config("host", "new")
+        self.await_line("new")
+
+    def test_a_cached_secret_is_not_written_to_a_disk(self):
+        memory = self.enterContext(tempfile.TemporaryDirectory(dir="/dev/shm"))
+        disk = self.enterContext(tempfile.TemporaryDirectory(dir="/var/tmp"))
+        link = os.path.join(self.folder, "mount")
+        options = ("--cache-file", os.path.join(self.folder, "cache"), "--cache-key-file",
+                   make_key(self.folder), "--secret", "%s#password=%s/password" % (self.id_, link))
+        self.rotate("hunter2")
+        os.symlink(memory, link)
+        self.assertEqual(self.once(*options)[0], 0)
+        os.unlink(link)
+        os.symlink(disk, link)
+        self.assertEqual((self.once(*options, offline=True)[0], os.listdir(disk)), (2, []))
 
     def test_unknown_environment(self):
         self.call("PUT", "/v1/environments/empty", {"parent": "default"})

@@ -226,16 +226,32 @@ class RunTest(SecretsCase):
 
     def test_a_config_change_does_not_wait(self):
         self.rotate("first")
-        self.config("password", self.reference())
+        shared = "/v1/config/shared-" + self.id_
+        self.call("PUT", shared, {"value": "@one"})
+        self.config("password", self.reference() + "${shared-%s}" % self.id_)
         for name in "ab":
             self.start("--follow-secrets", "--spread", "24h", name=name)
         self.await_states(*[("running", False)] * 2)
         self.rotate("second")
         wait_until(lambda: sorted(self.states()) == [("behind", True), ("running", False)], 60,
                    "one has the new version, and the other waits")
+        self.call("PUT", shared, {"value": "@two"})
+        self.await_line("start a - second@two")
+        self.await_line("start b - second@two")
+
+    def test_a_signal_does_not_deliver_a_variable(self):
+        self.rotate("first")
+        self.config("password", self.reference())
+        process = self.start("--follow-secrets", "--on-change", "signal:HUP", script=(
+            'trap "echo hup >>$LOG" HUP; echo start >>$LOG; while :; do sleep 600 & wait; done'))
+        self.await_states(("running", False))
+        self.await_line("start")
+        self.rotate("second")
+        self.await_line("hup")
         self.config("host", "db")
-        self.await_line("start a db second")
-        self.await_line("start b db second")
+        wait_until(lambda: read_lines(self.log).count("hup") == 2, 60, "the second signal")
+        self.assertEqual(self.states(), [("behind", True)])
+        self.assertIn("a signal cannot deliver it", process.stderr.readline())
 
     def test_a_version_with_the_same_value_restarts_nothing(self):
         self.rotate("first")

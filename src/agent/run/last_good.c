@@ -27,7 +27,7 @@ static struct span associated_data(const struct options *o, struct arena *arena)
     static const char *const lists[] = { "map", "file", "secret" };
     struct buf b;
     buf_open(&b, &cli_heap);
-    buf_text(&b, "confman run cache 1");
+    buf_text(&b, "confman run cache 2");
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
         buf_sized(&b, span_text(option_text_or(o, texts[i], "")));
     for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++) {
@@ -71,9 +71,10 @@ static enum err save_encrypted(const struct last_good *cache, const struct rende
         return remove_if_present(path);
     buf_open(&plain, &cli_heap);
     buf_open(&box, &cli_heap);
-    buf_room(&plain, 4 * sizeof(uint64_t) + r->variables.len + r->files.len); /* never moved */
+    buf_room(&plain, 5 * sizeof(uint64_t) + r->variables.len + r->files.len); /* never moved */
     buf_u64(&plain, (uint64_t)r->revision);
     buf_u64(&plain, r->configs_hash);
+    buf_u64(&plain, r->secret_variables_hash);
     buf_u64(&plain, r->n_variables);
     buf_u64(&plain, r->variables.len);
     buf_span(&plain, buf_all(&r->variables));
@@ -119,12 +120,14 @@ static struct span read_encrypted(const char *path, struct arena *arena)
 static bool decode(struct span plain, struct rendered *r)
 {
     struct span variables;
-    uint64_t revision, hash, n, len;
-    if (!span_u64(&plain, &revision) || !span_u64(&plain, &hash) || !span_u64(&plain, &n) ||
-        !span_u64(&plain, &len) || !span_take(&plain, len, &variables))
+    uint64_t revision, hash, secrets_hash, n, len;
+    if (!span_u64(&plain, &revision) || !span_u64(&plain, &hash) ||
+        !span_u64(&plain, &secrets_hash) || !span_u64(&plain, &n) || !span_u64(&plain, &len) ||
+        !span_take(&plain, len, &variables))
         return false;
     r->revision = (int64_t)revision;
     r->configs_hash = hash;
+    r->secret_variables_hash = secrets_hash;
     r->n_variables = n;
     r->has_secrets = true;
     buf_span(&r->variables, variables);

@@ -113,13 +113,6 @@ static int by_name(const void *a, const void *b)
     return order ? order : (n > k) - (n < k);
 }
 
-/* Its length says so: no value is that long. */
-static void add_removal(struct rendered *r, const char *path)
-{
-    buf_put(&r->files, path, strlen(path) + 1);
-    buf_u64(&r->files, UINT64_MAX);
-}
-
 int render_end(const struct rendered *r)
 {
     const char **all = mem_alloc(&cli_heap, (r->n_variables + 1) * sizeof(*all));
@@ -138,11 +131,31 @@ int render_end(const struct rendered *r)
     return status;
 }
 
-static void add_file(struct rendered *r, const char *path, struct span value)
+enum file_kind { KIND_PLAIN, KIND_SECRET, KIND_REMOVED };
+
+struct rendered_file {
+    const char *path;
+    enum file_kind kind;
+    struct span value;
+};
+
+static void add_file(struct rendered *r, const char *path, enum file_kind kind, struct span value)
 {
     buf_put(&r->files, path, strlen(path) + 1);
-    buf_u64(&r->files, value.len);
-    buf_span(&r->files, value);
+    buf_u8(&r->files, (uint8_t)kind);
+    buf_sized(&r->files, value);
+}
+
+static bool next_file(struct span *rest, struct rendered_file *out)
+{
+    if (!rest->len)
+        return false;
+    out->path = (const char *)rest->data;
+    size_t n = strlen(out->path) + 1;
+    out->kind = (enum file_kind)rest->data[n];
+    *rest = span_from(*rest, n + 1);
+    CHECK(span_sized(rest, rest->len, &out->value));
+    return true;
 }
 
 static int refuse_disk(const char *path)
@@ -161,8 +174,6 @@ static int check_file(const struct options *o, struct confman *c, const char *ke
     struct confman_error e;
     struct buf url;
     const char *environment = option_text_or(o, "environment", "default");
-    if (process_in_memory(path))
-        return EXIT_DONE;
     buf_open(&url, &cli_heap);
     buf_text(&url, "/v1/config/");
     path_add(&url, key, "/");
@@ -197,7 +208,7 @@ static void miss(const struct option_list *options, const struct confman_list *l
             cli_complain(EXIT_DONE, "run: no config is called %s%s", key,
                          files ? ": its file is not there" : "");
             if (files)
-                add_removal(r, path);
+                add_file(r, path, KIND_REMOVED, SPAN_NONE);
         }
         free(key);
     }
@@ -206,7 +217,7 @@ static void miss(const struct option_list *options, const struct confman_list *l
 /* A reference that failed is passed as it was written, with a warning. One to a secret is refused,
  * because the program would use a text that anybody can guess as its password or key. The reason
  * names the reference that failed, which may be in another config. */
-static int check_resolved(const struct confman_config *k)
+static int check_resolved(const struct confman_config *k, struct rendered *r)
 {
     static const char *const secrets[] = { "${secret:", "${vault:", "${env:" };
     if (!k->unresolved)
@@ -216,6 +227,10 @@ static int check_resolved(const struct confman_config *k)
                             "run: %s contains a secret, which is not in the cache file; "
                             "--cache-key-file keeps secrets for the next outage",
                             k->key);
+    r->unavailable = k->sealed;
+    if (k->sealed)
+        return cli_complain(EXIT_REFUSED, "run: %s refers to a secret and cannot be resolved: %s",
+                            k->key, k->unresolved);
     for (size_t i = 0; i < sizeof(secrets) / sizeof(secrets[0]); i++)
         if (strstr(k->unresolved, secrets[i]) || strstr(k->value, secrets[i]))
             return cli_complain(EXIT_REFUSED,
@@ -226,10 +241,32 @@ static int check_resolved(const struct confman_config *k)
                         k->key, k->unresolved);
 }
 
+/* An older server sends no template_hash, and may mark configs without a secret as secret. */
 static uint64_t hash_config(const struct confman_config *k, uint64_t hash)
 {
-    hash = hash_bytes(span_text(k->key), hash ^ (uint64_t)k->revision);
-    return k->secret ? hash : hash_bytes(span_of(k->value, k->value_size), hash);
+    if (k->secret)
+        hash ^= k->template_hash ? k->template_hash : (uint64_t)k->revision;
+    else
+        hash = hash_bytes(span_of(k->value, k->value_size), hash);
+    return hash_bytes(span_text(k->key), hash);
+}
+
+static int add_config_file(const struct options *o, struct confman *c,
+                           const struct confman_config *k, const char *path, struct rendered *r)
+{
+    bool in_memory = k->secret && process_in_memory(path);
+    add_file(r, path, in_memory ? KIND_SECRET : KIND_PLAIN, span_of(k->value, k->value_size));
+    if (!k->secret || in_memory)
+        return EXIT_DONE;
+    return k->template_hash ? refuse_disk(path) : check_file(o, c, k->key, path);
+}
+
+static int add_config_variable(const struct confman_config *k, const char *name, struct rendered *r)
+{
+    struct span value = span_of(k->value, k->value_size);
+    if (k->template_hash)
+        r->secret_variables_hash = hash_bytes(value, r->secret_variables_hash);
+    return add_variable(r, name, k->key, value);
 }
 
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
@@ -241,20 +278,17 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
     miss(option_list(o, "map"), list, r, false);
     for (size_t i = 0; i < list->count && status == EXIT_DONE; i++) {
         const struct confman_config *k = list->configs[i];
-        struct span value = span_of(k->value, k->value_size);
         const char *file = given(option_list(o, "file"), k->key),
                    *name = given(option_list(o, "map"), k->key);
         char usual[NAME_MAX_BYTES];
         if (!file && name && !name[0])
             continue;
-        status = check_resolved(k);
+        status = check_resolved(k, r);
         r->has_secrets |= k->secret;
         r->staged |= k->staged;
         r->configs_hash = hash_config(k, r->configs_hash);
-        if (file && status == EXIT_DONE) {
-            status = k->secret ? check_file(o, c, k->key, file) : EXIT_DONE;
-            add_file(r, file, value);
-        }
+        if (file && status == EXIT_DONE)
+            status = add_config_file(o, c, k, file, r);
         if (name ? !name[0] : file != NULL)
             continue;
         usual_name(k->key + skip, usual);
@@ -264,7 +298,7 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
                          "--map %s=%s allows it",
                          k->key, usual, k->key, usual);
         else if (status == EXIT_DONE && (name || usual[0]))
-            status = add_variable(r, name ? name : usual, k->key, value);
+            status = add_config_variable(k, name ? name : usual, r);
     }
     return status;
 }
@@ -293,9 +327,11 @@ static int take_member(const char *body, size_t size, const char *spec, const ch
                               "confman secret get shows its fields",
                               spec);
     else if (strchr(to, '/'))
-        add_file(r, to, buf_all(&text));
+        add_file(r, to, KIND_SECRET, buf_all(&text));
     else
         status = add_variable(r, to, spec, buf_all(&text));
+    if (!strchr(to, '/'))
+        r->secret_variables_hash = hash_bytes(buf_all(&text), r->secret_variables_hash);
     if (text.cap)
         explicit_bzero(text.data, text.cap);
     buf_close(&text);
@@ -324,6 +360,7 @@ static int render_secret(const struct options *o, struct confman *c, const char 
     enum confman_code code =
         confman_request(c, "GET", (const char *)path.data, NULL, 0, 1, &answer, &e);
     buf_close(&path);
+    r->unavailable = code != CONFMAN_OK && (code == CONFMAN_BUSY || !strcmp(e.reason, "sealed"));
     if (code != CONFMAN_OK)
         return cli_complain(code == CONFMAN_UNAVAILABLE ? EXIT_UNREACHABLE : EXIT_REFUSED,
                             "run: secret %.*s: %s", (int)(hash - spec), spec, e.text);
@@ -449,19 +486,14 @@ static enum err step_file(enum write_step step, const char *path, const char *te
 
 static enum err step_all_files(const struct rendered *r, enum write_step step, struct arena *arena)
 {
-    struct span rest = buf_all(&r->files), value;
+    struct span rest = buf_all(&r->files);
+    struct rendered_file f;
     enum err e = ERR_OK;
-    while (rest.len && e == ERR_OK) {
-        const char *path = (const char *)rest.data;
-        uint64_t len;
-        rest = span_from(rest, strlen(path) + 1);
-        CHECK(span_u64(&rest, &len));
-        if (len != UINT64_MAX) {
-            CHECK(span_take(&rest, len, &value));
-            e = step_file(step, path, temporary_name(path, arena), value);
-        } else if (step == STEP_RENAME) {
-            remove_ours(path);
-        }
+    while (e == ERR_OK && next_file(&rest, &f)) {
+        if (f.kind != KIND_REMOVED)
+            e = step_file(step, f.path, temporary_name(f.path, arena), f.value);
+        else if (step == STEP_RENAME)
+            remove_ours(f.path);
     }
     return e;
 }
@@ -469,7 +501,12 @@ static enum err step_all_files(const struct rendered *r, enum write_step step, s
 int rendered_write(const struct rendered *r)
 {
     struct arena arena;
+    struct rendered_file f;
     int status = EXIT_DONE;
+    /* Values from the cache were rendered when other file systems may have been mounted. */
+    for (struct span rest = buf_all(&r->files); next_file(&rest, &f);)
+        if (f.kind == KIND_SECRET && !process_in_memory(f.path))
+            return refuse_disk(f.path);
     arena_open(&arena, &cli_heap);
     if (step_all_files(r, STEP_WRITE, &arena) != ERR_OK ||
         step_all_files(r, STEP_RENAME, &arena) != ERR_OK) {

@@ -62,6 +62,8 @@ struct running {
     bool cached;    /* the cache file has usable values */
     bool settling;  /* the timer `settle` is set */
     enum { ROTATION_NONE, ROTATION_WAITING, ROTATION_DUE } rotation; /* of changed secrets */
+    uint64_t started_secrets_hash; /* secret_variables_hash at the program's start */
+    struct process_group group;
     struct last_good cache;
     struct rendered now;
 };
@@ -136,10 +138,16 @@ static void on_settled(void *context)
 
 /* ---- reports ---- */
 
+/* A signal cannot change the variables of a running process. */
+static bool has_old_secret_variable(const struct running *r)
+{
+    return r->action == ACTION_SIGNAL && r->now.secret_variables_hash != r->started_secrets_hash;
+}
+
 /* Who asks who runs what hears of it. */
 static void tell(struct running *r, const char *problem)
 {
-    if (!problem && (r->unproven || r->unusable))
+    if (!problem && (r->unproven || r->unusable || has_old_secret_variable(r)))
         return;
     enum confman_code code = confman_report(r->copy, r->revision, problem);
     CHECK(code == CONFMAN_OK || r->revision == 0);
@@ -175,6 +183,7 @@ static int start(struct running *r)
 {
     struct arena arena;
     r->exited = r->signalled = r->killed = false;
+    r->started_secrets_hash = r->now.secret_variables_hash;
     arena_open(&arena, &cli_heap);
     enum err e = process_spawn(r->o->command, rendered_environment(&r->now, &arena), &r->child);
     arena_close(&arena);
@@ -199,7 +208,7 @@ static void finish_if_all_exited(struct running *r);
 static void on_stop_late(void *context)
 {
     struct running *r = context;
-    if (process_signal_group(r->child, !r->exited, SIGKILL) && !r->killed)
+    if (process_signal_group(&r->group, r->child, !r->exited, SIGKILL) && !r->killed)
         cli_complain(EXIT_DONE, "run: the program did not exit in time and is killed");
     r->killed = true;
     loop_timer_set(r->loop, &r->stop, loop_clock_us() / 1000 + KILL_MS);
@@ -212,7 +221,7 @@ static void on_drained(void *context)
     int number = r->drained;
     r->drained = 0;
     r->signalled |= number == SIGTERM;
-    (void)process_signal_group(r->child, !r->exited, number);
+    (void)process_signal_group(&r->group, r->child, !r->exited, number);
     if (r->stopping)
         loop_timer_set(r->loop, &r->stop, loop_clock_us() / 1000 + STOP_MS);
 }
@@ -292,6 +301,10 @@ static void act(struct running *r)
         restart(r);
         return;
     case ACTION_SIGNAL:
+        if (has_old_secret_variable(r))
+            cli_complain(EXIT_DONE,
+                         "run: a variable with a secret has changed, and a signal cannot deliver "
+                         "it; the program is shown as behind until it is restarted");
         process_send(r->child, r->signal);
         acknowledge_when_ready(r);
         return;
@@ -325,15 +338,18 @@ static bool postpone_rotation(struct running *r, const struct rendered *next)
     return true;
 }
 
-/* The program keeps its values. A failure that may pass without another change is tried again. */
-static void reject(struct running *r, struct rendered *next, bool retry, const char *problem)
+static void retry_later(struct running *r)
+{
+    loop_timer_set(r->loop, &r->due, loop_clock_us() / 1000 + RETRY_MS);
+}
+
+/* The program keeps its values, and the new ones are reported as failed. */
+static void reject(struct running *r, struct rendered *next, const char *problem)
 {
     r->revision = next->revision;
     r->unusable = true;
     rendered_close(next);
     tell(r, problem);
-    if (retry)
-        loop_timer_set(r->loop, &r->due, loop_clock_us() / 1000 + RETRY_MS);
 }
 
 static void adopt(struct running *r, const struct rendered *next)
@@ -358,12 +374,15 @@ static void on_due(void *context)
         return;
     }
     int status = render(r, &next);
-    if (status != EXIT_DONE) {
+    if (status == EXIT_UNREACHABLE || (status != EXIT_DONE && next.unavailable)) {
+        /* This says nothing about the values, so it holds a rollout and does not roll it back. */
+        rendered_close(&next);
+        retry_later(r);
+    } else if (status != EXIT_DONE) {
         /* An earlier turn does not carry over to the next version of a secret. */
-        if (status != EXIT_UNREACHABLE && r->rotation == ROTATION_DUE)
+        if (r->rotation == ROTATION_DUE)
             r->rotation = ROTATION_NONE;
-        reject(r, &next, status == EXIT_UNREACHABLE,
-               "the program's variables or files cannot be built: see standard error");
+        reject(r, &next, "the program's variables or files cannot be built: see standard error");
     } else if (rendered_same(&next, &r->now)) {
         adopt(r, &next);
         tell(r, NULL);
@@ -371,7 +390,8 @@ static void on_due(void *context)
     } else if (postpone_rotation(r, &next)) {
         rendered_close(&next);
     } else if (rendered_write(&next) != EXIT_DONE) {
-        reject(r, &next, true, "its files cannot be written: see standard error");
+        reject(r, &next, "its files cannot be written: see standard error");
+        retry_later(r);
     } else {
         adopt(r, &next);
         act(r);
@@ -428,7 +448,7 @@ static void finish(struct running *r)
 static void finish_if_all_exited(struct running *r)
 {
     bool waits = r->stopping || r->ending;
-    if (r->child && r->exited && !(waits && process_signal_group(r->child, false, 0)))
+    if (r->child && r->exited && !(waits && process_signal_group(&r->group, r->child, false, 0)))
         finish(r);
 }
 
@@ -440,7 +460,7 @@ static void on_program_exited(struct running *r, int status)
         return;
     /* A shell starts background processes with SIGINT and SIGQUIT ignored. */
     if (!r->signalled)
-        (void)process_signal_group(r->child, false, SIGTERM);
+        (void)process_signal_group(&r->group, r->child, false, SIGTERM);
     if (!r->signalled || !r->stopping)
         loop_timer_set(r->loop, &r->stop, loop_clock_us() / 1000 + STOP_MS);
 }
@@ -714,8 +734,10 @@ int run_run(const struct options *o, struct arena *arena)
         status = follow(&r, arena);
     else
         status = cli_complain(EXIT_USAGE, "run: %s: %s", o->session, e.text);
+    process_group_open(&r.group);
     if (status == EXIT_DONE)
         status = supervise(&r);
+    process_group_close(&r.group);
     if (r.leaving)
         (void)!confman_goodbye(r.copy, GOODBYE_MS);
     rendered_close(&r.now);

@@ -14,12 +14,14 @@ struct confman;
  * compared with the previous ones to detect a change. */
 struct rendered {
     struct buf variables; /* "NAME=value", each ended by NUL */
-    struct buf files;     /* path, NUL, length (8 bytes), value */
+    struct buf files;     /* path, NUL, enum file_kind (1 byte), length (varint), value */
     size_t n_variables;
     int64_t revision;
     uint64_t configs_hash; /* stays the same if only secrets change */
+    uint64_t secret_variables_hash;
     bool has_secrets;
-    bool staged;                     /* a config has the new value of a rollout */
+    bool unavailable; /* rendering failed because the server is sealed or overloaded */
+    bool staged;      /* a config has the new value of a rollout */
     struct confman_answer *snapshot; /* of the configs, for the cache file; may be NULL */
 };
 void rendered_open(struct rendered *r);
@@ -39,7 +41,8 @@ bool decides_code(const char *variable);
 /* Returns this process's environment with r's variables added or replaced. The array is in the
  * arena, and points into r. */
 char **rendered_environment(const struct rendered *r, struct arena *arena);
-/* Writes the files and removes obsolete ones. If one cannot be written, none is replaced. */
+/* Writes the files and removes obsolete ones. If one cannot be written, or has a secret and is not
+ * on a file system in memory, none is replaced. */
 int rendered_write(const struct rendered *r);
 /* Replaces a file atomically and syncs its data. Only its owner can read it. */
 enum err write_private_file(const char *path, struct span data) MUST_CHECK;

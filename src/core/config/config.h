@@ -251,8 +251,9 @@ struct resolving {
     void *on_secret_context;
     /* The remaining fields are outputs of resolving: running totals for the limits, and errors. */
     size_t n, bytes;
-    size_t parsed; /* bytes of JSON parsed in referenced configs and secrets */
-    bool revealed; /* true if a secret was decrypted */
+    size_t parsed;          /* bytes of JSON parsed in referenced configs and secrets */
+    bool revealed;          /* true if a secret was decrypted */
+    uint64_t template_hash; /* with secrets: of all config texts that resolve() has used */
     enum err err;
     struct span pointer; /* JSON Pointer to the string that could not be resolved */
     const char *detail;

@@ -7,6 +7,7 @@
  * the value is inserted as text. */
 #include "base/check.h"
 #include "base/format.h"
+#include "base/hash.h"
 #include "core/config/config_int.h"
 #include "core/rollout/rollout.h"
 #include "wire/protobuf/protobuf.h"
@@ -453,6 +454,8 @@ static bool expand_value(struct resolving *r, const struct frame *at, struct fou
     struct jsonw w;
     bool text = in.type == KV_STRING || (in.type == KV_BYTES && utf8_valid(in.value)), good = false;
     *out = in;
+    if (r->secrets)
+        r->template_hash = hash_bytes(in.value, r->template_hash + in.type);
     if (!resolve_has_references(in.value) || (!text && in.type != KV_JSON))
         return true;
     buf_open(&b, r->arena->alloc);
@@ -471,6 +474,7 @@ enum err resolve(struct resolving *r, struct span key, struct span environment, 
     struct frame at = { .key = key, .environment = environment };
     struct found found = { value, type };
     r->err = ERR_OK;
+    r->template_hash = 0;
     bool good = expand_value(r, &at, found, &found);
     CHECK(good == (r->err == ERR_OK));
     *out = found.value;

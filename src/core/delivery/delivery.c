@@ -423,10 +423,15 @@ struct delivery_sub *delivery_poll(struct delivery_table *t, const struct delive
     struct delivery_sub *sub = polled_sub(t, c, p->scope);
     if (!sub->first_poll_ms)
         sub->first_poll_ms = sub->last_poll_ms = now_ms;
-    if (now_ms - sub->last_poll_ms > sub->longest_gap_ms)
-        sub->longest_gap_ms = now_ms - sub->last_poll_ms;
+    /* A long gap, such as an outage, is forgotten over four times its length. */
+    int64_t gap_ms = now_ms > sub->last_poll_ms ? now_ms - sub->last_poll_ms : 0;
+    int64_t earlier_ms = sub->longest_gap_ms - gap_ms / 4;
+    sub->longest_gap_ms = gap_ms > earlier_ms ? gap_ms : earlier_ms;
     sub->last_poll_ms = now_ms;
-    sub->revision = p->revision;
+    if (p->failed)
+        sub->failed = p->revision;
+    else
+        sub->revision = p->revision;
     delivery_gone(t, c, now_ms);
     return sub;
 }

@@ -137,6 +137,7 @@ struct delivery_poll {
     struct span client, instance, user, waves;
     struct delivery_scope *scope;
     int64_t revision;
+    bool failed; /* the client got an error instead of the values of this revision */
 };
 /* Records a read as an acknowledged subscription of a client that is gone, so that it expires after
  * keep_ms. The table must have no connected clients. */

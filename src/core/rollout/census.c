@@ -105,10 +105,12 @@ static void drop_superseded(struct rollout_census *c)
 {
     size_t n = 0;
     for (size_t i = 0; i < c->n; i++) {
-        if (n && is_superseded(&c->clients[i], &c->clients[n - 1]))
+        if (n && is_superseded(&c->clients[i], &c->clients[n - 1])) {
+            c->clients[n - 1].flags |= c->clients[i].flags & ROLLOUT_HAS_READ;
             continue;
+        }
         while (n && is_superseded(&c->clients[n - 1], &c->clients[i]))
-            n--;
+            c->clients[i].flags |= c->clients[--n].flags & ROLLOUT_HAS_READ;
         c->clients[n++] = c->clients[i];
     }
     c->n = n;
@@ -222,6 +224,18 @@ void rollout_record_unit_counts(struct rollout_state *s, const struct rollout_co
     s->others = k->units - k->in - k->others_polling;
 }
 
+static bool is_untried(const struct rollout_state *s, const struct rollout_census *c,
+                       const struct rollout_counts *k)
+{
+    if (!k->wave_silent || !k->polling || k->away || k->failed || k->looping)
+        return false;
+    for (size_t i = 0; i < c->n; i++)
+        if (c->clients[i].flags & ROLLOUT_HAS_READ &&
+            c->clients[i].place.waves >> (s->n_waves - 1) & 1)
+            return false;
+    return true;
+}
+
 struct rollout_counts rollout_count_units(const struct rollout_state *s,
                                           const struct rollout_census *c)
 {
@@ -245,6 +259,7 @@ struct rollout_counts rollout_count_units(const struct rollout_state *s,
     }
     k.wave_silent = k.newest && !speaking;
     count_away(s, c, &k);
+    k.wave_untried = is_untried(s, c, &k);
     return k;
 }
 

@@ -12,6 +12,7 @@ struct step_context {
     const struct rollout_inputs *f;
     struct arena *arena;
     struct rollout_state *s; /* the next state, being built */
+    const struct rollout_counts *k;
 };
 
 static enum rollout_gate_kind kind_at(const struct rollout *r, size_t i)
@@ -189,18 +190,56 @@ static bool open_wave(struct step_context *x)
     return true;
 }
 
+/* Returns the bound that the current wave would get if it opened now. */
+static int64_t recompute_goal(const struct step_context *x)
+{
+    struct rollout_state before = *x->s;
+    before.n_waves--;
+    return rollout_compute_wave_bound(&x->r->plan, &before, x->f->census);
+}
+
 /* A wave without units has shown nothing. If they have shut down in an orderly way, it grows to
  * include others. */
 static bool refill_wave(struct step_context *x)
 {
-    struct rollout_state *s = x->s, before = *s;
-    before.n_waves--;
-    int64_t goal = rollout_compute_wave_bound(&x->r->plan, &before, x->f->census);
+    struct rollout_state *s = x->s;
+    int64_t goal = recompute_goal(x);
     if (!s->roster.vacated || goal <= rollout_current_wave_bound(s))
         return rollout_hold_for_gate(s, "wave", SPAN("no unit of this wave is left"),
                                      x->f->wall_ms);
     s->goal = goal;
     return fill_wave(x);
+}
+
+/* True if something other than the silence of the current wave keeps new units out. A query on the
+ * hosts with the new values has no result while none runs them. */
+static bool is_blocked_besides_silence(const struct step_context *x)
+{
+    if (x->f->census->silent.len || rollout_evaluate_regions(x->r, x->f, 0).verdict != ROLLOUT_GOOD)
+        return true;
+    for (size_t i = ROLLOUT_HEALTH; i < ROLLOUT_BUILTIN_GATES + x->r->plan.n_gates; i++) {
+        enum rollout_verdict v = verdict_at(x, i, false);
+        bool moot = kind_at(x->r, i) == ROLLOUT_QUERY && !x->k->running &&
+                    rollout_query_uses_host_vars(x->r->plan.gates[i - ROLLOUT_BUILTIN_GATES].text);
+        if (!moot && (v == ROLLOUT_HOLDS || v == ROLLOUT_PENDING))
+            return true;
+    }
+    return false;
+}
+
+/* A polling client cannot announce its shutdown, and remains a unit long after it. If only such
+ * clients are left in a wave, it grows to the next unit that acknowledges. */
+static bool replace_departed_pollers(struct step_context *x)
+{
+    if (!x->k->wave_untried || is_blocked_besides_silence(x))
+        return false;
+    struct rollout_state grown = *x->s;
+    grown.goal = grown.bounds[grown.n_waves - 1] = recompute_goal(x);
+    if (grown.goal <= rollout_current_wave_bound(x->s) ||
+        rollout_count_units(&grown, x->f->census).wave_silent)
+        return false;
+    x->s->goal = grown.goal;
+    return true;
 }
 
 /* A unit that has restarted, in any region, has not shown yet that it can run for the bake time. */
@@ -228,6 +267,12 @@ static void sync_with_wave(const struct rollout *r, struct rollout_leader_state 
     memset(m->asked_ms, 0, sizeof(m->asked_ms));
 }
 
+static void begin_baking(struct rollout_leader_state *m, int64_t now_ms)
+{
+    if (!m->baking_ms && !m->empty_ms && m->gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_GOOD)
+        m->baking_ms = now_ms;
+}
+
 static bool advance(struct step_context *x)
 {
     const struct rollout_plan *p = &x->r->plan;
@@ -235,8 +280,10 @@ static bool advance(struct step_context *x)
     bool full = !s->n_waves || rollout_current_wave_bound(s) >= s->goal, writes;
     if (x->f->ahead && !s->skip)
         return wait_for(x, arena_format(x->arena, "for rollout %lld", (long long)x->f->ahead));
-    if (full && !x->m->baking_ms && x->m->gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_GOOD)
-        x->m->baking_ms = x->f->now_ms;
+    if (replace_departed_pollers(x))
+        return fill_wave(x);
+    if (full)
+        begin_baking(x->m, x->f->now_ms);
     bool baked = full && (s->skip || x->f->now_ms >= bake_end_ms(x->r, x->m));
     if (is_blocked(x, baked, &writes))
         return writes;
@@ -257,13 +304,13 @@ bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_s
                                 const struct rollout_inputs *f, struct arena *arena,
                                 struct rollout_state *next)
 {
-    struct step_context x = { r, m, f, arena, next };
     CHECK(r->state.phase < ROLLOUT_DONE && f->now_ms > 0);
     *next = r->state;
     sync_with_wave(r, m, f->now_ms);
     bool changed =
         rollout_roster_update(&r->plan, next, f, rollout_census_interval_ms(m, f->now_ms), arena);
     struct rollout_counts k = rollout_count_units(next, f->census);
+    struct step_context x = { r, m, f, arena, next, &k };
     rollout_evaluate_local_gates(r, m, f, &k);
     rebake_after_restarts(&x);
     struct span gate = SPAN_NONE;

@@ -421,6 +421,7 @@ enum rollout_client_flag {
     ROLLOUT_LEFT_LATELY = 1 << 13, /* it left after the wave last grew */
     ROLLOUT_HEALTHY = 1 << 14,     /* it is registered and not critical, with any values */
     ROLLOUT_POLLS = 1 << 15,       /* it reads configs without subscribing */
+    ROLLOUT_HAS_READ = 1 << 24,    /* it polls, and has read the new values or failed to */
 };
 struct rollout_client {
     struct span client, instance, host, error;
@@ -470,6 +471,9 @@ struct rollout_counts {
     int64_t unnamed, registered, health_unknown;
     /* True if the current wave has clients, but none of them sends acknowledgements. */
     bool wave_silent;
+    /* True if such a wave has polling clients, and nothing suggests that the new values have
+     * silenced it: none of them has read the values, and no unit has failed or is away. */
+    bool wave_untried;
     const struct rollout_client *a_failed, *a_pending, *a_critical;
 };
 struct rollout_counts rollout_count_units(const struct rollout_state *s,

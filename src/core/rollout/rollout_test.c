@@ -332,6 +332,37 @@ TEST(rollout_a_process_that_several_members_know_is_listed_once)
         }
 }
 
+TEST(rollout_a_wave_of_departed_pollers_grows_unless_they_read_the_values)
+{
+    for (uint32_t read = 0; read < 2; read++) {
+        setup_roster("\"waves\":[{\"count\":1},{}],\"bake_s\":600", 4);
+        r.state.roster.n = 0;
+        for (size_t i = 0; i < census.n; i++)
+            census.clients[i].flags = ROLLOUT_IS_UNIT | ROLLOUT_POLLS;
+        census.clients[0].flags |= ROLLOUT_IS_SILENT | read * ROLLOUT_HAS_READ;
+        census.clients[1].flags |= ROLLOUT_IS_SILENT;
+        census.silent = SPAN("n2");
+        EXPECT(step(1) == ROLLOUT_HELD && rollout_count_units(&r.state, &census).in == 1);
+        census.silent = SPAN_NONE;
+        EXPECT(step(1) == (read ? ROLLOUT_HELD : ROLLOUT_GOING));
+        EXPECT(r.state.n_waves == 1 && rollout_count_units(&r.state, &census).in == (read ? 1 : 3));
+    }
+}
+
+TEST(rollout_an_empty_wave_without_bake_time_is_refilled_under_a_hook)
+{
+    setup("\"waves\":[{\"count\":1},{}],\"bake_s\":0,\"gates\":[{\"hook\":\"h\"}]", 3);
+    facts.tracks = true;
+    for (int i = 0; i < 30 && !(census.clients[1].flags & ROLLOUT_DELIVERED); i++) {
+        if (r.state.n_waves)
+            census.clients[0].flags = ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE | ROLLOUT_LEFT;
+        step(1000);
+        rollout_gate_record_result(&r, &memory, 0, facts.now_ms,
+                                   (struct rollout_gate_result){ .verdict = ROLLOUT_GOOD });
+    }
+    EXPECT(r.state.n_waves == 1 && rollout_first_wave_reaching(&r.state, census.clients[1].place));
+}
+
 /* Lets the last client of the census connect only after the single wave has begun. */
 static struct rollout_client *join_later(uint32_t flags)
 {

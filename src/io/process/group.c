@@ -3,7 +3,8 @@
  * The command stays in our process group, so that job control, the terminal and a supervisor that
  * signals our group treat it as they would without us. That group may contain unrelated processes,
  * such as the rest of a pipeline, so only our descendants are selected. Orphans count, because
- * process_signals makes us their parent. */
+ * process_signals makes us their parent. Processes that a shell started before it executed us, as
+ * in `proxy & exec confman run`, are our children too, and are left alone. */
 #include <dirent.h>
 #include <signal.h>
 #include <stdio.h>
@@ -16,25 +17,50 @@
 
 enum { ANCESTORS_MAX = 1000 }; /* guards against a loop made of reused process IDs */
 
-/* Returns the parent's ID from proc_pid_stat(5), or 0 if the process has exited. */
-static int parent_of(int id)
+struct process_stat {
+    int parent; /* 0 if the process has exited */
+    long long started;
+};
+
+/* Reads fields 4 and 22 of proc_pid_stat(5). */
+static struct process_stat stat_of(int id)
 {
-    char path[32], line[256];
+    struct process_stat s = { 0, 0 };
+    char path[32], line[1024];
     snprintf(path, sizeof(path), "/proc/%d/stat", id);
     FILE *f = fopen(path, "re");
     if (!f)
-        return 0;
+        return s;
     line[fread(line, 1, sizeof(line) - 1, f)] = 0;
     fclose(f);
-    const char *rest = strrchr(line, ')'); /* ") STATE PARENT ..." follows the name */
-    return rest && strlen(rest) > 4 && rest[2] != 'Z' ? (int)strtol(rest + 4, NULL, 10) : 0;
+    const char *at = strrchr(line, ')'); /* ") STATE PARENT ..." follows the name */
+    if (!at || strlen(at) <= 4 || at[2] == 'Z')
+        return s;
+    s.parent = (int)strtol(at + 4, NULL, 10);
+    for (int field = 2; field < 22 && at; field++)
+        at = strchr(at + 1, ' ');
+    s.started = at ? strtoll(at, NULL, 10) : 0;
+    return s;
 }
 
-static bool is_descendant(int id)
+static bool is_inherited(const struct process_group *g, int id, long long started)
 {
-    for (int i = 0; i < ANCESTORS_MAX && id > 0; i++)
-        if ((id = parent_of(id)) == getpid())
+    for (size_t i = 0; i < g->inherited.n; i++)
+        if (g->inherited.items[i].id == id && g->inherited.items[i].started == started)
             return true;
+    return false;
+}
+
+/* True if the process descends from us, and not by way of an inherited process. */
+static bool is_own_descendant(const struct process_group *g, int id)
+{
+    for (int i = 0; i < ANCESTORS_MAX && id > 0; i++) {
+        struct process_stat s = stat_of(id);
+        if (is_inherited(g, id, s.started))
+            return false;
+        if ((id = s.parent) == getpid())
+            return true;
+    }
     return false;
 }
 
@@ -45,25 +71,52 @@ static bool proc_is_usable(void)
     return readlink("/proc/self", self, sizeof(self) - 1) > 0 && strtol(self, NULL, 10) == getpid();
 }
 
-int process_signal_group(int command, bool running, int number)
+/* Returns the next process ID in /proc, or 0 after the last one. */
+static int next_process(DIR *proc)
 {
-    struct alloc heap;
+    for (const struct dirent *entry; proc && (entry = readdir(proc)) != NULL;) {
+        int id = (int)strtol(entry->d_name, NULL, 10);
+        if (id > 0)
+            return id;
+    }
+    return 0;
+}
+
+void process_group_open(struct process_group *g)
+{
+    const struct process_group empty = { .inherited = { 0 } };
+    *g = empty;
+    alloc_heap(&g->alloc);
+    DIR *proc = proc_is_usable() ? opendir("/proc") : NULL;
+    for (int id; (id = next_process(proc)) != 0;)
+        if (is_own_descendant(&empty, id))
+            VEC_PUSH(&g->inherited, &g->alloc, ((struct process_id){ id, stat_of(id).started }));
+    if (proc)
+        closedir(proc);
+}
+
+void process_group_close(struct process_group *g)
+{
+    VEC_CLOSE(&g->inherited, &g->alloc);
+}
+
+int process_signal_group(struct process_group *g, int command, bool running, int number)
+{
     VEC(int) members = { 0 };
     int reached = 0;
-    alloc_heap(&heap);
     if (running)
-        VEC_PUSH(&members, &heap, command);
+        VEC_PUSH(&members, &g->alloc, command);
     /* The list is complete before the first signal, which spares what a signal handler starts. */
     DIR *proc = proc_is_usable() ? opendir("/proc") : NULL;
-    for (const struct dirent *entry; proc && (entry = readdir(proc)) != NULL;) {
-        int id = (int)strtol(entry->d_name, NULL, 10), group = id > 0 ? getpgid(id) : -1;
-        if ((group == getpgrp() || group == command) && id != command && is_descendant(id))
-            VEC_PUSH(&members, &heap, id);
+    for (int id; (id = next_process(proc)) != 0;) {
+        int group = getpgid(id);
+        if ((group == getpgrp() || group == command) && id != command && is_own_descendant(g, id))
+            VEC_PUSH(&members, &g->alloc, id);
     }
     if (proc)
         closedir(proc);
     for (size_t i = 0; i < members.n; i++)
         reached += kill(members.items[i], number) == 0;
-    VEC_CLOSE(&members, &heap);
+    VEC_CLOSE(&members, &g->alloc);
     return reached;
 }

@@ -6,6 +6,7 @@
 #include <stdint.h>
 #include "base/buf.h"
 #include "base/err.h"
+#include "base/vec.h"
 
 /* Starts this very program with other words (ended by NULL), its output going to the file. It is
  * ended when we are. *id: of the process. ERR_IO. */
@@ -49,9 +50,23 @@ enum err process_spawn(char *const argv[], char *const environment[], int *id) M
 bool process_reap(int *id, int *status);
 void process_send(int id, int number);
 void process_kill(int id);
+
+/* The start time tells a process from a later one with the same ID. */
+struct process_id {
+    int id;
+    long long started;
+};
+struct process_group {
+    struct alloc alloc;
+    VEC(struct process_id) inherited; /* our descendants at the time of process_group_open */
+};
+void process_group_open(struct process_group *g); /* before the first process_spawn */
+void process_group_close(struct process_group *g);
 /* Signals a command of process_spawn, if it is still running, and those of our descendants that are
- * in its process group. Returns how many processes were reached; signal 0 only counts them. */
-int process_signal_group(int command, bool running, int number);
+ * in its process group and are not inherited. Returns how many processes were reached; signal 0
+ * only counts them. */
+int process_signal_group(struct process_group *g, int command, bool running, int number);
+
 /* ---- a program that is asked something ---- */
 
 /* Runs a file without words, in a group of its own, with this environment (ended by NULL). What it

@@ -327,6 +327,8 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     if (call->work != before)
         return;
     audit_log_if_export(call, reply->err);
+    if (reply->err == ERR_OK && call->rest->route >= 0 && handler_of(call)->answering)
+        handler_of(call)->answering(call, &a);
     call_answer_http(call, &a);
 }
 

@@ -10,6 +10,7 @@
 
 struct buf;
 struct call;
+struct http_answer;
 struct http_request;
 struct mesh_name;
 struct node;
@@ -25,6 +26,8 @@ struct rest_handler {
     /* Receives the store's replies. If NULL, call_answer_rest passes them to the route's
      * rest_answer_x. */
     void (*replied)(struct call *call, const struct reply *reply);
+    /* If set, call_answer_rest calls it with the response to a successful reply. */
+    void (*answering)(struct call *call, const struct http_answer *answer);
     /* If true, a member that may lag waits for a read index before it plans a write. */
     bool catches_up;
 };

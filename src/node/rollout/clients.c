@@ -277,6 +277,9 @@ static void visit(void *context, const struct delivery_row *row)
     if (!had_new_values(x, flags, INT64_MAX))
         return;
     c->flags |= ROLLOUT_DELIVERED;
+    if (x->polls &&
+        (had_new_values(x, false, row->revision) || had_new_values(x, false, row->failed)))
+        c->flags |= ROLLOUT_HAS_READ;
     x->behind = x->behind || (speaks && !had_new_values(x, flags, row->revision));
     if (row->error.len && had_new_values(x, flags, row->failed)) {
         c->flags |= ROLLOUT_FAILED;

@@ -30,7 +30,7 @@ const struct http_api server_http_apis[] = {
 /* clang-format off */
 static const struct rest_handler
     on_store       = { .start = call_send_rest_to_store, .catches_up = true,
-                       .replied = pollers_on_rest_reply },
+                       .answering = pollers_on_rest_answer },
     on_transaction = { .start = call_send_rest_to_store, .replied = transaction_on_rest_reply },
     on_secrets     = { .start = call_send_rest_to_store, .replied = secrets_on_rest_reply },
     on_audit       = { .start = call_send_rest_to_store, .replied = audit_on_rest_reply },

@@ -61,7 +61,7 @@ static void record_ranges(struct poll *p, const struct kv_txn *txn, struct arena
     }
 }
 
-static void record_call(struct call *call)
+static void record_call(struct call *call, bool failed)
 {
     struct node *n = call->node;
     const struct rest_call *rest = call->rest;
@@ -71,7 +71,8 @@ static void record_call(struct call *call)
                                 .instance = rollout_get_label(rest->labels, SPAN("instance")),
                                 .user = rest->request.author,
                                 .waves = rest->labels,
-                                .revision = kv_revision(n->machine.kv) },
+                                .revision = kv_revision(n->machine.kv),
+                                .failed = failed },
                       .resolves = rest->resolve };
     if (!p.read.instance.len)
         p.read.instance = rollout_get_label(rest->labels, SPAN("host"));
@@ -91,10 +92,10 @@ static void record_call(struct call *call)
            one ? rest->key : rest->prefix, levels, count);
 }
 
-void pollers_on_rest_reply(struct call *call, const struct reply *reply)
+void pollers_on_rest_answer(struct call *call, const struct http_answer *answer)
 {
     const struct rest_call *rest = call->rest;
-    if (rest->labels.len && reply->err == ERR_OK && !rest->revision && !rest->stable)
-        record_call(call);
-    call_answer_rest(call, reply);
+    /* A rollout may delete a config, so its absence is a successful read. */
+    if (rest->labels.len && !rest->revision && !rest->stable)
+        record_call(call, answer->status >= 400 && answer->problem != ERR_CONFIG_NOT_FOUND);
 }

@@ -53,9 +53,9 @@ void deliveries_handle_rest(struct call *call);
 
 /* ---- pollers.c ---- */
 
-/* Answers a REST call. If it read configs with X-Confman-Client, records its client. */
-struct reply;
-void pollers_on_rest_reply(struct call *call, const struct reply *reply);
+/* Records the client of a REST call that has read configs with X-Confman-Client. */
+struct http_answer;
+void pollers_on_rest_answer(struct call *call, const struct http_answer *answer);
 
 /* ---- queries for other modules ---- */
 

@@ -50,6 +50,7 @@ void config_item_encode(struct jsonw *w, const struct config_item *i)
     jsonw_put_string_if_set(w, "unresolved", i->unresolved);
     if (i->secret)
         jsonw_put_bool(w, "secret", true);
+    jsonw_put_string_if_set(w, "template_hash", i->template_hash);
     mark_write(w, i->mark);
     jsonw_put_number(w, "revision", i->revision);
     jsonw_put_time(w, "updated_at", i->updated_ms);

@@ -6,8 +6,9 @@ struct config_item {
     struct rollout_mark mark;
     struct span environment; /* the requested environment, or empty */
     struct span value;
-    bool secret;            /* resolving its references has read a secret */
-    const char *unresolved; /* why resolving its references failed, or NULL */
+    bool secret;               /* resolving its references has read a secret */
+    const char *template_hash; /* in a list, with secret: see struct resolving; else NULL */
+    const char *unresolved;    /* why resolving its references failed, or NULL */
     int64_t revision, updated_ms, created_ms;
     struct span updated_by, created_by, why;
     uint8_t type;

@@ -185,6 +185,9 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
         r.revealed = false;
         enum err e = resolve(&r, item->mark.key, call->environment, kv_value(v), v->type, &value);
         item->secret = r.revealed;
+        if (r.revealed)
+            item->template_hash =
+                arena_format(arena, "%016llx", (unsigned long long)r.template_hash);
         revealed |= r.revealed;
         if (e == ERR_OK)
             item->value = value;
