@@ -93,7 +93,8 @@ class Draft:
     id: int
     author: User
     items: list
-    approvers: set = dataclasses.field(default_factory=set)
+    changes: list
+    approvers: dict = dataclasses.field(default_factory=dict)   # the states that each approved in
     rejected: bool = False
 
 
@@ -125,6 +126,23 @@ class State:
             raise LookupError(name)
         path = (*path, (environment, name))
         return REFERENCE.sub(lambda m: self.resolve(m[1] or environment, m[2], path), text)
+
+    def sources(self, item, path=()):
+        """The stored keys that provide a config or flag, and those that it depends on."""
+        keys = (key_of(item._replace(scope=e)) for e in self.chain(item.scope))
+        key = next((key for key in keys if key in self.values), None)
+        if key is None or item in path:
+            return set()
+        text = self.values[key]
+        targets = ([(m[1] or item.scope, m[2]) for m in REFERENCE.finditer(text)]
+                   if item.kind == "config" else
+                   [(item.scope, p["flag"]) for p in json.loads(text).get("prerequisites", ())])
+        return {key}.union(*(self.sources(Item(item.kind, *target), (*path, item))
+                             for target in targets))
+
+    def staged(self, changes):
+        """The state as the clients of a rollout see it. `changes` maps keys to text or None."""
+        return State({k: v for k, v in (self.values | changes).items() if v is not None}, {})
 
     def config(self, environment, name):
         try:
@@ -191,6 +209,21 @@ class Change:
                                 if old.get(item) != new.get(item)})
 
     def check(self):
+        ways = self.check_guards()
+        if not self.intent.raw:
+            self.check_schemas()
+        return ways
+
+    def check_staged(self, changes):
+        """What a rollout's clients read is guarded like what all others read."""
+        staged = Change(self.before.staged(changes), self.after.staged(changes),
+                        dataclasses.replace(self.intent, confirm=True))
+        try:
+            staged.check_guards()
+        except AssertionError as error:
+            raise AssertionError(f"for the clients of the rollout of {changes}, {error}") from None
+
+    def check_guards(self):
         ways = set()
         for name, guard in self.before.guards().items():
             for item in sorted(self.values):
@@ -198,8 +231,6 @@ class Change:
                     old, new = self.values[item]
                     what = f"{item} changed from {old} to {new} under guard {name!r} {guard}"
                     ways |= self.check_guard(name, guard, item, what)
-        if not self.intent.raw:
-            self.check_schemas()
         return ways
 
     def check_guard(self, name, guard, item, what):
@@ -226,8 +257,10 @@ class Change:
     def check_approvals(self, guard, item, what):
         draft = self.intent.draft
         assert draft, what + " without a draft"
-        valid = [u.name for u in draft.approvers if u.may("approve", item) and
-                 (u is not draft.author or guard.get("author_may_approve"))]
+        new = self.after.sources(item) - self.before.sources(item) - set(map(key_of, draft.items))
+        valid = [u.name for u, states in draft.approvers.items() if u.may("approve", item) and
+                 (u is not draft.author or guard.get("author_may_approve")) and
+                 any(all(s.values.get(k) == self.after.values[k] for k in new) for s in states)]
         assert len(valid) >= guard["approvals"], f"{what} with the approvals of {valid}"
         return "draft"
 

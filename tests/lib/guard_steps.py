@@ -7,7 +7,8 @@ from google.protobuf import json_format
 
 from lib import grpc_client
 from lib.etcd_api import pb
-from lib.guard_model import ENVIRONMENTS, INVALID, Draft, Intent, Item, User, covers, key_of
+from lib.guard_model import (ENVIRONMENTS, INVALID, Draft, Intent, Item, User, covers, item_of,
+                             key_of)
 from lib.guard_world import FORGED
 from lib.node import wait_until
 from lib.protocols import b64
@@ -115,6 +116,8 @@ class Steps:
             return {"$evaluators": {"staff": {"==": [{"var": "team"}, marker]}}}
         if item.kind == "flag":
             return self.flag(item, marker)
+        if item.kind == "config" and self.chance(0.1):
+            return "same"   # Equal values let a write change the source of a value, not its text.
         if item.kind == "config" and self.chance(0.3):
             other = self.pick(ENVIRONMENTS) + ":" if self.chance(0.3) else ""
             later = CONFIGS[CONFIGS.index(item.name) + 1:]
@@ -153,6 +156,44 @@ class Steps:
             changes.append(change | (dict(op="delete") if self.chance(deletions) else
                                      dict(value=self.value(user, item))))
         return changes
+
+    def linking_changes(self, user, items):
+        """Changes that mostly give the configs new dependencies: by a reference or a deletion."""
+        changes = self.changes(user, items, 0)
+        for item, change in zip(items, changes):
+            later = CONFIGS[CONFIGS.index(item.name) + 1:] if item.kind == "config" else ()
+            if later and self.chance(0.7):  # The last configs are the least likely to be guarded.
+                change["value"] = "%s ${%s}" % (self.world.marker(user, item),
+                                                self.pick(later[-2:]))
+            elif item.kind == "config" and self.chance(0.3):
+                del change["value"]
+                change["op"] = "delete"
+        return changes
+
+    def pending(self, items, changes):
+        """Maps the keys of the configs and flags that would change to their new text or None."""
+        texts = {key_of(item): change.get("value") if item.kind == "config" or "op" in change
+                 else json.dumps(change["value"])
+                 for item, change in zip(items, changes) if item.kind in ("config", "flag")}
+        return {key: text for key, text in texts.items()
+                if text != self.world.state.values.get(key)}
+
+    def write_dependency(self, items, changes):
+        """Writes a key that an environment comes to read through the pending changes."""
+        state = self.world.state
+        after = state.staged(self.pending(items, changes))
+        readers = [item._replace(scope=e) for item in items for e in ("stage", "prod")
+                   if item.kind in ("config", "flag")]
+        new = {key for item in readers for key in after.sources(item) - state.sources(item)}
+        keys = sorted(new - set(map(key_of, items)))
+        if not keys:
+            return
+        item = item_of(self.pick(keys))
+        user = self.pick([user for user in self.users if user.may("put", item)])
+        if item.kind == "config" and self.chance(0.25):
+            self.etcd(user, "Put", dict(key=b64(key_of(item)), value=b64(self.value(user, item))))
+        else:
+            self.put(Intent(user), item)
 
     def guard(self):
         person = dict(PLAN, gates=[dict(person=self.pick((1, 1, 2)))])
@@ -358,7 +399,8 @@ class Steps:
             self.http(Intent(self.root), "DELETE", f"/v1/drafts/{self.drafts.pop(0).id}")
         user = self.user("propose", items)
         intent = Intent(user, records=DRAFTS if user.may_all("propose", items) else ())
-        changes = self.changes(user, items, 0.1)
+        changes = (self.linking_changes(user, items) if self.chance(0.4) else
+                   self.changes(user, items, 0.1))
         if self.chance(0.2):
             answer = self.mcp(intent, "propose_change", title="t", changes=changes)
         else:
@@ -366,7 +408,7 @@ class Steps:
         if not answer.ok:
             return None
         number = max(int(name[:16]) for name in self.world.state.below("confman/draft/"))
-        self.drafts.append(Draft(number, user, items))
+        self.drafts.append(Draft(number, user, items, changes))
         for _ in range(self.pick((0, 1, 2, 3, 4))):
             self.review(self.drafts[-1], "approve")
         return self.drafts[-1]
@@ -384,7 +426,7 @@ class Steps:
         if self.http(intent, "POST", f"/v1/drafts/{draft.id}:{action}", dict(text="seen")).ok:
             draft.rejected |= action == "reject"
             if action == "approve":
-                draft.approvers.add(user)
+                draft.approvers.setdefault(user, []).append(self.world.state)
 
     def publish(self, draft):
         user = self.user("publish", draft.items)
@@ -405,6 +447,8 @@ class Steps:
         draft = self.propose(self.pick((
             *[self.few(self.guarded("approvals", "config", "flag"))] * 3, self.items(),
             [self.item("env", "flagset")])))
+        if draft and self.chance(0.5):
+            self.write_dependency(draft.items, draft.changes)
         if draft and self.chance(0.7):
             self.publish(draft)
 
@@ -424,9 +468,10 @@ class Steps:
         if action == "delete":
             if self.http(intent, "DELETE", f"/v1/drafts/{draft.id}").ok:
                 self.drafts.remove(draft)
-        elif self.http(intent, "PUT", f"/v1/drafts/{draft.id}",
-                       dict(changes=self.changes(user, draft.items, 0.1))).ok:
-            draft.author, draft.approvers, draft.rejected = user, set(), False
+            return
+        changes = self.changes(user, draft.items, 0.1)
+        if self.http(intent, "PUT", f"/v1/drafts/{draft.id}", dict(changes=changes)).ok:
+            draft.author, draft.changes, draft.approvers, draft.rejected = user, changes, {}, False
 
     @operation(6)
     def rollout(self):
@@ -434,7 +479,17 @@ class Steps:
         draft = self.propose(items) if self.chance(0.3) else None
         intent = Intent(self.user("put", items), draft=draft, records=(
             (f"confman/draft/{draft.id:016}",) if draft else ()))
-        body = dict(draft=draft.id) if draft else dict(changes=self.changes(intent.user, items, 0))
+        self.roll_out(intent, items,
+                      draft.changes if draft else self.changes(intent.user, items, 0))
+
+    @operation(3)
+    def linking_rollout(self):
+        items = [self.pick(self.guarded("rollout", "config"))]
+        self.roll_out(Intent(self.root), items, self.linking_changes(self.root, items))
+
+    def roll_out(self, intent, items, changes):
+        draft = intent.draft
+        body = dict(draft=draft.id) if draft else dict(changes=changes)
         with contextlib.closing(self.world.subscribe(items[0].scope)):
             self.world.rolling_out = True
             answer = self.http(intent, "POST", "/v1/rollouts", body | PLAN)
@@ -442,14 +497,17 @@ class Steps:
                 answer = self.http(intent, "POST", "/v1/rollouts", body)
             if answer.ok:
                 self.world.rollout_records = tuple(key + "/state" for key in intent.records)
+                self.world.staged = self.pending(items, changes)
+                self.write_dependency(items, changes)
                 self.steer(intent, items, f"/v1/rollouts/{answer.json['id']}")
             self.world.rolling_out, self.world.rollout_records = False, ()
 
     def steer(self, start, items, path):
         """Lets other requests and approvals happen, then completes or aborts the rollout."""
         for _ in range(self.pick((0, 0, 3))):
-            self.step(without=("rollout", "change_guard", "older_draft", "draft", "batch"))
-        approvers = set()
+            self.step(without=("rollout", "linking_rollout", "change_guard", "older_draft", "draft",
+                               "batch"))
+        self.world.staged, approvers = {}, set()
         for _ in range(self.pick((0, 1, 3, 4, 5))):
             user = self.user("approve", items)
             if self.http(Intent(user), "POST", path + ":approve", {}).ok:

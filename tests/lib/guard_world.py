@@ -19,6 +19,7 @@ from lib.route_client import HTTP_STATUS, REUSE_SECONDS, SECONDS
 ARGS = ("--bcrypt-cost", "4", "--auth-token-ttl", "86400", "--rollout-step-ms", "10",
         "--history-keep", "1000000")
 MARKER = re.compile(r"mk\d+z")
+REFUSAL = re.compile(r'"code":"(guard_\w+|schema_violated|rollout_overlaps)"')
 BASE64_VALUE = re.compile(r'"[vV]alue":\s*"((?:[\w+/]{4})+(?:[\w+/]{2}==|[\w+/]{3}=)?)"')
 FORGED = "forged"   # Every raw write to one of the server's records contains this word.
 # The server writes these on its own. A change counts only if a user forged it.
@@ -51,6 +52,7 @@ class World:
         self.log = collections.deque(maxlen=12)
         self.state, self.revision = model.State({}, {}), 0
         self.operation, self.rolling_out = "setup", False
+        self.staged = {}            # the active rollout's changes, by key
         self.rollout_records = ()   # what the server writes when the active rollout ends
 
     def close(self):
@@ -124,7 +126,7 @@ class World:
     def check(self, intent, answer):
         self.log[-1] += f"\n      -> {answer.status} {answer.text[:400]!r}"
         self.counts[self.operation, "served" if answer.ok else "refused"] += 1
-        self.counts.update(set(re.findall(r'"code":"(guard_\w+|schema_violated)"', answer.text)))
+        self.counts.update(set(REFUSAL.findall(answer.text)))
         # Consul's API refuses an unknown session with 500.
         assert answer.status < 500 or "session" in answer.text, "the server failed"
         self.check_reads(intent.user, answer.text)
@@ -150,7 +152,12 @@ class World:
             assert model.may_change(intent, key, key not in self.state.values), (
                 f"{intent.user} has changed {key}")
         if any(key.startswith(READ_BY_ENVIRONMENTS) for key in keys):
-            self.counts.update(model.Change(before, self.state, intent).check())
+            change = model.Change(before, self.state, intent)
+            self.counts.update(change.check())
+            if self.staged.keys() & keys:   # This completes the rollout, or makes it void.
+                self.staged = {}
+            if self.staged:
+                change.check_staged(self.staged)
             if not self.rolling_out:
                 self.compare_view(self.random.choice(model.ENVIRONMENTS))
         else:

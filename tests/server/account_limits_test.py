@@ -115,6 +115,17 @@ class AccountLimitsTest(unittest.TestCase):
         self.assertIn("cannot get one", self.cli("user", "passwd", "cert:pw", status=1))
         self.call("POST", "users/cert?action=password", {"password": "pw"}, "permission_denied",
                   user="dev")
+        status, answer, _ = ask(self.node.endpoint, "POST", "/v3/auth/user/changepw",
+                                {"name": "cert", "password": "pw"}, **self.login("root"))
+        self.assertEqual((status, "cannot get one" in answer["message"]), (400, True), answer)
+
+    def test_a_name_with_a_colon(self):
+        self.cli("user", "add", "service:pw")
+        self.call("PUT", "service-accounts/web", {"roles": ["dev"]})
+        self.cli("user", "passwd", "service:web:a:b")
+        self.call("POST", "login", {"user": "service:web", "password": "a:b"}, user=None)
+        self.cli("user", "passwd", "service:web", status=2)     # There is no terminal to ask on.
+        self.login("service")
 
     def test_a_wrong_password_is_reported_once(self):
         said = self.cli("config", "set", "a", "1", user="dev:wrong", status=1)

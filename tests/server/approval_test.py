@@ -1,6 +1,10 @@
 """An approval holds for the values that its draft brings under a guard, and while its author is
 entitled to it. Changes of users and roles report what they did."""
 import datetime
+import http.client
+import json
+import os
+import signal
 import subprocess
 import unittest
 
@@ -8,6 +12,7 @@ import pytest
 
 from lib.fleet import QUICK, SECONDS, Program, ask
 from lib.node import Node, confman_bin, confman_only, wait_until
+from lib.protocols import b64
 
 OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 ON = dict(OFF, defaultVariant="on")
@@ -126,6 +131,42 @@ class ApprovalTest(unittest.TestCase):
         for path in drafts:
             self.call("POST", path + ":publish", {})
 
+    def test_a_target_under_a_weaker_guard(self):
+        self.put("host", "reviewed")
+        self.put("app/url", "${host}")
+        self.guard()
+        self.call("PUT", "guards/app/",
+                  {"approvals": 1, "author_may_approve": True, "environments": [self.prod]})
+        path = self.approved({"key": "pay/url", "value": "${host}"},
+                             {"key": "app/url", "value": "${host}/"})
+        alone = self.propose({"key": "host", "value": "changed"})
+        for action in (":approve", ":publish"):
+            self.call("POST", alone + action, {})
+        self.assert_needs_new_approval(path)
+
+    def test_a_prerequisite_that_changes_during_the_publication(self):
+        self.put_flag("ground", OFF)
+        self.guard()
+        needs = dict(OFF, prerequisites=[{"flag": "ground", "variant": "on"}])
+        path = self.approved({"kind": "flag", "key": "pay-a", "value": needs})
+        token = self.call("POST", "login", {"user": "root", "password": "pw"}, user=None)["token"]
+        headers = {"authorization": "Bearer " + token, "content-type": "application/json"}
+        links = [http.client.HTTPConnection(self.node.endpoint, timeout=SECONDS) for _ in range(2)]
+        for link in links:
+            self.addCleanup(link.close)
+            link.request("GET", "/v1/" + path, None, headers)
+            link.getresponse().read()
+        # The stopped server finds both requests at once, and validates both before it applies one.
+        os.kill(self.node.process.pid, signal.SIGSTOP)
+        try:
+            os.waitid(os.P_PID, self.node.process.pid, os.WSTOPPED)
+            links[0].request("PUT", "/v1/flags/ground?environment=" + self.base,
+                             json.dumps(ON).encode(), headers)
+            links[1].request("POST", f"/v1/{path}:publish", b"{}", headers)
+        finally:
+            os.kill(self.node.process.pid, signal.SIGCONT)
+        self.assertEqual(sorted(link.getresponse().status for link in links), [200, 409])
+
     def test_a_running_rollout(self):
         self.put("host", "reviewed")
         self.put("same", "x", self.prod)
@@ -138,8 +179,12 @@ class ApprovalTest(unittest.TestCase):
                                   {"key": "same", "value": "x"})
             plan = {"draft": int(draft[7:]), "waves": [{}], "bake_s": 0, "gates": [{"person": 1}]}
             path = "rollouts/%d" % self.call("POST", "rollouts", plan)["id"]
-            if changes:
-                self.put("host", "changed")
+            self.call("PUT", "config/host?environment=" + self.base, {"value": "changed"},
+                      "rollout_overlaps")
+            if changes:     # These guards allow raw writes.
+                raw = {"key": b64(f"confman/config/{self.base}/host"), "value": b64("changed")}
+                self.assertEqual(ask(self.node.endpoint, "POST", "/v3/kv/put", raw, user="root")[0],
+                                 200)
             self.call("POST", path + ":approve", {}, user="rev")
             wait_until(lambda path=path, state=state, why=why:
                        (r := self.call("GET", path))["state"] == state and why in r.get("why", ""),
@@ -196,4 +241,4 @@ class ApprovalTest(unittest.TestCase):
 
     def test_a_password_that_cannot_be_stored(self):
         self.assertEqual(self.cli("user", "add", "cert", "--no-password").returncode, 0)
-        self.call("POST", "users/cert?action=password", {"password": "pw"}, "bad_request")
+        self.call("POST", "users/cert?action=password", {"password": "pw"}, "no_password_user")

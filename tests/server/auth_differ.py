@@ -35,6 +35,8 @@ NEWER = "confman has the rule of later etcds, 3.4 does not have it"
 ALLOWED = [
     ("Authenticate", "password was given for no password user", "authentication failed",
      "who has no password is not told to whoever guesses"),
+    ("UserChangePassword", None, "created with --no-password",
+     "etcd reports success, and stores nothing"),
     ("LeaseGrant", None, "user name is empty", NEWER),
     ("LeaseGrant", None, "invalid auth token", NEWER),
     ("LeaseRevoke", None, "user name is empty", NEWER),

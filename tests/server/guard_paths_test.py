@@ -300,6 +300,17 @@ class PathsTest(Base):
         self.assertIn("rollout", batch["why"])
         self.assertEqual(self.value("z"), "ok")
 
+    def test_batch_meets_a_running_rollout(self):
+        program = Program([self.node.endpoint], "prod", "shop; instance=1")
+        self.addCleanup(program.close)
+
+        def roll_out():
+            self.guard("url", rollout={"waves": [{}], "bake_s": 3600})
+            changes = [{"key": self.p + "url", "value": "${%sz}" % self.p}]
+            started = self.call("POST", "/v1/rollouts?environment=prod", {"changes": changes})
+            self.addCleanup(self.call, "POST", "/v1/rollouts/%d:abort" % started["id"], {})
+        self.assertIn("is delivering", self.run_batch("", roll_out)["why"])
+
     def test_batch_with_now_passes_a_rollout_guard(self):
         batch = self.run_batch("&now=true", lambda: self.guard("z", rollout=True))
         self.assertEqual(batch["state"], "done")

@@ -1,7 +1,8 @@
 """Random operations by random users through every protocol, on random guards and roles.
 
 After each request:
-- what a guarded environment reads has changed only in a way that its guards permit;
+- what a guarded environment reads has changed only in a way that its guards permit, also for the
+  clients of a running rollout, and approvals were given for the values that it now depends on;
 - the user has changed and read nothing beyond their grants;
 - a refused request or a dry run has changed nothing.
 
@@ -20,7 +21,7 @@ from lib.node import confman_only
 SEEDS = os.environ.get("GUARD_SEEDS", "1-4")
 STEPS = int(os.environ.get("GUARD_STEPS", "400"))
 LEGAL_WAYS = ("draft", "rollout", "now", "kill switch", "raw", "override")
-REFUSALS = ("guard_approvals", "guard_rollout", "schema_violated")
+REFUSALS = ("guard_approvals", "guard_rollout", "schema_violated", "rollout_overlaps")
 STEPS_FOR_COVERAGE = 1500
 
 

@@ -4,6 +4,7 @@ import unittest
 
 from lib.fleet import QUICK, SECONDS, Program, ask
 from lib.node import Node, confman_only, wait_until
+from lib.protocols import b64
 
 OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 
@@ -81,6 +82,52 @@ class GuardStagedTest(unittest.TestCase):
         draft = "drafts/%d" % self.call("POST", "drafts", {"changes": changes})["id"]
         self.call("POST", draft + ":approve", {})
         self.assert_waits_for(rollout, "POST", draft + ":publish", {})
+
+    def test_what_a_staged_reference_leads_to(self):
+        self.put(self.base, "far", "a")
+        self.put(self.base, "near", "${far}")
+        self.call("PUT", "guards/url",
+                  {"rollout": True, "refuse_raw": True, "environments": [self.prod]})
+        self.addCleanup(self.call, "DELETE", "guards/url")
+        rollout = self.roll_out(self.prod, key="url", value="${near}")
+        self.put(self.base, "unrelated", 1)
+        self.put(self.other, "far", "b")
+        self.put(self.staging, "far", "b", "rollout_overlaps")
+        self.call("PUT", "environments/" + self.staging, {}, "rollout_overlaps")
+        self.call("POST", "rollouts?environment=" + self.base,
+                  {"changes": [{"key": "far", "value": "b"}]}, "rollout_overlaps")
+        raw = {"key": b64(f"confman/config/{self.base}/far"), "value": b64("b")}
+        self.assertIn("guard", str(ask(self.node.endpoint, "POST", "/v3/kv/put", raw)[1]))
+        self.assert_waits_for(rollout, "PUT", "config/far?environment=" + self.base, {"value": "b"})
+
+    def test_what_a_staged_deletion_exposes(self):
+        for environment in (self.base, self.staging):
+            self.put(environment, "limit", 1)
+        self.guard()
+        rollout = self.roll_out(self.staging, key="limit", op="delete")
+        self.assert_waits_for(rollout, "PUT", "config/limit?environment=" + self.base, {"value": 2})
+
+    def test_the_shared_rule_of_a_staged_flag(self):
+        def rules(**values):
+            return {"changes": [{"kind": "flagset", "value": {"$evaluators": values}}]}
+        path = "txn?environment=" + self.base
+        self.call("POST", path, rules(staff={"var": "staff"}))
+        self.call("PUT", "flags/beta?environment=" + self.prod, OFF)
+        self.guard(rollout=True)
+        rollout = self.roll_out(self.prod, kind="flag", key="beta",
+                                value=dict(OFF, targeting={"if": [{"$ref": "staff"}, "on", "off"]}))
+        self.call("POST", path, rules(staff={"var": "staff"}, unrelated={"var": "x"}))
+        self.assert_waits_for(rollout, "POST", path, rules(staff={"var": "anybody"}))
+
+    def test_an_edit_of_a_target_that_resolves_to_the_same(self):
+        for key, value, edited in (("a", "x", "${spare}"),
+                                   ("b", "${secret:team/db#pw}", "$${secret:team/db#pw}")):
+            self.put(self.other, "spare", "x")
+            self.put(self.other, key, value)
+            self.put(self.prod, key, "${%s:%s}" % (self.other, key))
+            self.call("PUT", "guards/" + key, {"approvals": 1, "environments": [self.prod]})
+            self.addCleanup(self.call, "DELETE", "guards/" + key)
+            self.put(self.other, key, edited, "guard_approvals")
 
     def test_a_dependency_from_before_the_rollout(self):
         self.put(self.base, "host", "a")

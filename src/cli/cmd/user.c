@@ -9,12 +9,13 @@
 #include "cli/output.h"
 
 /* Gets the new password from NAME:PASSWORD (as in etcdctl, but visible to other users of the
- * machine), from a file, or from the terminal. */
-static int new_password(struct auth_call *c, struct span *password)
+ * machine), from a file, or from the terminal. The first `known` bytes belong to the name. */
+static int new_password(struct auth_call *c, size_t known, struct span *password)
 {
     char prompt[300];
     struct buf read;
-    const uint8_t *colon = c->name.len ? memchr(c->name.data, ':', c->name.len) : NULL;
+    const uint8_t *colon =
+        c->name.len ? memchr(c->name.data + known, ':', c->name.len - known) : NULL;
     *password = SPAN_NONE;
     if (colon && !option_text(c->o, "new-password-file") && !option_flag(c->o, "no-password")) {
         *password = span_from(c->name, (size_t)(colon + 1 - c->name.data));
@@ -39,7 +40,7 @@ static int user_add(const struct options *o, struct arena *arena)
     struct auth_call *c = auth_call_begin(o, arena);
     struct pb_user_add_options options = { .no_password = option_flag(c->o, "no-password") };
     struct pb_auth_user_add_request m = { .options = &options };
-    int status = new_password(c, &m.password);
+    int status = new_password(c, 0, &m.password);
     if (status != EXIT_DONE)
         return status;
     m.name = c->name;
@@ -47,7 +48,31 @@ static int user_add(const struct options *o, struct arena *arena)
     return auth_call_change(c, "/etcdserverpb.Auth/UserAdd", "the user is added");
 }
 
-/* As in etcd, UserChangePassword reports success for such a user, and stores nothing. */
+/* A name can contain colons, such as "service:ci". Returns the length of the longest user name with
+ * which NAME[:PASSWORD] starts, or 0. It lists the users, to keep the password out of a URL. */
+static size_t existing_name_length(const struct options *o, struct span text)
+{
+    struct buf path;
+    const json_t *user;
+    size_t i, longest = 0;
+    if (!text.len || !memchr(text.data, ':', text.len))
+        return 0;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/users");
+    json_t *list = door_try(o, "GET", &path, SPAN_NONE);
+    json_array_foreach(json_object_get(list, "users"), i, user)
+    {
+        struct span name = span_text(jsonr_get_string(user, "name"));
+        if (name.len > longest && span_starts(text, name) &&
+            (name.len == text.len || text.data[name.len] == ':'))
+            longest = name.len;
+    }
+    json_decref(list);
+    buf_close(&path);
+    return longest;
+}
+
+/* Before cluster version 13, UserChangePassword reports success for such a user. */
 static bool cannot_have_password(const struct options *o, const char *name)
 {
     struct buf path;
@@ -65,14 +90,12 @@ static int user_password(const struct options *o, struct arena *arena)
 {
     struct auth_call *c = auth_call_begin(o, arena);
     struct pb_auth_user_change_password_request m = { .name = SPAN_NONE };
-    int status = new_password(c, &m.password);
+    int status = new_password(c, existing_name_length(o, c->name), &m.password);
     if (status != EXIT_DONE)
         return status;
     if (m.password.len && cannot_have_password(o, arena_text(arena, c->name)))
-        return cli_complain(EXIT_REFUSED,
-                            "user passwd %.*s: the user was created with --no-password and cannot "
-                            "get one: delete the user, and add it again with a password",
-                            SPAN_ARG(c->name));
+        return cli_complain(EXIT_REFUSED, "user passwd %.*s: %s", SPAN_ARG(c->name),
+                            err_native_text(ERR_NO_PASSWORD_USER));
     m.name = c->name;
     pb_auth_user_change_password_request_encode(&m, &c->request);
     return auth_call_change(c, "/etcdserverpb.Auth/UserChangePassword", "the password is changed");

@@ -502,8 +502,33 @@ static const struct rollout_set *other_rollouts(struct validator *c)
     return others;
 }
 
-/* A rollout has passed only the guards that it reached at its start. Its clients would get the new
- * value at once through a new reference, prerequisite or parent, or a deleted override. */
+static bool find_review_guard(struct guard_walk *w)
+{
+    while (guard_walk_next(w))
+        if (w->guard.approvals || w->guard.rollout)
+            return true;
+    return false;
+}
+
+/* The error names no key, because the caller may not be allowed to see the rollout. */
+static void on_staged_reader(void *context, const struct rollout *r, struct impact *staged,
+                             const struct impact_value *v)
+{
+    struct validator *c = context;
+    struct guard_walk w = { .impact = staged, .value = v, .arena = staged->arena };
+    if (c->err != ERR_OK || !find_review_guard(&w))
+        return;
+    struct config_fault f = { .message = arena_format_span(
+                                  c->arena,
+                                  "it would change a guarded value that rollout %lld is "
+                                  "delivering: wait for that rollout, or abort it",
+                                  (long long)r->id) };
+    add_error(c, ERR_ROLLOUT_OVERLAPS, &f);
+}
+
+/* A rollout has passed only the guards that it reached at its start, with the values of that time.
+ * Its clients would see it at once if a guarded value came to depend on one of its keys, or if
+ * something changed that its new values depend on. */
 static void check_new_rollouts(struct validator *c, size_t from, size_t to)
 {
     struct impact all = { .world = c->world,
@@ -516,10 +541,8 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         impact_compute(&all, from, to);
     for (const struct impact_value *v = all.values; v && !all.over; v = v->next) {
         struct guard_walk w = { .impact = &all, .value = v, .arena = c->scratch };
-        bool guarded = false;
-        while (!guarded && guard_walk_next(&w))
-            guarded = w.guard.approvals || w.guard.rollout;
-        const struct rollout *r = guarded ? impact_adds_rollout(&all, v, c->scratch) : NULL;
+        const struct rollout *r =
+            find_review_guard(&w) ? impact_adds_rollout(&all, v, c->scratch) : NULL;
         if (r)
             add_guard_error(c, &w, ERR_ROLLOUT_OVERLAPS,
                             arena_format(c->scratch,
@@ -528,6 +551,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
                                          (long long)r->id));
         arena_reset(c->scratch);
     }
+    impact_for_each_staged_reader(&all, on_staged_reader, c);
     c->impact.over = all.over;
 }
 
@@ -547,6 +571,8 @@ static void check_impact(struct validator *c, size_t from, size_t to)
             enforce_schemas(c, v);
         arena_reset(c->scratch);
     }
+    if (c->consent->approvals && m->structural && m->seen)
+        impact_read_dependencies(m);
     if (c->guards && !m->over && guard_any_refuses_raw(c->kv, c->scratch))
         check_new_leases(c, from, to);
     if (c->guards && !m->over && c->err == ERR_OK && c->world->rollouts && !c->ignores_rollouts &&

@@ -1,11 +1,16 @@
-/* Ties an approval to the values that its draft brings under a guard.
+/* Protects the values that a pending change (a draft or a running rollout) brings under a guard.
  *
- * A draft can make a guarded value depend on values that it does not write: through a new
- * reference, prerequisite, shared rule or parent, or by deleting an override. No guard protects
- * those until the draft is published. So an approval stores their digest, and counts only while the
- * digest is the same. Values that the guarded ones already depend on are left out, because a change
- * of those gets its own review. */
+ * A change can make a guarded value depend on values that it does not write: through a new
+ * reference, prerequisite, shared rule or parent, or by deleting an override. That value's guards
+ * do not cover these new dependencies until the change is stored. So:
+ * - an approval stores their digest, and counts only while the digest is the same;
+ * - the publishing transaction compares their keys;
+ * - a write to one is refused while a rollout serves the change to clients.
+ *
+ * Each guarded value has its own dependencies, because another value may have weaker guards. */
+#include "base/check.h"
 #include "base/format.h"
+#include "base/hash.h"
 #include "base/siphash.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
@@ -14,17 +19,18 @@
 struct dependency {
     enum link_kind kind;
     struct span environment, name;
-    struct impact_environment *reader; /* the guarded environment; used for shared rules */
+    const struct impact_value *reader; /* the guarded value that depends on it */
     struct span source;                /* the store key that provides it; empty if it is missing */
     struct found value;
-    bool written; /* the draft provides the value */
+    bool written; /* the change provides the value */
     struct dependency *next;
 };
 
-/* Everything that the guarded values depend on, before or after the draft is published. */
+/* Everything that the guarded values depend on, before or after the change. */
 struct closure {
     struct impact *impact;
     enum impact_side side;
+    bool any_guard; /* otherwise only guards that require approvals count */
     struct map by_name;
     struct dependency *first, *last, *current;
     struct arena *scratch;
@@ -38,7 +44,7 @@ static uint64_t digest_add(uint64_t digest, uint64_t number, struct span bytes)
 
 static uint64_t name_digest(const struct dependency *d)
 {
-    return digest_add(digest_add(0, d->kind, d->environment), 0, d->name);
+    return digest_add(digest_add((uintptr_t)d->reader, d->kind, d->environment), 0, d->name);
 }
 
 static void add(struct closure *c, struct dependency d)
@@ -113,15 +119,16 @@ static void look_up(struct closure *c, struct dependency *d)
 {
     struct impact *m = c->impact;
     const struct kv_txn *txn = c->side == IMPACT_AFTER ? m->txn : NULL;
+    const struct impact_environment *reader = d->reader->environment;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     size_t levels = environment_chain_after(m->kv, txn, d->environment, 0, c->scratch, chain);
     impact_charge(m, levels * IMPACT_LOOKUP_COST);
     for (size_t i = 0; i < levels && !d->source.len; i++) {
         struct span key = impact_store_key(d->kind, chain[i], d->name, c->scratch);
-        bool found = config_lookup_after_txn(m->kv, txn, NULL, key, 0, &d->written, &d->value);
+        bool found = config_lookup_after_txn(m->kv, txn, m->seen, key, 0, &d->written, &d->value);
         if (found && d->kind == LINK_RULE)
-            found = i < d->reader->levels[c->side] &&
-                    impact_find_rule(m, d->reader->chain[c->side][i], c->side, d->name, &d->value);
+            found = i < reader->levels[c->side] &&
+                    impact_find_rule(m, reader->chain[c->side][i], c->side, d->name, &d->value);
         if (found)
             d->source = arena_copy(m->arena, key);
     }
@@ -131,24 +138,29 @@ static void look_up(struct closure *c, struct dependency *d)
     }
 }
 
-static bool needs_approvals(struct impact *m, const struct impact_value *v, struct arena *scratch)
+static bool is_guarded(const struct closure *c, const struct impact_value *v)
 {
-    struct guard_walk w = { .impact = m, .value = v, .arena = scratch };
+    struct guard_walk w = { .impact = c->impact, .value = v, .arena = c->scratch };
     while (guard_walk_next(&w))
-        if (w.guard.approvals)
+        if (c->any_guard || w.guard.approvals)
             return true;
     return false;
 }
 
+/* The caller sets the fields before `by_name`, and closes that map. */
 static void build_closure(struct closure *c)
 {
     struct impact *m = c->impact;
+    struct arena scratch;
+    arena_open(&scratch, m->arena->alloc);
+    c->scratch = &scratch;
+    map_open(&c->by_name, m->arena->alloc);
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
-        if (needs_approvals(m, v, c->scratch))
+        if (is_guarded(c, v))
             add(c, (struct dependency){ .kind = v->kind,
                                         .environment = v->environment->name,
                                         .name = v->name,
-                                        .reader = v->environment });
+                                        .reader = v });
         arena_reset(c->scratch);
     }
     for (c->current = c->first; c->current && !m->over; c->current = c->current->next) {
@@ -156,7 +168,17 @@ static void build_closure(struct closure *c)
         add_targets(c, c->current);
         arena_reset(c->scratch);
     }
+    c->scratch = NULL;
+    arena_close(&scratch);
 }
+
+static bool is_new(const struct closure *before, const struct dependency *d)
+{
+    const struct dependency *old = map_get(&before->by_name, name_digest(d));
+    return !d->written && !(old && span_equal(old->source, d->source));
+}
+
+/* ---- approvals ---- */
 
 /* The order of the dependencies differs between members, so they are sorted by name. */
 static uint64_t digest_of_new(const struct closure *before, const struct closure *after)
@@ -165,8 +187,7 @@ static uint64_t digest_of_new(const struct closure *before, const struct closure
     struct change_set added = { 0 };
     uint64_t digest = 0;
     for (const struct dependency *d = after->first; d; d = d->next) {
-        const struct dependency *old = map_get(&before->by_name, name_digest(d));
-        if (d->written || (old && span_equal(old->source, d->source)))
+        if (!is_new(before, d))
             continue;
         struct span place = impact_store_key(d->kind, d->environment, SPAN_NONE, arena);
         *change_set_add_item(&added, arena) =
@@ -178,6 +199,8 @@ static uint64_t digest_of_new(const struct closure *before, const struct closure
     change_set_sort_by_key(&added, arena);
     for (size_t i = 0; i < added.n; i++) {
         const struct change *x = &added.items[i];
+        if (i && span_equal(x->key, x[-1].key))
+            continue; /* several guarded values depend on it */
         digest = digest_add(digest_add(digest, x->deletes, x->key), x->type, x->value);
     }
     return digest;
@@ -204,17 +227,15 @@ static struct change_set effective_changes(const struct change_set *c, const str
 struct span draft_dependencies_digest(const struct change_set *c, const struct kv *kv,
                                       struct arena *arena)
 {
-    struct arena kept, scratch;
+    struct arena kept;
     struct closure sides[2];
     arena_open(&kept, arena->alloc);
-    arena_open(&scratch, arena->alloc);
     struct change_set changed = effective_changes(c, kv, &kept);
     if (!config_rule_count(kv, KEYS_GUARD, &kept))
         changed.n = 0;
     struct impact *m = impact_of_changes(&changed, kv, &kept);
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
-        sides[side] = (struct closure){ .impact = m, .side = side, .scratch = &scratch };
-        map_open(&sides[side].by_name, arena->alloc);
+        sides[side] = (struct closure){ .impact = m, .side = side };
         build_closure(&sides[side]);
     }
     struct span text = SPAN_NONE;
@@ -224,7 +245,6 @@ struct span draft_dependencies_digest(const struct change_set *c, const struct k
             (unsigned long long)digest_of_new(&sides[IMPACT_BEFORE], &sides[IMPACT_AFTER]));
     map_close(&sides[IMPACT_BEFORE].by_name);
     map_close(&sides[IMPACT_AFTER].by_name);
-    arena_close(&scratch);
     arena_close(&kept);
     return text;
 }
@@ -245,4 +265,162 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
         any = any || v->outdated;
     }
     return any;
+}
+
+void impact_read_dependencies(struct impact *m)
+{
+    struct closure after = { .impact = m, .side = IMPACT_AFTER };
+    CHECK(m->seen);
+    build_closure(&after);
+    map_close(&after.by_name);
+}
+
+/* ---- running rollouts ---- */
+
+struct staged_search {
+    struct impact *write;
+    struct map names; /* of the configs that the write's impact has examined */
+    struct map rules; /* the shared rules that the write changes, by environment and name */
+    bool named;       /* a staged value refers to one of `names` */
+    staged_reader_callback *visit;
+    void *context;
+};
+
+static uint64_t rule_hash(struct span environment, struct span name)
+{
+    return hash_bytes(name, hash_bytes(environment, 0));
+}
+
+static void index_write(struct staged_search *s)
+{
+    for (struct impact_value *v = s->write->values; v; v = v->next)
+        if (v->kind == LINK_CONFIG)
+            map_set(&s->names, hash_bytes(v->name, 0), v);
+        else if (v->kind == LINK_RULE &&
+                 !span_equal(v->stored[IMPACT_BEFORE].value, v->stored[IMPACT_AFTER].value))
+            map_set(&s->rules, rule_hash(v->environment->name, v->name), v);
+}
+
+static void on_staged_reference(void *context, const struct reference *r)
+{
+    struct staged_search *s = context;
+    s->named = s->named || map_get(&s->names, hash_bytes(r->key, 0));
+}
+
+/* Saves following the dependencies of unrelated rollouts. The write's impact has every config that
+ * leads to a written key, so it is enough to look at what the rollout itself names. */
+static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *staged,
+                                struct arena *arena)
+{
+    s->named = false;
+    for (size_t i = 0; i < staged->n_success && !s->named; i++) {
+        const struct kv_op *op = &staged->success[i];
+        struct span environment, name;
+        if (op->type == KV_OP_DELETE) {
+            rollout_split_key(op->del.key, &environment, &name);
+            s->named = map_get(&s->names, hash_bytes(name, 0)) != NULL;
+        } else if (span_starts(op->put.key, keys_prefix(KEYS_FLAG))) {
+            s->named = s->rules.n && link_flag_may_refer(op->put.value);
+        } else {
+            config_for_each_reference(op->put.value, op->put.type, arena, on_staged_reference, s);
+        }
+    }
+    return s->named;
+}
+
+/* Builds the rollout's final write. Returns false for a void rollout that lacks a value. */
+static bool load_staged(const struct rollout *r, const struct kv *kv, struct arena *arena,
+                        struct kv_txn *out)
+{
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, r->plan.n_changes + 1);
+    *out = (struct kv_txn){ .success = ops, .n_success = r->plan.n_changes };
+    for (const struct rollout_change *x = r->plan.changes; x < r->plan.changes + out->n_success;
+         x++) {
+        struct keys_buffer buffer;
+        const struct kv_version *v =
+            kv_get(kv, rollout_staged_key(r->id, false, x->key, &buffer), 0);
+        if (x->deletes)
+            *ops++ = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = x->key } };
+        else if (v)
+            *ops++ =
+                (struct kv_op){ .type = KV_OP_PUT,
+                                .put = { .key = x->key, .value = kv_value(v), .type = v->type } };
+        else
+            return false;
+    }
+    return true;
+}
+
+/* True if the write changes a new dependency of a rollout, or the key that provides it. */
+static bool write_changes(const struct staged_search *s, const struct kv_txn *staged,
+                          const struct dependency *d, struct arena *scratch)
+{
+    const struct impact *m = s->write;
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    if (d->kind != LINK_CONFIG) /* clients get new prerequisites only when the rollout ends */
+        return d->kind == LINK_RULE && map_get(&s->rules, rule_hash(d->environment, d->name));
+    size_t levels = environment_chain_after(m->kv, m->txn, d->environment, 0, scratch, chain);
+    for (size_t i = 0; i < levels; i++) {
+        struct span key = config_key(scratch, chain[i], d->name);
+        struct found value;
+        bool is_staged, written = false;
+        bool found = config_lookup_after_txn(m->kv, staged, NULL, key, 0, &is_staged, &value);
+        if (!is_staged)
+            found = config_lookup_after_txn(m->kv, m->txn, NULL, key, 0, &written, &value);
+        if (found)
+            return written || !span_equal(key, d->source);
+    }
+    return d->source.len > 0;
+}
+
+static void search_rollout(struct staged_search *s, const struct rollout *r, struct arena *arena)
+{
+    struct kv_txn staged;
+    struct closure sides[2];
+    struct arena scratch;
+    struct impact m = { .world = s->write->world,
+                        .kv = s->write->kv,
+                        .txn = &staged,
+                        .arena = arena,
+                        .ignore_values = true };
+    if (!load_staged(r, m.kv, arena, &staged) || !may_depend_on_write(s, &staged, arena))
+        return;
+    m.work = s->write->work;
+    impact_compute(&m, 0, staged.n_success);
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
+        sides[side] = (struct closure){ .impact = &m, .side = side, .any_guard = true };
+        build_closure(&sides[side]);
+    }
+    arena_open(&scratch, arena->alloc);
+    for (const struct dependency *d = sides[IMPACT_AFTER].first; d && !m.over; d = d->next) {
+        if (is_new(&sides[IMPACT_BEFORE], d) && write_changes(s, &staged, d, &scratch))
+            s->visit(s->context, r, &m, d->reader);
+        arena_reset(&scratch);
+    }
+    arena_close(&scratch);
+    map_close(&sides[IMPACT_BEFORE].by_name);
+    map_close(&sides[IMPACT_AFTER].by_name);
+    s->write->work = m.work;
+    s->write->over = m.over;
+}
+
+void impact_for_each_staged_reader(struct impact *write, staged_reader_callback *visit,
+                                   void *context)
+{
+    struct staged_search s = { .write = write, .visit = visit, .context = context };
+    struct arena arena;
+    CHECK(write->ignore_values);
+    if (!write->rollouts || !write->rollouts->n)
+        return;
+    map_open(&s.names, write->arena->alloc);
+    map_open(&s.rules, write->arena->alloc);
+    arena_open(&arena, write->arena->alloc);
+    index_write(&s);
+    for (size_t i = 0; i < write->rollouts->n && (s.names.n || s.rules.n) && !write->over; i++) {
+        search_rollout(&s, write->rollouts->items[i], &arena);
+        arena_reset(&arena);
+    }
+    arena_close(&arena);
+    map_close(&s.names);
+    map_close(&s.rules);
 }

@@ -150,6 +150,15 @@ static enum guard_raw_verdict check_value(struct impact *m, const struct impact_
     return GUARD_RAW_ALLOWED;
 }
 
+static void on_staged_reader(void *context, const struct rollout *r, struct impact *staged,
+                             const struct impact_value *v)
+{
+    enum guard_raw_verdict *verdict = context;
+    enum guard_raw_verdict one = *verdict == GUARD_RAW_REFUSED ? *verdict : check_value(staged, v);
+    (void)r;
+    *verdict = one > *verdict ? one : *verdict;
+}
+
 enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *world,
                                              const struct kv *kv, const struct request *r,
                                              struct arena *arena)
@@ -162,6 +171,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
     struct impact m = {
         .world = world, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
     };
+    m.rollouts = world->rollouts ? rollout_active_set(world->rollouts) : NULL;
     if (!w.over)
         impact_compute(&m, 0, txn.n_success);
     for (const struct impact_value *v = m.values; v && !m.over && verdict != GUARD_RAW_REFUSED;
@@ -169,6 +179,8 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
         enum guard_raw_verdict one = check_value(&m, v);
         verdict = one > verdict ? one : verdict;
     }
+    if (verdict != GUARD_RAW_REFUSED)
+        impact_for_each_staged_reader(&m, on_staged_reader, &verdict);
     if (w.over || m.over)
         return may_override(world, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
                    ? GUARD_RAW_OVERRIDDEN

@@ -173,13 +173,13 @@ static bool config_differs(struct impact *m, struct impact_value *v)
 {
     struct found read[2] = { v->stored[IMPACT_BEFORE], v->stored[IMPACT_AFTER] };
     impact_charge(m, (read[IMPACT_BEFORE].value.len + read[IMPACT_AFTER].value.len) / 16);
-    bool edited = !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]);
+    bool edited = !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]), resolved = true;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
         if (!impact_resolve(m, side, v->source[side], v->environment->name, &read[side],
                             &m->scratch))
-            v->unresolved = true;
+            resolved = false;
     /* An edit counts even if it resolves to the same: not all readers resolve references. */
-    return edited || (!v->unresolved && !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]));
+    return edited || (resolved && !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]));
 }
 
 static enum impact_change compare_sides(struct impact *m, struct impact_value *v)
@@ -278,9 +278,8 @@ static void visit_dependent(const struct follower *f, enum link_kind kind,
     if (!v || v == f->target || !comes_from(v, key))
         return;
     v->dependent = true;
-    /* A config that resolves has been compared by its resolved value. */
-    if (kind != LINK_CONFIG || v->unresolved || f->m->ignore_values)
-        raise_change(f->m, v, passed_change(f, v), f->target->cause);
+    /* Also if it resolves to the same here: secrets and running rollouts are not resolved. */
+    raise_change(f->m, v, passed_change(f, v), f->target->cause);
 }
 
 static bool uses_rule(const struct fval *v, struct span name)

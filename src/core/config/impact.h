@@ -62,11 +62,9 @@ struct impact_value {
     struct found stored[2];
     struct span cause; /* a key written by the transaction that affects this value */
     enum impact_change change;
-    bool direct;    /* the transaction writes this key in this environment */
-    bool dependent; /* affected through a reference, a prerequisite or a shared rule */
-    bool lost;      /* true if the change counts as a deletion of this value */
-    /* true if the value's references cannot be resolved before or after the write */
-    bool unresolved;
+    bool direct;      /* the transaction writes this key in this environment */
+    bool dependent;   /* affected through a reference, a prerequisite or a shared rule */
+    bool lost;        /* true if the change counts as a deletion of this value */
     bool switched_on; /* the kill switch of a prerequisite can switch this flag on */
     bool queued;
     struct impact_value *next, *next_queued, *same_hash;
@@ -190,6 +188,15 @@ struct span draft_dependencies_digest(const struct change_set *c, const struct k
  * if there are any. `c` must hold the draft's changes. */
 bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *kv,
                                    const struct draft *d, struct arena *arena);
+/* Adds to m->seen the keys on which the values that need approvals depend after the transaction. */
+void impact_read_dependencies(struct impact *m);
+/* `v` belongs to `staged`, the impact of the rollout. Both are valid only during the call. */
+typedef void staged_reader_callback(void *context, const struct rollout *r, struct impact *staged,
+                                    const struct impact_value *v);
+/* Visits the guarded values that the write changes only for the clients of one of write->rollouts,
+ * possibly more than once. The impact must have ignore_values. Check write->over afterwards. */
+void impact_for_each_staged_reader(struct impact *write, staged_reader_callback *visit,
+                                   void *context);
 
 /* ---- guard_raw.c ---- */
 

@@ -232,8 +232,14 @@ static enum err apply_user_delete(struct apply *a)
 
 static enum err apply_user_password(struct apply *a)
 {
-    a->reply->login.user = a->request->auth.user;
-    return auth_user_password(a->machine->auth, a->request->auth.user, a->request->auth.hash);
+    const struct auth_request *q = &a->request->auth;
+    struct span hash;
+    bool no_password;
+    if (a->machine->level >= MACHINE_LEVEL_NO_PASSWORD && q->hash.len &&
+        auth_user_secret(a->machine->auth, q->user, &hash, &no_password) && no_password)
+        return ERR_NO_PASSWORD_USER;
+    a->reply->login.user = q->user;
+    return auth_user_password(a->machine->auth, q->user, q->hash);
 }
 
 static enum err apply_user_grant(struct apply *a)

@@ -58,6 +58,7 @@ enum {
     MACHINE_LEVEL_GUARDS = 11,       /* guards for flags and raw writes; the fence key */
     MACHINE_LEVEL_PUT_PROPOSES = 11, /* the verbs put and delete allow writing drafts */
     MACHINE_LEVEL_APPROVALS = 13,    /* an approval stores the digest of new dependencies */
+    MACHINE_LEVEL_NO_PASSWORD = 13,  /* a password for a user that cannot have one is refused */
     MACHINE_LEVEL_ROSTER = 13,       /* rollouts track processes and count polling clients */
     MACHINE_LEVEL_OLD_SECRET = 13,   /* pages of deliveries mark clients with an old secret */
     MACHINE_LEVEL_OWNERS = 11,       /* sessions and pages of deliveries name their user */

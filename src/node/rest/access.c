@@ -187,7 +187,7 @@ static enum err check_role_exists(struct call *call, const char **detail)
     return a->verb == ACCESS_ROLE_REVOKE ? ERR_ROLE_NOT_FOUND : ERR_OK;
 }
 
-/* etcd's API reports success for a user that was created without a password, but stores none. */
+/* Before MACHINE_LEVEL_NO_PASSWORD, the state machine reports success and stores nothing. */
 static bool refuse_ignored_password(struct call *call)
 {
     const struct access_request *a = call->rest->access;
@@ -196,9 +196,7 @@ static bool refuse_ignored_password(struct call *call)
     if (a->verb != ACCESS_USER_PASSWORD ||
         !auth_user_secret(call->node->machine.auth, a->name, &hash, &no_password) || !no_password)
         return false;
-    call_refuse_http(call, ERR_BAD_REQUEST,
-                     "the user was created with --no-password and cannot get one: delete the "
-                     "user, and add it again with a password");
+    call_refuse_http(call, ERR_NO_PASSWORD_USER, NULL);
     return true;
 }
 
