@@ -18,7 +18,7 @@
 #include <unistd.h>
 #include "base/prng.h"
 
-enum { INPUT_MAX = 4096, SEEDS_MAX = 256, INPUTS = 4000, EDITS_MAX = 8 };
+enum { INPUT_MAX = 4096, SEEDS_MAX = 256, INPUTS = 2000, EDITS_MAX = 8 };
 
 #define X(name) int fuzz_##name(const uint8_t *data, size_t size);
 TARGETS

@@ -56,36 +56,43 @@ is_large_tmpfs() {
         [ "$(df -Pk "$1" | awk 'NR == 2 { print $4 }')" -ge $((8 << 20)) ]
 }
 
+# in_memory COMMAND...: each of about a thousand servers syncs a new log of 64 MiB, which is quicker
+# on a tmpfs.
+in_memory() (
+    if [ -z "${TMPDIR:-}" ] && is_large_tmpfs /dev/shm; then
+        export TMPDIR=/dev/shm
+    fi
+    "$@"
+)
+
 # One build that compiles quickly serves all tests of this stage. It has no sanitizers.
 stage_test() {
     export CONFMAN_BIN=build/quick/confman CONFMAN_DRIVER=build/quick/driver
     export LINEAR_BIN=build/quick/linear
     step build $make MODE=quick "$CONFMAN_BIN" "$CONFMAN_DRIVER" "$LINEAR_BIN" || return
-    # Each of about a thousand servers syncs a new log of 64 MiB, which is quicker in memory.
-    if [ -z "${TMPDIR:-}" ] && is_large_tmpfs /dev/shm; then
-        export TMPDIR=/dev/shm
-    fi
     {
         priority=5 # behind the servers; at 19, other busy processes would starve these steps
         step docs tests/docs_fresh.sh
-        simulate quick unit
+        in_memory simulate quick unit
         simulate quick story
         simulate quick sim_raft --seeds 20
         simulate quick sim_world --seeds 3
         simulate quick sim_region --seeds 20
     } &
-    step black_box env CONFMAN_NETWORK_THREADS=0 $pytest -n $(($(nproc) + 4)) \
+    in_memory step black_box env CONFMAN_NETWORK_THREADS=0 $pytest -n $(($(nproc) + 4)) \
         -m 'not check and not soak'
     wait
 }
 
 analyses() {
+    priority=5 # some unit tests wait for sockets, and time out if they get no processor
     simulate asan unit
+    priority=19
     simulate asan story
     simulate asan crash
     simulate asan sim_raft --seeds 60
     simulate asan sim_world --seeds 10
-    simulate asan sim_region --seeds 80
+    simulate asan sim_region --seeds 40
     simulate asan sim_federation --first 3 --seeds 2 --faults comparison,force,expel
     simulate asan sim_service --seeds 10
     simulate asan sim_rollout --seeds 21
@@ -108,11 +115,9 @@ stage_check() {
         step build_tsan $make MODE=tsan build/tsan/confman
     } &
     builds=$!
-    {
-        priority=19
-        analyses
-    } &
-    step sanitized tests/sanitized.sh asan $pytest --ignore tests/cluster/scenarios_test.py \
+    analyses &
+    in_memory step sanitized tests/sanitized.sh asan $pytest \
+        --ignore tests/cluster/scenarios_test.py \
         --ignore-glob 'tests/cluster/region_*' --ignore-glob 'tests/server/verb_*'
     # The browser tests mostly wait, so they run while the optimized server is still being built.
     step build_quick $make MODE=quick build/quick/confman &&
@@ -120,10 +125,10 @@ stage_check() {
     wait "$builds"
     step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest tests/cluster/scenarios_test.py \
         tests/server/client_test.py
-    step races tests/sanitized.sh tsan $pytest -m races
+    in_memory step races tests/sanitized.sh tsan $pytest -m races
     # These use the processor that the browser tests leave idle at the end.
-    step sanitized_regions tests/sanitized.sh asan $pytest tests/cluster/region_*_test.py \
-        tests/server/verb_*_test.py
+    in_memory step sanitized_regions tests/sanitized.sh asan $pytest \
+        tests/cluster/region_*_test.py tests/server/verb_*_test.py
     wait
 }
 

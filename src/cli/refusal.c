@@ -34,8 +34,8 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_LIMIT_NOT_FOUND] = "`confman quota list` shows the quotas",
     [ERR_CONFIG_NOT_FOUND] = "`confman config list#` shows the configs",
     [ERR_FLAG_NOT_FOUND] = "`confman flag list#` shows the flags",
-    [ERR_SECRET_NOT_FOUND] = "`confman secret list#` shows the secrets, and `confman secret "
-                             "versions PATH#` the versions of one",
+    [ERR_SECRET_NOT_FOUND] = ("`confman secret list#` shows the secrets, and `confman secret "
+                              "versions PATH#` the versions of one"),
     [ERR_SECRET_VERSION] = "`confman secret versions PATH#` shows its versions",
     [ERR_REASON_REQUIRED] = "add --reason TEXT",
     [ERR_SEALED] = "see `confman seal status`; a server reads its key from --seal-key-file",
