@@ -387,7 +387,8 @@ struct confman_copy {
     int stagger;
     void *scratch[SCRATCHES];
     size_t n_scratch;
-    int64_t runs, failed; /* what was reported last: revisions; 0 none */
+    int64_t runs, failed;            /* what was reported last: revisions; 0 none */
+    int64_t changed_at, compared_at; /* the values are the same from one revision to the other */
     char problem[PROBLEM_MAX + 1];
     bool report_due, reported; /* to be said; the program has reported since the last change */
     enum { GOODBYE_NONE, GOODBYE_DUE, GOODBYE_SENT, GOODBYE_ANSWERED } goodbye;

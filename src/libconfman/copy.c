@@ -70,6 +70,19 @@ static bool same_flags(const struct part *a, const struct part *b)
     return same;
 }
 
+/* Inside the lock. An application that runs the copy's newest values also runs every later revision
+ * at which they were found unchanged. The server needs that acknowledgement, because a copy that
+ * resolves references subscribes to the whole environment. Named secrets are not compared here, so
+ * only the application can acknowledge a revision for them. */
+static void acknowledge_unchanged(struct confman_copy *copy)
+{
+    if (copy->named_secrets || copy->failed || !copy->runs || copy->runs < copy->changed_at ||
+        copy->runs >= copy->compared_at)
+        return;
+    copy->runs = copy->compared_at;
+    copy->report_due = true;
+}
+
 /* Inside the lock. problem: NULL or text. */
 static void report(struct confman_copy *copy, int64_t revision, const char *problem)
 {
@@ -81,6 +94,7 @@ static void report(struct confman_copy *copy, int64_t revision, const char *prob
     }
     copy->failed = problem ? revision : 0;
     copy->report_due = true;
+    acknowledge_unchanged(copy);
 }
 
 /* The program has it now, and has said what it makes of it, or says nothing. */
@@ -124,10 +138,14 @@ static void publish(struct confman_copy *copy, struct part *configs)
         old[0] = put_part(&copy->configs, configs);
     if (flags)
         old[1] = put_part(&copy->flags, flags);
+    copy->compared_at = revision;
     if (news) {
         copy->changes++;
+        copy->changed_at = revision;
         monitor_signal(copy->event);
         monitor_wake(c->monitor);
+    } else {
+        acknowledge_unchanged(copy);
     }
     monitor_leave(c->monitor);
     part_close(old[0]);

@@ -269,7 +269,7 @@ void follow_move(struct confman *c)
     for (struct confman_copy *copy = c->copies; copy; copy = copy->next) {
         follow_reload(copy);
         monitor_enter(c->monitor);
-        copy->runs = copy->failed = 0;
+        copy->runs = copy->failed = copy->changed_at = copy->compared_at = 0;
         monitor_leave(c->monitor);
     }
 }

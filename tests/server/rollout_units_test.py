@@ -138,6 +138,15 @@ class UnitsTest(unittest.TestCase):
         self.assertIn("--on-change command has ended with status 1", self.until("undone")["why"])
         self.deliveries("running")
 
+    @pytest.mark.check
+    def test_a_reload_that_hangs_rolls_back(self):
+        self.confman_run("--on-change", 'exec:test "$A" = old || sleep 600',
+                         "--reload-timeout", "1")
+        self.deliveries("running")
+        self.start()
+        self.assertIn("has not ended within --reload-timeout", self.until("undone")["why"])
+        self.deliveries("running")
+
     def test_a_first_start_waits_for_its_check(self):
         mark = os.path.join(self.folder, "healthy")
         self.confman_run("--service", "web", "--port", str(free_port()), "--drain", "0",

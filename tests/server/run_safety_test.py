@@ -49,6 +49,8 @@ class RunSafetyTest(SecretsCase):
         self.assertEqual((status, output), (3, ""))
         self.assertIn("another key", messages)
         self.assertIn("contains a secret", messages)
+        self.assertEqual(self.once(*cache, "--map", self.id_ + "/password=", offline=True)[0], 0)
+        self.assertTrue(os.path.exists(path + ".secrets"), "a start from the cache keeps it")
         self.config("host", "new")
         self.once(*cache)
         self.assertFalse(os.path.exists(path + ".secrets"), "it would be out of date")
@@ -72,6 +74,45 @@ class RunSafetyTest(SecretsCase):
         os.mkdir(folder)
         self.await_states(("running", False))
         self.assertEqual(read_lines(first), ["new"])
+
+    def test_reload_commands_run_one_at_a_time(self):
+        """The second command starts only when the first, which hangs, has been killed."""
+        lock = os.path.join(self.folder, "lock")
+        self.config("host", "old")
+        self.start("--reload-timeout", "2", "--on-change",
+                   'exec:flock -w 30 %s sh -c \'echo "reload $HOST" >>"$LOG"; '
+                   '[ "$HOST" != slow ] || sleep 600\' || echo overlap >>"$LOG"' % lock)
+        self.await_line("start app old -")
+        self.config("host", "slow")
+        self.await_line("reload slow")
+        self.config("host", "new")
+        wait_until(lambda: len(read_lines(self.log)) == 3, 60, "the next command")
+        self.assertEqual(read_lines(self.log)[1:], ["reload slow", "reload new"])
+        self.await_states(("running", False))
+
+    def test_an_unrelated_change_leaves_it_running(self):
+        self.config("host", "old")
+        self.start()
+        self.await_states(("running", False))
+        self.call("PUT", "/v1/config/unrelated", dict(value=1))
+        self.await_states(("running", False))
+        self.assertEqual(read_lines(self.log), ["start app old -"])
+
+    def test_files_that_cannot_be_replaced_are_refused(self):
+        pipe, path = os.path.join(self.folder, "pipe"), os.path.join(self.folder, "file")
+        os.mkfifo(pipe)
+        self.config("a", "x")
+        file = "%s/a=" % self.id_
+        for options, status, message in (
+                (("--file", file + pipe), 2, "name a regular file"),
+                (("--cache-file", pipe), 2, "name a regular file"),
+                (("--file", file + path, "--cache-file", path), 2, "is also the --cache-file"),
+                (("--file", file + path, "--file", file + path + "2"), 0, "file2 has no effect"),
+                (("--file", file + path, "--file", "b=" + path), 0, "is named twice"),
+                (("--reload-timeout", "1"), 2, "needs --on-change exec")):
+            result = self.once(*options)
+            self.assertEqual(result[0], status, result)
+            self.assertIn(message, result[2])
 
     def test_all_processes_stop_before_the_next_start(self):
         server = os.path.join(self.folder, "server")

@@ -1,4 +1,5 @@
 /* The health probe of `confman run --service`: a TCP connection, an HTTP request or a command. */
+#include <signal.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
@@ -56,7 +57,7 @@ void health_check_cancel(struct look *l)
     }
     l->fd = -1;
     if (l->child)
-        process_kill(l->child);
+        process_signal_tree(l->child, SIGKILL);
     l->child = 0;
 }
 

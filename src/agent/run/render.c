@@ -401,6 +401,77 @@ const char *const *secret_names(const struct options *o, struct arena *arena)
     return names;
 }
 
+/* ---- options ---- */
+
+static void warn_of_repeated_keys(const struct options *o, const char *option)
+{
+    const struct option_list *list = option_list(o, option);
+    for (int i = 0; i < list->n; i++) {
+        size_t len = strcspn(list->items[i], "=") + 1;
+        int first = 0;
+        while (strncmp(list->items[first], list->items[i], len) != 0)
+            first++;
+        if (strcmp(list->items[first], list->items[i]) != 0)
+            cli_complain(EXIT_DONE, "run: --%s %s has no effect, because --%s %s comes first",
+                         option, list->items[i], option, list->items[first]);
+    }
+}
+
+/* Returns the files of --file and --secret, ended by NULL. */
+static const char **output_paths(const struct options *o, struct arena *arena)
+{
+    const struct option_list *files = option_list(o, "file"), *secrets = option_list(o, "secret");
+    const char **paths = ARENA_ARRAY(arena, const char *, (size_t)(files->n + secrets->n) + 1);
+    size_t n = 0;
+    for (int i = 0; i < files->n; i++)
+        paths[n++] = strchr(files->items[i], '=') + 1;
+    for (int i = 0; i < secrets->n; i++) {
+        const char *hash = strrchr(secrets->items[i], '#');
+        const char *equals = hash ? strchr(hash, '=') : NULL;
+        if (equals && strchr(equals, '/'))
+            paths[n++] = equals + 1;
+    }
+    paths[n] = NULL;
+    return paths;
+}
+
+/* Files are replaced by renaming, which would remove a device or a pipe. */
+static int check_replaceable(const char *path)
+{
+    struct stat s;
+    if (!path || stat(path, &s) != 0 || S_ISREG(s.st_mode) || S_ISDIR(s.st_mode))
+        return EXIT_DONE;
+    return cli_complain(EXIT_USAGE, "run: %s is a device, pipe or socket; name a regular file",
+                        path);
+}
+
+static int check_output(const struct options *o, const char *const *paths)
+{
+    static const char *const reserved[] = { "cache-file", "cache-key-file" };
+    for (size_t i = 0; i < sizeof(reserved) / sizeof(reserved[0]); i++)
+        if (strcmp(paths[0], option_text_or(o, reserved[i], "")) == 0)
+            return cli_complain(EXIT_USAGE, "run: %s is also the --%s; name another file", paths[0],
+                                reserved[i]);
+    for (size_t i = 1; paths[i]; i++)
+        if (strcmp(paths[0], paths[i]) == 0)
+            cli_complain(EXIT_DONE, "run: %s is named twice, and gets only one of the values",
+                         paths[0]);
+    return check_replaceable(paths[0]);
+}
+
+int render_check_options(const struct options *o)
+{
+    struct arena arena;
+    int status = check_replaceable(option_text(o, "cache-file"));
+    warn_of_repeated_keys(o, "map");
+    warn_of_repeated_keys(o, "file");
+    arena_open(&arena, &cli_heap);
+    for (const char **path = output_paths(o, &arena); *path && status == EXIT_DONE; path++)
+        status = check_output(o, path);
+    arena_close(&arena);
+    return status;
+}
+
 /* ---- to the program ---- */
 
 char **rendered_environment(const struct rendered *r, struct arena *arena)

@@ -25,8 +25,10 @@ enum {
     FIRST_SETTLE_MS = 1000,
     FIRST_RELOAD_GAP_MS = 1000, /* before each attempt of the reload command after a start */
     FIRST_RELOAD_MS = 30000,    /* how long after a start its failure is not reported */
+    RELOAD_S = 60,              /* the default of --reload-timeout */
     SPREAD_S = 60,              /* the default of --spread */
     SPREAD_MAX_S = 7 * 86400,
+    RELOAD_MAX_S = 86400,
     GAP_MS = 1000,
     GAP_MAX_MS = 60000,
     CALM_MS = 30000,   /* between restarts: doubles, until calm */
@@ -41,7 +43,7 @@ struct running {
     struct confman_copy *copy;
     struct loop *loop;
     struct served *served; /* NULL: it is no service */
-    struct loop_timer due, stop, drain, settle, rotate, first_reload;
+    struct loop_timer due, stop, drain, settle, rotate, first_reload, reload_timeout;
     int drained; /* what it is sent when others know that it is not there any more; 0: nothing */
     enum action action;
     int signal; /* to tell of changes by */
@@ -49,6 +51,8 @@ struct running {
     int signals, child, status;
     int64_t changes, revision, started_ms, gap_ms; /* revision: of what was read last */
     int reload;     /* process ID of the running --on-change command, or 0 */
+    bool overdue;   /* that command has exceeded --reload-timeout */
+    bool deferred;  /* a change waits for that command to end */
     bool unproven;  /* the check or the reload command has not succeeded with the current values */
     bool starting;  /* the reload command is verifying the values of the start */
     bool unusable;  /* the latest revision could not be rendered */
@@ -87,7 +91,8 @@ static enum confman_code read_copy(struct running *r, struct rendered *out,
         out->snapshot = NULL;
         r->changes = confman_copy_changes(r->copy);
         out->revision = confman_copy_revision(r->copy);
-        if (option_text(r->o, "cache-file") &&
+        /* Values that came from the cache are not saved again, which could discard its secrets. */
+        if (option_text(r->o, "cache-file") && !r->offline &&
             confman_copy_snapshot(r->copy, &out->snapshot, &e) != CONFMAN_OK)
             cli_complain(EXIT_DONE, "run: the cache file is not updated: %s", e.text);
         code = confman_copy_list(r->copy, NULL, list);
@@ -247,10 +252,42 @@ static void restart(struct running *r)
     stop_by(r, SIGTERM);
 }
 
+/* One reload command runs at a time, and its files are not replaced meanwhile. Otherwise a slow
+ * command could finish last and put older values into effect. */
+static void defer_change(struct running *r)
+{
+    CHECK(r->reload);
+    r->deferred = true;
+    if (r->overdue)
+        process_signal_tree(r->reload, SIGKILL);
+}
+
+static void on_reload_timeout(void *context)
+{
+    struct running *r = context;
+    const char *problem = "the --on-change command has not ended within --reload-timeout";
+    r->overdue = true;
+    r->starting = false;
+    if (r->ending)
+        return;
+    cli_complain(EXIT_DONE, "run: %s; it is killed when newer values arrive", problem);
+    tell(r, problem);
+    if (r->deferred)
+        defer_change(r);
+}
+
 static void on_reload_ended(struct running *r, int status)
 {
     char problem[64];
+    bool killed = r->overdue && r->deferred;
+    loop_timer_clear(r->loop, &r->reload_timeout);
+    if (r->deferred)
+        loop_timer_set(r->loop, &r->due, loop_clock_us() / 1000);
     r->reload = 0;
+    r->overdue = r->deferred = false;
+    /* A command that we have stopped says nothing more about the values. */
+    if (r->ending || (status && killed))
+        return;
     if (!status) {
         acknowledge_when_ready(r);
         return;
@@ -269,12 +306,16 @@ static void run_reload_command(struct running *r)
 {
     char *words[] = { (char[]){ "sh" }, (char[]){ "-c" }, NULL, NULL };
     struct arena arena;
+    int64_t timeout_ms = option_number_or(r->o, "reload-timeout", RELOAD_S) * 1000;
+    CHECK(!r->reload);
     arena_open(&arena, &cli_heap);
     words[2] = arena_text(&arena, span_text(r->command));
     if (process_spawn(words, rendered_environment(&r->now, &arena), &r->reload) != ERR_OK) {
         r->reload = 0;
         cli_complain(EXIT_REFUSED, "run: no process can be started");
         tell(r, "no process can be started for the --on-change command");
+    } else {
+        loop_timer_set(r->loop, &r->reload_timeout, loop_clock_us() / 1000 + timeout_ms);
     }
     arena_close(&arena);
 }
@@ -293,7 +334,6 @@ static void act(struct running *r)
     r->unproven = true;
     r->settling = false;
     loop_timer_clear(r->loop, &r->settle);
-    r->reload = 0; /* the result of an earlier command says nothing about these values */
     if (r->served)
         served_when_ready(r->served, NULL, NULL);
     switch (r->action) {
@@ -357,7 +397,7 @@ static void adopt(struct running *r, const struct rendered *next)
     rendered_close(&r->now);
     r->now = *next;
     r->revision = next->revision;
-    r->unusable = false;
+    r->unusable = r->deferred = false;
     r->rotation = ROTATION_NONE;
     loop_timer_clear(r->loop, &r->rotate);
 }
@@ -389,6 +429,9 @@ static void on_due(void *context)
         cache_when_settled(r);
     } else if (postpone_rotation(r, &next)) {
         rendered_close(&next);
+    } else if (r->reload) {
+        rendered_close(&next);
+        defer_change(r);
     } else if (rendered_write(&next) != EXIT_DONE) {
         reject(r, &next, "its files cannot be written: see standard error");
         retry_later(r);
@@ -557,6 +600,16 @@ static int check_secret_options(const struct running *r)
     return EXIT_DONE;
 }
 
+static int check_reload_timeout(const struct running *r)
+{
+    int64_t seconds = option_number_or(r->o, "reload-timeout", RELOAD_S);
+    if (option_given(r->o, "reload-timeout") && r->action != ACTION_EXEC)
+        return cli_complain(EXIT_USAGE, "run: --reload-timeout needs --on-change exec:COMMAND");
+    if (seconds < 1 || seconds > RELOAD_MAX_S)
+        return cli_complain(EXIT_USAGE, "run: --reload-timeout must be between 1 second and 1 day");
+    return EXIT_DONE;
+}
+
 /* An environment needs no record, so it is unknown only if it has no configs either. */
 static void warn_of_unknown_environment(const struct running *r, struct arena *arena)
 {
@@ -632,6 +685,7 @@ static int supervise(struct running *r)
     r->settle = (struct loop_timer){ .callback = on_settled, .context = r };
     r->rotate = (struct loop_timer){ .callback = on_rotation_due, .context = r };
     r->first_reload = (struct loop_timer){ .callback = on_first_reload_due, .context = r };
+    r->reload_timeout = (struct loop_timer){ .callback = on_reload_timeout, .context = r };
     if (status == EXIT_DONE)
         status = rendered_write(&r->now);
     r->loop = loop_open(&cli_heap);
@@ -658,6 +712,9 @@ static int supervise(struct running *r)
     loop_timer_clear(r->loop, &r->settle);
     loop_timer_clear(r->loop, &r->rotate);
     loop_timer_clear(r->loop, &r->first_reload);
+    loop_timer_clear(r->loop, &r->reload_timeout);
+    if (r->reload) /* it must not overlap with a command of the next confman run */
+        process_signal_tree(r->reload, SIGTERM);
     served_close(r->served);
     loop_close(r->loop);
     return r->status;
@@ -689,6 +746,10 @@ static int check_options(struct running *r)
     int status = served_check(r->o);
     if (status == EXIT_DONE)
         status = check_secret_options(r);
+    if (status == EXIT_DONE)
+        status = check_reload_timeout(r);
+    if (status == EXIT_DONE)
+        status = render_check_options(r->o);
     return status == EXIT_DONE ? last_good_open(&r->cache, r->o) : status;
 }
 

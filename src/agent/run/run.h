@@ -27,6 +27,9 @@ struct rendered {
 void rendered_open(struct rendered *r);
 void rendered_close(struct rendered *r); /* wipes the buffers, which may hold secrets */
 bool rendered_same(const struct rendered *a, const struct rendered *b);
+/* Warns of options that cancel each other. Prints an error and returns EXIT_USAGE if writing a file
+ * would destroy a device, a pipe, the cache or its key. */
+int render_check_options(const struct options *o);
 /* Prints an error and returns EXIT_USAGE if a value is invalid for a variable, or if a secret in it
  * would be stored on a disk. */
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,

@@ -23,6 +23,11 @@ static const struct cli_option opt_on_change = {
     "on-change", OPTION_TEXT, "restart|signal:NAME|exec:COMMAND|none",
     .text = "what to do when configs have changed (restart)"
 };
+static const struct cli_option opt_reload_timeout = {
+    "reload-timeout", OPTION_SECONDS, "DURATION",
+    .text = "with --on-change exec: a command that takes longer counts as failed, and is killed "
+            "when newer values arrive (1m)"
+};
 static const struct cli_option opt_cache_file = {
     "cache-file", OPTION_TEXT, "FILE",
     .text = "cache the last known good configs here, and start from them when no server answers"
@@ -69,13 +74,12 @@ static const struct cli_option opt_host = {
 
 static const struct cli_verb run_verbs[] = {
     { "-- COMMAND...", VERB_READS, run_run,
-      .options = { &opt_environment, &opt_run_prefix,     &opt_map,
-                   &opt_file,        &opt_secret,         &opt_namespace,
-                   &opt_on_change,   &opt_follow_secrets, &opt_spread,
-                   &opt_cache_file,  &opt_cache_key_file, &opt_client,
-                   &opt_label,       &opt_service,        &opt_port,
-                   &opt_check,       &opt_drain,          &opt_host,
-                   &opt_ns,          &opt_tags,           &opt_zone } },
+      .options = { &opt_environment,    &opt_run_prefix, &opt_map,        &opt_file,
+                   &opt_secret,         &opt_namespace,  &opt_on_change,  &opt_reload_timeout,
+                   &opt_follow_secrets, &opt_spread,     &opt_cache_file, &opt_cache_key_file,
+                   &opt_client,         &opt_label,      &opt_service,    &opt_port,
+                   &opt_check,          &opt_drain,      &opt_host,       &opt_ns,
+                   &opt_tags,           &opt_zone } },
     { 0 },
 };
 

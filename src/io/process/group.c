@@ -12,6 +12,7 @@
 #include <string.h>
 #include <unistd.h>
 #include "base/alloc.h"
+#include "base/check.h"
 #include "base/vec.h"
 #include "io/process/process.h"
 
@@ -119,4 +120,32 @@ int process_signal_group(struct process_group *g, int command, bool running, int
         reached += kill(members.items[i], number) == 0;
     VEC_CLOSE(&members, &g->alloc);
     return reached;
+}
+
+static bool descends_from(int id, int ancestor)
+{
+    for (int i = 0; i < ANCESTORS_MAX && id > 0; i++)
+        if ((id = stat_of(id).parent) == ancestor)
+            return true;
+    return false;
+}
+
+void process_signal_tree(int command, int number)
+{
+    struct alloc alloc;
+    VEC(int) members = { 0 };
+    CHECK(command > 0);
+    alloc_heap(&alloc);
+    kill(command, SIGSTOP); /* so that it starts nothing while its descendants are listed */
+    VEC_PUSH(&members, &alloc, command);
+    DIR *proc = proc_is_usable() ? opendir("/proc") : NULL;
+    for (int id; (id = next_process(proc)) != 0;)
+        if (descends_from(id, command))
+            VEC_PUSH(&members, &alloc, id);
+    if (proc)
+        closedir(proc);
+    for (size_t i = 0; i < members.n; i++)
+        kill(members.items[i], number);
+    kill(command, SIGCONT);
+    VEC_CLOSE(&members, &alloc);
 }

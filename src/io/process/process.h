@@ -66,6 +66,9 @@ void process_group_close(struct process_group *g);
  * in its process group and are not inherited. Returns how many processes were reached; signal 0
  * only counts them. */
 int process_signal_group(struct process_group *g, int command, bool running, int number);
+/* Signals a command of process_spawn that has not been reaped, and its descendants. A daemon that
+ * it has started is no longer its descendant. */
+void process_signal_tree(int command, int number);
 
 /* ---- a program that is asked something ---- */
 
