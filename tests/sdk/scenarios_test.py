@@ -1,0 +1,515 @@
+"""The same scenarios for every client library, against one cluster of three members.
+
+    tests/sdk/run.sh                            builds the libraries, then runs this suite
+    tests/py -m pytest tests/sdk -k 'rollout and java'      after sdk/java/build.sh
+
+SDK_LANGUAGES=c,go selects languages too. A scenario runs for all languages at the same time, each
+in environments of its own. It yields an event that affects the whole cluster, which happens once,
+when every language has reached that point. Each scenario and language is reported as one test.
+"""
+import contextlib
+import inspect
+import itertools
+import os
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from lib.node import free_port
+from lib.sdk import LANGUAGES, PASSWORD, SECONDS, Driver, Program, Relay, SecureCluster, poll
+
+SCENARIOS = {}
+TOKEN_WORDS = ("token", "credentials", "401")
+DEFAULTS = {"app/name": "", "app/db/url": "", "app/db/password": ""}
+DELETE = object()
+
+
+def scenario(function):
+    SCENARIOS[function.__name__] = function
+    return function
+
+
+class Application:
+    """The environments, credentials and long-running driver of one language."""
+
+    def __init__(self, cluster, language, folder):
+        self.cluster, self.call, self.language = cluster, cluster.call, language
+        self.folder = folder / language
+        self.folder.mkdir()
+        self.parent, self.other = language + "-parent", language + "-other"
+        self.numbers = itertools.count(10)
+        self.cache = self.folder / "cache"
+        self.relays = [Relay(m) for m in cluster.members.values()]
+        self.cleanup = contextlib.ExitStack()   # of the current scenario
+        self.driver = None
+        self.secrets = []
+        self.add_role()
+        self.add_key()
+        self.set_parent(self.parent)
+        self.rotate_secret()
+        self.write({"shared/wrong/timeout": "soon"})
+        self.call("PUT", "/v1/flags/new-checkout?environment=" + language,
+                  dict(percentage=0, target_users=["user-7"]))
+
+    def add_role(self):
+        name, environments = self.language, (self.language, self.parent, self.other)
+        grants = [dict(environment=e, prefix=p, verbs=["read"])
+                  for e in environments for p in ("app/", "shared/")]
+        grants += [dict(namespace="secret", prefix=name + "/", verbs=["reveal"]),
+                   dict(services="default", prefix=name + "-", verbs=["read", "write"])]
+        flags = [dict(right="read", prefix=p % e)
+                 for e in environments for p in ("confman/flag/%s/", "confman/flagset/%s")]
+        self.call("PUT", "/v1/roles/" + name, dict(grants=grants, permissions=flags))
+        self.call("PUT", "/v1/service-accounts/" + name, dict(roles=[name]))
+        self.call("POST", "/v3/auth/user/add", dict(name=name, password=PASSWORD))
+        self.call("POST", "/v3/auth/user/grant", dict(user=name, role=name))
+
+    def add_key(self):
+        path = "/v1/service-accounts/%s?action=key" % self.language
+        self.token = self.call("POST", path, {})["key"]
+
+    def set_parent(self, parent):
+        self.call("PUT", "/v1/environments/" + self.language, dict(parent=parent))
+
+    def rotate_secret(self):
+        self.secrets.append("hunter%d" % next(self.numbers))
+        self.call("PUT", "/v1/secrets/%s/db" % self.language,
+                  dict(data=dict(password=self.secrets[-1])))
+        return self.secrets[-1]
+
+    @property
+    def secret_reference(self):
+        return "${secret:secret/%s/db#password}" % self.language
+
+    def write(self, values):
+        """One transaction. A key is in the language's own environment, or is (environment, key)."""
+        changes = []
+        for key, value in values.items():
+            environment, key = key if isinstance(key, tuple) else (self.language, key)
+            changes.append(dict(environment=environment, key=key,
+                                **(dict(op="delete") if value is DELETE else dict(value=value))))
+        self.call("POST", "/v1/txn", dict(changes=changes))
+
+    def write_timeout(self, more=()):
+        """Writes a timeout that was never used before, and returns it."""
+        timeout = next(self.numbers)
+        self.write({"app/timeout": timeout, **dict(more)})
+        return timeout
+
+    def change(self, more=()):
+        """Like write_timeout, but also waits until the driver has it."""
+        return self.driver.expect("config", timeout=self.write_timeout(more))["timeout"]
+
+    def variables(self, **more):
+        return {"CONFMAN_ENDPOINT": self.cluster.urls, "CONFMAN_CACERT": self.cluster.cert,
+                "CONFMAN_TOKEN": self.token, "CONFMAN_ENVIRONMENT": self.language,
+                "CONFMAN_TIMEOUT": str(SECONDS // 2), **more}
+
+    def start(self, name="driver", **more):
+        """A further program, which ends with the scenario."""
+        program = (Driver(self.language, self.folder, self.variables(**more)) if name == "driver"
+                   else Program(self.language, name, self.folder, self.variables(**more)))
+        self.cleanup.callback(program.kill)
+        return program
+
+    def fails_to_start(self, *words, **more):
+        driver = self.start(**more)
+        driver.expect_message("fatal", *words)
+        assert driver.finish() == 1
+        assert not driver.events("config")
+        return driver
+
+    def reset(self):
+        """Restores the default configs and returns the driver, once it has them."""
+        for relay in self.relays:
+            relay.open()
+        self.timeout = self.write_timeout(DEFAULTS)
+        if not self.driver:
+            # Every start also shows that a damaged cache file is replaced when a server answers.
+            self.cache.write_text('{"format":1,"envir')
+            self.client = "%s-%d" % (self.language, self.timeout)
+            self.driver = Driver(self.language, self.folder, self.variables(
+                CONFMAN_ENDPOINT=",".join(r.url for r in self.relays), CONFMAN_CLIENT=self.client,
+                CONFMAN_CACHE_FILE=str(self.cache), CONFMAN_LABELS="tier=canary"))
+        self.driver.expect("config", timeout=self.timeout, name="", url="", password="")
+        return self.driver
+
+    def stop_driver(self):
+        if self.driver:
+            self.driver.kill()
+            self.driver = None
+
+    def close(self):
+        self.stop_driver()
+        for relay in self.relays:
+            relay.close()
+
+    def copy_cache(self, more=()):
+        """Makes a change, and returns its timeout and a copy of the cache file that has it."""
+        name = "cached-%d" % next(self.numbers)
+        timeout = self.change({"app/name": name, **dict(more)})
+        copy = self.folder / name
+        copy.write_bytes(poll(self.cache.read_bytes, lambda data: name.encode() in data,
+                              "the cache file has " + name))
+        return timeout, copy
+
+    def await_deliveries(self, *states):
+        """Waits until the server shows these states for the driver; returns the subscriptions."""
+        def read():
+            clients = self.call("GET", "/v1/deliveries?client=" + self.client)["clients"]
+            return [s for c in clients if c["connected"] for s in c["subscriptions"]]
+        return poll(read, lambda found: tuple(s["state"] for s in found) == states,
+                    "the deliveries show %r" % (states,))
+
+    def roll_out(self, timeout):
+        """Gives the driver a timeout in the first wave, and returns the rollout when it ends."""
+        self.await_deliveries("running")
+        path = "/v1/rollouts/%d" % self.call("POST", "/v1/rollouts", dict(
+            changes=[dict(environment=self.language, key="app/timeout", value=timeout)],
+            waves=[dict(where=dict(tier="canary"))], bake_s=0))["id"]
+        try:
+            return poll(lambda: self.call("GET", path), lambda r: r["state"] in ("done", "undone"),
+                        "the rollout ends")
+        except AssertionError:
+            self.call("POST", path + ":abort", {})
+            raise
+
+    def stored_timeout(self):
+        return self.call("GET", "/v1/config/app/timeout?stable=true&consistency=linearizable"
+                         "&environment=" + self.language)["value"]
+
+
+@scenario
+def inheritance(app):
+    driver = app.reset()
+    app.write({(app.parent, "app/name"): "inherited", "app/name": DELETE})
+    driver.expect("config", name="inherited")
+    app.write({(app.parent, "app/name"): "grüße \u2028 \U0001f600"})
+    driver.expect("config", name="grüße \u2028 \U0001f600")
+    app.write({(app.other, "app/name"): "of another parent"})
+    app.cleanup.callback(app.set_parent, app.parent)
+    app.set_parent(app.other)
+    driver.expect("config", name="of another parent")
+    app.write({(app.other, "app/name"): DELETE})
+    driver.expect("config", name="")
+    app.write({"app/name": "own"})
+    driver.expect("config", name="own")
+
+
+@scenario
+def references(app):
+    driver = app.reset()
+    app.write({(app.other, "shared/host"): "db1", "shared/port": 5432})
+    app.write({"app/db/url": "pg://${%s:shared/host}:${shared/port}" % app.other})
+    driver.expect("config", url="pg://db1:5432")
+    app.write({(app.other, "shared/host"): "db2"})
+    driver.expect("config", url="pg://db2:5432")
+    app.write({"shared/port": 6432})
+    driver.expect("config", url="pg://db2:6432")
+
+
+@scenario
+def unresolved_reference(app):
+    driver = app.reset()
+    app.write({"shared/url": "pg://db"})
+    app.write({"app/db/url": "${shared/url}"})
+    driver.expect("config", url="pg://db")
+    app.call("DELETE", "/v1/config/shared/url?force=true&environment=" + app.language)
+    driver.expect_message("error", "app/db/url")
+    assert driver.current()["url"] == "pg://db"
+
+
+@scenario
+def transaction_seen_whole(app):
+    driver = app.reset()
+    start = driver.position
+    for timeout in itertools.islice(app.numbers, 8):
+        app.write({"app/timeout": timeout, "app/name": str(timeout), "app/db/url": str(timeout)})
+    driver.expect("config", timeout=timeout)
+    seen = [e for e in driver.events("config", start) if e["timeout"] != app.timeout]
+    assert all(e["name"] == e["url"] == str(e["timeout"]) for e in seen), seen
+    assert seen == sorted(seen, key=lambda e: e["timeout"])
+
+
+@scenario
+def refused_change_keeps_old_values(app):
+    driver = app.reset()
+    for bad in (-1, "soon", DELETE):
+        app.write({"app/timeout": bad, "app/name": "refused"})
+        driver.expect_message("error", "timeout")
+        assert "timeout" in app.await_deliveries("failed")[0]["error"].lower()
+        current = driver.current()
+        assert (current["timeout"], current["name"]) == (app.timeout, "")
+        # The server does not send the name again, so the library must have remembered it.
+        driver.expect("config", timeout=app.write_timeout(), name="refused")
+        app.await_deliveries("running")
+        app.reset()
+
+
+@scenario
+def rotated_secret(app):
+    driver = app.reset()
+    app.write({"app/db/password": app.secret_reference})
+    driver.expect("config", password=app.secrets[-1])
+    driver.expect("config", password=app.rotate_secret())
+    app.await_deliveries("running")
+    cached = app.copy_cache()[1].read_bytes()
+    assert not [secret for secret in app.secrets if secret.encode() in cached]
+    assert os.stat(app.cache).st_mode & 0o777 == 0o600
+
+
+@scenario
+def secret_stays_out_of_errors(app):
+    driver = app.reset()
+    start = driver.position
+    app.write({"app/timeout": app.secret_reference})
+    driver.expect_message("error", "timeout")
+    reported = app.await_deliveries("failed"), driver.events("error", start)
+    assert app.secrets[-1] not in repr(reported)
+
+
+@scenario
+def good_rollout(app):
+    driver = app.reset()
+    timeout = next(app.numbers)
+    rollout = app.roll_out(timeout)
+    assert rollout["state"] == "done", rollout
+    driver.expect("config", timeout=timeout)
+    assert app.stored_timeout() == timeout
+
+
+@scenario
+def bad_rollout(app):
+    driver = app.reset()
+    start = driver.position
+    rollout = app.roll_out(-1)
+    assert rollout["state"] == "undone" and app.client in repr(rollout), rollout
+    driver.expect_message("error", "timeout")
+    app.await_deliveries("running")
+    assert driver.current()["timeout"] == app.stored_timeout() == app.timeout
+    assert {e["timeout"] for e in driver.events("config", start)} <= {app.timeout}
+
+
+@scenario
+def leader_killed(app):
+    driver = app.reset()
+    leader = app.cluster.leader()
+    for relay in app.relays:
+        if relay.member is not leader:
+            relay.close()
+    app.change()    # It can only have come from the leader.
+    for relay in app.relays:
+        relay.open()
+    yield app.cluster.kill_leader
+    assert driver.current()["timeout"] > app.timeout
+    app.change()
+
+
+@scenario
+def compaction_while_disconnected(app):
+    driver = app.reset()
+    app.change({"app/db/url": "deleted meanwhile"})
+    for relay in app.relays:
+        relay.close()
+    app.write_timeout({"app/name": "missed", "app/db/url": DELETE})
+    timeout = app.write_timeout()
+    yield app.cluster.compact
+    assert driver.current()["url"] == "deleted meanwhile"
+    for relay in app.relays:
+        relay.open()
+    driver.expect("config", timeout=timeout, name="missed", url="")
+    app.await_deliveries("running")
+
+
+@scenario
+def start_without_server(app):
+    """It also logs in with a password, once a server is there."""
+    app.reset()
+    timeout, cache = app.copy_cache({"app/db/password": app.secret_reference})
+    password_file = app.folder / "password"
+    password_file.write_text(PASSWORD + "\n")
+    password_file.chmod(0o600)
+    relay = app.cleanup.enter_context(contextlib.closing(Relay(app.cluster.running()[0])))
+    driver = app.start(CONFMAN_ENDPOINT=relay.url, CONFMAN_CACHE_FILE=str(cache),
+                       CONFMAN_TIMEOUT="2", CONFMAN_TOKEN=None, CONFMAN_USER=app.language,
+                       CONFMAN_PASSWORD_FILE=str(password_file))
+    driver.expect("config", timeout=timeout, name=cache.name, password="")
+    timeout = app.write_timeout()
+    relay.open()
+    driver.expect("config", timeout=timeout, password=app.secrets[-1])
+
+
+@scenario
+def start_from_cache_during_bad_change(app):
+    first = app.reset()
+    timeout, cache = app.copy_cache()
+    app.write({"app/timeout": -1})
+    first.expect_message("error", "timeout")
+    driver = app.start(CONFMAN_CACHE_FILE=str(cache))
+    driver.expect("config", timeout=timeout)
+    driver.expect_message("error", "timeout", start=0)
+    driver.expect("config", timeout=app.write_timeout())
+
+
+@scenario
+def missing_config(app):
+    app.fails_to_start("timeout", DRIVER_PREFIX="shared/empty/")
+
+
+@scenario
+def wrong_type(app):
+    app.fails_to_start("timeout", DRIVER_PREFIX="shared/wrong/")
+
+
+@scenario
+def refused_token(app):
+    """A usable cache file does not hide it."""
+    app.reset()
+    token = app.token[:-8] + "0" * 8
+    driver = app.fails_to_start(*TOKEN_WORDS, CONFMAN_TOKEN=token,
+                                CONFMAN_CACHE_FILE=str(app.copy_cache()[1]))
+    assert token not in driver.output()
+
+
+@scenario
+def damaged_cache_file(app):
+    app.reset()
+    cache = app.copy_cache()[1]
+    os.truncate(cache, cache.stat().st_size // 2)
+    app.fails_to_start(cache.name, CONFMAN_CACHE_FILE=str(cache), CONFMAN_TIMEOUT="1",
+                       CONFMAN_ENDPOINT="https://127.0.0.1:%d" % free_port())
+
+
+@scenario
+def readme_example(app):
+    app.write({"app/timeout": 5, **DEFAULTS})
+    example = app.start("example")
+    example.await_line("timeout 5".__eq__, "timeout 5")
+    app.write({"app/timeout": 6})
+    example.await_line("timeout 6".__eq__, "timeout 6")
+
+
+@scenario
+def flags_example(app):
+    example = app.start("flags_example")
+    example.await_line("new-checkout true".__eq__, "new-checkout true")
+    assert example.finish() == 0
+
+
+@scenario
+def live_instances(app):
+    driver, service = app.reset(), app.language + "-backend"
+    driver.send("watch", service)
+    driver.expect("instances", addresses=[])
+    driver.send("pick", service)
+    driver.expect("error")
+    ports = sorted((free_port(), free_port()))
+    addresses = ["127.0.0.1:%d" % port for port in ports]
+    first, _ = [app.call("POST", "/v1/register",
+                         dict(service=service, host="127.0.0.1", port=port, ttl_s=0))
+                for port in ports]
+    driver.expect("instances", addresses=addresses)
+
+    def pick():
+        driver.send("pick", service)
+        return driver.expect("picked")["address"]
+    assert sorted(pick() for _ in range(4)) == sorted(addresses * 2)
+    app.call("POST", "/v1/deregister", dict(instance_id=first["instance_id"]))
+    driver.expect("instances", addresses=addresses[1:])
+    assert {pick(), pick()} == {addresses[1]}
+
+
+@scenario
+def registration(app):
+    driver, service, port = app.reset(), app.language + "-web", free_port()
+
+    def instances():
+        return app.call("GET", "/v1/services/%s?health=any&consistency=linearizable" % service)
+    driver.send("register", service, "127.0.0.1", port, 3)
+    driver.expect("registered")
+    instance, = instances()
+    assert (instance["host"], instance["port"]) == ("127.0.0.1", port)
+    # Only a heartbeat can find out that the registration is gone.
+    app.call("POST", "/v1/deregister", dict(instance_id=instance["id"]))
+    poll(instances, bool, "the driver registers again")
+    assert driver.finish() == 0, driver.output()
+    assert instances() == []
+    app.await_deliveries()
+    app.stop_driver()
+
+
+@scenario
+def revoked_token(app):
+    driver = app.reset()
+    app.cleanup.callback(app.add_key)
+    app.cleanup.callback(app.stop_driver)
+    app.call("DELETE", "/v1/service-accounts/%s?key=%s" % (app.language, app.token.split("_")[2]))
+    driver.expect_message("error", *TOKEN_WORDS)
+    app.await_deliveries()
+    app.write_timeout()
+    assert driver.current()["timeout"] == app.timeout
+    assert app.token not in driver.output()
+    assert driver.finish() == 0, driver.output()
+
+
+class Runner:
+    """Runs a scenario for all selected languages when its first result is needed."""
+
+    def __init__(self, cluster, folder, selected):
+        self.cluster, self.folder, self.selected = cluster, folder, selected
+        self.applications, self.failures = {}, {}
+
+    def steps(self, name, language):
+        if language not in self.applications:
+            self.applications[language] = Application(self.cluster, language, self.folder)
+        app = self.applications[language]
+        with app.cleanup:
+            try:
+                result = SCENARIOS[name](app)
+                if inspect.isgenerator(result):
+                    yield from result
+            except Exception:
+                app.stop_driver()   # The next scenario starts with a new one.
+                raise
+
+    def run(self, name):
+        """Returns the exception of each language that failed."""
+        if name in self.failures:
+            return self.failures[name]
+        failures = {}
+        running = {language: self.steps(name, language) for n, language in self.selected
+                   if n == name}
+        with ThreadPoolExecutor(len(running)) as pool:
+            while running:
+                events = set()
+                for language, step in [(k, pool.submit(next, v, None)) for k, v in running.items()]:
+                    if step.exception():
+                        failures[language] = step.exception()
+                    if step.exception() or not step.result():
+                        del running[language]
+                    else:
+                        events.add(step.result())
+                for event in events:
+                    event()
+        self.cluster.start_stopped_members()
+        self.failures[name] = failures
+        return failures
+
+
+@pytest.fixture(scope="module")
+def runner(request, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("sdk")
+    selected = [(item.callspec.params["name"], item.callspec.params["language"])
+                for item in request.session.items if item.originalname == "test_scenario"]
+    with SecureCluster(folder, ["--rollout-step-ms", "50"]) as cluster:
+        runner = Runner(cluster, folder, selected)
+        yield runner
+        for app in runner.applications.values():
+            app.close()
+
+
+@pytest.mark.parametrize("name, language", list(itertools.product(SCENARIOS, LANGUAGES)))
+def test_scenario(runner, name, language):
+    failure = runner.run(name).get(language)
+    if failure:
+        raise failure
