@@ -56,6 +56,12 @@ class BatchTest(Batches):
         self.done(self.call("POST", "/v1/rollback", body=dict(batch=told["batch"])))
         self.assertEqual(self.names(), before)
 
+    def test_replace_spares_what_it_is_told_to_keep(self):
+        self.done(self.bring(dict(spared=1, gone=1)))
+        for file in (dict(a=1), self.many()):
+            self.done(self.bring(file, "&replace=true&keep=spa"))
+            self.assertEqual(self.names(), dict(file, spared=1))
+
     def test_undo_spares_what_came_later(self):
         told = self.done(self.bring(self.many()))
         self.call("PUT", self.config("k00007") + "?environment=batch", body=dict(value="later"))

@@ -193,6 +193,34 @@ class ImportTest(SpringCase):
             finally:
                 follower.terminate()
 
+    def test_labels_that_cannot_be_served(self):
+        for label, why in (("master", "leave out --below"), ("2024", "means a revision"),
+                           ("", "@LABEL/")):
+            self.assertIn(why, self.bring(label, {"shop.yml": "a: 1"}, status=2))
+
+    def test_the_main_branch_leaves_labels_alone(self):
+        self.put("kept", {"@other/shop/a": 1})
+        for options in (["--replace"], ["--until-caught-up", "--overwrite"]):
+            self.put("kept", {"shop/stale": 1})
+            with tempfile.TemporaryDirectory() as folder:
+                cli(self.node, "import", "spring", "--environment", "kept", *options,
+                    write_repository(folder, {"application-kept.yml": "a: 2"}))
+            self.assertEqual(self.seen("shop/kept"), {"a": 2})
+            self.assertEqual(self.seen("shop/kept/other"), {"a": 1})
+
+    def test_two_spellings_of_a_property(self):
+        said = self.bring("spelled", {"shop.yml": "max-size: 1\nl: [1]",
+                                      "shop.properties": "maxSize=2\nl[0]=1\nl[1]=2"})
+        self.assertEqual(re.findall(r"(\S+): is also spelled (\S+);", said),
+                         [("maxSize", "max-size")])
+
+    def test_notes_do_not_repeat_for_each_document(self):
+        pair = "spring.profiles=prod\na=%d\n#---\na=0\n#---\n"
+        said = self.bring("many", {"shop.properties": "spring.profiles=prod\nb=1\n#---\n"
+                                   + pair % 7 + "a=1\n#---\n" * 100})
+        self.assertEqual([said.count("will rank like"), said.count("later without")], [1, 1])
+        self.assertEqual(self.seen("shop/prod/many"), {"a": "7", "b": "1"})
+
     def test_refusals(self):
         for text, why in (("a: 1\na: 2", "line 2: the key a is repeated"), ("a: !x 1", "tags"),
                           ("a: &a [*a]", "contains itself"), ("- 1", "not a mapping"),

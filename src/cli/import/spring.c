@@ -37,17 +37,29 @@ struct repository {
     json_t *stems, *profiles; /* JSON objects used as sets */
     /* Keyed by profile, application and property; the values are strings that contain JSON. */
     json_t *values;
+    /* An index of `values`, so that a document costs no more than its own size. Keyed by profile,
+     * root (see root_len), application and property. */
+    json_t *index;
+    /* Keyed by application and root: what documents with a condition have set. */
+    json_t *conditional;
     /* Keyed by property, and then by each "PROFILE/APPLICATION" that sets it. A value is true if
      * the last setting came from a document with a condition. */
     json_t *setters;
+    const struct source_file *noted; /* the last file that got a note about on-profile */
     size_t bytes; /* of all documents, counted once for each profile that they apply to */
 };
 
+static json_t *object_at_span(json_t *parent, struct span name)
+{
+    const char *text = name.len ? (const char *)name.data : "";
+    if (!json_object_getn(parent, text, name.len))
+        json_object_setn_new_nocheck(parent, text, name.len, json_object());
+    return json_object_getn(parent, text, name.len);
+}
+
 static json_t *object_at(json_t *parent, const char *name)
 {
-    if (!json_object_get(parent, name))
-        json_object_set_new_nocheck(parent, name, json_object());
-    return json_object_get(parent, name);
+    return object_at_span(parent, span_text(name));
 }
 
 /* ---- mapping files to applications and profiles ---- */
@@ -197,53 +209,60 @@ static size_t root_len(const char *name)
     return at ? (size_t)(at - name) : strlen(name);
 }
 
-/* Returns the set of names that a document replaces as a whole: its values and its lists. */
-static json_t *roots_of(json_t *document)
+static struct span root_of(const char *name)
 {
-    const char *name;
-    json_t *value, *roots = json_object();
-    json_object_foreach(document, name, value)
-    {
-        size_t len = root_len(name);
-        if (!name[len] || span_starts(span_text(name + len), SPAN("[0]")))
-            json_object_setn_new_nocheck(roots, name, len, json_true());
+    return span_of(name, root_len(name));
+}
+
+/* A value, or the first item of a list, replaces the whole list. */
+static bool replaces_root(const char *name)
+{
+    struct span rest = span_text(name + root_len(name));
+    return !rest.len || span_starts(rest, SPAN("[0]"));
+}
+
+/* Removes from an application's properties what `name` overrides. `indexed` is the application's
+ * entry in the index for the root of that name, or NULL. */
+static void remove_overridden(json_t *properties, json_t *indexed, const char *name)
+{
+    const char *other;
+    json_t *unused;
+    if (!replaces_root(name)) {
+        json_object_del(properties, name);
+        return;
     }
-    return roots;
-}
-
-static bool covers(const json_t *document, const json_t *roots, const char *name)
-{
-    return json_object_get(document, name) || json_object_getn(roots, name, root_len(name));
-}
-
-static void remove_covered(json_t *properties, const json_t *document, const json_t *roots)
-{
-    const char *name;
-    json_t *value;
-    void *next;
-    json_object_foreach_safe(properties, next, name, value)
+    json_object_foreach(indexed, other, unused)
     {
-        if (covers(document, roots, name))
-            json_object_del(properties, name);
+        json_object_del(properties, other);
+    }
+    if (json_object_size(indexed))
+        json_object_clear(indexed);
+}
+
+/* A profile's shared property overrides what any application has set for that profile so far. */
+static void remove_from_all(json_t *applications, json_t *holders, const char *name)
+{
+    const char *application;
+    json_t *indexed;
+    void *next;
+    json_object_foreach_safe(holders, next, application, indexed)
+    {
+        remove_overridden(json_object_get(applications, application), indexed, name);
+        if (!json_object_size(indexed))
+            json_object_del(holders, application);
     }
 }
 
 /* Spring's server ranks a document without a condition above an earlier one with a condition. Its
  * client reverses that, as a result of requesting the profile "default" first. The import follows
  * the client. */
-static void note_reversal(struct repository *r, json_t *earlier, const json_t *document,
-                          const json_t *roots)
+static void note_reversal(struct repository *r, const char *application, const char *name)
 {
-    const char *name;
-    json_t *value;
-    json_object_foreach(earlier, name, value)
-    {
-        if (covers(document, roots, name))
-            collector_print_note(r->h, span_of(name, root_len(name)),
-                                 "is set with on-profile, and later without; the profile's value "
-                                 "will win, as with Spring's server unless the application sets "
-                                 "spring.cloud.config.profile");
-    }
+    if (json_object_deln(object_at(r->conditional, application), name, root_len(name)) == 0)
+        collector_print_note(r->h, root_of(name),
+                             "is set with on-profile, and later without; the profile's value "
+                             "will win, as with Spring's server unless the application sets "
+                             "spring.cloud.config.profile");
 }
 
 /* The profile is NULL for a document that always applies. */
@@ -251,28 +270,27 @@ static void add_document(struct repository *r, const char *profile, const char *
                          json_t *document)
 {
     const char *name;
-    bool shared = strcmp(application, SHARED) == 0;
-    json_t *roots = roots_of(document), *other;
     json_t *applications = object_at(r->values, profile ? profile : BASE);
-    json_t *own = object_at(applications, application);
-    if (!profile) {
-        json_object_foreach(r->values, name, other)
-        {
-            if (other == applications)
-                continue;
-            note_reversal(r, json_object_get(other, application), document, roots);
-            if (!shared)
-                note_reversal(r, json_object_get(other, SHARED), document, roots);
-        }
-    } else if (shared) {
-        json_object_foreach(applications, name, other)
-        {
-            remove_covered(other, document, roots);
-        }
+    json_t *index = object_at(r->index, profile ? profile : BASE);
+    json_t *own = object_at(applications, application), *value;
+    json_object_foreach(document, name, value)
+    {
+        json_t *holders = object_at_span(index, root_of(name));
+        if (profile && strcmp(application, SHARED) == 0)
+            remove_from_all(applications, holders, name);
+        else
+            remove_overridden(own, json_object_get(holders, application), name);
+        if (profile)
+            continue;
+        note_reversal(r, application, name);
+        note_reversal(r, SHARED, name);
     }
-    remove_covered(own, document, roots);
-    json_object_update(own, document);
-    json_decref(roots);
+    json_object_foreach(document, name, value)
+    {
+        json_t *indexed = object_at(object_at_span(index, root_of(name)), application);
+        json_object_set_new_nocheck(indexed, name, json_true());
+        json_object_set_nocheck(own, name, value);
+    }
 }
 
 /* ---- documents ---- */
@@ -286,6 +304,9 @@ static void record_setters(struct repository *r, const char *profile, const stru
     {
         char *root = arena_text(&r->h->scratch, span_of(name, root_len(name)));
         json_object_set_new_nocheck(object_at(r->setters, root), setter, json_boolean(!f->profile));
+        if (!f->profile)
+            json_object_set_new_nocheck(object_at(r->conditional, f->application), root,
+                                        json_true());
     }
 }
 
@@ -362,6 +383,17 @@ static void note_directives(struct repository *r, const struct source_file *f, j
     }
 }
 
+static void note_rank(struct repository *r, const struct source_file *f)
+{
+    if (r->noted != f)
+        collector_print_note(r->h, span_text(f->path),
+                             "a document with on-profile will rank like a file of that profile: "
+                             "unlike with Spring's server, it overrides the jar's "
+                             "application-PROFILE files, and those of earlier names in "
+                             "spring.cloud.config.name");
+    r->noted = f;
+}
+
 /* Adds a document to each profile that it applies to. Returns NULL, or an error message. */
 static const char *add_to_profiles(struct repository *r, const struct source_file *f,
                                    json_t *document)
@@ -377,11 +409,7 @@ static const char *add_to_profiles(struct repository *r, const struct source_fil
     else if (!profiles)
         profiles = arena_text(&r->h->scratch, span_text(f->profile));
     else if (!f->profile)
-        collector_print_note(r->h, span_text(f->path),
-                             "a document with on-profile will rank like a file of that profile: "
-                             "unlike with Spring's server, it overrides the jar's "
-                             "application-PROFILE files, and those of earlier names in "
-                             "spring.cloud.config.name");
+        note_rank(r, f);
     for (char *one; (one = strsep(&profiles, "[]()\",| ")) != NULL;) {
         if (!one[0])
             continue;
@@ -507,6 +535,33 @@ static void note_order(struct repository *r, const char *name, json_t *setters)
 
 /* ---- converting properties to configs ---- */
 
+/* Spring binds max-size, maxSize and max_size to one field, from the strongest file. In one
+ * property source there is no such order. Both stay, because they may be two keys of a map. */
+static void note_spellings(struct import_collector *h, json_t *own)
+{
+    const char *name;
+    json_t *value, *seen = json_object();
+    json_object_foreach(own, name, value)
+    {
+        char *uniform = arena_text(&h->scratch, root_of(name));
+        size_t len = 0;
+        for (const char *at = uniform; *at; at++)
+            if (*at != '-' && *at != '_')
+                uniform[len++] = (char)tolower((unsigned char)*at);
+        const char *other = json_string_value(json_object_getn(seen, uniform, len));
+        if (other && !span_equal(span_text(other), root_of(name)))
+            collector_print_note(h, root_of(name),
+                                 arena_format(&h->scratch,
+                                              "is also spelled %s; unlike with Spring's server, "
+                                              "neither overrides the other, so use one spelling",
+                                              terminal_escape(other)));
+        json_object_setn_new_nocheck(seen, uniform, len,
+                                     json_stringn_nocheck(name, root_len(name)));
+        arena_reset(&h->scratch);
+    }
+    json_decref(seen);
+}
+
 /* Adds an application's properties as configs. /spring turns the slashes in a key into dots, so
  * properties whose names contain slashes are stored together in one object, under the key
  * "APPLICATION/". */
@@ -549,6 +604,8 @@ void import_read_spring(struct import_collector *h)
                             .stems = json_object(),
                             .profiles = json_object(),
                             .values = json_object(),
+                            .index = json_object(),
+                            .conditional = json_object(),
                             .setters = json_object() };
     const char *profile, *application, *name;
     json_t *applications, *own, *setters;
@@ -570,6 +627,7 @@ void import_read_spring(struct import_collector *h)
     {
         json_object_foreach(applications, application, own)
         {
+            note_spellings(h, own);
             add_configs(h, profile, application, own);
         }
     }
@@ -577,5 +635,7 @@ void import_read_spring(struct import_collector *h)
     json_decref(r.stems);
     json_decref(r.profiles);
     json_decref(r.values);
+    json_decref(r.index);
+    json_decref(r.conditional);
     json_decref(r.setters);
 }

@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/crc.h"
 #include "base/format.h"
+#include "base/number.h"
 #include "cli/changes.h"
 #include "cli/client.h"
 #include "cli/door.h"
@@ -19,6 +20,8 @@
 #include "cli/options.h"
 #include "cli/output.h"
 #include "io/fetch/fetch.h"
+
+#define LABEL_MARK "@"
 
 enum { PAUSE_MIN_MS = 1000, PAUSE_FACTOR = 4, CATCH_UP_PASSES_MAX = 10 };
 enum { COMPARE_EVERY = 5 }; /* passes of --follow, to undo edits that were made in confman */
@@ -103,6 +106,25 @@ static bool has_flags(const char *id)
     return span_starts(span_text(id), SPAN("flags/"));
 }
 
+/* Spring's labels are stored below "@", inside the prefix of the main branch, whose import must not
+ * delete them. Older servers refuse the parameter "keep", so it is sent only if it is needed. */
+static bool must_keep_labels(const struct import_state *m, const char *id)
+{
+    struct buf path;
+    if (m->kind->read != import_read_spring || (m->below && m->below[0]))
+        return false;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/config?limit=1&consistency=linearizable");
+    path_query(&path, "prefix", LABEL_MARK);
+    path_query(&path, "environment", environment_of(id));
+    json_t *list = door_try(m->o, "GET", &path, SPAN_NONE);
+    json_t *items = json_object_get(list, "items");
+    bool none = json_is_array(items) && !json_array_size(items);
+    json_decref(list);
+    buf_close(&path);
+    return !none;
+}
+
 /* Sends one environment's configs or flags to /v1/import. Adds the number of changes to *changed,
  * unless the SHOW bit in `how` asks to print them instead. */
 static int send_unit(struct import_state *m, const char *id, unsigned how, int64_t *changed)
@@ -117,6 +139,7 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     path_query(&path, "prefix", flags ? NULL : m->below);
     path_query(&path, "change_log", m->reason);
     path_query(&path, "replace", how & REPLACE ? "true" : NULL);
+    path_query(&path, "keep", how & REPLACE && must_keep_labels(m, id) ? LABEL_MARK : NULL);
     path_query(&path, "dry_run", how & DRY ? "true" : NULL);
     path_query(&path, "confirm", option_flag(m->o, "confirm") ? "true" : NULL);
     path_query(&path, "force", option_flag(m->o, "force") ? "true" : NULL);
@@ -316,6 +339,29 @@ static int read_credentials(struct import_collector *h, struct arena *arena)
     return status;
 }
 
+/* Refuses a prefix that is meant for a Spring label, but that /spring would never read. */
+static int check_label(const struct import_state *m)
+{
+    struct span label = span_text(m->below ? m->below : "");
+    int64_t number;
+    if (m->kind->read != import_read_spring || !span_starts(label, SPAN(LABEL_MARK)) ||
+        option_text(m->o, "source-prefix"))
+        return EXIT_DONE;
+    if (label.len < 3 || label.data[label.len - 1] != '/')
+        return cli_complain(EXIT_USAGE, "import spring: write a label as --below @LABEL/");
+    label = span_of(label.data + 1, label.len - 2);
+    if (span_is(label, "main") || span_is(label, "master"))
+        return cli_complain(EXIT_USAGE,
+                            "import spring: the labels main and master serve the configs without a "
+                            "prefix; leave out --below, or choose another label");
+    if (number_read(label, &number) && number > 0)
+        return cli_complain(EXIT_USAGE,
+                            "import spring: a label that is a number means a revision; choose "
+                            "another, such as --below @v%lld/",
+                            (long long)number);
+    return EXIT_DONE;
+}
+
 static int prepare(struct import_state *m, struct arena *arena)
 {
     const struct options *o = m->o;
@@ -343,7 +389,8 @@ static int prepare(struct import_state *m, struct arena *arena)
     m->mark = arena_format(arena, "confman/mirror-%s/%08x", m->kind->name, sum);
     m->reason = option_text_or(o, "change-log", arena_format(arena, "import %s", m->kind->name));
     m->mirrors = option_flag(o, "follow") || option_flag(o, "until-caught-up");
-    return read_credentials(&m->h, arena);
+    int status = check_label(m);
+    return status == EXIT_DONE ? read_credentials(&m->h, arena) : status;
 }
 
 void import_warn_of_partial(const struct options *o)

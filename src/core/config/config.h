@@ -470,6 +470,7 @@ enum err change_scan_two_key_sets(const struct kv *kv, const struct change_walk 
  * the store are not rewritten. */
 struct import {
     struct span prefix;
+    struct span keep; /* unless empty, "replace" spares the names that start with it */
     bool flags;
     bool nested, replace;
     bool texts;                  /* the file format has only string values */
@@ -480,6 +481,8 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv,
 /* Returns the key prefix that the import writes under. An import in "replace" mode deletes the keys
  * under this prefix that are not in the file. */
 struct span import_key_prefix(const struct change_set *c, struct arena *arena);
+/* True if "replace" must not delete this name, which is relative to the prefix. */
+bool import_keeps(const struct import *m, struct span name);
 /* Converts the file to items sorted by key, without reading the store. */
 void import_convert_to_changes(struct change_set *c, struct arena *arena);
 

@@ -115,7 +115,8 @@ static bool remove_missing_step(struct gather *g)
         struct span key = kv_key(page.items[i]);
         while (at < g->n_given && span_compare(g->c->items[at].key, key) < 0)
             at++;
-        if (at == g->n_given || !span_equal(g->c->items[at].key, key))
+        bool missing = at == g->n_given || !span_equal(g->c->items[at].key, key);
+        if (missing && !import_keeps(g->c->import, span_from(key, all.len)))
             add_change(g, key, NULL, true);
     }
     set_cursor(g, page.next);

@@ -171,6 +171,11 @@ struct span import_key_prefix(const struct change_set *c, struct arena *arena)
     return ARENA_JOIN(arena, flag_key(KEYS_FLAG, c->environment, SPAN_NONE, arena), SPAN("/"));
 }
 
+bool import_keeps(const struct import *m, struct span name)
+{
+    return m->keep.len && span_starts(name, m->keep);
+}
+
 void import_convert_to_changes(struct change_set *c, struct arena *arena)
 {
     struct importer i = { .c = c, .m = c->import, .arena = arena };
@@ -200,7 +205,9 @@ static void remove_missing(void *context, struct span rest, const struct kv_vers
 {
     struct removal_scan *r = context;
     struct change_set *c = r->c;
-    (void)rest, (void)same;
+    (void)same;
+    if (import_keeps(c->import, rest))
+        return;
     while (r->at < r->n && span_compare(c->items[r->at].key, kv_key(v)) < 0)
         r->at++;
     if (r->at < r->n && span_equal(c->items[r->at].key, kv_key(v)))

@@ -49,7 +49,7 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
         return query_bool(value, all[i].out);
     }
     *a->detail = "unknown query parameter; known are: format environment prefix change_log dry_run "
-                 "partial nested replace confirm force wait";
+                 "partial nested replace keep confirm force wait";
     return ERR_BAD_REQUEST;
 }
 
@@ -71,8 +71,8 @@ static enum err take_pair(void *context, struct span name, struct span value)
         *a->detail = ENVIRONMENT_RULE;
         return environment_name_is_valid(value) ? ERR_OK : ERR_BAD_REQUEST;
     }
-    if (span_is(name, "prefix")) {
-        a->import->prefix = value;
+    if (span_is(name, "prefix") || span_is(name, "keep")) {
+        *(span_is(name, "keep") ? &a->import->keep : &a->import->prefix) = value;
         *a->detail = "the prefix is longer than 256 bytes";
         return value.len <= CONFIG_KEY_MAX ? ERR_OK : ERR_BAD_REQUEST;
     }
@@ -221,8 +221,8 @@ enum err rest_read_import(const struct http_request *http, struct arena *arena, 
     *detail = "format says what the file is: json, yaml or env; or flags, of feature flags";
     if (!a.has_format)
         return ERR_BAD_REQUEST;
-    *detail = "prefix and nested are not for flags";
-    if (m->flags && (m->prefix.len || m->nested))
+    *detail = "prefix, keep and nested are not for flags";
+    if (m->flags && (m->prefix.len || m->keep.len || m->nested))
         return ERR_BAD_REQUEST;
     c->format = (int)a.format;
     m->texts = a.format == FORMAT_ENV;
