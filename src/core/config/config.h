@@ -249,6 +249,9 @@ struct resolving {
     /* If set, it is called for each reference to a secret that is left unresolved. */
     void (*on_secret)(void *context, struct span name_space, struct span path);
     void *on_secret_context;
+    /* If set, it is called with each store key of a config that is looked up, found or not. */
+    void (*on_lookup)(void *context, struct span key);
+    void *on_lookup_context;
     /* The remaining fields are outputs of resolving: running totals for the limits, and errors. */
     size_t n, bytes;
     size_t parsed;          /* bytes of JSON parsed in referenced configs and secrets */

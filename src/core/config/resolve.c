@@ -178,6 +178,8 @@ static bool resolve_config(struct resolving *r, const struct frame *at, struct s
     for (size_t i = 0; i < n && !there && known; i++) {
         const struct kv_version *v;
         full = config_key(r->arena, chain[i], key);
+        if (r->on_lookup)
+            r->on_lookup(r->on_lookup_context, full);
         known = kv_get_kept(r->kv, full, r->revision, &v) != ERR_COMPACTED;
         there = config_lookup_after_txn(r->kv, r->txn, r->seen, full, r->revision, &fresh, &found);
         const struct kv_version *served = rollout_select_version(r->view, full, v);

@@ -356,6 +356,17 @@ void delivery_reads(struct delivery_table *t, struct delivery_sub *sub, struct s
         delivery_scope_drop(t, sub->reads);
     sub->reads =
         delivery_scope(t, DELIVERY_PREFIX, sub->scope->own, sub->scope->environment, prefix);
+    sub->resolves = true;
+}
+
+void delivery_resolves(struct delivery_sub *sub)
+{
+    sub->resolves = true;
+}
+
+int64_t delivery_wanted_revision(const struct delivery_sub *sub)
+{
+    return due_of(sub);
 }
 
 void delivery_due(struct delivery_sub *sub, int64_t revision)
@@ -480,6 +491,7 @@ bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *curso
                                                    .connected = c->owner != NULL,
                                                    .left = c->left,
                                                    .acks = s->acks,
+                                                   .resolves = s->resolves,
                                                    .since_ms = c->since_ms,
                                                    .poll_due_ms = poll_due_ms(s),
                                                    .scope = s->scope,

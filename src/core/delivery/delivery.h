@@ -126,6 +126,10 @@ void delivery_acknowledge(struct delivery_table *t, struct delivery_sub *sub, in
 void delivery_waves(struct delivery_table *t, struct delivery_client *c, struct span labels);
 /* The program uses only the keys below this prefix, and what they refer to. */
 void delivery_reads(struct delivery_table *t, struct delivery_sub *sub, struct span prefix);
+/* The program uses the whole scope, and what its configs refer to. */
+void delivery_resolves(struct delivery_sub *sub);
+/* Returns the revision that the client must acknowledge to count as running. */
+int64_t delivery_wanted_revision(const struct delivery_sub *sub);
 /* This revision changed the values of one subscription, maybe not those of its whole scope. */
 void delivery_due(struct delivery_sub *sub, int64_t revision);
 
@@ -157,6 +161,7 @@ struct delivery_row { /* one subscription */
     struct span client, instance, user, waves, error;
     bool first;                 /* of its client */
     bool connected, left, acks; /* see delivery_leave and delivery_expect_acks */
+    bool resolves;              /* see delivery_reads and delivery_resolves */
     int64_t since_ms;           /* when the connection began or ended */
     /* For a client that polls regularly: the time by which it should have polled again; else 0. */
     int64_t poll_due_ms;

@@ -208,6 +208,14 @@ struct secret_ask {
     bool to_file, to_kms;      /* MIGRATE; else to the transit */
     bool reset; /* UNSEAL: forget shares that came before. data: the share, as text */
 };
+/* Returns the request that reads a secret for a reference in a config. */
+static inline struct secret_ask secret_ask_for_reference(struct span name_space, struct span path)
+{
+    return (struct secret_ask){ .verb = SECRET_GET,
+                                .name_space = name_space,
+                                .path = path,
+                                .reason = SPAN("a reference in a config") };
+}
 
 /* What came of it, for a door to say. */
 struct secret_answer {

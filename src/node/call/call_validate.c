@@ -43,10 +43,7 @@ static enum err read_secret(void *context, struct span name_space, struct span p
                             struct span *data)
 {
     struct call *call = context;
-    struct secret_ask ask = { .verb = SECRET_GET,
-                              .name_space = name_space,
-                              .path = path,
-                              .reason = SPAN("a reference in a config") };
+    struct secret_ask ask = secret_ask_for_reference(name_space, path);
     if (withholds_secret(call))
         return ERR_NO_LEADER;
     return call->node->subsystems.hooks->secret_lend(call, &ask, data);

@@ -19,6 +19,20 @@ struct request;
 struct secret_ask;
 struct watch_stream;
 
+/* A secret, or a value of an external provider, that a stream reads for a reference. Such a read
+ * is authorized, but never waits and is not audited: the stream audits what it sends. */
+struct referenced_secret {
+    struct span provider; /* "vault" or "env"; empty for a secret of this cluster */
+    struct span name_space, path;
+    int64_t waited_ms; /* a cached value that was valid this long ago is accepted */
+    /* The results. `data` is in the iteration's arena, and the caller must wipe it. */
+    struct span data;
+    const char *why;
+    int64_t version;
+    int64_t valid_ms; /* how long the result holds without a write; 0 for ever */
+    bool pending;     /* the read failed because the provider has not answered yet */
+};
+
 /* Executes the requests of some REST routes (api/rest/route.def). */
 struct rest_handler {
     /* Called once call->rest is parsed and planned, in the region that runs the request. */
@@ -44,6 +58,8 @@ struct hooks {
     const struct regional_hooks *regions;
 
     enum err (*secret_lend)(struct call *call, const struct secret_ask *ask, struct span *data);
+    enum err (*secret_for_stream)(struct call *call, struct referenced_secret *s);
+    enum err (*provided_for_stream)(struct call *call, struct referenced_secret *s);
     bool (*provides)(const struct node *n, struct span name);
     enum err (*provided)(struct call *call, struct span name, struct span path, struct span *data,
                          const char **why);

@@ -351,6 +351,13 @@ void audit_log_sensitive_read(struct call *call, const char *request, const char
     audit_end(call->node, note, e, &reply, NULL);
 }
 
+void audit_log_provider_read(struct call *call, struct span provider, struct span path, enum err e)
+{
+    static const char *const names[] = { "provider", "path" };
+    audit_log_sensitive_read(call, "reference_read", names, (const struct span[]){ provider, path },
+                             2, e);
+}
+
 void audit_log_if_export(struct call *call, enum err e)
 {
     static const char *const names[] = { "environment", "prefix" };

@@ -51,30 +51,42 @@ static enum err resolve_variable(struct node *n, struct span name, struct span *
     return ERR_OK;
 }
 
-enum err provider_resolve_reference(struct call *call, struct span name, struct span path,
-                                    struct span *data, const char **why)
+/* If `suspends` is set, a call that must wait for Vault is suspended. */
+static enum err read_value(struct call *call, struct referenced_secret *s, bool suspends)
 {
-    static const char *const fields[] = { "provider", "path" };
     struct node *n = call->node;
     const char *key =
         arena_format(&n->turn, "%s%s/%s", (const char *)keys_prefix(KEYS_OUTSIDE).data,
-                     arena_text(&n->turn, name), arena_text(&n->turn, path));
-    bool waits = false;
+                     arena_text(&n->turn, s->provider), arena_text(&n->turn, s->path));
     enum err e = call_authorize(call, call_key(CALL_READ, span_text(key)));
-    if (e != ERR_OK)
-        *why = arena_format(&n->turn, "needs the right to read %s", key);
-    else if (span_is(name, "env"))
-        e = resolve_variable(n, path, data, why);
-    else if ((*why = provider_path_error(path)) != NULL)
-        e = ERR_REFERENCE_INVALID;
-    else
-        e = vault_cache_get(call, path, data, why, &waits);
-    if (!waits)
-        audit_log_sensitive_read(call, "reference_read", fields,
-                                 (const struct span[]){ name, path }, 2, e);
+    if (e != ERR_OK) {
+        s->why = arena_format(&n->turn, "needs the right to read %s", key);
+        return e;
+    }
+    if (span_is(s->provider, "env"))
+        return resolve_variable(n, s->path, &s->data, &s->why);
+    if ((s->why = provider_path_error(s->path)) != NULL)
+        return ERR_REFERENCE_INVALID;
+    return suspends ? vault_cache_get(call, s) : vault_cache_poll(n, s);
+}
+
+enum err provider_resolve_reference(struct call *call, struct span name, struct span path,
+                                    struct span *data, const char **why)
+{
+    struct referenced_secret s = { .provider = name, .path = path };
+    enum err e = read_value(call, &s, true);
+    if (!s.pending)
+        audit_log_provider_read(call, name, path, e);
     if (e == ERR_OK && call->conn)
         conn_mark_sensitive(call->conn);
+    *data = s.data;
+    *why = s.why;
     return e;
+}
+
+enum err provider_read_for_stream(struct call *call, struct referenced_secret *s)
+{
+    return read_value(call, s, false);
 }
 
 static const char *validate_params(const struct params *p)

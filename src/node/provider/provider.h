@@ -13,3 +13,6 @@ bool provider_is_configured(const struct node *n, struct span name);
  * answered. */
 enum err provider_resolve_reference(struct call *call, struct span name, struct span path,
                                     struct span *data, const char **why) MUST_CHECK;
+/* The same without waiting and without the audit record; see struct referenced_secret. */
+struct referenced_secret;
+enum err provider_read_for_stream(struct call *call, struct referenced_secret *s) MUST_CHECK;

@@ -32,8 +32,8 @@ struct providers *vault_cache_open(struct node *n);
 void vault_cache_close(struct providers *p);
 void vault_cache_tick(struct providers *p);
 size_t vault_cache_count(const struct providers *p);
-/* Gets the JSON of the Vault secret at path from the cache. On a miss it queries Vault, suspends
- * the call, sets *suspended and returns an error; the call then runs again. On failure, *why has
- * the reason. */
-enum err vault_cache_get(struct call *call, struct span path, struct span *data, const char **why,
-                         bool *suspended) MUST_CHECK;
+/* Gets the JSON of the Vault secret at s->path from the cache. On a miss it queries Vault, sets
+ * s->pending and returns an error. */
+enum err vault_cache_poll(struct node *n, struct referenced_secret *s) MUST_CHECK;
+/* The same, but s->pending means that the call was suspended, and runs again later. */
+enum err vault_cache_get(struct call *call, struct referenced_secret *s) MUST_CHECK;

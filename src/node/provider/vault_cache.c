@@ -226,31 +226,40 @@ static struct vault_request *submit(struct providers *p, struct span path, struc
     return r;
 }
 
-enum err vault_cache_get(struct call *call, struct span path, struct span *data, const char **why,
-                         bool *waits)
+enum err vault_cache_poll(struct node *n, struct referenced_secret *s)
 {
-    struct node *n = call->node;
     struct providers *p = n->state.providers;
-    struct entry *e = entry_of(p, path);
-    *why = "cannot be read: this member already caches 1,000 paths of Vault";
+    struct entry *e = entry_of(p, s->path);
+    int64_t now_ms = loop_lasting_ms();
+    s->why = "cannot be read: this member already caches 1,000 paths of Vault";
+    s->valid_ms = RETRY_MS;
     if (!e)
         return ERR_REFERENCE_LIMIT;
-    /* Accept a cached secret that was valid when the call began, because fetching the call's other
-     * secrets may have taken a while. */
-    int64_t waited_ms =
-        is_late(call) ? PROVIDER_WAIT_MS : loop_wall_ms(n->loop) - call->rest->now_ms;
-    if (e->until_ms && loop_lasting_ms() - waited_ms < e->until_ms) {
+    if (e->until_ms && now_ms - s->waited_ms < e->until_ms) {
         if (e->err == ERR_OK)
-            *data = arena_copy(&n->turn, span_of(e->data, e->size));
+            s->data = arena_copy(&n->turn, span_of(e->data, e->size));
         else
-            *why = arena_format(&n->turn, "cannot be read from Vault: %s", e->why);
+            s->why = arena_format(&n->turn, "cannot be read from Vault: %s", e->why);
+        s->valid_ms = e->until_ms > now_ms ? e->until_ms - now_ms : 1;
         return e->err;
     }
     if (!e->request)
-        e->request = submit(p, path, SPAN_NONE, on_response, e);
-    *waits = wait_for(p, call, e);
-    *why = "cannot be read from Vault: it does not answer in time";
+        e->request = submit(p, s->path, SPAN_NONE, on_response, e);
+    s->pending = true;
+    s->why = "cannot be read from Vault: it does not answer in time";
     return ERR_PROVIDER;
+}
+
+enum err vault_cache_get(struct call *call, struct referenced_secret *s)
+{
+    struct node *n = call->node;
+    /* Accept a cached secret that was valid when the call began, because fetching the call's other
+     * secrets may have taken a while. */
+    s->waited_ms = is_late(call) ? PROVIDER_WAIT_MS : loop_wall_ms(n->loop) - call->rest->now_ms;
+    enum err e = vault_cache_poll(n, s);
+    if (s->pending)
+        s->pending = wait_for(n->state.providers, call, entry_of(n->state.providers, s->path));
+    return e;
 }
 
 /* ---- periodic tick ---- */

@@ -87,7 +87,7 @@ static bool is_affected(struct client_scan *x, const struct delivery_row *row)
 {
     static bool answers[] = { false, true };
     const struct delivery_scope *s = row->reads ? row->reads : row->scope;
-    uint64_t key = hash_bytes(row->user, (uintptr_t)s + (row->reads != NULL));
+    uint64_t key = hash_bytes(row->user, (uintptr_t)s + row->resolves);
     bool *known = map_get(&x->scopes, key);
     if (!known) {
         struct rollout_reader reader = { .levels = row->scope->levels,
@@ -95,7 +95,7 @@ static bool is_affected(struct client_scan *x, const struct delivery_row *row)
                                          .text = s->text,
                                          .exact = s->kind == DELIVERY_KEY,
                                          .flags = s->kind == DELIVERY_FLAGS,
-                                         .resolves = row->reads != NULL };
+                                         .resolves = row->resolves };
         struct arena scratch;
         arena_open(&scratch, &x->node->alloc);
         const struct rollout_plan *p = readable_plan(x, row, &scratch);

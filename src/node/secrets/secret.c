@@ -147,8 +147,8 @@ static void get_secret(struct call *call, struct secret_work *w)
     respond(call, &a);
 }
 
-enum err secrets_read_for_reference(struct call *call, const struct secret_ask *ask,
-                                    struct span *data)
+static enum err read_newest(struct call *call, const struct secret_ask *ask,
+                            struct referenced_secret *out)
 {
     struct node *n = call->node;
     struct secret *s = ARENA_NEW(&n->turn, struct secret);
@@ -164,12 +164,30 @@ enum err secrets_read_for_reference(struct call *call, const struct secret_ask *
         e = v ? secret_read(kv_value(v), s) : ERR_SECRET_NOT_FOUND;
     struct secret_version *newest = e == ERR_OK ? secret_find(s, 0) : NULL;
     if (e == ERR_OK)
-        e = is_readable(n, newest) ? secrets_decrypt_version(n, ask, newest, data)
+        e = is_readable(n, newest) ? secrets_decrypt_version(n, ask, newest, &out->data)
                                    : ERR_SECRET_NOT_FOUND;
-    audit_log_secret_read(call, ask, newest ? newest->number : 0, e);
+    out->version = newest ? newest->number : 0;
+    if (e == ERR_OK && newest->deleted_ms)
+        out->valid_ms = newest->deleted_ms - loop_wall_ms(n->loop);
     n->metrics.secrets_read += e == ERR_OK;
     n->metrics.secrets_refused += e != ERR_OK;
     return e;
+}
+
+enum err secrets_read_for_reference(struct call *call, const struct secret_ask *ask,
+                                    struct span *data)
+{
+    struct referenced_secret s = { .version = 0 };
+    enum err e = read_newest(call, ask, &s);
+    audit_log_secret_read(call, ask, s.version, e);
+    *data = s.data;
+    return e;
+}
+
+enum err secrets_read_for_stream(struct call *call, struct referenced_secret *s)
+{
+    struct secret_ask ask = secret_ask_for_reference(s->name_space, s->path);
+    return read_newest(call, &ask, s);
 }
 
 /* ---- writing ---- */

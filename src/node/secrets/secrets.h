@@ -34,6 +34,9 @@ uint64_t secrets_compute_seal_proof(struct node *n, uint64_t federation);
  * must wipe it. Fails with ERR_SECRET_NOT_FOUND, ERR_SEALED or an authorization error. */
 enum err secrets_read_for_reference(struct call *call, const struct secret_ask *ask,
                                     struct span *data) MUST_CHECK;
+/* The same without the audit record; see struct referenced_secret. */
+struct referenced_secret;
+enum err secrets_read_for_stream(struct call *call, struct referenced_secret *s) MUST_CHECK;
 /* Executes a request of /v1/secrets or /v1/seal, once the read of its key is authorized. */
 void secrets_on_rest_reply(struct call *call, const struct reply *reply);
 

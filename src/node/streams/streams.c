@@ -1,5 +1,6 @@
 /* Defines the streams subsystem: the order in which locks, watches and subscriptions see events,
  * and their gauges. */
+#include "node/streams/resolved.h"
 #include "node/streams/secret_rotation.h"
 #include "node/streams/streams_int.h"
 #include "core/region/table.h"
@@ -102,6 +103,7 @@ static void changed(struct node *n, const struct machine_done *d)
         watch_stream_on_env_change(n, d->own, d->n_own);
         watch_stream_send_rollout_changes(n, d->own, d->n_own);
         subscription_deliver_changes(n, d->own, d->n_own);
+        resolved_on_changes(n, d->own, d->n_own);
         secret_rotation_on_changes(n, d->own, d->n_own);
     }
 }
@@ -133,6 +135,7 @@ static bool step(struct node *n)
     if (n->state.room)
         send_delayed_progress(n);
     bool more = watch_stream_catch_up(n);
+    more = resolved_send_due(n) || more;
     return subscription_catch_up(n) || more;
 }
 

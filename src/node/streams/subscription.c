@@ -4,6 +4,7 @@
 #include "api/rest/push/push.h"
 #include "core/region/state.h"
 #include "node/call/call.h"
+#include "node/streams/resolved.h"
 #include "node/streams/secret_rotation.h"
 #include "node/streams/subscription_view.h"
 #include "wire/websocket/websocket.h"
@@ -14,6 +15,7 @@ void subscription_open(struct node *n)
     n->state.streams->subscriptions = p;
     p->hub = watch_open(&n->alloc);
     subscription_init_catch_up(p);
+    resolved_open(n);
     p->table =
         delivery_open(&n->alloc, (size_t)n->params.deliveries_max, n->params.deliveries_keep_ms);
     p->pollers = delivery_open(&n->alloc, DELIVERY_POLLERS_MAX, n->params.deliveries_keep_ms);
@@ -27,6 +29,7 @@ void subscription_close(struct node *n)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
     CHECK(!p->streams && !p->n_subscriptions && !p->summaries);
+    resolved_close(n);
     map_close(&p->by_number);
     delivery_close(p->table);
     delivery_close(p->pollers);
@@ -58,6 +61,7 @@ void subscription_collect_gauges(const struct node *n, struct gauges *g)
     g->push_subscriptions = (double)p->n_subscriptions;
     g->push_views = (double)p->n_views;
     g->push_summaries = (double)p->n_summaries;
+    resolved_collect_gauges(n, g);
     g->push_behind = (double)stats.behind;
     g->deliveries = (double)delivered.clients;
     g->deliveries_connected = (double)delivered.connected;
@@ -76,6 +80,7 @@ void subscription_tick(struct node *n)
     delivery_sweep(n->state.streams->subscriptions->table, loop_wall_ms(n->loop));
     delivery_sweep(n->state.streams->subscriptions->pollers, loop_wall_ms(n->loop));
     push_refresh_delivery_stats(n);
+    resolved_tick(n);
 }
 
 /* ---- pacing ---- */
@@ -282,6 +287,8 @@ void subscription_drop(struct subscription *u)
     if (u->next)
         u->next->prev = u->prev;
     subscription_stop_history_replay(u);
+    if (u->resolved)
+        resolved_unsubscribe(u);
     if (u->known)
         delivery_unsubscribe(n->state.streams->subscriptions->table, s->client, u->known);
     if (!u->view->first)
@@ -360,6 +367,33 @@ static struct subscription *allocate_subscription(struct node *n, const struct p
     return u;
 }
 
+/* Starts a subscription that gets the changes after the client's revision, as they were written. */
+static void start_changes(struct subscription *u, const struct push_message *m)
+{
+    struct push_stream *s = u->stream;
+    struct node *n = s->call->node;
+    struct subscriptions *p = n->state.streams->subscriptions;
+    if (u->known && m->has_reads)
+        delivery_reads(p->table, u->known, m->reads);
+    if (call_is_other_region(s->call,
+                             m->region)) { /* another region's revisions are meaningless here */
+        push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
+        push_send_notice(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
+        secret_rotation_on_subscribe(u, 0, 0);
+        return;
+    }
+    int64_t runs = m->has_runs ? m->runs : m->has_revision ? m->revision : 0;
+    if (u->known && m->has_runs)
+        delivery_expect_acks(u->known);
+    if (u->known && runs)
+        delivery_acknowledge(p->table, u->known, runs, SPAN_NONE, loop_wall_ms(n->loop));
+    push_send_notice(s, PUSH_SUBSCRIBED, &u->id,
+                     m->has_revision ? m->revision : kv_revision(n->machine.kv));
+    secret_rotation_on_subscribe(u, m->revision, runs);
+    if (m->has_revision)
+        subscription_resume(u, m);
+}
+
 static void subscribe_to_keys(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
@@ -390,25 +424,10 @@ static void subscribe_to_keys(struct push_stream *s, const struct push_message *
     p->n_subscriptions++;
     if (s->client && m->topic == PUSH_OF_CONFIGS)
         u->known = delivery_subscribe(p->table, s->client, u->view->scope);
-    if (u->known && m->has_reads)
-        delivery_reads(p->table, u->known, m->reads);
-    if (call_is_other_region(s->call,
-                             m->region)) { /* another region's revisions are meaningless here */
-        push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
-        push_send_notice(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
-        secret_rotation_on_subscribe(u, 0, 0);
-        return;
-    }
-    int64_t runs = m->has_runs ? m->runs : m->has_revision ? m->revision : 0;
-    if (u->known && m->has_runs)
-        delivery_expect_acks(u->known);
-    if (u->known && runs)
-        delivery_acknowledge(p->table, u->known, runs, SPAN_NONE, loop_wall_ms(n->loop));
-    push_send_notice(s, PUSH_SUBSCRIBED, &u->id,
-                     m->has_revision ? m->revision : kv_revision(n->machine.kv));
-    secret_rotation_on_subscribe(u, m->revision, runs);
-    if (m->has_revision)
-        subscription_resume(u, m);
+    if (m->resolve)
+        resolved_subscribe(u, m);
+    else
+        start_changes(u, m);
 }
 
 static void subscribe(struct push_stream *s, const struct push_message *m)
@@ -553,7 +572,7 @@ static void send_due_progress(void *context)
     struct push_stream *s = context;
     int64_t revision = kv_revision(s->call->node->machine.kv);
     for (const struct subscription *u = s->first; u; u = u->sibling)
-        if (u->behind || u->seen > revision)
+        if (u->behind || u->seen > revision || resolved_is_due(u))
             return;
     s->progress_due = false;
     push_send_notice(s, PUSH_PROGRESS, NULL, revision);
@@ -756,6 +775,7 @@ void subscription_on_state_replaced(struct node *n)
 
 void subscription_reauthorize(struct node *n)
 {
+    resolved_on_permissions_changed(n);
     if (!auth_enabled(n->machine.auth))
         return;
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *after; s; s = after) {

@@ -57,6 +57,7 @@ struct subscriptions {
     /* No secret has changed after this revision. It is 0 until a subscriber depends on that. */
     int64_t secrets_revision;
     struct summary *summaries;
+    struct resolved_views *resolved;
     struct rest_call rest; /* placeholder call->rest of all established WebSockets */
     /* `text` is the message being built; `tail` is the body that all subscribers of a view
      * share. */

@@ -1,21 +1,28 @@
 /* Sends changes to subscriptions: live as they are applied, and from history to those that lag. */
 #include "base/check.h"
 #include "api/rest/push/push.h"
+#include "node/streams/resolved.h"
 #include "node/streams/subscription_view.h"
 #include "node/streams/subscription_waves.h"
 
-static void send_changes(struct subscription *u, int64_t revision, struct span tail)
+struct buf *subscription_begin_message(struct subscription *u, enum push_server_type type)
 {
     struct buf *b = push_get_message_buffer(u->stream);
     struct node *n = u->stream->call->node;
     struct span token =
         n->machine.regions ? n->subsystems.hooks->regions->push_token(n) : SPAN_NONE;
-    push_begin_message(PUSH_CHANGES, u->id, b);
+    push_begin_message(type, u->id, b);
     if (token.len)
         buf_format(b, "\"session\":\"%.*s\",", (int)token.len, (const char *)token.data);
+    return b;
+}
+
+static void send_changes(struct subscription *u, int64_t revision, struct span tail)
+{
+    struct buf *b = subscription_begin_message(u, PUSH_CHANGES);
     push_send_message(u->stream, PUSH_CHANGES, u->id ? 0 : revision, buf_all(b), tail);
     u->seen = revision;
-    n->metrics.push_changes++;
+    u->stream->call->node->metrics.push_changes++;
 }
 
 /* Sends a change that is specific to this subscriber and may not apply to others in its view. */
@@ -195,6 +202,8 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
     s->due = revision;
     for (struct subscription *u = v->first, *next; u; u = next) {
         next = u->next;
+        if (u->resolved) /* it is authorized again before its next view */
+            continue;
         subscription_stop_history_replay(u);
         if (subscription_check_permission(u->stream, s) == ERR_OK) {
             push_send_notice(u->stream, PUSH_ENVIRONMENT, &u->id, revision);
@@ -242,7 +251,7 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
     for (struct subscription *u = v->first; u; u = u->next) {
         if (u->behind && !u->waves)
             read_waves_too(u, w.revision);
-        if (u->behind || u->seen >= w.revision)
+        if (u->behind || u->resolved || u->seen >= w.revision)
             continue;
         struct span text = waves_encoded_changes(n, &w, v->scope, u->stream->labels, &n->apply);
         if (text.len && push_has_queue_space(u->stream)) {
@@ -269,7 +278,7 @@ static void send_to_view(struct node *n, struct view *v, const struct watch_batc
         return;
     v->scope->due = revision;
     for (struct subscription *u = v->first; u; u = u->next) {
-        if (u->behind || u->seen >= revision)
+        if (u->behind || u->resolved || u->seen >= revision)
             continue;
         if (push_has_queue_space(u->stream)) {
             send_changes(u, revision, buf_all(tail));
@@ -424,7 +433,7 @@ bool subscription_any_awaits_queue_space(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->subscriptions->hub, &stats);
-    return stats.waiting;
+    return stats.waiting || resolved_any_waits(n);
 }
 
 bool subscription_catch_up(struct node *n)

@@ -42,7 +42,8 @@ struct subscription {
     bool wants_secrets; /* the client is notified of changed secrets */
     /* These fields of the subscribe message are stored right after this struct. */
     struct span reads, named_secrets;
-    bool waves; /* while lagging, it also reads the history of rollouts */
+    struct resolved_subscriber *resolved; /* NULL unless it gets resolved views */
+    bool waves;                           /* while lagging, it also reads the history of rollouts */
 };
 
 /* A watcher's id says whether its owner is a view or a lagging subscription. */
@@ -60,6 +61,8 @@ enum err subscription_check_permission(struct push_stream *s, const struct deliv
 /* ---- subscription_send.c ---- */
 
 void subscription_init_catch_up(struct subscriptions *p);
+/* Starts a message with values in the shared buffer: its type, id and, in a region, session. */
+struct buf *subscription_begin_message(struct subscription *u, enum push_server_type type);
 void subscription_resume(struct subscription *u, const struct push_message *m);
 /* Runs each second. Tells clients whose revision the store lacks, as after a restore, to read
  * everything again. */

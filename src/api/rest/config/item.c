@@ -2,6 +2,7 @@
  * without accessing the store's index. */
 #include "api/rest/config/item.h"
 #include "base/check.h"
+#include "base/format.h"
 
 enum {
     ITEM_BYTES = 320,  /* maximum size of an encoded item, excluding its strings and value */
@@ -24,6 +25,22 @@ void config_item_load(const struct kv *kv, const struct rollout_view *view,
         return;
     out->why = change_log_of_version(kv, v);
     out->has_birth = kv_born(kv, v, &out->created_ms, &out->created_by);
+}
+
+enum err config_item_resolve(struct resolving *r, struct config_item *item)
+{
+    struct span value;
+    r->revealed = false;
+    enum err e = resolve(r, item->mark.key, item->environment, item->value, item->type, &value);
+    item->secret = r->revealed;
+    if (r->revealed)
+        item->template_hash =
+            arena_format(r->arena, "%016llx", (unsigned long long)r->template_hash);
+    if (e == ERR_OK)
+        item->value = value;
+    else
+        item->unresolved = r->detail;
+    return e;
 }
 
 void mark_write(struct jsonw *w, struct rollout_mark mark)

@@ -19,6 +19,9 @@ struct config_item {
  * was selected, or NULL. */
 void config_item_load(const struct kv *kv, const struct rollout_view *view,
                       const struct kv_version *v, struct span environment, struct config_item *out);
+/* Resolves the references of a loaded item. After an error it keeps the value as written, and
+ * `unresolved` has the reason. */
+enum err config_item_resolve(struct resolving *r, struct config_item *item) MUST_CHECK;
 void config_item_encode(struct jsonw *w, const struct config_item *item);
 /* Calls config_item_load and then config_item_encode. */
 void config_item_load_and_encode(struct jsonw *w, const struct kv *kv,

@@ -178,21 +178,11 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
     for (page->n = 0; page->n < range->n && work < RESOLVED_PAGE_BYTES; page->n++) {
         const struct kv_version *v = range->items[page->n];
         struct config_item *item = &page->items[page->n];
-        struct span value;
         config_item_load(kv, view, v, call->environment, item);
         if (!call->resolve)
             continue;
-        r.revealed = false;
-        enum err e = resolve(&r, item->mark.key, call->environment, kv_value(v), v->type, &value);
-        item->secret = r.revealed;
-        if (r.revealed)
-            item->template_hash =
-                arena_format(arena, "%016llx", (unsigned long long)r.template_hash);
-        revealed |= r.revealed;
-        if (e == ERR_OK)
-            item->value = value;
-        else
-            item->unresolved = r.detail;
+        enum err e = config_item_resolve(&r, item);
+        revealed |= item->secret;
         if (e == ERR_PROVIDER)
             *failure = (struct list_failure){ e, r.detail };
         else if (e != ERR_OK && call->resolves_all && failure->err == ERR_OK)

@@ -64,22 +64,30 @@ static enum err take_query(struct asking *a,
 
 /* ---- /v1/subscribe ---- */
 
+static enum err take_bool(struct asking *a, struct span value, bool *out, const char *error)
+{
+    return query_bool(value, out) == ERR_OK ? ERR_OK
+                                            : http_refuse(a->detail, ERR_BAD_REQUEST, error);
+}
+
 static enum err take_subscribe(void *context, struct span name, struct span value)
 {
     struct asking *a = context;
     struct push_message *m = a->push;
     if (take_common(a, name, value))
         return ERR_OK;
-    if (span_is(name, "own")) {
-        m->own = span_is(value, "true");
-        return m->own || span_is(value, "false")
-                   ? ERR_OK
-                   : http_refuse(a->detail, ERR_BAD_REQUEST, "own must be true or false");
-    }
+    if (span_is(name, "own"))
+        return take_bool(a, value, &m->own, "own must be true or false");
     if (span_is(name, "secrets"))
-        return query_bool(value, &m->secrets) == ERR_OK
+        return take_bool(a, value, &m->secrets, "secrets must be true or false");
+    if (span_is(name, "resolve"))
+        return take_bool(a, value, &m->resolve, "resolve must be true or false");
+    if (span_is(name, "runs")) {
+        m->has_runs = number_read(value, &m->runs) && m->runs >= 0 && m->runs < INT64_MAX;
+        return m->has_runs
                    ? ERR_OK
-                   : http_refuse(a->detail, ERR_BAD_REQUEST, "secrets must be true or false");
+                   : http_refuse(a->detail, ERR_BAD_REQUEST, "runs must be an integer, 0 or more");
+    }
     if (span_is(name, "revision")) {
         m->has_revision = true;
         return watch_token_read(value, &m->region, &m->revision)
@@ -100,7 +108,7 @@ static enum err take_subscribe(void *context, struct span name, struct span valu
                                     : http_refuse(a->detail, ERR_BAD_REQUEST, "topic " PUSH_TOPICS);
     return http_refuse(a->detail, ERR_BAD_REQUEST,
                        "unknown query parameter; known are: topic key prefix flags environment own "
-                       "revision client instance service ns secrets");
+                       "revision client instance service ns secrets resolve runs");
 }
 
 static enum err subscribe_call(struct asking *a)
@@ -116,12 +124,14 @@ static enum err subscribe_call(struct asking *a)
         e = labels_read(a->http, a->arena, a->call, a->detail);
     if (e != ERR_OK)
         return e;
-    if (http_header_find(a->http, "last-event-id", &seen)) {
+    /* An EventSource sends this header by itself. A resolved subscription starts over anyway. */
+    if (!a->push->resolve && http_header_find(a->http, "last-event-id", &seen)) {
         a->push->has_revision = true;
         if (!watch_token_read(seen, &a->push->region, &a->push->revision))
             return http_refuse(a->detail, ERR_BAD_REQUEST, "last-event-id must be a revision");
     }
-    bool asks = a->wants || a->push->secrets || a->push->topic != PUSH_OF_CONFIGS;
+    bool asks = a->wants || a->push->secrets || a->push->resolve || a->push->has_runs ||
+                a->push->topic != PUSH_OF_CONFIGS;
     a->push->ask = asks ? PUSH_SUBSCRIBE : PUSH_PING;
     const char *why = asks ? push_wants(a->push, a->wants) : NULL;
     return why ? http_refuse(a->detail, ERR_BAD_REQUEST, why) : ERR_OK;

@@ -190,6 +190,7 @@ static enum err take_member(struct reading *r, const char *name, const json_t *v
         return take_named_secrets(r, value);
     bool *yes = strcmp(name, "own") == 0       ? &m->own
                 : strcmp(name, "secrets") == 0 ? &m->secrets
+                : strcmp(name, "resolve") == 0 ? &m->resolve
                 : strcmp(name, "waves") == 0   ? &m->waves
                 : strcmp(name, "fresh") == 0   ? &m->fresh
                                                : NULL;
@@ -242,10 +243,17 @@ static const char *wants_service(struct push_message *m, size_t wants)
                : NULL;
 }
 
-static bool misplaces_secrets(const struct push_message *m)
+static const char *check_config_options(const struct push_message *m)
 {
-    return (m->secrets || m->named_secrets.len) &&
-           (m->topic != PUSH_OF_CONFIGS || m->kind == DELIVERY_FLAGS);
+    bool of_configs = m->topic == PUSH_OF_CONFIGS && m->kind != DELIVERY_FLAGS;
+    if ((m->secrets || m->named_secrets.len) && !of_configs)
+        return "secrets and uses_secrets belong to a subscription to a key or prefix";
+    if (m->resolve && !of_configs)
+        return "resolve belongs to a subscription to a key or prefix";
+    if (m->resolve && (m->has_revision || m->has_reads || m->fresh))
+        return "a subscription with resolve always starts with the whole state; leave out "
+               "revision, reads and fresh";
+    return NULL;
 }
 
 const char *push_wants(struct push_message *m, size_t wants)
@@ -253,8 +261,9 @@ const char *push_wants(struct push_message *m, size_t wants)
     m->has_text = wants > 0;
     if (!environment_name_is_valid(m->environment))
         return ENVIRONMENT_RULE;
-    if (misplaces_secrets(m))
-        return "secrets and uses_secrets belong to a subscription to a key or prefix";
+    const char *why = check_config_options(m);
+    if (why)
+        return why;
     if (m->topic == PUSH_OF_SERVICES)
         return wants_service(m, wants);
     if (m->service.len || m->ns.len)
@@ -430,6 +439,13 @@ static void gone_write(struct jsonw *w, const char *member, struct span name,
     jsonw_put_text(w, "environment", environment);
     jsonw_put_bool(w, "deleted", true);
     jsonw_object_end(w);
+}
+
+void push_encode_deleted_config(struct span name, struct span environment, struct buf *out)
+{
+    struct jsonw w;
+    jsonw_open(&w, out);
+    gone_write(&w, "key", name, environment);
 }
 
 static bool config_change(struct jsonw *w, const struct kv *kv, const struct delivery_scope *s,
@@ -690,6 +706,7 @@ void push_encode_welcome(int64_t revision, uint64_t member, const char *stream, 
     jsonw_put_number(&w, "ping_ms", ping_ms);
     jsonw_put_bool(&w, "waves", true);
     jsonw_put_bool(&w, "secrets", true);
+    jsonw_put_bool(&w, "resolve", true);
     jsonw_put_text_if_set(&w, "labels", labels);
     places_write(&w, p);
     jsonw_object_end(&w);

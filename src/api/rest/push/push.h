@@ -42,6 +42,7 @@ struct push_message {
     bool fresh;              /* true if the client read `revision` with this connection's labels */
     bool has_reads;          /* true if the subscribe message has the field "reads" */
     struct span reads;
+    bool resolve; /* true if the client wants views with resolved references */
     bool secrets; /* true if the client wants to be notified of changed secrets */
     /* The field "uses_secrets": each "NAMESPACE/PATH" as written by buf_sized. */
     struct span named_secrets;
@@ -94,6 +95,37 @@ bool push_encode_changes(const struct kv *kv, const struct delivery_scope *s,
                          struct buf *out);
 /* Appends the start of a message: the opening brace, the type and the subscription's id. */
 void push_begin_message(enum push_server_type tell, int64_t id, struct buf *out);
+
+/* ---- view.c: the resolved configs of a subscription ---- */
+
+enum {
+    PUSH_VIEW_CONFIGS_MAX = 10000,
+    PUSH_VIEW_BYTES_MAX = 8 << 20, /* of all encoded configs */
+    PUSH_VIEW_WORK_MAX = 32 << 20, /* as resolve_reset_limits counts it */
+};
+
+/* One config of a view. The spans are valid only during on_config. */
+struct push_view_config {
+    struct span name, json;
+    uint64_t hash; /* changes if the client must get the config again */
+    bool unresolved;
+};
+struct push_view_reader {
+    const struct kv *kv;
+    const struct config_callbacks *world; /* its context is also that of the callbacks below */
+    const struct rollout_view *rollouts;
+    const struct delivery_scope *scope;
+    uint64_t seed;
+    void (*on_lookup)(void *context, struct span key); /* see struct resolving */
+    void (*on_config)(void *context, const struct push_view_config *config);
+};
+/* Visits the scope's current configs in the order of their names. The caller has authorized the
+ * scope's ranges. Fails with ERR_VIEW_TOO_LARGE, or if this member cannot resolve a reference that
+ * another one might; *detail is then in the arena, or NULL. */
+enum err push_read_view(const struct push_view_reader *reader, struct arena *arena,
+                        const char **detail) MUST_CHECK;
+/* Appends the entry of a "view" message for a config that is gone. */
+void push_encode_deleted_config(struct span name, struct span environment, struct buf *out);
 
 /* ---- secret_changes.c ---- */
 

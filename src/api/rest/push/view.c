@@ -1,0 +1,101 @@
+/* Reads the configs of a subscription with resolve, with the steps that a resolved list takes. */
+#include "api/rest/config/item.h"
+#include "api/rest/push/push.h"
+#include "base/check.h"
+#include "base/hash.h"
+
+static struct kv_range_result list_configs(const struct push_view_reader *reader,
+                                           struct arena *arena)
+{
+    struct push_range ranges[PUSH_RANGES_MAX];
+    struct kv_txn_result levels = { .n_ops = push_list_key_ranges(reader->scope, arena, ranges) };
+    struct kv_range_result merged;
+    size_t limit = PUSH_VIEW_CONFIGS_MAX + 1 + rollout_count_staged_deletes(reader->rollouts);
+    size_t total = 1;
+    levels.ops = ARENA_ARRAY(arena, struct kv_op_result, levels.n_ops);
+    for (size_t i = 0; i < levels.n_ops; i++) {
+        struct kv_range range = {
+            .key = ranges[i].key, .range_end = ranges[i].end, .limit = (int64_t)limit, .page = true
+        };
+        enum err e = kv_range(reader->kv, &range, arena, &levels.ops[i].range);
+        CHECK(e == ERR_OK);
+        rollout_apply_view_to_range(reader->rollouts, &range, arena, &levels.ops[i].range);
+        total += levels.ops[i].range.n;
+    }
+    configs_merge(&levels, total < PUSH_VIEW_CONFIGS_MAX ? total : PUSH_VIEW_CONFIGS_MAX, arena,
+                  &merged);
+    return merged;
+}
+
+/* Leaves out what a compaction can change, such as the time of creation. */
+static uint64_t hash_item(const struct config_item *item, uint64_t seed)
+{
+    uint64_t hash = hash_bytes(item->value, seed + (uint64_t)item->revision);
+    hash = hash_bytes(item->mark.key, hash);
+    hash = hash_bytes(span_text(item->unresolved ? item->unresolved : ""), hash);
+    return hash_bytes(span_text(item->template_hash ? item->template_hash : ""), hash);
+}
+
+/* True if the error is about this member at this moment, and not about the config. */
+static bool is_local_failure(enum err e)
+{
+    return e == ERR_SEALED || e == ERR_PROVIDER || e == ERR_UNHEALTHY;
+}
+
+static enum err visit_config(const struct push_view_reader *reader, struct resolving *r,
+                             const struct kv_version *v, struct buf *json)
+{
+    struct config_item item;
+    struct span environment;
+    struct jsonw w;
+    config_item_load(reader->kv, reader->rollouts, v, reader->scope->environment, &item);
+    /* A client is not notified of a rollout before its wave, so this field would become stale. */
+    if (!item.mark.staged)
+        item.mark.id = 0;
+    enum err e = config_item_resolve(r, &item);
+    if (is_local_failure(e))
+        return e;
+    buf_reset(json);
+    jsonw_open(&w, json);
+    config_item_encode(&w, &item);
+    struct push_view_config config = { .json = buf_all(json),
+                                       .hash = hash_item(&item, reader->seed),
+                                       .unresolved = e != ERR_OK };
+    config_split_key(item.mark.key, &environment, &config.name);
+    reader->on_config(reader->world->context, &config);
+    return ERR_OK;
+}
+
+enum err push_read_view(const struct push_view_reader *reader, struct arena *arena,
+                        const char **detail)
+{
+    struct arena scratch;
+    struct buf json;
+    size_t bytes = 0, work = 0;
+    struct kv_range_result found = list_configs(reader, arena);
+    struct resolving r = { .world = reader->world,
+                           .kv = reader->kv,
+                           .arena = &scratch,
+                           .view = reader->rollouts,
+                           .secrets = true,
+                           .on_lookup = reader->on_lookup,
+                           .on_lookup_context = reader->world->context };
+    enum err e = found.more ? ERR_VIEW_TOO_LARGE : ERR_OK;
+    *detail = NULL;
+    arena_open(&scratch, arena->alloc);
+    buf_open(&json, arena->alloc);
+    for (size_t i = 0; i < found.n && e == ERR_OK; i++) {
+        const struct kv_version *v = found.items[i];
+        e = visit_config(reader, &r, v, &json);
+        bytes += json.len;
+        work += resolve_reset_limits(&r);
+        if (e != ERR_OK)
+            *detail = resolve_error_message(&r, rollout_mark(reader->rollouts, v).key,
+                                            reader->scope->environment, arena);
+        else if (bytes > PUSH_VIEW_BYTES_MAX || work > PUSH_VIEW_WORK_MAX)
+            e = ERR_VIEW_TOO_LARGE;
+    }
+    buf_close(&json);
+    arena_close(&scratch);
+    return e;
+}

@@ -1,0 +1,332 @@
+"""A subscription with resolve always has what a resolved list returns."""
+import asyncio
+import base64
+import json
+import os
+import re
+import unittest
+
+import pytest
+import websockets
+
+from lib.events import Events
+from lib.fleet import ask
+from lib.node import Node, confman_only, wait_until
+from lib.seal import sealed_node
+from lib.sink_targets import Web, cli, private_file
+from lib.web import curl
+
+SECONDS = 60
+
+
+class Subscriber:
+    """A resolved subscription as server-sent events, and the state that its views add up to."""
+
+    def __init__(self, test, query, who=None, user=None, **headers):
+        self.test, self.query, self.who, self.user = test, query, who, user
+        if who:
+            headers["X-Confman-Client"] = who
+        if user:
+            headers["Authorization"] = "Basic " + base64.b64encode(user.encode() + b":pw").decode()
+        self.events = Events(test.node.port, "/v1/subscribe?resolve=true&" + query, headers)
+        test.addCleanup(self.events.close)
+        self.welcome = self.next("welcome")
+        self.configs, self.revision = None, 0
+
+    def next(self, kind):
+        event = self.events.next()
+        while event.get("event") in (None, "progress", "subscribed"):
+            event = self.events.next()
+        self.test.assertEqual(event["event"], kind, event)
+        return json.loads(event["data"])
+
+    def view(self):
+        """Returns the next view's values by the last part of their keys; None if deleted."""
+        view = self.next("view")
+        self.test.assertEqual(view["full"], self.configs is None)
+        self.configs = dict(self.configs or {}, **{c["key"]: c for c in view["configs"]})
+        self.configs = {key: c for key, c in self.configs.items() if not c.get("deleted")}
+        self.revision = view["revision"]
+        return {c["key"].rpartition("/")[2]: c.get("value") for c in view["configs"]}
+
+    def expect(self, **values):
+        self.test.assertEqual(self.view(), values)
+        listed = ask(self.test.node.endpoint, "GET", "/v1/config?resolve=true&" +
+                     re.sub("&runs=.*", "", self.query), user=self.user)[1]["items"]
+        self.test.assertEqual(self.configs, {c["key"]: c for c in listed})
+
+    def ack(self, **more):
+        status = ask(self.test.node.endpoint, "POST", "/v1/subscribe/" + self.welcome["stream"],
+                     dict(type="ack", revision=self.revision, **more), user=self.user)[0]
+        self.test.assertEqual(status, 204)
+
+
+@confman_only
+class Case(unittest.TestCase):
+    user = None
+
+    def setUp(self):
+        self.id_ = self._testMethodName
+        self.prefix = "prefix=%s/" % self.id_
+
+    def call(self, method, path, body=None):
+        status, answer, _ = ask(self.node.endpoint, method, path, body, user=self.user)
+        self.assertLess(status, 300, answer)
+        return answer
+
+    def put(self, key, value, environment="default"):
+        """A key that starts with - is outside the test's prefix."""
+        path = self.id_ + (key if key[0] == "-" else "/" + key)
+        self.call("PUT", "/v1/config/%s?environment=%s" % (path, environment), {"value": value})
+
+    def rotate(self, password):
+        self.call("PUT", "/v1/secrets/" + self.id_, {"data": {"password": password}})
+        return "${secret:secret/%s#password}" % self.id_
+
+    def metric(self, name):
+        text = curl(self.node.url + "/metrics").body.decode()
+        return int(re.search(r"\nconfman_push_resolved_%s (\d+)" % name, text)[1])
+
+    def states(self):
+        clients = self.call("GET", "/v1/deliveries?" + self.prefix)["clients"]
+        return [(s["state"], s.get("old_secret", False))
+                for c in clients if c["connected"] for s in c["subscriptions"]]
+
+
+class ViewTest(Case):
+    @classmethod
+    def setUpClass(cls):
+        cls.node = sealed_node(args=["--watch-queue-bytes", "4096"])
+        cls.addClassCleanup(cls.node.close)
+        cls.node.start()
+
+    def test_inheritance_and_references(self):
+        env, other = self.id_, self.id_ + "2"
+        self.call("PUT", "/v1/environments/" + env, {"parent": "default"})
+        self.call("PUT", "/v1/environments/" + other, {})
+        self.put("-host", "db1")
+        self.put("-port", 1, other)
+        self.put("url", "${%s-host}:${%s:%s-port}" % (self.id_, other, self.id_))
+        s = Subscriber(self, self.prefix + "&environment=" + env, **{"Last-Event-ID": "1"})
+        self.assertTrue(s.welcome["resolve"])
+        s.expect(url="db1:1")
+        self.put("-host", "db2")
+        s.expect(url="db2:1")
+        self.put("-host", "db3", env)
+        s.expect(url="db3:1")
+        self.put("-host", "hidden")
+        self.put("-port", 2, other)
+        s.expect(url="db3:2")
+        self.call("POST", "/v1/txn", {"changes": [
+            {"key": self.id_ + "/" + key, "value": 1} for key in "ab"]})
+        s.expect(a=1, b=1)
+        self.put("a", 2, env)
+        s.expect(a=2)
+        self.call("DELETE", "/v1/config/%s-port?force=true&environment=%s" % (self.id_, other))
+        s.view()
+        self.assertIn("is no config", s.configs[self.id_ + "/url"]["unresolved"])
+        self.put("-port", 3, other)
+        s.expect(url="db3:3")
+        self.call("PUT", "/v1/environments/" + env, {"parent": other})
+        s.expect(b=None, url=None)
+
+    def test_one_key(self):
+        s = Subscriber(self, "key=%s/a" % self.id_)
+        self.assertEqual(s.view(), {})
+        self.put("ab", 1)
+        self.put("a", ["${%s/ab}" % self.id_])
+        self.assertEqual(s.view(), {"a": [1]})
+
+    def test_secrets_and_deliveries(self):
+        self.put("password", self.rotate("first"))
+        s = Subscriber(self, self.prefix + "&runs=0", "app; instance=1")
+        s.expect(password="first")
+        self.assertTrue(s.configs[self.id_ + "/password"]["secret"])
+        self.assertEqual(self.states(), [("silent", False)])
+        s.ack()
+        self.assertEqual(self.states(), [("running", False)])
+        for password, sent in ("second", {"password": "second"}), ("second", {}):
+            self.rotate(password)
+            s.expect(**sent)
+            self.assertEqual(self.states(), [("behind", True)])
+            s.ack()
+            self.assertEqual(self.states(), [("running", False)])
+        self.put("a", 1)
+        s.expect(a=1)
+        s.ack(error="no")
+        self.assertEqual(self.states(), [("failed", False)])
+
+    def test_a_revision_from_before_a_restore(self):
+        s = Subscriber(self, self.prefix + "&runs=1000000000", "app; instance=restored")
+        s.expect()
+        s.ack(error="no")
+        self.assertEqual(self.states(), [("failed", False)])
+
+    def test_reads_are_shared_and_only_made_when_needed(self):
+        self.put("a", 1)
+        many = [Subscriber(self, self.prefix) for _ in range(10)]
+        for s in many:
+            s.view()
+        reads = self.metric("reads_total")
+        self.put("-other", 1)
+        self.rotate("unused")
+        self.put("a", 2)
+        for s in many:
+            s.expect(a=2)
+        self.assertEqual(self.metric("reads_total"), reads + 1)
+
+    def test_refused(self):
+        for query in "prefix=a&revision=1", "flags=", "topic=drafts", "client=a", "key=a&runs=x":
+            self.assertEqual(curl(self.node.url + "/v1/subscribe?resolve=true&" + query).status,
+                             400, query)
+
+    @pytest.mark.check
+    def test_too_large(self):
+        self.put("-big", "")
+        for i in range(9):
+            self.put(str(i), "${%s-big}" % self.id_)
+        s = Subscriber(self, self.prefix)
+        s.view()
+        self.put("-big", "x" * 1000000)
+        self.assertEqual(s.next("error")["code"], "view_too_large")
+
+    @pytest.mark.check
+    def test_a_slow_websocket_gets_the_newest_state(self):
+        async def scene():
+            async with websockets.connect("ws://%s/v1/subscribe" % self.node.endpoint,
+                                          max_size=None, compression=None) as socket:
+                await socket.send(json.dumps(
+                    dict(type="subscribe", id=3, prefix=self.id_ + "/", resolve=True)))
+                while json.loads(await socket.recv())["type"] != "view":
+                    pass
+                socket.transport.pause_reading()
+                for i in range(40):     # more than the sockets' buffers hold
+                    self.put("a", "%d:${%s-big}" % (i, self.id_))
+                socket.transport.resume_reading()
+                seen = []
+                while "39" not in seen:
+                    for config in json.loads(await socket.recv()).get("configs", ()):
+                        seen.append(config["value"].partition(":")[0])
+                self.assertLess(len(seen), 40)
+        self.put("-big", "x" * 500000)
+        asyncio.run(asyncio.wait_for(scene(), 2 * SECONDS))
+
+    def roll_out(self, value):
+        """Rolls out a config that the subscribers only refer to, to the canary first."""
+        self.put("-shared", "old")
+        self.put("a", "${%s-shared}" % self.id_)
+        canary, rest = (Subscriber(self, self.prefix + "&runs=0",
+                                   "%s; instance=%s; tier=%s" % (self.id_, tier, tier))
+                        for tier in ("canary", "rest"))
+        for s in canary, rest:
+            s.expect(a="old")
+            s.ack()
+        started = self.call("POST", "/v1/rollouts", {
+            "changes": [{"key": self.id_ + "-shared", "value": value}], "bake_s": 0,
+            "waves": [{"where": {"tier": "canary"}}], "beside": True})
+        self.rollout = "/v1/rollouts/%d" % started["id"]
+        return canary, rest
+
+    def await_rollout(self, state):
+        wait_until(lambda: self.call("GET", self.rollout)["state"] == state, SECONDS, state)
+
+    @pytest.mark.check
+    def test_a_good_rollout(self):
+        self.put("-same", "old")
+        for s in self.roll_out("${%s-same}" % self.id_):
+            self.assertEqual(s.view(), {})
+            s.ack()
+        self.await_rollout("done")
+
+    @pytest.mark.check
+    def test_a_bad_rollout(self):
+        canary, rest = self.roll_out("new")
+        self.assertEqual(canary.view(), {"a": "new"})
+        canary.ack(error="refused")
+        canary.expect(a="old")
+        self.await_rollout("undone")
+        self.put("b", 1)
+        rest.expect(b=1)
+
+
+class Vault(Web):
+    password = "first"
+
+    def answer(self, request, body):
+        if not self.password:
+            return 500, {}
+        return 200, dict(data=dict(data=dict(password=self.password), metadata=dict(version=1)))
+
+
+@pytest.mark.check
+class OwnServerTest(Case):
+    def test_permissions_and_audit(self):
+        self.node = sealed_node()
+        audit = os.path.join(self.node.folder, "audit.log")
+        self.node.args += ["--audit-log", audit]
+        self.enterContext(self.node)
+        self.put("-host", "db")
+        self.put("url", "${%s-host}" % self.id_)
+        self.put("password", self.rotate("first"))
+        own, secret = "confman/config/default/" + self.id_, "confman/secret/secret/" + self.id_
+        cli(self.node, "user", "add", "root:pw")
+        cli(self.node, "user", "grant-role", "root", "root")
+        for user in "app", "other":
+            cli(self.node, "user", "add", user + ":pw")
+            cli(self.node, "role", "add", user)
+            cli(self.node, "user", "grant-role", user, user)
+            cli(self.node, "role", "grant-permission", user, "read", own + "/", "--prefix")
+        for key in own + "-host", secret:
+            cli(self.node, "role", "grant-permission", "app", "read", key)
+        cli(self.node, "auth", "enable")
+        self.user = "root"
+
+        first, second, other = (Subscriber(self, self.prefix, user=user)
+                                for user in ("app", "app", "other"))
+        for s in first, second:
+            self.assertEqual(s.view(), {"url": "db", "password": "first"})
+        self.assertNotIn("first", other.view().values())
+        self.assertTrue(all(c["unresolved"] for c in other.configs.values()))
+        self.rotate("second")
+        for s in first, second:
+            self.assertEqual(s.view(), {"password": "second"})
+        self.put("a", 1)
+        for s in first, second, other:
+            self.assertEqual(s.view(), {"a": 1})
+        Subscriber(self, "prefix=", user="app").next("denied")
+        cli(self.node, "role", "revoke-permission", "app", secret, "--user", "root:pw")
+        self.assertNotEqual(first.view()["password"], "second")
+        second.view()
+        cli(self.node, "user", "revoke-role", "app", "app", "--user", "root:pw")
+        first.next("denied")
+        self.assertEqual(self.node.stop(), 0)
+        with open(audit, encoding="utf-8") as f:
+            reads = [(r["user"], r["version"], r["result"] == "ok") for r in map(json.loads, f)
+                     if r["request"] == "secret_read"]
+        self.assertEqual(sorted(reads), sorted(
+            [("app", 1, True), ("app", 2, True), ("app", 0, False)] * 2 + [("other", 0, False)]))
+
+    def test_a_sealed_member(self):
+        self.node = self.enterContext(sealed_node())
+        reference = self.rotate("first")
+        self.node.stop()
+        self.node.args = []
+        self.node.start()
+        s = Subscriber(self, self.prefix)
+        s.expect()
+        self.put("password", reference)
+        self.assertEqual(s.next("error")["code"], "sealed")
+        self.assertEqual(self.metric("subscriptions"), 0)
+
+    def test_an_outside_vault(self):
+        vault = self.enterContext(Vault())
+        self.node = self.enterContext(Node(args=[
+            "--reference-vault-address", vault.url, "--reference-vault-cache-s", "1",
+            "--reference-vault-token-file", private_file(vault.folder, "token", "token")]))
+        self.put("password", "${vault:kv/data/a#password}")
+        s = Subscriber(self, self.prefix)
+        s.expect(password="first")
+        vault.password = "second"
+        s.expect(password="second")
+        vault.password = None
+        self.assertEqual(s.next("error")["code"], "provider")
