@@ -9,7 +9,7 @@ import unittest
 import pytest
 import websockets
 
-from lib.events import Events
+from lib.events import Events, read_until
 from lib.fleet import ask
 from lib.node import Node, confman_only, wait_until
 from lib.seal import sealed_node
@@ -96,7 +96,8 @@ class Case(unittest.TestCase):
 class ViewTest(Case):
     @classmethod
     def setUpClass(cls):
-        cls.node = sealed_node(args=["--watch-queue-bytes", "4096"])
+        cls.node = sealed_node(args=["--watch-queue-bytes", "4096",
+                                     "--websocket-ping-interval-ms", "2000"])
         cls.addClassCleanup(cls.node.close)
         cls.node.start()
 
@@ -174,6 +175,11 @@ class ViewTest(Case):
         for s in many:
             s.expect(a=2)
         self.assertEqual(self.metric("reads_total"), reads + 1)
+
+    def test_an_idle_stream_is_pinged(self):
+        answer = read_until(self.node.url + "/v1/subscribe?resolve=true&" + self.prefix,
+                            b"\n\n: ping\n\n")
+        self.assertEqual(answer.status, 200)
 
     def test_refused(self):
         for query in "prefix=a&revision=1", "flags=", "topic=drafts", "client=a", "key=a&runs=x":

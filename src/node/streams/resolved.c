@@ -52,6 +52,7 @@ struct resolved_subscriber {
     int64_t since_ms;          /* when it subscribed */
     int64_t waits_since_ms;    /* since when its attempts have had to wait; 0 if they have not */
     int64_t retry_ms;          /* when it makes the next attempt */
+    bool forced;               /* the next view is sent even if it is empty */
 };
 
 /* A read is kept while subscribers are due, for those with the same scope, user and waves. */
@@ -291,7 +292,7 @@ static void record_running_revision(struct resolved_subscriber *v)
     if (u->known && runs)
         delivery_acknowledge(subscription_get_delivery_table(n), u->known, runs, SPAN_NONE,
                              loop_wall_ms(n->loop));
-    secret_rotation_on_subscribe(u, 0, runs);
+    secret_rotation_on_subscribe(u, runs, runs);
 }
 
 static uint64_t hash_waves(const struct rollout_view *rollouts)
@@ -322,12 +323,13 @@ static bool send_difference(struct resolved_views *x, struct resolved_subscriber
     bool fits = configs->len <= SMALL_VIEW || admit_stream_queue_limit(n) > 1;
     if (fits && !v->snapshot)
         record_running_revision(v);
-    if (fits && (configs->len || !v->snapshot || needs_newer_revision(v, waves))) {
+    if (fits && (configs->len || v->forced || needs_newer_revision(v, waves))) {
         x->messages++;
         for (size_t i = 0; i < n_sent; i++)
             resolved_read_audit(&c->read, sent[i], v->subscription->stream->call, x->messages);
         send_view(v, configs);
         v->waves = waves;
+        v->forced = false;
     }
     if (c->read.secrets.n && configs->len)
         mem_wipe(configs->data, configs->len);
@@ -523,8 +525,9 @@ void resolved_tick(struct node *n)
     }
 }
 
-void resolved_mark_due(struct subscription *u)
+void resolved_force_view(struct subscription *u)
 {
+    u->resolved->forced = true;
     mark_due(views_of(u->stream->call->node), u->resolved);
 }
 
@@ -562,7 +565,7 @@ void resolved_subscribe(struct subscription *u, const struct push_message *m)
     if (u->known && m->has_runs)
         delivery_expect_acks(u->known);
     push_send_notice(u->stream, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
-    resolved_mark_due(u);
+    resolved_force_view(u);
 }
 
 void resolved_unsubscribe(struct subscription *u)

@@ -14,7 +14,8 @@ void resolved_unsubscribe(struct subscription *u);
 
 void resolved_on_changes(struct node *n, const struct kv_change *changes, size_t count);
 void resolved_on_permissions_changed(struct node *n);
-void resolved_mark_due(struct subscription *u);
+/* Sends a view soon even if no config differs, so that the client has a revision to acknowledge. */
+void resolved_force_view(struct subscription *u);
 void resolved_tick(struct node *n); /* every second */
 /* Serves due subscribers within a time budget. Returns true if more work is ready. */
 bool resolved_send_due(struct node *n);

@@ -229,8 +229,8 @@ static void visit_subscriptions(struct rotation *r)
             const struct secret_changes *c = search_subscription(r, u, r->since);
             if (c->revision && u->known)
                 delivery_secret_due(u->known, c->revision);
-            if (c->revision && u->resolved) /* it needs a revision to acknowledge */
-                resolved_mark_due(u);
+            if (c->revision && u->resolved)
+                resolved_force_view(u);
             if (c->revision && u->wants_secrets)
                 queue_for_subscription(r, u, c);
         }

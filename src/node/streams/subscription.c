@@ -81,6 +81,7 @@ void subscription_tick(struct node *n)
     delivery_sweep(n->state.streams->subscriptions->pollers, loop_wall_ms(n->loop));
     push_refresh_delivery_stats(n);
     resolved_tick(n);
+    sse_ping_streams(n);
 }
 
 /* ---- pacing ---- */

@@ -26,6 +26,7 @@ struct push_stream {
     bool left;          /* the client has announced an orderly shutdown */
     uint32_t process;   /* see rollout_process_id */
     uint64_t number;    /* identifies an SSE stream; 0 for a WebSocket */
+    int64_t pinged_ms;  /* when an SSE stream began, or was last pinged */
     bool spoke;         /* a delivery summary was sent since the last progress interval */
     bool progress_due;  /* The periodic progress notification has not been sent yet. */
     struct delayed_progress progress;
@@ -106,4 +107,6 @@ void push_refresh_delivery_stats(struct node *n);
 enum { PUSH_STREAM_NAME = 33 }; /* 32 hex digits and a NUL */
 /* Assigns an SSE stream its number and writes the name by which the client refers to it. */
 void sse_stream_register(struct push_stream *s, char *name, size_t size);
+/* Sends a comment to each SSE stream once in each ping interval. Runs each second. */
+void sse_ping_streams(struct node *n);
 void sse_stream_unregister(struct push_stream *s);

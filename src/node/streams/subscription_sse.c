@@ -12,6 +12,7 @@ void sse_stream_register(struct push_stream *s, char *name, size_t size)
     do
         s->number = loop_random();
     while (!s->number || map_get(&n->state.streams->subscriptions->by_number, s->number));
+    s->pinged_ms = loop_now_ms(n->loop);
     map_set(&n->state.streams->subscriptions->by_number, s->number, s);
     snprintf(name, size, "%016llx%016llx", (unsigned long long)n->header.member_id,
              (unsigned long long)s->number);
@@ -21,6 +22,19 @@ void sse_stream_unregister(struct push_stream *s)
 {
     if (s->number)
         map_remove(&s->call->node->state.streams->subscriptions->by_number, s->number);
+}
+
+/* A client takes silence for a broken connection, and so do proxies. */
+void sse_ping_streams(struct node *n)
+{
+    int64_t now_ms = loop_now_ms(n->loop), interval_ms = n->params.websocket_ping_interval_ms;
+    for (struct push_stream *s = n->state.streams->subscriptions->streams; s; s = s->next) {
+        if (!s->number || s->call->method || now_ms + NODE_TICK_MS < s->pinged_ms + interval_ms)
+            continue;
+        s->pinged_ms = now_ms;
+        if (push_has_queue_space(s))
+            call_send_text(s->call, SPAN(": ping\n\n"));
+    }
 }
 
 static bool parse_hex64(struct span digits, uint64_t *out)
