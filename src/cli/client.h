@@ -73,6 +73,9 @@ int timeout_explain(const struct options *o, const char *endpoint, bool logging_
 int own_keys_check(const struct options *o, const struct pb_delete_range_request *m,
                    struct arena *arena);
 
+/* Counts the keys in a range. The count is -1 if the caller lacks read permission. */
+int count_keys(const struct options *o, struct span key, struct span end, struct arena *arena,
+               int64_t *count);
 /* Adds the number of keys in the range to the report of a dry run, if the user may read them. */
 int report_key_count(const struct options *o, const struct pb_delete_range_request *m,
                      struct arena *arena);

@@ -1,19 +1,24 @@
-/* Prevents a range deletion from removing secrets and the keys that encrypt them, which a rollback
- * cannot restore. */
+/* Prevents a range deletion from removing secrets, encryption keys and CAs, which a rollback cannot
+ * restore. */
 #include "cli/client.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
 
-/* The protected keys are adjacent: confman/seal, confman/seal-config, confman/secret/. */
-#define SEALED_START SPAN("confman/seal")
-#define SEALED_END SPAN("confman/secret0")
+static const struct {
+    const char *prefix, *contents;
+} protected_keys[] = {
+    { "confman/secret", "secrets" },
+    { "confman/seal", "the seal and its keys" },
+    { "confman/keyring", "encryption keys" },
+    { "confman/transit", "transit keys" },
+    { "confman/cluster/ca", "the cluster CA" },
+    { "confman/mesh", "the CA of the mesh" },
+};
 
-/* Counts the keys in a range. The count is -1 if the caller lacks read permission; the server still
- * authorizes the deletion itself. */
-static int count_keys(const struct options *o, struct span key, struct span end,
-                      struct arena *arena, int64_t *count)
+int count_keys(const struct options *o, struct span key, struct span end, struct arena *arena,
+               int64_t *count)
 {
     struct pb_range_request q = { .key = key, .range_end = end, .count_only = true };
     struct pb_range_response r = { .count = -1 };
@@ -46,23 +51,35 @@ int report_key_count(const struct options *o, const struct pb_delete_range_reque
     return status;
 }
 
+/* Counts the keys with a protected prefix that a deletion includes. A deletion that stays within
+ * the prefix names those keys on purpose, so they do not count. */
+static int count_included(const struct options *o, const struct pb_delete_range_request *m,
+                          const char *prefix, struct arena *arena, int64_t *count)
+{
+    struct span start = span_text(prefix), end = prefix_end_of(&start, arena);
+    bool starts_before = span_compare(m->key, start) < 0;
+    bool ends_after = span_equal(m->range_end, SPAN("\0")) || span_compare(m->range_end, end) > 0;
+    start = starts_before ? start : m->key;
+    end = ends_after ? end : m->range_end;
+    *count = 0;
+    if ((!starts_before && !ends_after) || span_compare(start, end) >= 0)
+        return EXIT_DONE;
+    return count_keys(o, start, end, arena, count);
+}
+
 int own_keys_check(const struct options *o, const struct pb_delete_range_request *m,
                    struct arena *arena)
 {
-    bool open = span_equal(m->range_end, SPAN("\0"));
-    int64_t count = 0;
-    if (span_compare(m->key, OWN_PREFIX) >= 0 ||
-        (!open && span_compare(m->range_end, SEALED_START) <= 0))
-        return EXIT_DONE;
-    struct span end =
-        open || span_compare(m->range_end, SEALED_END) > 0 ? SEALED_END : m->range_end;
-    int status = count_keys(o, SEALED_START, end, arena, &count);
-    if (status != EXIT_DONE || count <= 0)
-        return status;
-    return cli_complain(
-        EXIT_REFUSED,
-        "del: the range includes %lld keys below confman/ that hold secrets or the seal; "
-        "nothing was deleted. Narrow "
-        "the range, or add --force to delete them too",
-        (long long)count);
+    for (size_t i = 0; i < sizeof(protected_keys) / sizeof(*protected_keys); i++) {
+        int64_t count;
+        int status = count_included(o, m, protected_keys[i].prefix, arena, &count);
+        if (status != EXIT_DONE)
+            return status;
+        if (count > 0)
+            return cli_complain(EXIT_REFUSED,
+                                "del: the range includes %s (%s...); nothing was deleted. Narrow "
+                                "the range, or add --force to delete all of it",
+                                protected_keys[i].contents, protected_keys[i].prefix);
+    }
+    return EXIT_DONE;
 }

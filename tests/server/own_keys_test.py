@@ -90,10 +90,19 @@ class Mirror(WithOwnKeys):
 class Delete(WithOwnKeys):
     def test_ranges_that_include_them_are_refused(self):
         for words in (("", "--prefix"), ("c", "--prefix"), ("a", "--from-key"),
-                      ("a", "--range-end", "confman/t")):
+                      ("a", "--range-end", "confman/t"), ("confman/", "--prefix"),
+                      ("confman/se", "--prefix"), ("confman/config/", "--from-key"),
+                      ("confman/secret/", "--from-key"), ("confman/sec", "--prefix"),
+                      ("confman/seal", "--range-end", "confman/secret0")):
             self.assertIn("--force", self.attempt("del", *words, status=1).stderr)
         self.attempt("txn", text="\ndel c --prefix\n", status=1)
         self.assert_own_keys_kept()
+
+    def test_other_key_material_is_protected_unless_it_is_named(self):
+        self.cli("mesh", "init")
+        self.assertIn("the CA of the mesh",
+                      self.attempt("del", "confman/m", "--prefix", status=1).stderr)
+        self.assertEqual(self.cli("del", "confman/secret/", "--prefix"), "1\n")
 
     def test_everything_on_a_server_without_a_seal(self):
         node = self.enterContext(Node())

@@ -29,7 +29,7 @@ const struct cli_option opt_sort_by = { "sort-by", OPTION_TEXT, "key|version|cre
                                         .text = "what to sort by" };
 const struct cli_option opt_order = { "order", OPTION_TEXT, "ascend|descend", .text = "which way" };
 const struct cli_option opt_del_force = {
-    "force", OPTION_FLAG, .text = "allow a range that includes secrets or the keys of the seal"
+    "force", OPTION_FLAG, .text = "allow a range that includes secrets, encryption keys or a CA"
 };
 const struct cli_option opt_environment = { "environment", OPTION_TEXT, "NAME",
                                             .text = "the environment (default)" };

@@ -251,6 +251,9 @@ static void add_cluster_ca(struct doctor_cluster *c, const struct node *n)
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
     struct enroll_ca ca;
     c->has_ca = v && enroll_decode_ca(kv_value(v), &ca);
+    /* A new region receives the CA with the shared data. */
+    c->needs_ca = n->params.managed_tls_dir[0] && !cluster_awaits_region(n) &&
+                  !regions_is_joining(n->machine.regions, 1);
     c->ca_rotating = c->has_ca && ca.previous.len;
 }
 

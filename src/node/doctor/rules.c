@@ -438,6 +438,11 @@ static void check_settings(struct doctor_report *r)
         add(r, DOCTOR_COMPACTION, DOCTOR_ADVICE, NULL, "Automatic compaction is off on %s", names)
             ->action = "Memory grows with every write. Set --auto-compaction-retention on every "
                        "member, for example to 24h.";
+    if (r->cluster->needs_ca && !r->cluster->has_ca && r->cluster->quorum_confirmed)
+        add(r, DOCTOR_CERTIFICATES, DOCTOR_ERROR, NULL, "The cluster CA is missing or damaged")
+            ->action = "Members cannot renew their certificates, and no machine can join. Restore "
+                       "a backup with confman init --restore, or supply certificates yourself and "
+                       "remove --managed-tls-dir.";
     if (r->cluster->ca_rotating)
         add(r, DOCTOR_CERTIFICATES, DOCTOR_ADVICE, NULL,
             "A rotation of the cluster CA is not finished")

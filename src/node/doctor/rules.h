@@ -75,6 +75,7 @@ struct doctor_cluster {
     int64_t revision;
     bool auth_enabled;
     bool has_ca, ca_rotating; /* the CA that `confman init` creates */
+    bool needs_ca;            /* the answering member renews its certificate with that CA */
     bool copy;                /* the cluster was restored with --copy */
     bool standby;             /* the cluster does not count as its region */
     bool forced;              /* the answering member has --force-new-cluster */

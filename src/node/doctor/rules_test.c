@@ -164,6 +164,17 @@ TEST(doctor_certificates)
     EXPECT(says("expired 2 hours ago") && says("--peer-trusted-ca-file"));
 }
 
+TEST(doctor_missing_cluster_ca)
+{
+    reset();
+    c.needs_ca = c.has_ca = true;
+    EXPECT(says(HEALTHY));
+    c.has_ca = false;
+    EXPECT(says("The cluster CA is missing") && !says(HEALTHY));
+    c.quorum_confirmed = false; /* a new member may not have received it yet */
+    EXPECT(!says("The cluster CA is missing"));
+}
+
 TEST(doctor_clocks)
 {
     reset();
