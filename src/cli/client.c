@@ -281,6 +281,25 @@ static bool is_first_failure(const char *endpoint)
     return true;
 }
 
+/* Skips the address with which the errors of tcp_connect start, if it repeats the endpoint. */
+static const char *skip_address(const char *why, const char *endpoint)
+{
+    const char *end = strstr(why, ": ");
+    return end && memmem(endpoint, strlen(endpoint), why, (size_t)(end - why)) ? end + 2 : why;
+}
+
+/* If a member of a context is down, another member is a better next step than a new server. */
+static bool print_other_members(const struct options *o, const char *why)
+{
+    const char *members = o->context ? o->context->members : NULL;
+    if (!members || !strstr(why, "Connection refused") ||
+        endpoints_include_all(o->endpoint, members, connection_forces_tls(o)))
+        return false;
+    cli_complain(EXIT_DONE, "the members of context %s are %s; name one that runs with --endpoint",
+                 o->context->name, members);
+    return true;
+}
+
 static void start_http2(struct client *c)
 {
     struct h2_limits limits;
@@ -311,9 +330,9 @@ struct client *client_open(const struct options *o)
     while (!connected && endpoints_next(&rest, one)) {
         connected = open_one(c, o, one, why);
         if (!connected && (!*rest || (!cli_is_hushed() && is_first_failure(one))))
-            cli_complain(EXIT_UNREACHABLE, "%s: cannot connect: %s", one, why);
+            cli_complain(EXIT_UNREACHABLE, "%s: cannot connect: %s", one, skip_address(why, one));
     }
-    if (!connected)
+    if (!connected && !print_other_members(o, why))
         print_hint(c, why);
     if (connected) {
         c->untried = rest;

@@ -237,23 +237,30 @@ static bool destroys(const struct options *o)
     return v->effect == VERB_DESTROYS || (v->destroys_if && v->destroys_if(o));
 }
 
-static bool user_agrees(const struct options *o)
+bool dry_run_should_confirm(const struct options *o)
+{
+    return !o->dry_run && !o->yes && isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
+}
+
+int dry_run_confirm(const struct options *o)
 {
     char answer[16] = "";
     fprintf(stderr, "This cannot be undone. Continue %s %s? [y/N] ",
             o->context ? "in context" : "at",
             terminal_escape(o->context ? o->context->name : o->endpoint));
     fflush(stderr);
+    clearerr(stdin); /* The verb may have read its own input up to an end of file. */
     if (!fgets(answer, sizeof(answer), stdin))
         fputc('\n', stderr);
     answer[strcspn(answer, "\r\n")] = 0;
-    return strcasecmp(answer, "y") == 0 || strcasecmp(answer, "yes") == 0;
+    if (strcasecmp(answer, "y") == 0 || strcasecmp(answer, "yes") == 0)
+        return EXIT_DONE;
+    return cli_complain(EXIT_REFUSED, "cancelled; nothing was changed");
 }
 
 int dry_run_dispatch(const struct options *o, struct arena *arena)
 {
-    bool asks =
-        !o->dry_run && !o->yes && isatty(STDIN_FILENO) && isatty(STDERR_FILENO) && destroys(o);
+    bool asks = dry_run_should_confirm(o) && destroys(o);
     if (!o->dry_run && !asks)
         return o->verb->run(o, arena);
     /* A dry run also precedes the confirmation, so the user is not asked to confirm a request that
@@ -263,6 +270,6 @@ int dry_run_dispatch(const struct options *o, struct arena *arena)
         return status;
     if (o->dry_run)
         return EXIT_DONE;
-    return user_agrees(o) ? o->verb->run(o, arena)
-                          : cli_complain(EXIT_REFUSED, "cancelled; nothing was changed");
+    status = dry_run_confirm(o);
+    return status == EXIT_DONE ? o->verb->run(o, arena) : status;
 }

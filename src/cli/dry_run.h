@@ -36,6 +36,10 @@ int dry_run_report(const char *unchecked);
 
 /* ---- for verbs ---- */
 
+/* For a verb with `confirms`: if dry_run_should_confirm, it prints what it would destroy on
+ * standard error and calls dry_run_confirm, which returns EXIT_DONE if the user agrees. */
+bool dry_run_should_confirm(const struct options *o);
+int dry_run_confirm(const struct options *o);
 /* Adds a diff to the report, for a route whose own dry run returns none. Takes the reference. */
 void dry_run_show_changes(json_t *changes);
 /* Adds a line about the present state to the report, such as the number of keys. */

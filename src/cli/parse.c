@@ -161,10 +161,11 @@ static int unknown_option(const struct cli_command *c, const char *name)
     for (int i = 0; i < VERB_OPTIONS_MAX && cli_globals.options[i]; i++)
         if (option_lookup(c, cli_globals.options[i]->name))
             names[n++] = cli_globals.options[i]->name;
-    const char *near = nearest_word(name, names, n);
+    const char *near = NULL;
     for (size_t i = 0; i < n && !near && name[0]; i++)
         if (strncmp(names[i], name, strlen(name)) == 0) /* an abbreviation, such as --env */
             near = names[i];
+    near = near ? near : nearest_word(name, names, n);
     return near ? cli_complain(EXIT_USAGE, "%s: unknown option --%s; did you mean --%s?", c->name,
                                name, near)
                 : cli_complain(EXIT_USAGE, "%s: unknown option --%s; see confman %s --help",
@@ -184,6 +185,36 @@ static int bad_value(const struct cli_option *option, const char *text)
     };
     return cli_complain(EXIT_USAGE, "--%s wants %s, not \"%s\"", option->name,
                         examples[option->type], text);
+}
+
+/* The known verb that means what another tool calls `word`, or else the one spelled most alike. */
+static const char *suggest_verb(const char *word, const char *const *known, size_t n)
+{
+    static const char *const synonyms[] = { "set put add create write",
+                                            "get show read describe view", "delete remove del" };
+    for (size_t k = 0; k < sizeof(synonyms) / sizeof(*synonyms); k++)
+        for (size_t i = 0; i < n; i++)
+            if (word_is_listed(synonyms[k], word) && word_is_listed(synonyms[k], known[i]))
+                return known[i];
+    return nearest_word(word, known, n);
+}
+
+/* The command that does what gh or kubectl has under this verb, or NULL. */
+static const char *suggest_command(const char *word)
+{
+    static const char *const commands[][2] = {
+        { "login", "login" },
+        { "logout", "logout" },
+        { "whoami", "whoami" },
+        { "use-context", "context use" },
+        { "set-context", "context add" },
+        { "get-contexts", "context list" },
+        { "current-context", "context show" },
+    };
+    for (size_t i = 0; i < sizeof(commands) / sizeof(*commands); i++)
+        if (strcmp(word, commands[i][0]) == 0)
+            return commands[i][1];
+    return NULL;
 }
 
 static int unknown_verb(const struct options *o)
@@ -206,7 +237,10 @@ static int unknown_verb(const struct options *o)
     if (begun || !o->n_args)
         return cli_complain(EXIT_USAGE, "%s: wants one of %s; see confman %s --help", name, list,
                             name);
-    const char *near = nearest_word(o->args[0], known, n);
+    if (suggest_command(o->args[0]))
+        return cli_complain(EXIT_USAGE, "%s: \"%s\" is not a verb; use confman %s", name,
+                            o->args[0], suggest_command(o->args[0]));
+    const char *near = suggest_verb(o->args[0], known, n);
     return near ? cli_complain(EXIT_USAGE, "%s: \"%s\" is not a verb; did you mean \"%s\"?", name,
                                o->args[0], near)
                 : cli_complain(EXIT_USAGE, "%s: \"%s\" is none of %s; see confman %s --help", name,
@@ -224,8 +258,9 @@ int cli_usage(const struct options *o)
     if (!*arguments)
         arguments = "no arguments";
     if (o->n_args > max)
-        return cli_complain(EXIT_USAGE, "%s: wants %s; \"%s\" is one word too many", name,
-                            arguments, o->args[max]);
+        return cli_complain(EXIT_USAGE,
+                            "%s: wants %s; \"%s\" is one word too many. See confman help %s", name,
+                            arguments, o->args[max], name);
     return cli_complain(EXIT_USAGE, "%s: wants %s; see confman %s --help", name, arguments, name);
 }
 

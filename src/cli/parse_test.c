@@ -63,6 +63,14 @@ TEST(cli_options_of_other_verbs)
     EXPECT(says(EXIT_USAGE, "list --forse", "did you mean --force?"));
 }
 
+TEST(cli_suggestions_follow_the_meaning)
+{
+    EXPECT(says(EXIT_USAGE, "put k v", "did you mean \"set\"?"));
+    EXPECT(says(EXIT_USAGE, "use-context prod", "use confman context use"));
+    EXPECT(says(EXIT_USAGE, "list --tok x", "did you mean --token?"));
+    EXPECT(says(EXIT_USAGE, "list a b", "See confman help thing list"));
+}
+
 TEST(cli_repeated_and_contradicting_options)
 {
     EXPECT(accepted("set k v --label a --label b") && option_list(&o, "label")->n == 2);

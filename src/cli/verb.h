@@ -55,6 +55,7 @@ struct cli_verb {
     const char *destroys_with; /* options that make a VERB_WRITES a VERB_DESTROYS */
     /* The same where it depends on the stored data. It is called only on a terminal. */
     bool (*destroys_if)(const struct options *o);
+    bool confirms; /* it calls dry_run_confirm itself, once it knows what it would destroy */
     bool forwards; /* its etcd requests go to the home region of their keys */
 };
 

@@ -145,6 +145,7 @@ class Recovery(Readable):
                 secrets.append(put(r, "db?namespace=" + r.name))
             self.all.proxy.tell("heal")
             eventually(lambda: any(a["kind"] == "split" for a in eu.get("regions")["alarms"]))
+            self.assertIn("would rejoin", eu.cli("region", "rejoin", "--from", "us", "--dry-run"))
             eu.cli("region", "rejoin", "--from", "us")
         return secrets, shares
 

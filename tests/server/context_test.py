@@ -266,6 +266,8 @@ class Members(Home):
 
         two.kill()
         three.kill()
+        self.assertRegex(self.cli("get", "k", ENDPOINT=two.endpoint, status=3),
+                         "cannot connect: Connection refused\n.*of context c .*" + one.endpoint)
         stale = ("get", "k", "--consistency", "serializable")
         wait_until(lambda: "has no leader" in self.attempt("put", "k", "w", TIMEOUT="2").stderr,
                    60, "a write names the cause")

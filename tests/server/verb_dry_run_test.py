@@ -4,6 +4,7 @@ import json
 import os
 import pty
 import unittest
+from unittest import mock
 
 import pytest
 
@@ -26,7 +27,8 @@ DESTROY = {"del", "compact", "lease revoke", "draft delete", "secret destroy", "
            "service-account key revoke", "service-account key rotate", "approle delete",
            "member remove", "region remove", "region discard", "region discard-all", "seal init",
            "ca finish",
-           "seal migrate", "sink delete", "secret configure", "region share"}
+           "seal migrate", "sink delete", "secret configure", "region share", "region rejoin",
+           "secret import", "txn"}
 FAILURES = """
 put k v --lease 1
 put none --ignore-value
@@ -143,6 +145,22 @@ class DryRuns(unittest.TestCase):
         self.assertEqual(json.loads(output("role add other --dry-run --json")),
                          {"dry_run": True, "would": "add role other"})
 
+    def test_likely_mistakes_are_pointed_out(self):
+        for line, status, said in (("secret rotate --namespace typo", 1, "typo has no secrets"),
+                                   ("secret configure max_versions=30 --namespace typo", 0,
+                                    "typo has no secrets"),
+                                   ("secret rotate --namespace typo --force", 0, "^$"),
+                                   ("secret put p a=1 a=2 --namespace n", 0, "a is given twice"),
+                                   ("secret put p a=@txn.txt --namespace n", 0, "not the file"),
+                                   ("secret rotate --namespace n", 0, "^$"),
+                                   ("get raw --keys-only --print-value-only", 0, "nothing to"),
+                                   ("user add empty:", 0, "password of empty is empty"),
+                                   ("role grant r -e x --verbs read,get", 1, '"get" is not')):
+            with self.subTest(line):
+                done = self.fixture.run(line.split())
+                self.assertEqual(done.returncode, status, done)
+                self.assertRegex(done.stderr, said)
+
     def on_terminal(self, line, answer):
         """Returns the exit status and what the terminal shows."""
         master, slave = pty.openpty()
@@ -157,8 +175,15 @@ class DryRuns(unittest.TestCase):
         return done.returncode, shown.decode()
 
     def test_a_terminal_is_asked_before_data_is_destroyed(self):
+        with open(os.path.join(self.fixture.folder, "range.txt"), "w", encoding="utf-8") as f:
+            f.write("\nput t 2\n\ndel q/ --prefix\n")
+        self.enterContext(mock.patch.dict(os.environ, VAULT_TOKEN="unused"))
         before = state(self.fixture)
-        for line, loss in (("del --prefix q/", "keys that match now: 1"), ("compact 5", "before"),
+        for line, loss in (("txn range.txt", "keys that match now: 1"),
+                           ("region rejoin --from us", "where it differs from us"),
+                           ("secret import --overwrite --from-vault " + self.fixture.node.url,
+                            "with all their versions"),
+                           ("del --prefix q/", "keys that match now: 1"), ("compact 5", "before"),
                            ("secret remove s", "secret s with all its versions"),
                            ("secret configure s max_versions=1", "max_versions destroys: 1"),
                            ("secret configure max_versions=1", "at its next write"),
@@ -172,6 +197,8 @@ class DryRuns(unittest.TestCase):
         self.assertEqual((status, "[y/N]" in shown), (1, False), shown)
         self.assertEqual(state(self.fixture), before)
         for line, answer, asks in (("secret configure s max_versions=2", "n", False),
+                                   ("txn txn.txt", "n", False), ("txn range.txt", "y", True),
+                                   ("txn", "\nput t 3\ndel z --prefix\n\x04y", True),
                                    ("secret remove s", "y", True), ("del raw", "n", False),
                                    ("user delete ann -y", "n", False),
                                    ("del --prefix q/ --yes", "n", False)):

@@ -105,6 +105,7 @@ CASES = {
     ("rollout start", "min"): ("rollout start k 4 --query up --max 9", None),
     ("rollout start", "max"): ("rollout start k 4 --query up --min 1", None),
     ("context add", "overwrite"): ("context add old --endpoint 127.0.0.1:1", None),
+    ("secret rotate", "force"): ("secret rotate --namespace unused", None),
     ("del", "force"): ("del --prefix c", None),
     ("auth can-i", "namespace"): ("auth can-i ann write k", None),
     **{("role " + verb, option): ("role %s r --verbs write" % verb, None)

@@ -109,7 +109,7 @@ TEST(cli_verbs_that_destroy_say_what)
     EACH_VERB(c, v)
     {
         EXPECT(template_fits(v) && (!v->would || v->effect != VERB_READS));
-        EXPECT(v->would || !verb_uses_global(v, "yes"));
+        EXPECT(v->would || v->confirms || !verb_uses_global(v, "yes"));
     }
 }
 

@@ -219,6 +219,9 @@ static int run_get(const struct options *o, struct arena *arena)
     }
     if (!r.count)
         refusal_note_empty(o, "no key found; try --prefix, or confman config get for a config");
+    else if (!o->json && option_flag(o, "keys-only") && option_flag(o, "print-value-only"))
+        cli_complain(EXIT_DONE, "warning: --keys-only with --print-value-only leaves nothing to "
+                                "print; give one of them");
     return r.count > 0 ? EXIT_DONE : EXIT_REFUSED;
 }
 

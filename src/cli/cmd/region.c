@@ -3,6 +3,7 @@
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/dry_run.h"
+#include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/table.h"
@@ -347,6 +348,19 @@ static int run_share(const struct options *o, struct arena *arena)
     return run_region(o, arena);
 }
 
+/* No dry run precedes the question, because older servers refuse that dry run after a split. */
+static int run_rejoin(const struct options *o, struct arena *arena)
+{
+    const char *from = option_text(o, "from");
+    int status = EXIT_DONE;
+    if (from && dry_run_should_confirm(o)) {
+        fprintf(stderr, "This will replace the state of this region where it differs from %s\n",
+                terminal_escape(from));
+        status = dry_run_confirm(o);
+    }
+    return status == EXIT_DONE ? run_region(o, arena) : status;
+}
+
 /* ---- confman region ---- */
 
 static const struct cli_option opt_peer = { "peer", OPTION_TEXT, "HOST:PORT,...",
@@ -444,7 +458,7 @@ static const struct cli_verb region_verbs[] = {
     { "restamp", VERB_WRITES, run_region,
       .text = "stamp this region's held writes again, once its clock is right",
       .would = "give the held writes of this region new timestamps" },
-    { "rejoin", VERB_WRITES, run_region,
+    { "rejoin", VERB_WRITES, run_rejoin, .confirms = true,
       .text = "bring this region back after a drain, removal or standby",
       .options = { &opt_rejoin_from, &opt_rejoin_force }, .would = "rejoin the other regions" },
     { 0 },

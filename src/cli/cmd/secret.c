@@ -1,6 +1,7 @@
 /* `confman secret`: over the REST door. */
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 #include "base/check.h"
 #include "base/format.h"
 #include "cli/cmd/cmd.h"
@@ -10,6 +11,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/refusal.h"
 #include "cli/table.h"
 
 enum { READ_MAX = 1 << 20 };
@@ -46,6 +48,19 @@ static int object_of_input(json_t **out)
     return status;
 }
 
+/* Both forms are valid, but probably store something other than what the user meant. */
+static void warn_of_doubtful_field(const json_t *data, struct span name, const char *value)
+{
+    if (json_object_getn(data, (const char *)name.data, name.len))
+        cli_complain(EXIT_DONE, "warning: field %.*s is given twice; its last value is stored",
+                     SPAN_ARG(name));
+    if (value[0] == '@' && access(value + 1, F_OK) == 0)
+        cli_complain(EXIT_DONE,
+                     "warning: field %.*s gets the text that starts with @, not the file; to store "
+                     "a file, use %.*s=- < FILE",
+                     SPAN_ARG(name), SPAN_ARG(name));
+}
+
 /* NAME=VALUE, or NAME=- for standard input as it is. */
 static int add_word(json_t *data, const char *word)
 {
@@ -54,6 +69,8 @@ static int add_word(json_t *data, const char *word)
     if (!equals || equals == word)
         return cli_complain(
             EXIT_USAGE, "secret: wants NAME=VALUE, NAME=- or - after the path, such as password=-");
+    warn_of_doubtful_field(data, (struct span){ (const uint8_t *)word, (size_t)(equals - word) },
+                           equals + 1);
     buf_open(&b, &cli_heap);
     int status = EXIT_DONE;
     if (strcmp(equals + 1, "-") == 0)
@@ -326,6 +343,24 @@ static void warn_of_missing_secret(const struct options *o)
     buf_close(&path);
 }
 
+/* True if --namespace names one without secrets. The server creates a namespace at its first use,
+ * so a typo would go unnoticed. False if the user may not list all of it. */
+static bool names_empty_namespace(const struct options *o)
+{
+    struct buf path;
+    if (strcmp(option_text_or(o, "namespace", "secret"), "secret") == 0)
+        return false;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/secrets");
+    path_query(&path, "namespace", option_text(o, "namespace"));
+    json_t *page = door_try(o, "GET", &path, SPAN_NONE);
+    bool empty = page && !json_array_size(json_object_get(page, "names")) &&
+                 !json_object_get(page, "next") && !jsonr_get_bool(page, "filtered");
+    json_decref(page);
+    buf_close(&path);
+    return empty;
+}
+
 /* ---- requests ---- */
 
 static const struct verb {
@@ -362,7 +397,7 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
     path_query(path, "version", option_text_if_declared(o, "version"));
     path_query(path, "versions", option_text_if_declared(o, "versions"));
     path_query(path, "reason", option_text_if_declared(o, "reason"));
-    path_query(path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
+    path_query(path, "force", named && option_flag_if_declared(o, "force") ? "true" : NULL);
     int status = put ? put_body(o, body) : EXIT_DONE;
     if (strcmp(v->name, "configure") == 0)
         status = settings_body(o, body);
@@ -412,6 +447,19 @@ static int run_configure(const struct options *o, struct arena *arena)
             "each secret without a limit of its own loses its older versions at its next write");
     if (o->n_args > 1 && !strchr(o->args[1], '='))
         warn_of_missing_secret(o);
+    else if (names_empty_namespace(o))
+        cli_complain(EXIT_DONE, "warning: namespace %s has no secrets; check --namespace",
+                     option_text(o, "namespace"));
+    return run_secret(o, arena);
+}
+
+static int run_rotate(const struct options *o, struct arena *arena)
+{
+    if (!option_flag(o, "force") && names_empty_namespace(o))
+        return cli_complain(EXIT_REFUSED,
+                            "secret rotate: namespace %s has no secrets, so no key was rotated; "
+                            "check --namespace, or add --force to make a key anyway",
+                            option_text(o, "namespace"));
     return run_secret(o, arena);
 }
 
@@ -448,6 +496,8 @@ static void print_list(const struct options *o, json_t *last_page, json_t *names
     table_print(columns, NULL, names, name_cell);
     if (jsonr_get_bool(last_page, "filtered"))
         note_filtered_list();
+    else if (!json_array_size(names))
+        refusal_note_empty(o, "nothing found; check the path and --namespace");
     if (jsonr_get_bool(last_page, "more"))
         cli_complain(EXIT_DONE, "this list is incomplete; upgrade the server to get all of it");
 }
@@ -506,6 +556,9 @@ static const struct cli_option opt_versions = { "versions", OPTION_TEXT, "N,..."
                                                 .text = "these versions (the newest)" };
 static const struct cli_option opt_delete_force = { "force", OPTION_FLAG,
                                                     .text = "also if configs refer to it" };
+static const struct cli_option opt_rotate_force = { "force", OPTION_FLAG,
+                                                    .text =
+                                                        "also if the namespace has no secrets" };
 static const struct cli_option opt_undelete_versions = { "versions", OPTION_TEXT, "N,...",
                                                          .text = "these versions; required" };
 static const struct cli_option opt_from_vault = {
@@ -552,11 +605,13 @@ static const struct cli_verb secret_verbs[] = {
       .text =
           "set max_versions, delete_after_s, check_required; for a namespace also reason_required",
       .options = { &opt_namespace }, .would = "change the settings of the secret or namespace" },
-    { "rotate", VERB_WRITES, run_secret, .text = "make a new key for the namespace",
-      .options = { &opt_namespace }, .would = "make a new key for the namespace" },
+    { "rotate", VERB_WRITES, run_rotate, .text = "make a new key for the namespace",
+      .options = { &opt_namespace, &opt_rotate_force },
+      .would = "make a new key for the namespace" },
     { "import", VERB_WRITES, secret_import,
       .text = "copy mounts, secrets with their versions, and policies --from-vault",
-      .options = { &opt_from_vault, &opt_import_dry_run, &opt_import_overwrite } },
+      .options = { &opt_from_vault, &opt_import_dry_run, &opt_import_overwrite },
+      .confirms = true },
     { 0 },
 };
 

@@ -6,6 +6,7 @@
 #include "base/vec.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -272,6 +273,29 @@ static int send_txn(const struct options *o, struct text_txn *t)
     return status;
 }
 
+/* Asks as `del` does if either branch deletes a range. */
+static int confirm_deletions(const struct text_txn *t)
+{
+    bool deletes = false;
+    for (int branch = 0; branch < 2; branch++) {
+        for (size_t i = 0; i < t->ops[branch].n; i++) {
+            const struct pb_delete_range_request *m = t->ops[branch].items[i].request_delete_range;
+            int64_t count;
+            if (!m || !m->range_end.len)
+                continue;
+            int status = count_keys(t->o, m->key, m->range_end, t->arena, &count);
+            if (status != EXIT_DONE)
+                return status;
+            fprintf(stderr, "The %s branch deletes a range of keys from \"%s\"\n",
+                    branch ? "failure" : "success", terminal_escape(arena_text(t->arena, m->key)));
+            if (count >= 0)
+                fprintf(stderr, "keys that match now: %lld\n", (long long)count);
+            deletes = true;
+        }
+    }
+    return deletes ? dry_run_confirm(t->o) : EXIT_DONE;
+}
+
 static int run_txn(const struct options *o, struct arena *arena)
 {
     struct text_txn t = { .o = o, .arena = arena };
@@ -281,6 +305,8 @@ static int run_txn(const struct options *o, struct arena *arena)
     int status = read_text(&t, in);
     if (in != stdin)
         fclose(in);
+    if (status == EXIT_DONE && dry_run_should_confirm(o))
+        status = confirm_deletions(&t);
     if (status == EXIT_DONE)
         status = send_txn(o, &t);
     VEC_CLOSE(&t.compares, &cli_heap);
@@ -292,7 +318,7 @@ static int run_txn(const struct options *o, struct arena *arena)
 /* ---- confman txn ---- */
 
 static const struct cli_verb txn_verbs[] = {
-    { "[FILE]", VERB_WRITES, .run = run_txn, .would = "run the transaction" },
+    { "[FILE]", VERB_WRITES, .run = run_txn, .would = "run the transaction", .confirms = true },
     { 0 },
 };
 

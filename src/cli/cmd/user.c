@@ -20,6 +20,10 @@ static int new_password(struct auth_call *c, size_t known, struct span *password
     if (colon && !option_text(c->o, "new-password-file") && !option_flag(c->o, "no-password")) {
         *password = span_from(c->name, (size_t)(colon + 1 - c->name.data));
         c->name.len = (size_t)(colon - c->name.data);
+        if (!password->len) /* often an unset variable in a script */
+            cli_complain(EXIT_DONE,
+                         "warning: the password of %.*s is empty; set one with confman user passwd",
+                         SPAN_ARG(c->name));
         return EXIT_DONE;
     }
     if (option_flag(c->o, "no-password"))

@@ -8,6 +8,7 @@
 #include "base/format.h"
 #include "cli/client.h"
 #include "cli/door.h"
+#include "cli/dry_run.h"
 #include "cli/import/import.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -532,6 +533,17 @@ static int open_source(struct import *im)
     return EXIT_DONE;
 }
 
+static int confirm_overwrite(const struct options *o)
+{
+    if (!option_flag(o, "overwrite") || !dry_run_should_confirm(o))
+        return EXIT_DONE;
+    fputs("This will replace what differs in confman with Vault's copy: secrets with all their "
+          "versions, transit keys, policies and roles\n"
+          "--dry-run without --overwrite lists them\n",
+          stderr);
+    return dry_run_confirm(o);
+}
+
 int secret_import(const struct options *o, struct arena *arena)
 {
     struct import im = { .options = *o, .arena = arena, .why = "" };
@@ -539,6 +551,8 @@ int secret_import(const struct options *o, struct arena *arena)
         return cli_complain(EXIT_USAGE, "secret import: wants --from-vault URL");
     im.options.quiet = im.options.patient = true;
     int status = open_source(&im);
+    if (status == EXIT_DONE)
+        status = confirm_overwrite(o);
     if (status != EXIT_DONE || !(im.client = client_open(&im.options)))
         return status != EXIT_DONE ? status : EXIT_UNREACHABLE;
     cli_heap.wipes = true;

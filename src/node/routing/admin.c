@@ -190,7 +190,11 @@ static void answer_dry_run(struct call *call, bool here)
     struct region_task task = task_of(call);
     const char *detail;
     if (t && a->name.len && a->verb != REGIONS_ADD && region_find(t, a->name) < 0) {
-        routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(a->name));
+        if (a->verb == REGIONS_REJOIN) /* After a split, the other side is not in the table. */
+            call_answer_dry_run(call, "whether that region exists; this one does not list it",
+                                NULL);
+        else
+            routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(a->name));
         return;
     }
     enum err e = region_task_check(call->node, &task, here, &call->arena, &detail);

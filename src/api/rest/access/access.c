@@ -5,6 +5,8 @@
 #include "base/check.h"
 #include "wire/protobuf/protobuf.h"
 
+enum { VERB_SHOWN_MAX = 64 };
+
 struct reading {
     const struct http_request *http;
     struct arena *arena;
@@ -125,7 +127,9 @@ static enum err read_grant(struct reading *r, const json_t *value, struct grants
         name_services(r, &g);
     json_array_foreach(json_object_get(value, "verbs"), i, verb)
     {
-        const char *why = grant_verb(&g, json_string_value(verb));
+        const char *word = json_string_value(verb), *why = grant_verb(&g, word);
+        if (why && word && strlen(word) <= VERB_SHOWN_MAX)
+            why = arena_format(r->arena, "\"%s\" is not valid here: %s", word, why);
         if (why)
             return http_refuse(r->detail, ERR_BAD_REQUEST, why);
     }
