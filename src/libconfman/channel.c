@@ -35,7 +35,7 @@ static void on_data(void *context, struct h2_stream *s, struct span data)
         return;
     if (call->in.len + data.len > ANSWER_BYTES_MAX) {
         error_set(&call->error, CONFMAN_PROTOCOL, "the answer has more than %d bytes",
-             (int)ANSWER_BYTES_MAX);
+                  (int)ANSWER_BYTES_MAX);
         h2_reset(s, H2_CANCEL);
         return;
     }
@@ -84,7 +84,10 @@ static void broke(struct channel *k, const char *why)
 {
     if (!k->broken)
         snprintf(k->client->why, sizeof(k->client->why), "%.120s: %.250s", k->address, why);
-    k->broken = true; /* closed at the turn's end: we may be in the middle of it */
+    if (k->state != CHANNEL_READY && k->addresses_left)
+        k->address_failed = true;
+    else
+        k->broken = true; /* closed at the turn's end: we may be in the middle of it */
 }
 
 /* ERR_IO: broken. */
@@ -106,9 +109,9 @@ static void write_wire(struct channel *k)
     k->events = want;
 }
 
-void channel_flush(struct channel *k)
+static void flush(struct channel *k)
 {
-    if (k->state == CHANNEL_CONNECTING || k->broken)
+    if (k->state < CHANNEL_SHAKING || k->broken)
         return;
     if (k->h2 && h2_wants_write(k->h2) && k->wire.len < WIRE_BYTES) {
         struct buf *out = k->tls ? &k->plain : &k->wire;
@@ -195,11 +198,11 @@ static void on_socket(void *context, int fd, int what)
 {
     static const size_t most = READ_BYTES;
     struct channel *k = context;
-    if (k->broken)
+    if (k->broken || k->address_failed)
         return;
     if (k->state == CHANNEL_CONNECTING) {
         connected(k);
-        if (!k->broken)
+        if (!k->broken && !k->address_failed)
             write_wire(k);
         return;
     }
@@ -219,33 +222,145 @@ static void on_socket(void *context, int fd, int what)
         write_wire(k);
 }
 
-/* ---- life ---- */
+/* ---- connecting ---- */
 
-/* Names are looked up here and now, and only the first address counts. */
-static enum err begin(struct channel *k, const struct tcp_address *a, char *why)
+/* Returns ERR_NOT_FOUND if the host is a name. */
+static enum err open_socket(struct channel *k, const struct tcp_address *a, char *why)
 {
-    struct tcp_address first;
     bool refused;
-    enum err e = tcp_connect_start(a, &k->fd, &refused, why);
-    if (e == ERR_NOT_FOUND)
-        e = tcp_resolve(a, &first, 1, why) ? tcp_connect_start(&first, &k->fd, &refused, why)
-                                           : ERR_IO;
-    return e;
+    int fd;
+    enum err e = tcp_connect_start(a, &fd, &refused, why);
+    if (e != ERR_OK)
+        return e;
+    k->fd = fd;
+    k->state = CHANNEL_CONNECTING;
+    k->since_ms = client_now(k->client);
+    k->events = LOOP_READ | LOOP_WRITE;
+    loop_watch(k->client->loop, k->fd, k->events, on_socket, k);
+    return ERR_OK;
 }
+
+static void close_socket(struct channel *k)
+{
+    if (k->tls)
+        tls_close(k->tls);
+    if (k->fd >= 0) {
+        loop_unwatch(k->client->loop, k->fd);
+        tcp_close(k->fd);
+    }
+    k->tls = NULL;
+    k->fd = -1;
+    buf_reset(&k->wire);
+}
+
+static void try_next_address(struct channel *k)
+{
+    char why[TCP_WHY_MAX] = "the resolver returned an invalid address";
+    struct tcp_address a;
+    CHECK(k->addresses_left > 0 && tcp_parse(k->address, &a, NULL) == ERR_OK);
+    const char *address = k->addresses.addresses[k->next_address++ % k->addresses.n];
+    close_socket(k);
+    k->addresses_left--;
+    k->address_failed = false;
+    snprintf(a.host, sizeof(a.host), "%s", address);
+    snprintf(k->name->tried, sizeof(k->name->tried), "%s", address);
+    if (open_socket(k, &a, why) != ERR_OK)
+        broke(k, why);
+}
+
+/* Takes the result of the name's lookup, if it has ended. A failure keeps the old addresses. */
+static void collect_lookup(struct server_name *name)
+{
+    const struct lookup_result *r = name->lookup ? lookup_get_result(name->lookup) : NULL;
+    if (!r)
+        return;
+    if (r->n || !name->known.n)
+        name->known = *r;
+    lookup_close(name->lookup);
+    name->lookup = NULL;
+}
+
+/* Every connection resolves the name again, but shares a lookup that is still running. */
+static void start_resolving(struct channel *k, const char *host)
+{
+    struct confman *c = k->client;
+    struct server_name **slot = &c->names[1 + k->endpoint];
+    if (!*slot)
+        *slot = mem_zero(&c->alloc, sizeof(**slot));
+    struct server_name *name = k->name = *slot;
+    if (strcmp(name->host, host) != 0) {
+        lookup_close(name->lookup);
+        *name = (struct server_name){ .lookup = NULL };
+        snprintf(name->host, sizeof(name->host), "%s", host);
+    }
+    collect_lookup(name);
+    if (!name->lookup)
+        name->lookup = lookup_start(c, host);
+    k->state = CHANNEL_RESOLVING;
+}
+
+/* A slow resolver must not delay a reconnection, or leases would expire. */
+static void continue_resolving(struct channel *k)
+{
+    struct server_name *name = k->name;
+    int64_t waited_ms = client_now(k->client) - k->since_ms;
+    collect_lookup(name);
+    if (name->lookup && waited_ms < (name->known.n ? LOOKUP_MS : CONNECT_MS))
+        return;
+    if (!name->known.n) {
+        broke(k, name->lookup ? "the name was not resolved in time" : name->known.why);
+        return;
+    }
+    k->addresses = name->known;
+    k->addresses_left = name->known.n;
+    for (size_t i = 0; i < name->known.n; i++)
+        if (strcmp(name->known.addresses[i], name->tried) == 0)
+            k->next_address = i + 1;
+    try_next_address(k);
+}
+
+void channel_turn(struct channel *k)
+{
+    if (k->broken)
+        return;
+    if (k->state == CHANNEL_RESOLVING)
+        continue_resolving(k);
+    else if (k->state != CHANNEL_READY && client_now(k->client) - k->since_ms > CONNECT_MS)
+        broke(k, "cannot connect in time");
+    if (!k->address_failed)
+        flush(k);
+    while (k->address_failed)
+        try_next_address(k);
+}
+
+void channel_forget_names(struct confman *c)
+{
+    for (size_t i = 0; i < sizeof(c->names) / sizeof(*c->names); i++) {
+        if (!c->names[i])
+            continue;
+        lookup_close(c->names[i]->lookup);
+        mem_free(&c->alloc, c->names[i], sizeof(*c->names[i]));
+        c->names[i] = NULL;
+    }
+}
+
+/* ---- life ---- */
 
 struct channel *channel_open(struct confman *c, int endpoint, const char *address)
 {
     struct tcp_address a;
     char why[TCP_WHY_MAX] = "not an address";
     struct channel *k = mem_zero(&c->alloc, sizeof(*k));
-    *k = (struct channel){ .client = c, .endpoint = endpoint, .since_ms = client_now(c) };
+    *k = (struct channel){ .client = c, .endpoint = endpoint, .fd = -1, .since_ms = client_now(c) };
     snprintf(k->address, sizeof(k->address), "%s", address);
     enum err e = tcp_parse(address, &a, NULL);
     if (e == ERR_OK && a.port[0] && !a.host[0])
         snprintf(a.host, sizeof(a.host), "127.0.0.1");
     if (e == ERR_OK)
-        e = begin(k, &a, why);
-    if (e != ERR_OK) {
+        e = open_socket(k, &a, why);
+    if (e == ERR_NOT_FOUND) {
+        start_resolving(k, a.host);
+    } else if (e != ERR_OK) {
         snprintf(c->why, sizeof(c->why), "%.*s: %.200s", 150, address, why);
         mem_free(&c->alloc, k, sizeof(*k));
         return NULL;
@@ -255,8 +370,6 @@ struct channel *channel_open(struct confman *c, int endpoint, const char *addres
              a.port[0] ? a.host : "localhost", a.port[0] ? ":" : "", a.port);
     buf_open(&k->wire, &c->alloc);
     buf_open(&k->plain, &c->alloc);
-    k->events = LOOP_READ | LOOP_WRITE;
-    loop_watch(c->loop, k->fd, k->events, on_socket, k);
     return k;
 }
 
@@ -267,10 +380,7 @@ void channel_close(struct channel *k)
     client_channel_gone(c, k); /* first, so that no call comes back to it */
     if (k->h2)
         h2_close(k->h2); /* on_close for every call that it has */
-    if (k->tls)
-        tls_close(k->tls);
-    loop_unwatch(c->loop, k->fd);
-    tcp_close(k->fd);
+    close_socket(k);
     buf_close(&k->wire);
     buf_close(&k->plain);
     mem_free(&c->alloc, k, sizeof(*k));

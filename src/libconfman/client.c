@@ -434,9 +434,6 @@ static void look_after(struct confman *c, struct channel *k)
                 c->endpoints[k->endpoint].not_before_ms = now + jitter(c, BACKOFF_MAX_MS);
         }
         h2_second(k->h2);
-    } else if (k->state != CHANNEL_READY && now - k->since_ms > CONNECT_MS) {
-        snprintf(c->why, sizeof(c->why), "%s: cannot connect in time", k->address);
-        k->broken = true;
     }
 }
 
@@ -559,10 +556,19 @@ static bool turn(void *context)
     struct channel *conns[] = { c->home, c->leader, c->scout };
     for (int i = 0; i < 3; i++) {
         if (conns[i])
-            channel_flush(conns[i]);
+            channel_turn(conns[i]);
         if (conns[i] && conns[i]->broken)
             channel_close(conns[i]);
     }
+    return false;
+}
+
+static bool is_connecting(const struct confman *c)
+{
+    const struct channel *all[] = { c->home, c->leader, c->scout };
+    for (size_t i = 0; i < sizeof(all) / sizeof(*all); i++)
+        if (all[i] && all[i]->state != CHANNEL_READY)
+            return true;
     return false;
 }
 
@@ -571,7 +577,7 @@ static bool turn_and_tick(void *context)
 {
     struct confman *c = context;
     bool more = turn(c);
-    int64_t ms = c->waiting ? 10 : c->flying || !copy_all_calm(c) ? 50 : 1000;
+    int64_t ms = c->waiting ? 10 : c->flying || is_connecting(c) || !copy_all_calm(c) ? 50 : 1000;
     ms = tenure_wait_ms(c, service_wait_ms(c, instance_wait_ms(c, ms)));
     loop_timer_set(c->loop, &c->timer, loop_clock_us() / 1000 + ms);
     return more;
@@ -608,6 +614,7 @@ static void end_all(void *context)
         channel_close(c->leader);
     if (c->home)
         channel_close(c->home);
+    channel_forget_names(c);
 }
 
 static void serve(void *context)

@@ -25,11 +25,13 @@ enum {
     ENDPOINTS_MAX = 16,
     ANSWER_BYTES_MAX = 64 << 20, /* of one answer; beyond it the answer is broken off */
     TIMEOUT_MS = 5000,
-    CONNECT_MS = 1000, /* then the next endpoint is tried */
-    SILENCE_MS = 1000, /* then a server that owes an answer is asked whether it lives */
-    DEAD_MS = 2000,    /* and after so much more it does not */
-    LOOK_MS = 250,     /* how often connections are looked at */
-    PROBE_MS = 5000,   /* how often one is asked who leads */
+    CONNECT_MS = 1000,       /* then the next address or endpoint is tried */
+    LOOKUP_MS = 250,         /* then the previous addresses of a name are used, if it has any */
+    HOST_ADDRESSES_MAX = 16, /* that are tried for one name */
+    SILENCE_MS = 1000,       /* then a server that owes an answer is asked whether it lives */
+    DEAD_MS = 2000,          /* and after so much more it does not */
+    LOOK_MS = 250,           /* how often connections are looked at */
+    PROBE_MS = 5000,         /* how often one is asked who leads */
     BACKOFF_MS = 50,
     BACKOFF_MAX_MS = 2000,
     RECONNECT_MAX_MS = 60000, /* that a server may have us wait with the next stream */
@@ -204,15 +206,42 @@ void rpc_drop(struct rpc *call);
 /* The one message of a gRPC answer. False: it is none. */
 bool rpc_message(const struct rpc *call, struct span *message);
 
+/* ---- host names (lookup.c) ---- */
+
+struct lookup;
+struct lookup_result {
+    size_t n;
+    char addresses[HOST_ADDRESSES_MAX][TCP_PEER_MAX];
+    char why[TCP_WHY_MAX]; /* the error, if n is 0 */
+};
+/* Starts to resolve a name. The client's loop is woken when the result is there. */
+struct lookup *lookup_start(struct confman *c, const char *host);
+const struct lookup_result *lookup_get_result(struct lookup *l); /* NULL while it is running */
+const char *lookup_get_host(const struct lookup *l);
+/* Does not wait for a running lookup, which no longer touches the client. Accepts NULL. */
+void lookup_close(struct lookup *l);
+
 /* ---- connections (channel.c) ---- */
 
-enum channel_state { CHANNEL_CONNECTING, CHANNEL_SHAKING, CHANNEL_READY };
+/* What the client remembers about a server's name from one connection to the next. */
+struct server_name {
+    char host[sizeof(((struct tcp_address *)NULL)->host)];
+    struct lookup *lookup;      /* NULL if none is running */
+    struct lookup_result known; /* the last addresses that were found, and the last error */
+    char tried[TCP_PEER_MAX];   /* The next connection starts with the address after this one. */
+};
+
+enum channel_state { CHANNEL_RESOLVING, CHANNEL_CONNECTING, CHANNEL_SHAKING, CHANNEL_READY };
 struct channel {
     struct confman *client;
     int endpoint; /* -1: the leader that was told of */
     char address[TCP_ADDRESS_MAX], authority[TCP_ADDRESS_MAX];
     enum channel_state state;
-    int fd, events;
+    struct server_name *name;       /* NULL for an IP address or a unix socket */
+    struct lookup_result addresses; /* of the name */
+    size_t next_address, addresses_left;
+    bool address_failed; /* channel_turn continues with the next address */
+    int fd, events;      /* fd is -1 without a socket */
     struct tls *tls;
     struct h2 *h2;
     struct buf wire, plain;
@@ -224,7 +253,9 @@ struct channel {
 struct channel *channel_open(struct confman *c, int endpoint, const char *address);
 void channel_close(struct channel *k);
 bool channel_send(struct channel *k, struct rpc *call); /* false: it takes no more */
-void channel_flush(struct channel *k);
+/* Continues to connect, and sends the pending output. */
+void channel_turn(struct channel *k);
+void channel_forget_names(struct confman *c);
 
 /* ---- the client ---- */
 
@@ -252,6 +283,7 @@ struct confman {
     int n_preferred, scouted; /* see fallback.c */
     int64_t scout_ms;
     struct channel *home, *leader, *scout;
+    struct server_name *names[1 + ENDPOINTS_MAX]; /* the leader's, then the endpoints'; or NULL */
     char leader_address[TCP_ADDRESS_MAX];
     int64_t leader_not_before_ms;
     struct rpc *waiting;  /* for a connection or for their time */

@@ -47,6 +47,7 @@ static void set_live(struct confman_service *s, bool live, const struct confman_
         return;
     monitor_enter(s->client->monitor);
     s->live = live;
+    s->resolving = live && service_awaits_addresses(s);
     if (live)
         s->error = (struct confman_error){ .code = CONFMAN_OK };
     else if (error)
@@ -132,6 +133,8 @@ static void finish_close(struct confman_service *s)
         VEC_PUSH(&c->leaving, &c->alloc, id_of(s));
     if (s->save_ms)
         service_save_cache(s);
+    for (size_t i = 0; i < SERVICE_LOOKUPS_MAX; i++)
+        lookup_close(s->lookups[i].lookup);
     monitor_enter(c->monitor);
     s->closed = true;
     monitor_wake(c->monitor);
@@ -157,6 +160,12 @@ static void step(struct confman_service *s)
         service_save_cache(s);
     s->wait_ms = service_resolve_hosts(s, s->watching ? INT64_MAX : 2 * BACKOFF_MS);
     service_update_balancer(s);
+    if (s->resolving && !service_awaits_addresses(s)) {
+        monitor_enter(c->monitor);
+        s->resolving = false;
+        monitor_wake(c->monitor);
+        monitor_leave(c->monitor);
+    }
     if (service_free_unused_tables(s) && s->wait_ms > TARGET_GRACE_MS)
         s->wait_ms = TARGET_GRACE_MS;
     int64_t look_ms = s->look_ms - client_now(c);
@@ -351,7 +360,7 @@ enum confman_code confman_service_wait(struct confman_service *s, int64_t timeou
         return e->code;
     bool in_time = true;
     monitor_enter(c->monitor);
-    while (!s->live && !c->broken && !error_refuses(s->error.code) && in_time)
+    while ((!s->live || s->resolving) && !c->broken && !error_refuses(s->error.code) && in_time)
         in_time = client_wait(c, until_us);
     if (!s->live) {
         *e = s->error;

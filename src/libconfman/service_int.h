@@ -13,6 +13,7 @@ enum {
     INSTANCES_MAX = 1 << 17, /* per service */
     /* Interval between checks of whether a replaced load-balancing table can be freed. */
     TARGET_GRACE_MS = 10,
+    SERVICE_LOOKUPS_MAX = 4, /* host names of one service that are resolved at the same time */
 };
 
 /* The address of one instance, as the load balancer picks it. It lives as long as a load-balancing
@@ -40,6 +41,7 @@ struct seat {
     bool home, seen;
     struct target *target; /* NULL until the host name is resolved */
     int64_t resolve_ms;    /* when to resolve the host again; 0 if it is an IP address */
+    bool unresolvable;     /* the last lookup has failed */
 };
 
 /* Counters that application threads update while they pick an instance. To avoid contention, each
@@ -94,6 +96,7 @@ struct confman_service {
     char *service, *ns, *tag, *zone, *cache_file;
     /* Protected by the client's lock: */
     bool closing, closed, live;
+    bool resolving; /* see service_awaits_addresses */
     struct confman_error error;
     /* The following fields are used only by the library's background thread. */
     struct alloc alloc;
@@ -108,6 +111,10 @@ struct confman_service {
     size_t home_out; /* number of unavailable instances in the client's zone */
     struct map by_id;
     VEC(struct seat *) seats;
+    struct {
+        struct lookup *lookup; /* NULL if the slot is free */
+        uint64_t seat;         /* its key; the instance may have gone or moved meanwhile */
+    } lookups[SERVICE_LOOKUPS_MAX];
     struct retired *retired;
     struct target *gone;
 };
@@ -116,9 +123,11 @@ struct confman_service {
 bool service_apply_message(struct confman_service *s, const struct jdoc *message,
                            struct arena *arena);
 void service_remove_instances(struct confman_service *s); /* removes all instances */
-/* Looks up at most one instance's host name that is due. Returns max_wait_ms, or the time until the
- * next lookup if that is shorter. */
+/* Applies the finished lookups of host names, and starts those that are due. Returns max_wait_ms,
+ * or the time until the next lookup if that is shorter. */
 int64_t service_resolve_hosts(struct confman_service *s, int64_t max_wait_ms);
+/* True if no instance has an address yet, but a pending lookup may give one. */
+bool service_awaits_addresses(const struct confman_service *s);
 
 /* Replaces the service's mesh policy. `message` is the "mesh" field of a server update that lists
  * all instances, or NULL. */

@@ -9,6 +9,7 @@
 enum {
     RESOLVE_MS = 30000,      /* interval between lookups of a host name */
     RESOLVE_RETRY_MS = 5000, /* interval after a failed lookup */
+    RESOLVE_RUNNING = -1,    /* in resolve_ms while a lookup is running */
 };
 
 /* Reads the clock directly, because the caller may be an application thread that is opening a
@@ -62,34 +63,64 @@ static bool is_address(struct span host)
     return host.len < ADDRESS_BYTES;
 }
 
-static void resolve(struct confman_service *s, struct seat *seat)
+static void collect_lookups(struct confman_service *s)
 {
-    struct tcp_address name, found;
-    char why[TCP_WHY_MAX];
-    snprintf(name.host, sizeof(name.host), "%.*s", SPAN_ARG(seat->host));
-    snprintf(name.port, sizeof(name.port), "%d", seat->port);
-    bool ok = tcp_resolve(&name, &found, 1, why) && strlen(found.host) < ADDRESS_BYTES;
-    if (ok)
-        set_target(s, seat, found.host);
-    seat->resolve_ms = clock_ms() + (ok ? RESOLVE_MS : RESOLVE_RETRY_MS);
+    for (size_t i = 0; i < SERVICE_LOOKUPS_MAX; i++) {
+        struct lookup *l = s->lookups[i].lookup;
+        const struct lookup_result *r = l ? lookup_get_result(l) : NULL;
+        if (!r)
+            continue;
+        struct seat *seat = map_get(&s->by_id, s->lookups[i].seat);
+        if (seat && seat->resolve_ms == RESOLVE_RUNNING &&
+            span_is(seat->host, lookup_get_host(l))) {
+            seat->unresolvable = !r->n || strlen(r->addresses[0]) >= ADDRESS_BYTES;
+            if (!seat->unresolvable)
+                set_target(s, seat, r->addresses[0]);
+            seat->resolve_ms = clock_ms() + (seat->unresolvable ? RESOLVE_RETRY_MS : RESOLVE_MS);
+        }
+        lookup_close(l);
+        s->lookups[i].lookup = NULL;
+    }
+}
+
+/* Does nothing if all slots are busy. The end of a lookup wakes the client. */
+static void start_lookup(struct confman_service *s, struct seat *seat)
+{
+    for (size_t i = 0; i < SERVICE_LOOKUPS_MAX; i++) {
+        if (s->lookups[i].lookup)
+            continue;
+        s->lookups[i].lookup = lookup_start(s->client, (const char *)seat->host.data);
+        s->lookups[i].seat = seat->key;
+        seat->resolve_ms = RESOLVE_RUNNING;
+        return;
+    }
 }
 
 int64_t service_resolve_hosts(struct confman_service *s, int64_t ms)
 {
+    collect_lookups(s);
     int64_t now_ms = clock_ms();
-    bool done = false;
     for (size_t i = 0; i < s->seats.n; i++) {
         struct seat *seat = s->seats.items[i];
-        if (!seat->resolve_ms)
+        if (!seat->resolve_ms || seat->resolve_ms == RESOLVE_RUNNING)
             continue;
-        if (seat->resolve_ms <= now_ms && !done) {
-            resolve(s, seat);
-            done = true;
-        }
-        int64_t left = seat->resolve_ms - now_ms;
-        ms = left < ms ? (left > 1 ? left : 1) : ms;
+        if (seat->resolve_ms <= now_ms)
+            start_lookup(s, seat);
+        else if (seat->resolve_ms - now_ms < ms)
+            ms = seat->resolve_ms - now_ms;
     }
     return ms;
+}
+
+bool service_awaits_addresses(const struct confman_service *s)
+{
+    bool pending = false;
+    for (size_t i = 0; i < s->seats.n; i++) {
+        if (s->seats.items[i]->target)
+            return false;
+        pending = pending || !s->seats.items[i]->unresolvable;
+    }
+    return pending;
 }
 
 /* ---- instances ---- */
@@ -185,7 +216,10 @@ static void update_instance(struct confman_service *s, const struct told_instanc
         return;
     char *address = (char *)(uintptr_t)seat->host.data;
     seat->resolve_ms = is_address(seat->host) ? 0 : clock_ms();
-    if (!seat->resolve_ms)
+    seat->unresolvable = seat->host.len >= sizeof(((struct tcp_address *)NULL)->host);
+    if (seat->unresolvable)
+        seat->resolve_ms = 0;
+    else if (!seat->resolve_ms)
         set_target(s, seat, address);
 }
 

@@ -19,9 +19,12 @@
  *
  * Environment: CONFMAN_ENDPOINT, DRIVER_USER, DRIVER_PASSWORD, DRIVER_TOKEN, DRIVER_CA,
  * DRIVER_TIMEOUT_MS, DRIVER_STAY, DRIVER_CLIENT, DRIVER_INSTANCE; DRIVER_OWN_LOOP: no thread;
- * DRIVER_REPORTS: nothing is acknowledged by itself; DRIVER_PROBLEM: what on_change reports. */
+ * DRIVER_REPORTS: nothing is acknowledged by itself; DRIVER_PROBLEM: what on_change reports;
+ * DRIVER_HOSTS: a folder that replaces the resolver (see getaddrinfo below). */
 #include <arpa/inet.h>
 #include <confman.h>
+#include <dlfcn.h>
+#include <netdb.h>
 #include <poll.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -819,6 +822,34 @@ static void run(char **w, int n)
             return;
         }
     printf("driver: no such command\n");
+}
+
+/* Replaces the C library's function. With DRIVER_HOSTS, a name is a file in that folder that lists
+ * its addresses, and the lookup blocks for as long as the file is empty. */
+int getaddrinfo(const char *name, const char *port, const struct addrinfo *hints,
+                struct addrinfo **out)
+{
+    int (*real)(const char *, const char *, const struct addrinfo *, struct addrinfo **);
+    char path[4096], addresses[256] = "", *rest;
+    void *symbol = dlsym(RTLD_NEXT, "getaddrinfo");
+    memcpy(&real, &symbol, sizeof(real));
+    if (!getenv("DRIVER_HOSTS") || hints->ai_flags & AI_NUMERICHOST)
+        return real(name, port, hints, out);
+    snprintf(path, sizeof(path), "%s/%s", getenv("DRIVER_HOSTS"), name);
+    while (!addresses[0]) {
+        FILE *file = fopen(path, "r");
+        if (!file)
+            return EAI_NONAME;
+        if (!fgets(addresses, sizeof(addresses), file))
+            usleep(20000);
+        fclose(file);
+    }
+    for (char *a = strtok_r(addresses, " ", &rest); a; a = strtok_r(NULL, " ", &rest)) {
+        if (real(a, port, hints, out) != 0)
+            abort();
+        out = &(*out)->ai_next;
+    }
+    return 0;
 }
 
 /* Without a thread the client works when it is called: until there is a line. */

@@ -79,22 +79,50 @@ static void *run_it(void *context)
     return NULL;
 }
 
+static bool start_without_signals(pthread_t *thread, void *(*run)(void *), void *context)
+{
+    sigset_t all, old;
+    sigfillset(&all); /* signals are the program's business */
+    pthread_sigmask(SIG_SETMASK, &all, &old);
+    bool ok = pthread_create(thread, NULL, run, context) == 0;
+    pthread_sigmask(SIG_SETMASK, &old, NULL);
+    return ok;
+}
+
 struct monitor_thread *monitor_start(void (*run)(void *context), void *context)
 {
     struct monitor_thread *t = calloc(1, sizeof(*t));
-    sigset_t all, old;
     if (!t)
         return NULL;
     t->run = run;
     t->context = context;
-    sigfillset(&all); /* signals are the program's business */
-    pthread_sigmask(SIG_SETMASK, &all, &old);
-    bool ok = pthread_create(&t->thread, NULL, run_it, t) == 0;
-    pthread_sigmask(SIG_SETMASK, &old, NULL);
-    if (ok)
+    if (start_without_signals(&t->thread, run_it, t))
         return t;
     free(t);
     return NULL;
+}
+
+static void *run_detached(void *context)
+{
+    struct monitor_thread t = *(struct monitor_thread *)context;
+    free(context);
+    return run_it(&t);
+}
+
+bool monitor_start_detached(void (*run)(void *context), void *context)
+{
+    struct monitor_thread *t = calloc(1, sizeof(*t));
+    pthread_t thread;
+    if (!t)
+        return false;
+    t->run = run;
+    t->context = context;
+    if (!start_without_signals(&thread, run_detached, t)) {
+        free(t);
+        return false;
+    }
+    pthread_detach(thread);
+    return true;
 }
 
 bool monitor_is_own(const struct monitor_thread *t)

@@ -20,6 +20,8 @@ void monitor_wake(struct monitor *m); /* all who wait */
 struct monitor_thread;
 /* Runs with all signals blocked. NULL: there can be no more threads. */
 struct monitor_thread *monitor_start(void (*run)(void *context), void *context);
+/* Like monitor_start, for a thread that is never joined. False if it cannot be started. */
+bool monitor_start_detached(void (*run)(void *context), void *context);
 bool monitor_is_own(const struct monitor_thread *t); /* whether it is the one that asks */
 /* A number of the thread that asks, by which threads spread over places; two may have the same. */
 unsigned monitor_thread_place(void);
