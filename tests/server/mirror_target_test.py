@@ -1,6 +1,10 @@
 """What `confman mirror` does with keys that another writer has stored at the target."""
+import signal
+import socket
+import subprocess
+
 from lib.command import CommandTest
-from lib.node import Node
+from lib.node import Node, confman_bin
 from lib.web import curl
 
 
@@ -27,6 +31,15 @@ class MirrorTarget(CommandTest):
     def delete_and_compact(self):
         self.cli("del", "a/2", node=self.source)
         self.compact(self.source)
+
+    def test_interrupted_cut_over_does_not_succeed(self):
+        with socket.create_server(("127.0.0.1", 0)) as silent, subprocess.Popen(
+                [confman_bin(), "mirror", "127.0.0.1:%d" % silent.getsockname()[1], "--endpoint",
+                 self.node.endpoint, "--until-caught-up", "--timeout", "5m"]) as mirror:
+            silent.settimeout(120)
+            with silent.accept()[0]:
+                mirror.terminate()
+                self.assertEqual(mirror.wait(120), -signal.SIGTERM)
 
     def test_after_compaction_only_its_own_keys_are_deleted(self):
         self.mirror()

@@ -42,6 +42,10 @@ class ListedTarget:
             "extra    config theirs in environment default",
             "missing  config lost in environment default"])
         self.assertNotIn("private", said)
+        answer = json.loads(self.verify("--json", status=1).splitlines()[0])
+        self.assertEqual((answer["compared"], answer["differences"]), (3, 4))
+        self.assertIn(dict(difference="missing", kind="config", key="lost", environment="default"),
+                      answer["items"])
         self.verify("--set", "environments=prod")
         self.sync()
         self.assertEqual(values(self.target),
@@ -135,6 +139,29 @@ class PostgresTest(ListedTarget, RepairCase):
         self.target.sql("DELETE FROM configurations WHERE key = 'theirs'")
         self.sync()
         self.assertEqual(values(self.target), dict(edited=1, late=2))
+
+    def test_sink_fails_while_a_trigger_drops_its_writes(self):
+        self.sync()
+        self.target.sql("""CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS
+                $$ BEGIN RETURN NULL; END $$;
+            CREATE TRIGGER skip BEFORE INSERT ON configurations
+                FOR EACH ROW WHEN (new.key = 'dropped') EXECUTE FUNCTION skip()""")
+        put(self.node, "dropped", 1)
+        error = "dropped in environment default still differs after a repair"
+        self.assertIn(error, self.sync(status=1))
+        self.assertIn(error, self.sync("--resync", status=1))
+        with Runner(self.node, "one", self.target, "--set", "check_s=1") as runner:
+            wait_until(lambda: error in status_of(self.node, "one")["error"], SECONDS, "fails")
+            put(self.node, "other", 1)
+            self.arrives("other", 1)
+            runner.stop()
+        self.assertIn(error, self.sync(status=1))
+        with Runner(self.node, "one", self.target, "--set", "check_s=1") as runner:
+            wait_until(lambda: error in runner.output(), SECONDS, "fails again")
+            self.target.sql("DROP TRIGGER skip ON configurations")
+            self.running()
+            runner.stop()
+        self.verify()
 
     def test_verify_creates_nothing(self):
         self.verify()
@@ -253,6 +280,15 @@ class WebhookTest(RepairCase):
             wait_until(lambda: "waiting for 600 s" in cli(self.node, "sink", "list"), SECONDS,
                        "the pause is limited")
             runner.stop()
+
+    def test_interrupted_run_has_not_caught_up(self):
+        put(self.node, "a", 1)
+        self.target.pause = "600"
+        with Runner(self.node, "one", self.target, "--until-caught-up") as runner:
+            wait_until(lambda: "waiting for 600 s" in runner.output(), SECONDS, "waits")
+            runner.process.terminate()
+            self.assertEqual(runner.process.wait(SECONDS), 3)
+            self.assertIn("interrupted before it had caught up", runner.output())
 
     def test_receiver_that_lost_its_data_while_the_sink_was_idle(self):
         put(self.node, "a", 1)

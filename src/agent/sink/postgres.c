@@ -251,4 +251,5 @@ const struct target_ops postgres_target = { .open = open_postgres,
                                             .list = list_postgres,
                                             .digest = digest_postgres,
                                             .check = check_postgres,
-                                            .close = close_postgres };
+                                            .close = close_postgres,
+                                            .may_alter_writes = true };

@@ -23,7 +23,6 @@
 #include <unistd.h>
 #include "agent/sink/sink.h"
 #include "base/backoff.h"
-#include "base/crc.h"
 #include "base/format.h"
 #include "base/number.h"
 #include "cli/client.h"
@@ -97,7 +96,13 @@ struct runner {
     bool resync, waiting, unsaved, unreported;
     int64_t stop_ms, saved_ms, reported_ms, failing_ms, delay_ms;
     struct sink_schedule checks, comparisons;
-    int64_t refresh_ms; /* when the TTLs must next be renewed */
+    /* Set during the comparison that follows a repair, which writes nothing. */
+    bool confirming;
+    /* unconfirmed: the target may have altered a write since the last comparison. finishing:
+     * --until-caught-up has written everything, and ends after a comparison. */
+    bool unconfirmed, finishing;
+    char unrepaired[SINK_WHY_MAX]; /* the error, if that comparison found a difference */
+    int64_t refresh_ms;            /* when the TTLs must next be renewed */
 };
 
 static int read_ahead(struct runner *r)
@@ -166,6 +171,16 @@ static void job_done(struct job *job)
     ((struct runner *)job)->busy = false;
 }
 
+/* Returns the exit status after a signal. */
+static int interrupted_status(const struct runner *r)
+{
+    if (!option_flag(&r->session.options, "until-caught-up"))
+        return EXIT_DONE;
+    cli_hush(false);
+    return cli_complain(EXIT_UNREACHABLE, "sink %s: interrupted before it had caught up",
+                        r->target.name);
+}
+
 static int run_target_op(struct runner *r, target_op *op)
 {
     if (!op)
@@ -182,26 +197,13 @@ static int run_target_op(struct runner *r, target_op *op)
         tick(r, TICK_MS);
         if (r->busy && r->stop_ms && loop_lasting_ms() - r->stop_ms > STOP_MS) {
             session_release_lease(&r->session);
-            _exit(EXIT_DONE);
+            _exit(interrupted_status(r));
         }
     }
     return r->good ? EXIT_DONE : TARGET_FAILED;
 }
 
 /* ---- positions and reports ---- */
-
-/* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a
- * checksum of the settings that select the data (prefix, environments, flags), because changing
- * them requires a snapshot. */
-static void position_write_prefix(const struct runner *r, struct buf *out)
-{
-    const struct sink_settings *s = r->target.settings;
-    uint32_t scope = crc32c(s->flags, s->prefix, strlen(s->prefix));
-    for (size_t i = 0; i < s->n_environments; i++)
-        scope += crc32c(2, s->environments[i], strlen(s->environments[i]));
-    buf_open(out, &cli_heap);
-    buf_format(out, "%s%08" PRIx32 ":", r->target.cluster, scope);
-}
 
 /* Parses a feed position and returns who wrote it. The runner's cursor is set to it, or to
  * revision 0 if it does not point into this cluster's history. */
@@ -210,7 +212,7 @@ static enum origin position_read(struct runner *r, const char *text)
     struct span position = span_of(text, strcspn(text, "+"));
     struct feed_cursor *cursor = &r->cursor;
     struct buf ours;
-    position_write_prefix(r, &ours);
+    target_position_prefix(&r->target, &ours);
     enum origin origin = position.len ? OTHER_CLUSTER : NO_POSITION;
     if (position.len >= ours.len && span_starts(position, span_text(r->target.cluster)))
         origin = span_starts(position, buf_all(&ours)) ? THIS_SINK : OTHER_SCOPE;
@@ -285,7 +287,7 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
     struct target *t = &r->target;
     struct buf position;
     bool at_cursor = phase == PHASE_CHANGES || phase == PHASE_SNAPSHOT_END;
-    position_write_prefix(r, &position);
+    target_position_prefix(&r->target, &position);
     if (at_cursor)
         feed_cursor_write(&r->cursor, &position);
     else
@@ -293,6 +295,7 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
     if (at_cursor && r->written)
         buf_format(&position, "+%" PRId64, r->written);
     t->batch = (struct sink_batch){ .phase = phase, .changes = changes, .n = n };
+    r->unconfirmed |= n && r->ops->may_alter_writes;
     sink_set_position(t->batch.position, buf_all(&position));
     buf_close(&position);
     int status = write_with_pauses(r);
@@ -373,7 +376,8 @@ static void close_target(struct runner *r)
     r->target.connection = NULL;
     arena_reset(&r->target.arena);
     forget_content(r);
-    r->has_ahead = false;
+    r->has_ahead = r->confirming = r->finishing = false;
+    r->unrepaired[0] = 0;
     r->stage = CLOSED;
 }
 
@@ -445,15 +449,6 @@ static struct feed_change deletion_of(const struct runner *r, const struct sink_
                                  .updated_ms = loop_wall_ms(r->loop) };
 }
 
-/* Returns the first entry, starting at e, that is present at the target and is selected by the
- * sink's settings. */
-static struct sink_entry *next_covered(const struct runner *r, struct sink_entry *e)
-{
-    while (e && !target_entry_is_covered(&r->target, e))
-        e = e->next;
-    return e;
-}
-
 static int snapshot_page(struct runner *r, struct feed_page *page)
 {
     struct span from = buf_all(&r->from);
@@ -464,14 +459,6 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
         buf_span(&r->from, page->next);
     }
     return status;
-}
-
-/* True if a sink wrote the entry from this version. Its value may have been edited since, or a
- * trigger may have changed its time. */
-static bool is_copy(struct runner *r, const struct sink_entry *e, const struct feed_change *c)
-{
-    return (e && e->present && e->version == c->version && e->updated_ms == c->updated_ms) ||
-           target_entry_is_current(&r->target, e, c);
 }
 
 /* Compares the target's listed content with the cluster at the cursor; a cursor at revision 0 is
@@ -493,21 +480,13 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
         for (size_t i = 0; i < page.n; i++) {
             const struct feed_change *c = &page.changes[i];
             struct sink_entry *e = sink_set_find(content, c);
-            if (e && (any_version || is_copy(r, e, c)))
+            if (e && (any_version || target_entry_is_copy(&r->target, e, c)))
                 e->verified = true;
             *gaps = *gaps || !e || !e->present;
         }
     }
     buf_reset(&r->from);
     return EXIT_DONE;
-}
-
-static const struct sink_entry *first_unverified(const struct runner *r)
-{
-    struct sink_entry *e = next_covered(r, r->target.content.first);
-    while (e && e->verified)
-        e = next_covered(r, e->next);
-    return e;
 }
 
 /* Marks the entries whose names the cluster has deleted after the position: the change feed would
@@ -557,13 +536,15 @@ static int check_ownership(struct runner *r)
     for (size_t i = has_position || !r->cursor.revision; i < 2; i++) {
         bool gaps;
         r->cursor = cursors[i];
-        int status = origin >= OTHER_SCOPE && first_unverified(r) ? compare(r, has_position, &gaps)
-                                                                  : EXIT_DONE;
+        int status = origin >= OTHER_SCOPE && target_first_unverified(t)
+                         ? compare(r, has_position, &gaps)
+                         : EXIT_DONE;
         if (status != EXIT_DONE && (status != SESSION_COMPACTED || i == 1))
             return status;
     }
-    int status = has_position && first_unverified(r) ? mark_deleted(r, &cursors[0]) : EXIT_DONE;
-    const struct sink_entry *e = first_unverified(r);
+    int status =
+        has_position && target_first_unverified(t) ? mark_deleted(r, &cursors[0]) : EXIT_DONE;
+    const struct sink_entry *e = target_first_unverified(t);
     if (status != EXIT_DONE || !e)
         return status;
     sink_set_error(
@@ -585,7 +566,8 @@ static int list_target(struct runner *r)
  * if another sink process has written to the target since its content was listed. */
 static int start_copying(struct runner *r)
 {
-    r->refresh_ms = next_covered(r, r->target.content.first) ? 0 : next_refresh_ms(r);
+    r->refresh_ms =
+        target_next_covered(&r->target, r->target.content.first) ? 0 : next_refresh_ms(r);
     r->has_ahead = false;
     r->stage = SNAPSHOT_COPIES;
     buf_reset(&r->from);
@@ -667,7 +649,8 @@ static int delete_orphans(struct runner *r)
     size_t n = 0;
     arena_reset(&r->arena);
     struct feed_change *changes = ARENA_ARRAY(&r->arena, struct feed_change, FEED_CHANGES_MAX);
-    for (; n < FEED_CHANGES_MAX && (r->orphan = next_covered(r, r->orphan)) != NULL; n++) {
+    for (; n < FEED_CHANGES_MAX && (r->orphan = target_next_covered(&r->target, r->orphan)) != NULL;
+         n++) {
         changes[n] = deletion_of(r, r->orphan);
         r->orphan = r->orphan->next;
     }
@@ -705,11 +688,16 @@ static int repair_page(struct runner *r, struct feed_page *page, bool *repaired)
         if (e)
             e->present = false; /* entries still marked present at the end are extra */
     }
-    if (!n)
+    if (n && r->confirming)
+        snprintf(r->unrepaired, sizeof(r->unrepaired),
+                 "%.*s in environment %.*s still differs after a repair; look for a trigger, a "
+                 "rule or another writer that changes the sink's rows",
+                 SPAN_ARG(page->changes[0].key), SPAN_ARG(page->changes[0].environment));
+    if (!n || r->confirming)
         return EXIT_DONE;
     if (!*repaired) {
         puts("the target has missing or changed configs or flags; taking a snapshot of them");
-        if (!r->failing_ms)
+        if (!r->failing_ms && !r->session.report.error[0])
             set_state(r, "snapshot", "");
         r->session.report.repairing = r->unreported = true;
         report(r, true);
@@ -728,6 +716,7 @@ static int repair(struct runner *r)
     struct feed_page page = { .more = true };
     int64_t start_ms = loop_lasting_ms(), extra = 0;
     bool repaired = false;
+    r->unrepaired[0] = 0;
     int status = list_target(r);
     while (status == EXIT_DONE && page.more) {
         tick(r, 0);
@@ -736,6 +725,7 @@ static int repair(struct runner *r)
             status = repair_page(r, &page, &repaired);
     }
     buf_reset(&r->from);
+    r->confirming = status == EXIT_DONE && repaired && r->ops->may_alter_writes;
     if (status != EXIT_DONE)
         return status;
     for (struct sink_entry *e = r->target.content.first; e; e = e->next)
@@ -745,7 +735,8 @@ static int repair(struct runner *r)
     r->session.report.snapshots += repaired;
     forget_content(r);
     schedule_comparison(r, repaired ? loop_lasting_ms() : start_ms);
-    r->stage = FOLLOWS;
+    r->unconfirmed = r->confirming;
+    r->stage = r->confirming ? REPAIRS : FOLLOWS;
     return EXIT_DONE;
 }
 
@@ -813,10 +804,24 @@ static int write_changes(struct runner *r, struct feed_page page, bool save_now)
     return EXIT_DONE;
 }
 
+/* Ends --until-caught-up, after a comparison if the target may have altered what was written. */
+static int finish(struct runner *r)
+{
+    r->finishing = true;
+    if (r->unconfirmed) {
+        r->stage = REPAIRS;
+        return EXIT_DONE;
+    }
+    set_state(r, r->unrepaired[0] ? "failing" : "running", r->unrepaired);
+    return r->unrepaired[0] ? fail_permanently(r, r->unrepaired) : CAUGHT_UP;
+}
+
 static int follow(struct runner *r)
 {
     bool once = option_flag(&r->session.options, "until-caught-up");
     int64_t now_ms = loop_lasting_ms();
+    if (r->finishing)
+        return finish(r);
     if (comparison_due(r)) {
         r->stage = REPAIRS;
         return EXIT_DONE;
@@ -837,12 +842,12 @@ static int follow(struct runner *r)
     r->started = true;
     if (r->target.replaced && comparison_due(r))
         return EXIT_DONE;
-    set_state(r, "running", "");
+    set_state(r, r->unrepaired[0] ? "failing" : "running", r->unrepaired);
     report(r, false);
     if (page.more || r->from.len)
         return EXIT_DONE;
     if (once)
-        return CAUGHT_UP;
+        return finish(r);
     sleep_ms(r, now_ms + r->target.settings->interval_ms - loop_lasting_ms());
     return EXIT_DONE;
 }
@@ -923,7 +928,7 @@ static int run(struct runner *r)
         bool gives_up = typed && (!r->started || once);
         if (status == CAUGHT_UP) {
             printf("caught up at revision %" PRId64 "\n", r->cursor.revision);
-            break;
+            return EXIT_DONE;
         }
         if (status == TARGET_FAILED && gives_up && (r->target.fault.refused || once)) {
             cli_hush(false);
@@ -945,7 +950,7 @@ static int run(struct runner *r)
         if (status != EXIT_DONE)
             back_off(r);
     }
-    return EXIT_DONE;
+    return interrupted_status(r);
 }
 
 int sink_run(const struct options *o, const struct sink_settings *settings, struct arena *arena)

@@ -337,10 +337,13 @@ static int page_error_status(struct span answer, bool deletions)
     json_t *problem = NULL;
     if (jsonr_read(answer, &problem, why) == ERR_OK)
         (void)json_unpack(problem, "{si ss}", "status", &http, "detail", &detail);
+    const char *advice = http != 403 ? ""
+                                     : "; a sink needs the verb read in all of its environments: "
+                                       "grant that, or narrow the setting environments";
     int status = http == 410 || (deletions && http == 400)
                      ? SESSION_COMPACTED
                      : cli_complain(http < 429 ? EXIT_REFUSED : EXIT_UNREACHABLE,
-                                    "reading changes: %s", detail);
+                                    "reading changes: %s%s", detail, advice);
     json_decref(problem);
     return status;
 }

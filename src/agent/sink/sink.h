@@ -83,6 +83,8 @@ struct target_ops {
     target_op *close; /* called only if there is a connection */
     /* The target's commits are slow, so several pages of a backlog are written in one batch. */
     bool large_batches;
+    /* A trigger or rule can drop or change a write without an error, so a repair is read back. */
+    bool may_alter_writes;
 };
 extern const struct target_ops postgres_target, redis_target, kafka_target, webhook_target;
 
@@ -94,12 +96,24 @@ bool target_read_password(struct target *t);
 /* True if the listed entry, which may be NULL, has the change's version and value. */
 bool target_entry_is_current(struct target *t, const struct sink_entry *e,
                              const struct feed_change *c);
+/* True if a sink wrote the entry from this version. Its value may have been edited since, or a
+ * trigger may have changed its time. */
+bool target_entry_is_copy(struct target *t, const struct sink_entry *e,
+                          const struct feed_change *c);
 /* True if the listed entry is present, and is selected by the sink's settings. */
 bool target_entry_is_covered(const struct target *t, const struct sink_entry *e);
+/* Returns the first covered entry, starting at e, or NULL. */
+struct sink_entry *target_next_covered(const struct target *t, struct sink_entry *e);
+/* Returns the first covered entry of the listed content that is not marked as verified, or NULL. */
+const struct sink_entry *target_first_unverified(const struct target *t);
 /* Adds a message that Redis or Kafka stores to the listed content. c names its config or flag. */
 struct sink_entry *target_add_message(struct target *t, struct feed_change *c, struct span message);
 uint64_t target_message_digest(struct target *t, const struct feed_change *c);
 void sink_set_position(char position[POSITION_MAX], struct span text);
+/* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a
+ * checksum of the settings that select the data (prefix, environments, flags), because changing
+ * them requires a snapshot. */
+void target_position_prefix(const struct target *t, struct buf *out);
 /* Records the error that the feed position stored at the target is not the expected one. Returns
  * false. */
 bool target_set_position_error(struct target *t);

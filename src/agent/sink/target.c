@@ -1,7 +1,10 @@
 /* What all kinds of sink target share: their lifetime, position errors, and the comparison of their
  * listed content with the cluster's. */
+#include <inttypes.h>
 #include <stdio.h>
 #include "agent/sink/sink.h"
+#include "base/crc.h"
+#include "cli/output.h"
 #include "io/cipher/cipher.h"
 
 const struct target_ops *target_ops_of(const struct sink_settings *settings)
@@ -41,6 +44,16 @@ void sink_set_position(char position[POSITION_MAX], struct span text)
     snprintf(position, POSITION_MAX, "%.*s", SPAN_ARG(text));
 }
 
+void target_position_prefix(const struct target *t, struct buf *out)
+{
+    const struct sink_settings *s = t->settings;
+    uint32_t scope = crc32c(s->flags, s->prefix, strlen(s->prefix));
+    for (size_t i = 0; i < s->n_environments; i++)
+        scope += crc32c(2, s->environments[i], strlen(s->environments[i]));
+    buf_open(out, &cli_heap);
+    buf_format(out, "%s%08" PRIx32 ":", t->cluster, scope);
+}
+
 bool target_set_position_error(struct target *t)
 {
     return sink_set_error(
@@ -66,10 +79,31 @@ bool target_entry_is_current(struct target *t, const struct sink_entry *e,
     return e->digest == digest;
 }
 
+bool target_entry_is_copy(struct target *t, const struct sink_entry *e, const struct feed_change *c)
+{
+    return (e && e->present && e->version == c->version && e->updated_ms == c->updated_ms) ||
+           target_entry_is_current(t, e, c);
+}
+
 bool target_entry_is_covered(const struct target *t, const struct sink_entry *e)
 {
     const struct feed_change c = { .flag = e->flag, .environment = e->environment, .key = e->key };
     return e->present && sink_exports_change(t->settings, &c);
+}
+
+struct sink_entry *target_next_covered(const struct target *t, struct sink_entry *e)
+{
+    while (e && !target_entry_is_covered(t, e))
+        e = e->next;
+    return e;
+}
+
+const struct sink_entry *target_first_unverified(const struct target *t)
+{
+    struct sink_entry *e = target_next_covered(t, t->content.first);
+    while (e && e->verified)
+        e = target_next_covered(t, e->next);
+    return e;
 }
 
 struct sink_entry *target_add_message(struct target *t, struct feed_change *c, struct span message)

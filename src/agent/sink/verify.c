@@ -8,6 +8,7 @@
 #include "agent/sink/sink.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "wire/json/json.h"
 
 enum { WAIT_STEP_MS = 100, PRINTED_MAX = 1000 };
 
@@ -18,6 +19,10 @@ struct verifier {
     struct feed_cursor cursor;
     struct sink_set changed; /* the names that were written after the cursor */
     int64_t compared, differences;
+    bool catching_up; /* the runner had not reached the cursor in time */
+    bool json;
+    struct buf answer; /* with --json; it is printed only if the comparison is completed */
+    struct jsonw writer;
 };
 
 static int read_page(struct verifier *v, const struct feed_cursor *cursor, const struct span *from,
@@ -55,7 +60,9 @@ static int wait_for_runner(struct verifier *v)
         if (status != EXIT_DONE || !behind)
             return status;
         if (loop_lasting_ms() > end_ms) {
-            puts("the sink is still catching up, so its backlog counts as differences");
+            v->catching_up = true;
+            if (!v->json)
+                puts("the sink is still catching up, so its backlog counts as differences");
             return EXIT_DONE;
         }
         (void)poll(NULL, 0, WAIT_STEP_MS);
@@ -97,6 +104,15 @@ static void print_difference(struct verifier *v, const char *kind, const struct 
 {
     if (v->differences++ >= PRINTED_MAX)
         return;
+    if (v->json) {
+        jsonw_object(&v->writer);
+        jsonw_put_string(&v->writer, "difference", kind);
+        jsonw_put_string(&v->writer, "kind", c->flag ? "flag" : "config");
+        jsonw_put_text(&v->writer, "key", c->key);
+        jsonw_put_text(&v->writer, "environment", c->environment);
+        jsonw_object_end(&v->writer);
+        return;
+    }
     printf("%-8s %s ", kind, c->flag ? "flag" : "config");
     write_name(c->key);
     fputs(" in environment ", stdout);
@@ -146,17 +162,38 @@ static int compare_all(struct verifier *v)
     return EXIT_DONE;
 }
 
-static int print_summary(const struct verifier *v)
+static void print_answer(struct verifier *v, size_t changed)
 {
-    size_t changed = 0;
-    for (const struct sink_entry *e = v->changed.first; e; e = e->next)
-        changed++;
+    struct jsonw *w = &v->writer;
+    jsonw_array_end(w);
+    jsonw_put_number(w, "revision", v->cursor.revision);
+    jsonw_put_number(w, "compared", v->compared);
+    jsonw_put_number(w, "differences", v->differences);
+    jsonw_put_number(w, "left_out", (int64_t)changed);
+    jsonw_put_bool(w, "catching_up", v->catching_up);
+    jsonw_object_end(w);
+    fwrite(v->answer.data, 1, v->answer.len, stdout);
+}
+
+static void print_totals(const struct verifier *v, size_t changed)
+{
     if (v->differences > PRINTED_MAX)
         printf("and %" PRId64 " more\n", v->differences - PRINTED_MAX);
     printf("configs and flags compared at revision %" PRId64 ": %" PRId64 "; differences: %" PRId64,
            v->cursor.revision, v->compared, v->differences);
     if (changed)
         printf("; left out because they changed meanwhile: %zu", changed);
+}
+
+static int print_summary(struct verifier *v)
+{
+    size_t changed = 0;
+    for (const struct sink_entry *e = v->changed.first; e; e = e->next)
+        changed++;
+    if (v->json)
+        print_answer(v, changed);
+    else
+        print_totals(v, changed);
     putchar('\n');
     fflush(stdout);
     return v->differences
@@ -199,7 +236,13 @@ int sink_verify(const struct options *o, const struct sink_settings *settings, s
     session_init(&v->session, o, settings, arena);
     arena_open(&v->arena, &cli_heap);
     sink_set_open(&v->changed, &cli_heap);
+    v->json = o->json;
+    buf_open(&v->answer, &cli_heap);
+    jsonw_open(&v->writer, &v->answer);
+    jsonw_object(&v->writer);
+    jsonw_put_array(&v->writer, "items");
     int status = verify(v);
+    buf_close(&v->answer);
     sink_set_close(&v->changed);
     arena_close(&v->arena);
     session_free(&v->session);

@@ -692,8 +692,10 @@ static int run_mirror(const struct options *o, struct arena *arena)
     arena_open(&m->page, &cli_heap);
     name_all(m);
     int status = connection_resolve_source(&m->source_options, arena);
-    signal(SIGINT, on_interrupt);
-    signal(SIGTERM, on_interrupt);
+    if (!option_flag(o, "until-caught-up")) { /* an interrupted cut-over must not exit with 0 */
+        signal(SIGINT, on_interrupt);
+        signal(SIGTERM, on_interrupt);
+    }
     if (status == EXIT_DONE)
         status = go_on(m);
     while (status == NOT_THERE || (status == EXIT_UNREACHABLE && m->cluster)) {

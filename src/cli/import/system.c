@@ -372,8 +372,9 @@ static int prepare(struct import_state *m, struct arena *arena)
     const char *scheme = m->kind->scheme;
     if (scheme && (!sink_url_read(o->args[1], arena, &m->h.url) ||
                    strncmp(m->h.url.scheme, scheme, strlen(scheme)) != 0))
-        return cli_complain(EXIT_USAGE, "import %s: wants a URL such as %s", m->kind->name,
-                            m->kind->example);
+        return cli_complain(
+            EXIT_USAGE, "import %s: wants a URL such as %s; percent-encode / ? @ %% in a password",
+            m->kind->name, m->kind->example);
     const char *shown = scheme ? sink_url_format_redacted(&m->h.url, arena) : o->args[1];
     m->below = option_text_or(o, "below", option_text(o, "source-prefix"));
     const char *const scope[] = { shown,

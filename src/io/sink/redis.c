@@ -132,7 +132,7 @@ static bool dial(struct redis *r, int64_t timeout_ms)
     disconnect(r);
     open_buffers(r);
     if (tcp_connect(&r->address, timeout_ms, &fd, why) != ERR_OK)
-        return broken(r, why);
+        return sink_set_error(r->fault, false, "%s", why);
     r->fd = fd;
     if (r->context)
         r->tls = tls_open(r->context, r->address.host);

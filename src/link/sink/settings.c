@@ -54,6 +54,31 @@ static bool decode(const char *text, struct arena *arena, const char **out)
     return true;
 }
 
+/* True if the text after the last colon of an HTTP host is not a port number. */
+static bool has_invalid_port(const char *host)
+{
+    const char *colon = strrchr(host, ':');
+    return colon && !strchr(colon, ']') && colon[1 + strspn(colon + 1, "0123456789")];
+}
+
+/* True if an unescaped @, / or ? in a password would make a part of it count as the host or the
+ * path, which status reports and error messages show. `u->hosts` still begins with the user. */
+static bool splits_password(const struct sink_url *u)
+{
+    const char *at = strrchr(u->hosts, '@');
+    bool later_at = strchr(u->path, '@') || strchr(u->query, '@');
+    bool has_password = at && memchr(u->hosts, ':', (size_t)(at - u->hosts));
+    bool postgres = strncmp(u->scheme, "postgres", 8) == 0;
+    if (has_password && !u->path[0] && u->query[strcspn(u->query, "=@")] == '@')
+        return true;
+    if (strncmp(u->scheme, "http", 4) == 0)
+        return later_at && has_invalid_port(at ? at : u->hosts);
+    /* libpq ends the credentials at the first @ that precedes any slash, even in the query. */
+    if (!at)
+        return later_at && (strchr(u->hosts, ':') || (postgres && !u->path[0]));
+    return (postgres && strchr(u->hosts, '@') != at) || (has_password && strchr(u->path, '@'));
+}
+
 bool sink_url_read(const char *text, struct arena *arena, struct sink_url *out)
 {
     char *scheme = arena_text(arena, span_text(text)), *mark = strstr(scheme, "://");
@@ -64,10 +89,10 @@ bool sink_url_read(const char *text, struct arena *arena, struct sink_url *out)
     out->query = split_at(rest, strchr(rest, '?'));
     out->path = split_at(rest, strchr(rest, '/'));
     char *at = strrchr(rest, '@');
-    /* An @ after the host is most likely a password with an unescaped slash, which must not be
-     * shown. */
+    if (splits_password(out))
+        return false;
     if (!at)
-        return !strchr(text, '@') || !strchr(rest, ':') || strncmp(scheme, "http", 4) == 0;
+        return true;
     out->hosts = split_at(rest, at);
     return decode(split_at(rest, strchr(rest, ':')), arena, &out->password) &&
            decode(rest, arena, &out->user);

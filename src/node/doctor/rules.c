@@ -501,7 +501,10 @@ static void check_sinks(struct doctor_report *r)
         const char *name = arena_text(r->arena, s->name);
         if (span_is(s->state, "stopped"))
             add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is stopped", name)->action =
-                arena_format(r->arena, "Start it, or remove it: confman sink delete %s", name);
+                arena_format(r->arena,
+                             "Start it; if members run it, their logs say why it ended. If it is "
+                             "no longer needed: confman sink delete %s",
+                             name);
         else if (span_is(s->state, "failing"))
             add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is failing", name)->action =
                 "Check its target. To see the error: confman sink list";
