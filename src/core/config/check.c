@@ -555,6 +555,12 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
     c->impact.over = all.over;
 }
 
+static bool must_check_rollouts(const struct validator *c)
+{
+    return c->guards && !c->impact.over && c->err == ERR_OK && c->world->rollouts &&
+           !c->ignores_rollouts && !c->consent->as_draft;
+}
+
 /* Checks what the operations from..to-1 reach. */
 static void check_impact(struct validator *c, size_t from, size_t to)
 {
@@ -575,8 +581,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
         impact_read_dependencies(m);
     if (c->guards && !m->over && guard_any_refuses_raw(c->kv, c->scratch))
         check_new_leases(c, from, to);
-    if (c->guards && !m->over && c->err == ERR_OK && c->world->rollouts && !c->ignores_rollouts &&
-        !c->consent->as_draft)
+    if (must_check_rollouts(c))
         check_new_rollouts(c, from, to);
     if (m->over)
         add_limit_error(c);

@@ -445,6 +445,14 @@ static bool await_lease(struct regional *x, const struct request *r, const struc
     return true;
 }
 
+/* Only the first write of a call carries the call's request id. */
+static void attach_request_id(struct regional *x, const struct machine *m, struct request *r)
+{
+    if (x->has_id && !(x->proposed && region_find_request_revision(m->region, x->id)))
+        r->id = x->id;
+    x->proposed = true;
+}
+
 static bool on_propose_shared(struct call *call, struct request *r)
 {
     const struct machine *m = &call->node->machine;
@@ -473,10 +481,7 @@ static bool on_propose_shared(struct call *call, struct request *r)
     }
     if (routing_reject_on_standby(call, ERR_REGION_JOINING))
         return true;
-    /* Only the first write of a call carries the call's request id. */
-    if (x->has_id && !(x->proposed && region_find_request_revision(m->region, x->id)))
-        r->id = x->id;
-    x->proposed = true;
+    attach_request_id(x, m, r);
     return false;
 }
 
