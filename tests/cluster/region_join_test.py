@@ -2,7 +2,10 @@
 import json
 import os
 import shutil
+import ssl
 import unittest
+from contextlib import closing
+from http.client import HTTPSConnection
 
 import pytest
 
@@ -23,6 +26,17 @@ def certificates(machine):
 def findings(machine):
     report = json.loads(machine.root("doctor", "--json", status=None).stdout)
     return {f["check"] for f in report["findings"]} - {"load", "space"}  # those depend on the host
+
+
+def post_token(machine, token):
+    """Sends a join request without the command line's check of the pin, and with an invalid CSR."""
+    context = ssl.create_default_context(cafile=machine.path("tls/ca.pem"))
+    body = {"token": token, "csr": "x", "name": "new", "host": "127.0.0.1", "peer_port": 1}
+    with closing(HTTPSConnection("127.0.0.1", machine.port, timeout=WAIT_S,
+                                 context=context)) as connection:
+        connection.request("POST", "/v1/cluster/join", json.dumps(body),
+                           {"content-type": "application/json"})
+        return connection.getresponse().status
 
 
 def succeeds(machine, *words):
@@ -60,19 +74,30 @@ class RegionsByToken(unittest.TestCase):
         old_ca = shutil.copy(eu.path("tls/ca.pem"), site.folder)
         us2.stop()
         us.stop()
+        former_token = eu.token()
         eu.root("ca", "rotate")
         wait_until(lambda: certificates(eu) == ["current", "waiting"], WAIT_S, "eu has renewed")
         self.assertIn("region us has not reported", eu.root("ca", "finish", status=1).stderr)
         for machine in (us.launch(), us2.launch()):
             machine.await_ready()
         wait_until(lambda: certificates(eu) == ["current"] * 2, WAIT_S, "us has renewed")
+        self.assertEqual(post_token(eu, former_token), 400)     # only the CSR is refused
         eu.root("ca", "finish")
+        self.assertEqual(post_token(eu, former_token), 403)
+        self.assertEqual({t["state"] for t in eu.json("join-token", "list")["tokens"]},
+                         {"expired", "used"})
         wait_until(lambda: not succeeds(us2, "get", "k", "--endpoint", us2.endpoint, "--cacert",
                                         old_ca, "--user", "root"), WAIT_S, "the old CA ends in us")
         eu.stop()
         eu.start()
         wait_until(lambda: succeeds(us2, "config", "set", "greeting", "again"), WAIT_S,
                    "the regions connect with the new CA")
+
+        eu.root("region", "remove", "us", "--yes")
+        wait_until(lambda: "was removed" in us.root("ca", "status", status=None).stderr, WAIT_S,
+                   "the removed region says why it has no CA")
+        wait_until(lambda: us.metric("confman_certificate_renewal_failing"), WAIT_S,
+                   "it reports that it cannot renew")
 
     def test_refusals_and_a_join_that_is_not_started_change_nothing(self):
         site = self.enterContext(Site())
@@ -96,10 +121,18 @@ class RegionsByToken(unittest.TestCase):
         # A machine whose token was revoked is never added, and lets nobody in.
         waiting, = eu.json("join-token", "list")["unstarted"]
         self.assertEqual(waiting["region"], "us")
+        eu.root("ca", "rotate")
+        wait_until(lambda: "us1 has joined but" in eu.root("ca", "status").stdout, WAIT_S,
+                   "the rotation names what it waits for")
+        admissions = ("get", "--prefix", "--keys-only", "confman/cluster/join/")
+        self.assertTrue(succeeds(eu, *admissions))
         eu.root("join-token", "revoke", waiting["token_id"])
+        wait_until(lambda: not succeeds(eu, *admissions), WAIT_S,
+                   "the leader deletes the admission")
         us.launch()
         wait_until(lambda: "not yet received" in us.root("get", "k", status=None).stderr, WAIT_S,
                    "the login is refused")
+        self.assertGreater(us.metric("confman_logins_failed_total"), 0)
         self.assertIsNone(us.probe("/health/ready"))
         self.assertEqual(regions(eu), {})
 
@@ -138,3 +171,19 @@ class RegionsByToken(unittest.TestCase):
         for share in shares[:3]:
             us.root("seal", "unseal", "--share-file", "-", text=share + "\n")
         self.assertIn("from-eu", us.await_ready().root("secret", "get", "s").stdout)
+
+    @pytest.mark.soak
+    def test_revoking_the_token_withdraws_a_pending_proposal(self):
+        site = self.enterContext(Site())
+        eu, us = map(site.machine, ("eu1", "us1"))
+        eu.init()
+        eu.start()
+        eu.json("seal", "migrate", "shamir")     # us stays sealed, so it cannot confirm
+        us.join(eu.token("--region", "us", "--this-region", "eu"))
+        waiting, = eu.json("join-token", "list")["unstarted"]
+        us.launch()
+        wait_until(lambda: "us" in regions(eu), WAIT_S, "the region is proposed")
+        eu.root("join-token", "revoke", waiting["token_id"])
+        wait_until(lambda: not succeeds(eu, "get", "--prefix", "--keys-only",
+                                        "confman/cluster/join/"), WAIT_S, "the admission ends")
+        self.assertEqual(list(regions(eu)), ["eu"])

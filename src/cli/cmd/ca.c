@@ -116,6 +116,8 @@ static void show_status(const json_t *answer)
         puts("");
         table_print(region_columns, NULL, regions, NULL);
     }
+    if (json_object_get(answer, "waits_for"))
+        printf("\nThe rotation waits: %s\n", jsonr_get_string(answer, "waits_for"));
 }
 
 static int ca_status(const struct options *o, struct arena *arena)

@@ -331,9 +331,9 @@ static int resume_cluster(struct init *x)
     cli_hush(hushed);
     json_decref(trust);
     if (status != EXIT_DONE)
-        return cli_complain(EXIT_REFUSED,
-                            "init: the backup has no cluster CA, so it is not from a "
-                            "cluster that init created; use confman snapshot restore");
+        return cli_complain(
+            EXIT_REFUSED, "init: the backup has no cluster CA; it is from a cluster that init "
+                          "did not create, or from a removed region. Use confman snapshot restore");
     if (x->shares.len && unseal_with_shares(x) != EXIT_DONE)
         return EXIT_REFUSED;
     return await(x, has_certificate, "the member's certificate was not written");

@@ -52,8 +52,9 @@ static int await_server(const char *path, int64_t wait_s)
     if (unlink(path) != 0 && errno == ENOENT)
         return EXIT_DONE;
     return cli_complain(EXIT_UNREACHABLE,
-                        "reset-root: the member has not confirmed the change. It must be running "
-                        "and have a quorum; check its log, and run the command again");
+                        "reset-root: the member has not confirmed the change. It must be running, "
+                        "have a quorum, and with regions be in the home region; check its log, "
+                        "and run the command again");
 }
 
 static int run_reset_root(const struct options *o, struct arena *arena)

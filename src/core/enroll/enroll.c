@@ -122,14 +122,17 @@ void enroll_encode_stored_token(const struct enroll_stored_token *t, struct buf 
     buf_whole(out, t->until_s);
     buf_u64(out, t->cluster);
     write_regions(out, t->region, t->founder);
+    buf_sized(out, t->ca_fingerprint);
 }
 
 bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out)
 {
+    out->ca_fingerprint = SPAN_NONE;
     return read_format(&in) && span_u8(&in, &out->kind) && span_sized(&in, FIELD_MAX, &out->hash) &&
            span_sized(&in, FIELD_MAX, &out->creator) && span_whole(&in, &out->uses) &&
            span_whole(&in, &out->used) && read_time(&in, &out->until_s) &&
-           span_u64(&in, &out->cluster) && read_regions(&in, &out->region, &out->founder);
+           span_u64(&in, &out->cluster) && read_regions(&in, &out->region, &out->founder) &&
+           (!in.len || span_sized(&in, FIELD_MAX, &out->ca_fingerprint));
 }
 
 void enroll_encode_admission(const struct enroll_admission *a, struct buf *out)

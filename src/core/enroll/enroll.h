@@ -67,6 +67,7 @@ struct enroll_stored_token {
     /* For ENROLL_REGION: the new region's name, and the one that this cluster takes if it is not a
      * region by then. */
     struct span region, founder;
+    struct span ca_fingerprint; /* of the CA that it pins; the token ends with that CA */
 };
 void enroll_encode_stored_token(const struct enroll_stored_token *t, struct buf *out);
 bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out);
@@ -74,9 +75,9 @@ bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out)
 /* A machine that has used a token and has not started its server yet. */
 struct enroll_admission {
     struct span name, token_id;
-    struct span request_hash; /* SHA-256 of its CSR, by which a repeated request is recognized */
-    uint64_t replaces;        /* a member's ID, or 0 */
-    int64_t until_s;
+    struct span request_hash;    /* SHA-256 of its CSR, by which a repeated request is recognized */
+    uint64_t replaces;           /* a member's ID, or 0 */
+    int64_t until_s;             /* 0 once the token of a new region is revoked */
     uint64_t cluster;            /* the id of the cluster that admitted it */
     struct span region, founder; /* those of the token, if the machine starts a new region */
 };

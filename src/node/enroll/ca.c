@@ -147,6 +147,29 @@ static void write_ca(struct enroll_call *c, const char *name, struct span certif
     jsonw_object_end(&c->w);
 }
 
+/* Returns NULL, or a message about a machine of this cluster that may lack this CA's signature. */
+static const char *find_outdated_machine(struct node *n, struct span fingerprint)
+{
+    const struct cluster *cluster = replica_cluster(n);
+    struct kv_range_result admissions = enroll_list(n, KEYS_CLUSTER_JOIN);
+    struct enroll_certificate has;
+    struct enroll_admission a;
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
+        if (!read_member_certificate(n, m->id, &has) ||
+            !span_equal(has.ca_fingerprint, fingerprint))
+            return arena_format(&n->turn,
+                                "member %llx (%.*s) has no certificate of the new CA yet; start "
+                                "or unseal it, or remove it, and try again",
+                                (unsigned long long)m->id, SPAN_ARG(m->info.name));
+    for (size_t i = 0; i < admissions.n; i++)
+        if (enroll_read_admission(n, admissions.items[i], &a))
+            return arena_format(&n->turn,
+                                "%.*s has joined but has not started; start it, or run confman "
+                                "join-token revoke %.*s",
+                                SPAN_ARG(a.name), SPAN_ARG(a.token_id));
+    return NULL;
+}
+
 enum err enroll_get_status(struct enroll_call *c)
 {
     const struct cluster *cluster = replica_cluster(c->node);
@@ -171,6 +194,9 @@ enum err enroll_get_status(struct enroll_call *c)
         jsonw_object_end(&c->w);
     }
     jsonw_array_end(&c->w);
+    const char *obstacle = ca.previous.len ? find_outdated_machine(c->node, fingerprint) : NULL;
+    if (obstacle)
+        jsonw_put_string(&c->w, "waits_for", obstacle);
     write_regions(c, fingerprint);
     return ERR_OK;
 }
@@ -327,29 +353,6 @@ enum err enroll_rotate_ca(struct enroll_call *c)
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE, "the cluster already has this CA");
     e = link_to_former_ca(c, &former, &fresh);
     return e == ERR_OK ? store_ca(c, &fresh.record) : e;
-}
-
-/* Returns NULL, or a message about a machine of this cluster that may lack this CA's signature. */
-static const char *find_outdated_machine(struct node *n, struct span fingerprint)
-{
-    const struct cluster *cluster = replica_cluster(n);
-    struct kv_range_result admissions = enroll_list(n, KEYS_CLUSTER_JOIN);
-    struct enroll_certificate has;
-    struct enroll_admission a;
-    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
-        if (!read_member_certificate(n, m->id, &has) ||
-            !span_equal(has.ca_fingerprint, fingerprint))
-            return arena_format(&n->turn,
-                                "member %llx (%.*s) has no certificate of the new CA yet; start "
-                                "or unseal it, or remove it, and try again",
-                                (unsigned long long)m->id, SPAN_ARG(m->info.name));
-    for (size_t i = 0; i < admissions.n; i++)
-        if (enroll_read_admission(n, admissions.items[i], &a))
-            return arena_format(&n->turn,
-                                "%.*s has joined but has not started; start it, or run confman "
-                                "join-token revoke %.*s",
-                                SPAN_ARG(a.name), SPAN_ARG(a.token_id));
-    return NULL;
 }
 
 void enroll_report_region(struct node *n)

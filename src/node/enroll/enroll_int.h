@@ -37,6 +37,7 @@ struct enroll {
     struct region_changes {
         struct region_task_run *task;
         char name[REGION_NAME_MAX + 1]; /* the region that the task is about */
+        bool adds;                      /* the task adds that region */
         size_t attempts;
         int64_t retry_ms;
         enum err logged; /* the result of the last task */
@@ -127,6 +128,10 @@ enum err enroll_check_region_token(struct enroll_call *c) MUST_CHECK;
 /* Fails if the table cannot take a region with this name and address. The address may be empty. */
 enum err enroll_check_new_region(struct enroll_call *c, struct span name,
                                  struct span peer) MUST_CHECK;
+/* Decodes the admission of a new region, even if it has expired. Returns false for any other. */
+bool enroll_read_region_admission(const struct kv_version *v, struct enroll_admission *out);
+/* True while this region's pending proposal adds a region that has this address. */
+bool enroll_is_proposed(const struct node *n, struct span peer);
 void enroll_maintain_regions(struct node *n); /* on each tick */
 
 /* ---- renew.c ---- */

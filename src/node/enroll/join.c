@@ -228,6 +228,12 @@ enum err enroll_join(struct enroll_call *c)
         return enroll_refuse(c, ERR_JOIN_TOKEN,
                              "the join token has already been used; get a new one with confman "
                              "join-token create");
+    /* Without its admission, nothing would withdraw that proposal. */
+    if (e == ERR_OK && enroll_is_proposed(n, peer))
+        return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                             "a region is being added at %.*s; choose another address, or run "
+                             "confman region withdraw",
+                             SPAN_ARG(peer));
     if (e == ERR_OK && !token.region.len)
         e = find_replaced(c, &admission.replaces);
     if (e == ERR_OK)

@@ -87,20 +87,45 @@ static void start_change(struct node *n, struct region_change change)
                                 .timeout_ms = CHANGE_TIMEOUT_MS };
     CHECK(!s->task);
     snprintf(s->name, sizeof(s->name), "%.*s", SPAN_ARG(change.name));
+    s->adds = change.kind == REGION_CHANGE_ADD;
     s->attempts++;
     s->task = region_task_start(n, &task, on_change_done, n);
 }
 
 /* ---- new regions ---- */
 
-static void end_admission(struct node *n, const struct kv_version *v, bool added)
+bool enroll_read_region_admission(const struct kv_version *v, struct enroll_admission *out)
+{
+    return enroll_decode_admission(kv_value(v), out) && out->region.len;
+}
+
+bool enroll_is_proposed(const struct node *n, struct span peer)
+{
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    const struct region_table *next = regions_proposed_table(n->machine.regions);
+    if (!t || !next || !regions_unconfirmed_mask(n->machine.regions))
+        return false;
+    for (const struct region_info *x = next->regions; x < next->regions + next->n_regions; x++)
+        if (lists_address(x, peer) && region_find(t, x->name) < 0)
+            return true;
+    return false;
+}
+
+static bool delete_admission(struct node *n, const struct kv_version *v)
 {
     struct txn t = { .arena = &n->turn };
     txn_if_revision(&t, kv_key(v), v->mod_revision);
     txn_delete(&t, kv_key(v), SPAN_NONE);
     if (replica_propose_txn(n, &t) != ERR_OK)
-        return;
+        return false;
     node_request_iteration(n);
+    return true;
+}
+
+static void end_admission(struct node *n, const struct kv_version *v, bool added)
+{
+    if (!delete_admission(n, v))
+        return;
     slog(added ? SLOG_INFO : SLOG_ERROR,
          added ? "added a region that joined with a token"
                : "a region that joined with a token is not added, because its name is taken",
@@ -131,6 +156,29 @@ static void advance_admission(struct node *n, const struct kv_version *v,
                                                 .n_urls = 1 });
 }
 
+/* Stops adding a region whose admission was revoked or has expired. The record is deleted last, so
+ * that a new leader still knows which proposal to withdraw. */
+static void abandon_admission(struct node *n, const struct kv_version *v,
+                              const struct enroll_admission *a)
+{
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    const struct region_changes *s = &n->state.enroll->regions;
+    struct span peer = enroll_admitted_peer(v);
+    int at = t ? region_find(t, a->region) : -1;
+    if (s->task) {
+        if (s->adds && span_is(a->region, s->name))
+            region_task_stop(n, s->task);
+    } else if (enroll_is_proposed(n, peer)) {
+        if (loop_now_ms(n->loop) >= s->retry_ms)
+            start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
+    } else if (delete_admission(n, v) && at >= 0 && lists_address(&t->regions[at], peer)) {
+        slog(SLOG_WARN,
+             "a region was added before its token was revoked or expired; to take it out, run "
+             "confman region remove",
+             "region=%.*s", SPAN_ARG(a->region));
+    }
+}
+
 /* Each attempt starts at another admission, so one that keeps failing does not block the rest. */
 static void add_admitted_regions(struct node *n)
 {
@@ -139,8 +187,12 @@ static void add_admitted_regions(struct node *n)
     struct enroll_admission a;
     for (size_t i = 0; i < found.n; i++) {
         const struct kv_version *v = found.items[(first + i) % found.n];
-        if (enroll_read_admission(n, v, &a) && a.region.len)
+        if (!enroll_read_region_admission(v, &a))
+            continue;
+        if (enroll_read_admission(n, v, &a))
             advance_admission(n, v, &a);
+        else if (!a.until_s || replica_clock_is_trusted(n))
+            abandon_admission(n, v, &a);
     }
 }
 

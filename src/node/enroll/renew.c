@@ -191,6 +191,10 @@ void enroll_renew_if_due(struct node *n)
     update_currency(n);
     if (cluster_awaits_region(n) && regions_is_joining(n->machine.regions, 1))
         return; /* the CA may arrive before the keys that decrypt it */
+    if (!v && regions_removal_reason(n->machine.regions)) {
+        r.why = "this region was removed, so it no longer has the cluster CA";
+        record_outcome(&r);
+    }
     if (!v || (v->mod_revision == s->ca_revision && now < s->check_ms))
         return;
     s->ca_revision = v->mod_revision;

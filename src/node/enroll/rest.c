@@ -60,6 +60,9 @@ static void run(struct call_request *request)
     jsonw_open(&c->w, &c->answer);
     jsonw_object(&c->w);
     enum err e = verbs[c->args->verb].run(c);
+    if (e == ERR_CLUSTER_CA_NONE && regions_removal_reason(c->node->machine.regions))
+        c->detail = "this region was removed, so it no longer has the cluster CA; run the command "
+                    "in another region, or confman region rejoin here";
     if (!c->waits && !request->call->ended)
         respond(c, e);
 }

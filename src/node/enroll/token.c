@@ -11,10 +11,31 @@ static struct span hash_secret(struct span secret, uint8_t hash[CIPHER_HASH], st
     return span_of(digits, ENROLL_ID_DIGITS);
 }
 
-/* A restore ends all tokens, because they may have been used or revoked since the backup. */
-static bool is_expired(const struct node *n, const struct enroll_stored_token *t)
+/* The fingerprints of the CAs that the cluster trusts. `previous` is empty outside a rotation. */
+struct trusted_cas {
+    struct span current, previous;
+};
+
+static struct trusted_cas read_trusted_cas(struct enroll_call *c)
 {
-    return enroll_now_s(n) >= t->until_s || t->cluster != n->header.cluster_id;
+    struct trusted_cas cas = { 0 };
+    struct enroll_ca ca;
+    if (enroll_read_ca(c->node, &ca) != ERR_OK)
+        return cas;
+    cas.current = x509_fingerprint(ca.certificate, &c->arena);
+    if (ca.previous.len)
+        cas.previous = x509_fingerprint(ca.previous, &c->arena);
+    return cas;
+}
+
+/* A restore ends all tokens, because they may have been used or revoked since the backup. The end
+ * of a CA ends its tokens. That is decided by the stored record, since a caller can alter a pin. */
+static bool is_expired(const struct node *n, struct trusted_cas cas,
+                       const struct enroll_stored_token *t)
+{
+    bool trusted = t->ca_fingerprint.len && (span_equal(t->ca_fingerprint, cas.current) ||
+                                             span_equal(t->ca_fingerprint, cas.previous));
+    return !trusted || enroll_now_s(n) >= t->until_s || t->cluster != n->header.cluster_id;
 }
 
 enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *out)
@@ -32,17 +53,18 @@ enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *
         return enroll_refuse(c, ERR_JOIN_TOKEN,
                              "the join token is unknown or was revoked; get a new one with "
                              "confman join-token create");
-    if (is_expired(n, out))
+    if (is_expired(n, read_trusted_cas(c), out))
         return enroll_refuse(c, ERR_JOIN_TOKEN,
                              "the join token has expired; get a new one with confman join-token "
                              "create");
     return ERR_OK;
 }
 
-static void write_token(struct enroll_call *c, struct span id, const struct enroll_stored_token *t)
+static void write_token(struct enroll_call *c, struct span id, const struct enroll_stored_token *t,
+                        bool expired)
 {
     const char *state = t->used >= t->uses ? "used" : "valid";
-    if (t->used < t->uses && is_expired(c->node, t))
+    if (t->used < t->uses && expired)
         state = "expired";
     jsonw_put_text(&c->w, "id", id);
     jsonw_put_string(&c->w, "state", state);
@@ -56,6 +78,7 @@ static void write_token(struct enroll_call *c, struct span id, const struct enro
 enum err enroll_list_tokens(struct enroll_call *c)
 {
     struct kv_range_result found = enroll_list(c->node, KEYS_CLUSTER_TOKEN);
+    struct trusted_cas cas = read_trusted_cas(c);
     struct enroll_stored_token t;
     struct enroll_admission a;
     jsonw_put_array(&c->w, "tokens");
@@ -63,7 +86,8 @@ enum err enroll_list_tokens(struct enroll_call *c)
         if (!enroll_decode_stored_token(kv_value(found.items[i]), &t))
             continue;
         jsonw_object(&c->w);
-        write_token(c, span_from(kv_key(found.items[i]), keys_prefix(KEYS_CLUSTER_TOKEN).len), &t);
+        write_token(c, span_from(kv_key(found.items[i]), keys_prefix(KEYS_CLUSTER_TOKEN).len), &t,
+                    is_expired(c->node, cas, &t));
         jsonw_object_end(&c->w);
     }
     jsonw_array_end(&c->w);
@@ -132,7 +156,8 @@ static size_t delete_old_records(struct node *n, struct txn *t)
             delete_if_unchanged(t, tokens.items[i]);
     size_t remaining = tokens.n - t->n_ops;
     for (size_t i = 0; i < admissions.n && t->n_ops < TXN_MAX - 1; i++)
-        if (!enroll_read_admission(n, admissions.items[i], &a))
+        if (!enroll_read_admission(n, admissions.items[i], &a) &&
+            !enroll_read_region_admission(admissions.items[i], &a))
             delete_if_unchanged(t, admissions.items[i]);
     return remaining;
 }
@@ -172,6 +197,7 @@ enum err enroll_create_token(struct enroll_call *c)
         .cluster = n->header.cluster_id,
         .region = c->args->region,
         .founder = c->args->this_region,
+        .ca_fingerprint = fingerprint,
         .uses = c->args->uses ? c->args->uses : 1,
         .until_s = enroll_now_s(n) + (c->args->ttl_s ? c->args->ttl_s : ENROLL_TOKEN_TTL_S),
     };
@@ -180,8 +206,25 @@ enum err enroll_create_token(struct enroll_call *c)
     txn_if_revision(&t, key, 0);
     txn_put(&t, key, &b);
     jsonw_put_text(&c->w, "token", enroll_format_token(&token, &c->arena));
-    write_token(c, id, &stored);
+    write_token(c, id, &stored, false);
     return enroll_commit(c, &t);
+}
+
+/* A region's admission is only marked as expired. The leader deletes it, after it has withdrawn a
+ * proposal to add that region. */
+static void revoke_admission(struct node *n, struct txn *t, const struct kv_version *v,
+                             struct enroll_admission a)
+{
+    struct buf b;
+    if (!a.region.len) {
+        delete_if_unchanged(t, v);
+        return;
+    }
+    a.until_s = 0;
+    buf_open(&b, &n->alloc);
+    enroll_encode_admission(&a, &b);
+    txn_if_revision(t, kv_key(v), v->mod_revision);
+    txn_put(t, kv_key(v), &b);
 }
 
 /* Also withdraws the admissions of the machines that used the token and have not started. */
@@ -201,7 +244,7 @@ enum err enroll_revoke_token(struct enroll_call *c)
     for (size_t i = 0; i < admissions.n && t.n_ops < TXN_MAX; i++)
         if (enroll_decode_admission(kv_value(admissions.items[i]), &a) &&
             span_equal(a.token_id, c->args->token_id))
-            delete_if_unchanged(&t, admissions.items[i]);
+            revoke_admission(n, &t, admissions.items[i], a);
     jsonw_put_text(&c->w, "id", c->args->token_id);
     jsonw_put_number(&c->w, "withdrawn", (int64_t)t.n_ops - 1);
     return enroll_commit(c, &t);

@@ -423,13 +423,15 @@ static void on_password_checked(struct login *l)
         }
         e = ERR_AUTH_OLD_REVISION;
     }
-    if (e == ERR_AUTH_FAILED && cluster_awaits_region(n))
-        e = ERR_REGION_JOINING; /* the users have not arrived yet */
     n->metrics.logins += e == ERR_OK;
     n->metrics.logins_failed += e == ERR_AUTH_FAILED;
     if (e == ERR_AUTH_FAILED)
         l->call->caller.ops->failed(l->call, user_of(l), e);
     record_attempt(l, e);
+    /* The users may not have arrived yet. The attempt counts all the same, because those that are
+     * here can log in. */
+    if (e == ERR_AUTH_FAILED && cluster_awaits_region(n))
+        e = ERR_REGION_JOINING;
     if (l->kind == LOGIN_BASIC)
         finish_basic(l, e);
     else if (e != ERR_OK)

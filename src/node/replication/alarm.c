@@ -87,7 +87,10 @@ static bool recent(const struct region *r, int64_t at_ms)
 
 static void check_health(struct region *r, struct span name, const struct verdict *v)
 {
-    if (v->served && v->standing.health != REGION_IS_UP)
+    const struct regions *regions = r->n->machine.regions;
+    /* A removal does not end by itself, as this alarm's advice would claim. */
+    bool removed = regions_removal_reason(regions) && span_equal(name, regions_own_name(regions));
+    if (v->served && v->standing.health != REGION_IS_UP && !removed)
         alarms_raise(r, TROUBLE_HEALTH, name, "%.*s is %s: %s", SPAN_ARG(name),
                      region_health_name(v->standing.health), v->standing.reason);
 }

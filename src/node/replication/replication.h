@@ -161,6 +161,9 @@ struct region_task_run;
 struct region_task_run *region_task_start(struct node *n, const struct region_task *task,
                                           region_task_callback *done, void *context);
 void region_task_cancel(struct node *n, struct region_task_run *r); /* done is not called */
+/* Makes the task take no further step. `done` is called once its last command has been applied, and
+ * its result does not say whether the change was made. */
+void region_task_stop(struct node *n, struct region_task_run *r);
 /* Returns the error that the task would end with, as far as any member can tell. `here` says that
  * this region would run it. *detail is a sentence for the operator, or NULL. */
 enum err region_task_check(struct node *n, const struct region_task *task, bool here,

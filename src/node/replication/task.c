@@ -875,6 +875,18 @@ void region_task_cancel(struct node *n, struct region_task_run *t)
     region_schedule_work(n->state.region, 0);
 }
 
+static void stop_task(struct region *r, struct region_task_run *t)
+{
+    (void)r;
+    end_task(t, ERR_OK);
+}
+
+void region_task_stop(struct node *n, struct region_task_run *t)
+{
+    if (t->step)
+        set_step(n->state.region, t, stop_task);
+}
+
 static void advance(struct region *r, struct region_task_run *t)
 {
     task_step *step = t->step;
