@@ -1,0 +1,149 @@
+package io.confman;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import io.confman.ConfmanException.Kind;
+import java.nio.file.Files;
+import java.util.function.Consumer;
+
+/**
+ * The views of one prefix, with acknowledgements and the cache file. {@link LiveConfig} is built on
+ * it, and so is a framework that binds configs by itself. Call {@link #open}, then {@link #refuse}
+ * while the view cannot be used, then {@link #start}.
+ */
+public final class ConfigFeed implements AutoCloseable {
+    private static final int ACK_ERROR_MAX = 500; // characters; a message has up to 4,096 bytes
+
+    private final Options options;
+    private final CacheFile cache;
+    private final Subscription subscription;
+    /** The server's last state. Its changes apply to this, even if the application refused it. */
+    private View received;
+    /** The view that the application runs, or is starting with. */
+    private View running;
+    /** Why the start does not use the server's view; null if it does. */
+    private ConfmanException startError;
+
+    ConfigFeed(Transport transport, Options options, Identity identity, View empty,
+            CacheFile cache) {
+        this.options = options;
+        this.cache = cache;
+        received = empty;
+        running = empty;
+        subscription = new Subscription(transport, options, identity.reserve(), "view",
+                () -> "prefix=" + Identity.encode(empty.prefix()) + "&environment="
+                        + Identity.encode(options.environmentName()) + "&resolve=true&runs="
+                        + running.revision());
+    }
+
+    /**
+     * Returns the server's view or, if no server answers, that of the cache file. After an error of
+     * the kind UNAVAILABLE, the application may still {@link #start} without configs.
+     */
+    public View open() {
+        try {
+            boolean hasCache = cache != null && Files.exists(cache.path());
+            received = received.apply(subscription.first(!hasCache));
+            running = received;
+            return running;
+        } catch (ConfmanException e) {
+            if (e.kind() != Kind.UNAVAILABLE) {
+                throw e;
+            }
+            return fallBack(e);
+        }
+    }
+
+    /** Refuses the view that was returned last. Returns that of the cache file, or throws. */
+    public View refuse(Throwable cause) {
+        ConfmanException error = refusal(running, cause);
+        if (startError != null) {
+            String secrets = running.omittedSecrets().isEmpty() ? ""
+                    : " (a secret is never cached: " + String.join(", ", running.omittedSecrets())
+                            + ")";
+            throw new ConfmanException(Kind.REFUSED, startError.getMessage() + "; "
+                    + (running.revision() == 0 ? "and without configs: " : "and with the cache "
+                            + "file " + cache.path() + ": ") + error.getMessage() + secrets);
+        }
+        acknowledge(error);
+        running = View.empty(running.prefix());
+        return fallBack(error);
+    }
+
+    private View fallBack(ConfmanException error) {
+        startError = error;
+        if (cache == null || !Files.exists(cache.path())) {
+            throw error;
+        }
+        try {
+            running = cache.read();
+            return running;
+        } catch (ConfmanException e) {
+            throw new ConfmanException(Kind.CACHE, error.getMessage() + "; " + e.getMessage());
+        }
+    }
+
+    /**
+     * Accepts the view that was returned last, and passes each change to {@code apply} on another
+     * thread. If {@code apply} throws, the change is refused.
+     */
+    public void start(Consumer<View> apply) {
+        if (startError == null) {
+            accept();
+        } else {
+            options.report(new ConfmanException(startError.kind(), startError.getMessage()
+                    + (running.revision() == 0 ? "; starting without configs"
+                            : "; starting from the cache file " + cache.path())));
+        }
+        subscription.follow(message -> handle(message, apply));
+    }
+
+    private void handle(JsonNode message, Consumer<View> apply) {
+        received = received.apply(message);
+        try {
+            if (!received.tree().equals(running.tree())) {
+                apply.accept(received);
+            }
+        } catch (Exception | AssertionError | LinkageError e) {
+            ConfmanException error = refusal(received, e);
+            acknowledge(error);
+            options.report(error);
+            return;
+        }
+        running = received;
+        accept();
+    }
+
+    /** The cause is not attached, since it may quote a secret. */
+    private ConfmanException refusal(View view, Throwable cause) {
+        return new ConfmanException(Kind.REFUSED,
+                running.redact(view.redact(ConfmanException.describe(cause))));
+    }
+
+    private void accept() {
+        try {
+            if (cache != null) {
+                cache.write(running);
+            }
+        } catch (ConfmanException e) {
+            options.report(e);
+        }
+        acknowledge(null);
+    }
+
+    private void acknowledge(ConfmanException error) {
+        ObjectNode ack = Json.object().put("type", "ack").put("revision", received.revision());
+        if (error != null) {
+            int[] text = error.getMessage().codePoints().limit(ACK_ERROR_MAX)
+                    .map(c -> Character.isISOControl(c) ? ' ' : c).toArray();
+            ack.put("error", text.length == 0 ? "refused" : new String(text, 0, text.length));
+        }
+        subscription.send(ack);
+    }
+
+    /** Announces an orderly shutdown and ends the subscription. */
+    @Override
+    public void close() {
+        subscription.close();
+    }
+}

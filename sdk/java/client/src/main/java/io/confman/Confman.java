@@ -1,0 +1,137 @@
+package io.confman;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import io.confman.ConfmanException.Kind;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayDeque;
+import java.util.Deque;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+
+/** A client of one cluster. It is thread-safe, and its threads do not keep the JVM running. */
+public final class Confman implements AutoCloseable {
+    private final Options options;
+    private final Transport transport;
+    private final Identity identity;
+    private final Map<String, Service> services = new HashMap<>();
+    private final Deque<Runnable> closers = new ArrayDeque<>();
+    private String firstPrefix;
+    private volatile boolean closed;
+
+    /** Takes all options from the environment. */
+    public Confman() {
+        this(Options.fromEnvironment());
+    }
+
+    /** Checks the options. It does not connect yet. */
+    public Confman(Options options) {
+        this.options = options;
+        identity = new Identity(options);
+        transport = new Transport(options);
+    }
+
+    /**
+     * Binds the configs below a prefix to a type, and keeps them current. The components of a
+     * record are required unless they have a {@link Default}; its constructor may throw to refuse.
+     *
+     * @throws ConfmanException if neither the server nor the cache file has usable configs
+     */
+    public <T> LiveConfig<T> load(String prefix, Class<T> type) {
+        ConfigFeed feed = feed(prefix);
+        try {
+            return LiveConfig.load(feed, type);
+        } catch (RuntimeException e) {
+            feed.close();
+            throw e;
+        }
+    }
+
+    /** Returns the unbound views of a prefix, for a framework that binds them by itself. */
+    public synchronized ConfigFeed feed(String prefix) {
+        checkOpen();
+        View empty = View.empty(prefix);
+        ConfigFeed feed =
+                new ConfigFeed(transport, options, identity, empty, cacheFile(empty.prefix()));
+        closers.addFirst(feed::close);
+        return feed;
+    }
+
+    /** A file holds one prefix, so further prefixes get files beside it. */
+    private CacheFile cacheFile(String prefix) {
+        firstPrefix = firstPrefix == null ? prefix : firstPrefix;
+        String suffix = prefix.equals(firstPrefix) ? "" : "." + Identity.encode(prefix);
+        String file = options.get("cache-file", null);
+        return file == null ? null
+                : new CacheFile(Path.of(file + suffix), options.environmentName(), prefix);
+    }
+
+    /** Registers an instance with a TTL of 30 seconds. */
+    public Registration register(String service, String host, int port) {
+        return register(service, new Instance(host, port), Duration.ofSeconds(30));
+    }
+
+    /** Registers an instance, and sends three heartbeats in each TTL. */
+    public Registration register(String service, Instance instance, Duration ttl) {
+        Registration registration =
+                new Registration(transport, options, identity, service, instance, ttl);
+        synchronized (registration) { // a concurrent close waits, and then deregisters
+            closeLater(registration::close);
+            registration.start();
+        }
+        return registration;
+    }
+
+    /** Returns the live list of a service. The first call for a name waits for the server. */
+    public Service service(String name) {
+        synchronized (services) {
+            return services.computeIfAbsent(name, this::watch);
+        }
+    }
+
+    private Service watch(String name) {
+        Service service = new Service(name, options);
+        Subscription subscription = new Subscription(transport, options, null, "services",
+                () -> "topic=services&service=" + Identity.encode(name));
+        closeLater(subscription::close);
+        service.apply(subscription.first(true));
+        subscription.follow(service::apply);
+        return service;
+    }
+
+    /** An answer of OpenFeature's remote evaluation protocol, OFREP. */
+    public record OfrepAnswer(int status, JsonNode body) { }
+
+    /** Posts an OFREP request. Applications use the provider of confman-openfeature instead. */
+    public OfrepAnswer postOfrep(String flag, JsonNode request) {
+        checkOpen();
+        Transport.Reply reply = transport.postToAny("/ofrep/v1/evaluate/flags/"
+                + Identity.encode(flag) + "?environment="
+                + Identity.encode(options.environmentName()), request, null, transport.timeout());
+        return new OfrepAnswer(reply.status(), reply.body());
+    }
+
+    private synchronized void closeLater(Runnable closer) {
+        checkOpen();
+        closers.addLast(closer);
+    }
+
+    private void checkOpen() {
+        if (closed) {
+            throw new ConfmanException(Kind.INVALID, "the client is closed");
+        }
+    }
+
+    /** Announces an orderly shutdown to rollouts, deregisters, and ends all subscriptions. */
+    @Override
+    public void close() {
+        List<Runnable> all;
+        synchronized (this) {
+            closed = true;
+            all = List.copyOf(closers);
+            closers.clear();
+        }
+        all.forEach(Runnable::run);
+    }
+}

@@ -1,0 +1,83 @@
+package io.confman;
+
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
+
+/**
+ * The current configs of a prefix, as an object that is replaced whole at each accepted change.
+ *
+ * @param <T> the application's type
+ */
+public final class LiveConfig<T> implements Supplier<T>, AutoCloseable {
+    private final ConfigFeed feed;
+    private final List<Consumer<? super T>> listeners = new CopyOnWriteArrayList<>();
+    private volatile T current;
+
+    private LiveConfig(ConfigFeed feed, T first) {
+        this.feed = feed;
+        current = first;
+    }
+
+    static <T> LiveConfig<T> load(ConfigFeed feed, Class<T> type) {
+        View view = feed.open();
+        T first = null;
+        while (first == null) {
+            try {
+                first = Binder.bind(view, type);
+            } catch (ConfmanException e) {
+                view = feed.refuse(e);
+            }
+        }
+        LiveConfig<T> config = new LiveConfig<>(feed, first);
+        feed.start(next -> config.replace(Binder.bind(next, type)));
+        return config;
+    }
+
+    /** Returns the current snapshot, without a lock or a request. */
+    @Override
+    public T get() {
+        return current;
+    }
+
+    /**
+     * Calls the listener with the current snapshot, and then with each new one. If it throws, the
+     * change is refused, and the listeners before it are called with the old snapshot again.
+     */
+    public synchronized LiveConfig<T> subscribe(Consumer<? super T> listener) {
+        listener.accept(current);
+        listeners.add(listener);
+        return this;
+    }
+
+    private synchronized void replace(T next) {
+        T previous = current;
+        if (next.equals(previous)) {
+            return;
+        }
+        current = next;
+        int called = 0;
+        boolean accepted = false;
+        try {
+            for (Consumer<? super T> listener : listeners) {
+                listener.accept(next);
+                called++;
+            }
+            accepted = true;
+        } finally {
+            if (!accepted) {
+                current = previous;
+                for (int i = 0; i < called; i++) {
+                    listeners.get(i).accept(previous);
+                }
+            }
+        }
+    }
+
+    /** Ends the updates. {@link #get} keeps returning the last snapshot. */
+    @Override
+    public void close() {
+        feed.close();
+    }
+}

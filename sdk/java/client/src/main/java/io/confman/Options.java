@@ -1,0 +1,227 @@
+package io.confman;
+
+import io.confman.ConfmanException.Kind;
+import java.lang.System.Logger.Level;
+import java.net.URI;
+import java.net.URISyntaxException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.function.Consumer;
+import java.util.function.UnaryOperator;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+
+/** Immutable options of a client. Each defaults to its {@code CONFMAN_} environment variable. */
+public final class Options {
+    private static final List<String> NAMES = List.of("endpoint", "token", "user", "password-file",
+            "cacert", "cert", "key", "insecure-skip-tls-verify", "timeout", "labels",
+            "environment", "client", "instance", "cache-file");
+    private static final Pattern DURATION_PART =
+            Pattern.compile("\\G(\\d{1,9}(?:\\.\\d+)?)(ms|s|m|h|d)");
+    private static final Map<String, Integer> UNIT_MS =
+            Map.of("ms", 1, "s", 1000, "m", 60_000, "h", 3_600_000, "d", 86_400_000);
+
+    private final Map<String, String> values;
+    private final Consumer<ConfmanException> errorListener;
+
+    private Options(Map<String, String> values, Consumer<ConfmanException> errorListener) {
+        this.values = values;
+        this.errorListener = errorListener;
+    }
+
+    /** Reads the {@code CONFMAN_} environment variables. */
+    public static Options fromEnvironment() {
+        return from(name -> System.getenv(variable(name)));
+    }
+
+    /** Asks {@code lookup} for each option, by names such as {@code cache-file}; null is unset. */
+    public static Options from(UnaryOperator<String> lookup) {
+        Map<String, String> values = new HashMap<>();
+        NAMES.forEach(name -> values.put(name, lookup.apply(name)));
+        return new Options(values,
+                error -> System.getLogger("io.confman").log(Level.WARNING, error.getMessage()));
+    }
+
+    /** Sets the members, each as {@code HOST:PORT} or as an {@code http} or {@code https} URL. */
+    public Options endpoints(String... endpoints) {
+        return with("endpoint", String.join(",", endpoints));
+    }
+
+    public Options token(String token) {
+        return with("token", token);
+    }
+
+    public Options login(String user, Path passwordFile) {
+        return token(null).with("user", user).with("password-file", passwordFile.toString());
+    }
+
+    /** Trusts only the certificate authorities in this PEM file. */
+    public Options caCert(Path file) {
+        return insecureSkipTlsVerify(false).with("cacert", file.toString());
+    }
+
+    /** Sets the client certificate and its unencrypted key, as PEM files. */
+    public Options clientCert(Path certificate, Path key) {
+        return with("cert", certificate.toString()).with("key", key.toString());
+    }
+
+    public Options insecureSkipTlsVerify(boolean skip) {
+        return with("insecure-skip-tls-verify", Boolean.toString(skip));
+    }
+
+    /** Sets how long to wait for a member, and how long the start keeps trying. */
+    public Options timeout(Duration timeout) {
+        return with("timeout", timeout.toMillis() + "ms");
+    }
+
+    /** Sets the labels that select the waves of rollouts, such as {@code zone=a,tier=canary}. */
+    public Options labels(String labels) {
+        return with("labels", labels);
+    }
+
+    public Options environment(String environment) {
+        return with("environment", environment);
+    }
+
+    /** Sets the name of this program in deliveries and rollouts. */
+    public Options client(String client) {
+        return with("client", client);
+    }
+
+    /** Sets the name of this process among those of its program. */
+    public Options instance(String instance) {
+        return with("instance", instance);
+    }
+
+    /** Keeps the last accepted configs in this file, for a start without a server. */
+    public Options cacheFile(Path file) {
+        return with("cache-file", file.toString());
+    }
+
+    /** Sets the listener for errors that no call can throw. By default they are logged. */
+    public Options onError(Consumer<ConfmanException> listener) {
+        return new Options(values, listener);
+    }
+
+    private Options with(String name, String value) {
+        Map<String, String> changed = new HashMap<>(values);
+        changed.put(name, value);
+        return new Options(changed, errorListener);
+    }
+
+    String get(String name, String fallback) {
+        String value = values.get(name);
+        return value == null || value.isEmpty() ? fallback : value;
+    }
+
+    boolean has(String name) {
+        return get(name, null) != null;
+    }
+
+    String environmentName() {
+        return get("environment", "default");
+    }
+
+    void report(ConfmanException error) {
+        try {
+            errorListener.accept(error);
+        } catch (RuntimeException e) {
+            System.getLogger("io.confman").log(Level.WARNING, "the error listener failed", e);
+        }
+    }
+
+    boolean skipsVerification() {
+        return switch (get("insecure-skip-tls-verify", "false")) {
+            case "true", "1" -> true;
+            case "false", "0" -> false;
+            default -> throw invalid("insecure-skip-tls-verify", "must be true or false");
+        };
+    }
+
+    boolean hasTlsSettings() {
+        return skipsVerification() || has("cacert") || has("cert") || has("key");
+    }
+
+    Duration parsedTimeout() {
+        Duration timeout = parseDuration(get("timeout", "5s"));
+        if (timeout == null || timeout.isZero()) {
+            throw invalid("timeout", "must be a positive duration such as 500ms or 30s");
+        }
+        return timeout;
+    }
+
+    /** Parses {@code 500ms}, {@code 1m30s} or a number of seconds. Returns null for other text. */
+    static Duration parseDuration(String text) {
+        String withUnit = text.matches("\\d+") ? text + "s" : text.toLowerCase(Locale.ROOT);
+        Matcher part = DURATION_PART.matcher(withUnit);
+        long millis = 0;
+        int end = -1;
+        while (part.find()) {
+            millis += Math.round(Double.parseDouble(part.group(1)) * UNIT_MS.get(part.group(2)));
+            end = part.end();
+        }
+        return end == withUnit.length() ? Duration.ofMillis(millis) : null;
+    }
+
+    List<String> parsedEndpoints() {
+        List<String> urls = new ArrayList<>();
+        for (String entry : get("endpoint", "127.0.0.1:2379").split("[,;]")) {
+            if (!entry.isBlank()) {
+                urls.add(parseEndpoint(entry.strip()));
+            }
+        }
+        if (urls.isEmpty()) {
+            throw invalid("endpoint", "names no server");
+        }
+        return urls;
+    }
+
+    private String parseEndpoint(String entry) {
+        boolean hasScheme = entry.contains("://");
+        String url = hasScheme ? entry : (hasTlsSettings() ? "https://" : "http://") + entry;
+        if (url.startsWith("http://") && hasTlsSettings()) {
+            throw invalid("endpoint", "has an http:// URL, but TLS options are set; use https://");
+        }
+        // The entry is not quoted in the error, since a URL may contain a password.
+        String expected = "must be a list of HOST:PORT or http(s)://HOST:PORT";
+        try {
+            URI uri = new URI(url);
+            if (!url.matches("https?://[^/?#@]+/?") || uri.getHost() == null
+                    || uri.getPort() > 65_535) {
+                throw invalid("endpoint", expected);
+            }
+            return uri.getScheme() + "://" + uri.getAuthority()
+                    + (hasScheme || uri.getPort() >= 0 ? "" : ":2379");
+        } catch (URISyntaxException e) {
+            throw invalid("endpoint", expected);
+        }
+    }
+
+    Map<String, String> parsedLabels() {
+        Map<String, String> labels = new LinkedHashMap<>();
+        for (String label : get("labels", "").split("[,\r\n]")) {
+            String[] parts = label.split("=", 2);
+            if (parts.length == 2 && parts[0].strip().matches("[\\w.~/-]+")) {
+                labels.putIfAbsent(parts[0].strip(), parts[1].strip());
+            } else if (!label.isBlank()) {
+                throw invalid("labels", "must be NAME=VALUE,... with names of a-z, 0-9, ._~/-");
+            }
+        }
+        return labels;
+    }
+
+    static ConfmanException invalid(String name, String problem) {
+        return new ConfmanException(Kind.INVALID,
+                "the option " + name + " (" + variable(name) + ") " + problem);
+    }
+
+    private static String variable(String name) {
+        return "CONFMAN_" + name.toUpperCase(Locale.ROOT).replace('-', '_');
+    }
+}

@@ -1,0 +1,71 @@
+package io.confman;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import io.confman.ConfmanException.Kind;
+import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Consumer;
+
+/** The live list of a service's callable instances. It stays as it is while no server answers. */
+public final class Service {
+    private final String name;
+    private final Options options;
+    private final Map<String, Instance> byId = new TreeMap<>();
+    private final List<Consumer<List<Instance>>> listeners = new CopyOnWriteArrayList<>();
+    private final AtomicLong turn = new AtomicLong(ThreadLocalRandom.current().nextInt());
+    private volatile List<Instance> instances = List.of();
+
+    Service(String name, Options options) {
+        this.name = name;
+        this.options = options;
+    }
+
+    public List<Instance> instances() {
+        return instances;
+    }
+
+    /** Returns the instances in turn. Throws if there is none. */
+    public Instance pick() {
+        List<Instance> all = instances;
+        if (all.isEmpty()) {
+            throw new ConfmanException(Kind.UNAVAILABLE,
+                    "the service " + name + " has no instance that can be called");
+        }
+        return all.get(Math.floorMod(turn.getAndIncrement(), all.size()));
+    }
+
+    /** Calls the listener with the current list, and then at each change. */
+    public synchronized Service subscribe(Consumer<List<Instance>> listener) {
+        listener.accept(instances);
+        listeners.add(listener);
+        return this;
+    }
+
+    synchronized void apply(JsonNode message) {
+        if (message.path("full").asBoolean()) {
+            byId.clear();
+        }
+        message.path("down").forEach(id -> byId.remove(id.asText()));
+        for (String list : List.of("up", "changed")) {
+            message.path(list).forEach(item -> byId.put(item.path("id").asText(),
+                    Json.MAPPER.convertValue(item, Instance.class)));
+        }
+        List<Instance> next = List.copyOf(byId.values());
+        if (next.equals(instances)) {
+            return;
+        }
+        instances = next;
+        for (Consumer<List<Instance>> listener : listeners) {
+            try {
+                listener.accept(next);
+            } catch (Exception | AssertionError | LinkageError e) {
+                options.report(new ConfmanException(Kind.REFUSED,
+                        "a listener of the service " + name + " failed: " + e));
+            }
+        }
+    }
+}

@@ -1,0 +1,160 @@
+package io.confman;
+
+import java.io.ByteArrayInputStream;
+import java.io.IOException;
+import java.net.Socket;
+import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.security.GeneralSecurityException;
+import java.security.KeyFactory;
+import java.security.KeyStore;
+import java.security.PrivateKey;
+import java.security.PublicKey;
+import java.security.cert.Certificate;
+import java.security.cert.CertificateFactory;
+import java.security.cert.X509Certificate;
+import java.security.spec.PKCS8EncodedKeySpec;
+import java.util.Base64;
+import java.util.List;
+import java.util.regex.Pattern;
+import javax.net.ssl.KeyManager;
+import javax.net.ssl.KeyManagerFactory;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLEngine;
+import javax.net.ssl.TrustManager;
+import javax.net.ssl.TrustManagerFactory;
+import javax.net.ssl.X509ExtendedTrustManager;
+
+/** Builds a TLS context from PEM files. */
+final class Tls {
+    private Tls() { }
+
+    static SSLContext context(Options options) {
+        if (options.has("cert") != options.has("key")) {
+            throw Options.invalid(options.has("cert") ? "key" : "cert",
+                    "is missing: a client certificate needs both cert and key");
+        }
+        try {
+            SSLContext context = SSLContext.getInstance("TLS");
+            context.init(options.has("cert") ? identity(options) : null, trust(options), null);
+            return context;
+        } catch (GeneralSecurityException | IOException | IllegalArgumentException e) {
+            throw new ConfmanException(ConfmanException.Kind.INVALID,
+                    "the files of the options cacert, cert and key cannot be used: " + e);
+        }
+    }
+
+    private static TrustManager[] trust(Options options)
+            throws GeneralSecurityException, IOException {
+        if (options.skipsVerification()) {
+            return new TrustManager[] {new TrustEverybody()};
+        }
+        if (!options.has("cacert")) {
+            return null;
+        }
+        KeyStore store = emptyStore();
+        for (Certificate authority : certificates(options, "cacert")) {
+            store.setCertificateEntry("ca" + store.size(), authority);
+        }
+        TrustManagerFactory factory = TrustManagerFactory.getInstance("PKIX");
+        factory.init(store);
+        return factory.getTrustManagers();
+    }
+
+    private static KeyManager[] identity(Options options)
+            throws GeneralSecurityException, IOException {
+        Certificate[] chain = certificates(options, "cert");
+        KeyStore store = emptyStore();
+        store.setKeyEntry("key", privateKey(options, chain[0].getPublicKey()), new char[0], chain);
+        KeyManagerFactory factory =
+                KeyManagerFactory.getInstance(KeyManagerFactory.getDefaultAlgorithm());
+        factory.init(store, new char[0]);
+        return factory.getKeyManagers();
+    }
+
+    private static KeyStore emptyStore() throws GeneralSecurityException, IOException {
+        KeyStore store = KeyStore.getInstance("JKS");
+        store.load(null, null);
+        return store;
+    }
+
+    private static Certificate[] certificates(Options options, String name)
+            throws GeneralSecurityException {
+        List<byte[]> blocks = blocks(options, name, "CERTIFICATE");
+        if (blocks.isEmpty()) {
+            throw Options.invalid(name, "names a file without a PEM certificate");
+        }
+        Certificate[] all = new Certificate[blocks.size()];
+        for (int i = 0; i < all.length; i++) {
+            all[i] = CertificateFactory.getInstance("X.509")
+                    .generateCertificate(new ByteArrayInputStream(blocks.get(i)));
+        }
+        return all;
+    }
+
+    private static PrivateKey privateKey(Options options, PublicKey publicKey)
+            throws GeneralSecurityException {
+        List<byte[]> pkcs8 = blocks(options, "key", "PRIVATE KEY");
+        List<byte[]> bare = blocks(options, "key", "(?:RSA|EC) PRIVATE KEY");
+        if (pkcs8.isEmpty() && bare.isEmpty()) {
+            throw Options.invalid("key", "names a file without an unencrypted PEM private key");
+        }
+        byte[] der = pkcs8.isEmpty() ? toPkcs8(bare.get(0), publicKey) : pkcs8.get(0);
+        return KeyFactory.getInstance(publicKey.getAlgorithm())
+                .generatePrivate(new PKCS8EncodedKeySpec(der));
+    }
+
+    /** Java reads only PKCS #8: a sequence of version 0, the algorithm, and the bare key. */
+    private static byte[] toPkcs8(byte[] bareKey, PublicKey publicKey) {
+        byte[] info = publicKey.getEncoded(); // a sequence whose first element is the algorithm
+        int algorithm = info[1] < 0 ? 2 + (info[1] & 0x7f) : 2;
+        int algorithmLength = 2 + info[algorithm + 1];
+        int length = 3 + algorithmLength + 4 + bareKey.length;
+        return ByteBuffer.allocate(4 + length)
+                .put(new byte[] {0x30, (byte) 0x82}).putShort((short) length)
+                .put(new byte[] {0x02, 1, 0})
+                .put(info, algorithm, algorithmLength)
+                .put(new byte[] {0x04, (byte) 0x82}).putShort((short) bareKey.length).put(bareKey)
+                .array();
+    }
+
+    private static List<byte[]> blocks(Options options, String name, String label) {
+        try {
+            String pem = Files.readString(Path.of(options.get(name, null)),
+                    StandardCharsets.ISO_8859_1);
+            return Pattern.compile("-----BEGIN " + label + "-----([\\w+/=\\s]+)-----END")
+                    .matcher(pem).results()
+                    .map(block -> Base64.getMimeDecoder().decode(block.group(1))).toList();
+        } catch (IOException e) {
+            throw Options.invalid(name, "names a file that cannot be read: " + e);
+        }
+    }
+
+    /** Implements the option insecure-skip-tls-verify. */
+    private static final class TrustEverybody extends X509ExtendedTrustManager {
+        @Override
+        public void checkServerTrusted(X509Certificate[] chain, String type) { }
+
+        @Override
+        public void checkServerTrusted(X509Certificate[] chain, String type, Socket socket) { }
+
+        @Override
+        public void checkServerTrusted(X509Certificate[] chain, String type, SSLEngine engine) { }
+
+        @Override
+        public void checkClientTrusted(X509Certificate[] chain, String type) { }
+
+        @Override
+        public void checkClientTrusted(X509Certificate[] chain, String type, Socket socket) { }
+
+        @Override
+        public void checkClientTrusted(X509Certificate[] chain, String type, SSLEngine engine) { }
+
+        @Override
+        public X509Certificate[] getAcceptedIssuers() {
+            return new X509Certificate[0];
+        }
+    }
+}

@@ -1,0 +1,257 @@
+package io.confman;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import io.confman.ConfmanException.Kind;
+import java.io.IOException;
+import java.io.InputStream;
+import java.net.ConnectException;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.concurrent.Future;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
+
+/** HTTP requests to the members, with login and failover. */
+final class Transport {
+    private static final ScheduledThreadPoolExecutor TIMER =
+            new ScheduledThreadPoolExecutor(1, task -> daemon("confman-timer", task));
+    private static HttpClient sharedHttp;
+
+    static {
+        TIMER.setRemoveOnCancelPolicy(true);
+    }
+
+    private final Options options;
+    private final Duration timeout;
+    private final List<String> endpoints;
+    private final HttpClient http;
+    private final Object loginLock = new Object();
+    private volatile String token;
+    private volatile String preferred;
+
+    /** A complete answer. The body is a missing node if it is not JSON. */
+    record Reply(String endpoint, int status, JsonNode body, long retryAfterMs) {
+        Reply orThrow() {
+            if (status / 100 != 2) {
+                throw error();
+            }
+            return this;
+        }
+
+        ConfmanException error() {
+            Kind kind = status / 100 == 4 && status != 408 && status != 429 ? Kind.INVALID
+                    : Kind.UNAVAILABLE;
+            String detail = body.path("detail").asText(body.path("title").asText("no detail"));
+            return isDenial(status)
+                    ? new ConfmanException(Kind.DENIED, endpoint + " refused the token, login or "
+                            + "permission with status " + status + ": " + detail)
+                    : new ConfmanException(kind, endpoint + " answered " + status + ": " + detail);
+        }
+    }
+
+    Transport(Options options) {
+        this.options = options;
+        timeout = options.parsedTimeout();
+        endpoints = options.parsedEndpoints();
+        Collections.shuffle(endpoints);
+        preferred = endpoints.get(0);
+        token = options.has("token") ? options.get("token", null).strip() : null;
+        if (token != null && !token.matches("[!-~]+")) {
+            throw Options.invalid("token", "has characters that no token has");
+        }
+        if (logsIn() && !options.get("user", "").contains(":") && !options.has("password-file")) {
+            throw Options.invalid("password-file", "is missing, but a user is set");
+        }
+        http = options.hasTlsSettings() ? httpBuilder().sslContext(Tls.context(options)).build()
+                : sharedHttp();
+    }
+
+    private static HttpClient.Builder httpBuilder() {
+        return HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1)
+                .followRedirects(HttpClient.Redirect.NEVER);
+    }
+
+    /** An HttpClient of Java 17 has a thread and cannot be closed, so clients share one. */
+    private static synchronized HttpClient sharedHttp() {
+        if (sharedHttp == null) {
+            sharedHttp = httpBuilder().build();
+        }
+        return sharedHttp;
+    }
+
+    Duration timeout() {
+        return timeout;
+    }
+
+    /** Returns the URLs of all members, starting with the one to try first. */
+    List<String> endpoints() {
+        List<String> ordered = new ArrayList<>(endpoints);
+        Collections.rotate(ordered, -endpoints.indexOf(preferred));
+        return ordered;
+    }
+
+    /** Moves a member that failed to the end of {@link #endpoints()}. */
+    void avoid(String endpoint) {
+        if (endpoint.equals(preferred)) {
+            preferred = endpoints.get((endpoints.indexOf(endpoint) + 1) % endpoints.size());
+        }
+    }
+
+    /** Returns the token, after a login at that member if one is needed; null without any. */
+    private String token(String endpoint) {
+        synchronized (loginLock) {
+            if (token == null && logsIn()) {
+                String[] user = options.get("user", null).split(":", 2);
+                JsonNode login = Json.object().put("user", user[0])
+                        .put("password", user.length == 2 ? user[1] : readPassword());
+                Reply reply =
+                        read(endpoint, send(endpoint, postRequest(endpoint, "/v1/login", login)));
+                token = reply.orThrow().body().path("token").asText();
+            }
+            return token;
+        }
+    }
+
+    /** Forgets a refused token. Returns whether a login can replace it. */
+    private boolean forget(String refused) {
+        synchronized (loginLock) {
+            if (logsIn() && refused.equals(token)) {
+                token = null;
+            }
+            return logsIn();
+        }
+    }
+
+    boolean logsIn() {
+        return !options.has("token") && options.has("user");
+    }
+
+    private String readPassword() {
+        try {
+            return Files.readString(Path.of(options.get("password-file", null)))
+                    .replaceFirst("\r?\n\\z", "");
+        } catch (IOException e) {
+            throw Options.invalid("password-file", "names a file that cannot be read: " + e);
+        }
+    }
+
+    /** Posts to one member after the other until one answers without a fault of its own. */
+    Reply postToAny(String path, JsonNode body, Identity identity, Duration limit) {
+        ConfmanException last = null;
+        for (String endpoint : endpoints()) {
+            try {
+                Reply reply = post(endpoint, path, body, identity, limit);
+                if (reply.status() / 100 == 2 || reply.error().kind() != Kind.UNAVAILABLE) {
+                    return reply;
+                }
+                last = reply.error();
+            } catch (ConfmanException e) {
+                if (e.kind() != Kind.UNAVAILABLE) {
+                    throw e;
+                }
+                last = e;
+            }
+            avoid(endpoint);
+        }
+        throw last;
+    }
+
+    Reply post(String endpoint, String path, JsonNode body, Identity identity, Duration limit) {
+        return read(endpoint,
+                sendAs(identity, endpoint, postRequest(endpoint, path, body).timeout(limit)));
+    }
+
+    HttpResponse<InputStream> get(String endpoint, String path, Identity identity) {
+        return sendAs(identity, endpoint,
+                HttpRequest.newBuilder(URI.create(endpoint + path)).timeout(timeout));
+    }
+
+    private HttpRequest.Builder postRequest(String endpoint, String path, JsonNode body) {
+        return HttpRequest.newBuilder(URI.create(endpoint + path)).timeout(timeout)
+                .header("Content-Type", "application/json")
+                .POST(HttpRequest.BodyPublishers.ofString(body.toString()));
+    }
+
+    /** Sends with credentials. If a login's token is refused, logs in again once. */
+    private HttpResponse<InputStream> sendAs(Identity identity, String endpoint,
+            HttpRequest.Builder request) {
+        if (identity != null) {
+            request.header(Identity.HEADER, identity.header());
+        }
+        for (boolean again = false;; again = true) {
+            String bearer = token(endpoint);
+            if (bearer != null) {
+                request.setHeader("Authorization", "Bearer " + bearer);
+            }
+            HttpResponse<InputStream> response = send(endpoint, request);
+            if (!isDenial(response.statusCode()) || again || !forget(bearer)) {
+                return response;
+            }
+            close(response.body());
+        }
+    }
+
+    private HttpResponse<InputStream> send(String endpoint, HttpRequest.Builder request) {
+        try {
+            return http.send(request.build(), HttpResponse.BodyHandlers.ofInputStream());
+        } catch (IOException e) {
+            throw unreachable(endpoint, e);
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            throw unreachable(endpoint, e);
+        }
+    }
+
+    Reply read(String endpoint, HttpResponse<InputStream> response) {
+        Future<?> watchdog = closeAfter(response.body(), timeout.toMillis());
+        byte[] bytes;
+        try (InputStream body = response.body()) {
+            bytes = body.readAllBytes();
+        } catch (IOException e) {
+            throw unreachable(endpoint, e);
+        } finally {
+            watchdog.cancel(false);
+        }
+        long retryAfterMs = response.headers().firstValue("Retry-After")
+                .filter(seconds -> seconds.matches("\\d{1,5}")).map(Long::parseLong).orElse(0L)
+                * 1000;
+        return new Reply(endpoint, response.statusCode(), Json.parse(bytes), retryAfterMs);
+    }
+
+    /** Reads of a response body have no timeout; closing the body ends a blocked read. */
+    static Future<?> closeAfter(InputStream body, long millis) {
+        return TIMER.schedule(() -> close(body), millis, TimeUnit.MILLISECONDS);
+    }
+
+    static void close(InputStream body) {
+        try {
+            body.close();
+        } catch (IOException ignored) {
+            // The connection is not used again.
+        }
+    }
+
+    static ConfmanException unreachable(String endpoint, Exception cause) {
+        return new ConfmanException(Kind.UNAVAILABLE, "no server answers at " + endpoint + ": "
+                + (cause instanceof ConnectException ? "cannot connect"
+                        : ConfmanException.describe(cause)));
+    }
+
+    static Thread daemon(String name, Runnable task) {
+        Thread thread = new Thread(task, name);
+        thread.setDaemon(true);
+        return thread;
+    }
+
+    private static boolean isDenial(int status) {
+        return status == 401 || status == 403;
+    }
+}

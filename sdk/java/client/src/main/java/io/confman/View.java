@@ -1,0 +1,133 @@
+package io.confman;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import io.confman.ConfmanException.Kind;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.Comparator;
+import java.util.List;
+import java.util.SortedMap;
+import java.util.TreeMap;
+
+/** The resolved configs below a prefix at one revision. Immutable. */
+public final class View {
+    private final String prefix;
+    private final long revision;
+    private final SortedMap<String, JsonNode> items;
+
+    private View(String prefix, long revision, SortedMap<String, JsonNode> items) {
+        this.prefix = prefix;
+        this.revision = revision;
+        this.items = items;
+    }
+
+    /** Returns the view without configs, at revision 0. */
+    public static View empty(String prefix) {
+        boolean complete = prefix.isEmpty() || prefix.endsWith("/");
+        return new View(complete ? prefix : prefix + "/", 0, new TreeMap<>());
+    }
+
+    /** Returns the state after a message of type view. */
+    View apply(JsonNode message) {
+        SortedMap<String, JsonNode> next =
+                message.path("full").asBoolean() ? new TreeMap<>() : new TreeMap<>(items);
+        for (JsonNode item : message.path("configs")) {
+            if (item.path("deleted").asBoolean()) {
+                next.remove(item.path("key").asText());
+            } else {
+                next.put(item.path("key").asText(), item);
+            }
+        }
+        return new View(prefix, message.path("revision").asLong(), next);
+    }
+
+    public String prefix() {
+        return prefix;
+    }
+
+    public long revision() {
+        return revision;
+    }
+
+    Collection<JsonNode> items() {
+        return items.values();
+    }
+
+    /** Returns the keys of the secrets that are missing because this view is from a cache file. */
+    List<String> omittedSecrets() {
+        return items().stream().filter(item -> !item.has("value"))
+                .map(item -> item.path("key").asText()).toList();
+    }
+
+    /**
+     * Returns a new tree of the values, nested at the slashes of their keys.
+     *
+     * @throws ConfmanException if a config is unresolved, or a key is both a value and a folder
+     */
+    public ObjectNode tree() {
+        ObjectNode root = Json.object();
+        // A key sorts before the longer keys below it, so these win.
+        items.forEach((key, item) -> {
+            if (item.has("unresolved")) {
+                throw new ConfmanException(Kind.REFUSED,
+                        key + " cannot be resolved: " + item.get("unresolved").asText());
+            }
+            if (item.has("value")) {
+                insert(root, key, item.get("value").deepCopy());
+            }
+        });
+        return root;
+    }
+
+    private void insert(ObjectNode root, String key, JsonNode value) {
+        ObjectNode folder = root;
+        int start = prefix.length();
+        for (int slash = key.indexOf('/', start); slash >= 0; slash = key.indexOf('/', start)) {
+            String name = key.substring(start, slash);
+            if (folder.get(name) instanceof ObjectNode existing) {
+                folder = existing;
+            } else if (folder.has(name) && items.containsKey(key.substring(0, slash))) {
+                throw new ConfmanException(Kind.REFUSED, key.substring(0, slash) + " is a value, "
+                        + "but " + key + " makes it a folder; delete or rename one of them");
+            } else {
+                folder = folder.putObject(name);
+            }
+            start = slash + 1;
+        }
+        String name = key.substring(start);
+        folder.set(name, merge(folder.get(name), value));
+    }
+
+    private static JsonNode merge(JsonNode below, JsonNode above) {
+        if (below instanceof ObjectNode target && above.isObject()) {
+            above.fieldNames().forEachRemaining(
+                    name -> target.set(name, merge(target.get(name), above.get(name))));
+            return target;
+        }
+        return above;
+    }
+
+    /** Replaces the values of this view's secret configs in a text. */
+    String redact(String text) {
+        List<String> secrets = new ArrayList<>();
+        for (JsonNode item : items()) {
+            if (item.path("secret").asBoolean()) {
+                collectTexts(item.path("value"), secrets);
+            }
+        }
+        secrets.sort(Comparator.comparingInt(String::length).reversed());
+        String redacted = text;
+        for (String secret : secrets) {
+            redacted = redacted.replace(secret, "***");
+        }
+        return redacted;
+    }
+
+    private static void collectTexts(JsonNode value, List<String> texts) {
+        if (!value.asText().isBlank()) {
+            texts.add(value.asText().strip());
+        }
+        value.forEach(child -> collectTexts(child, texts));
+    }
+}

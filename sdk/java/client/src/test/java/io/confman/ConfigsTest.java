@@ -1,0 +1,111 @@
+package io.confman;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
+import org.junit.jupiter.api.io.TempDir;
+
+/** Views, their binding, and the cache file. */
+class ConfigsTest {
+    record Db(String host, @Default("5432") int port) { }
+
+    record Settings(long maxId, Db db, @Default("[]") List<Db> replicas,
+            @Default("1m30s") Duration pause) { }
+
+    record Count(int count) { }
+
+    private static View apply(View view, boolean full, String items) {
+        String message = "{'revision':7,'full':" + full + ",'configs':[" + items + "]}";
+        return view.apply(Json.parse(message.replace('\'', '"').getBytes(StandardCharsets.UTF_8)));
+    }
+
+    private static View view(String items) {
+        return apply(View.empty("app"), true, items);
+    }
+
+    static void assertFails(String words, Executable action) {
+        String message = assertThrows(ConfmanException.class, action).getMessage();
+        assertTrue(message.contains(words), message);
+        assertFalse(message.contains("hunter2"), message);
+    }
+
+    @Test
+    void bindsNestedRecordsWithDefaults() {
+        View view = view("{'key':'app/max-id','value':9007199254740993},"
+                + "{'key':'app/db/host','value':'a'},{'key':'app/unused','value':1},"
+                + "{'key':'app/replicas','value':[{'host':'b','port':'1'},{'host':'c'}]}");
+        assertEquals(new Settings(9_007_199_254_740_993L, new Db("a", 5432),
+                List.of(new Db("b", 1), new Db("c", 5432)), Duration.ofSeconds(90)),
+                Binder.bind(view, Settings.class));
+    }
+
+    @Test
+    void namesTheKeyThatCannotBeBound() {
+        assertFails("app/db/host is required",
+                () -> Binder.bind(view("{'key':'app/max_id','value':1}"), Settings.class));
+        for (String value : List.of("'hunter2'", "1.5", "true", "''", "null", "[1]",
+                "4294967296")) {
+            assertFails("app/count ", () -> Binder.bind(
+                    view("{'key':'app/count','value':" + value + "}"), Count.class));
+        }
+        assertFails("app/Count and app/count", () -> Binder.bind(
+                view("{'key':'app/count','value':1},{'key':'app/Count','value':2}"), Count.class));
+    }
+
+    @Test
+    void theLongerKeyWinsOverAnObject() {
+        View view = view("{'key':'app/db/pool','value':{'max':2}},"
+                + "{'key':'app/db/host','value':'b'},"
+                + "{'key':'app/db','value':{'host':'a','pool':{'min':1,'max':1}}}");
+        assertEquals(Map.of("db", Map.of("host", "b", "pool", Map.of("min", 1, "max", 2))),
+                Binder.bind(view, Map.class));
+        assertEquals("a", apply(view, false, "{'key':'app/db/host','deleted':true}")
+                .tree().at("/db/host").asText());
+    }
+
+    @Test
+    void refusesConflictsAndUnresolvedConfigs() {
+        assertFails("app/db is a value, but app/db/host",
+                view("{'key':'app/db','value':1},{'key':'app/db/host','value':2}")::tree);
+        assertFails("app/url cannot be resolved: gone",
+                view("{'key':'app/url','value':'x','unresolved':'gone'}")::tree);
+    }
+
+    @Test
+    void redactsSecrets() {
+        View view = view("{'key':'app/db','value':{'a':'hunter2','b':['hunter22']},'secret':true},"
+                + "{'key':'app/name','value':'shop'}");
+        assertEquals("shop: *** ***", view.redact("shop: hunter2 hunter22"));
+    }
+
+    @Test
+    void theCacheFileHasNoSecretsAndFitsOnePrefix(@TempDir Path folder) throws IOException {
+        Path path = folder.resolve("cache");
+        CacheFile cache = new CacheFile(path, "prod", "app/");
+        cache.write(view("{'key':'app/a','value':0.10},"
+                + "{'key':'app/b','value':'hunter2','secret':true}"));
+        assertFalse(Files.readString(path).contains("hunter2"));
+        assertEquals("{\"a\":0.10}", cache.read().tree().toString());
+        assertEquals(List.of("app/b"), cache.read().omittedSecrets());
+        assertEquals(7, cache.read().revision());
+        assertFails("another environment", new CacheFile(path, "test", "app/")::read);
+        assertFails("another environment", new CacheFile(path, "prod", "web/")::read);
+        String good = Files.readString(path);
+        for (String damaged : List.of("", good + "x", good.replace("app/a", "a"),
+                good.replace("value", "velue"))) {
+            Files.writeString(path, damaged);
+            assertFails(path + " is damaged", cache::read);
+        }
+    }
+}

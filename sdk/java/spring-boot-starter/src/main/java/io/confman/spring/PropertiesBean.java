@@ -1,0 +1,107 @@
+package io.confman.spring;
+
+import java.beans.PropertyDescriptor;
+import java.lang.reflect.Method;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import org.springframework.beans.BeanUtils;
+import org.springframework.beans.factory.config.BeanDefinition;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.context.properties.bind.BindMethod;
+import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
+
+/** A bean of a {@code ConfigurationProperties} class of which further instances can be made. */
+record PropertiesBean(String name, Class<?> type, ConfigurationPropertyName prefix,
+        boolean constructorBound) {
+    private static final int NESTING_MAX = 8; // getters may form a cycle
+
+    /** Leaves out the beans of factory methods, which may be pools or connections. */
+    static List<PropertiesBean> findAll(ConfigurableListableBeanFactory factory) {
+        List<PropertiesBean> beans = new ArrayList<>();
+        for (String name : factory.getBeanDefinitionNames()) {
+            BeanDefinition definition = factory.getBeanDefinition(name);
+            Class<?> found = definition.isAbstract() || definition.getFactoryMethodName() != null
+                    ? null : factory.getType(name, false);
+            Class<?> type = found == null ? Object.class : ClassUtils.getUserClass(found);
+            ConfigurationProperties annotation =
+                    AnnotatedElementUtils.findMergedAnnotation(type, ConfigurationProperties.class);
+            boolean constructorBound =
+                    definition.getAttribute(BindMethod.class.getName()) == BindMethod.VALUE_OBJECT;
+            if (annotation != null && (constructorBound || hasPlainConstructor(type))) {
+                beans.add(new PropertiesBean(name, type,
+                        ConfigurationPropertyName.of(annotation.prefix()), constructorBound));
+            }
+        }
+        return beans;
+    }
+
+    private static boolean hasPlainConstructor(Class<?> type) {
+        return List.of(type.getDeclaredConstructors()).stream()
+                .anyMatch(constructor -> constructor.getParameterCount() == 0);
+    }
+
+    boolean usesAny(Set<ConfigurationPropertyName> properties) {
+        return properties.stream().anyMatch(prefix::isAncestorOf);
+    }
+
+    /**
+     * Copies to the bean what differs between two newly bound instances. Unlike binding to the
+     * bean again, this restores the default of a deleted property.
+     */
+    static void update(Object bean, Object before, Object after) {
+        update(bean, before, after, 0);
+    }
+
+    @SuppressWarnings("unchecked")
+    private static void update(Object target, Object before, Object after, int depth) {
+        if (target == null || before == null || after == null || depth > NESTING_MAX) {
+            return;
+        }
+        if (target instanceof Map<?, ?> map) {
+            map.keySet().retainAll(((Map<?, ?>) after).keySet());
+            ((Map<Object, Object>) map).putAll((Map<?, ?>) after);
+        } else if (target instanceof Collection<?> collection) {
+            collection.clear();
+            ((Collection<Object>) collection).addAll((Collection<?>) after);
+        } else if (!after.getClass().getName().startsWith("java.")) {
+            for (PropertyDescriptor property : BeanUtils.getPropertyDescriptors(after.getClass())) {
+                if (property.getReadMethod() != null) {
+                    updateProperty(property, target, before, after, depth);
+                }
+            }
+        }
+    }
+
+    private static void updateProperty(PropertyDescriptor property, Object target, Object before,
+            Object after, int depth) {
+        Method getter = property.getReadMethod();
+        boolean settable = property.getWriteMethod() != null;
+        // A getter without a setter or a field of its name computes its value.
+        if (!settable && ReflectionUtils.findField(after.getClass(), property.getName()) == null) {
+            return;
+        }
+        Object oldValue = call(getter, before);
+        Object newValue = call(getter, after);
+        if (Objects.deepEquals(oldValue, newValue)) {
+            return;
+        }
+        if (settable) {
+            call(property.getWriteMethod(), target, new Object[] {newValue});
+        } else {
+            update(call(getter, target), oldValue, newValue, depth + 1);
+        }
+    }
+
+    private static Object call(Method method, Object target, Object... arguments) {
+        ReflectionUtils.makeAccessible(method);
+        return ReflectionUtils.invokeMethod(method, target, arguments);
+    }
+}

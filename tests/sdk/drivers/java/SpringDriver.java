@@ -1,0 +1,96 @@
+import com.fasterxml.jackson.databind.node.JsonNodeFactory;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import io.confman.spring.ConfigChangedEvent;
+import io.confman.spring.LiveProperties;
+import jakarta.validation.constraints.NotNull;
+import jakarta.validation.constraints.Positive;
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.nio.charset.StandardCharsets;
+import java.util.Map;
+import java.util.TreeMap;
+import org.springframework.beans.factory.annotation.Value;
+import org.springframework.boot.SpringApplication;
+import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.context.properties.bind.DefaultValue;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.event.EventListener;
+import org.springframework.core.env.Environment;
+import org.springframework.validation.annotation.Validated;
+
+/**
+ * The Spring Boot application of spring_starter.py. It prints its properties after the start, at
+ * each change, and for each line of input.
+ */
+@EnableAutoConfiguration
+@EnableConfigurationProperties({SpringDriver.Settings.class, SpringDriver.Db.class})
+public final class SpringDriver {
+    private final LiveProperties live;
+    private final Db db;
+    private final Environment environment;
+    private final String firstName;
+
+    @Validated
+    @ConfigurationProperties
+    record Settings(@NotNull @Positive Integer timeout, @DefaultValue("") String name) { }
+
+    @ConfigurationProperties("db")
+    static class Db {
+        private final Map<String, Integer> pools = new TreeMap<>();
+        private String url = "unset";
+
+        public Map<String, Integer> getPools() {
+            return pools;
+        }
+
+        public String getUrl() {
+            return url;
+        }
+
+        public void setUrl(String url) {
+            this.url = url;
+        }
+    }
+
+    SpringDriver(LiveProperties live, Db db, Environment environment,
+            @Value("${name:}") String firstName) {
+        this.live = live;
+        this.db = db;
+        this.environment = environment;
+        this.firstName = firstName;
+    }
+
+    public static void main(String[] args) throws IOException {
+        try (ConfigurableApplicationContext context =
+                SpringApplication.run(SpringDriver.class, args)) {
+            SpringDriver driver = context.getBean(SpringDriver.class);
+            driver.print("config");
+            BufferedReader input =
+                    new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
+            while (input.readLine() != null) {
+                driver.print("current");
+            }
+        }
+    }
+
+    @EventListener
+    void changed(ConfigChangedEvent event) {
+        if (event.snapshot().get(Settings.class).name().equals("veto")) {
+            throw new IllegalStateException("the listener refuses this name");
+        }
+        print("config");
+    }
+
+    private void print(String name) {
+        Settings settings = live.get(Settings.class);
+        ObjectNode event = JsonNodeFactory.instance.objectNode().put("event", name)
+                .put("timeout", settings.timeout()).put("name", settings.name())
+                .put("first_name", firstName).put("url", db.getUrl())
+                .put("environment_name", environment.getProperty("name", ""));
+        db.getPools().forEach(event.putObject("pools")::put);
+        System.out.println(event);
+    }
+}

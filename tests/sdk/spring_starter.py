@@ -1,0 +1,86 @@
+"""The Spring Boot starter in a real application (drivers/java/SpringDriver.java), with one server.
+It starts Spring three times, so only `make conformance` runs it."""
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from lib.node import ROOT, Node, free_port
+from lib.sdk import SECONDS, Driver, Program, poll
+from lib.web import curl
+
+pytestmark = pytest.mark.skipif(not shutil.which("mvn"), reason="the starter needs Maven and Java")
+TEXT = "${user.home} \\${a${b}} ${"
+
+
+class Application(Driver):
+    def __init__(self, folder, endpoint):
+        Program.__init__(self, "java", "spring_driver", folder, {
+            "SPRING_CONFIG_IMPORT": "confman:app/", "SPRING_APPLICATION_NAME": "shop",
+            "SPRING_MAIN_BANNERMODE": "off", "LOGGING_LEVEL_ROOT": "off",
+            "CONFMAN_ENDPOINT": endpoint, "CONFMAN_CACHE_FILE": str(folder / "cache"),
+            "CONFMAN_TIMEOUT": str(SECONDS // 2)})
+
+    close = Program.kill
+
+
+@pytest.fixture(scope="module")
+def node():
+    subprocess.run([os.path.join(ROOT, "sdk", "java", "build.sh")], check=True)
+    with Node() as server:
+        yield server
+
+
+def write(node, **values):
+    """One transaction; None deletes. db__url stands for app/db/url."""
+    changes = [dict(key="app/" + key.replace("__", "/"),
+                    **(dict(op="delete") if value is None else dict(value=value)))
+               for key, value in values.items()]
+    answer = curl(node.url + "/v1/txn", "-H", "Content-Type: application/json",
+                  "-d", json.dumps(dict(changes=changes)))
+    assert answer.status == 200, answer.body
+
+
+def await_delivery(node, state, error=""):
+    def read():
+        clients = curl(node.url + "/v1/deliveries?client=shop").json["clients"]
+        return [s for c in clients if c["connected"] for s in c["subscriptions"]]
+    poll(read, lambda found: [(s["state"], error in s.get("error", "")) for s in found]
+         == [(state, True)], "the application is %s %s" % (state, error))
+
+
+def test_refresh_refusal_and_cache_file(node, tmp_path):
+    write(node, timeout=5, name=TEXT.replace("${", "$${"), db__url="a", db__pools={"read": 1})
+    with contextlib.closing(Application(tmp_path, node.endpoint)) as app:
+        app.expect("config", timeout=5, name=TEXT, first_name=TEXT, environment_name=TEXT, url="a",
+                   pools={"read": 1})
+        await_delivery(node, "running")
+
+        write(node, timeout=6, name="new", db__url=None, db__pools={"write": 2})
+        good = dict(timeout=6, name="new", environment_name="new", url="unset", pools={"write": 2})
+        app.expect("config", **good)
+        await_delivery(node, "running")
+
+        for error, timeout, name in (("timeout must be greater than 0", -1, "bad"),
+                                     ("timeout has the wrong type", "soon", "bad"),
+                                     ("timeout must not be null", None, "bad"),
+                                     ("the listener refuses", 7, "veto")):
+            write(node, timeout=timeout, name=name, db__url="refused")
+            await_delivery(node, "failed", error)
+            assert good.items() <= app.current().items()
+        assert app.finish() == 0, app.output()
+
+    # The server's configs are invalid at the start, so the cache file is used until they are fixed.
+    write(node, timeout=-1, name="bad")
+    with contextlib.closing(Application(tmp_path, node.endpoint)) as app:
+        app.expect("config", first_name="new", **good)
+        await_delivery(node, "failed", "timeout must be greater than 0")
+        write(node, timeout=8, name="fixed")
+        app.expect("config", timeout=8, name="fixed", url="refused")
+        await_delivery(node, "running")
+
+    with contextlib.closing(Application(tmp_path, "127.0.0.1:%d" % free_port())) as app:
+        app.expect("config", timeout=8, first_name="fixed")
