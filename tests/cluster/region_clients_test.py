@@ -323,6 +323,14 @@ class Logins(unittest.TestCase):
         self.us.do("POST", "logout", authorization=token)
         eventually(lambda: self.eu.ask("GET", "config/app/o", authorization=token).status == 401)
 
+    def test_an_account_and_its_user_replicate(self):
+        self.us.do("PUT", "service-accounts/ci", dict(roles=["dev"]))
+        key = "Bearer " + self.us.do("POST", "service-accounts/ci?action=key", {}).json["key"]
+        eventually(lambda: self.us.ask("GET", "config/app/none", authorization=key).status == 404)
+        self.eu.do("DELETE", "service-accounts/ci")
+        eventually(lambda: self.us.ask("GET", "users/service:ci").status == 404)
+        self.assertEqual(self.us.ask("GET", "service-accounts/ci").status, 404)
+
     def test_a_vault_client_outside_the_home(self):
         def client(token):
             c = hvac.Client("http://127.0.0.1:%d" % self.us.vault, token=token)

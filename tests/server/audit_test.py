@@ -7,6 +7,7 @@ import unittest
 
 import pytest
 
+from lib.discovery import Request
 from lib.node import Node, ServerTest, confman_bin, confman_only
 from lib.web import curl
 
@@ -101,6 +102,16 @@ class AuditTest(Commands):
 
     def keys(self, query):
         return [i["put"] for i in self.ask(query)["items"]]
+
+    def test_each_change_of_a_role_has_a_line(self):
+        for key in "ab":
+            body = {"permissions": [{"right": "read", "key": key}]}
+            Request(self.node.port, "PUT", "/v1/roles/replaced", body).result()
+        lines = [(i["request"], i.get("key")) for i in self.ask()["items"]
+                 if i.get("about_role") == "replaced"]
+        self.assertEqual(lines[::-1], [
+            ("role_add", None), ("role_grant", "a"), ("auth_update", None),
+            ("role_revoke", "a"), ("role_grant", "b"), ("auth_update", None)])
 
     def test_search(self):
         for i in range(5):

@@ -1,4 +1,5 @@
 """Writes that are derived from stored state lose nothing when they arrive together."""
+import json
 import signal
 from base64 import b64decode as unb64
 
@@ -116,6 +117,45 @@ class ConcurrentUpdatesTest(DiscoveryTest):
         puts = [("PUT", "/v1/users/u", {"roles": roles}) for roles in wanted]
         self.assertEqual(self.together(*puts), [200, 200])
         self.assertIn(self.must("GET", "/v1/users/u")["roles"], wanted)
+
+    def test_a_right_in_the_old_and_the_new_list_is_not_interrupted(self):
+        """A watch ends as soon as its user may not read the key, so it notices any gap."""
+        def role(prefix):
+            return {"permissions": [{"right": "read", "prefix": prefix}]}
+
+        self.enable_auth()
+        tokens = [self.add_reader("old", "app/")]
+        self.must("PUT", "/v1/roles/new", role("app/"))
+        self.must("PUT", "/v1/service-accounts/ci", {"roles": ["old"]})
+        tokens.append(self.must("POST", "/v1/service-accounts/ci?action=key", {})["key"])
+        watches = []
+        for token in tokens:
+            sent = self.send("POST", "/v3/watch", {"create_request": {"key": b64("app/k")}}, token)
+            self.addCleanup(sent.connection.close)
+            watches.append(sent.connection.getresponse())
+
+        def assert_watches_report(field):
+            for watch in watches:
+                self.assertIn(field, json.loads(watch.readline())["result"])
+
+        assert_watches_report("created")
+        for path, body in (("roles/old", role("app/k")), ("users/old", {"roles": ["new"]}),
+                           ("service-accounts/ci", {"roles": ["new"]})):
+            self.must("PUT", "/v1/" + path, body)
+            self.put_raw({"app/k": b"v"})
+            assert_watches_report("events")
+        self.must("PUT", "/v1/roles/new", role("other/"))
+        assert_watches_report("canceled")
+
+    def test_concurrent_grants_add_up(self):
+        grants = [("POST", "/v1/roles/r?action=grant", {"services": "default", "verbs": [verb]})
+                  for verb in ("write", "read")]
+        for request in grants:
+            self.must(*request)
+        wanted = self.must("GET", "/v1/roles/r")["permissions"]
+        self.must("DELETE", "/v1/roles/r")
+        self.assertEqual(self.together(*grants), [200, 200])
+        self.assertEqual(self.must("GET", "/v1/roles/r")["permissions"], wanted)
 
     def test_environments(self):
         puts = [("PUT", "/v1/environments/e%d" % i, {"parent": "default"}) for i in range(8)]

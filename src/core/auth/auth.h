@@ -35,6 +35,10 @@ enum {
 
 #define AUTH_ROOT SPAN("root") /* the user and the role */
 
+/* A hash that bcrypt never produces, so no password matches it. The user can still log in by other
+ * means, and can be given a password later. */
+#define AUTH_NO_PASSWORD SPAN("*")
+
 /* Numbers of the protocol (authpb.Permission.Type). */
 enum auth_right { AUTH_READ, AUTH_WRITE, AUTH_READ_WRITE, AUTH_RIGHTS };
 
@@ -133,11 +137,14 @@ bool auth_may_write_below(const struct auth *a, struct span user, struct span pr
 /* Whether user, proven at any revision, is one. ERR_USER_EMPTY, ERR_PERMISSION_DENIED. */
 enum err auth_login(const struct auth *a, struct span user, uint64_t revision) MUST_CHECK;
 
-/* ---- goals: a user or a role as it shall be, reached by one change after the other ---- */
+/* ---- goals: the desired state of a user, a role, or both ---- */
 
-/* Of a user (user not empty): that it is there, with these roles; those in taken it shall not have,
- * nor, when exact, any other. Of a role: the same of permissions; taken says ranges. A permission
- * that is wanted and not exact adds to what the role may do with that very range already. */
+enum { AUTH_GOAL_ITEMS_MAX = 256 }; /* of each list in a goal */
+
+/* If user is not empty, that user exists and has `roles`, but none of `roles_taken` and, if exact,
+ * no other role. If role is not empty, the same holds for its `permissions` and the ranges in
+ * `taken`. Unless exact, a permission adds to the right that the role has on the same range.
+ * `permissions` lists each range once. */
 struct auth_goal {
     struct span user, role;
     const struct span *roles, *roles_taken;
@@ -145,11 +152,12 @@ struct auth_goal {
     const struct auth_permission *permissions, *taken;
     size_t n_permissions, n_taken;
     bool exact;
+    bool deletes_user; /* the user does not exist, instead */
 };
 
 enum auth_change_type {
-    AUTH_CHANGE_NONE, /* it is as it shall be */
-    AUTH_CHANGE_USER_ADD,
+    AUTH_CHANGE_USER_ADD, /* with AUTH_NO_PASSWORD */
+    AUTH_CHANGE_USER_DELETE,
     AUTH_CHANGE_USER_GRANT,
     AUTH_CHANGE_USER_REVOKE,
     AUTH_CHANGE_ROLE_ADD,
@@ -157,15 +165,24 @@ enum auth_change_type {
     AUTH_CHANGE_ROLE_REVOKE,
 };
 
-/* Spans are the goal's, or valid until the next change. */
+/* Spans point into the goal or the arena. */
 struct auth_change {
     enum auth_change_type type;
     struct span user, role;
     struct auth_permission permission;
 };
+struct auth_changes {
+    const struct auth_change *items;
+    size_t n;
+};
 
-/* What is to be changed first, as things are: what is taken comes before what is given. */
-void auth_goal_next(const struct auth *a, const struct auth_goal *goal, struct auth_change *out);
+/* Lists the changes that lead to the goal: the role's before the user's, and revocations before
+ * grants. If one of them would fail, returns its error and an empty list. Taking permissions from a
+ * missing role is ERR_ROLE_NOT_FOUND. */
+enum err auth_goal_plan(const struct auth *a, const struct auth_goal *goal, struct arena *arena,
+                        struct auth_changes *out) MUST_CHECK;
+/* Applies changes that were planned from the current state, which cannot fail. */
+void auth_apply_changes(struct auth *a, struct auth_changes changes);
 
 /* ---- copies between regions ---- */
 

@@ -221,6 +221,7 @@ static enum err apply_auth_disable(struct apply *a)
 static enum err apply_user_add(struct apply *a)
 {
     const struct auth_request *q = &a->request->auth;
+    a->reply->login.user = q->user;
     return auth_user_add(a->machine->auth, q->user, q->hash, q->no_password);
 }
 
@@ -274,6 +275,22 @@ static enum err apply_role_revoke(struct apply *a)
     return auth_role_revoke(a->machine->auth, q->role, q->permission.key, q->permission.range_end);
 }
 
+/* Applies the request's goal, and its transaction if it has one: both, or neither. */
+static enum err apply_auth_update(struct apply *a)
+{
+    struct auth_changes changes;
+    bool has_txn = a->request->type == REQUEST_TXN;
+    enum err err = auth_goal_plan(a->machine->auth, a->request->goal, a->arena, &changes);
+    if (err == ERR_OK && has_txn)
+        err = apply_txn(a);
+    if (err != ERR_OK || (has_txn && !a->reply->txn.succeeded))
+        return err;
+    auth_apply_changes(a->machine->auth, changes);
+    a->reply->auth_changes = changes;
+    return ERR_OK;
+}
+#define apply_txn_auth apply_auth_update
+
 /* Applies a change of users or roles to a copy of them. */
 static enum err check_auth_change(const struct machine *m, const struct request *r,
                                   struct arena *arena)
@@ -313,6 +330,10 @@ static enum err check_limit_exists(const struct limit_table *limits, const struc
 
 enum err machine_check(const struct machine *m, const struct request *r, struct arena *arena)
 {
+    struct auth_changes unused;
+    enum err refusal = r->goal ? auth_goal_plan(m->auth, r->goal, arena, &unused) : ERR_OK;
+    if (refusal != ERR_OK)
+        return refusal;
     if (r->type == REQUEST_PUT) {
         const struct kv_op op = { .type = KV_OP_PUT, .put = r->put };
         const struct kv_txn txn = { .success = &op, .n_success = 1 };
@@ -502,7 +523,9 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
         reply->err = shared_keys_validate_request(m, &c.request, reply->err, arena, &a.group);
     *changes = NULL;
     *n_changes = 0;
-    if (reply->err == ERR_OK && !a.group && long_command_begin(m, index, term, command, &c.request))
+    bool may_be_long = !a.group && !c.request.goal;
+    if (reply->err == ERR_OK && may_be_long &&
+        long_command_begin(m, index, term, command, &c.request))
         return ERR_OK;
     struct journaling_before before = journaling_before(m);
     if (reply->err == ERR_OK) {
@@ -510,7 +533,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
         if (reply->err == ERR_OK && a.group)
             shared_keys_replicate_changes(m, &c, a.changes, a.n_changes, arena);
         if (reply->err == ERR_OK && c.number > COMMAND_TXN)
-            journaling_on_applied(m, &c, before, arena);
+            journaling_on_applied(m, &c, before, reply->auth_changes, arena);
     }
     apply_finish_command(m, index, term, command, reply);
     CHECK(reply->revision == revision + (a.n_changes > 0) && (!reply->err || !a.n_changes));

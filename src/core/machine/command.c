@@ -5,6 +5,7 @@
 enum put_flag { PUT_PREV_KV = 1, PUT_IGNORE_VALUE = 2, PUT_IGNORE_LEASE = 4, PUT_FLAGS = 7 };
 enum { KEEP_DAYS_MAX = 1000000 }; /* beyond it the sums would not do */
 enum { RESERVE_CLASS_MASK = 3, RESERVE_PASSES_QUOTAS = 4, RESERVE_FLAGS = 7 };
+enum goal_flag { GOAL_EXACT = 1, GOAL_DELETES_USER = 2, GOAL_FLAGS = 3 };
 enum delete_flag { DELETE_PREV_KV = 1, DELETE_FLAGS = 1 };
 enum range_flag { RANGE_KEYS_ONLY = 1, RANGE_COUNT_ONLY = 2, RANGE_FILTERS = 4, RANGE_FLAGS = 7 };
 
@@ -236,6 +237,43 @@ static void encode_role_grant(struct buf *out, const struct request *r)
     encode_choice(out, r->auth.permission.right);
 }
 
+static void encode_names(struct buf *out, const struct span *names, size_t n)
+{
+    CHECK(n <= AUTH_GOAL_ITEMS_MAX);
+    buf_varint(out, n);
+    for (size_t i = 0; i < n; i++)
+        encode_bytes(out, names[i]);
+}
+
+static void encode_permissions(struct buf *out, const struct auth_permission *items, size_t n)
+{
+    CHECK(n <= AUTH_GOAL_ITEMS_MAX);
+    buf_varint(out, n);
+    for (size_t i = 0; i < n; i++) {
+        encode_choice(out, items[i].right);
+        encode_bytes(out, items[i].key);
+        encode_bytes(out, items[i].range_end);
+    }
+}
+
+static void encode_auth_update(struct buf *out, const struct request *r)
+{
+    const struct auth_goal *g = r->goal;
+    buf_u8(out, (uint8_t)(g->exact * GOAL_EXACT | g->deletes_user * GOAL_DELETES_USER));
+    encode_bytes(out, g->user);
+    encode_names(out, g->roles, g->n_roles);
+    encode_names(out, g->roles_taken, g->n_roles_taken);
+    encode_bytes(out, g->role);
+    encode_permissions(out, g->permissions, g->n_permissions);
+    encode_permissions(out, g->taken, g->n_taken);
+}
+
+static void encode_txn_auth(struct buf *out, const struct request *r)
+{
+    encode_txn(out, r);
+    encode_auth_update(out, r);
+}
+
 static void encode_authenticate(struct buf *out, const struct request *r)
 {
     CHECK(r->auth.token_hash.len == AUTH_TOKEN_HASH_BYTES);
@@ -308,9 +346,9 @@ static struct span take_bytes(struct reader *r)
 }
 
 /* How many things follow: each takes a byte at least. */
-static size_t take_count(struct reader *r)
+static size_t take_count(struct reader *r, size_t max)
 {
-    size_t n = (size_t)take_varint(r, KV_OPS_MAX);
+    size_t n = (size_t)take_varint(r, max);
     r->bad = r->bad || n > r->rest.len;
     return r->bad ? 0 : n;
 }
@@ -394,7 +432,7 @@ static void decode_op(struct reader *r, int depth, struct kv_op *out)
 
 static const struct kv_op *decode_ops(struct reader *r, int depth, size_t *n)
 {
-    *n = take_count(r);
+    *n = take_count(r, KV_OPS_MAX);
     struct kv_op *ops = ARENA_ARRAY(r->arena, struct kv_op, *n);
     for (size_t i = 0; i < *n && !r->bad; i++)
         decode_op(r, depth, &ops[i]);
@@ -405,7 +443,7 @@ static void decode_txn_body(struct reader *r, int depth, struct kv_txn *out)
 {
     *out = (struct kv_txn){ 0 };
     r->bad = r->bad || depth > COMMAND_DEPTH_MAX;
-    out->n_compares = take_count(r);
+    out->n_compares = take_count(r, KV_OPS_MAX);
     struct kv_compare *compares = ARENA_ARRAY(r->arena, struct kv_compare, out->n_compares);
     for (size_t i = 0; i < out->n_compares && !r->bad; i++)
         decode_compare(r, &compares[i]);
@@ -546,6 +584,49 @@ static void decode_role_grant(struct reader *r, struct request *out)
     out->auth.permission.right = take_choice(r);
 }
 
+static const struct span *decode_names(struct reader *r, size_t *n)
+{
+    *n = take_count(r, AUTH_GOAL_ITEMS_MAX);
+    struct span *names = ARENA_ARRAY(r->arena, struct span, *n);
+    for (size_t i = 0; i < *n; i++)
+        names[i] = take_bytes(r);
+    return names;
+}
+
+static const struct auth_permission *decode_permissions(struct reader *r, size_t *n)
+{
+    *n = take_count(r, AUTH_GOAL_ITEMS_MAX);
+    struct auth_permission *items = ARENA_ARRAY(r->arena, struct auth_permission, *n);
+    for (size_t i = 0; i < *n; i++) {
+        items[i].right = take_choice(r);
+        items[i].key = take_bytes(r);
+        items[i].range_end = take_bytes(r);
+    }
+    return items;
+}
+
+static void decode_auth_update(struct reader *r, struct request *out)
+{
+    struct auth_goal *g = ARENA_NEW(r->arena, struct auth_goal);
+    uint8_t flags = take_byte(r, GOAL_FLAGS);
+    g->exact = flags & GOAL_EXACT;
+    g->deletes_user = flags & GOAL_DELETES_USER;
+    g->user = take_bytes(r);
+    g->roles = decode_names(r, &g->n_roles);
+    g->roles_taken = decode_names(r, &g->n_roles_taken);
+    g->role = take_bytes(r);
+    g->permissions = decode_permissions(r, &g->n_permissions);
+    g->taken = decode_permissions(r, &g->n_taken);
+    out->goal = g;
+}
+
+static void decode_txn_auth(struct reader *r, struct request *out)
+{
+    out->type = REQUEST_TXN;
+    decode_txn(r, out);
+    decode_auth_update(r, out);
+}
+
 static void decode_authenticate(struct reader *r, struct request *out)
 {
     out->auth.user = take_bytes(r);
@@ -599,6 +680,8 @@ void machine_command(const struct request *r, int64_t now_ms, int64_t lease_id, 
     size_t number = 1;
     bool keeps = r->type == REQUEST_COMPACT && r->compact.keep_versions;
     enum request_type type = keeps ? REQUEST_COMPACT_KEEP : r->type;
+    if (type == REQUEST_TXN && r->goal)
+        type = REQUEST_TXN_AUTH;
     while (number < CODECS && codecs[number].type != type)
         number++;
     CHECK(number < CODECS);
@@ -660,7 +743,7 @@ bool machine_command_of_auth(struct span command)
     struct span id;
     struct request_reserve reserve;
     return read_number(&r, &number, &proven, &id, &reserve) == ERR_OK &&
-           request_of_auth(codecs[number].type);
+           (request_of_auth(codecs[number].type) || number == COMMAND_TXN_AUTH);
 }
 
 enum err machine_command_read(struct span command, struct arena *arena, struct request *out)

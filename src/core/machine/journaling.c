@@ -115,13 +115,22 @@ static void describe_event(struct machine *m, const struct request *r, struct jo
 }
 
 void journaling_on_applied(struct machine *m, const struct command *c,
-                           struct journaling_before before, struct arena *arena)
+                           struct journaling_before before, struct auth_changes changes,
+                           struct arena *arena)
 {
     const struct request *r = &c->request;
     struct journal_line line = { .at_ms = c->now_ms,
                                  .revision = kv_revision(m->kv),
                                  .who = r->author };
     if (m->level < MACHINE_LEVEL_JOURNAL)
+        return;
+    for (size_t i = 0; i < changes.n; i++) {
+        struct request one = request_for_auth_change(&changes.items[i]);
+        struct journal_line entry = line;
+        describe_auth(&one, &entry, arena);
+        journal_add(m->journal, &entry);
+    }
+    if (r->goal)
         return;
     if (request_of_auth(r->type))
         describe_auth(r, &line, arena);

@@ -8,6 +8,7 @@ struct journaling_before {
     uint8_t level;
 };
 struct journaling_before journaling_before(const struct machine *m);
-/* Call after the command was applied without an error. */
+/* Call after the command was applied without an error. `changes` are those of its goal. */
 void journaling_on_applied(struct machine *m, const struct command *c,
-                           struct journaling_before before, struct arena *arena);
+                           struct journaling_before before, struct auth_changes changes,
+                           struct arena *arena);

@@ -101,3 +101,75 @@ TEST(machine_tells_that_a_cluster_was_restored)
     EXPECT(apply(&t, tell) == ERR_OK && journal_count(t.m.journal) == 2);
     EXPECT(fixture_close(&t));
 }
+
+TEST(machine_journals_each_change_of_a_goal)
+{
+    struct fixture t;
+    fixture_open(&t);
+    const struct span roles[] = { SPAN("dev"), SPAN("missing") };
+    struct auth_permission may = { AUTH_READ, SPAN("a"), SPAN_NONE };
+    struct auth_goal goal = { .user = SPAN("bob"),
+                              .roles = roles,
+                              .n_roles = 2,
+                              .role = roles[0],
+                              .permissions = &may,
+                              .n_permissions = 1,
+                              .exact = true };
+    struct request update = { .type = REQUEST_AUTH_UPDATE, .goal = &goal };
+    EXPECT(request_since(&update) == MACHINE_LEVEL_AUTH_UPDATE);
+    EXPECT(apply(&t, (struct request){ .type = REQUEST_LEVEL, .level = MACHINE_LEVEL }) == ERR_OK);
+    EXPECT(apply(&t, update) == ERR_ROLE_NOT_FOUND && auth_size_bytes(t.m.auth) == 0);
+    goal.n_roles = 1;
+    EXPECT(apply(&t, update) == ERR_OK && last_entry_is(&t, 5, JOURNAL_USER_GRANT, "bob", "dev"));
+    EXPECT(apply(&t, update) == ERR_OK && journal_count(t.m.journal) == 5);
+    may.key = SPAN("b");
+    EXPECT(apply(&t, update) == ERR_OK &&
+           last_entry_is(&t, 7, JOURNAL_ROLE_GRANT, "dev", "read b"));
+    EXPECT(journal_get_entry(t.m.journal, 5).what == JOURNAL_ROLE_REVOKE);
+    for (size_t len = 0; len < t.bytes.len; len++)
+        EXPECT(machine_command_read(span_of(t.bytes.data, len), &t.arena, &update) == ERR_CORRUPT);
+    EXPECT(fixture_close(&t));
+}
+
+TEST(machine_applies_a_transaction_and_its_goal_together)
+{
+    struct fixture t;
+    fixture_open(&t);
+    const struct span role = SPAN("missing");
+    struct auth_goal goal = { .user = SPAN("bob"), .roles = &role, .n_roles = 1 };
+    struct kv_compare compare = { .key = SPAN("k"), .target = KV_IF_MOD, .result = KV_IF_EQUAL };
+    const struct kv_op put = { .type = KV_OP_PUT, .put.key = SPAN("k") };
+    struct request txn = { .type = REQUEST_TXN,
+                           .goal = &goal,
+                           .txn = { &compare, &put, NULL, 1, 1, 0 } };
+    EXPECT(request_since(&txn) == MACHINE_LEVEL_AUTH_UPDATE);
+    EXPECT(apply(&t, (struct request){ .type = REQUEST_LEVEL, .level = MACHINE_LEVEL }) == ERR_OK);
+    EXPECT(apply(&t, txn) == ERR_ROLE_NOT_FOUND && !kv_get(t.m.kv, SPAN("k"), 0));
+    goal.n_roles = 0;
+    EXPECT(apply(&t, txn) == ERR_OK && kv_get(t.m.kv, SPAN("k"), 0));
+    EXPECT(last_entry_is(&t, 2, JOURNAL_USER_ADD, "bob", ""));
+    EXPECT(machine_command_of_auth(buf_all(&t.bytes)));
+    goal.deletes_user = true;
+    EXPECT(apply(&t, txn) == ERR_OK && !t.reply.txn.succeeded && auth_who(t.m.auth, goal.user));
+    compare.number = kv_revision(t.m.kv);
+    EXPECT(apply(&t, txn) == ERR_OK && last_entry_is(&t, 3, JOURNAL_USER_DELETE, "bob", ""));
+    EXPECT(fixture_close(&t));
+}
+
+TEST(machine_accepts_a_goal_only_from_an_administrator)
+{
+    struct fixture t;
+    fixture_open(&t);
+    const struct span root = AUTH_ROOT;
+    struct auth_goal goal = { .user = root, .roles = &root, .n_roles = 1 };
+    struct request r = { .type = REQUEST_AUTH_UPDATE, .goal = &goal };
+    EXPECT(apply(&t, r) == ERR_OK);
+    goal.user = SPAN("ann"); /* the author of all commands */
+    EXPECT(auth_user_add(t.m.auth, goal.user, SPAN("h"), false) == ERR_OK);
+    EXPECT(auth_enable(t.m.auth) == ERR_OK);
+    r.auth_revision = auth_revision(t.m.auth);
+    EXPECT(apply(&t, r) == ERR_PERMISSION_DENIED);
+    r.type = REQUEST_TXN;
+    EXPECT(apply(&t, r) == ERR_PERMISSION_DENIED && !auth_has_role(t.m.auth, goal.user, root));
+    EXPECT(fixture_close(&t));
+}

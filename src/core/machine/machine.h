@@ -73,6 +73,7 @@ enum {
     MACHINE_LEVEL_RESERVE = 13,     /* a command may carry a struct request_reserve */
     MACHINE_LEVEL_JOINING = 13,     /* joining other regions revokes the cluster's Vault tokens */
     MACHINE_LEVEL_REVOCATIONS = 13, /* see region_set_revocation_rules */
+    MACHINE_LEVEL_AUTH_UPDATE = 13, /* a request may carry a struct auth_goal */
     MACHINE_LEVEL_VITALS = 13,      /* all members report their clocks */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
@@ -124,6 +125,7 @@ enum request_type {
     REQUEST_TXN,
     REQUEST_COMPACT,
     REQUEST_COMPACT_KEEP, /* a COMPACT with `keep`, in the log; a request is always a COMPACT */
+    REQUEST_TXN_AUTH,     /* a TXN with `goal`, in the log; a request is always a TXN */
     REQUEST_LEASE_GRANT,
     REQUEST_LEASE_REVOKE,
     REQUEST_LEASE_NOTE, /* the leader's own, as EXPIRE: no door makes them */
@@ -139,6 +141,7 @@ enum request_type {
     REQUEST_ROLE_DELETE,
     REQUEST_ROLE_GRANT,
     REQUEST_ROLE_REVOKE,
+    REQUEST_AUTH_UPDATE,
     REQUEST_AUTHENTICATE,
     REQUEST_ALARM,
     REQUEST_LIMIT_SET,
@@ -221,6 +224,9 @@ struct request {
     /* 16 bytes, or NULL. A write to shared keys whose id is remembered is not done again:
      * ERR_REGION_REPEATED. Only for machines that have a region table. */
     const uint8_t *id;
+    /* The user or role that an AUTH_UPDATE changes, wholly or not at all. A TXN may have one too,
+     * which is applied together with its success branch. Otherwise NULL. */
+    const struct auth_goal *goal;
     union {
         struct kv_range range;
         struct kv_put put;
@@ -283,6 +289,10 @@ struct request {
 
 /* Whether it changes users, roles, or who is logged in. */
 bool request_of_auth(enum request_type type);
+/* True if a request of this type changes users or roles, and no keys. */
+bool request_changes_users_or_roles(enum request_type type);
+/* Returns the request that makes this one change. */
+struct request request_for_auth_change(const struct auth_change *c);
 
 /* Whether it goes through the log: puts, deletes, transactions that have one of them, and so on. */
 bool request_writes(const struct request *r);
@@ -348,6 +358,7 @@ struct reply {
     enum request_type type;
     enum err err;     /* not OK: nothing below but revision is set */
     int64_t revision; /* of the store, for the header: after the write, or at the read */
+    struct auth_changes auth_changes; /* what the request's goal has changed */
     union {
         struct kv_range_result range;
         struct kv_put_result put;

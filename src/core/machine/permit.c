@@ -396,6 +396,6 @@ enum err machine_permits(const struct machine *m, const struct request *r)
     CHECK(r->type > REQUEST_NONE && r->type < REQUEST_TYPE_COUNT);
     if (!auth_enabled(m->auth) || r->auth_revision == REQUEST_BY_NODE)
         return ERR_OK;
-    enum err e = rules[r->type] ? rules[r->type](m, r) : admin(m, r);
+    enum err e = rules[r->type] && !r->goal ? rules[r->type](m, r) : admin(m, r);
     return e == ERR_OK && r->plain ? machine_permits_raw(m, r) : e;
 }

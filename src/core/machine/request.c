@@ -6,6 +6,32 @@ bool request_of_auth(enum request_type type)
     return type >= REQUEST_AUTH_ENABLE && type <= REQUEST_AUTHENTICATE;
 }
 
+bool request_changes_users_or_roles(enum request_type type)
+{
+    return type >= REQUEST_USER_ADD && type <= REQUEST_AUTH_UPDATE;
+}
+
+struct request request_for_auth_change(const struct auth_change *c)
+{
+    static const enum request_type types[] = {
+        [AUTH_CHANGE_USER_ADD] = REQUEST_USER_ADD,
+        [AUTH_CHANGE_USER_DELETE] = REQUEST_USER_DELETE,
+        [AUTH_CHANGE_USER_GRANT] = REQUEST_USER_GRANT,
+        [AUTH_CHANGE_USER_REVOKE] = REQUEST_USER_REVOKE,
+        [AUTH_CHANGE_ROLE_ADD] = REQUEST_ROLE_ADD,
+        [AUTH_CHANGE_ROLE_GRANT] = REQUEST_ROLE_GRANT,
+        [AUTH_CHANGE_ROLE_REVOKE] = REQUEST_ROLE_REVOKE,
+    };
+    struct request r = { .type = types[c->type] };
+    r.auth = (struct auth_request){ .user = c->user,
+                                    .role = c->role,
+                                    .has_permission = c->type == AUTH_CHANGE_ROLE_GRANT,
+                                    .permission = c->permission };
+    if (c->type == AUTH_CHANGE_USER_ADD)
+        r.auth.hash = AUTH_NO_PASSWORD;
+    return r;
+}
+
 bool request_writes(const struct request *r)
 {
     static const bool writes[REQUEST_TYPE_COUNT] = {
@@ -14,7 +40,7 @@ bool request_writes(const struct request *r)
 #undef COMMAND
     };
     CHECK(r->type > REQUEST_NONE && r->type < REQUEST_TYPE_COUNT);
-    return r->type == REQUEST_TXN ? kv_txn_writes(&r->txn) : writes[r->type];
+    return r->type == REQUEST_TXN ? r->goal || kv_txn_writes(&r->txn) : writes[r->type];
 }
 
 static bool take_digits(struct span *s)
@@ -53,6 +79,8 @@ unsigned request_since(const struct request *r)
 #undef COMMAND
     };
     CHECK(r->type > REQUEST_NONE && r->type < REQUEST_TYPE_COUNT);
+    if (r->goal)
+        return MACHINE_LEVEL_AUTH_UPDATE;
     if (r->reserve.class)
         return MACHINE_LEVEL_RESERVE;
     if (r->type == REQUEST_COMPACT && r->compact.keep_versions)

@@ -49,7 +49,7 @@ enum err machine_region_verdict(const struct machine *m, const struct request *r
         op = (struct kv_op){ .type = KV_OP_RANGE, .range = r->range };
     else if (r->type == REQUEST_TXN)
         op = (struct kv_op){ .type = KV_OP_TXN, .txn = &r->txn };
-    else if (changes_user(r) || changes_role(r))
+    else if (request_changes_users_or_roles(r->type))
         op = (struct kv_op){ .type = KV_OP_PUT, .put.key = REGION_OWN_RULE };
     else
         return ERR_OK;
@@ -92,6 +92,10 @@ void shared_keys_replicate_changes(struct machine *m, const struct command *c,
         region_replicate_auth_change(m->region, REGION_USER, r->auth.user, &about);
     else if (changes_role(r))
         region_replicate_auth_change(m->region, REGION_ROLE, r->auth.role, &about);
-    else
+    else if (r->type != REQUEST_AUTH_UPDATE)
         region_write_end(m->region, changes, n, &about, arena);
+    if (r->goal && r->goal->role.len)
+        region_replicate_auth_change(m->region, REGION_ROLE, r->goal->role, &about);
+    if (r->goal && r->goal->user.len)
+        region_replicate_auth_change(m->region, REGION_USER, r->goal->user, &about);
 }

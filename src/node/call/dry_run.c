@@ -40,7 +40,9 @@ static bool takes_several_steps(const struct call *call, const struct request *r
     int route = rest_route(call);
     if (route == ROUTE_SECRET || route == ROUTE_SECRETS) /* The node creates missing keys first. */
         return r->auth_revision == REQUEST_BY_NODE;
-    return route == ROUTE_ACCOUNT || route == ROUTE_ROLE || route == ROUTE_MESH_ADMIT;
+    if (route == ROUTE_ACCOUNT || route == ROUTE_ROLE)
+        return call->node->machine.level < MACHINE_LEVEL_AUTH_UPDATE;
+    return route == ROUTE_MESH_ADMIT;
 }
 
 /* The routes of flags and sinks learn from the reply that their write had no effect. If that would

@@ -15,9 +15,10 @@ enum { PATH_BYTES = PARAM_TEXT_MAX + 16 };
 
 struct audit_note {
     struct note note;
-    struct buf text;  /* JSON fields that are known when the request starts */
-    struct buf asked; /* JSON fields that are written only if the request fails */
-    bool nobody;      /* the caller is anonymous */
+    struct buf text;     /* JSON fields that are known when the request starts */
+    struct buf asked;    /* JSON fields that are written only if the request fails */
+    size_t caller_bytes; /* length of the start of `text` that describes the caller */
+    bool nobody;         /* the caller is anonymous */
 };
 
 /* ---- lines ---- */
@@ -93,7 +94,9 @@ static void write_auth(struct jsonw *w, const struct auth_request *q)
 /* Writes the fields that identify the request's target. */
 static void write_subject(struct jsonw *w, const struct request *r)
 {
-    if (r->type == REQUEST_PUT) {
+    if (r->goal) {
+        write_auth(w, &(struct auth_request){ .user = r->goal->user, .role = r->goal->role });
+    } else if (r->type == REQUEST_PUT) {
         write_named(w, "key", r->put.key);
     } else if (r->type == REQUEST_DELETE) {
         write_named(w, "key", r->del.key);
@@ -128,6 +131,7 @@ static struct audit_note *note_open(struct node *n, const char *protocol, const 
     write_text(&w, "from", from);
     jsonw_name(&w, "user");
     jsonw_text(&w, user);
+    note->caller_bytes = note->text.len;
     return note;
 }
 
@@ -386,9 +390,26 @@ void audit_log_if_secret_denied(struct call *call, enum err e)
         audit_log_secret_read(call, a, a->version, e);
 }
 
+/* Writes a line for one change of an atomic update, as if it had been requested alone. */
+static void log_auth_change(struct node *n, const struct audit_note *update,
+                            const struct auth_change *change, const struct reply *reply)
+{
+    struct request r = request_for_auth_change(change);
+    struct audit_note *note = mem_zero(&n->alloc, sizeof(*note));
+    struct jsonw w = { &note->text, true };
+    buf_open(&note->text, &n->alloc);
+    buf_open(&note->asked, &n->alloc);
+    buf_put(&note->text, update->text.data, update->caller_bytes);
+    write_text(&w, "request", request_name(r.type));
+    write_subject(&w, &r);
+    audit_end(n, note, ERR_OK, reply, NULL);
+}
+
 static void on_outcome(struct node *n, struct note *note, enum err e, const struct reply *reply,
                        const struct machine_done *done)
 {
+    for (size_t i = 0; reply && i < reply->auth_changes.n; i++)
+        log_auth_change(n, (struct audit_note *)note, &reply->auth_changes.items[i], reply);
     audit_end(n, (struct audit_note *)note, e, reply, done);
 }
 

@@ -223,8 +223,8 @@ void consul_wake_all(struct node *n)
     }
 }
 
-/* A role is replaced in steps, revocations first. The permissions must therefore be the same at two
- * checks, or a client could get the empty list of an intermediate state. */
+/* Below MACHINE_LEVEL_AUTH_UPDATE, a role is replaced in steps. The permissions must therefore be
+ * the same at two checks, or a client could get the empty list of an intermediate state. */
 static void check_permissions(struct node *n, struct consul_query *q)
 {
     uint64_t stamp = auth_permissions_stamp(n->machine.auth, q->request.user);

@@ -48,16 +48,14 @@ static bool is_deletion(const struct node *n, const struct reply *reply)
 void deleted_users_on_auth_applied(struct node *n, const struct reply *reply)
 {
     struct map *users = &n->state.identity->deleted_users;
-    size_t lines = journal_count(n->machine.journal);
     if (users->n >= DELETED_USERS_MAX) {
         map_close(users);
         map_open(users, &n->alloc);
         deleted_users_load_from_journal(n);
     }
-    if (is_deletion(n, reply))
+    if (is_deletion(n, reply) ||
+        (reply->type == REQUEST_USER_ADD && deleted_at(n, reply->login.user)))
         record(n, reply->login.user, kv_revision(n->machine.kv));
-    else if (reply->type == REQUEST_USER_ADD && lines)
-        record_line(n, lines - 1);
 }
 
 bool user_was_deleted_since(const struct node *n, struct span user, int64_t revision)

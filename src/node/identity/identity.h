@@ -233,10 +233,9 @@ enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
 /* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */
 
-/* auth_start_reconciling changes a user or role, one Raft proposal at a time, until it has the
- * desired state (the goal), and then resumes the call. Each step takes concurrent changes into
- * account. Other requests can see the intermediate states, which permit less than the goal, never
- * more.
+/* auth_start_reconciling brings a user or role to its desired state (the goal) with one atomic
+ * command, and then resumes the call. Below MACHINE_LEVEL_AUTH_UPDATE it proposes one change at a
+ * time, revocations first, and other requests can see the intermediate states.
  *
  * It returns true if it finished at once; *e is then ERR_OK if the goal is met, or else the error
  * of the first step. If it returns false, done is called later with the result, which is

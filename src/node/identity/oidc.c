@@ -68,6 +68,9 @@ struct oidc_proof {
     int64_t until_ms;
 };
 
+_Static_assert((int)OIDC_RULES_MAX <= (int)AUTH_GOAL_ITEMS_MAX,
+               "a goal lists a role for each rule");
+
 /* Computes the user's desired roles: grants the existing roles that the claims map to, and revokes
  * the other roles that claims could grant. The root role always counts as existing.
  *

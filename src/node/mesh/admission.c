@@ -41,16 +41,18 @@ static void put_token(struct node *n, struct txn *t, struct span key,
 static enum err make_user(struct mesh_call *c)
 {
     const struct mesh_rest_request *a = c->ask;
-    struct auth_goal *user = ARENA_NEW(&c->call->arena, struct auth_goal);
-    const struct auth_goal *goals[] = { &a->role, user };
     enum err e = ERR_OK;
-    *user = (struct auth_goal){ .user = a->role.role, .roles = &a->role.role, .n_roles = 1 };
-    if (!c->stage && auth_who(c->node->machine.auth, user->user) && !a->environment.len &&
-        !a->configs.len && !a->secrets.len)
-        c->stage++;
-    while (c->stage < 2 && !c->waits && e == ERR_OK)
-        c->waits = !auth_start_reconciling(
-            c->call, goals[c->stage++], !replica_in_home_region(c->node), mesh_resume_request, &e);
+    if (c->stage++)
+        return ERR_OK;
+    struct auth_goal *goal = ARENA_NEW(&c->call->arena, struct auth_goal);
+    bool keeps_role = auth_who(c->node->machine.auth, a->role.role) && !a->environment.len &&
+                      !a->configs.len && !a->secrets.len;
+    *goal = keeps_role ? (struct auth_goal){ 0 } : a->role;
+    goal->user = a->role.role;
+    goal->roles = &a->role.role;
+    goal->n_roles = 1;
+    c->waits = !auth_start_reconciling(c->call, goal, !replica_in_home_region(c->node),
+                                       mesh_resume_request, &e);
     return e;
 }
 

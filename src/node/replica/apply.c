@@ -52,6 +52,18 @@ static void count_applied(struct metrics *m, const struct reply *reply)
     m->leases_revoked += is_revoke(reply->type);
 }
 
+/* Announces the changes of a goal once, as the creation or deletion of a user if there is one. */
+static void publish_auth_changes(struct node *n, struct auth_changes changes)
+{
+    struct reply summary = { .type = REQUEST_AUTH_UPDATE };
+    for (size_t i = 0; i < changes.n; i++) {
+        struct request r = request_for_auth_change(&changes.items[i]);
+        if (r.type == REQUEST_USER_ADD || r.type == REQUEST_USER_DELETE)
+            summary = (struct reply){ .type = r.type, .login.user = r.auth.user };
+    }
+    subsystems_on_auth_command(n, &summary);
+}
+
 /* Publishes the effects of an applied command. This runs before the next entry is applied, and the
  * waiter is notified last so that its next request sees all the effects. */
 static void publish_applied(struct node *n, const struct proposal *p, const struct machine_done *d)
@@ -60,7 +72,9 @@ static void publish_applied(struct node *n, const struct proposal *p, const stru
     count_applied(&n->metrics, reply);
     if (region_hooks_of(n))
         region_hooks_of(n)->applied(n, reply);
-    if (request_of_auth(reply->type) && reply->err == ERR_OK)
+    if (reply->auth_changes.n)
+        publish_auth_changes(n, reply->auth_changes);
+    else if (request_of_auth(reply->type) && reply->err == ERR_OK)
         subsystems_on_auth_command(n, reply);
     count_changes(&n->metrics, d->puts, d->n_puts);
     if (p->note)

@@ -200,9 +200,8 @@ static bool refuse_ignored_password(struct call *call)
     return true;
 }
 
-/* A user, role or account is changed by several commands, the revocations first. The request is
- * therefore validated before the first command, once the caller is authorized. Returns true if it
- * was refused. */
+/* Validates the change of a user, role or account once the caller is authorized, to give a more
+ * precise message than the state machine can. Returns true if it was refused. */
 static bool refuse_invalid_goal(struct call *call, const struct reply *reply)
 {
     const struct auth_goal *g = &call->rest->access->goal;

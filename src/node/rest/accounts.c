@@ -29,6 +29,17 @@ static bool plan_marker(struct node *n, const struct access_request *ask, struct
     return true;
 }
 
+/* Returns the desired state of the account's user, or NULL if the request does not change it. */
+static const struct auth_goal *user_goal(struct call *call)
+{
+    struct access_request *ask = call->rest->access;
+    if (ask->verb != ACCESS_ACCOUNT_SET && ask->verb != ACCESS_ACCOUNT_DELETE)
+        return NULL;
+    ask->goal.user = account_user(ask->name, &call->arena);
+    ask->goal.deletes_user = ask->verb == ACCESS_ACCOUNT_DELETE;
+    return &ask->goal;
+}
+
 static void commit(struct call_request *request, const struct account *a, int64_t revision)
 {
     struct call *call = request->call;
@@ -52,6 +63,8 @@ static void commit(struct call_request *request, const struct account *a, int64_
     }
     size_t n_writes = 1 + plan_marker(n, ask, &write[1]);
     struct request r = { .type = REQUEST_TXN, .txn = { compare, write, NULL, 1, n_writes, 0 } };
+    ask->user_done = n->machine.level >= MACHINE_LEVEL_AUTH_UPDATE;
+    r.goal = ask->user_done ? user_goal(call) : NULL;
     call_commit(request, &r);
 }
 
@@ -129,30 +142,6 @@ static void on_goal_reached(struct call *call, enum err e)
     call_answer(call, &done);
 }
 
-/* Creates or deletes the account's user after its record is written. Returns true if no step is
- * pending. */
-static bool sync_account_user(struct call *call, enum err *e)
-{
-    struct access_request *ask = call->rest->access;
-    struct node *n = call->node;
-    struct span hash;
-    bool no_password;
-    *e = ERR_OK;
-    if (ask->verb == ACCESS_ACCOUNT_SET) {
-        ask->goal.user = account_user(ask->name, &call->arena);
-        return auth_start_reconciling(call, &ask->goal, false, on_goal_reached, e);
-    }
-    struct request r = { .type = REQUEST_USER_DELETE };
-    r.auth.user = account_user(ask->name, &n->turn);
-    if (ask->verb != ACCESS_ACCOUNT_DELETE ||
-        !auth_user_secret(n->machine.auth, r.auth.user, &hash, &no_password))
-        return true;
-    *e = login_set_request_author(call, &r);
-    if (*e == ERR_OK)
-        call_propose(call, &r);
-    return *e != ERR_OK;
-}
-
 static void committed(struct call_request *request, const struct reply *reply)
 {
     call_leave(request);
@@ -180,7 +169,10 @@ bool accounts_on_reply(struct call *call, const struct reply *reply)
         submit_change(call);
         return false;
     }
-    if (reply->type == REQUEST_TXN && !sync_account_user(call, &e))
+    /* Below MACHINE_LEVEL_AUTH_UPDATE, the user is changed after the account's record. */
+    bool user_is_due = reply->type == REQUEST_TXN && !call->rest->access->user_done;
+    const struct auth_goal *goal = user_is_due ? user_goal(call) : NULL;
+    if (goal && !auth_start_reconciling(call, goal, false, on_goal_reached, &e))
         return false;
     if (e != ERR_OK)
         call_end(call, e);

@@ -19,11 +19,6 @@ struct span delegate_encode_write(struct call *call, const struct request *r)
     return bytes;
 }
 
-static bool changes_auth(const struct request *r)
-{
-    return r->type >= REQUEST_USER_ADD && r->type <= REQUEST_ROLE_REVOKE;
-}
-
 /* ---- in the region that runs the call ---- */
 
 /* Converts a revision comparison into a comparison with the value read here, because revisions
@@ -104,7 +99,8 @@ bool delegate_write_to_home(struct call *call, const struct request *r)
     struct region_place place = region_place(call->node->machine.regions, HOME_KEY);
     bool splits = r->type == REQUEST_TXN && call_vault(call) &&
                   (!call->rest->secret || rest_needs_home_region(call->rest));
-    bool makes_user = changes_auth(r) && r->auth_revision == REQUEST_BY_NODE;
+    bool makes_user =
+        request_changes_users_or_roles(r->type) && r->auth_revision == REQUEST_BY_NODE;
     if (place.may != REGION_ELSEWHERE || !(splits || makes_user) || call->from->relayed)
         return false;
     struct regional *x = routing_get_call_state(call);
@@ -169,7 +165,7 @@ void delegate_run_received_write(struct call *call, enum err refusal)
     call->handler.ops = &command_ops;
     if (e == ERR_OK)
         e = federation_hooks.head(call, &call->http);
-    if (e == ERR_OK && r.type != REQUEST_TXN && !changes_auth(&r))
+    if (e == ERR_OK && r.type != REQUEST_TXN && !request_changes_users_or_roles(r.type))
         e = ERR_BAD_REQUEST;
     if (e == ERR_OK && r.type == REQUEST_TXN)
         seal_by_revision(call, &r.txn);

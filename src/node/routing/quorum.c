@@ -18,8 +18,7 @@ bool quorum_is_requested(const struct call *call)
 bool quorum_applies_to(const struct request *r)
 {
     return r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
-           r->type == REQUEST_TXN ||
-           (r->type >= REQUEST_USER_ADD && r->type <= REQUEST_ROLE_REVOKE);
+           r->type == REQUEST_TXN || request_changes_users_or_roles(r->type);
 }
 
 /* r is NULL if the request concerns data that has the same home region as confman/. */

@@ -136,7 +136,7 @@ void session_track_request_keys(struct regional *x, const struct request *r)
         session_track_key(x, r->del.key, r->del.range_end);
     else if (r->type == REQUEST_TXN)
         touch_txn(x, &r->txn);
-    else if ((r->type >= REQUEST_USER_ADD && r->type <= REQUEST_ROLE_REVOKE) ||
+    else if (request_changes_users_or_roles(r->type) ||
              (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST))
         session_track_key(x, HOME_KEY, SPAN_NONE);
 }

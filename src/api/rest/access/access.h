@@ -58,6 +58,7 @@ struct access_request {
     /* The following fields are for service accounts. */
     bool disabled;   /* true to disable the service account */
     bool rotates;    /* true if the account's other API keys expire after grace_s */
+    bool user_done;  /* set by the node if one command changes both the account and its user */
     int64_t ttl_s;   /* lifetime of the new API key; 0 if it never expires */
     int64_t grace_s; /* how long the old API keys stay valid after a rotation */
     struct span key_id;
@@ -65,6 +66,10 @@ struct access_request {
     char key[ACCOUNT_TOKEN_MAX + 1];
     struct span token; /* the login token that the node generated for an OIDC login */
 };
+
+_Static_assert((int)REST_USER_ROLES_MAX <= (int)AUTH_GOAL_ITEMS_MAX &&
+                   (int)REST_GRANTS_MAX <= (int)AUTH_GOAL_ITEMS_MAX,
+               "they must fit into a goal");
 
 /* The cookie that holds the web UI's login token. */
 #define REST_SESSION_COOKIE "confman_session"
