@@ -1,0 +1,367 @@
+// Package confman provides typed configs that reload live, and service discovery, from a confman
+// cluster. Create a Client with New, then call Load.
+package confman
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+var (
+	// ErrDenied matches errors for refused credentials and missing permissions.
+	ErrDenied = errors.New("access denied")
+	// ErrClosed is returned by calls on a closed Client.
+	ErrClosed = errors.New("the client is closed")
+)
+
+// ServerError is an error response of a member.
+type ServerError struct {
+	Status     int    // the HTTP status; 0 for an error within a subscription
+	Code       string // a stable name, listed in docs/reference/errors.md
+	Detail     string
+	RetryAfter time.Duration
+}
+
+func (e *ServerError) Error() string {
+	if e.Status == 0 {
+		return fmt.Sprintf("%s (%s)", e.Detail, e.Code)
+	}
+	return fmt.Sprintf("%s (%s)", e.Detail, strings.TrimSpace(fmt.Sprint(e.Status, " ", e.Code)))
+}
+
+// Is makes errors.Is(err, ErrDenied) work.
+func (e *ServerError) Is(target error) bool {
+	return target == ErrDenied && (e.Status == 401 || e.Status == 403 || e.Code == "denied")
+}
+
+// serverError returns the ServerError within err, or an empty one.
+func serverError(err error) *ServerError {
+	found := &ServerError{}
+	errors.As(err, &found)
+	return found
+}
+
+type endpoint struct {
+	name, base string
+	transport  *http.Transport // used without http.Client, so no redirect is followed
+}
+
+func newEndpoint(name string, config *tls.Config) (*endpoint, error) {
+	e := &endpoint{name: name, base: name, transport: &http.Transport{
+		TLSClientConfig: config, IdleConnTimeout: 30 * time.Second, MaxIdleConnsPerHost: 16,
+	}}
+	if scheme, path, _ := strings.Cut(name, ":"); scheme == "unix" && path != "" {
+		e.base = "localhost"
+		e.transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", path)
+		}
+	}
+	if !strings.Contains(e.base, "://") && config != nil {
+		e.base = "https://" + e.base
+	} else if !strings.Contains(e.base, "://") {
+		e.base = "http://" + e.base
+	}
+	e.base = strings.TrimSuffix(e.base, "/")
+	u, err := url.Parse(e.base)
+	if err != nil || u.Host == "" || e.base != u.Scheme+"://"+u.Host ||
+		(u.Scheme != "http" && u.Scheme != "https") {
+		// The text is not quoted, because it may contain a password.
+		return nil, errors.New("an endpoint (CONFMAN_ENDPOINT) must be HOST:PORT, " +
+			"http://HOST:PORT, https://HOST:PORT or unix:PATH")
+	}
+	if u.Scheme == "http" && config != nil {
+		return nil, fmt.Errorf("endpoint %s conflicts with the TLS options; use https://", name)
+	}
+	return e, nil
+}
+
+// Client is a connection to a cluster. It is safe for concurrent use.
+type Client struct {
+	options   Options
+	labels    string
+	endpoints []*endpoint
+	preferred atomic.Int64 // index of the endpoint that answered last
+
+	authorization atomic.Pointer[string] // the header
+
+	mu            sync.Mutex
+	closed        bool
+	streams       map[*stream]bool
+	registrations map[*Registration]bool
+	services      map[string]*Service
+}
+
+// New validates the options and returns a Client. It does not connect yet.
+func New(options Options) (*Client, error) {
+	if err := options.setDefaults(); err != nil {
+		return nil, err
+	}
+	config, err := options.tlsConfig()
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{options: options, streams: map[*stream]bool{},
+		registrations: map[*Registration]bool{}, services: map[string]*Service{}}
+	if err := c.loadCredentials(); err != nil {
+		return nil, err
+	}
+	if c.labels, err = options.labels(); err != nil {
+		return nil, err
+	}
+	for _, name := range options.Endpoints {
+		e, err := newEndpoint(strings.TrimSpace(name), config)
+		if err != nil {
+			return nil, err
+		}
+		c.endpoints = append(c.endpoints, e)
+	}
+	c.preferred.Store(random(int64(len(c.endpoints))))
+	return c, nil
+}
+
+// String omits the credentials.
+func (c *Client) String() string { return "confman.Client(" + c.options.Name + ")" }
+
+// GoString omits the credentials.
+func (c *Client) GoString() string { return c.String() }
+
+// Close announces an orderly shutdown, ends all subscriptions, and deregisters all instances.
+// It waits for running callbacks, so do not call it from one.
+func (c *Client) Close() (err error) {
+	c.mu.Lock()
+	streams, registrations := c.streams, c.registrations
+	c.closed, c.streams, c.registrations = true, nil, nil
+	c.mu.Unlock()
+	for s := range streams {
+		s.close()
+	}
+	for r := range registrations {
+		if failure := r.Close(); failure != nil {
+			err = failure
+		}
+	}
+	for _, e := range c.endpoints {
+		e.transport.CloseIdleConnections()
+	}
+	return err
+}
+
+func (c *Client) report(err error) {
+	if c.options.OnError != nil {
+		c.options.OnError(err)
+	} else {
+		log.Print("confman: ", err)
+	}
+}
+
+// identity returns the X-Confman-Client header. The server counts only one connection for each
+// instance, so every further subscription to configs has a slot that is appended to the instance.
+func (c *Client) identity(slot int) string {
+	instance := c.options.Instance
+	if slot > 1 {
+		instance += "#" + strconv.Itoa(slot)
+	}
+	return escape(c.options.Name) + "; instance=" + escape(instance) + c.labels
+}
+
+type request struct {
+	method, path string
+	identity     string
+	body         []byte
+}
+
+func post(path, identity string, body map[string]any) request {
+	data, _ := json.Marshal(body) // callers pass only strings, numbers and collections of them
+	return request{http.MethodPost, path, identity, data}
+}
+
+func (c *Client) sendOnce(ctx context.Context, e *endpoint, r request) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, r.method, e.base+r.path, bytes.NewReader(r.body))
+	if err != nil {
+		return nil, err
+	}
+	req.Header["Idempotency-Key"] = nil // lets net/http retry if an idle connection was closed
+	if len(r.body) > 0 {
+		req.Header.Set("Content-Type", "application/json")
+	}
+	if strings.HasPrefix(r.path, "/ofrep/") {
+		req.Header.Set("X-Confman-Environment", c.options.Environment)
+	}
+	if r.identity != "" {
+		req.Header.Set("X-Confman-Client", r.identity)
+	}
+	if header := *c.authorization.Load(); header != "" {
+		req.Header.Set("Authorization", header)
+	}
+	return e.transport.RoundTrip(req)
+}
+
+// send makes an authenticated request to one member. If a password is refused, it tries once more,
+// because the password file or the server's users may just have changed.
+func (c *Client) send(ctx context.Context, e *endpoint, r request) (*http.Response, error) {
+	resp, err := c.sendOnce(ctx, e, r)
+	if err != nil || resp.StatusCode != http.StatusUnauthorized || c.options.User == "" {
+		return resp, err
+	}
+	resp.Body.Close()
+	if err := c.loadCredentials(); err != nil {
+		return nil, err
+	}
+	return c.sendOnce(ctx, e, r)
+}
+
+func (c *Client) loadCredentials() error {
+	header, err := c.options.authorization()
+	if err == nil {
+		c.authorization.Store(&header)
+	}
+	return err
+}
+
+// decode consumes a response. It returns a ServerError for any status but 2xx.
+func decode(resp *http.Response, result any) error {
+	defer resp.Body.Close()
+	data, err := io.ReadAll(resp.Body)
+	if resp.StatusCode/100 != 2 {
+		var problem struct{ Code, Detail string }
+		_ = json.Unmarshal(data, &problem) // a proxy may answer with something else
+		return &ServerError{resp.StatusCode, problem.Code,
+			first(problem.Detail, http.StatusText(resp.StatusCode)), retryAfter(resp.Header)}
+	}
+	if err != nil || result == nil {
+		return err
+	}
+	return json.Unmarshal(data, result)
+}
+
+func retryAfter(header http.Header) time.Duration {
+	if date, err := http.ParseTime(header.Get("Retry-After")); err == nil {
+		return time.Until(date)
+	}
+	seconds, _ := strconv.ParseUint(header.Get("Retry-After"), 10, 16)
+	return time.Duration(seconds) * time.Second
+}
+
+// exchange is send with a time limit. The body of its response is already in memory.
+func (c *Client) exchange(ctx context.Context, e *endpoint, r request, limit time.Duration,
+) (*http.Response, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	resp, err := c.send(ctx, e, r)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	data, err := io.ReadAll(resp.Body)
+	buffered := *resp
+	buffered.Body = io.NopCloser(bytes.NewReader(data))
+	return &buffered, err
+}
+
+// failover tries each endpoint once, for up to limit, until one is able to answer.
+func (c *Client) failover(ctx context.Context, r request, limit time.Duration,
+) (resp *http.Response, err error) {
+	start := int(c.preferred.Load())
+	for i := range c.endpoints {
+		index := (start + i) % len(c.endpoints)
+		resp, err = c.exchange(ctx, c.endpoints[index], r, limit)
+		if err == nil && resp.StatusCode < 500 {
+			c.preferred.Store(int64(index))
+			return resp, nil
+		}
+		if err == nil {
+			err = decode(resp, nil)
+		}
+		err = fmt.Errorf("%s: %w", c.endpoints[index].name, err)
+		if ctx.Err() != nil {
+			break
+		}
+		c.preferred.Store(int64((index + 1) % len(c.endpoints)))
+	}
+	return nil, err
+}
+
+// call sends a request to any member, and retries for up to limit while the cluster is unavailable.
+func (c *Client) call(ctx context.Context, limit time.Duration, r request, result any) error {
+	deadline := time.Now().Add(limit)
+	for failures := 1; ; failures++ {
+		resp, err := c.failover(ctx, r, limit)
+		if err == nil {
+			err = decode(resp, result)
+		}
+		failure := serverError(err)
+		if err == nil || (failure.Status != 0 && failure.Status < 500 && failure.Status != 429) {
+			return err
+		}
+		wait := failure.RetryAfter + backoff(failures)
+		if wait > time.Until(deadline) || !sleep(ctx, wait) {
+			return err
+		}
+	}
+}
+
+// Transport returns a RoundTripper that sends requests to the cluster with the Client's
+// credentials and failover. It uses only the method, path, query and body of a request, and
+// cannot stream.
+func (c *Client) Transport() http.RoundTripper { return clusterTransport{c} }
+
+type clusterTransport struct{ client *Client }
+
+func (t clusterTransport) RoundTrip(req *http.Request) (resp *http.Response, err error) {
+	c := t.client
+	r := request{method: req.Method, path: req.URL.RequestURI(), identity: c.identity(1)}
+	if req.Body != nil {
+		defer req.Body.Close()
+		if r.body, err = io.ReadAll(req.Body); err != nil {
+			return nil, err
+		}
+	}
+	if !strings.HasPrefix(r.path, "/") {
+		return nil, errors.New("the path of a request must start with /")
+	}
+	return c.failover(req.Context(), r, c.options.Timeout)
+}
+
+// random returns a number in [0, n). Before Go 1.20, math/rand is the same in every process.
+func random(n int64) int64 {
+	var data [8]byte
+	_, _ = rand.Read(data[:]) // a failure only costs the jitter
+	return int64(binary.BigEndian.Uint64(data[:]) % uint64(n))
+}
+
+// backoff returns a random delay below a limit that doubles from 100 ms to 5 s.
+func backoff(failures int) time.Duration {
+	limit := 5 * time.Second
+	if failures <= 6 {
+		limit = 50 * time.Millisecond << failures
+	}
+	return time.Duration(random(int64(limit)))
+}
+
+// sleep returns false if ctx ends first.
+func sleep(ctx context.Context, delay time.Duration) bool {
+	timer := time.NewTimer(delay)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}

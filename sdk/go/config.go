@@ -1,0 +1,210 @@
+package confman
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"reflect"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"unicode"
+)
+
+// Spec describes which configs to load into a T, and how to check and apply them.
+//
+// Keys below the prefix are nested at "/", so app/db/host is the field Host of the field DB.
+// Field names match regardless of case, "_" and "-". These struct tags are understood:
+//
+//	Timeout int           `confman:"timeout,required"`
+//	Retry   time.Duration `default:"250ms"`
+//	Scratch string        `confman:"-"`
+//
+// A field may be a string, boolean, number, time.Duration, encoding.TextUnmarshaler, []byte or
+// any, or a struct, pointer, slice or string-keyed map of these. Text is converted to the field's
+// type. Configs without a field are ignored.
+type Spec[T any] struct {
+	Prefix string
+
+	// CacheFile keeps the last accepted configs, without secrets, for a start while no server is
+	// available. The default is Options.CacheFile. Each Config needs its own file.
+	CacheFile string
+
+	// Validate checks a snapshot before it becomes visible. An error or a panic refuses it.
+	Validate func(*T) error
+
+	// OnChange is called with the first snapshot before Load returns, and after each swap. An
+	// error or a panic restores the previous snapshot. Calls never overlap.
+	OnChange func(*T) error
+
+	// OnError receives refused changes and connection errors. The default is Options.OnError.
+	OnError func(error)
+}
+
+// Config holds the current snapshot of the configs below a prefix.
+type Config[T any] struct {
+	snapshot atomic.Pointer[T]
+	stream   *stream
+}
+
+// Get returns the current snapshot, which must not be modified. All of its values belong to one
+// revision. Get does not block or allocate.
+func (c *Config[T]) Get() *T { return c.snapshot.Load() }
+
+// Close ends the subscription; Get keeps returning the last snapshot. Close waits for a running
+// callback, so do not call it from one.
+func (c *Config[T]) Close() { c.stream.close() }
+
+// Load subscribes to configs, and blocks until it has a valid snapshot from a server or from the
+// cache file. Refused changes are reported to the server, which rolls a rollout back.
+//
+// ctx limits only the start. The subscription lasts until the Config or the Client is closed.
+func Load[T any](ctx context.Context, client *Client, spec Spec[T]) (*Config[T], error) {
+	config := &Config[T]{}
+	if err := config.load(ctx, client, spec); err != nil {
+		return nil, err
+	}
+	return config, nil
+}
+
+func (c *Config[T]) load(ctx context.Context, client *Client, spec Spec[T]) error {
+	if spec.Prefix != "" && !strings.HasSuffix(spec.Prefix, "/") {
+		spec.Prefix += "/"
+	}
+	if spec.OnError == nil {
+		spec.OnError = client.report
+	}
+	l := &loader[T]{Config: c, spec: spec, cache: cacheFile{
+		first(spec.CacheFile, client.options.CacheFile), client.options.Environment, spec.Prefix}}
+	c.stream = &stream{client: client, kind: "view", cacheFile: l.cache.path, query: l.query,
+		handle: l.onView, fallback: l.startFromCache, report: spec.OnError}
+	client.mu.Lock()
+	err := c.stream.start()
+	client.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	if err = c.stream.wait(ctx); err != nil {
+		c.stream.close()
+	}
+	return err
+}
+
+// loader is the state of a Config that only the stream's goroutine uses.
+type loader[T any] struct {
+	*Config[T]
+	spec     Spec[T]
+	cache    cacheFile
+	server   map[string]item // the server's last state, which may have been refused
+	running  []item          // the source of the snapshot
+	revision int64           // of running
+}
+
+func (l *loader[T]) query() url.Values {
+	return url.Values{"prefix": {l.spec.Prefix}, "environment": {l.cache.environment},
+		"resolve": {"true"}, "runs": {strconv.FormatInt(l.revision, 10)}}
+}
+
+func (l *loader[T]) onView(m *message) error {
+	if m.Full || l.server == nil {
+		l.server = map[string]item{}
+	}
+	for _, it := range m.Configs {
+		if it.Deleted {
+			delete(l.server, it.Key)
+		} else {
+			l.server[it.Key] = it
+		}
+	}
+	items := make([]item, 0, len(l.server))
+	for _, key := range sortedKeys(l.server) {
+		items = append(items, l.server[key])
+	}
+	ack := map[string]any{"type": "ack", "revision": m.Revision}
+	refusal := l.apply(items, m.Revision)
+	if refusal != nil {
+		ack["error"] = ackText(refusal)
+		refusal = fmt.Errorf("revision %d was refused: %w", m.Revision, refusal)
+	} else if err := l.cache.write(items, m.Revision); err != nil {
+		l.spec.OnError(err)
+	}
+	_, err := l.stream.post(l.stream.ctx, ack)
+	if refusal != nil && l.stream.started() {
+		l.spec.OnError(refusal)
+	} else if refusal != nil {
+		l.stream.settle(l.startFromCache(refusal))
+	}
+	l.stream.settle(nil)
+	if err != nil {
+		return fmt.Errorf("cannot acknowledge revision %d: %v", m.Revision, err)
+	}
+	return nil
+}
+
+// ackText shortens an error so that the acknowledgement fits the server's limit of 4,096 bytes.
+func ackText(err error) string {
+	return fmt.Sprintf("%.500s", strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, err.Error()))
+}
+
+// apply makes items the running state, or changes nothing and returns the reason.
+func (l *loader[T]) apply(items []item, revision int64) error {
+	tree, err := nest(items, l.spec.Prefix)
+	if err != nil {
+		return err
+	}
+	next, previous := new(T), l.Get()
+	if err := bind(reflect.ValueOf(next).Elem(), tree, l.spec.Prefix); err != nil {
+		return err
+	}
+	if err := protect(l.spec.Validate, next); err != nil {
+		return fmt.Errorf("validation failed: %w", redact(err, items, l.running))
+	}
+	if !reflect.DeepEqual(previous, next) {
+		l.snapshot.Store(next)
+		if err := protect(l.spec.OnChange, next); err != nil {
+			l.snapshot.Store(previous)
+			return fmt.Errorf("OnChange failed: %w", redact(err, items, l.running))
+		}
+	}
+	l.running, l.revision = items, revision
+	return nil
+}
+
+// protect calls an optional callback, and turns a panic into an error.
+func protect[T any](callback func(*T) error, snapshot *T) (err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("panic: %v", cause)
+		}
+	}()
+	if callback == nil {
+		return nil
+	}
+	return callback(snapshot)
+}
+
+func (l *loader[T]) startFromCache(cause error) error {
+	if l.cache.path == "" {
+		return cause
+	}
+	items, secrets, revision, err := l.cache.read()
+	note := ""
+	if len(secrets) > 0 {
+		revision = 0 // without its secrets, the application does not run that revision
+		note = " (secrets are not cached, so it lacks " + strings.Join(secrets, ", ") + ")"
+	}
+	if err == nil {
+		err = l.apply(items, revision)
+	}
+	if err != nil {
+		return fmt.Errorf("%w; cannot start from cache file %s%s: %v",
+			cause, l.cache.path, note, err)
+	}
+	l.spec.OnError(fmt.Errorf("%w; started from cache file %s%s", cause, l.cache.path, note))
+	return nil
+}

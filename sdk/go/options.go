@@ -1,0 +1,210 @@
+package confman
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"sort"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Options configures a Client. An empty field is read from the variable that its comment names.
+type Options struct {
+	// Endpoints are HOST:PORT, http or https URLs, or unix:PATH (CONFMAN_ENDPOINT, separated by
+	// commas; 127.0.0.1:2379).
+	Endpoints []string
+
+	// The credential variables are read only if neither Token nor User is set. A token takes
+	// precedence over a user.
+	Token        string // CONFMAN_TOKEN
+	User         string // CONFMAN_USER, as NAME or NAME:PASSWORD
+	Password     string
+	PasswordFile string // CONFMAN_PASSWORD_FILE; read again if the password is refused
+
+	// Each of these turns TLS on. The files are PEM.
+	CACert             string // CONFMAN_CACERT
+	Cert, Key          string // CONFMAN_CERT, CONFMAN_KEY
+	InsecureSkipVerify bool   // CONFMAN_INSECURE_SKIP_TLS_VERIFY
+
+	// Timeout limits one request, and the time for which a failing call is retried. Every endpoint
+	// is tried at least once (CONFMAN_TIMEOUT; 5s).
+	Timeout time.Duration
+
+	Environment string            // CONFMAN_ENVIRONMENT; "default"
+	Name        string            // CONFMAN_CLIENT; the name of the executable
+	Instance    string            // CONFMAN_INSTANCE; unique to this Client
+	Labels      map[string]string // select rollout waves; added to CONFMAN_LABELS
+	CacheFile   string            // CONFMAN_CACHE_FILE; the default of Spec.CacheFile
+	Namespace   string            // of services; "default"
+
+	// OnError receives background errors, possibly from several goroutines. The default logs them.
+	OnError func(error)
+}
+
+// String omits the credentials.
+func (o Options) String() string {
+	return fmt.Sprintf("confman.Options{Name: %q, Environment: %q}", o.Name, o.Environment)
+}
+
+// GoString omits the credentials.
+func (o Options) GoString() string { return o.String() }
+
+func first(values ...string) string {
+	for _, value := range values {
+		if value != "" {
+			return value
+		}
+	}
+	return ""
+}
+
+func (o *Options) setDefaults() (err error) {
+	if len(o.Endpoints) == 0 {
+		o.Endpoints = strings.Split(first(os.Getenv("CONFMAN_ENDPOINT"), "127.0.0.1:2379"), ",")
+	}
+	o.CACert = first(o.CACert, os.Getenv("CONFMAN_CACERT"))
+	o.Cert = first(o.Cert, os.Getenv("CONFMAN_CERT"))
+	o.Key = first(o.Key, os.Getenv("CONFMAN_KEY"))
+	o.Environment = first(o.Environment, os.Getenv("CONFMAN_ENVIRONMENT"), "default")
+	o.Name = first(o.Name, os.Getenv("CONFMAN_CLIENT"), filepath.Base(os.Args[0]))
+	o.Instance = first(o.Instance, os.Getenv("CONFMAN_INSTANCE"),
+		fmt.Sprintf("%.64s/%d/%08x", hostname(), os.Getpid(), random(1<<32)))
+	o.CacheFile = first(o.CacheFile, os.Getenv("CONFMAN_CACHE_FILE"))
+	o.Namespace = first(o.Namespace, "default")
+	if text := os.Getenv("CONFMAN_INSECURE_SKIP_TLS_VERIFY"); text != "" && !o.InsecureSkipVerify {
+		if o.InsecureSkipVerify, err = strconv.ParseBool(text); err != nil {
+			return errors.New("CONFMAN_INSECURE_SKIP_TLS_VERIFY must be true or false")
+		}
+	}
+	if o.Timeout == 0 {
+		o.Timeout = parseTimeout(first(os.Getenv("CONFMAN_TIMEOUT"), "5s"))
+	}
+	if o.Timeout <= 0 {
+		return errors.New("the timeout (CONFMAN_TIMEOUT) must be a positive duration, such as 5s")
+	}
+	return o.setCredentials()
+}
+
+// parseTimeout accepts a duration or a number of seconds, and returns 0 for anything else.
+func parseTimeout(text string) time.Duration {
+	timeout, err := time.ParseDuration(text)
+	if err != nil && strings.Trim(text, "0123456789.") == "" {
+		timeout, _ = time.ParseDuration(text + "s")
+	}
+	return timeout
+}
+
+func (o *Options) setCredentials() error {
+	if o.Token == "" && o.User == "" {
+		o.Token, o.User = os.Getenv("CONFMAN_TOKEN"), os.Getenv("CONFMAN_USER")
+	}
+	if o.Token = strings.TrimSpace(o.Token); o.Token != "" {
+		o.User = ""
+		if strings.IndexFunc(o.Token, func(r rune) bool { return r < ' ' || r > '~' }) >= 0 {
+			return errors.New("the token (CONFMAN_TOKEN) must be one line of ASCII text")
+		}
+	}
+	if o.Password == "" {
+		o.User, o.Password, _ = strings.Cut(o.User, ":")
+	}
+	o.PasswordFile = first(o.PasswordFile, os.Getenv("CONFMAN_PASSWORD_FILE"))
+	return nil
+}
+
+// authorization returns the Authorization header, or "" if there are no credentials.
+func (o *Options) authorization() (string, error) {
+	password := o.Password
+	switch {
+	case o.Token != "":
+		return "Bearer " + o.Token, nil
+	case o.User == "":
+		return "", nil
+	case password == "" && o.PasswordFile == "":
+		return "", fmt.Errorf("user %s has no password; set CONFMAN_PASSWORD_FILE", o.User)
+	case password == "":
+		data, err := os.ReadFile(o.PasswordFile)
+		if err != nil {
+			return "", fmt.Errorf("cannot read the password file: %w", err)
+		}
+		password = strings.TrimRight(string(data), "\r\n")
+	}
+	return "Basic " + base64.StdEncoding.EncodeToString([]byte(o.User+":"+password)), nil
+}
+
+// tlsConfig returns nil if no TLS option is set.
+func (o *Options) tlsConfig() (*tls.Config, error) {
+	if o.CACert == "" && o.Cert == "" && o.Key == "" && !o.InsecureSkipVerify {
+		return nil, nil
+	}
+	config := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: o.InsecureSkipVerify}
+	if o.CACert != "" {
+		pem, err := os.ReadFile(o.CACert)
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the CA certificates: %w", err)
+		}
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(pem) {
+			return nil, fmt.Errorf("%s contains no PEM certificate", o.CACert)
+		}
+	}
+	if o.Cert != "" || o.Key != "" {
+		pair, err := tls.LoadX509KeyPair(o.Cert, o.Key)
+		if err != nil {
+			return nil, fmt.Errorf("cannot load certificate %q with key %q: %w", o.Cert, o.Key, err)
+		}
+		config.Certificates = []tls.Certificate{pair}
+	}
+	return config, nil
+}
+
+func hostname() string {
+	name, _ := os.Hostname()
+	return first(name, "localhost")
+}
+
+var labelName = regexp.MustCompile(`^[A-Za-z0-9._~/-]{1,128}$`)
+
+// labels returns the part of the X-Confman-Client header that follows the instance.
+func (o *Options) labels() (string, error) {
+	// boot_id lets rollouts distinguish a restart from a reconnection.
+	labels := map[string]string{"host": hostname(), "boot_id": fmt.Sprintf("%08x", random(1<<32))}
+	isSeparator := func(r rune) bool { return r == ',' || r == '\n' }
+	for _, pair := range strings.FieldsFunc(os.Getenv("CONFMAN_LABELS"), isSeparator) {
+		if name, value, ok := strings.Cut(pair, "="); ok {
+			labels[strings.TrimSpace(name)] = strings.TrimSpace(value)
+		} else if strings.TrimSpace(pair) != "" {
+			return "", errors.New("CONFMAN_LABELS must have the form NAME=VALUE,NAME=VALUE")
+		}
+	}
+	for name, value := range o.Labels {
+		labels[name] = value
+	}
+	text := ""
+	for _, name := range sortedKeys(labels) {
+		if !labelName.MatchString(name) || len(labels[name]) > 128 {
+			return "", fmt.Errorf("invalid label %q: a name has letters, digits and ._~/-, "+
+				"and a value at most 128 bytes", name)
+		}
+		text += "; " + name + "=" + escape(labels[name])
+	}
+	return text, nil
+}
+
+func escape(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
+
+func sortedKeys[V any](m map[string]V) []string {
+	keys := make([]string, 0, len(m))
+	for key := range m {
+		keys = append(keys, key)
+	}
+	sort.Strings(keys)
+	return keys
+}

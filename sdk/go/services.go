@@ -1,0 +1,238 @@
+package confman
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"reflect"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// ErrNoInstances matches the error of Pick for a service without healthy instances.
+var ErrNoInstances = errors.New("no healthy instances")
+
+// Instance is one instance of a service.
+type Instance struct {
+	ID       string // optional in Register
+	Host     string // optional in Register; the default is the address that the server sees
+	Port     int
+	Zone     string
+	Tags     []string
+	Metadata map[string]string
+	Health   string // "passing" or "warning"; set by the server
+}
+
+// Address returns HOST:PORT.
+func (i Instance) Address() string { return net.JoinHostPort(i.Host, strconv.Itoa(i.Port)) }
+
+// Registration keeps an instance registered.
+type Registration struct {
+	client  *Client
+	request request
+	id      string
+	cancel  context.CancelFunc
+	done    chan struct{}
+	closing sync.Once
+	err     error
+}
+
+// Register adds an instance to a service, and sends heartbeats until the Registration or the
+// Client is closed. ttl is a whole number of seconds; 0 means 30 s. ctx limits only this call.
+func (c *Client) Register(ctx context.Context, service string, instance Instance, ttl time.Duration,
+) (*Registration, error) {
+	if ttl == 0 {
+		ttl = 30 * time.Second
+	}
+	if ttl < 0 || ttl%time.Second != 0 {
+		return nil, fmt.Errorf("the TTL must be a positive whole number of seconds, not %v", ttl)
+	}
+	body := map[string]any{"service": service, "port": instance.Port,
+		"ns": c.options.Namespace, "ttl_s": int64(ttl / time.Second)}
+	for name, value := range map[string]any{"id": instance.ID, "host": instance.Host,
+		"zone": instance.Zone, "tags": instance.Tags, "metadata": instance.Metadata} {
+		if reflect.ValueOf(value).Len() > 0 {
+			body[name] = value
+		}
+	}
+	r := &Registration{client: c, request: post("/v1/register", c.identity(1), body),
+		done: make(chan struct{})}
+	if c.isClosed() {
+		return nil, ErrClosed
+	}
+	if err := r.register(ctx); err != nil {
+		return nil, fmt.Errorf("cannot register an instance of %s: %w", service, err)
+	}
+	ctx, r.cancel = context.WithCancel(context.Background())
+	go r.keepAlive(ctx, ttl/3)
+	c.mu.Lock()
+	closed := c.closed
+	if !closed {
+		c.registrations[r] = true
+	}
+	c.mu.Unlock()
+	if closed {
+		r.Close()
+		return nil, ErrClosed
+	}
+	return r, nil
+}
+
+func (c *Client) isClosed() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.closed
+}
+
+func (r *Registration) register(ctx context.Context) error {
+	var result struct {
+		ID string `json:"instance_id"`
+	}
+	err := r.client.call(ctx, r.client.options.Timeout, r.request, &result)
+	if err == nil {
+		r.id = result.ID
+	}
+	return err
+}
+
+func (r *Registration) about(path string) request {
+	return post(path, r.request.identity, map[string]any{"instance_id": r.id})
+}
+
+func (r *Registration) keepAlive(ctx context.Context, interval time.Duration) {
+	defer close(r.done)
+	limit, failing := r.client.options.Timeout, false
+	if interval < limit {
+		limit = interval // a member that hangs must not use up the TTL
+	}
+	for next := time.Now().Add(interval); sleep(ctx, time.Until(next)); {
+		next = time.Now().Add(interval)
+		err := r.client.call(ctx, limit, r.about("/v1/heartbeat"), nil)
+		if serverError(err).Status == http.StatusNotFound {
+			// Close waits for this, so that its deregistration comes last.
+			err = r.register(context.Background())
+		}
+		if err != nil && !failing && ctx.Err() == nil {
+			r.client.report(fmt.Errorf("the heartbeat of %s failed: %w", r.id, err))
+		}
+		failing = err != nil
+		if later := time.Now().Add(serverError(err).RetryAfter); later.After(next) {
+			next = later
+		}
+	}
+}
+
+// Close stops the heartbeats and deregisters the instance.
+func (r *Registration) Close() error {
+	r.closing.Do(func() {
+		c := r.client
+		r.cancel()
+		<-r.done
+		err := c.call(context.Background(), c.options.Timeout, r.about("/v1/deregister"), nil)
+		if err != nil && serverError(err).Status != http.StatusNotFound {
+			r.err = fmt.Errorf("cannot deregister %s: %w", r.id, err)
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.registrations, r)
+	})
+	return r.err
+}
+
+// Service is a live list of the healthy instances of a service. While no server is available, it
+// keeps the last list.
+type Service struct {
+	name      string
+	stream    *stream
+	known     map[string]Instance
+	instances atomic.Pointer[[]Instance]
+	turn      atomic.Uint64
+
+	mu        sync.Mutex // held while listeners run
+	listeners []func([]Instance)
+}
+
+// Service returns the live list of a service. The first call for a name subscribes, and later
+// calls share that subscription until the Client is closed. ctx limits only this call.
+func (c *Client) Service(ctx context.Context, name string) (*Service, error) {
+	s, err := c.findService(name)
+	if err == nil {
+		err = s.stream.wait(ctx)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot look up service %q: %w", name, err)
+	}
+	return s, nil
+}
+
+func (c *Client) findService(name string) (*Service, error) {
+	if name == "" {
+		return nil, errors.New("the name is empty")
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s := c.services[name]; s != nil && !s.stream.stopped.Load() {
+		return s, nil
+	}
+	s := &Service{name: name, known: map[string]Instance{}}
+	s.turn.Store(uint64(random(1 << 16)))
+	query := url.Values{"topic": {"services"}, "service": {name}, "ns": {c.options.Namespace}}
+	s.stream = &stream{client: c, kind: "services", handle: s.onServices, report: c.report,
+		query: func() url.Values { return query }, fallback: func(err error) error { return err }}
+	if err := s.stream.start(); err != nil {
+		return nil, err
+	}
+	c.services[name] = s
+	return s, nil
+}
+
+func (s *Service) onServices(m *message) error {
+	if m.Full {
+		s.known = map[string]Instance{}
+	}
+	for _, id := range m.Down {
+		delete(s.known, id)
+	}
+	for _, instance := range append(m.Up, m.Changed...) {
+		s.known[instance.ID] = instance
+	}
+	list := make([]Instance, 0, len(s.known))
+	for _, id := range sortedKeys(s.known) {
+		list = append(list, s.known[id])
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !reflect.DeepEqual(s.instances.Swap(&list), &list) {
+		for _, listener := range s.listeners {
+			listener(list)
+		}
+	}
+	s.stream.settle(nil)
+	return nil
+}
+
+// Instances returns the current list, which must not be modified.
+func (s *Service) Instances() []Instance { return *s.instances.Load() }
+
+// OnChange calls listener with the current list, and again after each change. Calls never
+// overlap, and listener must not call OnChange.
+func (s *Service) OnChange(listener func([]Instance)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.listeners = append(s.listeners, listener)
+	listener(s.Instances())
+}
+
+// Pick returns the instances in turn.
+func (s *Service) Pick() (Instance, error) {
+	list := s.Instances()
+	if len(list) == 0 {
+		return Instance{}, fmt.Errorf("service %s has %w", s.name, ErrNoInstances)
+	}
+	return list[s.turn.Add(1)%uint64(len(list))], nil
+}

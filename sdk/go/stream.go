@@ -1,0 +1,348 @@
+package confman
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+var errTooOld = errors.New("the server is too old for resolved subscriptions; upgrade it")
+
+// message has the fields of all server messages that this package uses.
+type message struct {
+	Type, Stream, Code, Detail string
+	ID                         *int64
+	Revision                   int64
+	Resolve, Full              bool
+	PingMS                     int64 `json:"ping_ms"`
+	ReconnectMS                int64 `json:"reconnect_ms"`
+	Configs                    []item
+	Up, Changed                []Instance
+	Down                       []string
+}
+
+// goodbye ends a connection to a member that shuts down. Its value is the delay to reconnect.
+type goodbye time.Duration
+
+func (goodbye) Error() string { return "the member is shutting down" }
+
+// mailbox is where the messages for an open stream are posted.
+type mailbox struct {
+	endpoint *endpoint
+	path     string
+}
+
+// stream keeps one subscription alive across members. One goroutine runs all of its callbacks.
+type stream struct {
+	client    *Client
+	kind      string // the type of the messages that go to handle: "view" or "services"
+	cacheFile string
+	query     func() url.Values
+	handle    func(*message) error    // must call settle; an error ends the connection
+	fallback  func(cause error) error // starts without a server, or returns why it cannot
+	report    func(error)
+
+	slot     int // see Client.identity; 0 for services, which have no identity
+	ctx      context.Context
+	cancel   context.CancelFunc
+	mailbox  atomic.Pointer[mailbox]
+	stopped  atomic.Bool
+	closing  sync.Once
+	ready    chan struct{} // closed by settle
+	startErr error
+	done     chan struct{}
+
+	// These describe the current outage, and are reset when a message has been handled.
+	failures int
+	causes   map[string]string // the last failure of each endpoint
+	reported string
+	retried  bool
+}
+
+// start runs the stream in the background. The caller holds client.mu.
+func (s *stream) start() error {
+	if s.client.closed {
+		return ErrClosed
+	}
+	slots := map[int]bool{}
+	for other := range s.client.streams {
+		slots[other.slot] = true
+		if s.cacheFile != "" && other.cacheFile == s.cacheFile {
+			return fmt.Errorf("cache file %s is in use; set another Spec.CacheFile", s.cacheFile)
+		}
+	}
+	for s.kind == "view" && (s.slot == 0 || slots[s.slot]) {
+		s.slot++
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.ready, s.done, s.causes = make(chan struct{}), make(chan struct{}), map[string]string{}
+	s.client.streams[s] = true
+	go s.run()
+	return nil
+}
+
+func (s *stream) started() bool {
+	select {
+	case <-s.ready:
+		return true
+	default:
+		return false
+	}
+}
+
+// settle records the outcome of the start. Later calls do nothing.
+func (s *stream) settle(err error) {
+	if s.started() {
+		return
+	}
+	if s.startErr = err; err != nil {
+		s.stopped.Store(true)
+		go s.close()
+	}
+	close(s.ready)
+}
+
+// wait blocks until the start has succeeded or failed.
+func (s *stream) wait(ctx context.Context) error {
+	select {
+	case <-s.ready:
+		return s.startErr
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (s *stream) close() {
+	s.closing.Do(func() {
+		s.stopped.Store(true)
+		s.leave()
+		s.cancel()
+		<-s.done
+		s.client.mu.Lock()
+		defer s.client.mu.Unlock()
+		delete(s.client.streams, s)
+	})
+}
+
+// leave announces an orderly shutdown. The server answers 202 until rollouts have stored it.
+func (s *stream) leave() {
+	ctx, cancel := context.WithTimeout(s.ctx, s.client.options.Timeout)
+	defer cancel()
+	for s.slot > 0 {
+		status, _ := s.post(ctx, map[string]any{"type": "leave"})
+		if status != http.StatusAccepted || !sleep(ctx, 50*time.Millisecond) {
+			return
+		}
+	}
+}
+
+func (s *stream) post(ctx context.Context, body map[string]any) (status int, err error) {
+	box := s.mailbox.Load()
+	if box == nil {
+		return 0, errors.New("the subscription is not connected")
+	}
+	r := post(box.path, s.client.identity(s.slot), body)
+	resp, err := s.client.exchange(ctx, box.endpoint, r, s.client.options.Timeout)
+	if err != nil {
+		return 0, err
+	}
+	return resp.StatusCode, decode(resp, nil)
+}
+
+func (s *stream) run() {
+	defer close(s.done)
+	defer s.settle(ErrClosed)
+	c := s.client
+	deadline := time.Now().Add(c.options.Timeout)
+	for index := int(c.preferred.Load()); !s.stopped.Load(); index++ {
+		e := c.endpoints[index%len(c.endpoints)]
+		err := s.connect(e)
+		if s.stopped.Load() || !sleep(s.ctx, s.failed(e, err, deadline)) {
+			return
+		}
+	}
+}
+
+// failed handles the end of a connection, and returns the delay before the next one.
+func (s *stream) failed(e *endpoint, err error, deadline time.Time) time.Duration {
+	failure := serverError(err)
+	if failure.Code == "denied" && s.client.options.User != "" && !s.retried {
+		s.retried = true
+		return backoff(1) // the password may have changed, which send handles
+	}
+	s.failures++
+	s.causes[e.name] = err.Error()
+	wait := failure.RetryAfter + backoff(s.failures)
+	if delay, ok := err.(goodbye); ok {
+		wait = time.Duration(delay)
+	}
+	if errors.Is(err, ErrDenied) {
+		s.settle(fmt.Errorf("%s denied access: %w", e.name, err))
+		s.reportOnce(err.Error(), fmt.Errorf("%s denied access: %w", e.name, err))
+		return wait
+	}
+	if !s.started() {
+		return s.failedToStart(wait, failure.RetryAfter, time.Until(deadline))
+	}
+	if failure.Code != "" && failure.Status == 0 {
+		s.reportOnce(failure.Code, fmt.Errorf("%s ended the subscription: %w", e.name, err))
+	} else if s.failures > len(s.client.endpoints) { // the first failure ended a good connection
+		s.reportOnce("outage", s.outage())
+	}
+	return wait
+}
+
+// failedToStart gives up when every endpoint has been tried and the time is over.
+func (s *stream) failedToStart(wait, retryAfter, left time.Duration) time.Duration {
+	triedAll := s.failures >= len(s.client.endpoints)
+	switch {
+	case !triedAll:
+		return 0
+	case left <= 0 || left < retryAfter:
+		s.reported = "outage"
+		s.settle(s.fallback(s.outage()))
+	case left < wait:
+		return left
+	}
+	return wait
+}
+
+func (s *stream) outage() error {
+	var causes []string
+	for _, name := range sortedKeys(s.causes) {
+		causes = append(causes, name+": "+s.causes[name])
+	}
+	return errors.New("no server is available: " + strings.Join(causes, "; "))
+}
+
+func (s *stream) reportOnce(topic string, err error) {
+	if s.reported != topic && !s.stopped.Load() {
+		s.reported = topic
+		s.report(err)
+	}
+}
+
+// watchdog cancels a connection that stays silent for too long. It runs only during a read, so a
+// slow callback does not trigger it.
+type watchdog struct {
+	body  io.Reader
+	timer *time.Timer
+	limit time.Duration
+}
+
+func (w *watchdog) Read(p []byte) (int, error) {
+	w.timer.Reset(w.limit)
+	defer w.timer.Stop()
+	return w.body.Read(p)
+}
+
+// connect subscribes at one member, and returns why the connection ended.
+func (s *stream) connect(e *endpoint) (err error) {
+	ctx, cancel := context.WithCancel(s.ctx)
+	dog := &watchdog{limit: s.client.options.Timeout}
+	dog.timer = time.AfterFunc(dog.limit, cancel)
+	defer func() {
+		if ctx.Err() != nil {
+			err = fmt.Errorf("no response for %v", dog.limit)
+		}
+		s.mailbox.Store(nil)
+		dog.timer.Stop()
+		cancel()
+	}()
+	r := request{method: http.MethodGet, path: "/v1/subscribe?" +
+		strings.ReplaceAll(s.query().Encode(), "+", "%20")}
+	if s.slot > 0 {
+		r.identity = s.client.identity(s.slot)
+	}
+	resp, err := s.client.send(ctx, e, r)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode/100 != 2 {
+		err := decode(resp, nil)
+		if strings.HasPrefix(serverError(err).Detail, "unknown query parameter") {
+			return errTooOld
+		}
+		return err
+	}
+	dog.body = resp.Body
+	return s.receive(e, dog)
+}
+
+func (s *stream) receive(e *endpoint, dog *watchdog) error {
+	reader, silence := bufio.NewReader(dog), time.Minute
+	for !s.stopped.Load() {
+		m, err := readMessage(reader, s.kind)
+		if err != nil {
+			return err
+		}
+		if s.stopped.Load() {
+			break
+		}
+		switch m.Type {
+		case "welcome":
+			if s.kind == "view" && !m.Resolve {
+				return errTooOld
+			}
+			if m.PingMS > 0 {
+				silence = 2 * time.Duration(m.PingMS) * time.Millisecond
+			}
+			s.mailbox.Store(&mailbox{e, "/v1/subscribe/" + url.PathEscape(m.Stream)})
+		case "goodbye":
+			return goodbye(time.Duration(m.ReconnectMS) * time.Millisecond)
+		case "denied":
+			return &ServerError{Code: "denied", Detail: m.Detail}
+		case "error":
+			if m.ID != nil {
+				return &ServerError{Code: m.Code, Detail: m.Detail}
+			}
+			s.report(&ServerError{Code: m.Code, Detail: m.Detail}) // the subscription continues
+		case s.kind:
+			if err := s.handle(m); err != nil {
+				return err
+			}
+			dog.limit = silence
+			s.failures, s.causes, s.reported, s.retried = 0, map[string]string{}, "", false
+		}
+	}
+	<-s.ctx.Done() // leave needs the open connection
+	return ErrClosed
+}
+
+// readMessage returns the next server-sent event of a known type.
+func readMessage(reader *bufio.Reader, kind string) (*message, error) {
+	var data []byte
+	for {
+		line, err := reader.ReadBytes('\n')
+		if err != nil {
+			return nil, fmt.Errorf("the connection was lost: %w", err)
+		}
+		if bytes.HasPrefix(line, []byte("data:")) {
+			data = append(data, line[len("data:"):]...)
+		}
+		if len(data) == 0 || len(bytes.TrimRight(line, "\r\n")) > 0 {
+			continue
+		}
+		m := &message{}
+		err = json.Unmarshal(data, m) // sets Type even if another field has an unexpected type
+		switch m.Type {
+		case "", "welcome", "goodbye", "denied", "error", kind:
+			if err != nil {
+				return nil, errors.New("the server sent an invalid message")
+			}
+			return m, nil
+		}
+		data = nil
+	}
+}

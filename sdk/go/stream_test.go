@@ -1,0 +1,184 @@
+package confman
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// These tests cover cases that need a scripted server. tests/sdk has the scenarios against a real
+// cluster.
+
+var background = context.Background()
+
+func serve(t *testing.T, options Options, handler http.HandlerFunc) *Client {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	equal(t, err, nil)
+	server := &http.Server{Handler: handler}
+	go server.Serve(listener)
+	options.Endpoints, options.Timeout = []string{listener.Addr().String()}, time.Minute
+	client, err := New(options)
+	equal(t, err, nil)
+	t.Cleanup(func() {
+		client.Close()
+		server.Close()
+	})
+	return client
+}
+
+type script struct {
+	client        *Client
+	subscriptions chan *http.Request
+	views, posts  chan string
+	errors        chan error
+}
+
+func view(revision int, object string) string {
+	configs, _ := json.Marshal(itemsOf(object))
+	return fmt.Sprintf(`{"type":"view","revision":%d,"configs":%s}`, revision, configs)
+}
+
+// scripted starts a server that sends each subscriber a first view with the given configs.
+func scripted(t *testing.T, pingMS int, object string) *script {
+	s := &script{subscriptions: make(chan *http.Request, 1000), views: make(chan string),
+		posts: make(chan string, 1000), errors: make(chan error, 1000)}
+	options := Options{Instance: "i", OnError: func(err error) { s.errors <- err }}
+	s.client = serve(t, options, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			body, _ := io.ReadAll(r.Body)
+			s.posts <- string(body)
+			return
+		}
+		s.subscriptions <- r
+		fmt.Fprintf(w, `data: {"type":"welcome","resolve":true,"ping_ms":%d}`+"\n\n", pingMS)
+		for next := view(1, object); next != ""; {
+			fmt.Fprintf(w, "data: %s\n\n", next)
+			w.(http.Flusher).Flush()
+			select {
+			case next = <-s.views:
+			case <-r.Context().Done():
+				next = ""
+			}
+		}
+	})
+	return s
+}
+
+type counter struct {
+	N int `confman:"n,required"`
+}
+
+func TestPanicRestoresTheSnapshot(t *testing.T) {
+	s, calls := scripted(t, 30000, `{"n": 1}`), 0
+	config, err := Load(background, s.client, Spec[counter]{Prefix: "app",
+		OnChange: func(*counter) error {
+			if calls++; calls == 2 {
+				panic(strings.Repeat("\x00<", 3000))
+			}
+			return nil
+		}})
+	equal(t, err, nil)
+	equal(t, <-s.posts, `{"revision":1,"type":"ack"}`)
+	s.views <- view(2, `{"n": 2}`)
+	ack := <-s.posts
+	equal(t, strings.Contains(ack, "panic") && len(ack) < 4096, true)
+	fails(t, <-s.errors, "revision 2 was refused")
+	equal(t, config.Get().N, 1)
+	s.views <- view(3, `{}`)
+	equal(t, <-s.posts, `{"revision":3,"type":"ack"}`)
+	s.views <- view(4, `{"other": 1}`)
+	<-s.posts
+	config.Close()
+	equal(t, []any{config.Get().N, calls, <-s.posts}, []any{2, 3, `{"type":"leave"}`})
+}
+
+func TestCacheReplacesRefusedFirstView(t *testing.T) {
+	s := scripted(t, 30000, `{"n": "x"}`)
+	file := cacheFile{filepath.Join(t.TempDir(), "cache"), "default", "app/"}
+	spec := Spec[counter]{Prefix: "app/", CacheFile: file.path}
+	equal(t, file.write([]item{{Key: "app/n", Secret: true}}, 1), nil)
+	_, err := Load(background, s.client, spec)
+	fails(t, err, "secrets are not cached, so it lacks app/n")
+	equal(t, file.write(itemsOf(`{"n": 5}`), 1), nil)
+	config, err := Load(background, s.client, spec)
+	equal(t, err, nil)
+	equal(t, config.Get().N, 5)
+	fails(t, <-s.errors, "started from cache file")
+	_, err = Load(background, s.client, spec)
+	fails(t, err, "in use")
+}
+
+func TestTwoLoadsAreTwoInstances(t *testing.T) {
+	s := scripted(t, 30000, `{"n": 1}`)
+	for _, instance := range []string{"instance=i", "instance=i%232"} {
+		unwritable := filepath.Join(t.TempDir(), "missing", "cache")
+		_, err := Load(background, s.client, Spec[counter]{Prefix: "app/", CacheFile: unwritable})
+		equal(t, err, nil)
+		fails(t, <-s.errors, "cannot write cache file")
+		equal(t, <-s.posts, `{"revision":1,"type":"ack"}`)
+		header := (<-s.subscriptions).Header.Get("X-Confman-Client")
+		equal(t, strings.Split(header, "; ")[1], instance)
+	}
+}
+
+func TestSilentConnectionIsReplaced(t *testing.T) {
+	s := scripted(t, 5, `{"n": 1}`)
+	_, err := Load(background, s.client, Spec[counter]{Prefix: "app/"})
+	equal(t, err, nil)
+	equal(t, (<-s.subscriptions).URL.Query().Get("runs"), "0")
+	equal(t, (<-s.subscriptions).URL.Query().Get("runs"), "1")
+}
+
+func TestKoanfWatchMissesNothing(t *testing.T) {
+	s := scripted(t, 30000, `{"db/port": 1}`)
+	provider, err := NewKoanfProvider(background, s.client, Spec[map[string]any]{Prefix: "app/"})
+	equal(t, err, nil)
+	ports := make(chan any, 3)
+	read := func(any, error) {
+		values, _ := provider.Read()
+		ports <- values["db"].(map[string]any)["port"]
+	}
+	read(nil, nil)
+	<-s.posts
+	s.views <- view(2, `{"db/port": 2}`)
+	<-s.posts
+	equal(t, provider.Watch(read), nil)
+	s.views <- view(3, `{"db/port": 3}`)
+	equal(t, []any{<-ports, <-ports, <-ports}, []any{int64(1), int64(2), int64(3)})
+}
+
+func TestRefusedPasswordIsReadAgain(t *testing.T) {
+	options := Options{User: "ann", PasswordFile: filepath.Join(t.TempDir(), "password")}
+	equal(t, os.WriteFile(options.PasswordFile, []byte("old"), 0o600), nil)
+	client := serve(t, options, func(w http.ResponseWriter, r *http.Request) {
+		if _, password, _ := r.BasicAuth(); password != "new" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	})
+	call := func() error { return client.call(background, time.Minute, post("/a", "", nil), nil) }
+	equal(t, errors.Is(call(), ErrDenied), true)
+	equal(t, os.WriteFile(options.PasswordFile, []byte("new\n"), 0o600), nil)
+	equal(t, call(), nil)
+}
+
+func TestContextEndsTheStart(t *testing.T) {
+	ctx, cancel := context.WithCancel(background)
+	client := serve(t, Options{}, func(_ http.ResponseWriter, r *http.Request) {
+		cancel()
+		<-r.Context().Done()
+	})
+	_, err := Load(ctx, client, Spec[counter]{})
+	equal(t, err, context.Canceled)
+	client.Close()
+	_, err = client.Service(background, "web")
+	equal(t, errors.Is(err, ErrClosed), true)
+}

@@ -1,0 +1,7 @@
+module driver
+
+go 1.19
+
+require confman.invalid/confman v0.0.0
+
+replace confman.invalid/confman => ../../../../sdk/go
