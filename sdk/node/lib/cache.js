@@ -1,0 +1,57 @@
+// The last known good file.
+"use strict";
+const { randomUUID } = require("node:crypto");
+const fs = require("node:fs/promises");
+const { ConfmanError, messageOf } = require("./errors");
+const { parseJson, stringifyJson } = require("./values");
+
+/**
+ * @typedef {import("./values").Item} Item
+ * @typedef {{path: string, environment: string, prefix: string}} CacheFile
+ */
+
+/** Replaces the file atomically. Of a secret item it stores only the key.
+ * @param {CacheFile} cache @param {Item[]} items @param {number} revision */
+async function writeCache({ path, environment, prefix }, items, revision) {
+  const configs = items.map((item) => (item.secret ? { key: item.key, secret: true } : item));
+  const temporary = `${path}.${randomUUID()}.tmp`;
+  try {
+    const file = await fs.open(temporary, "wx", 0o600);
+    try {
+      await file.writeFile(stringifyJson({ format: 1, environment, prefix, revision, configs }));
+      await file.sync();
+    } finally {
+      await file.close();
+    }
+    await fs.rename(temporary, path);
+  } catch (error) {
+    await fs.unlink(temporary).catch(() => {});
+    throw new ConfmanError("cache", `cannot write cache file ${path}: ${messageOf(error)}`);
+  }
+}
+
+/** Returns the stored items, and the keys of the secret items that the file lacks.
+ * @param {CacheFile} cache */
+async function readCache({ path, environment, prefix }) {
+  const text = await fs.readFile(path, "utf8");
+  const damaged = new Error("it is damaged; it will be replaced when a server answers");
+  let content;
+  try {
+    content = parseJson(text);
+  } catch {
+    throw damaged;
+  }
+  /** @type {{configs: Item[], revision: number}} */
+  const { configs, revision } = content ?? {};
+  if (!Array.isArray(configs) || content.format !== 1) throw damaged;
+  if (content.environment !== environment || content.prefix !== prefix) {
+    throw new Error(`it is for prefix "${content.prefix}" in environment "${content.environment}"`);
+  }
+  const isValid = (/** @type {Item} */ item) => typeof item?.key === "string" &&
+    item.key.startsWith(prefix) && (item.secret || "value" in item);
+  if (!configs.every(isValid) || !Number.isSafeInteger(revision) || revision < 0) throw damaged;
+  const secrets = configs.filter((item) => item.secret).map((item) => item.key);
+  return { items: configs.filter((item) => !item.secret), secrets, revision };
+}
+
+module.exports = { readCache, writeCache };

@@ -1,0 +1,180 @@
+// HTTP requests to the configured endpoints, with credentials, failover and retries.
+"use strict";
+const http = require("node:http");
+const https = require("node:https");
+const { text } = require("node:stream/consumers");
+const { ServerError, retryAfterOf, statusOf } = require("./errors");
+
+/**
+ * @typedef {ReturnType<typeof import("./options").resolveOptions>} Settings
+ * @typedef {Settings["endpoints"][0] & {agent: http.Agent}} Endpoint
+ * @typedef {{method: string, path: string, identity?: string, body?: string}} Request
+ * @typedef {import("../index").Reply} Reply
+ */
+
+/** Returns a random delay below a limit that doubles from 100 ms to 5 s.
+ * @param {number} failures */
+const backoff = (failures) => Math.random() * Math.min(5000, 50 * 2 ** failures);
+
+/** Resolves early if the signal aborts.
+ * @param {number} ms @param {AbortSignal} [signal] @returns {Promise<void>} */
+function sleep(ms, signal) {
+  return new Promise((resolve) => {
+    const timer = setTimeout(wake, signal?.aborted ? 0 : Math.min(Math.max(ms, 0), 2 ** 31 - 1));
+    function wake() {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", wake);
+      resolve();
+    }
+    signal?.addEventListener("abort", wake);
+  });
+}
+
+/** @param {http.IncomingMessage} response @returns {Promise<Reply>} */
+async function readReply(response) {
+  const { statusCode: status = 0, headers } = response;
+  return { status, headers, body: await text(response) };
+}
+
+/** Returns the JSON of a reply, or throws a ServerError for any status but 2xx.
+ * @param {Reply} reply */
+function decode({ status, headers, body }) {
+  let result;
+  try {
+    result = JSON.parse(body);
+  } catch {
+    // A 204 has no body, and a proxy may answer with something else.
+  }
+  if (status >= 200 && status < 300) return result ?? {};
+  const after = String(headers["retry-after"]);
+  const retryAfterMs = /^\d+$/.test(after) ? Number(after) * 1000 : Date.parse(after) - Date.now();
+  throw new ServerError(status, result?.code ?? "unavailable",
+    result?.detail ?? http.STATUS_CODES[status], retryAfterMs > 0 ? retryAfterMs : 0);
+}
+
+class Cluster {
+  /** @param {Settings} settings */
+  constructor(settings) {
+    this.settings = settings;
+    this.authorization = settings.authorization();
+    /** @type {Endpoint[]} */
+    this.endpoints = settings.endpoints.map((endpoint) => ({
+      ...endpoint,
+      agent: new (endpoint.secure ? https : http).Agent({ keepAlive: true, ...settings.tls }),
+    }));
+    /** The index of the endpoint that answered last. */
+    this.preferred = Math.floor(Math.random() * this.endpoints.length);
+  }
+
+  /**
+   * Returns the X-Confman-Client header. The server counts only one connection for each instance,
+   * so every further subscription to configs has a slot that is appended to the instance.
+   */
+  identity(slot = 1) {
+    const { name, instance, labels } = this.settings;
+    const own = slot > 1 ? `${instance}#${slot}` : instance;
+    return `${encodeURIComponent(name)}; instance=${encodeURIComponent(own)}${labels}`;
+  }
+
+  /**
+   * @param {Endpoint} endpoint @param {Request} request
+   * @param {AbortSignal} signal @returns {Promise<http.IncomingMessage>}
+   */
+  sendOnce(endpoint, request, signal) {
+    const { method, path, identity, body } = request;
+    /** @type {http.OutgoingHttpHeaders} */
+    const headers = {};
+    if (body) headers["content-type"] = "application/json";
+    if (identity) headers["x-confman-client"] = identity;
+    if (this.authorization) headers.authorization = this.authorization;
+    if (path.startsWith("/ofrep/")) headers["x-confman-environment"] = this.settings.environment;
+    return new Promise((resolve, reject) => {
+      signal.throwIfAborted();
+      const options = { ...endpoint.address, agent: endpoint.agent, method, path, headers };
+      const outgoing = (endpoint.secure ? https : http).request(options);
+      let answered = false;
+      // The `signal` option would also destroy the socket after another request has reused it.
+      const abort = () => outgoing.destroy(signal.reason);
+      signal.addEventListener("abort", abort);
+      outgoing.on("close", () => signal.removeEventListener("abort", abort));
+      outgoing.on("response", (response) => {
+        answered = true;
+        resolve(response);
+      });
+      outgoing.on("error", (/** @type {NodeJS.ErrnoException} */ error) => {
+        const wasIdle = !answered && outgoing.reusedSocket && error.code === "ECONNRESET";
+        if (wasIdle) resolve(this.sendOnce(endpoint, request, signal));
+        else reject(error);
+      });
+      outgoing.end(body);
+    });
+  }
+
+  /**
+   * Makes an authenticated request to one member. If a password is refused, it tries once more,
+   * because the password file or the server's users may just have changed.
+   * @param {Endpoint} endpoint @param {Request} request @param {AbortSignal} signal
+   */
+  async send(endpoint, request, signal) {
+    const response = await this.sendOnce(endpoint, request, signal);
+    if (response.statusCode !== 401 || !this.settings.user) return response;
+    await readReply(response);
+    this.authorization = this.settings.authorization();
+    return this.sendOnce(endpoint, request, signal);
+  }
+
+  /** Sends a request to one member and reads the reply, within a time limit.
+   * @param {Endpoint} endpoint @param {Request} request @param {number} limitMs */
+  async exchange(endpoint, request, limitMs) {
+    const controller = new AbortController();
+    const expire = () => controller.abort(new Error(`no response for ${Math.round(limitMs)} ms`));
+    const timer = setTimeout(expire, limitMs);
+    try {
+      return await readReply(await this.send(endpoint, request, controller.signal));
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
+  /** Tries each endpoint once, until one is able to answer.
+   * @param {Request} request @param {number} limitMs */
+  async failover(request, limitMs) {
+    const { endpoints, preferred } = this;
+    for (let tried = 1; ; tried++) {
+      const index = (preferred + tried - 1) % endpoints.length;
+      try {
+        const reply = await this.exchange(endpoints[index], request, limitMs);
+        if (reply.status >= 500) decode(reply);
+        this.preferred = index;
+        return reply;
+      } catch (error) {
+        this.preferred = (index + 1) % endpoints.length;
+        if (tried === endpoints.length) throw error;
+      }
+    }
+  }
+
+  /** Posts to any member, and retries for up to `limitMs` while the cluster is unavailable.
+   * @param {string} path @param {string} body */
+  async call(path, body, limitMs = this.settings.timeoutMs) {
+    const deadline = performance.now() + limitMs;
+    const request = { method: "POST", path, identity: this.identity(), body };
+    for (let failures = 1; ; failures++) {
+      try {
+        return decode(await this.failover(request, limitMs));
+      } catch (error) {
+        const status = statusOf(error);
+        const wait = retryAfterOf(error) + backoff(failures);
+        const permanent = status > 0 && status < 500 && status !== 429;
+        if (permanent || performance.now() + wait > deadline) throw error;
+        await sleep(wait);
+      }
+    }
+  }
+
+  close() {
+    for (const { agent } of this.endpoints) agent.destroy();
+  }
+}
+
+module.exports = { Cluster, backoff, sleep, decode, readReply };

@@ -1,0 +1,169 @@
+// A live, validated snapshot of the configs below a prefix.
+"use strict";
+const { EventEmitter } = require("node:events");
+const { isDeepStrictEqual } = require("node:util");
+const { readCache, writeCache } = require("./cache");
+const { ConfmanError, messageOf, report } = require("./errors");
+const { nest, redact } = require("./values");
+
+/**
+ * @typedef {import("./values").Item} Item
+ * @typedef {import("./stream").Stream} Stream
+ */
+
+/** Shortens a message so that the acknowledgement fits the server's limit of 4,096 bytes.
+ * @param {string} message */
+const ackText = (message) =>
+  [...message.slice(0, 1000).replace(/[\p{Cc}\p{Cs}]/gu, " ")].slice(0, 500).join("");
+
+/** @template T */
+class Config extends EventEmitter {
+  // The fields are private, so that logging a Config prints no secret.
+  #current = /** @type {T} */ (undefined);
+  /** @type {Map<string, Item>} The server's last state, which may have been refused. */
+  #server = new Map();
+  /** @type {Item[] | undefined} The source of the snapshot. */
+  #running;
+  #revision = 0;
+  #cache;
+  #validate;
+  #client;
+  #stream;
+
+  /**
+   * @param {EventEmitter} client @param {import("./cache").CacheFile} cache
+   * @param {(configs: import("../index").Tree) => T | Promise<T>} validate
+   * @param {(subscriber: import("./stream").Subscriber) => Stream} subscribe
+   */
+  constructor(client, cache, validate, subscribe) {
+    super();
+    const { prefix, environment } = cache;
+    this.#client = client;
+    this.#cache = cache;
+    this.#validate = validate;
+    this.#stream = subscribe({
+      kind: "view",
+      cacheFile: cache.path,
+      query: () => ({ prefix, environment, resolve: "true", runs: String(this.#revision) }),
+      handle: (view) => this.#onView(view),
+      fallback: (cause) => this.#startFromCache(cause),
+      report: (error) => this.#report(error),
+    });
+  }
+
+  /** @template T @param {Config<T>} config */
+  static async start(config) {
+    await config.#stream.start();
+    return config;
+  }
+
+  get current() {
+    return this.#current;
+  }
+
+  close() {
+    return this.#stream.close();
+  }
+
+  /** @param {ConfmanError} error */
+  #report(error) {
+    // Before the start has ended, the application has had no chance to add a listener.
+    const deliver = () => report(error, this, this.#client);
+    this.#stream.ready.then(deliver, deliver);
+  }
+
+  /** @param {{revision: number, full: boolean, configs: Item[]}} view */
+  async #onView({ revision, full, configs }) {
+    if (full) this.#server.clear();
+    for (const item of configs) {
+      if (item.deleted) this.#server.delete(item.key);
+      else this.#server.set(item.key, item);
+    }
+    const items = [...this.#server.values()];
+    let error, refusal;
+    try {
+      await this.#apply(items, revision);
+    } catch (cause) {
+      error = ackText(messageOf(cause));
+      const message = `revision ${revision} was refused: ${messageOf(cause)}`;
+      refusal = new ConfmanError("refused", message, { cause: Object(cause).cause });
+    }
+    if (!refusal && this.#cache.path) {
+      await writeCache(this.#cache, items, revision).catch((failure) => this.#report(failure));
+    }
+    try {
+      await this.#stream.post({ type: "ack", revision, error });
+    } catch (failure) {
+      throw new Error(`cannot acknowledge revision ${revision}: ${messageOf(failure)}`);
+    } finally {
+      if (!refusal) this.#stream.settle();
+      else if (this.#stream.started) this.#report(refusal);
+      else this.#stream.settle(await this.#startFromCache(refusal).catch((failure) => failure));
+    }
+  }
+
+  /** Makes items the running state, or changes nothing and throws the reason.
+   * @param {Item[]} items @param {number} revision */
+  async #apply(items, revision) {
+    const { prefix } = this.#cache;
+    const tree = nest(items, prefix);
+    if (!this.#running || !isDeepStrictEqual(tree, nest(this.#running, prefix))) {
+      const all = [...items, ...(this.#running ?? [])];
+      const validate = this.#validate;
+      let step = "validation";
+      try {
+        const next = await validate(tree);
+        if (next === undefined) throw new Error("the function must return the snapshot");
+        step = "a change listener";
+        await this.#swap(next);
+      } catch (error) {
+        const cause = all.some((item) => item.secret) ? undefined : error;
+        throw new Error(`${step} failed: ${redact(messageOf(error), all)}`, { cause });
+      }
+    }
+    this.#running = items;
+    this.#revision = revision;
+  }
+
+  /** @param {T} next */
+  async #swap(next) {
+    const previous = this.#current;
+    const notified = [];
+    this.#current = next;
+    try {
+      for (const listener of this.rawListeners("change")) {
+        await listener.call(this, next, previous);
+        notified.push(listener);
+      }
+    } catch (error) {
+      this.#current = previous;
+      for (const listener of notified) {
+        try {
+          await listener.call(this, previous, next);
+        } catch {
+          const message = "a change listener failed to return to the previous configs";
+          this.#report(new ConfmanError("listener", message));
+        }
+      }
+      throw error;
+    }
+  }
+
+  /** @param {ConfmanError} cause */
+  async #startFromCache(cause) {
+    if (!this.#cache.path) throw cause;
+    let file = `cache file ${this.#cache.path}`;
+    try {
+      const { items, secrets, revision } = await readCache(this.#cache);
+      if (secrets.length) file += ` (secrets are not cached, so it lacks ${secrets.join(", ")})`;
+      // Without its secrets, the application does not run that revision.
+      await this.#apply(items, secrets.length ? 0 : revision);
+    } catch (error) {
+      const message = `${cause.message}; cannot start from ${file}: ${messageOf(error)}`;
+      throw new ConfmanError(cause.code, message);
+    }
+    this.#report(new ConfmanError(cause.code, `${cause.message}; started from ${file}`));
+  }
+}
+
+module.exports = { Config };

@@ -1,0 +1,145 @@
+// Combines the options with the CONFMAN_ variables, and validates them.
+"use strict";
+const { X509Certificate, randomBytes } = require("node:crypto");
+const { readFileSync } = require("node:fs");
+const { hostname } = require("node:os");
+const { parse } = require("node:path");
+const { createSecureContext } = require("node:tls");
+const { ConfmanError, messageOf } = require("./errors");
+
+/** @typedef {import("../index").Options} Options */
+
+const KNOWN = ["endpoints", "token", "user", "password", "passwordFile", "cacert", "cert", "key",
+  "insecureSkipTlsVerify", "timeoutMs", "environment", "name", "instance", "labels", "cacheFile",
+  "namespace"];
+
+/** @param {string} message */
+const invalid = (message) => new ConfmanError("options", message);
+
+/** @param {object} options @param {string[]} known */
+function refuseUnknown(options, known) {
+  const name = Object.keys(options).find((key) => !known.includes(key));
+  if (name) throw invalid(`unknown option ${name}; the options are ${known.join(", ")}`);
+}
+
+/** @param {string} path @param {string} what */
+function readText(path, what) {
+  try {
+    return readFileSync(path, "utf8");
+  } catch (error) {
+    throw invalid(`cannot read the ${what} ${path}: ${messageOf(error)}`);
+  }
+}
+
+/** Accepts a duration or a number of seconds, and returns NaN for anything else.
+ * @param {string} text */
+function parseTimeout(text) {
+  const [, number, unit = "s"] = /^([\d.]+)(ms|s|m|h)?$/.exec(text) ?? [];
+  return Number(number) * Number({ ms: 1, s: 1e3, m: 6e4, h: 36e5 }[unit]);
+}
+
+/** @param {Options} options @param {NodeJS.ProcessEnv} env */
+function credentials(options, env) {
+  const given = options.token || options.user;
+  const token = ((given ? options.token : env.CONFMAN_TOKEN) ?? "").trim();
+  if (/[^ -~]/.test(token)) throw invalid("the token (CONFMAN_TOKEN) must be one line of ASCII");
+  const login = token ? "" : (given ? options.user : env.CONFMAN_USER) ?? "";
+  const [user, ...rest] = options.password ? [login] : login.split(":");
+  const fixed = options.password || rest.join(":");
+  const file = options.passwordFile || env.CONFMAN_PASSWORD_FILE;
+  const password = () => {
+    if (fixed) return fixed;
+    if (!file) throw invalid(`user ${user} has no password; set CONFMAN_PASSWORD_FILE`);
+    return readText(file, "password file").replace(/[\r\n]+$/, "");
+  };
+  /** Returns the Authorization header, or "" if there are no credentials. */
+  const authorization = () => {
+    if (user) return `Basic ${Buffer.from(`${user}:${password()}`).toString("base64")}`;
+    return token && `Bearer ${token}`;
+  };
+  return { user, authorization };
+}
+
+/** Returns undefined if no TLS option is set.
+ * @param {Options} options @param {NodeJS.ProcessEnv} env */
+function tlsOptions(options, env) {
+  const skipText = env.CONFMAN_INSECURE_SKIP_TLS_VERIFY || "false";
+  if (!/^(true|false|1|0)$/i.test(skipText)) {
+    throw invalid("CONFMAN_INSECURE_SKIP_TLS_VERIFY must be true or false");
+  }
+  const skip = (options.insecureSkipTlsVerify ?? /^(true|1)$/i.test(skipText)) === true;
+  const paths = [options.cacert || env.CONFMAN_CACERT, options.cert || env.CONFMAN_CERT,
+    options.key || env.CONFMAN_KEY];
+  const [ca, cert, key] = paths.map((path) => (path ? readText(path, "TLS file") : undefined));
+  if (!skip && !paths.some(Boolean)) return undefined;
+  if (!cert !== !key) throw invalid("CONFMAN_CERT and CONFMAN_KEY must be set together");
+  try {
+    if (ca !== undefined) new X509Certificate(ca); // createSecureContext ignores invalid text
+    return { secureContext: createSecureContext({ ca, cert, key }), rejectUnauthorized: !skip };
+  } catch (error) {
+    throw invalid(`cannot use ${paths.filter(Boolean).join(", ")} for TLS: ${messageOf(error)}`);
+  }
+}
+
+/** @param {string} name @param {boolean} tls */
+function parseEndpoint(name, tls) {
+  if (/^unix:./.test(name)) return { name, secure: tls, address: { socketPath: name.slice(5) } };
+  const form = /^(?:(https?):\/\/)?(?:\[([\da-f:.]+)\]|([\w.-]+))(?::(\d{1,5}))?\/?$/i;
+  const [, scheme = tls ? "https" : "http", ipv6, other, port] = form.exec(name) ?? [];
+  const host = ipv6 ?? other;
+  if (!host || Number(port) > 65535) {
+    // The text is not quoted, because it may contain a password.
+    throw invalid("an endpoint (CONFMAN_ENDPOINT) must be HOST:PORT, http://HOST:PORT, " +
+      "https://HOST:PORT or unix:PATH");
+  }
+  const secure = scheme.toLowerCase() === "https";
+  if (tls && !secure) throw invalid(`endpoint ${name} conflicts with TLS options; use https://`);
+  return { name, secure, address: { host, port } };
+}
+
+/** Returns the part of the X-Confman-Client header that follows the instance.
+ * @param {Options} options @param {NodeJS.ProcessEnv} env */
+function labels(options, env) {
+  // boot_id lets rollouts distinguish a restart from a reconnection.
+  const all = new Map([["host", hostname()], ["boot_id", randomBytes(4).toString("hex")]]);
+  for (const pair of (env.CONFMAN_LABELS ?? "").split(/[,\n]/).filter((text) => text.trim())) {
+    const [name, ...value] = pair.split("=");
+    if (!value.length) throw invalid("CONFMAN_LABELS must have the form NAME=VALUE,NAME=VALUE");
+    all.set(name.trim(), value.join("=").trim());
+  }
+  for (const [name, value] of Object.entries(options.labels ?? {})) all.set(name, String(value));
+  return [...all].map(([name, value]) => {
+    if (!/^[\w.~/-]{1,128}$/.test(name) || Buffer.byteLength(value) > 128) {
+      throw invalid(`invalid label "${name}": a name has letters, digits and ._~/-, ` +
+        "and a value at most 128 bytes");
+    }
+    return `; ${name}=${encodeURIComponent(value)}`;
+  }).join("");
+}
+
+/** @param {Options} options @param {NodeJS.ProcessEnv} env */
+function resolveOptions(options, env) {
+  refuseUnknown(options, KNOWN);
+  const tls = tlsOptions(options, env);
+  const names = options.endpoints ?? (env.CONFMAN_ENDPOINT || "127.0.0.1:2379").split(",");
+  if (!Array.isArray(names) || !names.length) throw invalid("endpoints must be a non-empty array");
+  const timeoutMs = options.timeoutMs ?? parseTimeout(env.CONFMAN_TIMEOUT || "5s");
+  if (typeof timeoutMs !== "number" || !(timeoutMs > 0 && timeoutMs < 2 ** 31)) {
+    throw invalid("the timeout (CONFMAN_TIMEOUT) must be a positive duration, such as 5s");
+  }
+  return {
+    ...credentials(options, env),
+    tls,
+    timeoutMs,
+    endpoints: names.map((name) => parseEndpoint(name.trim(), Boolean(tls))),
+    labels: labels(options, env),
+    environment: options.environment || env.CONFMAN_ENVIRONMENT || "default",
+    name: options.name || env.CONFMAN_CLIENT || parse(process.argv[1] || "node").name,
+    instance: options.instance || env.CONFMAN_INSTANCE ||
+      `${hostname().slice(0, 64)}/${process.pid}/${randomBytes(4).toString("hex")}`,
+    cacheFile: options.cacheFile ?? env.CONFMAN_CACHE_FILE ?? "",
+    namespace: options.namespace || "default",
+  };
+}
+
+module.exports = { resolveOptions, refuseUnknown, invalid };

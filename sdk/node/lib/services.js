@@ -1,0 +1,155 @@
+// Service discovery: registrations with heartbeats, and live lists of instances.
+"use strict";
+const { EventEmitter } = require("node:events");
+const { isDeepStrictEqual } = require("node:util");
+const { sleep } = require("./cluster");
+const { ConfmanError, messageOf, report, retryAfterOf, statusOf, wrap } = require("./errors");
+
+/** @typedef {import("../index").Instance} Instance */
+
+class Registration {
+  #cluster;
+  #body;
+  #id = "";
+  #stop = new AbortController();
+  /** @type {Promise<unknown>} Resolves when no further request can be made. */
+  #running = Promise.resolve();
+  /** @type {Promise<void> | undefined} */
+  #closing;
+  #onClosed;
+
+  /** @param {import("./cluster").Cluster} cluster @param {object} body
+   * @param {() => void} onClosed */
+  constructor(cluster, body, onClosed) {
+    this.#cluster = cluster;
+    this.#body = JSON.stringify(body);
+    this.#onClosed = onClosed;
+  }
+
+  /** @param {Registration} registration @param {number} intervalMs @param {EventEmitter} client */
+  static start(registration, intervalMs, client) {
+    const registered = registration.#register();
+    const keepAlive = () => registration.#keepAlive(intervalMs, client);
+    registration.#running = registered.then(keepAlive, registration.#onClosed);
+    return registered;
+  }
+
+  async #register() {
+    this.#id = (await this.#cluster.call("/v1/register", this.#body)).instance_id;
+  }
+
+  /** Returns false if the server does not know the instance.
+   * @param {string} path @param {number} [limitMs] */
+  async #post(path, limitMs) {
+    try {
+      await this.#cluster.call(path, JSON.stringify({ instance_id: this.#id }), limitMs);
+      return true;
+    } catch (error) {
+      if (statusOf(error) === 404) return false;
+      throw error;
+    }
+  }
+
+  /** @param {number} intervalMs @param {EventEmitter} client */
+  async #keepAlive(intervalMs, client) {
+    // A member that hangs must not use up the TTL.
+    const limitMs = Math.min(intervalMs, this.#cluster.settings.timeoutMs);
+    let [next, failing] = [performance.now() + intervalMs, false];
+    for (;;) {
+      await sleep(next - performance.now(), this.#stop.signal);
+      if (this.#stop.signal.aborted) return;
+      next = performance.now() + intervalMs;
+      try {
+        if (!(await this.#post("/v1/heartbeat", limitMs))) await this.#register();
+        failing = false;
+      } catch (error) {
+        if (!failing) report(wrap(`the heartbeat of ${this.#id} failed`, error), client);
+        failing = true;
+        next = Math.max(next, performance.now() + retryAfterOf(error));
+      }
+    }
+  }
+
+  close() {
+    this.#stop.abort();
+    this.#closing ??= this.#running.then(async () => {
+      try {
+        if (this.#id) await this.#post("/v1/deregister");
+      } catch (error) {
+        throw wrap(`cannot deregister ${this.#id}`, error);
+      } finally {
+        this.#onClosed();
+      }
+    });
+    return this.#closing;
+  }
+}
+
+class Service extends EventEmitter {
+  /** @type {Map<string, Instance>} */
+  #known = new Map();
+  /** @type {readonly Instance[]} */
+  #instances = Object.freeze([]);
+  #turn = Math.floor(Math.random() * 2 ** 16);
+  #name;
+  #client;
+  #stream;
+
+  /**
+   * @param {EventEmitter} client @param {string} name @param {string} ns
+   * @param {(subscriber: import("./stream").Subscriber) => import("./stream").Stream} subscribe
+   */
+  constructor(client, name, ns, subscribe) {
+    super();
+    this.#name = name;
+    this.#client = client;
+    this.#stream = subscribe({
+      kind: "services",
+      query: () => ({ topic: "services", service: name, ns }),
+      handle: (message) => this.#onServices(message),
+      fallback: (cause) => Promise.reject(cause),
+      report: (error) => report(error, this, client),
+    });
+  }
+
+  /** @param {Service} service */
+  static async start(service) {
+    await service.#stream.start();
+    return service;
+  }
+
+  get instances() {
+    return this.#instances;
+  }
+
+  pick() {
+    if (!this.#instances.length) {
+      throw new ConfmanError("no_instances", `service ${this.#name} has no healthy instances`);
+    }
+    return this.#instances[this.#turn++ % this.#instances.length];
+  }
+
+  /** @param {{full: boolean, up: Instance[], changed: Instance[], down: string[]}} message */
+  async #onServices({ full, up, changed, down }) {
+    if (full) this.#known.clear();
+    for (const id of down) this.#known.delete(id);
+    for (const instance of [...up, ...changed]) {
+      const { id, host, port } = instance;
+      const address = host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
+      this.#known.set(id, { ...instance, address });
+    }
+    const list = [...this.#known.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
+    if (!isDeepStrictEqual(list, this.#instances)) {
+      this.#instances = Object.freeze(list);
+      for (const listener of this.rawListeners("change")) {
+        new Promise((resolve) => resolve(listener.call(this, list))).catch((cause) => {
+          const message = `a listener of service ${this.#name} failed: ${messageOf(cause)}`;
+          report(new ConfmanError("listener", message, { cause }), this, this.#client);
+        });
+      }
+    }
+    this.#stream.settle();
+  }
+}
+
+module.exports = { Registration, Service };

@@ -1,0 +1,242 @@
+// Keeps one subscription alive across members, over server-sent events.
+"use strict";
+const { backoff, decode, readReply, sleep } = require("./cluster");
+const { ConfmanError, ServerError, codeOf, messageOf, retryAfterOf, wrap } = require("./errors");
+const { parseJson } = require("./values");
+
+/**
+ * @typedef {import("./cluster").Endpoint} Endpoint
+ * @typedef {object} Subscriber
+ * @property {"view" | "services"} kind the type of the messages that go to `handle`
+ * @property {() => Record<string, string>} query
+ * @property {(message: any) => Promise<void>} handle calls `settle`; an error ends the connection
+ * @property {(cause: ConfmanError) => Promise<void>} fallback starts without a server, or throws
+ * @property {(error: ConfmanError) => void} report
+ * @property {string} [cacheFile]
+ */
+
+const TOO_OLD = "the server is too old for resolved subscriptions; upgrade it";
+
+/** Splits text into the data of server-sent events, however it is cut into chunks. */
+class EventParser {
+  constructor() {
+    this.line = "";
+    this.data = "";
+  }
+
+  /** @param {string} chunk */
+  push(chunk) {
+    const events = [];
+    const lines = chunk.split("\n");
+    lines[0] = this.line + lines[0];
+    this.line = lines.pop() ?? "";
+    for (const line of lines) {
+      if (line.startsWith("data:")) {
+        this.data += `${line.slice(5)}\n`;
+      } else if (this.data && !line.trim()) {
+        events.push(this.data);
+        this.data = "";
+      }
+    }
+    return events;
+  }
+}
+
+class Stream {
+  /**
+   * @param {import("./cluster").Cluster} cluster
+   * @param {Set<Stream>} streams the client's open streams, which this one joins
+   * @param {Subscriber} subscriber
+   */
+  constructor(cluster, streams, subscriber) {
+    this.cluster = cluster;
+    this.streams = streams;
+    this.subscriber = subscriber;
+    const slots = new Set([...streams].map((other) => other.slot));
+    /** @type {number} See Cluster.identity. It is 0 for services, which have no identity. */
+    this.slot = subscriber.kind === "view" ? 1 : 0;
+    while (this.slot && slots.has(this.slot)) this.slot++;
+    this.identity = this.slot ? cluster.identity(this.slot) : undefined;
+    this.started = false;
+    this.stop = new AbortController();
+    this.connection = new AbortController();
+    /** @type {{endpoint: Endpoint, path: string} | undefined} Where messages are posted. */
+    this.mailbox = undefined;
+    /** @type {Promise<void> | undefined} */
+    this.closing = undefined;
+    this.outage = newOutage();
+    /** @type {(outcome?: Promise<void>) => void} */
+    this.resolve = () => {};
+    /** @type {Promise<void>} Settles when the start has succeeded or failed. */
+    this.ready = new Promise((resolve) => (this.resolve = resolve));
+  }
+
+  start() {
+    this.streams.add(this);
+    void this.run();
+    return this.ready;
+  }
+
+  /** Records the outcome of the start. Later calls do nothing.
+   * @param {unknown} [error] */
+  settle(error) {
+    if (this.started) return;
+    this.started = true;
+    this.resolve(error ? this.close().then(() => Promise.reject(error)) : undefined);
+  }
+
+  /** @returns {Promise<void>} */
+  close() {
+    if (!this.closing) {
+      this.stop.abort();
+      this.closing = this.leave().finally(() => {
+        this.connection.abort();
+        this.streams.delete(this);
+      });
+      this.settle(new ConfmanError("closed", "the client is closed"));
+    }
+    return this.closing;
+  }
+
+  /** Announces an orderly shutdown. The server answers 202 until rollouts have stored it. */
+  async leave() {
+    const deadline = performance.now() + this.cluster.settings.timeoutMs;
+    for (let left; this.slot && (left = deadline - performance.now()) > 0; await sleep(50)) {
+      if ((await this.post({ type: "leave" }, left).catch(() => 0)) !== 202) return;
+    }
+  }
+
+  /** @param {object} message */
+  async post(message, limitMs = this.cluster.settings.timeoutMs) {
+    if (!this.mailbox) throw new Error("the subscription is not connected");
+    const { endpoint, path } = this.mailbox;
+    const body = JSON.stringify(message);
+    const request = { method: "POST", path, identity: this.identity, body };
+    const reply = await this.cluster.exchange(endpoint, request, limitMs);
+    decode(reply);
+    return reply.status;
+  }
+
+  async run() {
+    const { endpoints, preferred, settings } = this.cluster;
+    const deadline = performance.now() + settings.timeoutMs;
+    for (let index = preferred; !this.closing; index++) {
+      const endpoint = endpoints[index % endpoints.length];
+      const wait = await this.connect(endpoint).catch((e) => this.failed(endpoint, e, deadline));
+      await sleep(wait, this.stop.signal);
+    }
+  }
+
+  /** Handles a failed connection, and returns the delay before the next one.
+   * @param {Endpoint} endpoint @param {unknown} error @param {number} deadline */
+  async failed(endpoint, error, deadline) {
+    const { outage, cluster } = this;
+    if (this.closing) return 0;
+    const inStream = error instanceof ServerError && !error.status;
+    const denied = codeOf(error) === "denied";
+    if (denied && inStream && cluster.settings.user && !outage.retried) {
+      outage.retried = true;
+      return backoff(1); // the password may have changed, which Cluster.send handles
+    }
+    outage.causes.set(endpoint.name, `${endpoint.name}: ${messageOf(error)}`);
+    const wait = retryAfterOf(error) + backoff(++outage.failures);
+    const causes = [...outage.causes.values()].join("; ");
+    const unavailable = new ConfmanError("unavailable", `no server is available: ${causes}`);
+    if (denied) {
+      const failure = wrap(`${endpoint.name} denied access`, error);
+      this.settle(failure);
+      this.reportOnce(messageOf(error), failure);
+    } else if (!this.started) {
+      // The start fails when every endpoint has been tried and the time is over.
+      const left = deadline - performance.now();
+      if (outage.failures < cluster.endpoints.length) return 0;
+      if (left > retryAfterOf(error)) return Math.min(wait, left);
+      outage.reported = "unavailable";
+      this.settle(await this.subscriber.fallback(unavailable).catch((failure) => failure));
+    } else if (inStream) {
+      this.reportOnce(codeOf(error), wrap(`${endpoint.name} ended the subscription`, error));
+    } else if (outage.failures > cluster.endpoints.length) { // the first ended a good connection
+      this.reportOnce("unavailable", unavailable);
+    }
+    return wait;
+  }
+
+  /** @param {string} topic @param {ConfmanError} error */
+  reportOnce(topic, error) {
+    if (this.outage.reported !== topic && !this.closing) this.subscriber.report(error);
+    this.outage.reported = topic;
+  }
+
+  /** Subscribes at one member. Throws why the connection ended, or returns the delay that a
+   * member asks for when it shuts down.
+   * @param {Endpoint} endpoint @returns {Promise<number>} */
+  async connect(endpoint) {
+    const connection = (this.connection = new AbortController());
+    const limits = { now: this.cluster.settings.timeoutMs, subscribed: 60000 };
+    const expire = () => connection.abort(new Error(`no response for ${limits.now} ms`));
+    let watchdog = setTimeout(expire, limits.now);
+    try {
+      const parser = new EventParser();
+      for await (const chunk of await this.subscribe(endpoint, connection.signal)) {
+        clearTimeout(watchdog); // a slow listener is not silence
+        for (const data of parser.push(chunk)) {
+          if (this.closing) break; // leave needs the open connection
+          const message = parseJson(data);
+          if (message.type === "goodbye" && this.started) return Number(message.reconnect_ms) || 0;
+          await this.receive(endpoint, message, limits);
+        }
+        watchdog = setTimeout(expire, limits.now);
+      }
+      throw new Error("the connection was closed");
+    } catch (error) {
+      throw connection.signal.reason ?? error;
+    } finally {
+      this.mailbox = undefined;
+      clearTimeout(watchdog);
+      connection.abort();
+    }
+  }
+
+  /** @param {Endpoint} endpoint @param {AbortSignal} signal */
+  async subscribe(endpoint, signal) {
+    const query = new URLSearchParams(this.subscriber.query()).toString().replace(/\+/g, "%20");
+    const request = { method: "GET", path: `/v1/subscribe?${query}`, identity: this.identity };
+    const response = await this.cluster.send(endpoint, request, signal);
+    if (response.statusCode === 200) return response.setEncoding("utf8");
+    const reply = await readReply(response);
+    if (reply.body.includes("unknown query parameter")) throw new Error(TOO_OLD);
+    decode(reply);
+    throw new Error(`unexpected status ${reply.status}`);
+  }
+
+  /** @param {Endpoint} endpoint @param {any} message
+   * @param {{now: number, subscribed: number}} limits how long the connection may be silent */
+  async receive(endpoint, message, limits) {
+    const { subscriber } = this;
+    if (message.type === "welcome") {
+      if (subscriber.kind === "view" && !message.resolve) throw new Error(TOO_OLD);
+      if (message.ping_ms > 0) limits.subscribed = Math.min(2 * message.ping_ms, 2 ** 31 - 1);
+      this.mailbox = { endpoint, path: `/v1/subscribe/${encodeURIComponent(message.stream)}` };
+    } else if (message.type === "denied") {
+      throw new ServerError(0, "denied", message.detail);
+    } else if (message.type === "error") {
+      const error = new ServerError(0, message.code, message.detail);
+      if ("id" in message) throw error;
+      subscriber.report(error); // the subscription continues
+    } else if (message.type === subscriber.kind) {
+      const isFirst = !this.started;
+      await subscriber.handle(message);
+      // Lets the application add its listeners before the next message is handled.
+      if (isFirst) await new Promise(setImmediate);
+      limits.now = limits.subscribed;
+      this.outage = newOutage();
+    }
+  }
+}
+
+/** The state of the failures since the last message that was handled. */
+function newOutage() {
+  return { failures: 0, causes: new Map(), reported: "", retried: false };
+}
+
+module.exports = { Stream, EventParser };

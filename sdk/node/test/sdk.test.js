@@ -1,0 +1,194 @@
+// Tests of the pure parts, and of cases that need a scripted server. tests/sdk has the scenarios
+// against a real cluster.
+"use strict";
+const assert = require("node:assert/strict");
+const { EventEmitter, on, once } = require("node:events");
+const fs = require("node:fs");
+const http = require("node:http");
+const { tmpdir } = require("node:os");
+const { text } = require("node:stream/consumers");
+const { test } = require("node:test");
+const { inspect } = require("node:util");
+const { z } = require("zod");
+const { createClient } = require("..");
+const { readCache, writeCache } = require("../lib/cache");
+const { backoff } = require("../lib/cluster");
+const { resolveOptions } = require("../lib/options");
+const { EventParser } = require("../lib/stream");
+const { nest, parseJson, redact, stringifyJson } = require("../lib/values");
+
+for (const name of Object.keys(process.env)) if (/^CONFMAN_/.test(name)) delete process.env[name];
+
+const basic = (login) => `Basic ${Buffer.from(login).toString("base64")}`;
+const items = (values) => Object.entries(values).map(([key, value]) => ({ key, value }));
+const view = (revision, values) =>
+  ({ type: "view", id: 0, revision, full: revision === 1, configs: items(values) });
+
+function folder(t) {
+  const path = fs.mkdtempSync(`${tmpdir()}/confman-`);
+  t.after(() => fs.rmSync(path, { recursive: true }));
+  return path;
+}
+
+/** Starts a server that sends each subscriber `first`, and returns it with a client for it. */
+async function scripted(t, first, { welcome = {}, options = {}, intercept = () => false } = {}) {
+  const posts = new EventEmitter();
+  const received = on(posts, "post");
+  const script = { subscriptions: [], nextPost: async () => (await received.next()).value[0] };
+  const server = http.createServer(async (request, response) => {
+    if (intercept(request, response)) return;
+    if (request.method === "POST") {
+      posts.emit("post", JSON.parse(await text(request)));
+      response.writeHead(204).end();
+      return;
+    }
+    script.send = (message) => response.write(`data: ${JSON.stringify(message)}\n\n`);
+    script.subscriptions.push(request);
+    script.send({ type: "welcome", stream: "s", resolve: true, ping_ms: 30000, ...welcome });
+    script.send({ type: "of a later release" });
+    script.send(first);
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const endpoints = [`127.0.0.1:${server.address().port}`];
+  script.client = createClient({ endpoints, timeoutMs: 60000, ...options });
+  t.after(async () => {
+    await script.client.close();
+    server.close();
+  });
+  return script;
+}
+
+test("keys are nested, and a longer key wins", () => {
+  const values = { "app/db/host": "b", "app/db": { host: "a", port: 1 }, "app/x/y": null };
+  assert.deepEqual(nest(items(values), "app/"), { db: { host: "b", port: 1 }, x: { y: null } });
+  assert.equal(values["app/db"].host, "a");
+  assert.throws(() => nest(items({ "app/db": 1, "app/db/a": 2 }), "app/"), /app\/db .*app\/db\/a/);
+  assert.throws(() => nest([{ key: "app/a", unresolved: "" }], "app/"), /app\/a/);
+  assert.deepEqual(nest([{ key: "b", type: "bytes", value: "AP8=" }], "").b, Buffer.of(0, 255));
+});
+
+test("a key cannot reach a prototype", () => {
+  const tree = nest(items({ "__proto__/x": 1, "constructor/prototype/x": 1 }), "");
+  assert.deepEqual([{}.x, tree.x], [undefined, undefined]);
+  assert.deepEqual(Object.keys(tree), ["__proto__", "constructor"]);
+});
+
+test("large integers are not rounded", () => {
+  const json = '[-9007199254740993,9007199254740991,"\\"9007199254740993",0.1234567890123456]';
+  assert.deepEqual(parseJson(json),
+    [-9007199254740993n, 9007199254740991, '"9007199254740993', 0.1234567890123456]);
+  assert.equal(stringifyJson(parseJson(json)), json);
+});
+
+test("secrets are removed from messages, also in part", () => {
+  const secrets = [{ key: "app/url", secret: true, value: { u: "pg://u:hunter2@h", n: 'a"b' } }];
+  assert.equal(redact('url pg://u:hunter2@h has hunter2 and "a\\"b"', secrets),
+    'url [secret] has [secret] and "[secret]"');
+});
+
+test("events may be cut anywhere", () => {
+  const parser = new EventParser();
+  const stream = ': ping\n\nevent: a\r\ndata: {"a":\r\ndata:1}\r\n\r\ndata: 2\n\ndata: 3\n';
+  assert.deepEqual([...stream].flatMap((c) => parser.push(c)).map(parseJson), [{ a: 1 }, 2]);
+});
+
+test("the backoff has limits", () => {
+  assert.ok(backoff(1) <= 100 && backoff(5000) <= 5000);
+});
+
+test("options override variables, and invalid ones are refused", () => {
+  const env = { CONFMAN_TOKEN: "t", CONFMAN_TIMEOUT: "30", CONFMAN_LABELS: "zone=a b, tier=x" };
+  const settings = resolveOptions({ user: "ann:p:w", labels: { tier: "y" } }, env);
+  assert.equal(settings.authorization(), basic("ann:p:w"));
+  assert.equal(settings.timeoutMs, 30000);
+  assert.match(settings.labels, /; zone=a%20b; tier=y$/);
+  const invalid = { ENDPOINT: "http://u:hunter2@h", TIMEOUT: "soon", LABELS: "a", USER: "ann",
+    TOKEN: "hunter2\nx", INSECURE_SKIP_TLS_VERIFY: "maybe", CACERT: __filename };
+  for (const [name, value] of Object.entries(invalid)) {
+    assert.throws(() => resolveOptions({}, { [`CONFMAN_${name}`]: value }).authorization(),
+      (error) => error.code === "options" && !error.message.includes("hunter2"), name);
+  }
+  assert.throws(() => createClient({ endpoint: "h:1" }), /unknown option endpoint/);
+  assert.doesNotMatch(inspect(createClient({ token: "hunter2" }), true, null), /hunter2/);
+});
+
+test("the cache file has no secrets, and belongs to one prefix and environment", async (t) => {
+  const cache = { path: `${folder(t)}/cache`, environment: "prod", prefix: "app/" };
+  const plain = { key: "app/n", value: 2n ** 60n };
+  await writeCache(cache, [plain, { key: "app/p", value: "hunter2", secret: true }], 7);
+  assert.doesNotMatch(fs.readFileSync(cache.path, "utf8"), /hunter2/);
+  assert.deepEqual(await readCache(cache), { items: [plain], secrets: ["app/p"], revision: 7 });
+  await assert.rejects(readCache({ ...cache, environment: "test" }), /environment "prod"/);
+  for (const damaged of ["", "null", '{"format":2,"configs":[]}']) {
+    fs.writeFileSync(cache.path, damaged);
+    await assert.rejects(readCache(cache), /damaged/);
+  }
+});
+
+test("a failing listener restores the snapshot; an unheard error is a warning", async (t) => {
+  const server = await scripted(t, view(1, { "app/n": 1 }));
+  const config = await server.client.load("app");
+  const seen = [];
+  config.on("change", ({ n }) => seen.push(n));
+  config.once("change", () => Promise.reject(new Error("\0\u{1f600}".repeat(3000))));
+  const warning = once(process, "warning");
+  server.send(view(2, { "app/n": 2 }));
+  assert.deepEqual(await server.nextPost(), { type: "ack", revision: 1 });
+  const ack = await server.nextPost();
+  assert.ok(ack.error.includes("listener") && Buffer.byteLength(JSON.stringify(ack)) < 4096);
+  assert.deepEqual([config.current, seen], [{ n: 1 }, [2, 1]]);
+  assert.equal((await warning)[0].code, "refused");
+  server.send(view(3, {}));
+  assert.deepEqual(await server.nextPost(), { type: "ack", revision: 3 });
+  assert.deepEqual(config.current, { n: 2 });
+  await config.close();
+  assert.deepEqual(await server.nextPost(), { type: "leave" });
+});
+
+test("a zod error names the key, and the cache file replaces a refused first view", async (t) => {
+  const { client } = await scripted(t, view(1, { "app/db/port": "x" }));
+  const { parse } = z.object({ db: z.object({ port: z.number() }) });
+  await assert.rejects(client.load("app/", parse), /db\/port: Expected number/);
+  const cache = { path: `${folder(t)}/cache`, environment: "default", prefix: "app/" };
+  await writeCache(cache, items({ "app/db/port": 5 }), 1);
+  const config = await client.load("app/", parse, { cacheFile: cache.path });
+  assert.match((await once(config, "error"))[0].message, /started from cache file/);
+  assert.equal(config.current.db.port, 5);
+  await assert.rejects(client.load("b/", undefined, { cacheFile: cache.path }), /in use/);
+});
+
+test("two loads are two instances, and an unwritable cache refuses nothing", async (t) => {
+  const server = await scripted(t, view(1, {}), { options: { instance: "i" } });
+  await server.client.load("a/");
+  const failure = once(server.client, "error");
+  await server.client.load("b/", undefined, { cacheFile: `${folder(t)}/missing/cache` });
+  assert.equal((await failure)[0].code, "cache");
+  const instances = server.subscriptions.map((r) => r.headers["x-confman-client"].split("; ")[1]);
+  assert.deepEqual(instances, ["instance=i", "instance=i%232"]);
+  assert.deepEqual([await server.nextPost(), await server.nextPost()],
+    [{ type: "ack", revision: 1 }, { type: "ack", revision: 1 }]);
+});
+
+test("a silent connection is replaced", async (t) => {
+  const server = await scripted(t, view(1, {}), { welcome: { ping_ms: 5 } });
+  await server.client.load("app/");
+  await server.nextPost();
+  await server.nextPost();
+  assert.match(server.subscriptions[1].url, /runs=1$/);
+});
+
+test("a refused password is read again", async (t) => {
+  const options = { user: "ann", passwordFile: `${folder(t)}/password` };
+  fs.writeFileSync(options.passwordFile, "old");
+  const intercept = ({ headers }, response) =>
+    response.writeHead(headers.authorization === basic("ann:new") ? 200 : 401).end();
+  const { client } = await scripted(t, {}, { intercept, options });
+  assert.equal((await client.request("GET", "/a")).status, 401);
+  fs.writeFileSync(options.passwordFile, "new\n");
+  assert.equal((await client.request("GET", "/a")).status, 200);
+});
+
+test("closing ends a start that is still waiting", async (t) => {
+  const { client } = await scripted(t, {}, { intercept: () => true });
+  await Promise.all([assert.rejects(client.load("app/"), { code: "closed" }), client.close()]);
+});

@@ -1,0 +1,19 @@
+// Checks the declarations as an application sees them. This file is compiled, not run.
+import { ConfmanError, createClient } from "confman-sdk";
+import { z } from "zod";
+
+const client = createClient({ endpoints: ["127.0.0.1:2379"] });
+const config = await client.load("app/", z.object({ timeout: z.number() }).parse);
+config.on("change", (next, previous): number => next.timeout - previous.timeout);
+config.on("error", (error): string => error.code);
+// @ts-expect-error: the schema has no such field
+config.current.retries;
+// @ts-expect-error: a snapshot is read-only
+config.current.timeout = 1;
+// @ts-expect-error: there is no such event
+config.on("changed", () => {});
+// @ts-expect-error: an unvalidated value may have any type
+export const raw: number = (await client.load("app/")).current.timeout;
+export const address: string = (await client.service("web")).pick().address;
+export const implemented: typeof import("../index.js") = await import("../lib/index.js");
+export const error: Error = new ConfmanError("closed", "");

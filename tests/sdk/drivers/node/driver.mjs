@@ -1,0 +1,97 @@
+// The Node driver of the SDK scenario suite: it reads commands from stdin and prints JSON events.
+import { createInterface } from "node:readline";
+import { createClient } from "confman-sdk";
+
+const prefix = process.env.DRIVER_PREFIX ?? "app/";
+const clients = [];
+
+const emit = (event, fields) => console.log(JSON.stringify({ event, ...fields }));
+const emitError = (error) => emit("error", { message: error.message });
+
+function validate({ timeout, name = "", db: { url = "", password = "" } = {} }) {
+  if (timeout === undefined) throw new Error("timeout is missing");
+  if (!/^\d+$/.test(timeout) || !Number.isSafeInteger(Number(timeout)) || Number(timeout) < 1) {
+    throw new Error(`timeout must be a positive integer, not ${timeout}`);
+  }
+  for (const [field, value] of Object.entries({ name, url, password })) {
+    if (typeof value !== "string") throw new Error(`${field} must be a string`);
+  }
+  return { timeout: Number(timeout), name, url, password };
+}
+
+function open(options) {
+  const client = createClient(options).on("error", emitError);
+  clients.push(client);
+  return client.load(prefix, validate);
+}
+
+// Opens clients, and reports each timeout that all of them have received.
+async function openClients(count) {
+  const times = new Map();
+  const onChange = ({ timeout }, previous) => {
+    const now = Math.round((performance.timeOrigin + performance.now()) * 1000);
+    if (timeout === previous.timeout) return;
+    if (!times.has(timeout)) times.set(timeout, []);
+    if (times.get(timeout).push(now) < count) return;
+    emit("all", { timeout, at_us: times.get(timeout) });
+    times.delete(timeout);
+  };
+  delete process.env.CONFMAN_INSTANCE;
+  for (let i = 0; i < count; i++) (await open({ cacheFile: "" })).on("change", onChange);
+  emit("opened");
+}
+
+function bench(config) {
+  const [reads, start] = [1e7, performance.now()];
+  let sum = 0;
+  for (let i = 0; i < reads; i++) sum += config.current.timeout;
+  const ns = ((performance.now() - start) * 1e6) / reads;
+  if (sum !== reads * config.current.timeout) throw new Error("the snapshot changed during a read");
+  emit("bench", { ns });
+}
+
+async function watch(client, name) {
+  const show = (list) => emit("instances", { addresses: list.map((i) => i.address).sort() });
+  show((await client.service(name)).on("change", show).instances);
+}
+
+async function serve(client, config) {
+  const commands = {
+    get: () => emit("current", config.current),
+    bench: () => bench(config),
+    clients: (count) => openClients(Number(count)),
+    watch: (name) => watch(client, name),
+    pick: async (name) => emit("picked", { address: (await client.service(name)).pick().address }),
+    async register(service, host, port, ttl) {
+      await client.register(service, host, Number(port), { ttlSeconds: Number(ttl) });
+      emit("registered");
+    },
+  };
+  emit("config", config.current);
+  config.on("change", (current, previous) => {
+    if (JSON.stringify(current) !== JSON.stringify(previous)) emit("config", current);
+  });
+  for await (const line of createInterface({ input: process.stdin })) {
+    const [command, ...words] = line.trim().split(/\s+/);
+    try {
+      await commands[command](...words);
+    } catch (error) {
+      emitError(error);
+    }
+  }
+  await Promise.all(clients.map((each) => each.close().catch(emitError)));
+}
+
+async function main() {
+  let config;
+  try {
+    config = await open();
+  } catch (error) {
+    emit("fatal", { message: error.message });
+    process.exitCode = 1;
+    return;
+  }
+  await serve(clients[0], config);
+}
+
+await main();
