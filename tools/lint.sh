@@ -54,7 +54,7 @@ check() {
 files c '^src/.*\.c$'
 files python '\.py$'
 scripts python python3
-grep -vE '^tests/' "$work/python" >"$work/types"
+grep -vE '^(tests|sdk)/' "$work/python" >"$work/types" # sdk/python/check.sh is stricter
 files shell '\.sh$'
 scripts shell '(sh|bash)$'
 files script '^(web|tests)/.*\.js$'

@@ -1,0 +1,13 @@
+import signal
+
+import confman
+from pydantic import BaseModel
+
+
+class Settings(BaseModel):
+    timeout: int
+
+
+with confman.Client() as client:
+    client.config("app/", Settings, on_change=lambda s: print("timeout", s.timeout, flush=True))
+    signal.pause()

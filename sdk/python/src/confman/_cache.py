@@ -1,0 +1,58 @@
+"""The file with the last known good configs. It lists secrets without their values."""
+import contextlib
+import json
+import os
+import tempfile
+from collections.abc import Mapping
+
+from ._binding import Item
+from ._errors import CacheError
+from ._options import Path
+
+_FORMAT = 1
+
+
+class CacheFile:
+    def __init__(self, path: Path, environment: str, prefix: str) -> None:
+        self.path = os.path.abspath(path)
+        self._prefix = prefix
+        self._head = {"format": _FORMAT, "environment": environment, "prefix": prefix}
+
+    def write(self, revision: int, items: Mapping[str, Item]) -> None:
+        configs = [{"key": key, "secret": True} if item.get("secret") else item
+                   for key, item in sorted(items.items())]
+        folder, name = os.path.split(self.path)
+        temporary = None
+        try:
+            descriptor, temporary = tempfile.mkstemp(prefix=name + ".", dir=folder)  # mode 0600
+            with open(descriptor, "w", encoding="ascii") as file:
+                json.dump({**self._head, "revision": revision, "configs": configs}, file)
+                file.flush()
+                os.fsync(descriptor)
+            os.replace(temporary, self.path)
+        except OSError as e:
+            if temporary:
+                with contextlib.suppress(OSError):
+                    os.unlink(temporary)
+            raise CacheError(f"cannot write the cache file {self.path}: {e.strerror}") from None
+
+    def read(self) -> tuple[int, dict[str, Item], list[str]] | None:
+        """The revision, the configs and the keys of the secrets; None if there is no file."""
+        try:
+            with open(self.path, "rb") as file:
+                content = json.load(file)
+            if any(content[name] != value for name, value in self._head.items()):
+                raise CacheError(f"the cache file {self.path} is of another environment, prefix or "
+                                 "format; give each its own file")
+            items = {item["key"]: item for item in content["configs"] if not item.get("secret")}
+            secrets = [str(item["key"]) for item in content["configs"] if item.get("secret")]
+            if all(key.startswith(self._prefix) and "value" in item for key, item in items.items()):
+                return int(content["revision"]), items, secrets
+        except FileNotFoundError:
+            return None
+        except OSError as e:
+            raise CacheError(f"cannot read the cache file {self.path}: {e.strerror}") from None
+        except (ValueError, LookupError, TypeError, AttributeError):
+            pass
+        raise CacheError(f"the cache file {self.path} is damaged; it is replaced when a server "
+                         "sends valid configs")

@@ -1,0 +1,231 @@
+"""The clients for threads and for asyncio."""
+import asyncio
+import inspect
+import itertools
+import os
+import secrets
+import socket
+import sys
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from typing import TypeVar
+
+from . import _options
+from ._binding import Schema, make_binder, normalize_prefix
+from ._cache import CacheFile
+from ._config import Config
+from ._errors import ConfmanError
+from ._options import Path, variable
+from ._services import Instance, Registration, Service
+from ._subscription import ErrorListener, Subscription
+from ._transport import Credentials, Transport
+
+T = TypeVar("T")
+Part = TypeVar("Part", bound=Subscription | Registration)
+
+_client_numbers = itertools.count(1)
+
+
+class BaseClient:
+    def __init__(self, endpoints: str | Sequence[str] | None = None, *,
+                 environment: str | None = None, token: str | Callable[[], str] | None = None,
+                 user: str | None = None, password: str | None = None,
+                 password_file: Path | None = None, cacert: Path | None = None,
+                 cert: Path | None = None, key: Path | None = None,
+                 insecure_skip_tls_verify: bool | None = None, timeout: float | None = None,
+                 name: str | None = None, instance: str | None = None,
+                 labels: Mapping[str, str] | None = None) -> None:
+        """Does not connect yet. Each option defaults to the CONFMAN_ variable of its name, but
+        `endpoints` to CONFMAN_ENDPOINT and `name` to CONFMAN_CLIENT.
+
+        `token` can be a function that returns the current one. `timeout`, in seconds, limits the
+        first load and each request. `name`, `instance` and `labels` identify this client in
+        deliveries and rollouts.
+        """
+        cacert, cert, key = (cacert or variable("CACERT"), cert or variable("CERT"),
+                             key or variable("KEY"))
+        if (insecure := insecure_skip_tls_verify) is None:
+            insecure = _options.boolean_variable("INSECURE_SKIP_TLS_VERIFY")
+        if timeout is None:
+            timeout = _options.parse_seconds(variable("TIMEOUT") or "5s")
+        if timeout <= 0:
+            raise ValueError("the timeout must be greater than 0")
+        parsed = _options.parse_endpoints(endpoints or variable("ENDPOINT") or "127.0.0.1:2379",
+                                          bool(cacert or cert or key or insecure))
+        tls = any(endpoint.tls for endpoint in parsed)
+        credentials = Credentials(token or (None if user else variable("TOKEN")),
+                                  user or variable("USER"), password,
+                                  password_file or variable("PASSWORD_FILE"))
+        self._transport = Transport(
+            parsed, _options.tls_context(cacert, cert, key, insecure) if tls else None,
+            credentials, timeout)
+        self.environment = environment or variable("ENVIRONMENT") or "default"
+        self._name = name or variable("CLIENT") or os.path.basename(sys.argv[0]) or "python"
+        self._instance = (instance or variable("INSTANCE")
+                          or f"{socket.gethostname()}-{os.getpid()}-{next(_client_numbers)}")
+        self._labels = {"boot_id": secrets.token_hex(4),
+                        **_options.parse_labels(variable("LABELS") or ""), **(labels or {})}
+        self._identity = _options.client_header(self._name, self._instance, self._labels)
+        self._lock = threading.Lock()
+        self._parts: list[Subscription | Registration] = []
+        self._closed = False
+
+    def _config(self, prefix: str, schema: Schema[T], cache_file: Path | None,
+                on_change: Callable[[T], object] | None,
+                on_error: ErrorListener | None) -> Config[T]:
+        prefix = normalize_prefix(prefix)
+        bind = make_binder(prefix, schema)
+        path = variable("CACHE_FILE") if cache_file is None else cache_file
+        cache = CacheFile(path, self.environment, prefix) if path else None
+        with self._lock:
+            others = [p for p in self._parts if isinstance(p, Config) and not p._closed.is_set()]
+            if cache and any(o._cache and o._cache.path == cache.path for o in others):
+                raise ValueError(f"another config uses the cache file {cache.path}; "
+                                 'pass another cache_file, or "" for none')
+            # The server tracks one connection for an instance, so each further one gets a number.
+            used = {other._headers["X-Confman-Client"] for other in others}
+            numbered = (_options.client_header(self._name, f"{self._instance}.{n}", self._labels)
+                        for n in itertools.count(2))
+            identity = next(i for i in itertools.chain([self._identity], numbered) if i not in used)
+            config = self._add(Config(self._transport, identity, self.environment, prefix, bind,
+                                      cache, on_change, on_error))
+        config._start()
+        return config
+
+    def _service(self, name: str, namespace: str,
+                 on_change: Callable[[tuple[Instance, ...]], object] | None,
+                 on_error: ErrorListener | None) -> Service:
+        if not name:
+            raise ValueError("the name of the service is empty")
+        with self._lock:
+            service = self._add(Service(self._transport, name, namespace, on_change, on_error))
+        service._start()
+        return service
+
+    def _register(self, service: str, host: str, port: int, ttl: int, namespace: str,
+                  zone: str | None, tags: Sequence[str], metadata: Mapping[str, str] | None,
+                  on_error: ErrorListener | None) -> Registration:
+        if ttl < 1:
+            raise ValueError("the TTL must be at least 1 second")
+        instance = {"service": service, "host": host, "port": port, "ttl_s": ttl, "ns": namespace,
+                    "zone": zone or self._labels.get("zone", ""), "tags": list(tags),
+                    "metadata": dict(metadata or {})}
+        with self._lock:
+            registration = self._add(Registration(self._transport, self._identity, instance,
+                                                  on_error))
+        registration._start()
+        return registration
+
+    def _add(self, part: Part) -> Part:
+        if self._closed:
+            raise ConfmanError("the client is closed")
+        self._parts = [p for p in self._parts if not p._closed.is_set()] + [part]
+        return part
+
+    def _close(self, exception: BaseException | None) -> None:
+        # A failure is not announced as a shutdown, because a rollout may have caused it.
+        failed = exception.code if isinstance(exception, SystemExit) else (
+            isinstance(exception, Exception))
+        with self._lock:
+            parts, self._parts, self._closed = self._parts, [], True
+        # A rollout must learn of the shutdown before it sees the registration disappear.
+        for subscription in (p for p in parts if isinstance(p, Subscription)):
+            subscription._close(orderly=not failed)
+        for registration in (p for p in parts if isinstance(p, Registration)):
+            registration.close()
+        self._transport.close()
+
+
+class Client(BaseClient):
+    """A client that any thread may use. Listeners run on its threads, one call at a time for each
+    config or service. Without `on_error`, errors go to the logger "confman".
+
+    Its threads do not survive fork(), so create it in the process that uses it.
+    """
+
+    def config(self, prefix: str, schema: Schema[T], *,
+               on_change: Callable[[T], object] | None = None,
+               on_error: ErrorListener | None = None, cache_file: Path | None = None) -> Config[T]:
+        """Loads the configs below `prefix`, and follows their changes.
+
+        `schema` is a class that pydantic can validate, such as a model or a dataclass, a settings
+        class with a ConfmanSource, `dict`, or a function that takes the nested dictionary.
+        `on_change` gets the first value and each later one. If it or `schema` raises an exception,
+        the old value stays, and the server is told, which rolls a rollout back.
+        `cache_file` defaults to CONFMAN_CACHE_FILE; "" turns it off.
+
+        Raises ConfigError, AuthError, UnavailableError or CacheError if there is no first value.
+        """
+        return self._config(prefix, schema, cache_file, on_change, on_error)
+
+    def service(self, name: str, *, namespace: str = "default",
+                on_change: Callable[[tuple[Instance, ...]], object] | None = None,
+                on_error: ErrorListener | None = None) -> Service:
+        """Loads the healthy instances of a service, and follows their changes."""
+        return self._service(name, namespace, on_change, on_error)
+
+    def register(self, service: str, host: str, port: int, *, ttl: int = 30,
+                 namespace: str = "default", zone: str | None = None, tags: Sequence[str] = (),
+                 metadata: Mapping[str, str] | None = None,
+                 on_error: ErrorListener | None = None) -> Registration:
+        """Registers an instance until it or the client is closed. `ttl` is in seconds, and `zone`
+        defaults to the label of that name."""
+        return self._register(service, host, port, ttl, namespace, zone, tags, metadata, on_error)
+
+    def close(self) -> None:
+        """Announces an orderly shutdown, ends all subscriptions, and deregisters. A `with` block
+        that ends with an error announces nothing, so that a rollout sees the failure."""
+        self._close(None)
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, kind: object, exception: BaseException | None, traceback: object) -> None:
+        self._close(exception)
+
+
+def _on_loop(listener: Callable[[T], object] | None) -> Callable[[T], object] | None:
+    """Makes a client's thread run the listener on the current event loop, and wait for it."""
+    if listener is None:
+        return None
+    loop, function = asyncio.get_running_loop(), listener
+
+    async def call(value: T) -> None:
+        if inspect.isawaitable(result := function(value)):
+            await result
+    return lambda value: asyncio.run_coroutine_threadsafe(call(value), loop).result()
+
+
+class AsyncClient(BaseClient):
+    """Like `Client`, for asyncio. Listeners run on the event loop, and may be coroutine functions:
+    a change is acknowledged when its listener has finished."""
+
+    async def config(self, prefix: str, schema: Schema[T], *,
+                     on_change: Callable[[T], object] | None = None,
+                     on_error: ErrorListener | None = None,
+                     cache_file: Path | None = None) -> Config[T]:
+        listeners = _on_loop(on_change), _on_loop(on_error)
+        return await asyncio.to_thread(lambda: self._config(prefix, schema, cache_file, *listeners))
+
+    async def service(self, name: str, *, namespace: str = "default",
+                      on_change: Callable[[tuple[Instance, ...]], object] | None = None,
+                      on_error: ErrorListener | None = None) -> Service:
+        return await asyncio.to_thread(self._service, name, namespace, _on_loop(on_change),
+                                       _on_loop(on_error))
+
+    async def register(self, service: str, host: str, port: int, *, ttl: int = 30,
+                       namespace: str = "default", zone: str | None = None,
+                       tags: Sequence[str] = (), metadata: Mapping[str, str] | None = None,
+                       on_error: ErrorListener | None = None) -> Registration:
+        return await asyncio.to_thread(self._register, service, host, port, ttl, namespace, zone,
+                                       tags, metadata, _on_loop(on_error))
+
+    async def close(self) -> None:
+        await asyncio.to_thread(self._close, None)
+
+    async def __aenter__(self) -> "AsyncClient":
+        return self
+
+    async def __aexit__(self, kind: object, exception: BaseException | None,
+                        traceback: object) -> None:
+        await asyncio.to_thread(self._close, exception)

@@ -1,0 +1,126 @@
+"""The configs below a prefix, as a typed value that follows their changes."""
+import json
+import time
+from collections.abc import Callable, Mapping
+from typing import Generic, TypeVar
+
+from ._binding import Document, Item, describe, nest
+from ._cache import CacheFile
+from ._errors import CacheError, ConfigError, ConfmanError
+from ._subscription import ErrorListener, Message, Subscription, report
+from ._transport import Response, Transport
+
+T = TypeVar("T")
+
+_ACK_ERROR_CHARS_MAX = 300  # A message has at most 4,096 bytes, and JSON escapes take up to 12.
+_TOO_OLD = "the server is too old for this library: it cannot resolve a subscription; upgrade it"
+
+
+class Config(Subscription, Generic[T]):
+    """Made by `Client.config`."""
+
+    value: T
+    """The current snapshot. A change replaces it, so read it once to use several fields."""
+    revision: int
+    """The revision of `value`."""
+
+    def __init__(self, transport: Transport, identity: str, environment: str, prefix: str,
+                 bind: Callable[[Document], T], cache: CacheFile | None,
+                 on_change: Callable[[T], object] | None, on_error: ErrorListener | None) -> None:
+        super().__init__(transport, {"X-Confman-Client": identity}, on_error)
+        self.revision = 0
+        self._environment, self._prefix, self._bind, self._cache = environment, prefix, bind, cache
+        self._on_change = on_change
+        # Differences are relative to the server's state, even if the application has refused it.
+        self._served: dict[str, Item] = {}
+        self._running: str | None = None    # the values behind `value`, for comparison
+        self._refusal: ConfigError | None = None
+
+    def _query(self) -> dict[str, str]:
+        return {"prefix": self._prefix, "environment": self._environment, "resolve": "true",
+                "runs": str(self.revision)}
+
+    def _rejection(self, response: Response) -> ConfmanError:
+        if response.status == 400 and b"unknown query parameter" in response.body:
+            return ConfmanError(f"{response.endpoint}: {_TOO_OLD}")
+        return response.error()
+
+    def _handle(self, message: Message) -> None:
+        if message.get("type") == "welcome" and not message.get("resolve"):
+            raise ConfmanError(_TOO_OLD)
+        if message.get("type") != "view":
+            return
+        if message["full"]:
+            self._served = {}
+        for item in message["configs"]:
+            if item.get("deleted"):
+                self._served.pop(item["key"], None)
+            else:
+                self._served[item["key"]] = item
+        try:
+            self._send({"type": "ack", "revision": message["revision"],
+                        **self._accept(message["revision"])})
+        finally:
+            self._answered.set()
+
+    def _accept(self, revision: int) -> Message:
+        """Returns the further fields of the acknowledgement."""
+        with self._lock:
+            self._errors.clear()
+            self._refusal = self._apply(revision, self._served)
+            if self._refusal:
+                if self._loaded:
+                    report(self._on_error, self._refusal)
+                text = str(self._refusal)[:_ACK_ERROR_CHARS_MAX]
+                return {"error": "".join(c if c.isprintable() else " " for c in text)}
+            try:
+                if self._cache:
+                    self._cache.write(revision, self._served)
+            except CacheError as e:
+                report(self._on_error, e)
+            return {}
+
+    def _apply(self, revision: int, items: Mapping[str, Item]) -> ConfigError | None:
+        """Returns the error instead of raising it, so that it does not carry the application's
+        exception, which may quote a secret."""
+        values = json.dumps([(key, item.get("type"), item.get("value"), item.get("unresolved"))
+                             for key, item in sorted(items.items())])
+        if values != self._running:
+            try:
+                self._swap(self._bind(nest(self._prefix, items)))
+            except (Exception, SystemExit) as e:    # SystemExit would end only this thread.
+                return ConfigError(describe(e, self._prefix, items)
+                                   + f" (environment {self._environment}, revision {revision})")
+        self._running, self.revision, self._loaded = values, revision, True
+        return None
+
+    def _swap(self, new: T) -> None:
+        old = self.value if self._loaded else new
+        self.value = new
+        try:
+            if self._on_change:
+                self._on_change(new)
+        except BaseException:
+            self.value = old
+            raise
+
+    def _start_without_server(self, cause: ConfmanError) -> None:
+        cause = self._refusal or cause
+        try:
+            cached = self._cache.read() if self._cache else None
+        except CacheError as e:
+            raise (ConfigError if self._refusal else CacheError)(f"{cause}; {e}") from None
+        if not self._cache or not cached:
+            raise cause
+        revision, items, secrets = cached
+        if refusal := self._apply(revision, items):
+            note = f"; it does not keep the secrets in {', '.join(secrets)}" if secrets else ""
+            raise ConfigError(f"{cause}; the cache file {self._cache.path} cannot be used: "
+                              f"{refusal}{note}")
+        report(self._on_error, type(cause)(f"started from {self._cache.path}: {cause}"))
+
+    def _announce_shutdown(self) -> None:
+        """Keeps a rollout from counting this process as lost."""
+        deadline = time.monotonic() + self._transport.timeout
+        while self._send({"type": "leave"}).status == 202 and time.monotonic() < deadline:
+            time.sleep(0.1)

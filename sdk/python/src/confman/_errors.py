@@ -1,0 +1,21 @@
+"""The exceptions of this package. No message contains a secret or a token."""
+
+
+class ConfmanError(Exception):
+    """The base class. Raised as it is when a server rejects a request."""
+
+
+class UnavailableError(ConfmanError):
+    """No server answered, or a service has no instance to call."""
+
+
+class AuthError(ConfmanError):
+    """A server refused the credentials, or they lack a permission."""
+
+
+class ConfigError(ConfmanError):
+    """The configs are missing, invalid or unresolved, or a listener refused them."""
+
+
+class CacheError(ConfmanError):
+    """The cache file cannot be read or written."""

@@ -1,0 +1,154 @@
+"""HTTP requests to the configured endpoints. Redirects and proxies are never used."""
+import base64
+import http.client
+import json
+import random
+import re
+import ssl
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from ._errors import AuthError, ConfmanError, UnavailableError
+from ._options import Endpoint, Path
+
+NETWORK_ERRORS = (OSError, http.client.HTTPException)
+_BODY_BYTES_MAX = 16 << 20
+_IDLE_CONNECTIONS_MAX = 8   # for each endpoint
+
+
+class Response(NamedTuple):
+    endpoint: Endpoint
+    status: int
+    retry_after: str
+    body: bytes
+
+    @classmethod
+    def read(cls, endpoint: Endpoint, response: http.client.HTTPResponse) -> "Response":
+        return cls(endpoint, response.status, response.getheader("Retry-After", ""),
+                   response.read(_BODY_BYTES_MAX))
+
+    def error(self) -> ConfmanError:
+        try:
+            detail = str(json.loads(self.body)["detail"])
+        except (ValueError, LookupError, TypeError):
+            detail = "the response is not one of confman"
+        if self.status == 401:
+            return AuthError(f"{self.endpoint} refused the token or password (401): {detail}")
+        if self.status == 403:
+            return AuthError(f"{self.endpoint} denied these credentials access (403): {detail}")
+        kind = UnavailableError if self.status >= 500 or self.status == 429 else ConfmanError
+        return kind(f"{self.endpoint} answered {self.status}: {detail}")
+
+    def check(self) -> "Response":
+        if self.status >= 300:
+            raise self.error()
+        return self
+
+
+class Credentials:
+    """Reads the token or password for each request, so that either can be rotated."""
+
+    def __init__(self, token: str | Callable[[], str] | None, user: str | None,
+                 password: str | None, password_file: Path | None) -> None:
+        if user and ":" in user and password is None:   # NAME:PASSWORD, as on the command line
+            user, password = user.split(":", 1)
+        if user and not token and password is None and not password_file:
+            raise ValueError("a user needs password, password_file or CONFMAN_PASSWORD_FILE")
+        self._token, self._user = token, user
+        self._password, self._password_file = password, password_file
+
+    def headers(self) -> dict[str, str]:
+        if self._token:
+            token = (self._token() if callable(self._token) else self._token).strip()
+            # http.client would quote a malformed header in its exception.
+            if not re.fullmatch(r"[!-~]+", token):
+                raise AuthError("the token is empty, or has characters other than printable ASCII")
+            return {"Authorization": "Bearer " + token}
+        if self._user:
+            pair = self._user.encode() + b":" + self._read_password()
+            return {"Authorization": "Basic " + base64.b64encode(pair).decode()}
+        return {}
+
+    def _read_password(self) -> bytes:
+        if self._password is not None or not self._password_file:
+            return (self._password or "").encode()
+        try:
+            with open(self._password_file, "rb") as file:
+                return file.readline().rstrip(b"\r\n")
+        except OSError as e:
+            raise AuthError(f"cannot read the password file: {e}") from None
+
+
+class Transport:
+    """Safe for use by several threads."""
+
+    def __init__(self, endpoints: Sequence[Endpoint], context: ssl.SSLContext | None,
+                 credentials: Credentials, timeout: float) -> None:
+        self.endpoints = random.sample(endpoints, len(endpoints))
+        self.timeout = timeout
+        # One silent endpoint must not use up the time that is needed to try the others.
+        self._attempt_timeout = max(timeout / len(endpoints), min(timeout, 1))
+        self._context, self._credentials = context, credentials
+        self._lock = threading.Lock()
+        self._idle: dict[Endpoint, list[http.client.HTTPConnection]] = {e: [] for e in endpoints}
+        self._preferred = 0
+
+    def new_connection(self, endpoint: Endpoint) -> http.client.HTTPConnection:
+        if endpoint.tls:
+            return http.client.HTTPSConnection(endpoint.host, endpoint.port, context=self._context,
+                                               timeout=self._attempt_timeout)
+        return http.client.HTTPConnection(endpoint.host, endpoint.port, self._attempt_timeout)
+
+    def headers(self, more: Mapping[str, str] | None) -> dict[str, str]:
+        return {**(more or {}), **self._credentials.headers()}
+
+    def post_to(self, endpoint: Endpoint, path: str, body: Any,
+                headers: Mapping[str, str] | None = None) -> Response:
+        """Only for requests that are safe to repeat. `body` is bytes, or is encoded as JSON."""
+        data = body if isinstance(body, bytes) else json.dumps(body).encode()
+        headers = {"Content-Type": "application/json", **self.headers(headers)}
+        while True:
+            with self._lock:
+                reused = self._idle[endpoint].pop() if self._idle.get(endpoint) else None
+            connection = reused or self.new_connection(endpoint)
+            try:
+                connection.request("POST", path, data, headers)
+                response = Response.read(endpoint, connection.getresponse())
+            except NETWORK_ERRORS as e:
+                connection.close()
+                if reused and not isinstance(e, TimeoutError):
+                    continue    # The server has closed the idle connection.
+                raise UnavailableError(f"no answer from {endpoint}: {e}") from None
+            self._release(endpoint, connection)
+            return response
+
+    def post(self, path: str, body: Any, headers: Mapping[str, str] | None = None) -> Response:
+        """Tries each endpoint once, beginning with the one that answered last."""
+        errors = []
+        first, count = self._preferred, len(self.endpoints)
+        for index in ((first + i) % count for i in range(count)):
+            try:
+                response = self.post_to(self.endpoints[index], path, body, headers)
+            except UnavailableError as e:
+                errors.append(str(e))
+                continue
+            if response.status < 500:
+                self._preferred = index
+                return response
+            errors.append(str(response.error()))
+        raise UnavailableError("; ".join(errors))
+
+    def _release(self, endpoint: Endpoint, connection: http.client.HTTPConnection) -> None:
+        with self._lock:
+            if endpoint in self._idle and len(self._idle[endpoint]) < _IDLE_CONNECTIONS_MAX:
+                self._idle[endpoint].append(connection)
+                return
+        connection.close()
+
+    def close(self) -> None:
+        with self._lock:
+            idle, self._idle = self._idle, {}
+        for connections in idle.values():
+            for connection in connections:
+                connection.close()

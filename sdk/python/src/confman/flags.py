@@ -1,0 +1,53 @@
+"""Sets up OpenFeature's OFREP provider. Needs the extra `flags`."""
+import io
+from typing import Any
+
+import requests
+from openfeature import api
+from openfeature.client import OpenFeatureClient
+from openfeature.contrib.provider.ofrep import OFREPProvider
+from requests.adapters import BaseAdapter
+
+from ._client import AsyncClient, BaseClient, Client
+from ._errors import ConfmanError
+
+__all__ = ["setup"]
+
+
+def setup(client: Client | AsyncClient, domain: str | None = None) -> OpenFeatureClient:
+    """Makes the client's cluster the OpenFeature provider, of one domain or the default one.
+
+    Each evaluation is a blocking request. If no server answers, it returns the caller's default.
+    """
+    provider = OFREPProvider(str(client._transport.endpoints[0]))
+    provider.session.trust_env = False
+    provider.session.adapters.clear()
+    provider.session.mount("http", _Adapter(client))
+    api.set_provider_and_wait(provider, domain)
+    return api.get_client(domain)
+
+
+class _Adapter(BaseAdapter):
+    """Sends the provider's requests with the client's endpoints, TLS options and credentials."""
+
+    def __init__(self, client: BaseClient) -> None:
+        super().__init__()
+        self._client = client
+
+    def send(self, request: requests.PreparedRequest, *args: Any,
+             **options: Any) -> requests.Response:
+        try:
+            answer = self._client._transport.post(
+                request.path_url, request.body or {},
+                {"X-Confman-Environment": self._client.environment})
+        except ConfmanError as e:
+            raise requests.ConnectionError(str(e)) from None
+        response = requests.Response()
+        response.status_code, response.raw = answer.status, io.BytesIO(answer.body)
+        response.request, response.url = request, str(answer.endpoint) + request.path_url
+        if answer.retry_after:
+            response.headers["Retry-After"] = answer.retry_after
+        return response
+
+    def close(self) -> None:
+        """The connections belong to the client."""

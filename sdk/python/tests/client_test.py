@@ -1,0 +1,213 @@
+"""The client against a scripted server, for what the scenarios in tests/sdk cannot cause."""
+import asyncio
+import http.server
+import json
+import os
+import queue
+import socket
+import tempfile
+import threading
+import unittest
+from unittest import mock
+
+import confman
+import confman.flags
+from confman.settings import ConfmanSource
+from pydantic import Field
+from pydantic_settings import BaseSettings
+
+SECONDS = 60    # only ends a test that would hang
+WELCOME = {"type": "welcome", "stream": "s", "ping_ms": SECONDS * 1000, "resolve": True}
+
+
+def view(revision, full=True, secret=(), **values):
+    return {"type": "view", "revision": revision, "full": full, "configs": [
+        {"key": "app/" + k, "value": v, "secret": k in secret} for k, v in values.items()]}
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.server.requests.put((self.path, self.headers))
+        script = self.server.scripts.get(timeout=SECONDS)
+        self.send_response(script if isinstance(script, int) else 200)
+        self.send_header("Location", "/redirected")
+        self.end_headers()
+        if not isinstance(script, int):
+            for message in script:
+                self.wfile.write(b": ping\n\ndata: %s\n\n" % json.dumps(message).encode())
+            self.rfile.read()
+
+    def do_POST(self):
+        self.server.posts.put(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(b'{"value": true, "reason": "STATIC", "variant": "on"}')
+
+    def log_message(self, *unused):
+        pass
+
+
+class Case(unittest.TestCase):
+    def setUp(self):
+        self.server = self.enterContext(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler))
+        self.server.scripts, self.server.requests, self.server.posts = (
+            queue.Queue() for _ in range(3))
+        threading.Thread(target=self.server.serve_forever, args=(0.01,), daemon=True).start()
+        self.addCleanup(self.server.shutdown)
+        self.endpoint = f"127.0.0.1:{self.server.server_port}"
+        self.enterContext(mock.patch.dict(os.environ, clear=True, CONFMAN_ENDPOINT=self.endpoint,
+                                          CONFMAN_TIMEOUT=str(SECONDS)))
+        self.client = self.enterContext(confman.Client())
+        self.errors = queue.Queue()
+
+    def serve(self, *scripts):
+        """For each connection, an HTTP status or the messages to send."""
+        for script in scripts:
+            self.server.scripts.put(script)
+
+    def posts(self, count):
+        return [self.server.posts.get(timeout=SECONDS) for _ in range(count)]
+
+    def requests(self, count):
+        return [self.server.requests.get(timeout=SECONDS) for _ in range(count)]
+
+
+class ConfigTest(Case):
+    def test_listener_that_raises_restores_the_old_value(self):
+        def on_change(value):
+            if value["n"] == 2:
+                raise SystemExit("no\0" + "\U0001f600" * 5000)
+        self.serve([WELCOME, view(1, n=1), {"type": "new"}, view(2, False, n=2)])
+        config = self.client.config("app", dict, on_change=on_change, on_error=self.errors.put)
+        accepted, refused = self.posts(2)
+        self.assertEqual(accepted, {"type": "ack", "revision": 1})
+        self.assertRegex(refused["error"], "^SystemExit: no ")
+        self.assertLess(len(json.dumps(refused)), 4096)
+        self.assertEqual((config.value, config.revision), ({"n": 1}, 1))
+        self.assertIsInstance(self.errors.get_nowait(), confman.ConfigError)
+
+    def test_listener_runs_only_for_other_values(self):
+        seen = []
+        self.serve([WELCOME, view(1, n=1), view(2, n=1), view(3, False), view(4, n=True)])
+        self.client.config("app/", dict, on_change=seen.append)
+        self.assertEqual([ack["revision"] for ack in self.posts(4)], [1, 2, 3, 4])
+        self.assertEqual(repr(seen), "[{'n': 1}, {'n': True}]")
+
+    def test_reconnects_and_says_what_it_runs(self):
+        self.serve(307, [{**WELCOME, "resolve": False}], [WELCOME, {"type": "goodbye"}],
+                   [WELCOME, view(1, n=1), {"type": "error", "detail": "sealed"}],
+                   [{**WELCOME, "ping_ms": 10}], [WELCOME, view(2, m=2)])
+        with mock.patch("random.uniform", return_value=0):
+            config = self.client.config("app/", dict, on_error=self.errors.put)
+            self.posts(2)
+        self.assertEqual(config.value, {"m": 2})
+        self.assertEqual([path[-6:] for path, _ in self.requests(6)],
+                         ["runs=0"] * 4 + ["runs=1"] * 2)
+        self.assertRegex(str(self.errors.get_nowait()), "sealed")
+        self.assertRegex(str(self.errors.get_nowait()), "timed out")
+
+    def test_start_from_a_cache_that_lacks_a_required_secret(self):
+        path = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "cache")
+        self.serve([WELCOME, view(1, secret=["pin"], pin="1")], [WELCOME, view(2)])
+        self.client.config("app/", lambda d: d["pin"], cache_file=path).close()
+        with self.assertRaisesRegex(confman.ConfigError, "does not keep the secrets in app/pin"):
+            self.client.config("app/", lambda d: d["pin"], cache_file=path)
+
+    def test_cache_that_cannot_be_written_refuses_nothing(self):
+        self.serve([WELCOME, view(1, n=1)])
+        path = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "no", "cache")
+        self.client.config("app/", dict, cache_file=path, on_error=self.errors.put)
+        self.assertEqual(self.posts(1), [{"type": "ack", "revision": 1}])
+        self.assertIsInstance(self.errors.get_nowait(), confman.CacheError)
+        with self.assertRaisesRegex(ValueError, "another config uses the cache file"):
+            self.client.config("other/", dict, cache_file=path)
+
+    def test_each_config_has_its_own_instance(self):
+        self.serve([WELCOME, view(1)], [WELCOME, view(1)])
+        with confman.Client(name="my app", instance="i", labels={"zone": "a;b"}) as client:
+            client.config("app/", dict)
+            client.config("app/", dict)
+        for (_, headers), instance in zip(self.requests(2), ("i", "i.2")):
+            self.assertRegex(headers["X-Confman-Client"],
+                             f"^my%20app; host=.*; boot_id=.*; zone=a%3Bb; instance={instance}$")
+
+    def test_only_an_orderly_end_is_announced(self):
+        for exception, count in ((KeyboardInterrupt(), 2), (SystemExit(0), 2), (SystemExit(1), 1),
+                                 (OSError(), 1)):
+            self.serve([WELCOME, view(1)])
+            with self.assertRaises(type(exception)), confman.Client() as client:
+                client.config("app/", dict)
+                raise exception
+            self.assertEqual([post["type"] for post in self.posts(count)], ["ack", "leave"][:count])
+            self.assertTrue(self.server.posts.empty())
+
+    def test_malformed_token_is_not_quoted(self):
+        with confman.Client(token="hunter2\nx") as client:
+            with self.assertRaises(confman.AuthError) as caught:
+                client.config("app/", dict)
+        self.assertNotIn("hunter2", str(caught.exception))
+
+    def test_coroutine_listener_runs_on_the_loop_and_can_refuse(self):
+        async def on_change(value):
+            await asyncio.sleep(0)
+            if value["n"] == 2:
+                raise ValueError(threading.current_thread().name)
+
+        async def main():
+            errors = asyncio.Queue()
+            async with confman.AsyncClient() as client:
+                config = await client.config("app/", dict, on_change=on_change,
+                                             on_error=errors.put)
+                return await asyncio.wait_for(errors.get(), SECONDS), config.value
+        self.serve([WELCOME, view(1, n=1), view(2, n=2)])
+        error, value = asyncio.run(main())
+        self.assertEqual(value, {"n": 1})
+        self.assertIn("ValueError: MainThread", str(error))
+
+    def test_flags_skip_an_endpoint_that_is_down(self):
+        unused = self.enterContext(socket.socket())
+        unused.bind(("127.0.0.1", 0))
+        down = f"127.0.0.1:{unused.getsockname()[1]}"
+        for endpoints, wanted in (([down, self.endpoint], True), ([down], False)):
+            with mock.patch("random.sample", lambda given, count: given):
+                flags = confman.flags.setup(self.enterContext(confman.Client(endpoints)))
+            self.assertIs(flags.get_boolean_value("new-checkout", False), wanted)
+
+
+class Settings(BaseSettings):
+    timeout: int
+    name: str
+    pool: int = Field(1, alias="pool-size")
+
+    @classmethod
+    def settings_customise_sources(cls, settings_cls, init_settings, env_settings, **others):
+        return init_settings, env_settings, ConfmanSource(settings_cls, "app/")
+
+
+class SettingsTest(Case):
+    def test_loads_once_behind_other_sources(self):
+        self.serve([WELCOME, view(1, timeout=5, unknown=1, **{"pool-size": 3})])
+        os.environ["TIMEOUT"] = "6"
+        self.assertEqual(Settings(name="a").model_dump(), {"timeout": 6, "name": "a", "pool": 3})
+        self.assertEqual(self.posts(2), [{"type": "ack", "revision": 1}, {"type": "leave"}])
+
+    def test_invalid_configs_are_refused(self):
+        self.serve([WELCOME, view(1, secret=["timeout"], timeout="hunter2", name="a")])
+        with self.assertRaisesRegex(confman.ConfigError, r"^app/timeout: int_parsing \("):
+            Settings()
+        self.assertIn("error", self.posts(1)[0])
+
+    def test_follows_changes(self):
+        self.serve([WELCOME, view(1, timeout=5, name="a"), view(2, False, timeout=6)])
+        config = self.client.config("app/", Settings)
+        self.posts(2)
+        self.assertEqual((config.value.timeout, self.server.requests.qsize()), (6, 1))
+
+    def test_class_without_a_matching_source(self):
+        class Plain(BaseSettings):
+            timeout: int = 1
+        self.serve([WELCOME, view(1)], [WELCOME, view(1)])
+        with self.assertRaisesRegex(confman.ConfigError, "does not read a ConfmanSource"):
+            self.client.config("app/", Plain)
+        with self.assertRaisesRegex(confman.ConfigError, "use one prefix"):
+            self.client.config("other/", Settings)
