@@ -2,8 +2,11 @@
 import base64
 import unittest
 
+import pytest
+
 from lib.cluster import Cluster
 from lib.discovery import SECONDS, Request, b64
+from lib.hung_disk import hung_disk
 from lib.node import free_port, wait_until
 
 
@@ -47,6 +50,19 @@ class LogoutTest(AuthenticatedCluster):
         self.must("POST", "/v1/logout", None, token, self.follower.port)
         status, _ = Request(self.leader.port, "PUT", "/v1/config/a", {"value": 3}, token).result()
         self.assertEqual(status, 401)
+
+    @pytest.mark.check
+    def test_a_leader_with_a_slow_disk_refuses_a_token_that_a_follower_revoked(self):
+        token = self.login("app", "pw")
+        self.must("PUT", "/v1/config/a", {"value": 1}, token)
+        with hung_disk(self.leader):
+            self.must("POST", "/v1/logout", None, token, self.follower.port)
+            writes = [Request(self.leader.port, "PUT", "/v1/config/a", {"value": 2}, token),
+                      Request(self.leader.port, "POST", "/v3/kv/put", {"key": b64("b")}, token)]
+            self.must("GET", "/version")  # By now the leader has read the writes.
+        for write in writes:
+            self.assertIn(write.result()[0], (401, 503))  # 503 if it gave up its leadership
+        self.assertEqual(self.must("GET", "/v1/config/a")["value"], 1)
 
 
 class FrozenLeaderTest(AuthenticatedCluster):

@@ -27,8 +27,7 @@ bool read_barrier_has_passed(const struct node *n, uint64_t fence)
 
 bool read_barrier_is_unnecessary(const struct node *n)
 {
-    return replica_is_leader(n) && replica_is_established_leader(n) &&
-           n->machine.applied_index >= replica_commit_index(n);
+    return replica_is_leader(n) && replica_is_established_leader(n) && !replica_lag(n);
 }
 
 void read_barrier_send_read_index(struct node *n)

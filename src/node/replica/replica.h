@@ -106,8 +106,10 @@ uint64_t replica_leader_id(const struct node *n); /* 0 if no leader is known */
  * lease deadlines. */
 bool replica_is_established_leader(const struct node *n);
 const struct cluster *replica_cluster(const struct node *n);
-uint64_t replica_commit_index(const struct node *n); /* the Raft commit index */
-uint64_t replica_last_index(const struct node *n);   /* index of the newest log entry */
+/* The highest committed index that is on this member's disk. Other members, also the followers of
+ * this one, may have applied more: see replica_lag. */
+uint64_t replica_commit_index(const struct node *n);
+uint64_t replica_last_index(const struct node *n); /* index of the newest log entry */
 /* On the leader, gets the replication progress of another member. Returns false if it is
  * unknown. */
 bool replica_get_follower_progress(const struct node *n, uint64_t id, struct raft_progress *out);
