@@ -10,6 +10,7 @@ import pty
 import re
 import secrets
 import select
+import ssl
 import subprocess
 import tempfile
 import time
@@ -556,6 +557,21 @@ class Certificates(unittest.TestCase):
                         by = curl(node.url + "/v1/config/" + name, "--cacert", path + "ca.pem",
                                   "--cert", path + name + ".pem", "--key", path + name + ".key")
                         self.assertEqual(by.json["updated_by"], user, (kind, name))
+                    self.check_acknowledgement_without_authentication(node, next(iter(users)))
+
+    def check_acknowledgement_without_authentication(self, node, name):
+        """The certificate names the author of the POST, while the stream has no user."""
+        files = node.path + "ca.pem", node.path + name + ".pem", node.path + name + ".key"
+        context = ssl.create_default_context(cafile=files[0])
+        context.load_cert_chain(*files[1:])
+        with urllib.request.urlopen(node.url + "/v1/subscribe?prefix=&client=shop",
+                                    context=context, timeout=30) as events:
+            welcome = json.loads(next(line[5:] for line in events if line.startswith(b"data:")))
+            answer = curl(node.url + "/v1/subscribe/" + welcome["stream"], "--cacert", files[0],
+                          "--cert", files[1], "--key", files[2],
+                          "-H", "content-type: application/json",
+                          body=b'{"type": "ack", "revision": %d}' % welcome["revision"])
+            self.assertEqual(answer.status, 204, answer.body)
 
 
 class Certified(Node):

@@ -86,6 +86,9 @@ static enum err find_stream(struct call *call, struct push_stream **out, const c
     *out = map_get(&n->state.streams->subscriptions->by_number, number);
     if (!*out)
         return ERR_STREAM_NOT_FOUND;
+    /* Without authentication a stream has no user, though a client certificate names an author. */
+    if (!auth_enabled(n->machine.auth))
+        return ERR_OK;
     struct span owner = stream_get_user((*out)->call, &(*out)->user);
     return span_equal(owner, call->rest->request.author) ? ERR_OK : ERR_PERMISSION_DENIED;
 }
