@@ -140,7 +140,7 @@ final class Subscription {
                 Transport.Reply reply = transport.read(endpoint, response);
                 retryAfterMs = reply.retryAfterMs();
                 boolean old = reply.status() == 400
-                        && reply.body().path("detail").asText().matches(".*(resolve|runs).*");
+                        && reply.body().path("detail").asText().startsWith("unknown query");
                 throw old ? tooOld() : reply.error();
             }
             Connection opened = new Connection();

@@ -1,9 +1,9 @@
 package io.confman;
 
 import java.io.ByteArrayInputStream;
+import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.net.Socket;
-import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -29,6 +29,10 @@ import javax.net.ssl.X509ExtendedTrustManager;
 
 /** Builds a TLS context from PEM files. */
 final class Tls {
+    private static final int DER_INTEGER = 0x02;
+    private static final int DER_OCTETS = 0x04;
+    private static final int DER_SEQUENCE = 0x30;
+
     private Tls() { }
 
     static SSLContext context(Options options) {
@@ -107,17 +111,29 @@ final class Tls {
     }
 
     /** Java reads only PKCS #8: a sequence of version 0, the algorithm, and the bare key. */
-    private static byte[] toPkcs8(byte[] bareKey, PublicKey publicKey) {
+    static byte[] toPkcs8(byte[] bareKey, PublicKey publicKey) {
         byte[] info = publicKey.getEncoded(); // a sequence whose first element is the algorithm
         int algorithm = info[1] < 0 ? 2 + (info[1] & 0x7f) : 2;
-        int algorithmLength = 2 + info[algorithm + 1];
-        int length = 3 + algorithmLength + 4 + bareKey.length;
-        return ByteBuffer.allocate(4 + length)
-                .put(new byte[] {0x30, (byte) 0x82}).putShort((short) length)
-                .put(new byte[] {0x02, 1, 0})
-                .put(info, algorithm, algorithmLength)
-                .put(new byte[] {0x04, (byte) 0x82}).putShort((short) bareKey.length).put(bareKey)
-                .array();
+        ByteArrayOutputStream fields = new ByteArrayOutputStream();
+        fields.writeBytes(der(DER_INTEGER, new byte[] {0}));
+        fields.write(info, algorithm, 2 + info[algorithm + 1]);
+        fields.writeBytes(der(DER_OCTETS, bareKey));
+        return der(DER_SEQUENCE, fields.toByteArray());
+    }
+
+    /** Encodes up to 64 KiB, with the length in its shortest form. */
+    private static byte[] der(int tag, byte[] content) {
+        ByteArrayOutputStream out = new ByteArrayOutputStream();
+        out.write(tag);
+        if (content.length > 0xff) {
+            out.write(0x82);
+            out.write(content.length >> 8);
+        } else if (content.length > 0x7f) {
+            out.write(0x81);
+        }
+        out.write(content.length);
+        out.writeBytes(content);
+        return out.toByteArray();
     }
 
     private static List<byte[]> blocks(Options options, String name, String label) {

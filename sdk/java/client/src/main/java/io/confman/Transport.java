@@ -114,7 +114,8 @@ final class Transport {
                         .put("password", user.length == 2 ? user[1] : readPassword());
                 Reply reply =
                         read(endpoint, send(endpoint, postRequest(endpoint, "/v1/login", login)));
-                token = reply.orThrow().body().path("token").asText();
+                // 409: authentication is off. The first refusal after it is turned on logs in.
+                token = reply.status() == 409 ? "" : reply.orThrow().body().path("token").asText();
             }
             return token;
         }
@@ -188,7 +189,7 @@ final class Transport {
         }
         for (boolean again = false;; again = true) {
             String bearer = token(endpoint);
-            if (bearer != null) {
+            if (bearer != null && !bearer.isEmpty()) {
                 request.setHeader("Authorization", "Bearer " + bearer);
             }
             HttpResponse<InputStream> response = send(endpoint, request);
