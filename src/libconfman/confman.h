@@ -449,16 +449,16 @@ struct confman_copy_options {
      * copy. */
     void (*on_change)(void *context, struct confman_copy *copy);
     void *context;
-    /* Not 0: references in configs are resolved. Each change below the environment or its parents
-     * then reads all anew; a change of what is referred to elsewhere, or of a secret, is seen with
-     * the next one, unless follow_secrets is set. */
+    /* Not 0: references in configs are resolved. A change of a config or secret that they refer
+     * to is then a change of the copy. With an older server, a change in another environment is
+     * seen only with the next change in this one, and so is a secret without follow_secrets. */
     int resolve;
     /* Not 0: the program says by confman_report what it runs. 0: what the copy has counts as run
      * when on_change has returned, unless confman_report was called in it. */
     int reports;
-    /* Not 0: a new version of a secret that the configs refer to, or that `secrets` names, is a
-     * change of the copy. Needs resolve. With a server that sends no such notifications, the copy
-     * is read again and counts as changed once a minute. */
+    /* Not 0: every new version of a secret that the configs refer to, or that `secrets` names, is
+     * a change of the copy, and sets confman_copy_stagger. Needs resolve. With a server that sends
+     * no such notifications, the copy is read again and counts as changed once a minute. */
     int follow_secrets;
     /* Secrets that the program reads by itself, as "NAMESPACE/PATH", ended by NULL: at most 100,
      * of 3,000 bytes together. The deliveries show the program as behind after one of them has

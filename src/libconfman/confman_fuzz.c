@@ -47,7 +47,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     (void)decode_page(text, &arena, &page);
     (void)decode_flags(text, &arena, &flags);
     struct told told;
-    if (decode_told(text, &arena, &told) && told.kind == TOLD_CHANGES)
+    if (decode_told(text, &arena, &told) && (told.kind == TOLD_CHANGES || told.kind == TOLD_VIEW))
         for (uint32_t i = 0; i < told.changes->n; i++)
             (void)decode_change(&told.changes->items[i], &arena, &change);
     struct told_instance instance;

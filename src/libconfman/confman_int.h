@@ -105,6 +105,8 @@ enum told_kind {
     TOLD_GOODBYE,
     TOLD_SERVICES,
     TOLD_SECRETS,
+    TOLD_VIEW,
+    TOLD_ERROR,
     TOLD_KINDS
 };
 struct told {
@@ -112,7 +114,7 @@ struct told {
     bool has_id;
     int64_t id, revision, reconnect_ms, stagger; /* 0: not told */
     struct span stream, detail;
-    const struct jdoc *changes; /* of TOLD_CHANGES: an array */
+    const struct jdoc *changes; /* of TOLD_CHANGES and TOLD_VIEW: an array */
     const struct jdoc *root;
 };
 bool decode_told(struct span text, struct arena *arena, struct told *out);
@@ -297,6 +299,7 @@ struct confman {
     char name[NAME_MAX_BYTES + 1], instance[NAME_MAX_BYTES + 1];
     struct buf labels;   /* X-Confman-Client */
     bool tracks_secrets; /* the server of the stream accepts secrets and uses_secrets */
+    bool sends_views;    /* the server of the stream accepts resolve */
     bool waves;          /* the server of the stream has rollouts */
     bool stream_stale;   /* the next copy needs another stream */
     struct confman_copy *copies;
@@ -438,6 +441,12 @@ struct confman_copy {
     bool flags_changed;
     bool no_store;  /* what was read has a secret in it */
     bool rotated;   /* A secret has changed, so the next load counts as a change. */
+    bool by_views;  /* Its configs come from a subscription with resolve. */
+    bool too_large; /* They do not fit into a view. */
+    /* What the views in `gathered` were: one with all configs overrides those with changes. */
+    enum { VIEW_NONE, VIEW_CHANGES, VIEW_FULL } view;
+    /* The next view has a new version of a secret; the gathered views have one. */
+    bool secret_announced, secret_changed;
     bool replacing; /* The server still has the subscriptions of replaced_id. */
     int64_t replaced_id;
     int64_t secrets_poll_ms;
@@ -497,10 +506,20 @@ struct part *copy_hold(struct confman_copy *copy, struct part *const *place);
 void copy_release(struct confman_copy *copy, struct part *p);
 void copy_failed(struct confman_copy *copy, const struct confman_error *error);
 void copy_loaded(struct confman_copy *copy, struct part *configs);
-void follow_reload(struct confman_copy *copy); /* copy_follow.c */
+void follow_reload(struct confman_copy *copy);        /* copy_view.c */
+bool view_is_usable(const struct confman_copy *copy); /* for its next subscription */
+void view_encode_subscribe(const struct confman_copy *copy, struct buf *out);
+/* Returns false if the message is malformed. */
+bool view_on_message(struct confman_copy *copy, const struct told *t, struct arena *arena);
+void view_on_error(struct confman_copy *copy, const struct told *t);
+/* Handles a line of the stream that cannot be parsed. Returns false unless it is a view. */
+bool view_overflows(struct confman *c, struct span line);
+/* copy_follow.c */
+/* Forgets the revisions that the application has reported, which mean nothing any more. */
+void follow_forget_revisions(struct confman_copy *copy);
 void follow_cancel_replaced(struct confman_copy *copy);
 /* Reads the copy again, because a secret has changed or may have (copy_follow.c). */
-void follow_rotation(struct confman_copy *copy, int64_t stagger);
+void follow_rotation(struct confman_copy *copy);
 void copy_save(struct confman_copy *copy);                                 /* copy_file.c */
 bool copy_restore(struct confman_copy *copy, struct confman_error *error); /* false: error */
 /* A file that is whole or not at all (copy_file.c). False: why, of CONFMAN_TEXT_MAX bytes. */

@@ -71,12 +71,11 @@ static bool same_flags(const struct part *a, const struct part *b)
 }
 
 /* Inside the lock. An application that runs the copy's newest values also runs every later revision
- * at which they were found unchanged. The server needs that acknowledgement, because a copy that
- * resolves references subscribes to the whole environment. Named secrets are not compared here, so
- * only the application can acknowledge a revision for them. */
+ * at which they were found unchanged. The server needs that acknowledgement for each view, and for
+ * a copy that subscribes to the whole environment instead. */
 static void acknowledge_unchanged(struct confman_copy *copy)
 {
-    if (copy->named_secrets || copy->failed || !copy->runs || copy->runs < copy->changed_at ||
+    if (copy->failed || !copy->runs || copy->runs < copy->changed_at ||
         copy->runs >= copy->compared_at)
         return;
     copy->runs = copy->compared_at;
@@ -129,8 +128,12 @@ static void publish(struct confman_copy *copy, struct part *configs)
         part_close(flags);
         flags = NULL;
     }
-    bool news = configs || flags || copy->rotated;
-    copy->rotated = false;
+    bool news =
+        configs || flags || copy->rotated || (copy->secret_changed && copy->follows_secrets);
+    /* Named secrets are not compared here. If one may have changed, only the application can
+     * acknowledge the revision. */
+    bool uncertain = copy->named_secrets && (copy->secret_changed || !copy->by_views);
+    copy->rotated = copy->secret_changed = false;
     monitor_enter(c->monitor);
     copy->revision = revision;
     copy->error = (struct confman_error){ .code = CONFMAN_OK };
@@ -139,9 +142,10 @@ static void publish(struct confman_copy *copy, struct part *configs)
     if (flags)
         old[1] = put_part(&copy->flags, flags);
     copy->compared_at = revision;
+    if (news || uncertain)
+        copy->changed_at = revision;
     if (news) {
         copy->changes++;
-        copy->changed_at = revision;
         monitor_signal(copy->event);
         monitor_wake(c->monitor);
     } else {
@@ -240,7 +244,7 @@ static void poll_secrets(struct confman_copy *copy)
     if (!polls || due || !copy->secrets_poll_ms)
         copy->secrets_poll_ms = polls ? client_now(c) + SECRETS_POLL_MS : 0;
     if (polls && due)
-        follow_rotation(copy, copy->stagger);
+        follow_rotation(copy);
 }
 
 /* What went on meanwhile was none of its configs or flags. */
@@ -271,7 +275,7 @@ static void step(struct confman_copy *copy)
         follow_reload(copy);
     if (copy->phase == COPY_LOAD && copy->not_before_ms <= client_now(c))
         copy_load(copy);
-    if (copy->phase == COPY_FOLLOW && (copy->gathered.n || copy->flags_changed))
+    if (copy->phase == COPY_FOLLOW && (copy->gathered.n || copy->view || copy->flags_changed))
         copy_change(copy);
     if (copy->phase == COPY_FOLLOW && !copy->watching && c->stream.len)
         follow_create(copy);

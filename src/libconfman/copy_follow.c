@@ -66,30 +66,39 @@ bool follow_say(struct confman *c, int64_t about, struct span message)
     return send_message(c, about, message, said);
 }
 
+/* Appends the fields of a subscription to the changes after the revision that the copy has. */
+static void encode_resumption(const struct confman_copy *copy, int kind, struct buf *b)
+{
+    buf_text(b, kind == OF_FLAGS ? ",\"flags\":" : ",\"prefix\":");
+    jdoc_write_text(kind == OF_FLAGS || copy->resolves ? SPAN("") : span_text(copy->prefix), b);
+    if (copy->client->waves)
+        buf_text(b, ",\"fresh\":true");
+    if (copy->client->waves && kind == OF_CONFIGS && copy->resolves) {
+        buf_text(b, ",\"reads\":");
+        jdoc_write_text(span_text(copy->prefix), b);
+    }
+    if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->follows_secrets)
+        buf_text(b, ",\"secrets\":true");
+    buf_format(b, ",\"revision\":%lld", (long long)copy->seen[kind]);
+}
+
 static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
 {
     struct buf b;
-    int64_t revision = copy->seen[kind];
     buf_open(&b, &copy->alloc);
     buf_format(
         &b, "{\"type\":\"subscribe\",\"id\":%lld,\"environment\":", (long long)id_of(copy, kind));
     jdoc_write_text(span_text(copy->environment), &b);
-    buf_text(&b, kind == OF_FLAGS ? ",\"flags\":" : ",\"prefix\":");
-    jdoc_write_text(kind == OF_FLAGS || copy->resolves ? SPAN("") : span_text(copy->prefix), &b);
-    if (copy->client->waves)
-        buf_text(&b, ",\"fresh\":true");
-    if (copy->client->waves && kind == OF_CONFIGS && copy->resolves) {
-        buf_text(&b, ",\"reads\":");
-        jdoc_write_text(span_text(copy->prefix), &b);
-    }
-    if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->follows_secrets)
-        buf_text(&b, ",\"secrets\":true");
+    if (kind == OF_CONFIGS && copy->by_views)
+        view_encode_subscribe(copy, &b);
+    else
+        encode_resumption(copy, kind, &b);
     if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->named_secrets) {
         buf_text(&b, ",\"uses_secrets\":");
         buf_text(&b, copy->named_secrets);
     }
-    buf_format(&b, ",\"revision\":%lld,\"runs\":%lld}", (long long)revision,
-               (long long)(runs < revision ? runs : revision));
+    buf_format(&b, ",\"runs\":%lld}",
+               (long long)(runs < copy->seen[kind] ? runs : copy->seen[kind]));
     bool sent = follow_say(copy->client, id_of(copy, kind), buf_all(&b));
     buf_close(&b);
     return sent;
@@ -125,6 +134,9 @@ void follow_create(struct confman_copy *copy)
     if (copy->goodbye != GOODBYE_NONE)
         copy->goodbye = GOODBYE_DUE; /* this may be another member */
     monitor_leave(c->monitor);
+    copy->by_views = view_is_usable(copy);
+    /* The server reports the secrets that have changed after `runs`, so without one it cannot. */
+    copy->secret_announced |= copy->by_views && copy->named_secrets && !runs;
     for (int kind = 0; kind < OF_KINDS; kind++) {
         copy->subscribed[kind] = false;
         if (copy->wants[kind] && copy->watching)
@@ -252,14 +264,25 @@ void follow_reload(struct confman_copy *copy)
     copy->phase = COPY_LOAD;
 }
 
-void follow_rotation(struct confman_copy *copy, int64_t stagger)
+static void set_stagger(struct confman_copy *copy, int64_t stagger)
 {
     monitor_enter(copy->client->monitor);
     if (stagger >= 0 && stagger < STAGGER_RANGE)
         copy->stagger = (int)stagger;
     monitor_leave(copy->client->monitor);
+}
+
+void follow_rotation(struct confman_copy *copy)
+{
     copy->rotated = true;
     follow_reload(copy);
+}
+
+void follow_forget_revisions(struct confman_copy *copy)
+{
+    monitor_enter(copy->client->monitor);
+    copy->runs = copy->failed = copy->changed_at = copy->compared_at = 0;
+    monitor_leave(copy->client->monitor);
 }
 
 /* Revisions of the former region mean nothing in this one. */
@@ -268,9 +291,7 @@ void follow_move(struct confman *c)
     c->moved = false;
     for (struct confman_copy *copy = c->copies; copy; copy = copy->next) {
         follow_reload(copy);
-        monitor_enter(c->monitor);
-        copy->runs = copy->failed = copy->changed_at = copy->compared_at = 0;
-        monitor_leave(c->monitor);
+        follow_forget_revisions(copy);
     }
 }
 
@@ -303,9 +324,14 @@ static void denied(struct confman_copy *copy, const struct told *t)
     copy_failed(copy, &error);
 }
 
+static bool awaits_first_view(const struct confman_copy *copy, int kind)
+{
+    return kind == OF_CONFIGS && copy->by_views && !copy->subscribed[kind];
+}
+
 static void see(struct confman_copy *copy, int kind, int64_t revision)
 {
-    if (revision > copy->seen[kind])
+    if (revision > copy->seen[kind] && !awaits_first_view(copy, kind))
         copy->seen[kind] = revision;
 }
 
@@ -315,7 +341,13 @@ static bool take_of_copy(struct confman_copy *copy, int kind, const struct told 
     bool sane = true;
     switch (t->kind) {
     case TOLD_SUBSCRIBED:
-        copy->subscribed[kind] = true;
+        copy->subscribed[kind] = !awaits_first_view(copy, kind);
+        return true;
+    case TOLD_VIEW:
+        return kind == OF_CONFIGS && copy->by_views && view_on_message(copy, t, arena);
+    case TOLD_ERROR:
+        if (kind == OF_CONFIGS && copy->by_views)
+            view_on_error(copy, t);
         return true;
     case TOLD_CHANGES:
         sane = take_changes(copy, kind, t, arena);
@@ -329,7 +361,11 @@ static bool take_of_copy(struct confman_copy *copy, int kind, const struct told 
         follow_reload(copy);
         return true;
     case TOLD_SECRETS:
-        follow_rotation(copy, t->stagger);
+        set_stagger(copy, t->stagger);
+        if (copy->by_views)
+            copy->secret_announced = true;
+        else
+            follow_rotation(copy);
         return true;
     case TOLD_DENIED:
         denied(copy, t);
@@ -351,6 +387,7 @@ static void welcomed(struct confman *c, const struct told *t)
     c->stream_at = t->revision;
     c->waves = jdoc_member(t->root, SPAN("waves")) != NULL;
     c->tracks_secrets = jdoc_member(t->root, SPAN("secrets")) != NULL;
+    c->sends_views = jdoc_get_bool(t->root, "resolve");
     const struct jdoc *labels = jdoc_member(t->root, SPAN("labels"));
     if (!jdoc_is(labels, JDOC_STRING) || !labels_adopt(c, labels->text))
         return;
@@ -365,11 +402,11 @@ static bool take_line(struct confman *c, struct span line, struct arena *arena)
     if (!span_starts(line, SPAN("data: ")))
         return true; /* its name stands in it, too */
     if (!decode_told(span_from(line, sizeof("data: ") - 1), arena, &t))
-        return service_overflows(c, line);
+        return service_overflows(c, line) || view_overflows(c, line);
     if (t.kind == TOLD_WELCOME || t.kind == TOLD_GOODBYE)
         c->reconnect_ms = t.reconnect_ms < RECONNECT_MAX_MS ? t.reconnect_ms : RECONNECT_MAX_MS;
     const struct jdoc *session = jdoc_member(t.root, SPAN("session"));
-    if (t.kind == TOLD_CHANGES && jdoc_is(session, JDOC_STRING))
+    if (jdoc_is(session, JDOC_STRING))
         session_on_pushed(c, session->text);
     if (t.kind == TOLD_WELCOME)
         welcomed(c, &t);
@@ -408,7 +445,7 @@ static void on_data(struct confman *c, struct rpc *call)
         struct span line = span_of(call->in.data + from, (size_t)(end - call->in.data) - from);
         from = c->looked_at = (size_t)(end - call->in.data) + 1;
         arena_reset(&arena);
-        if (line.len > JDOC_BYTES_MAX && !service_overflows(c, line))
+        if (line.len > JDOC_BYTES_MAX && !service_overflows(c, line) && !view_overflows(c, line))
             skip(c);
         else
             sane = take_line(c, line, &arena);

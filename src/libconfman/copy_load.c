@@ -58,6 +58,7 @@ void copy_ask_end(struct confman_copy *copy)
     }
     copy->asking.n = 0;
     copy->gathered.n = 0;
+    copy->view = VIEW_NONE;
     part_close(copy->made);
     copy->made = NULL;
 }
@@ -240,7 +241,7 @@ void copy_load(struct confman_copy *copy)
 {
     copy_ask_end(copy);
     copy->phase = COPY_LOADING;
-    copy->no_store = false;
+    copy->no_store = copy->by_views = false;
     copy->sealed_retry_ms = 0;
     /* The next subscription starts after this load, and reports no change that came before it. The
      * load does not show whether a named secret has changed. */
@@ -305,7 +306,10 @@ static struct part *merge(const struct part *old, const struct item *changed, si
 void copy_change(struct confman_copy *copy)
 {
     struct part *made = NULL;
-    if (copy->gathered.n)
+    if (copy->view == VIEW_FULL)
+        made = merge(&(struct part){ .n = 0 }, copy->gathered.items, copy->gathered.n,
+                     copy->seen[OF_CONFIGS]);
+    else if (copy->gathered.n)
         made = merge(copy->configs, copy->gathered.items, copy->gathered.n, copy->seen[OF_CONFIGS]);
     copy_ask_end(copy);
     copy_loaded(copy, made);

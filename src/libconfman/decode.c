@@ -168,6 +168,7 @@ static const char *const told_names[TOLD_KINDS] = {
     [TOLD_COMPACTED] = "compacted", [TOLD_ENVIRONMENT] = "environment",
     [TOLD_DENIED] = "denied",       [TOLD_GOODBYE] = "goodbye",
     [TOLD_SERVICES] = "services",   [TOLD_SECRETS] = "secrets",
+    [TOLD_VIEW] = "view",           [TOLD_ERROR] = "error",
 };
 
 bool decode_told(struct span text, struct arena *arena, struct told *out)
@@ -186,9 +187,10 @@ bool decode_told(struct span text, struct arena *arena, struct told *out)
     (void)count_of(v, "reconnect_ms", &out->reconnect_ms);
     (void)text_of(v, "stream", &out->stream);
     (void)text_of(v, "detail", &out->detail);
-    out->changes = jdoc_member(v, SPAN("changes"));
+    out->changes = jdoc_member(v, span_text(out->kind == TOLD_VIEW ? "configs" : "changes"));
     out->root = v;
-    return out->kind != TOLD_CHANGES || jdoc_is(out->changes, JDOC_ARRAY);
+    return (out->kind != TOLD_CHANGES && out->kind != TOLD_VIEW) ||
+           jdoc_is(out->changes, JDOC_ARRAY);
 }
 
 bool decode_change(const struct jdoc *v, struct arena *arena, struct told_change *out)

@@ -66,14 +66,14 @@ class GrantScopeTest(unittest.TestCase):
                      "--user root:pw")
         self.assertEqual(register(), 200)
 
-    def test_run_names_the_grant_that_a_subscription_needs(self):
+    def test_run_needs_only_its_prefix(self):
         for line in ("role add part", "role grant part app/ --environment prod --verbs read",
                      "user grant-role web part"):
             self.cli(line + " --user root:pw")
         done = run(self.node.endpoint, self.node.folder,
                    *"run --user web:pw --environment prod --prefix app/ -- true".split())
         self.assertEqual(done.returncode, 0, done)
-        self.assertIn("needs read on the whole environment", done.stderr)
+        self.assertNotIn("last known good", done.stderr)
 
     def test_help_lists_every_verb_and_no_default_environment(self):
         _, refusal, _ = ask(self.node.endpoint, "POST", "/v1/roles/web?action=grant",

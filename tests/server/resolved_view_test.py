@@ -11,6 +11,7 @@ import websockets
 
 from lib.events import Events, read_until
 from lib.fleet import ask
+from lib.libconfman import Driver
 from lib.node import Node, confman_only, wait_until
 from lib.seal import sealed_node
 from lib.sink_targets import Web, cli, private_file
@@ -216,6 +217,43 @@ class ViewTest(Case):
                 self.assertLess(len(seen), 40)
         self.put("-big", "x" * 500000)
         asyncio.run(asyncio.wait_for(scene(), 2 * SECONDS))
+
+    def copy(self):
+        driver = Driver(self.node.endpoint, DRIVER_RESOLVE="1")
+        self.addCleanup(driver.close)
+        cache = os.path.join(self.node.folder, self.id_)
+        self.assertEqual(driver.ask("copy", "default", self.id_ + "/", 0, cache),
+                         "CONFMAN_OK CONFMAN_OK")
+        return driver
+
+    def await_copy(self, driver, key, text):
+        wait_until(lambda: text in driver.ask("cget", self.id_ + "/" + key), SECONDS, text)
+        wait_until(lambda: self.states() == [("running", False)], SECONDS, "it is acknowledged")
+
+    @pytest.mark.check
+    def test_libconfman(self):
+        self.put("-host", "db1", self.id_)
+        self.put("url", "%s@${%s:%s-host}" % (self.rotate("first"), self.id_, self.id_))
+        self.put("gone", 1)
+        driver = self.copy()
+        self.await_copy(driver, "url", "first@db1")
+        self.put("-host", "db2", self.id_)
+        self.await_copy(driver, "url", "first@db2")
+        self.rotate("second")
+        self.await_copy(driver, "url", "second@db2")
+        self.call("DELETE", "/v1/config/%s/gone" % self.id_)
+        self.await_copy(driver, "gone", "CONFMAN_NOT_FOUND")
+
+    @pytest.mark.check
+    def test_libconfman_beyond_the_limit(self):
+        self.put("-big", "small")
+        for i in range(9):
+            self.put(str(i), "${%s-big}" % self.id_)
+        driver = self.copy()
+        self.await_copy(driver, "0", "small")
+        self.put("-big", "x" * 1000000)
+        self.put("a", "later")
+        self.await_copy(driver, "a", "later")
 
     def roll_out(self, value):
         """Rolls out a config that the subscribers only refer to, to the canary first."""

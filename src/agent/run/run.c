@@ -7,6 +7,7 @@
 #include "base/backoff.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/hash.h"
 #include "cli/client.h"
 #include "cli/connection.h"
 #include "cli/message.h"
@@ -100,6 +101,18 @@ static enum confman_code read_copy(struct running *r, struct rendered *out,
     return code;
 }
 
+static void hash_configs(const struct confman_list *list, struct rendered *out)
+{
+    for (size_t i = 0; i < list->count; i++) {
+        const struct confman_config *k = list->configs[i];
+        struct span value = span_of(k->value, k->value_size);
+        uint64_t hash = hash_bytes(span_text(k->key), out->templates_hash + (uint64_t)k->revision);
+        out->templates_hash =
+            hash_bytes(k->template_hash ? SPAN("") : value, hash + k->template_hash);
+        out->values_hash = hash_bytes(value, out->values_hash);
+    }
+}
+
 static int render(struct running *r, struct rendered *out)
 {
     struct confman_list *list = NULL;
@@ -108,6 +121,8 @@ static int render(struct running *r, struct rendered *out)
     int status = code == CONFMAN_OK
                      ? render_configs(r->o, r->client, list, out)
                      : cli_complain(EXIT_UNREACHABLE, "run: %s", confman_code_name(code));
+    if (code == CONFMAN_OK)
+        hash_configs(list, out);
     confman_list_free(list);
     if (status == EXIT_DONE)
         status = render_secrets(r->o, r->client, out);
@@ -378,6 +393,13 @@ static bool postpone_rotation(struct running *r, const struct rendered *next)
     return true;
 }
 
+/* Without --follow-secrets, a new version of a secret waits for the next change of configs. */
+static bool ignores_rotation(const struct running *r, const struct rendered *next)
+{
+    return !option_flag(r->o, "follow-secrets") && !r->unusable &&
+           next->templates_hash == r->now.templates_hash && next->values_hash != r->now.values_hash;
+}
+
 static void retry_later(struct running *r)
 {
     loop_timer_set(r->loop, &r->due, loop_clock_us() / 1000 + RETRY_MS);
@@ -414,7 +436,9 @@ static void on_due(void *context)
         return;
     }
     int status = render(r, &next);
-    if (status == EXIT_UNREACHABLE || (status != EXIT_DONE && next.unavailable)) {
+    if (ignores_rotation(r, &next)) {
+        rendered_close(&next);
+    } else if (status == EXIT_UNREACHABLE || (status != EXIT_DONE && next.unavailable)) {
         /* This says nothing about the values, so it holds a rollout and does not roll it back. */
         rendered_close(&next);
         retry_later(r);
@@ -666,8 +690,9 @@ static int follow(struct running *r, struct arena *arena)
     cli_complain(EXIT_DONE, "run: with the last known good, of revision %lld: %s",
                  (long long)confman_copy_revision(r->copy), e.text);
     if (e.code == CONFMAN_DENIED)
-        cli_complain(EXIT_DONE, "run: subscribing to changes needs read on the whole environment "
-                                "and its parents, because references can lead outside --prefix");
+        cli_complain(EXIT_DONE,
+                     "run: with an older server, or configs that exceed a resolved view, "
+                     "subscribing needs read on the whole environment and its parents");
     return EXIT_DONE;
 }
 

@@ -19,6 +19,8 @@ struct rendered {
     int64_t revision;
     uint64_t configs_hash; /* stays the same if only secrets change */
     uint64_t secret_variables_hash;
+    /* Of all configs below the prefix, also the unused ones: without secrets, and with them. */
+    uint64_t templates_hash, values_hash;
     bool has_secrets;
     bool unavailable; /* rendering failed because the server is sealed or overloaded */
     bool staged;      /* a config has the new value of a rollout */

@@ -1,0 +1,91 @@
+/* Keeps a copy with resolve current by the views that a server sends (docs/configs/push.md).
+ *
+ * The copy is still loaded with a list first. That also works with an older server, with a sealed
+ * one, and for configs that do not fit into a view. In those cases the copy subscribes to the whole
+ * environment instead, and is loaded again after each change. */
+#include <stdio.h>
+#include "base/text.h"
+#include "libconfman/confman_int.h"
+
+bool view_is_usable(const struct confman_copy *copy)
+{
+    return copy->resolves && copy->wants[OF_CONFIGS] && copy->client->sends_views &&
+           !copy->too_large && !copy->sealed_retry_ms;
+}
+
+void view_encode_subscribe(const struct confman_copy *copy, struct buf *out)
+{
+    buf_text(out, ",\"resolve\":true,\"prefix\":");
+    jdoc_write_text(span_text(copy->prefix), out);
+    if (copy->follows_secrets || copy->named_secrets)
+        buf_text(out, ",\"secrets\":true");
+}
+
+static void start_full_view(struct confman_copy *copy, int64_t revision)
+{
+    copy_ask_end(copy);
+    copy->view = VIEW_FULL;
+    copy->no_store = false;
+    /* The cluster was restored from a backup, so the application has to report again. */
+    if (revision < copy->seen[OF_CONFIGS]) {
+        follow_forget_revisions(copy);
+        copy->rotated = true;
+    }
+}
+
+bool view_on_message(struct confman_copy *copy, const struct told *t, struct arena *arena)
+{
+    bool full = jdoc_get_bool(t->root, "full");
+    struct told_change *changes = ARENA_ARRAY(arena, struct told_change, t->changes->n + 1);
+    for (uint32_t i = 0; i < t->changes->n; i++)
+        if (!decode_change(&t->changes->items[i], arena, &changes[i]) || changes[i].flag)
+            return false;
+    if (!t->revision || (!full && !copy->subscribed[OF_CONFIGS]))
+        return false;
+    if (full)
+        start_full_view(copy, t->revision);
+    else if (copy->view == VIEW_NONE)
+        copy->view = VIEW_CHANGES;
+    for (uint32_t i = 0; i < t->changes->n; i++) {
+        copy_gather(copy, &changes[i].item);
+        copy->no_store |= changes[i].item.secret;
+    }
+    copy->secret_changed |= copy->secret_announced;
+    copy->secret_announced = false;
+    copy->seen[OF_CONFIGS] = t->revision;
+    copy->subscribed[OF_CONFIGS] = true;
+    return true;
+}
+
+void view_on_error(struct confman_copy *copy, const struct told *t)
+{
+    struct confman_error error;
+    const struct jdoc *field = jdoc_member(t->root, SPAN("code"));
+    struct span code = jdoc_is(field, JDOC_STRING) ? field->text : SPAN_NONE;
+    copy->too_large = span_is(code, err_code(ERR_VIEW_TOO_LARGE));
+    if (copy->too_large || span_is(code, err_code(ERR_SEALED))) {
+        follow_reload(copy);
+        return;
+    }
+    error_set(&error, CONFMAN_UNAVAILABLE, "%.*s", SPAN_ARG(utf8_truncate(t->detail, 200)));
+    copy_failed(copy, &error);
+    /* A list from a member without a quorum could be older than what the copy has. */
+    if (span_is(code, err_code(ERR_NO_LEADER)))
+        copy->phase = COPY_FOLLOW;
+}
+
+bool view_overflows(struct confman *c, struct span line)
+{
+    if (!span_starts(line, SPAN("data: {\"type\":\"view\",")))
+        return false;
+    struct span id = span_from(line, sizeof("data: {\"type\":\"view\",") - 1);
+    for (struct confman_copy *copy = c->copies; copy; copy = copy->next) {
+        char own[32];
+        snprintf(own, sizeof(own), "\"id\":%lld,", (long long)(copy->id * OF_KINDS + OF_CONFIGS));
+        if (copy->watching && span_starts(id, span_text(own))) {
+            copy->too_large = true;
+            follow_reload(copy);
+        }
+    }
+    return true;
+}
