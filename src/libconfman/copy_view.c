@@ -63,10 +63,9 @@ void view_on_error(struct confman_copy *copy, const struct told *t)
     const struct jdoc *field = jdoc_member(t->root, SPAN("code"));
     struct span code = jdoc_is(field, JDOC_STRING) ? field->text : SPAN_NONE;
     copy->too_large = span_is(code, err_code(ERR_VIEW_TOO_LARGE));
-    if (copy->too_large || span_is(code, err_code(ERR_SEALED))) {
-        follow_reload(copy);
+    follow_reload(copy);
+    if (copy->too_large || span_is(code, err_code(ERR_SEALED)))
         return;
-    }
     error_set(&error, CONFMAN_UNAVAILABLE, "%.*s", SPAN_ARG(utf8_truncate(t->detail, 200)));
     copy_failed(copy, &error);
     /* A list from a member without a quorum could be older than what the copy has. */

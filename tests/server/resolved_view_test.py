@@ -356,11 +356,14 @@ class OwnServerTest(Case):
         self.node.stop()
         self.node.args = []
         self.node.start()
-        s = Subscriber(self, self.prefix)
-        s.expect()
-        self.put("password", reference)
+        self.put("-shared", "plain")
+        self.put("password", "${%s-shared}" % self.id_)
+        s = Subscriber(self, self.prefix, "app; instance=1")
+        s.expect(password="plain")
+        s.ack()
+        self.put("-shared", reference)
         self.assertEqual(s.next("error")["code"], "sealed")
-        self.assertEqual(self.metric("subscriptions"), 0)
+        self.assertEqual(self.states(), [("behind", False)])
 
     def test_an_outside_vault(self):
         vault = self.enterContext(Vault())

@@ -53,6 +53,7 @@ struct resolved_subscriber {
     int64_t waits_since_ms;    /* since when its attempts have had to wait; 0 if they have not */
     int64_t retry_ms;          /* when it makes the next attempt */
     bool forced;               /* the next view is sent even if it is empty */
+    bool failed;               /* it was sent an error, and is never due again */
 };
 
 /* A read is kept while subscribers are due, for those with the same scope, user and waves. */
@@ -160,7 +161,7 @@ static struct snapshot *snapshot_of(struct resolved_views *x, const struct resol
 
 static void mark_due(struct resolved_views *x, struct resolved_subscriber *v)
 {
-    if (ring_is_alone(&v->queue))
+    if (ring_is_alone(&v->queue) && !v->failed)
         ring_move_to_end(&x->due, &v->queue);
     node_request_iteration(x->node);
 }
@@ -347,23 +348,32 @@ static void adopt_snapshot(struct resolved_views *x, struct resolved_subscriber 
     v->waits_since_ms = v->retry_ms = 0;
 }
 
-static void end_subscription(struct subscription *u, enum push_server_type type, enum err e,
-                             const char *detail)
+/* The subscription gets no more views. It stays in the deliveries, so that a rollout waits for the
+ * client and does not count it as lost. */
+static void fail(struct resolved_views *x, struct resolved_subscriber *v, enum err e,
+                 const char *detail)
 {
-    u->stream->call->node->metrics.watch_denied += type == PUSH_DENIED;
-    push_send_error(u->stream, type, &u->id, e, detail);
-    subscription_drop(u);
+    struct subscription *u = v->subscription;
+    if (!v->snapshot)
+        record_running_revision(v);
+    if (u->known && delivery_wanted_revision(u->known) <= u->seen)
+        delivery_due(u->known, kv_revision(x->node->machine.kv));
+    push_send_error(u->stream, PUSH_ERROR, &u->id, e, detail);
+    ring_remove(&v->sharing);
+    snapshot_release(x, v->snapshot);
+    v->snapshot = NULL;
+    v->failed = true;
 }
 
-static void retry_or_end(struct resolved_views *x, struct resolved_subscriber *v, enum err e,
-                         const char *detail)
+static void retry_or_fail(struct resolved_views *x, struct resolved_subscriber *v, enum err e,
+                          const char *detail)
 {
     int64_t now_ms = loop_now_ms(x->node->loop);
     if (!v->waits_since_ms)
         v->waits_since_ms = now_ms;
     v->retry_ms = now_ms + RETRY_MS;
     if (now_ms - v->waits_since_ms > RETRY_MAX_MS)
-        end_subscription(v->subscription, PUSH_ERROR, e, detail);
+        fail(x, v, e, detail);
     else
         ring_move_to_end(&x->waiting, &v->queue);
 }
@@ -398,7 +408,9 @@ static void serve(struct resolved_views *x, struct resolved_subscriber *v)
     struct span user;
     enum err e = authorize(u, &user);
     if (e != ERR_OK) {
-        end_subscription(u, PUSH_DENIED, e, NULL);
+        n->metrics.watch_denied++;
+        push_send_error(u->stream, PUSH_DENIED, &u->id, e, NULL);
+        subscription_drop(u);
         return;
     }
     struct rollout_view rollouts =
@@ -406,15 +418,15 @@ static void serve(struct resolved_views *x, struct resolved_subscriber *v)
                      kv_revision(n->machine.kv), u->stream->labels);
     struct cached_read *c = read_configs(x, v, user, &rollouts);
     if (needs_quorum(n, v, &c->read))
-        end_subscription(u, PUSH_ERROR, ERR_NO_LEADER, NULL);
+        fail(x, v, ERR_NO_LEADER, NULL);
     else if (c->read.pending)
-        retry_or_end(x, v, c->read.err, c->read.detail);
+        retry_or_fail(x, v, c->read.err, c->read.detail);
     else if (c->read.err != ERR_OK)
-        end_subscription(u, PUSH_ERROR, c->read.err, c->read.detail);
+        fail(x, v, c->read.err, c->read.detail);
     else if (send_difference(x, v, c, hash_waves(&rollouts)))
         adopt_snapshot(x, v, c->snapshot);
     else
-        retry_or_end(x, v, ERR_ANSWERS_FULL, NULL);
+        retry_or_fail(x, v, ERR_ANSWERS_FULL, NULL);
 }
 
 static bool is_ready(const struct node *n, const struct resolved_subscriber *v)

@@ -251,10 +251,13 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
     for (struct subscription *u = v->first; u; u = u->next) {
         if (u->behind && !u->waves)
             read_waves_too(u, w.revision);
-        if (u->behind || u->resolved || u->seen >= w.revision)
+        if (u->behind || u->seen >= w.revision)
             continue;
         struct span text = waves_encoded_changes(n, &w, v->scope, u->stream->labels, &n->apply);
-        if (text.len && push_has_queue_space(u->stream)) {
+        if (u->resolved) { /* its view may have to wait */
+            if (text.len && u->known)
+                delivery_due(u->known, w.revision);
+        } else if (text.len && push_has_queue_space(u->stream)) {
             send_own_changes(u, w.revision, text);
         } else if (text.len) {
             fall_behind(u, w.revision);
