@@ -107,16 +107,34 @@ static void ran(struct confman_copy *copy, int64_t revision, bool news)
     monitor_leave(c->monitor);
 }
 
+static bool has_followed_rotation(const struct confman_copy *copy)
+{
+    return copy->rotated || (copy->secret_changed && copy->follows_secrets);
+}
+
+/* Named secrets are not compared here. If one may have changed, only the application can
+ * acknowledge the revision. */
+static bool named_secret_may_have_changed(const struct confman_copy *copy)
+{
+    return copy->named_secrets && (copy->secret_changed || !copy->by_views);
+}
+
+/* Returns the newest revision that one of the copy's subscriptions has reached. */
+static int64_t newest_seen(const struct confman_copy *copy)
+{
+    int64_t revision = 0;
+    for (int i = 0; i < OF_KINDS; i++)
+        revision = copy->seen[i] > revision ? copy->seen[i] : revision;
+    return revision;
+}
+
 /* configs: made anew, or NULL when only flags may have changed. */
 static void publish(struct confman_copy *copy, struct part *configs)
 {
     struct confman *c = copy->client;
     struct part *flags = NULL, *old[2] = { NULL, NULL };
-    int64_t revision = 0;
-    for (int i = 0; i < OF_KINDS; i++) {
-        copy->shown[i] = copy->seen[i];
-        revision = copy->seen[i] > revision ? copy->seen[i] : revision;
-    }
+    int64_t revision = newest_seen(copy);
+    memcpy(copy->shown, copy->seen, sizeof(copy->shown));
     if (copy->flags_changed)
         flags = part_flags(copy->known.items, copy->known.n, copy->shared, revision);
     copy->flags_changed = false;
@@ -128,11 +146,8 @@ static void publish(struct confman_copy *copy, struct part *configs)
         part_close(flags);
         flags = NULL;
     }
-    bool news =
-        configs || flags || copy->rotated || (copy->secret_changed && copy->follows_secrets);
-    /* Named secrets are not compared here. If one may have changed, only the application can
-     * acknowledge the revision. */
-    bool uncertain = copy->named_secrets && (copy->secret_changed || !copy->by_views);
+    bool news = configs || flags || has_followed_rotation(copy);
+    bool uncertain = named_secret_may_have_changed(copy);
     copy->rotated = copy->secret_changed = false;
     monitor_enter(c->monitor);
     copy->revision = revision;
@@ -250,9 +265,7 @@ static void poll_secrets(struct confman_copy *copy)
 /* What went on meanwhile was none of its configs or flags. */
 static void note_level(struct confman_copy *copy)
 {
-    int64_t revision = 0;
-    for (int i = 0; i < OF_KINDS; i++)
-        revision = copy->seen[i] > revision ? copy->seen[i] : revision;
+    int64_t revision = newest_seen(copy);
     if (revision == copy->level)
         return;
     copy->level = revision;

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Builds the C programs of the scenario suite into ${SDK_BUILD:-build/sdk}/c.
-#   LIBCONFMAN   the linker's arguments for the library; by default it is made with `make libconfman`
+#   LIBCONFMAN   the linker's arguments for the library (that of `make libconfman`)
 set -eu
 cd "$(dirname "$0")/../../../.."
 out=${SDK_BUILD:-$PWD/build/sdk}/c
