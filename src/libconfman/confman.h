@@ -110,8 +110,7 @@ CONFMAN_FREE void confman_close(struct confman *c);
  * it. The program waits until confman_fd is readable (poll(2), POLLIN), or confman_timeout_ms have
  * passed, and calls confman_step, which does what there is to do, calls on_change, and does not
  * wait (host names are resolved on short-lived threads). Calls that wait do the same meanwhile.
- * -1: the client has a thread, or is closed from within; both are asked for anew before each wait.
- * */
+ * -1: the client has a thread, or is closed from within; call both again before each wait. */
 CONFMAN_API int confman_fd(struct confman *c);
 CONFMAN_API int confman_timeout_ms(struct confman *c);
 /* CONFMAN_MISUSE, CONFMAN_BUG. */
