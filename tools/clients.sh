@@ -31,6 +31,13 @@ if [ ! -x "$to/bin/consul-template" ]; then
         echo "clients: no consul-template"
     fi
 fi
+if [ ! -x "$to/bin/viper" ] || [ -n "$(find tests/server/viper -newer "$to/bin/viper")" ]; then
+    echo "clients: building a program that uses viper"
+    if ! command -v go >/dev/null ||
+        ! go build -C tests/server/viper -o "$to/bin/viper" . >"$to/log" 2>&1; then
+        echo "clients: no viper"
+    fi
+fi
 if [ ! -d "$to/python/py_eureka_client" ]; then
     echo "clients: installing py-eureka-client"
     if ! command -v pip >/dev/null ||

@@ -108,6 +108,7 @@ REST = [
     *of_rest("BATCH", "GET HEAD", "/v1/batches/1", None, ROOT_ONLY),    # who asked for it, too
     *of_rest("BATCH", "POST", "/v1/batches/1:resume", None, ROOT_ONLY),
     *of_rest("EXPORT", "GET HEAD", "/v1/export?format=json&prefix={p}&" + E, None, READ),
+    *of_rest("DOCUMENT", "GET HEAD", "/v1/document?prefix={p}&" + E, None, READ),
     # What all applications share has to be readable, too.
     *of_rest("SPRING", "GET HEAD", "/spring/{p}/prod", None, ROOT_ONLY),
     *of_rest("DRAFTS", "GET HEAD", "/v1/drafts", None, KNOWN),

@@ -1,10 +1,12 @@
 """Programs that find services through Consul's API, unmodified, on the door for Consul's clients;
 `make conformance` calls it. Each finds a service, hears of a change, and goes on through a restart.
+Others read resolved configs from the KV.
 
 Set-ups are those of docs/services/proxies.md. tools/clients.sh installs what Debian does not have.
 """
 import json
 import os
+import pathlib
 import shutil
 import signal
 import subprocess
@@ -177,3 +179,61 @@ class ClientTest(unittest.TestCase):
                     client.stdin.write("done\n")
                     client.stdin.flush()
         self.assertEqual(client.returncode, 0, "".join(said))
+
+
+class ConfigTest(unittest.TestCase):
+    """The environment prod inherits app/db/url, which refers to a config that prod overrides."""
+
+    def setUp(self):
+        self.node = consul_node(args=["--consul-config-prefix", "configs"]).start()
+        self.addCleanup(self.node.close)
+        self.address = "127.0.0.1:%d" % self.node.consul_port
+        self.put("environments/prod", parent="default")
+        self.put("config/shared/host", value="localhost")
+        self.put("config/shared/host?environment=prod", value="db1")
+        self.put("config/app/db/url", value="postgres://${shared/host}")
+        self.put("config/app/db/password", value="${secret:secret/db#password}")
+        self.put("config/app/timeout", value=5)
+
+    def put(self, path, **body):
+        answer = curl(self.node.url + "/v1/" + path, "-X", "PUT", "-H",
+                      "content-type: application/json", body=json.dumps(body).encode())
+        self.assertLess(answer.status, 300, answer)
+
+    def story(self, sees):
+        """sees(url, timeout) is true if the program has exactly these values."""
+        wait_until(lambda: sees("postgres://db1", 5), SECONDS, "it reads the configs")
+        self.put("config/shared/host?environment=prod", value="db2")
+        wait_until(lambda: sees("postgres://db2", 5), SECONDS, "it follows a reference")
+        self.node.stop()
+        self.node.start()
+        self.put("config/app/timeout", value=6)
+        wait_until(lambda: sees("postgres://db2", 6), SECONDS, "it follows the parent")
+
+    def test_consul_template(self):
+        template = ('{{ key "configs/prod/app/db/url" }}'
+                    '{{ range tree "configs/prod/app" }} {{ .Key }}={{ .Value }}{{ end }} '
+                    '{{ (key "configs/prod:json/app" | parseJSON).timeout }}')
+        command = [program("consul-template"), "-consul-addr", self.address, "-kill-signal",
+                   "SIGTERM", "-template", "%(folder)s/in:%(folder)s/out"]
+        with Daemon(command, {"in": template}, lambda _: True) as daemon:
+            out = pathlib.Path(daemon.folder.name, "out")
+            self.story(lambda url, timeout: out.exists() and out.read_text() ==
+                       f"{url} db/url={url} timeout={timeout} {timeout}")
+
+    def check_viper(self, form):
+        with subprocess.Popen([program("viper"), self.address, f"configs/prod:{form}/app", form],
+                              stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as viper:
+            viper.stdout.readline()
+
+            def sees(url, timeout):
+                print(file=viper.stdin, flush=True)
+                return json.loads(viper.stdout.readline()) == dict(db=dict(url=url),
+                                                                   timeout=timeout)
+            self.story(sees)
+
+    def test_viper_with_json(self):
+        self.check_viper("json")
+
+    def test_viper_with_yaml(self):
+        self.check_viper("yaml")

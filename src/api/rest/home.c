@@ -7,11 +7,11 @@
 bool rest_needs_home_region(const struct rest_call *c)
 {
     static const enum rest_route routes[] = {
-        ROUTE_CONFIG_LIST, ROUTE_CONFIG, ROUTE_ENVIRONMENTS, ROUTE_ENVIRONMENT, ROUTE_HISTORY,
-        ROUTE_SCHEMAS,     ROUTE_SCHEMA, ROUTE_DIFF,         ROUTE_GUARDS,      ROUTE_GUARD,
-        ROUTE_BATCHES,     ROUTE_BATCH,  ROUTE_EXPORT,       ROUTE_WATCH,       ROUTE_ACCOUNTS,
-        ROUTE_ACCOUNT,     ROUTE_USERS,  ROUTE_USER,         ROUTE_ROLES,       ROUTE_ROLE,
-        ROUTE_SPRING,
+        ROUTE_CONFIG_LIST, ROUTE_CONFIG,   ROUTE_ENVIRONMENTS, ROUTE_ENVIRONMENT, ROUTE_HISTORY,
+        ROUTE_SCHEMAS,     ROUTE_SCHEMA,   ROUTE_DIFF,         ROUTE_GUARDS,      ROUTE_GUARD,
+        ROUTE_BATCHES,     ROUTE_BATCH,    ROUTE_EXPORT,       ROUTE_WATCH,       ROUTE_ACCOUNTS,
+        ROUTE_ACCOUNT,     ROUTE_USERS,    ROUTE_USER,         ROUTE_ROLES,       ROUTE_ROLE,
+        ROUTE_SPRING,      ROUTE_DOCUMENT,
     };
     if (c->secret) /* each region seals and unseals itself */
         return c->secret->verb == SECRET_ROTATE_ROOT ||

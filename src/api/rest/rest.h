@@ -61,6 +61,7 @@ struct rest_call {
         struct can_i_query *can_i;
         struct delivery_query *deliveries;
         struct diff_call *diff;
+        struct document_request *document;
         struct enroll_request *enroll;
         struct region_rest_request *regions;
         struct sink_query *changes;

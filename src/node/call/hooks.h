@@ -29,8 +29,9 @@ struct referenced_secret {
     struct span data;
     const char *why;
     int64_t version;
-    int64_t valid_ms; /* how long the result holds without a write; 0 for ever */
-    bool pending;     /* the read failed because the provider has not answered yet */
+    uint64_t fingerprint; /* changes with the data, but cannot be used to test a guess of it */
+    int64_t valid_ms;     /* how long the result holds without a write; 0 for ever */
+    bool pending;         /* the read failed because the provider has not answered yet */
 };
 
 /* Executes the requests of some REST routes (api/rest/route.def). */

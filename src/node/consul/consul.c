@@ -349,6 +349,8 @@ static void describe_registration(struct consul_query *q)
 
 static void submit(struct consul_query *q)
 {
+    if (consul_configs_take_read(q))
+        return;
     q->request = (struct call_request){ .ops = &query_ops,
                                         .context = q,
                                         .resources = &q->resource,
@@ -498,6 +500,11 @@ static bool open(struct node *n)
     return true;
 }
 
+static bool begin(struct node *n)
+{
+    return consul_configs_check_prefix(n);
+}
+
 static void close(struct node *n)
 {
     struct consul_api *d = n->state.consul;
@@ -538,6 +545,7 @@ static void tick(struct node *n)
 /* Cached responses are not invalidated by membership changes, so every tick drops them. */
 const struct subsystem consul_subsystem = { .name = "consul",
                                             .open = open,
+                                            .begin = begin,
                                             .close = close,
                                             .changed = changed,
                                             .ours_alone = true,

@@ -182,6 +182,14 @@ consul_generate_uuid(struct arena *arena); /* returns a random UUID (RFC 9562, v
 void consul_propose(struct consul_query *q, struct request *r,
                     void (*step)(struct consul_query *q, const struct reply *reply));
 
+/* ---- configs.c: resolved configs below --consul-config-prefix ---- */
+
+bool consul_configs_check_prefix(const struct node *n); /* logs the reason if it is not valid */
+/* If the query reads below the prefix, submits or answers it and returns true. */
+bool consul_configs_take_read(struct consul_query *q);
+/* True if an operation of a write or transaction is below the prefix. */
+bool consul_configs_in_ops(const struct consul_query *q);
+
 /* ---- events.c ---- */
 
 void consul_events_set_resources(struct consul_query *q);

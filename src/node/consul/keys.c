@@ -482,6 +482,8 @@ void consul_keys_handle_request(struct consul_query *q)
         consul_fire_event(q);
     else if (is_read(q))
         read_keys(q);
+    else if (consul_configs_in_ops(q))
+        consul_refuse(q->owner, ERR_CONSUL_READ_ONLY);
     else if (op == CONSUL_KV || op == CONSUL_TXN)
         plan_ops(q);
     else if (op == CONSUL_SESSION_CREATE)

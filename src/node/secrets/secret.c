@@ -2,6 +2,7 @@
  * Vault API. */
 #include "node/secrets/secret_int.h"
 #include "api/rest/secret/secret.h"
+#include "base/siphash.h"
 #include "core/region/era.h"
 #include "wire/json/json.h"
 
@@ -167,6 +168,8 @@ static enum err read_newest(struct call *call, const struct secret_ask *ask,
         e = is_readable(n, newest) ? secrets_decrypt_version(n, ask, newest, &out->data)
                                    : ERR_SECRET_NOT_FOUND;
     out->version = newest ? newest->number : 0;
+    if (e == ERR_OK) /* the ciphertext differs even if a version number is used again */
+        out->fingerprint = siphash((struct siphash_key){ 0 }, newest->sealed, SPAN_NONE);
     if (e == ERR_OK && newest->deleted_ms)
         out->valid_ms = newest->deleted_ms - loop_wall_ms(n->loop);
     n->metrics.secrets_read += e == ERR_OK;

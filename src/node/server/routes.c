@@ -36,6 +36,7 @@ static const struct rest_handler
     on_audit       = { .start = call_send_rest_to_store, .replied = audit_on_rest_reply },
     on_access      = { .start = access_handle_rest, .replied = access_on_rest_reply },
     on_batches     = { .start = batches_handle_rest },
+    on_document    = { .start = document_handle_rest },
     on_figures     = { .start = figures_handle_rest },
     on_doctor      = { .start = doctor_handle_rest },
     on_enroll      = { .start = enroll_handle_rest },

@@ -82,7 +82,8 @@ static void record_call(struct call *call, bool failed)
         return;
     if (rest->route == ROUTE_SPRING && rest->request.type == REQUEST_TXN)
         record_ranges(&p, &rest->request.txn, &n->turn);
-    if (rest->route != ROUTE_CONFIG && rest->route != ROUTE_CONFIG_LIST)
+    if (rest->route != ROUTE_CONFIG && rest->route != ROUTE_CONFIG_LIST &&
+        rest->route != ROUTE_DOCUMENT)
         return;
     size_t count =
         rest->own ? 1

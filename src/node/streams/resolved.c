@@ -30,6 +30,7 @@ struct snapshot {
     size_t holders;
     uint64_t digest;
     struct arena arena;
+    struct delivery_scope scope; /* a copy of its kind, text and levels */
     struct snapshot_config {
         struct span name;
         uint64_t hash;
@@ -41,8 +42,10 @@ struct snapshot {
     bool unresolved;
 };
 
+/* A subscription, or else a parked request, which uses only the two rings and the snapshot. */
 struct resolved_subscriber {
     struct subscription *subscription;
+    struct call_request *request;
     struct ring queue;         /* in resolved_views.due or .waiting, or in neither */
     struct ring sharing;       /* in snapshot->subscribers */
     struct snapshot *snapshot; /* what the client has; NULL before its first view */
@@ -71,9 +74,10 @@ struct resolved_views {
     struct cached_read cache[CACHED_READS];
     size_t next_slot;
     struct loop_timer retry;
-    uint64_t seed, messages;
+    struct resolved_keys keys;
+    uint64_t messages;
     uint64_t permissions; /* identifies the users and roles that the snapshots were read with */
-    int64_t n_subscribers;
+    int64_t n_subscribers, n_requests;
 };
 
 static struct resolved_views *views_of(const struct node *n)
@@ -128,6 +132,11 @@ static struct snapshot *snapshot_open(struct resolved_views *x, const struct res
     arena_open_small(&s->arena, &x->node->alloc);
     s->digest = digest;
     s->unresolved = r->unresolved;
+    s->scope.kind = scope->kind;
+    s->scope.text = arena_copy(&s->arena, scope->text);
+    s->scope.n_levels = scope->n_levels;
+    for (size_t i = 0; i < scope->n_levels; i++)
+        s->scope.levels[i] = arena_copy(&s->arena, scope->levels[i]);
     s->configs = ARENA_ARRAY(&s->arena, struct snapshot_config, r->configs.n + 1);
     for (const struct read_config *c = r->configs.items; s->n < r->configs.n; c++)
         s->configs[s->n++] = (struct snapshot_config){ arena_copy(&s->arena, c->name), c->hash };
@@ -147,8 +156,9 @@ static struct snapshot *snapshot_open(struct resolved_views *x, const struct res
 static struct snapshot *snapshot_of(struct resolved_views *x, const struct resolved_read *r,
                                     const struct delivery_scope *scope)
 {
-    /* Its subscribers keep a scope alive, and a snapshot without any lives only in the cache. */
-    uint64_t digest = hash_bytes(span_of(&scope, sizeof(scope)), r->digest);
+    uint64_t digest = hash_bytes(scope->text, r->digest + scope->kind);
+    for (size_t i = 0; i < scope->n_levels; i++)
+        digest = hash_bytes(scope->levels[i], digest);
     struct snapshot *s = map_get(&x->by_digest, digest);
     int64_t expires_ms = r->valid_ms ? loop_now_ms(x->node->loop) + r->valid_ms : 0;
     if (!s)
@@ -235,7 +245,11 @@ static struct cached_read *read_configs(struct resolved_views *x, struct resolve
     if (!c->key.len) {
         int64_t waited_ms = v->waits_since_ms ? loop_now_ms(x->node->loop) - v->waits_since_ms : 0;
         buf_span(&c->key, buf_all(&key));
-        resolved_read_open(&c->read, v->subscription, rollouts, x->seed, waited_ms);
+        struct resolved_query query = { .call = v->subscription->stream->call,
+                                        .scope = scope,
+                                        .rollouts = rollouts,
+                                        .waited_ms = waited_ms };
+        resolved_read_open(&c->read, &query, &x->keys);
         c->snapshot = c->read.err == ERR_OK ? snapshot_of(x, &c->read, scope) : NULL;
     }
     buf_close(&key);
@@ -449,7 +463,7 @@ static void resume_waiting(struct resolved_views *x)
 bool resolved_send_due(struct node *n)
 {
     struct resolved_views *x = views_of(n);
-    if (!x->n_subscribers)
+    if (!x->n_subscribers && !x->n_requests)
         return false;
     resume_waiting(x);
     /* The budget starts after the first subscriber, so that others can share a long read. */
@@ -457,7 +471,9 @@ bool resolved_send_due(struct node *n)
          first = false) {
         struct resolved_subscriber *v = x->due.next->owner;
         ring_remove(&v->queue);
-        if (is_ready(n, v))
+        if (v->request)
+            call_resume(v->request);
+        else if (is_ready(n, v))
             serve(x, v);
         else
             ring_move_to_end(&x->waiting, &v->queue);
@@ -479,9 +495,7 @@ bool resolved_send_due(struct node *n)
  * counts the clients whose references stop before its keys. */
 static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *set)
 {
-    const struct resolved_subscriber *v = s->subscribers.next->owner;
-    bool is = set->n &&
-              (s->unresolved || rest_subscription_in_rollout(v->subscription->view->scope, set));
+    bool is = set->n && (s->unresolved || rest_subscription_in_rollout(&s->scope, set));
     for (size_t i = 0; i < s->n_watchers && set->n && !is; i++) {
         struct span key, end;
         watch_range(s->watchers[i], &key, &end);
@@ -495,7 +509,7 @@ void resolved_on_changes(struct node *n, const struct kv_change *changes, size_t
     struct resolved_views *x = views_of(n);
     struct watch_batch *batches;
     size_t total;
-    if (!x->n_subscribers)
+    if (!x->n_subscribers && !x->n_requests)
         return;
     watch_match(x->hub, changes, count, &n->apply, &batches, &total);
     /* The owners are collected first, because an outdated snapshot frees all its watchers. */
@@ -532,7 +546,7 @@ void resolved_tick(struct node *n)
     for (struct ring *r = x->current.next, *next; r != &x->current; r = next) {
         struct snapshot *s = r->owner;
         next = r->next;
-        if (s->expires_ms && s->expires_ms <= loop_now_ms(n->loop))
+        if ((s->expires_ms && s->expires_ms <= loop_now_ms(n->loop)) || replica_is_stalled(n))
             snapshot_outdate(x, s);
     }
 }
@@ -556,6 +570,46 @@ bool resolved_any_waits(const struct node *n)
 void resolved_collect_gauges(const struct node *n, struct gauges *g)
 {
     g->push_resolved = (double)views_of(n)->n_subscribers;
+    g->config_polls = (double)views_of(n)->n_requests;
+}
+
+/* ---- parked requests ---- */
+
+struct resolved_subscriber *resolved_begin_wait(struct call_request *request,
+                                                const struct resolved_read *read,
+                                                const struct delivery_scope *scope)
+{
+    struct resolved_views *x = views_of(request->call->node);
+    struct resolved_subscriber *v = mem_zero(&x->node->alloc, sizeof(*v));
+    if (!x->n_subscribers && !x->n_requests)
+        x->permissions = permissions_version(x->node);
+    v->request = request;
+    v->snapshot = snapshot_of(x, read, scope);
+    ring_init(&v->queue, v);
+    ring_init(&v->sharing, v);
+    ring_move_to_end(&v->snapshot->subscribers, &v->sharing);
+    x->n_requests++;
+    return v;
+}
+
+static void free_subscriber(struct resolved_views *x, struct resolved_subscriber *v)
+{
+    ring_remove(&v->queue);
+    ring_remove(&v->sharing);
+    snapshot_release(x, v->snapshot);
+    mem_free(&x->node->alloc, v, sizeof(*v));
+}
+
+void resolved_end_wait(struct node *n, struct resolved_subscriber *v)
+{
+    CHECK(v->request && views_of(n)->n_requests > 0);
+    free_subscriber(views_of(n), v);
+    views_of(n)->n_requests--;
+}
+
+const struct resolved_keys *resolved_get_keys(const struct node *n)
+{
+    return &views_of(n)->keys;
 }
 
 /* ---- lifecycle ---- */
@@ -585,10 +639,7 @@ void resolved_unsubscribe(struct subscription *u)
     struct resolved_views *x = views_of(u->stream->call->node);
     struct resolved_subscriber *v = u->resolved;
     bool others = false;
-    ring_remove(&v->queue);
-    ring_remove(&v->sharing);
-    snapshot_release(x, v->snapshot);
-    mem_free(&x->node->alloc, v, sizeof(*v));
+    free_subscriber(x, v);
     u->resolved = NULL;
     x->n_subscribers--;
     /* The cache names a scope by its address, which may be freed now. */
@@ -609,7 +660,7 @@ void resolved_open(struct node *n)
     n->state.streams->subscriptions->resolved = x;
     x->node = n;
     x->hub = watch_open(&n->alloc);
-    x->seed = loop_random();
+    x->keys = (struct resolved_keys){ loop_random(), { loop_random(), loop_random() } };
     x->retry = (struct loop_timer){ .callback = on_retry, .context = n };
     ring_init(&x->current, NULL);
     ring_init(&x->due, NULL);
@@ -622,7 +673,7 @@ void resolved_open(struct node *n)
 void resolved_close(struct node *n)
 {
     struct resolved_views *x = views_of(n);
-    CHECK(!x->n_subscribers && ring_is_alone(&x->current));
+    CHECK(!x->n_subscribers && !x->n_requests && ring_is_alone(&x->current));
     for (size_t i = 0; i < CACHED_READS; i++)
         buf_close(&x->cache[i].key);
     loop_timer_clear(n->loop, &x->retry);

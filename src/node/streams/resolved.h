@@ -12,6 +12,15 @@ void resolved_close(struct node *n); /* all subscriptions must have ended */
 void resolved_subscribe(struct subscription *u, const struct push_message *m);
 void resolved_unsubscribe(struct subscription *u);
 
+/* Calls call_resume, in a later step of the event loop, once something that the read depended on
+ * has changed. The result must be passed to resolved_end_wait, whether that has happened or not. */
+struct resolved_read;
+struct resolved_subscriber *resolved_begin_wait(struct call_request *request,
+                                                const struct resolved_read *read,
+                                                const struct delivery_scope *scope);
+void resolved_end_wait(struct node *n, struct resolved_subscriber *v);
+const struct resolved_keys *resolved_get_keys(const struct node *n);
+
 void resolved_on_changes(struct node *n, const struct kv_change *changes, size_t count);
 void resolved_on_permissions_changed(struct node *n);
 /* Sends a view soon even if no config differs, so that the client has a revision to acknowledge. */

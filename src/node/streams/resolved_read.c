@@ -1,4 +1,4 @@
-/* Resolves the configs of a subscription, and records the keys and secrets that were used. */
+/* Resolves the configs of a subscription or poll, and records the keys and secrets it used. */
 #include "node/streams/resolved_read.h"
 #include "base/format.h"
 #include "base/hash.h"
@@ -10,7 +10,9 @@ struct reader {
     struct arena scratch;
     struct map keys, secrets; /* what was recorded already, by hash */
     uint64_t seed;
-    int64_t waited_ms;
+    struct siphash_key external_key;
+    const struct resolved_query *query;
+    bool withheld; /* without_secrets: the current config refers to a secret */
 };
 
 static enum err permits(void *context, struct request *request)
@@ -49,10 +51,12 @@ static struct used_secret *fetch_secret(struct reader *x, struct span provider,
     *used = (struct used_secret){ .secret = { .provider = arena_copy(&r->arena, provider),
                                               .name_space = arena_copy(&r->arena, name_space),
                                               .path = arena_copy(&r->arena, path),
-                                              .waited_ms = x->waited_ms } };
+                                              .waited_ms = x->query->waited_ms } };
     used->err = (provider.len ? hooks->provided_for_stream : hooks->secret_for_stream)(x->call, s);
     if (!provider.len)
         record_key(x, secret_store_key(name_space, path, &x->scratch));
+    else if (used->err == ERR_OK)
+        s->fingerprint = siphash(x->external_key, s->data, SPAN_NONE);
     r->pending = r->pending || s->pending;
     if (s->valid_ms && (!r->valid_ms || s->valid_ms < r->valid_ms))
         r->valid_ms = s->valid_ms;
@@ -76,15 +80,24 @@ static struct used_secret *use_secret(struct reader *x, struct span provider,
     return used;
 }
 
+static bool withholds_secret(struct reader *x)
+{
+    return x->withheld = x->query->without_secrets;
+}
+
 static enum err read_secret(void *context, struct span name_space, struct span path,
                             struct span *data)
 {
+    if (withholds_secret(context))
+        return ERR_PERMISSION_DENIED;
     return use_secret(context, SPAN_NONE, name_space, path, data)->err;
 }
 
 static enum err read_provided(void *context, struct span name, struct span path, struct span *data,
                               const char **why)
 {
+    if (withholds_secret(context))
+        return ERR_PERMISSION_DENIED;
     const struct used_secret *used = use_secret(context, name, SPAN_NONE, path, data);
     *why = used->secret.why;
     return used->err;
@@ -92,11 +105,27 @@ static enum err read_provided(void *context, struct span name, struct span path,
 
 static void record_config(void *context, const struct push_view_config *config)
 {
-    struct resolved_read *r = ((struct reader *)context)->out;
-    struct read_config copy = { arena_copy(&r->arena, config->name),
-                                arena_copy(&r->arena, config->json), config->hash, r->secrets.n };
+    struct reader *x = context;
+    struct resolved_read *r = x->out;
+    if (x->withheld) {
+        x->withheld = false;
+        return;
+    }
+    struct read_config copy = { .name = arena_copy(&r->arena, config->name),
+                                .type = config->type,
+                                .hash = config->hash,
+                                .template_hash = config->template_hash,
+                                .secrets_end = r->secrets.n };
+    if (x->query->wants_values)
+        copy.value = arena_copy(&r->arena, config->value);
+    else
+        copy.json = arena_copy(&r->arena, config->json);
     VEC_PUSH(&r->configs, r->arena.alloc, copy);
-    r->unresolved = r->unresolved || config->unresolved;
+    if (config->err != ERR_OK && !r->unresolved) {
+        r->unresolved = true;
+        r->first_failure = config->err;
+        r->first_failure_detail = arena_text(&r->arena, span_text(config->detail));
+    }
     r->digest = hash_bytes(span_of(&copy.hash, sizeof(copy.hash)), r->digest);
 }
 
@@ -112,11 +141,14 @@ static void wipe_plaintexts(struct resolved_read *r)
     }
 }
 
-void resolved_read_open(struct resolved_read *r, const struct subscription *u,
-                        const struct rollout_view *rollouts, uint64_t seed, int64_t waited_ms)
+void resolved_read_open(struct resolved_read *r, const struct resolved_query *query,
+                        const struct resolved_keys *keys)
 {
-    struct node *n = u->stream->call->node;
-    struct reader x = { .out = r, .call = u->stream->call, .seed = seed, .waited_ms = waited_ms };
+    struct node *n = query->call->node;
+    uint64_t seed = keys->seed;
+    struct reader x = {
+        .out = r, .call = query->call, .seed = seed, .external_key = keys->external, .query = query
+    };
     struct config_callbacks world = { .permits = permits,
                                       .secret = read_secret,
                                       .provides = has_provider,
@@ -124,8 +156,8 @@ void resolved_read_open(struct resolved_read *r, const struct subscription *u,
                                       .context = &x };
     struct push_view_reader reader = { .kv = n->machine.kv,
                                        .world = &world,
-                                       .rollouts = rollouts,
-                                       .scope = u->view->scope,
+                                       .rollouts = query->rollouts,
+                                       .scope = query->scope,
                                        .seed = seed,
                                        .on_lookup = record_key,
                                        .on_config = record_config };
@@ -151,10 +183,10 @@ void resolved_read_close(struct resolved_read *r)
     arena_close(&r->arena);
 }
 
-void resolved_read_audit(struct resolved_read *r, size_t i, struct call *call, uint64_t message)
+static void audit_secrets(struct resolved_read *r, size_t first, size_t end, struct call *call,
+                          uint64_t message)
 {
-    size_t end = r->configs.items[i].secrets_end;
-    for (size_t k = i ? r->configs.items[i - 1].secrets_end : 0; k < end; k++) {
+    for (size_t k = first; k < end; k++) {
         struct used_secret *used = r->secrets.items[k];
         const struct referenced_secret *s = &used->secret;
         struct secret_ask ask = secret_ask_for_reference(s->name_space, s->path);
@@ -167,4 +199,15 @@ void resolved_read_audit(struct resolved_read *r, size_t i, struct call *call, u
         else
             audit_log_secret_read(call, &ask, s->version, used->err);
     }
+}
+
+void resolved_read_audit(struct resolved_read *r, size_t i, struct call *call, uint64_t message)
+{
+    audit_secrets(r, i ? r->configs.items[i - 1].secrets_end : 0, r->configs.items[i].secrets_end,
+                  call, message);
+}
+
+void resolved_read_audit_all(struct resolved_read *r, struct call *call)
+{
+    audit_secrets(r, 0, r->secrets.n, call, 1);
 }

@@ -1,5 +1,6 @@
-/* resolved_read: one read of a subscription's resolved configs, and what it depended on. */
+/* resolved_read: one read of resolved configs, and what it depended on. */
 #pragma once
+#include "base/siphash.h"
 #include "node/streams/subscription_view.h"
 
 /* A secret or an external value that the read used, or failed to get. */
@@ -10,8 +11,10 @@ struct used_secret {
 };
 
 struct read_config {
-    struct span name, json;
-    uint64_t hash;
+    struct span name;
+    struct span json, value; /* one of them, depending on wants_values */
+    uint8_t type;
+    uint64_t hash, template_hash;
     size_t secrets_end; /* its entries of resolved_read.secrets end before this index */
 };
 
@@ -19,8 +22,10 @@ struct resolved_read {
     struct arena arena;
     enum err err;
     const char *detail;
-    bool pending;    /* it failed because an external provider has not answered yet */
-    bool unresolved; /* some config has a reference that cannot be resolved */
+    bool pending;           /* it failed because an external provider has not answered yet */
+    bool unresolved;        /* some config has a reference that cannot be resolved */
+    enum err first_failure; /* of such a config */
+    const char *first_failure_detail;
     VEC(struct read_config) configs; /* sorted by name */
     VEC(struct used_secret *) secrets;
     VEC(struct span) keys; /* the store keys that references were looked up under */
@@ -28,10 +33,25 @@ struct resolved_read {
     uint64_t digest;       /* of the configs and the keys */
 };
 
-/* Reads with the permissions of the subscription's caller. `waited_ms` is how long it has been
- * waiting for external providers. */
-void resolved_read_open(struct resolved_read *r, const struct subscription *u,
-                        const struct rollout_view *rollouts, uint64_t seed, int64_t waited_ms);
+struct resolved_query {
+    struct call *call; /* whose permissions apply */
+    const struct delivery_scope *scope;
+    const struct rollout_view *rollouts;
+    int64_t waited_ms;    /* how long the call has been waiting for external providers */
+    bool wants_values;    /* bare values, instead of the items of a list */
+    bool without_secrets; /* configs that refer to a secret are left out, and none is read */
+};
+
+/* Random for each process. */
+struct resolved_keys {
+    uint64_t seed;               /* of the hashes and digests */
+    struct siphash_key external; /* of the fingerprints of external values */
+};
+
+void resolved_read_open(struct resolved_read *r, const struct resolved_query *query,
+                        const struct resolved_keys *keys);
 void resolved_read_close(struct resolved_read *r);
 /* Audits the secrets of config i that were not audited for this message yet. */
 void resolved_read_audit(struct resolved_read *r, size_t i, struct call *call, uint64_t message);
+/* Audits all secrets of a read that is sent as one response. */
+void resolved_read_audit_all(struct resolved_read *r, struct call *call);

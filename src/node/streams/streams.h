@@ -51,6 +51,10 @@ void subscription_handle_sse_post(struct call *call);
 
 void deliveries_handle_rest(struct call *call);
 
+/* ---- document.c: /v1/document ---- */
+
+void document_handle_rest(struct call *call);
+
 /* ---- pollers.c ---- */
 
 /* Records the client of a REST call that has read configs with X-Confman-Client. */

@@ -1,5 +1,6 @@
 /* Parses Java .properties files, including escapes and continuation lines. */
 #include "wire/properties/properties.h"
+#include "base/check.h"
 #include "base/text.h"
 
 #define BLANKS " \t\f"
@@ -81,4 +82,31 @@ enum properties_result properties_parse_next(struct span *text, struct buf *name
     *text = span_from(*text, begins_with(*text, "=:"));
     skip(text, BLANKS);
     return parse_until(text, "\r\n", value) ? PROPERTIES_PAIR : PROPERTIES_BAD_ESCAPE;
+}
+
+/* Readers assume Latin-1 or UTF-8, so only ASCII is written as it is. */
+static void write_escaped(struct buf *out, struct span text, bool is_name)
+{
+    for (size_t at = 0, len; at < text.len; at += len) {
+        uint32_t c;
+        len = utf8_decode(span_from(text, at), &c);
+        CHECK(len > 0);
+        if (c > 0xffff) {
+            buf_format(out, "\\u%04x\\u%04x", 0xd7c0 + (c >> 10), 0xdc00 + (c & 0x3ff));
+        } else if (c < ' ' || c > '~') {
+            buf_format(out, "\\u%04x", c);
+        } else {
+            if (c == '\\' || ((is_name || !at) && strchr(" =:#!", (int)c)))
+                buf_u8(out, '\\');
+            buf_u8(out, (uint8_t)c);
+        }
+    }
+}
+
+void properties_write(struct buf *out, struct span name, struct span value)
+{
+    write_escaped(out, name, true);
+    buf_u8(out, '=');
+    write_escaped(out, value, false);
+    buf_u8(out, '\n');
 }

@@ -1,4 +1,4 @@
-/* properties: a parser for UTF-8 files in the format of java.util.Properties. */
+/* properties: reads and writes UTF-8 files in the format of java.util.Properties. */
 #pragma once
 #include "base/buf.h"
 
@@ -8,3 +8,6 @@
 enum properties_result { PROPERTIES_PAIR, PROPERTIES_END, PROPERTIES_BAD_ESCAPE };
 enum properties_result properties_parse_next(struct span *text, struct buf *name,
                                              struct buf *value);
+
+/* Appends a line that parses as exactly this name and value, which must be valid UTF-8. */
+void properties_write(struct buf *out, struct span name, struct span value);

@@ -3,7 +3,7 @@
  * (node/call/export_stream.c). */
 #include "api/rest/change/change.h"
 #include "api/rest/config/export.h"
-#include "api/rest/rest_int.h"
+#include "api/rest/config/export_int.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
@@ -214,7 +214,7 @@ static void write_yaml(const struct rest_call *c, const struct kv_version *v, st
 
 /* Upper case, and "_" for all that is no letter or digit; one that begins with
  * a digit gets one before it. */
-static struct span env_name(struct span s, struct arena *arena)
+struct span export_env_name(struct span s, struct arena *arena)
 {
     uint8_t *p = arena_alloc(arena, s.len + 1);
     size_t n = 0;
@@ -277,7 +277,7 @@ static enum err check_env(struct rest_export *x, struct span key, struct span va
     const char *why = NULL;
     if (!utf8_valid(value) || (value.len && memchr(value.data, 0, value.len)))
         why = "a value that is not text has no place in a file of NAME=value lines";
-    else if (!add_hash(&x->names, &x->n_names, hash_bytes(env_name(key, arena), 0)))
+    else if (!add_hash(&x->names, &x->n_names, hash_bytes(export_env_name(key, arena), 0)))
         why = "another key would have the same name: choose a prefix, or another format";
     if (!why)
         return ERR_OK;
@@ -315,6 +315,16 @@ static void escape_yaml(struct span text, struct buf *out)
         if (odd)
             i += c < 0x80 ? 0 : c < 0x800 ? 1 : 2;
     }
+}
+
+void export_write_yaml_object(const struct jdoc *object, struct buf *out)
+{
+    struct buf plain;
+    buf_open(&plain, out->alloc);
+    yaml_children(&plain, object, 0);
+    buf_text(&plain, object->n ? "\n" : "\n{}\n");
+    escape_yaml(span_from(buf_all(&plain), 1), out); /* each line begins with its line break */
+    buf_close(&plain);
 }
 
 /* ---- page by page ---- */
@@ -371,7 +381,7 @@ static enum err export_config(struct rest_export *x, const struct kv *kv,
         enum err e = env_value(x, kv, v, arena, &value);
         if (e != ERR_OK || x->checks)
             return e != ERR_OK ? e : check_env(x, key, value, arena);
-        dotenv_write(out, env_name(key, arena), value);
+        dotenv_write(out, export_env_name(key, arena), value);
     }
     x->n++;
     return ERR_OK;

@@ -106,9 +106,12 @@ enum {
 
 /* One config of a view. The spans are valid only during on_config. */
 struct push_view_config {
-    struct span name, json;
-    uint64_t hash; /* changes if the client must get the config again */
-    bool unresolved;
+    struct span name, json, value;
+    uint8_t type;
+    uint64_t hash;          /* changes if the client must get the config again */
+    uint64_t template_hash; /* see struct resolving */
+    enum err err;           /* why its references cannot be resolved */
+    const char *detail;     /* the message for `err`, which names the config */
 };
 struct push_view_reader {
     const struct kv *kv;

@@ -60,7 +60,12 @@ static enum err visit_config(const struct push_view_reader *reader, struct resol
     config_item_encode(&w, &item);
     struct push_view_config config = { .json = buf_all(json),
                                        .hash = hash_item(&item, reader->seed),
-                                       .unresolved = e != ERR_OK };
+                                       .value = item.value,
+                                       .type = item.type,
+                                       .template_hash = r->template_hash,
+                                       .err = e };
+    if (e != ERR_OK)
+        config.detail = resolve_error_message(r, item.mark.key, item.environment, r->arena);
     config_split_key(item.mark.key, &environment, &config.name);
     reader->on_config(reader->world->context, &config);
     return ERR_OK;

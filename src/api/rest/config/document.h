@@ -1,0 +1,34 @@
+/* document: the resolved configs of a prefix as one file, for GET /v1/document and Consul's KV. */
+#pragma once
+#include "api/rest/rest.h"
+
+enum { DOCUMENT_WAIT_MAX_MS = 600000 };
+
+enum document_format { DOCUMENT_JSON, DOCUMENT_YAML, DOCUMENT_PROPERTIES, DOCUMENT_ENV };
+
+/* The rest of the request is in struct rest_call: prefix, environment, labels and tag. */
+struct document_request {
+    enum document_format format;
+    int64_t wait_ms;
+};
+
+struct document_config {
+    struct span key, value;
+    uint8_t type; /* enum kv_type */
+};
+
+struct document {
+    enum document_format format;
+    struct span prefix; /* empty, or ends with a slash; it is removed from the keys */
+    const struct document_config *configs; /* sorted by key */
+    size_t n;
+};
+
+bool document_parse_format(struct span name, enum document_format *out);
+/* Adds a final slash to a prefix that is not empty and has none. */
+struct span document_complete_prefix(struct span prefix, struct arena *arena);
+const char *document_content_type(enum document_format format);
+/* Appends the file to `out`. Fails with ERR_CONFLICT if the format cannot represent a config, or
+ * with ERR_VIEW_TOO_LARGE. *detail is then in the arena, or NULL. */
+enum err document_write(const struct document *d, struct arena *arena, struct buf *out,
+                        const char **detail) MUST_CHECK;

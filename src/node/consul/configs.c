@@ -1,0 +1,189 @@
+/* Serves resolved configs, read-only, below --consul-config-prefix of Consul's KV. The key
+ * PREFIX/ENVIRONMENT/KEY is one config, and PREFIX/ENVIRONMENT:FORMAT/FOLDER is the document of the
+ * configs below FOLDER/. */
+#include "base/format.h"
+#include "node/consul/consul_int.h"
+#include "node/streams/config_poll.h"
+
+struct config_query {
+    struct config_poll poll; /* must be first */
+    struct span folder;      /* PREFIX/ENVIRONMENT/ */
+    bool is_document;
+    enum document_format format;
+    bool has_waited;
+    uint64_t tag; /* of the configs when it began to wait */
+};
+
+/* Returns the parameter without a final slash. */
+static struct span prefix_of(const struct node *n)
+{
+    struct span prefix = span_text(n->params.consul_config_prefix);
+    prefix.len -= prefix.len && prefix.data[prefix.len - 1] == '/';
+    return prefix;
+}
+
+bool consul_configs_check_prefix(const struct node *n)
+{
+    struct span prefix = prefix_of(n);
+    if (!n->params.consul_config_prefix[0] ||
+        (prefix.len && prefix.data[0] != '/' && prefix.data[prefix.len - 1] != '/'))
+        return true;
+    slog(SLOG_ERROR,
+         "consul-config-prefix must be a folder without a leading slash, such as configs",
+         "value=%s", slog_quote(n->params.consul_config_prefix));
+    return false;
+}
+
+static bool is_below_prefix(const struct node *n, struct span key, bool tree)
+{
+    struct span prefix = prefix_of(n);
+    return prefix.len && span_starts(key, prefix) &&
+           (key.len > prefix.len ? key.data[prefix.len] == '/' : tree);
+}
+
+bool consul_configs_in_ops(const struct consul_query *q)
+{
+    for (size_t i = 0; i < q->call.n_ops; i++) {
+        const struct coordinate_op *op = &q->call.ops[i];
+        bool tree = op->verb == COORDINATE_DELETE_TREE || op->verb == COORDINATE_GET_TREE;
+        if (is_below_prefix(q->owner->node, op->key, tree))
+            return true;
+    }
+    return false;
+}
+
+/* ---- responses ---- */
+
+static void respond_with_error(struct call *call, enum err e, const char *detail)
+{
+    struct http_answer a;
+    /* Consul's own text for a denial would hide which reference was denied. */
+    if (e == ERR_PERMISSION_DENIED && detail)
+        consul_format_response(&call->arena, 403, &a, "Permission denied: %s", detail);
+    else
+        consul_error_response(e, detail, &call->arena, &a);
+    consul_respond(call, &a);
+}
+
+/* Sets the keys and values of the entries. A document is written to `text`. */
+static enum err build_entries(const struct config_query *c, const struct config_poll_result *r,
+                              struct arena *arena, struct buf *text,
+                              struct coordinate_entry *entries, const char **detail)
+{
+    struct document d = { c->format, c->poll.text, r->configs, r->n };
+    if (c->is_document) {
+        enum err e = document_write(&d, arena, text, detail);
+        entries[0].key = consul_of(c->poll.request.call)->call.name;
+        entries[0].value = buf_all(text);
+        return e;
+    }
+    for (size_t i = 0; i < r->n; i++) {
+        entries[i].key = ARENA_JOIN(arena, c->folder, r->configs[i].key);
+        entries[i].value = r->configs[i].value;
+    }
+    return ERR_OK;
+}
+
+static void respond_with_entries(const struct config_query *c, const struct config_poll_result *r,
+                                 int64_t index)
+{
+    struct call *call = c->poll.request.call;
+    struct consul_query *q = consul_of(call);
+    struct http_answer a;
+    struct arena scratch;
+    struct buf text;
+    const char *detail = NULL;
+    size_t n = c->is_document ? 1 : r->n, bytes = 0;
+    arena_open(&scratch, &call->node->alloc);
+    buf_open(&text, &call->node->alloc);
+    struct coordinate_entry *entries = ARENA_ARRAY(&scratch, struct coordinate_entry, r->n + 1);
+    for (size_t i = 0; i < n; i++)
+        entries[i] = (struct coordinate_entry){ .created = 1, .modified = index };
+    enum err e = build_entries(c, r, &scratch, &text, entries, &detail);
+    for (size_t i = 0; i < n; i++)
+        bytes += coordinate_estimate_entry_bytes(entries[i].key, entries[i].value.len);
+    if (e == ERR_OK)
+        e = call_charge(call, bytes);
+    if (e == ERR_OK) {
+        call->node->metrics.consul_config_reads++;
+        consul_build_kv_response(&q->call, entries, n, &call->arena, &a);
+        consul_add_meta_headers(q, (uint64_t)index, &a);
+        consul_respond(call, &a);
+    } else {
+        respond_with_error(call, e, detail);
+    }
+    buf_close(&text);
+    arena_close(&scratch);
+}
+
+/* The index is the revision of the last write that may have changed the result, but never lower
+ * than the client's. Only after a restore is the client's beyond what a quorum confirms. */
+static bool respond(struct config_poll *p, const struct config_poll_result *r)
+{
+    struct config_query *c = (struct config_query *)p;
+    struct call *call = p->request.call;
+    const struct consul_call *asked = &consul_of(call)->call;
+    bool ahead = asked->index > (uint64_t)kv_revision(call->node->machine.kv);
+    if (ahead && !call_read_barrier(&p->request, CALL_STRICT))
+        return true;
+    if (r->err != ERR_OK) {
+        respond_with_error(call, r->err, r->detail);
+        return true;
+    }
+    int64_t index = config_poll_unchanged_since(p, r), known = ahead ? 0 : (int64_t)asked->index;
+    bool changed = c->has_waited ? r->tag != c->tag : index > known;
+    if (changed || r->expired) {
+        respond_with_entries(c, r, index > known ? index : known);
+        return true;
+    }
+    c->has_waited = true;
+    c->tag = r->tag;
+    return false;
+}
+
+/* ---- requests ---- */
+
+/* Removes and returns the text before the first separator, or all of it. */
+static struct span cut(struct span *rest, uint8_t separator)
+{
+    const uint8_t *at = rest->len ? memchr(rest->data, separator, rest->len) : NULL;
+    struct span part = at ? span_of(rest->data, (size_t)(at - rest->data)) : *rest;
+    *rest = at ? span_from(*rest, part.len + 1) : SPAN_NONE;
+    return part;
+}
+
+static bool parse_key(struct consul_query *q, struct config_query *c)
+{
+    struct arena *arena = &q->owner->arena;
+    struct span prefix = prefix_of(q->owner->node), rest = span_from(q->call.name, prefix.len);
+    (void)cut(&rest, '/');
+    struct span format = cut(&rest, '/');
+    c->poll.environment = cut(&format, ':');
+    c->is_document = format.data != NULL;
+    c->poll.text = c->is_document ? document_complete_prefix(rest, arena) : rest;
+    c->poll.exact = !c->is_document && !q->call.recurse && !q->call.keys;
+    c->folder = ARENA_JOIN(arena, prefix, SPAN("/"), c->poll.environment, SPAN("/"));
+    return environment_name_is_valid(c->poll.environment) &&
+           (!c->is_document || document_parse_format(format, &c->format));
+}
+
+bool consul_configs_take_read(struct consul_query *q)
+{
+    const struct consul_call *asked = &q->call;
+    if (asked->op != CONSUL_KV || !span_is(q->owner->http.method, "GET") ||
+        !is_below_prefix(q->owner->node, asked->name, asked->recurse || asked->keys))
+        return false;
+    struct config_query *c = ARENA_NEW(&q->owner->arena, struct config_query);
+    c->poll.request.consistency = asked->consistency == CONSUL_STALE ? CALL_LOCAL : CALL_STRICT;
+    c->poll.without_secrets = true;
+    c->poll.wait_ms = asked->blocks ? asked->wait_ms : 0;
+    c->poll.respond = respond;
+    if (parse_key(q, c))
+        config_poll_submit(q->owner, &c->poll);
+    else
+        respond_with_error(q->owner, ERR_BAD_REQUEST,
+                           "this folder holds confman's configs: continue the key with "
+                           "/ENVIRONMENT/KEY, or with /ENVIRONMENT:FORMAT/FOLDER for one document "
+                           "of json, yaml, properties or env");
+    return true;
+}

@@ -1,0 +1,218 @@
+/* Authorizes and reads the resolved configs of a request, and parks it until they may differ. */
+#include "node/streams/config_poll.h"
+#include "base/check.h"
+#include "base/siphash.h"
+#include "core/region/region.h"
+#include "node/streams/resolved.h"
+#include "node/streams/resolved_read.h"
+
+enum { PENDING_RETRY_MS = 50, PENDING_MAX_MS = 10000 }; /* waits for an external provider */
+
+static struct config_poll *poll_of(struct call_request *request)
+{
+    return (struct config_poll *)request;
+}
+
+static struct rollout_view rollouts_of(const struct config_poll *p)
+{
+    const struct node *n = p->request.call->node;
+    return rollout_view(rollout_active_set(config_get_rollout_index(n)), n->machine.kv,
+                        kv_revision(n->machine.kv), p->labels);
+}
+
+static struct delivery_scope scope_of(const struct config_poll *p)
+{
+    struct delivery_scope scope = { .kind = p->exact ? DELIVERY_KEY : DELIVERY_PREFIX,
+                                    .environment = p->environment,
+                                    .text = p->text,
+                                    .n_levels = p->n_levels };
+    CHECK(p->n_levels <= DELIVERY_LEVELS_MAX);
+    memcpy(scope.levels, p->levels, p->n_levels * sizeof(*p->levels));
+    return scope;
+}
+
+/* ---- authorizing ---- */
+
+/* Returns the store key in the nearest environment that has the config, or else in its own. */
+static struct span find_effective_key(struct config_poll *p, const struct kv *kv)
+{
+    struct rollout_view rollouts = rollouts_of(p);
+    for (size_t i = 0; i < p->n_levels; i++) {
+        struct span key = config_key(&p->arena, p->levels[i], p->text);
+        if (rollout_select_version(&rollouts, key, kv_get(kv, key, 0)))
+            return key;
+    }
+    return config_key(&p->arena, p->environment, p->text);
+}
+
+/* The permissions are those of GET /v1/config/KEY, or of a resolved list. */
+static enum err describe(struct call_request *request)
+{
+    struct config_poll *p = poll_of(request);
+    const struct node *n = request->call->node;
+    arena_reset(&p->arena);
+    p->n_levels = environment_load_chain(n->machine.kv, p->environment, 0, &p->arena, p->levels);
+    struct call_resource *all = ARENA_ARRAY(&p->arena, struct call_resource, p->n_levels);
+    request->resources = all;
+    request->n_resources = p->exact ? 1 : p->n_levels;
+    for (size_t i = 0; i < request->n_resources; i++)
+        all[i] = p->exact ? call_key(CALL_READ, find_effective_key(p, n->machine.kv))
+                          : call_prefix(CALL_READ, config_key(&p->arena, p->levels[i], p->text),
+                                        &p->arena);
+    if (replica_is_stalled(n) && !request->call->bounded)
+        return ERR_UNHEALTHY;
+    return region_check_config_copy(n->machine.region);
+}
+
+/* ---- results ---- */
+
+static uint64_t mix(uint64_t tag, uint64_t number, struct span a, struct span b)
+{
+    return siphash((struct siphash_key){ tag, number }, a, b);
+}
+
+/* A hash of a value with a secret would let anybody who sees it test guesses of the secret. Such a
+ * config is identified by its text as written, and by the fingerprints of its secrets. */
+static uint64_t compute_tag(const struct resolved_read *r)
+{
+    uint64_t tag = 0;
+    size_t secret = 0;
+    for (size_t i = 0; i < r->configs.n; i++) {
+        const struct read_config *c = &r->configs.items[i];
+        uint64_t header = c->name.len << 8 | c->type;
+        if (secret == c->secrets_end) {
+            tag = mix(tag, header, c->name, c->value);
+            continue;
+        }
+        tag = mix(mix(tag, header, c->name, SPAN_NONE), c->template_hash, SPAN_NONE, SPAN_NONE);
+        for (; secret < c->secrets_end; secret++)
+            tag = mix(tag, r->secrets.items[secret]->secret.fingerprint, SPAN_NONE, SPAN_NONE);
+    }
+    return tag;
+}
+
+static struct config_poll_result result_of(struct resolved_read *r, bool expired)
+{
+    struct document_config *configs =
+        ARENA_ARRAY(&r->arena, struct document_config, r->configs.n + 1);
+    struct config_poll_result result = { .err = r->err,
+                                         .detail = r->detail,
+                                         .configs = configs,
+                                         .n = r->configs.n,
+                                         .tag = compute_tag(r),
+                                         .has_secrets = r->secrets.n > 0,
+                                         .expired = expired,
+                                         .read = r };
+    for (size_t i = 0; i < r->configs.n; i++) {
+        const struct read_config *c = &r->configs.items[i];
+        configs[i] = (struct document_config){ c->name, c->value, c->type };
+    }
+    /* Clients take 404 to mean that there are no configs. */
+    if (r->err == ERR_OK && r->unresolved) {
+        result.err = err_http(r->first_failure) == 404 ? ERR_REFERENCE_UNKNOWN : r->first_failure;
+        result.detail = r->first_failure_detail;
+    }
+    return result;
+}
+
+void config_poll_audit(const struct config_poll *p, const struct config_poll_result *result)
+{
+    resolved_read_audit_all(result->read, p->request.call);
+}
+
+static int64_t newer(int64_t revision, const struct kv *kv, struct push_range range)
+{
+    int64_t written = kv_revision_at(kv, range.key, range.end, INT64_MAX);
+    return written > revision ? written : revision;
+}
+
+/* Deletions count too. The store forgets them only below kv_kept_revision. */
+int64_t config_poll_unchanged_since(const struct config_poll *p,
+                                    const struct config_poll_result *result)
+{
+    struct node *n = p->request.call->node;
+    const struct kv *kv = n->machine.kv;
+    struct delivery_scope scope = scope_of(p);
+    struct push_range ranges[PUSH_RANGES_MAX];
+    int64_t rollouts = rollout_unchanged_since(config_get_rollout_index(n));
+    int64_t revision = rollouts > kv_kept_revision(kv) ? rollouts : kv_kept_revision(kv);
+    CHECK(p->without_secrets);
+    for (size_t i = push_list_key_ranges(&scope, &result->read->arena, ranges); i-- > 0;)
+        revision = newer(revision, kv, ranges[i]);
+    for (size_t i = 0; i < result->read->keys.n; i++)
+        revision = newer(revision, kv, (struct push_range){ .key = result->read->keys.items[i] });
+    return newer(revision > 1 ? revision : 1, kv, push_get_environments_range());
+}
+
+/* ---- reading and waiting ---- */
+
+static void stop_waiting(struct config_poll *p)
+{
+    if (p->waiting)
+        resolved_end_wait(p->request.call->node, p->waiting);
+    p->waiting = NULL;
+}
+
+static void respond_or_wait(struct config_poll *p, struct resolved_read *r,
+                            const struct delivery_scope *scope)
+{
+    struct call *call = p->request.call;
+    int64_t left_ms = p->deadline_ms - loop_now_ms(call->node->loop);
+    struct config_poll_result result = result_of(r, left_ms <= 0);
+    if (p->respond(p, &result))
+        return;
+    CHECK(result.err == ERR_OK && !result.expired);
+    p->waiting = resolved_begin_wait(&p->request, r, scope);
+    call->current = call->current && !result.has_secrets;
+    call_mark_long_lived(call);
+    call_wait(&p->request, left_ms);
+}
+
+/* A lagging member may not know that the caller's credential or permission was revoked. */
+static bool may_reveal_secrets(struct config_poll *p)
+{
+    const struct node *n = p->request.call->node;
+    return replica_cluster(n)->alone || !p->request.auth_enabled ||
+           call_read_barrier(&p->request, CALL_STRICT);
+}
+
+static void run(struct call_request *request)
+{
+    struct config_poll *p = poll_of(request);
+    int64_t now_ms = loop_now_ms(request->call->node->loop);
+    struct delivery_scope scope = scope_of(p);
+    struct rollout_view rollouts = rollouts_of(p);
+    struct resolved_query query = { .call = request->call,
+                                    .scope = &scope,
+                                    .rollouts = &rollouts,
+                                    .waited_ms =
+                                        p->pending_since_ms ? now_ms - p->pending_since_ms : 0,
+                                    .wants_values = true,
+                                    .without_secrets = p->without_secrets };
+    struct resolved_read r;
+    stop_waiting(p);
+    resolved_read_open(&r, &query, resolved_get_keys(request->call->node));
+    if (r.pending && query.waited_ms < PENDING_MAX_MS) {
+        p->pending_since_ms = now_ms - query.waited_ms;
+        call_wait(request, PENDING_RETRY_MS);
+    } else if (!r.secrets.n || may_reveal_secrets(p)) {
+        p->pending_since_ms = 0;
+        respond_or_wait(p, &r, &scope);
+    }
+    resolved_read_close(&r);
+}
+
+static void gone(struct call_request *request)
+{
+    stop_waiting(poll_of(request));
+    arena_close(&poll_of(request)->arena);
+}
+
+void config_poll_submit(struct call *call, struct config_poll *p)
+{
+    static const struct call_ops ops = { .describe = describe, .run = run, .gone = gone };
+    p->request.ops = &ops;
+    p->deadline_ms = loop_now_ms(call->node->loop) + p->wait_ms;
+    arena_open_small(&p->arena, &call->node->alloc);
+    call_submit(call, &p->request);
+}
