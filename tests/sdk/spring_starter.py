@@ -59,8 +59,9 @@ def test_refresh_refusal_and_cache_file(node, tmp_path):
                    pools={"read": 1})
         await_delivery(node, "running")
 
-        write(node, timeout=6, name="new", db__url=None, db__pools={"write": 2})
-        good = dict(timeout=6, name="new", environment_name="new", url="unset", pools={"write": 2})
+        write(node, timeout=6, name="new", zone="b", db__url=None, db__pools={"write": 2})
+        good = dict(timeout=6, name="new", environment_name="new", zone="b", url="unset",
+                    pools={"write": 2})
         app.expect("config", **good)
         await_delivery(node, "running")
 

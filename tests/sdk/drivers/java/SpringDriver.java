@@ -14,10 +14,13 @@ import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.context.properties.ConfigurationPropertiesBinding;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.boot.context.properties.bind.DefaultValue;
 import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.annotation.Bean;
 import org.springframework.context.event.EventListener;
+import org.springframework.core.convert.converter.Converter;
 import org.springframework.core.env.Environment;
 import org.springframework.validation.annotation.Validated;
 
@@ -35,7 +38,24 @@ public final class SpringDriver {
 
     @Validated
     @ConfigurationProperties
-    record Settings(@NotNull @Positive Integer timeout, @DefaultValue("") String name) { }
+    record Settings(@NotNull @Positive Integer timeout, @DefaultValue("") String name,
+            @DefaultValue("a") Zone zone) { }
+
+    /** Only the application's own converter can make one. */
+    record Zone(char letter, boolean converted) { }
+
+    static class ZoneConverter implements Converter<String, Zone> {
+        @Override
+        public Zone convert(String text) {
+            return new Zone(text.charAt(0), true);
+        }
+    }
+
+    @Bean
+    @ConfigurationPropertiesBinding
+    static ZoneConverter zoneConverter() {
+        return new ZoneConverter();
+    }
 
     @ConfigurationProperties("db")
     static class Db {
@@ -88,6 +108,7 @@ public final class SpringDriver {
         Settings settings = live.get(Settings.class);
         ObjectNode event = JsonNodeFactory.instance.objectNode().put("event", name)
                 .put("timeout", settings.timeout()).put("name", settings.name())
+                .put("zone", String.valueOf(settings.zone().letter()))
                 .put("first_name", firstName).put("url", db.getUrl())
                 .put("environment_name", environment.getProperty("name", ""));
         db.getPools().forEach(event.putObject("pools")::put);

@@ -52,12 +52,13 @@ public final class Snapshot {
         ConfigurationPropertySources.attach(environment);
         binding.setEnvironment(environment);
         binding.setClassLoader(application.getClassLoader());
-        // Only the bean factory is a parent, so that the application gets no events from here.
+        binding.refresh();
+        // The parent supplies converters and validators. It is only a bean factory, and is set
+        // after the refresh, so that the application gets no events and creates no other beans.
         binding.getBeanFactory().setParentBeanFactory(application.getBeanFactory());
         binding.getBeanFactory()
                 .setConversionService(application.getBeanFactory().getConversionService());
         ConfigurationPropertiesBindingPostProcessor.register(binding);
-        binding.refresh();
     }
 
     /** Returns the bound and validated instance of a class. Do not modify it. */
