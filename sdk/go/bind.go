@@ -185,6 +185,9 @@ func bindStruct(target reflect.Value, fields map[string]any, key string) error {
 		switch tag := field.Tag.Get("confman"); {
 		case field.Anonymous && tag == "" && isSection(field.Type):
 			err = bindStruct(target.Field(i), fields, key)
+		case field.Anonymous && tag == "" && field.IsExported() &&
+			field.Type.Kind() == reflect.Pointer && isSection(field.Type.Elem()):
+			err = bind(target.Field(i), fields, key)
 		case field.IsExported() && tag != "-":
 			err = bindField(target.Field(i), field, fields, key)
 		}

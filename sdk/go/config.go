@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"time"
 	"unicode"
 )
 
@@ -58,7 +59,8 @@ func (c *Config[T]) Close() { c.stream.close() }
 // Load subscribes to configs, and blocks until it has a valid snapshot from a server or from the
 // cache file. Refused changes are reported to the server, which rolls a rollout back.
 //
-// ctx limits only the start. The subscription lasts until the Config or the Client is closed.
+// ctx limits only the start. If it has a deadline, the last fifth of the time is reserved for the
+// cache file. The subscription lasts until the Config or the Client is closed.
 func Load[T any](ctx context.Context, client *Client, spec Spec[T]) (*Config[T], error) {
 	config := &Config[T]{}
 	if err := config.load(ctx, client, spec); err != nil {
@@ -78,6 +80,9 @@ func (c *Config[T]) load(ctx context.Context, client *Client, spec Spec[T]) erro
 		first(spec.CacheFile, client.options.CacheFile), client.options.Environment, spec.Prefix}}
 	c.stream = &stream{client: client, kind: "view", cacheFile: l.cache.path, query: l.query,
 		handle: l.onView, fallback: l.startFromCache, report: spec.OnError}
+	if deadline, ok := ctx.Deadline(); ok {
+		c.stream.giveUp = deadline.Add(-time.Until(deadline) / 5)
+	}
 	client.mu.Lock()
 	err := c.stream.start()
 	client.mu.Unlock()

@@ -47,6 +47,7 @@ type stream struct {
 	client    *Client
 	kind      string // the type of the messages that go to handle: "view" or "services"
 	cacheFile string
+	giveUp    time.Time // if set, the start ends by then even if endpoints are untried
 	query     func() url.Values
 	handle    func(*message) error    // must call settle; an error ends the connection
 	fallback  func(cause error) error // starts without a server, or returns why it cannot
@@ -166,7 +167,10 @@ func (s *stream) run() {
 	deadline := time.Now().Add(c.options.Timeout)
 	for index := int(c.preferred.Load()); !s.stopped.Load(); index++ {
 		e := c.endpoints[index%len(c.endpoints)]
-		err := s.connect(e)
+		err := errors.New(first(s.causes[e.name], "no time was left to try it"))
+		if s.untilGiveUp(time.Hour) > 0 {
+			err = s.connect(e)
+		}
 		if s.stopped.Load() || !sleep(s.ctx, s.failed(e, err, deadline)) {
 			return
 		}
@@ -191,6 +195,10 @@ func (s *stream) failed(e *endpoint, err error, deadline time.Time) time.Duratio
 		s.reportOnce(err.Error(), fmt.Errorf("%s denied access: %w", e.name, err))
 		return wait
 	}
+	if !s.started() && failure.Status == http.StatusBadRequest {
+		s.settle(fmt.Errorf("%s refused the subscription: %w", e.name, err))
+		return 0
+	}
 	if !s.started() {
 		return s.failedToStart(wait, failure.RetryAfter, time.Until(deadline))
 	}
@@ -204,9 +212,9 @@ func (s *stream) failed(e *endpoint, err error, deadline time.Time) time.Duratio
 
 // failedToStart gives up when every endpoint has been tried and the time is over.
 func (s *stream) failedToStart(wait, retryAfter, left time.Duration) time.Duration {
-	triedAll := s.failures >= len(s.client.endpoints)
+	left = s.untilGiveUp(left)
 	switch {
-	case !triedAll:
+	case s.failures < len(s.client.endpoints) && s.untilGiveUp(time.Hour) > 0:
 		return 0
 	case left <= 0 || left < retryAfter:
 		s.reported = "outage"
@@ -215,6 +223,14 @@ func (s *stream) failedToStart(wait, retryAfter, left time.Duration) time.Durati
 		return left
 	}
 	return wait
+}
+
+// untilGiveUp shortens limit so that the start ends in time.
+func (s *stream) untilGiveUp(limit time.Duration) time.Duration {
+	if left := time.Until(s.giveUp); !s.giveUp.IsZero() && !s.started() && left < limit {
+		return left.Round(time.Millisecond)
+	}
+	return limit
 }
 
 func (s *stream) outage() error {
@@ -249,7 +265,7 @@ func (w *watchdog) Read(p []byte) (int, error) {
 // connect subscribes at one member, and returns why the connection ended.
 func (s *stream) connect(e *endpoint) (err error) {
 	ctx, cancel := context.WithCancel(s.ctx)
-	dog := &watchdog{limit: s.client.options.Timeout}
+	dog := &watchdog{limit: s.untilGiveUp(s.client.options.Timeout)}
 	dog.timer = time.AfterFunc(dog.limit, cancel)
 	defer func() {
 		if ctx.Err() != nil {

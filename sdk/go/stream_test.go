@@ -170,6 +170,31 @@ func TestRefusedPasswordIsReadAgain(t *testing.T) {
 	equal(t, call(), nil)
 }
 
+func TestCacheIsTriedBeforeTheDeadline(t *testing.T) {
+	client := serve(t, Options{}, func(_ http.ResponseWriter, r *http.Request) {
+		<-r.Context().Done()
+	})
+	// The context never ends, so the result does not depend on the speed of the machine.
+	ctx := deadlineOnly{background, time.Now().Add(50 * time.Millisecond)}
+	_, err := Load(ctx, client, Spec[counter]{CacheFile: filepath.Join(t.TempDir(), "none")})
+	fails(t, err, "cannot start from cache file")
+}
+
+type deadlineOnly struct {
+	context.Context
+	deadline time.Time
+}
+
+func (c deadlineOnly) Deadline() (time.Time, bool) { return c.deadline, true }
+
+func TestInvalidSubscriptionFailsAtOnce(t *testing.T) {
+	client := serve(t, Options{}, func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, `{"detail":"invalid environment"}`, http.StatusBadRequest)
+	})
+	_, err := Load(background, client, Spec[counter]{})
+	fails(t, err, "refused the subscription: invalid environment")
+}
+
 func TestContextEndsTheStart(t *testing.T) {
 	ctx, cancel := context.WithCancel(background)
 	client := serve(t, Options{}, func(_ http.ResponseWriter, r *http.Request) {

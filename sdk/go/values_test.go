@@ -60,8 +60,11 @@ func bound[T any](object string) (result T, err error) {
 
 type embedded struct{ Debug bool }
 
+type Shared struct{ Zone string }
+
 type everything struct {
 	embedded
+	*Shared
 	MaxConns uint8
 	Big      int64 `confman:"id"`
 	Ratio    float64
@@ -81,10 +84,12 @@ type everything struct {
 func TestBind(t *testing.T) {
 	got, err := bound[everything](`{"debug": "true", "max-conns": "7", "id": 9007199254740993,
 		"ratio": 0.5, "address": "10.0.0.1", "ports": "[1, 2.0]", "limits/a": 1, "skipped": "x",
-		"extra": [9007199254740993, 1.5], "db": {"port": 1}, "db/port": 2, "unknown": 1}`)
+		"extra": [9007199254740993, 1.5], "db": {"port": 1}, "db/port": 2, "other": 1,
+		"zone": "a"}`)
 	want := everything{embedded: embedded{true}, MaxConns: 7, Big: 9007199254740993, Ratio: 0.5,
 		Retry: 250 * time.Millisecond, Address: net.ParseIP("10.0.0.1"), Ports: []int{1, 2},
 		Limits: map[string]int{"a": 1}, Extra: []any{int64(9007199254740993), 1.5}}
+	want.Shared = &Shared{"a"}
 	want.DB.Host, want.DB.Port = "localhost", 2
 	equal(t, err, nil)
 	equal(t, got, want)

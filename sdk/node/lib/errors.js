@@ -37,7 +37,7 @@ function messageOf(error) {
     const describe = (/** @type {any} */ i) => `${i.path.join("/") || "configs"}: ${i.message}`;
     return error.issues.map(describe).join("; ");
   }
-  return String(error?.message || error?.code || error);
+  return String(error?.message || error?.code || error).trim();
 }
 
 /** Returns an error with the same code and more context.

@@ -1,7 +1,9 @@
 // Keeps one subscription alive across members, over server-sent events.
 "use strict";
 const { backoff, decode, readReply, sleep } = require("./cluster");
-const { ConfmanError, ServerError, codeOf, messageOf, retryAfterOf, wrap } = require("./errors");
+const {
+  ConfmanError, ServerError, codeOf, messageOf, retryAfterOf, statusOf, wrap,
+} = require("./errors");
 const { parseJson } = require("./values");
 
 /**
@@ -146,6 +148,8 @@ class Stream {
       const failure = wrap(`${endpoint.name} denied access`, error);
       this.settle(failure);
       this.reportOnce(messageOf(error), failure);
+    } else if (!this.started && statusOf(error) === 400) {
+      this.settle(wrap(`${endpoint.name} refused the subscription`, error));
     } else if (!this.started) {
       // The start fails when every endpoint has been tried and the time is over.
       const left = deadline - performance.now();

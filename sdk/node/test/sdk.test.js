@@ -188,6 +188,12 @@ test("a refused password is read again", async (t) => {
   assert.equal((await client.request("GET", "/a")).status, 200);
 });
 
+test("an invalid subscription fails at once", async (t) => {
+  const intercept = (_, response) => response.writeHead(400).end('{"detail":"bad environment"}');
+  const { client } = await scripted(t, {}, { intercept });
+  await assert.rejects(client.load("app/"), /refused the subscription: bad environment/);
+});
+
 test("closing ends a start that is still waiting", async (t) => {
   const { client } = await scripted(t, {}, { intercept: () => true });
   await Promise.all([assert.rejects(client.load("app/"), { code: "closed" }), client.close()]);
