@@ -140,8 +140,10 @@ LIBRARY  = build/lib/libconfman.so.$(SOVERSION) build/lib/libconfman.a
 $O/tests/client/driver.o: CFLAGS += -Isrc/libconfman -Wno-conversion
 $O/driver: $(LIB_SRC) $O/tests/client/driver.o ; $(LINK) $(LIB_USES)
 libconfman: ; +@$(MAKE) --no-print-directory $(JOBS) MODE=lib $(LIBRARY)
+# nodelete: a name lookup can outlive its client, so dlclose must not unmap the code.
 build/lib/libconfman.so.$(SOVERSION): $(LIB_SRC)
-	$(call step,LD ) $(CC) -shared -o $@ $^ -Wl,-soname,$(@F),--gc-sections,-z,defs,-z,now $(LIB_USES)
+	$(call step,LD ) $(CC) -shared -o $@ $^ -Wl,-soname,$(@F),--gc-sections,-z,defs,-z,now,-z,nodelete \
+		$(LIB_USES)
 	@ln -sf $(@F) build/lib/libconfman.so
 build/lib/libconfman.a: $(LIB_SRC)
 	@ld -r -o build/lib/libconfman.o $^

@@ -125,6 +125,7 @@ stage_check() {
     wait "$builds"
     step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest tests/cluster/scenarios_test.py \
         tests/server/client_test.py
+    in_memory step sdk tests/sdk/run.sh &
     in_memory step races tests/sanitized.sh tsan $pytest -m races
     # These use the processor that the browser tests leave idle at the end.
     in_memory step sanitized_regions tests/sanitized.sh asan $pytest \
@@ -145,7 +146,8 @@ stage_conformance() {
         step "${script#*/}" tests/py "tests/$script.py"
     done
     for suite in sink/real_peers cluster/geodns server/consul_clients server/vault_clients \
-        server/eureka_clients server/spring server/spring_differ; do
+        server/eureka_clients server/spring server/spring_differ \
+        sdk/spring_starter; do
         step "${suite#*/}" $serial "tests/$suite.py"
     done
     step mesh $serial tests/mesh

@@ -3,7 +3,7 @@
 # deps.sh [--list] build|run|test|check|conformance|bench|soak|cover|format|deb.
 # --list only names them. --check installs nothing: it names what is missing, and how to get it.
 #   build   what it takes to build and run       test    that, and what `make test` uses
-#   check   test, linters, Chromium, and third-party servers such as PostgreSQL and nginx
+#   check   test, linters, Chromium, the SDKs' toolchains, and servers such as PostgreSQL
 #   conformance   check, the clients whose own suites are run, and promtool
 #   bench   check, wrk, h2load                   deb     build, and what makes packages
 #   soak    check, Patroni and spin              cover   check, and gcovr
@@ -22,7 +22,8 @@ test="protobuf-compiler curl openssl ca-certificates iproute2 etcd-server etcd-c
       python3-psycopg2 python3-redis python3-confluent-kafka"
 check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy eslint
        node-typescript postgresql-15 redis-server softhsm2 unbound dnsmasq-base haproxy nginx-light
-       dnsperf chromium fonts-dejavu-core fonts-inter libfaketime g++ pkg-config"
+       dnsperf chromium fonts-dejavu-core fonts-inter libfaketime g++ pkg-config
+       python3-pip python3-venv maven openjdk-17-jdk-headless"
 suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest python3-testtools
         python3-fixtures python3-ddt patroni prometheus pngquant gdnsd bird2
         libmaxmind-db-writer-perl"
@@ -51,11 +52,12 @@ if [ -n "$list" ]; then
     exit 0
 fi
 
-# Any node will do for the JavaScript client's tests; Debian's is taken only when there is none.
+# Any Node.js and Go will do for the clients' tests; Debian's are taken only when there are none.
 case "$1" in
 check | conformance | soak | cover)
     command -v node >/dev/null || want="$want nodejs"
     command -v npm >/dev/null || want="$want npm"
+    command -v go >/dev/null || want="$want golang-go"
     ;;
 esac
 
