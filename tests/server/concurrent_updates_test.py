@@ -16,7 +16,7 @@ def registration(port=80, **more):
                          "port": {"$": port, "@enabled": "true"}, **more}}
 
 
-class ConcurrentUpdatesTest(DiscoveryTest):
+class ConcurrentCase(DiscoveryTest):
     def together(self, *requests):
         """Sends the requests while the server is stopped, so that it plans them from one state."""
         self.node.process.send_signal(signal.SIGSTOP)
@@ -26,6 +26,8 @@ class ConcurrentUpdatesTest(DiscoveryTest):
             self.node.process.send_signal(signal.SIGCONT)
         return [request.result()[0] for request in sent]
 
+
+class ConcurrentUpdatesTest(ConcurrentCase):
     def instances(self, service="shop"):
         return self.must("GET", "/v1/services/%s?health=any" % service)
 
@@ -165,3 +167,23 @@ class ConcurrentUpdatesTest(DiscoveryTest):
         self.assertEqual(sorted(cycle), [200, 409])
         self.assertEqual(self.together(*[("DELETE", "/v1/environments/e%d" % i) for i in (2, 3)]),
                          [200, 200])
+
+
+class ClusterVersion12Test(ConcurrentCase):
+    """Before the atomic command exists, users and roles are changed in steps."""
+    args = ("--hold-level", "12")
+
+    def test_roles_users_and_accounts(self):
+        wanted = [[{"right": "read", "prefix": "%s%d/" % (p, i)} for i in range(3)] for p in "abc"]
+        puts = [("PUT", "/v1/roles/r", {"permissions": permissions}) for permissions in wanted]
+        self.assertEqual(self.together(*puts), [200] * 3)
+        self.assertIn(self.must("GET", "/v1/roles/r")["permissions"], wanted)
+
+        self.together(*[("PUT", "/v1/roles/" + name, {"permissions": []}) for name in "abcdef"])
+        wanted = [list("abc"), list("def")]
+        puts = [("PUT", "/v1/service-accounts/ci", {"roles": roles}) for roles in wanted]
+        self.assertEqual(self.together(*puts), [200, 200])
+        self.assertIn(self.must("GET", "/v1/users/service:ci")["roles"], wanted)
+        self.must("DELETE", "/v1/service-accounts/ci")
+        self.assertEqual(self.call("GET", "/v1/users/service:ci")[0], 404)
+        self.assertEqual(self.must("GET", "/v1/cluster")["level"], 12)

@@ -855,6 +855,7 @@ void login_on_call_end(struct call *call)
     if (c->waits)
         l->waiting.n = kept;
     oidc_stop_waiting_for_keys(call);
+    auth_stop_reconciling(call);
     if (c->login)
         login_cancel_password_check(c->login);
     if (c->code)

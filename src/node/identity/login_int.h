@@ -73,7 +73,11 @@ struct identity {
     struct buf revoked_swept, clients_swept;
     /* The revisions at which the current scan and the last complete scan of Vault tokens began. */
     int64_t clients_sweep_revision, clients_swept_revision;
+    struct reach *reconciling; /* the stepwise changes of users and roles, newest first */
 };
+
+/* Abandons the call's change of a user or role, if it has one. */
+void auth_stop_reconciling(struct call *call);
 
 /* Initializes authentication from the server's parameters. On failure, returns false and writes the
  * reason to why (KEY_WHY_MAX bytes). */

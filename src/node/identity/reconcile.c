@@ -1,7 +1,10 @@
 /* Brings a user or role to its desired state with one atomic command. A cluster below
- * MACHINE_LEVEL_AUTH_UPDATE lacks that command, and gets the changes one by one. */
+ * MACHINE_LEVEL_AUTH_UPDATE lacks that command, and gets the changes one by one. Two such
+ * requests for one user or role would undo each other's steps, so on one member they take turns. */
 #include "base/check.h"
 #include "node/identity/login_int.h"
+
+enum { TURN_POLL_MS = 5 };
 
 struct reach {
     const struct auth_goal *goal;
@@ -10,6 +13,8 @@ struct reach {
     bool home_is_old; /* the home region has refused the atomic command */
     unsigned steps;
     void (*done)(struct call *call, enum err e);
+    struct reach *older; /* the next entry of identity.reconciling */
+    struct loop_timer pause;
 };
 
 static enum err propose(struct call *call, struct request r)
@@ -28,8 +33,16 @@ static enum err propose(struct call *call, struct request r)
     return e;
 }
 
-/* Proposes the next command. Returns true if none is needed or an error occurred, with the result
- * in *e. */
+static bool waits_for_turn(const struct reach *r)
+{
+    for (const struct reach *o = r->older; o; o = o->older)
+        if (span_equal(o->goal->user, r->goal->user) && span_equal(o->goal->role, r->goal->role))
+            return true;
+    return false;
+}
+
+/* Proposes the next command, or pauses. Returns true if none is needed or an error occurred, with
+ * the result in *e. */
 static bool step(struct call *call, enum err *e)
 {
     struct node *n = call->node;
@@ -39,7 +52,9 @@ static bool step(struct call *call, enum err *e)
     if (!changes.n)
         return true;
     r->atomic = n->machine.level >= MACHINE_LEVEL_AUTH_UPDATE && !r->home_is_old;
-    if (++r->steps > RECONCILE_STEPS_MAX)
+    if (waits_for_turn(r))
+        loop_timer_set(n->loop, &r->pause, loop_now_ms(n->loop) + TURN_POLL_MS);
+    else if (++r->steps > RECONCILE_STEPS_MAX)
         *e = ERR_TOO_MANY_REQUESTS;
     else if (r->atomic)
         *e = propose(call, (struct request){ .type = REQUEST_AUTH_UPDATE, .goal = r->goal });
@@ -48,15 +63,50 @@ static bool step(struct call *call, enum err *e)
     return *e != ERR_OK;
 }
 
+void auth_stop_reconciling(struct call *call)
+{
+    struct reach *r = call->reach;
+    if (!r)
+        return;
+    struct reach **at = &call->node->state.identity->reconciling;
+    while (*at && *at != r)
+        at = &(*at)->older;
+    if (*at)
+        *at = r->older;
+    loop_timer_clear(call->node->loop, &r->pause);
+    call->reach = NULL;
+}
+
+static void finish(struct call *call, enum err e)
+{
+    void (*done)(struct call *, enum err) = call->reach->done;
+    auth_stop_reconciling(call);
+    done(call, e);
+}
+
+static void on_pause_over(void *call)
+{
+    enum err e;
+    if (step(call, &e))
+        finish(call, e);
+}
+
 bool auth_start_reconciling(struct call *call, const struct auth_goal *goal, bool by_node,
                             void (*done)(struct call *call, enum err e), enum err *e)
 {
+    struct node *n = call->node;
     CHECK(!call->reach);
     call->reach = ARENA_NEW(&call->arena, struct reach);
     *call->reach = (struct reach){ .goal = goal, .by_node = by_node, .done = done };
+    call->reach->pause = (struct loop_timer){ .callback = on_pause_over, .context = call };
+    /* Logins take no turns: many arrive at once for one user, nearly always with the same roles. */
+    if (n->machine.level < MACHINE_LEVEL_AUTH_UPDATE && !by_node && !call->waiter.dry_run) {
+        call->reach->older = n->state.identity->reconciling;
+        n->state.identity->reconciling = call->reach;
+    }
     bool over = step(call, e);
     if (over)
-        call->reach = NULL;
+        auth_stop_reconciling(call);
     return over;
 }
 
@@ -75,8 +125,6 @@ void auth_reconcile_on_reply(struct call *call, const struct reply *reply)
     bool unsupported = r->atomic && (e == ERR_FORMAT || e == ERR_LEVEL);
     r->home_is_old |= unsupported;
     bool continues = unsupported || lost_race(e) || (e == ERR_OK && !r->atomic);
-    if (continues && !step(call, &e))
-        return;
-    call->reach = NULL;
-    r->done(call, e);
+    if (!continues || step(call, &e))
+        finish(call, e);
 }
