@@ -98,6 +98,8 @@ class RegionsByToken(unittest.TestCase):
                    "the removed region says why it has no CA")
         wait_until(lambda: us.metric("confman_certificate_renewal_failing"), WAIT_S,
                    "it reports that it cannot renew")
+        wait_until(lambda: "no longer has the cluster CA" in us.root("doctor", status=None).stdout,
+                   WAIT_S, "doctor reports it")
 
     def test_refusals_and_a_join_that_is_not_started_change_nothing(self):
         site = self.enterContext(Site())

@@ -252,8 +252,9 @@ static void add_cluster_ca(struct doctor_cluster *c, const struct node *n)
     struct enroll_ca ca;
     c->has_ca = v && enroll_decode_ca(kv_value(v), &ca);
     /* A new region receives the CA with the shared data. */
-    c->needs_ca = n->params.managed_tls_dir[0] && !cluster_awaits_region(n) &&
-                  !regions_is_joining(n->machine.regions, 1);
+    bool joins = cluster_awaits_region(n) || regions_is_joining(n->machine.regions, 1);
+    c->region_removed = regions_removal_reason(n->machine.regions) != 0;
+    c->needs_ca = n->params.managed_tls_dir[0] && (c->region_removed || !joins);
     c->ca_rotating = c->has_ca && ca.previous.len;
 }
 

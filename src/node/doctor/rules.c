@@ -438,7 +438,13 @@ static void check_settings(struct doctor_report *r)
         add(r, DOCTOR_COMPACTION, DOCTOR_ADVICE, NULL, "Automatic compaction is off on %s", names)
             ->action = "Memory grows with every write. Set --auto-compaction-retention on every "
                        "member, for example to 24h.";
-    if (r->cluster->needs_ca && !r->cluster->has_ca && r->cluster->quorum_confirmed)
+    bool lacks_ca = r->cluster->needs_ca && !r->cluster->has_ca && r->cluster->quorum_confirmed;
+    if (lacks_ca && r->cluster->region_removed)
+        add(r, DOCTOR_CERTIFICATES, DOCTOR_ERROR, NULL,
+            "This region was removed, so it no longer has the cluster CA")
+            ->action = "Members cannot renew their certificates. Run confman region rejoin, or "
+                       "supply certificates yourself and remove --managed-tls-dir.";
+    else if (lacks_ca)
         add(r, DOCTOR_CERTIFICATES, DOCTOR_ERROR, NULL, "The cluster CA is missing or damaged")
             ->action = "Members cannot renew their certificates, and no machine can join. Restore "
                        "a backup with confman init --restore, or supply certificates yourself and "

@@ -76,6 +76,7 @@ struct doctor_cluster {
     bool auth_enabled;
     bool has_ca, ca_rotating; /* the CA that `confman init` creates */
     bool needs_ca;            /* the answering member renews its certificate with that CA */
+    bool region_removed;      /* the cluster was removed as a region, which deletes that CA */
     bool copy;                /* the cluster was restored with --copy */
     bool standby;             /* the cluster does not count as its region */
     bool forced;              /* the answering member has --force-new-cluster */
