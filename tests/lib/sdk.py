@@ -38,11 +38,12 @@ from lib.seal import make_key
 LANGUAGES = os.environ.get("SDK_LANGUAGES", "c,python,go,java,node").split(",")
 BUILD = os.environ.get("SDK_BUILD", os.path.join(ROOT, "build", "sdk"))
 SECONDS = 60    # only ends a test that would hang
+REUSE_SECONDS = 5   # far below the time after which a member closes an idle connection
 PASSWORD = "pass word"
 
 
 def poll(read, is_wanted, what):
-    """Like wait_until, but slower, since each request costs a TLS handshake."""
+    """Like wait_until, but it polls less often, and its failure shows what was last read."""
     end = time.monotonic() + SECONDS
     while not is_wanted(value := read()):
         assert time.monotonic() < end, "not within %d s: %s; last seen: %r" % (SECONDS, what, value)
@@ -56,6 +57,7 @@ class SecureCluster(Cluster):
     def __init__(self, folder, args=()):
         self.cert, key = make_certificate(folder)
         self.context = ssl.create_default_context(cafile=self.cert)
+        self.links = threading.local()
         self.headers = {"Content-Type": "application/json"}
         super().__init__(3, "confman", args=["--cert-file", self.cert, "--key-file", key,
                                              "--seal-key-file", make_key(folder), *args])
@@ -83,12 +85,17 @@ class SecureCluster(Cluster):
         return ",".join(m.url for m in self.running())
 
     def call(self, method, path, body=None):
-        link = http.client.HTTPSConnection(self.running()[0].endpoint, timeout=SECONDS,
-                                           context=self.context)
-        with contextlib.closing(link):
-            link.request(method, path, None if body is None else json.dumps(body), self.headers)
-            response = link.getresponse()
-            text = response.read()
+        member = self.running()[0]
+        # A TLS handshake costs more than a request, so each thread keeps its connection.
+        links = vars(self.links)
+        link, used = links.pop(member.process.pid, (None, 0))
+        if not link or time.monotonic() - used > REUSE_SECONDS:
+            link = http.client.HTTPSConnection(member.endpoint, timeout=SECONDS,
+                                               context=self.context)
+        link.request(method, path, None if body is None else json.dumps(body), self.headers)
+        response = link.getresponse()
+        text = response.read()
+        links[member.process.pid] = link, time.monotonic()
         assert response.status < 300, (method, path, response.status, text)
         return json.loads(text) if text else None
 

@@ -456,12 +456,12 @@ class Runner:
     """Runs a scenario for all selected languages when its first result is needed."""
 
     def __init__(self, cluster, folder, selected):
-        self.cluster, self.folder, self.selected = cluster, folder, selected
-        self.applications, self.failures = {}, {}
+        self.cluster, self.selected, self.failures = cluster, selected, {}
+        # One after another, because a change of users or roles can fail a concurrent write.
+        self.applications = {language: Application(cluster, language, folder)
+                             for language in sorted({language for _, language in selected})}
 
     def steps(self, name, language):
-        if language not in self.applications:
-            self.applications[language] = Application(self.cluster, language, self.folder)
         app = self.applications[language]
         with app.cleanup:
             try:
