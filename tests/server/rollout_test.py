@@ -344,6 +344,13 @@ class DoorsTest(Base):
         self.assertEqual(self.inside.revision, int(written["header"]["revision"]))
         self.assertIn("app/a was written", self.until("undone")["why"])
 
+    def test_now_with_the_stored_value_ends_it(self):
+        self.begin()
+        stored = [dict(key="app/a", value=self.get()["value"])]
+        self.assertEqual(self.call("POST", "/v1/txn?$E", stored)["unchanged"], 1)
+        self.assertEqual(self.call("POST", "/v1/txn?$E&now=true", stored)["unchanged"], 0)
+        self.assertIn("app/a was written", self.until("undone")["why"])
+
     def test_clients_that_come_back(self):
         self.begin()
         self.outside.close()
@@ -417,6 +424,16 @@ class DoorsTest(Base):
         self.call("PUT", "/v1/flags/f?$E", dict(OFF, kill=True), if_match=self.headers["etag"])
         self.assertEqual(self.users_on(plan="staff"), set())
         self.until("undone")
+
+    def test_the_stored_value_as_a_kill_switch_ends_it(self):
+        disabled = dict(kind="flag", key="f", value=dict(OFF, state="DISABLED"))
+        for end in (lambda: self.cli("flag", "disable", "f", "--environment", self.env),
+                    lambda: self.call("POST", "/v1/txn?$E", [disabled])):
+            self.call("POST", "/v1/txn?$E", [disabled])
+            self.start(changes=[dict(disabled, value=ON)], gates=PERSON, waves=[dict(percent=50)])
+            self.wave(1)
+            end()
+            self.assertIn("f was written", self.until("undone")["why"])
 
     def test_a_draft_has_configs_first(self):
         programs = self.fleet(2)

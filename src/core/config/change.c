@@ -2,6 +2,8 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
+#include "core/flagset/flagset.h"
+#include "core/rollout/rollout.h"
 
 void change_set_init(struct change_set *c, struct arena *arena)
 {
@@ -136,7 +138,20 @@ static void check_version(struct change_set *c, const struct change *x)
         f->version = version;
 }
 
-void change_drop_unchanged(struct change_set *c, const struct kv *kv, struct arena *arena)
+/* During a rollout, some clients have another value than the stored one. Writing the stored value
+ * as a kill switch, or with now=true, ends the rollout, so that write has an effect. */
+static bool ends_rollout(const struct change_set *c, const struct change *x, struct arena *arena)
+{
+    if (x->deletes || !c->world || !c->world->rollouts || c->consent->as_draft ||
+        !rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), x->key))
+        return false;
+    return c->consent->now ||
+           (span_starts(x->key, keys_prefix(KEYS_FLAG)) && flagset_kills(x->value, arena));
+}
+
+/* `direct` is true for a transaction whose caller lists the changes and writes them at once. */
+static void drop_unchanged(struct change_set *c, const struct kv *kv, bool direct,
+                           struct arena *arena)
 {
     size_t kept = 0;
     c->unchanged = c->so_before;
@@ -152,11 +167,17 @@ void change_drop_unchanged(struct change_set *c, const struct kv *kv, struct are
         check_version(c, x);
     }
     for (size_t i = 0; i < c->n && !c->n_faults; i++)
-        if (is_unchanged(&c->items[i]) && !(c->consent && c->consent->keeps_unchanged))
+        if (is_unchanged(&c->items[i]) && !(c->consent && c->consent->keeps_unchanged) &&
+            !(direct && ends_rollout(c, &c->items[i], arena)))
             c->unchanged++;
         else
             c->items[kept++] = c->items[i];
     c->n = c->n_faults ? c->n : kept;
+}
+
+void change_drop_unchanged(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    drop_unchanged(c, kv, false, arena);
 }
 
 /* ---- the transaction ---- */
@@ -274,6 +295,6 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
         outcome_refuse(out, e, NULL);
         return;
     }
-    change_drop_unchanged(c, kv, arena);
+    drop_unchanged(c, kv, c->plan == change_set_plan_from_list, arena);
     change_build_txn(c, arena, out);
 }
