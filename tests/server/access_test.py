@@ -338,6 +338,45 @@ class AccessTest(unittest.TestCase):
         for wrong in (("add", "x"), ("key", "add"), ("set", "a/b"), ("key", "revoke", "robot")):
             cli(*wrong, code=2)
 
+    def test_a_misspelled_field_grants_nothing(self):
+        grant = {"environment": "test", "prefx": "app/", "verbs": ["write"]}
+        self.ask("POST", "roles/typo?action=grant", grant, 400)
+        self.ask("PUT", "roles/typo", {"grants": [grant]}, 400)
+        for fields in ({"key": "a", "prefix": ""}, {"key": "a", "rangeend": "b"}):
+            self.ask("PUT", "roles/typo", {"permissions": [dict(fields, right="read")]}, 400)
+        self.ask("GET", "roles/typo", status=404)
+        self.ask("POST", "users/ann?action=password", {"password": "x", "old": "ann!"}, 400)
+
+    def test_a_revocation_leaves_what_the_other_grants_give(self):
+        def grant(text):
+            prefix, verbs = text.split(":")
+            return {"environment": "test", "prefix": prefix, "verbs": verbs.split(",")}
+
+        def own(role):
+            return [p for p in role["permissions"] if not re.fullmatch(
+                "confman/(draft|draft-due|env|schema)/", p.get("prefix", ""))]
+
+        for had, revoked, left in (("a:put,delete", "a:delete", "a:put"),
+                                   ("a:approve,publish", "a:publish", "a:approve"),
+                                   ("a:write,approve", "a:write", "a:approve"),
+                                   ("a:put,publish", "a:write", ""),
+                                   ("a:write", "a:delete", ""),
+                                   ("a:put,delete", "a:approve", ""),
+                                   ("a:put,approve", "a:approve", "a:put"),
+                                   ("a:put", "a:propose", ""),
+                                   ("a:approve", "a:read", ""),
+                                   ("a:approve", "a:approve", ""),
+                                   ("a:read,admin", "a:admin", "a:read"),
+                                   ("a:read,admin", "a:read", "a:admin"),
+                                   ("a:write b:read", "a:write", "b:read"),
+                                   ("b:read", "a:write", "b:read")):
+            with self.subTest(had=had, revoked=revoked):
+                expected = self.ask("PUT", "roles/less", {"grants": [*map(grant, left.split())]})
+                self.ask("PUT", "roles/less", {"grants": [*map(grant, had.split())]})
+                self.assertEqual(own(self.ask("POST", "roles/less?action=revoke", grant(revoked))),
+                                 own(expected))
+        self.ask("DELETE", "roles/less")
+
     def test_who_may_approve(self):
         for user, verbs in (("rev", ["approve"]), ("look", ["read"])):
             self.ask("PUT", "roles/" + user, {"grants": [

@@ -36,6 +36,8 @@ class Outcomes(unittest.TestCase):
         self.assertIn("warning: role r keeps access",
                       self.stderr("role revoke r app/db/ -e prod --verbs write", 0))
         self.assertEqual(self.stderr("role revoke r app/ -e prod --verbs write", 0), "")
+        self.output("role grant r app/ -e prod --verbs write")
+        self.assertIn("loses write too", self.stderr("role revoke r app/ -e prod --verbs put", 0))
 
     def test_flag_enable_lifts_every_switch(self):
         for off in {"kill": True}, {"enabled": False}, {"state": "DISABLED"}:

@@ -199,6 +199,8 @@ const char *grant_verb(struct grant *g, const char *word);
 /* False: there are too many. Rights over the same range come together. */
 bool grants_add(struct grants *list, struct auth_permission p);
 bool grant_expand(const struct grant *g, struct arena *arena, struct grants *out);
+/* True if every field of the object is one of `names`, which ends with NULL. */
+bool access_has_only_fields(const json_t *object, const char *const *names);
 /* The grant that a permission is the main part of; nothing, if it is none's. */
 void grant_write(struct jsonw *w, const struct auth_permission *p, struct arena *arena);
 

@@ -59,7 +59,7 @@ static int check_revocation(const struct options *o, const char *scope, const ch
     struct buf path;
     const char *wider = NULL, *narrower = NULL;
     const json_t *grant;
-    bool exists = false;
+    bool exists = false, loses_write = false;
     size_t i;
     int status = EXIT_DONE;
     buf_open(&path, &cli_heap);
@@ -72,6 +72,9 @@ static int check_revocation(const struct options *o, const char *scope, const ch
         const char *granted = jsonr_get_string(grant, "prefix");
         if (strcmp(jsonr_get_string(grant, scope), place) != 0)
             continue;
+        loses_write |= strcmp(granted, prefix) == 0 && has_any_verb(grant, "write") &&
+                       has_any_verb(grant, option_text(o, "verbs")) &&
+                       !strstr(option_text(o, "verbs"), "write");
         if (strcmp(granted, prefix) == 0)
             exists = true;
         else if (strncmp(granted, prefix, strlen(granted)) == 0 &&
@@ -95,6 +98,11 @@ static int check_revocation(const struct options *o, const char *scope, const ch
             EXIT_DONE,
             "warning: role %s has no grant on \"%s\" with --%s %s; see confman role get %s",
             o->args[1], prefix, scope, place, o->args[1]);
+    if (loses_write)
+        fprintf(stderr,
+                "note: write includes %s, so role %s loses write too; grant the verbs that it "
+                "should keep\n",
+                option_text(o, "verbs"), o->args[1]);
     json_decref(role);
     return status;
 }

@@ -144,7 +144,8 @@ enum { AUTH_GOAL_ITEMS_MAX = 256 }; /* of each list in a goal */
 /* If user is not empty, that user exists and has `roles`, but none of `roles_taken` and, if exact,
  * no other role. If role is not empty, the same holds for its `permissions` and the ranges in
  * `taken`. Unless exact, a permission adds to the right that the role has on the same range.
- * `permissions` lists each range once. */
+ * `permissions` lists each range once. A range that is also in `taken` is never added or widened:
+ * the role keeps at most the listed right on it. */
 struct auth_goal {
     struct span user, role;
     const struct span *roles, *roles_taken;

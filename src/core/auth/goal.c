@@ -28,6 +28,12 @@ static const struct auth_permission *find(const struct auth_permission *items, s
     return NULL;
 }
 
+/* True if the two permissions have read or write in common. */
+static bool overlap(struct auth_permission a, struct auth_permission b)
+{
+    return a.right == b.right || a.right == AUTH_READ_WRITE || b.right == AUTH_READ_WRITE;
+}
+
 static void add_user_change(struct plan *p, enum auth_change_type type, struct span role)
 {
     p->items[p->n++] = (struct auth_change){ .type = type, .user = p->goal->user, .role = role };
@@ -62,8 +68,10 @@ static void plan_role_revocations(struct plan *p, const struct role *r)
     const struct auth_goal *g = p->goal;
     for (size_t i = r->permissions.n; i-- > 0;) {
         struct auth_permission has = r->permissions.items[i];
-        if (find(g->permissions, g->n_permissions, &has) ||
-            (!g->exact && !find(g->taken, g->n_taken, &has)))
+        const struct auth_permission *listed = find(g->permissions, g->n_permissions, &has);
+        bool revoked = find(g->taken, g->n_taken, &has) ? !listed || !overlap(*listed, has)
+                                                        : g->exact && !listed;
+        if (!revoked)
             continue;
         p->size_bytes -= AUTH_COST_BYTES + has.key.len + has.range_end.len;
         has.key = arena_copy(p->arena, has.key);
@@ -88,7 +96,10 @@ static enum err plan_role(struct plan *p, const struct role *r)
         struct auth_permission wanted = g->permissions[i];
         const struct auth_permission *has =
             r ? find(r->permissions.items, r->permissions.n, &wanted) : NULL;
-        if (has && !g->exact && has->right != wanted.right)
+        bool narrows = find(g->taken, g->n_taken, &wanted) != NULL;
+        if (narrows && (!has || has->right != AUTH_READ_WRITE))
+            continue;
+        if (has && !g->exact && !narrows && has->right != wanted.right)
             wanted.right = AUTH_READ_WRITE;
         if (!has)
             p->size_bytes += AUTH_COST_BYTES + wanted.key.len + wanted.range_end.len;

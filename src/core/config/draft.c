@@ -400,7 +400,10 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
 static void add_approvals_error(struct change_set *c, const struct draft *d, size_t given,
                                 const struct draft_required_approvals *g, struct arena *arena)
 {
-    const char *note = g->author_too ? "" : "; its author's own does not count";
+    const char *note =
+        g->author_too ? "; reviewers must be allowed to approve in every guarded environment"
+                      : "; reviewers must be allowed to approve in every guarded environment, and "
+                        "its author's own does not count";
     for (size_t i = 0; i < d->n_events; i++)
         if (d->events[i].outdated)
             note = "; a value that it refers to or inherits has changed since it was approved: "

@@ -232,6 +232,15 @@ static bool changes_user_or_role(enum access_verb verb)
     return verb == ACCESS_USER_SET || verb >= ACCESS_ROLE_SET;
 }
 
+/* Starts to change a user or role. Returns true if that is already over, with the result in *e. */
+static bool start_change(struct call *call, enum err *e)
+{
+    struct access_request *a = call->rest->access;
+    if (a->verb == ACCESS_ROLE_REVOKE)
+        access_plan_revocation(a, call->node->machine.auth, &call->arena);
+    return auth_start_reconciling(call, &a->goal, false, on_goal_reached, e);
+}
+
 void access_on_rest_reply(struct call *call, const struct reply *reply)
 {
     const struct access_request *a = call->rest->access;
@@ -262,8 +271,7 @@ void access_on_rest_reply(struct call *call, const struct reply *reply)
     }
     if (of_accounts && !accounts_on_reply(call, reply))
         return;
-    if (changes && reply->type != REQUEST_NONE &&
-        !auth_start_reconciling(call, &a->goal, false, on_goal_reached, &e))
+    if (changes && reply->type != REQUEST_NONE && !start_change(call, &e))
         return;
     if (e != ERR_OK) {
         call_end(call, e);

@@ -23,6 +23,14 @@ static struct span copy(const struct reading *r, const json_t *text)
 
 /* ---- what a body says ---- */
 
+bool access_has_only_fields(const json_t *object, const char *const *names)
+{
+    size_t known = 0;
+    for (; *names; names++)
+        known += json_object_get(object, *names) != NULL;
+    return known == json_object_size(object);
+}
+
 static enum err read_roles(struct reading *r, const json_t *body)
 {
     const json_t *list = json_object_get(body, "roles");
@@ -64,6 +72,8 @@ static const char *const rights[] = { "read", "write", "readwrite" }; /* enum au
 
 static enum err read_permission(struct reading *r, const json_t *value, struct grants *out)
 {
+    static const char *const of_prefix[] = { "right", "prefix", NULL };
+    static const char *const of_key[] = { "right", "key", "range_end", NULL };
     struct auth_permission p = { .right = AUTH_RIGHTS };
     const char *right = json_string_value(json_object_get(value, "right"));
     const json_t *prefix = json_object_get(value, "prefix");
@@ -75,10 +85,11 @@ static enum err read_permission(struct reading *r, const json_t *value, struct g
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "a permission's right is read, write or readwrite");
     const json_t *key = prefix ? prefix : json_object_get(value, "key");
-    if (!read_key(r, key, &p.key) || !read_key(r, end, &p.range_end) || (prefix && end) || !key)
+    if (!read_key(r, key, &p.key) || !read_key(r, end, &p.range_end) || !key ||
+        !access_has_only_fields(value, prefix ? of_prefix : of_key))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
-                           "a permission has prefix, or key and perhaps range_end: texts, or "
-                           "{\"base64\": ...}");
+                           "a permission has only right and prefix, or right, key and an optional "
+                           "range_end; keys are strings or {\"base64\": ...}");
     if (prefix) {
         p.range_end = kv_prefix_end(p.key, r->arena);
         p.key = p.key.len ? p.key : SPAN("\0");
@@ -106,6 +117,8 @@ static enum err read_grant(struct reading *r, const json_t *value, struct grants
     static const char *const places[] = { [GRANT_CONFIGS] = "environment",
                                           [GRANT_SECRETS] = "namespace",
                                           [GRANT_SERVICES] = "services" };
+    static const char *const fields[] = { "environment", "namespace", "services",
+                                          "prefix",      "verbs",     NULL };
     const json_t *prefix = json_object_get(value, "prefix"), *place = NULL, *verb;
     struct grant g = { .of = GRANT_CONFIGS };
     size_t i, named = 0;
@@ -115,9 +128,12 @@ static enum err read_grant(struct reading *r, const json_t *value, struct grants
         place = one ? one : place;
         named += one != NULL;
     }
-    if (!json_is_string(place) || named != 1 || (prefix && !json_is_string(prefix)))
+    /* Skipping a misspelled prefix would grant the whole environment. */
+    if (!json_is_string(place) || named != 1 || (prefix && !json_is_string(prefix)) ||
+        !access_has_only_fields(value, fields))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
-                           "a grant is {environment, namespace or services, prefix, verbs}");
+                           "a grant is {environment, namespace or services, prefix, verbs}, and "
+                           "has no other field");
     g.place = copy(r, place);
     g.prefix = prefix ? copy(r, prefix) : SPAN_NONE;
     if (!g.place.len || memchr(g.place.data, '/', g.place.len))
@@ -138,6 +154,11 @@ static enum err read_grant(struct reading *r, const json_t *value, struct grants
             r->detail, ERR_BAD_REQUEST,
             "a grant wants verbs: read, propose, approve, put, delete, publish, "
             "write, admin; of secrets reveal, write, admin; of services read, write");
+    if (r->ask->verb == ACCESS_ROLE_REVOKE) { /* see access_plan_revocation */
+        r->ask->revoked = ARENA_NEW(r->arena, struct grant);
+        *r->ask->revoked = g;
+        return ERR_OK;
+    }
     return grant_expand(&g, r->arena, out) ? ERR_OK
                                            : http_refuse(r->detail, ERR_BAD_REQUEST, GRANTS_RULE);
 }
@@ -250,13 +271,8 @@ static enum err read_grants(struct reading *r, const json_t *body)
     struct grants *list = ARENA_NEW(r->arena, struct grants);
     bool one = a->verb == ACCESS_ROLE_GRANT || a->verb == ACCESS_ROLE_REVOKE;
     enum err e = one ? read_grant(r, body, list) : read_role(r, body, list);
-    if (a->verb == ACCESS_ROLE_REVOKE) {
-        a->goal.taken = list->items;
-        a->goal.n_taken = list->own; /* what several grants share stays */
-    } else {
-        a->goal.permissions = list->items;
-        a->goal.n_permissions = list->n;
-    }
+    a->goal.permissions = list->items;
+    a->goal.n_permissions = list->n;
     a->goal.exact = !one;
     return e;
 }

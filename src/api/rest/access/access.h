@@ -54,6 +54,7 @@ struct access_request {
     struct span nonce;    /* the nonce with which the client began the OIDC login */
     bool cookie;          /* for ACCESS_LOGIN: return the token only in a cookie, not in the body */
     struct auth_goal goal; /* the desired state of the user or role, for a set, grant or revoke */
+    struct grant *revoked; /* for ACCESS_ROLE_REVOKE */
     bool creates_role;     /* set by the node if a grant names a role that does not exist */
     /* The following fields are for service accounts. */
     bool disabled;   /* true to disable the service account */
@@ -70,6 +71,9 @@ struct access_request {
 _Static_assert((int)REST_USER_ROLES_MAX <= (int)AUTH_GOAL_ITEMS_MAX &&
                    (int)REST_GRANTS_MAX <= (int)AUTH_GOAL_ITEMS_MAX,
                "they must fit into a goal");
+
+/* Fills in the goal of an ACCESS_ROLE_REVOKE, from the permissions that the role has now. */
+void access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena);
 
 /* The cookie that holds the web UI's login token. */
 #define REST_SESSION_COOKIE "confman_session"

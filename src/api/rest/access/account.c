@@ -28,14 +28,16 @@ static enum err check_fields(const json_t *body, enum access_verb verb, const ch
           { "roles", "name" },
           "unknown field; the body of a user has roles. Set a password with POST "
           "/v1/users/NAME?action=password" },
+        { ACCESS_USER_PASSWORD,
+          { "password" },
+          "unknown field; the body has password, and old_password to change your own" },
+        { ACCESS_USER_OWN_PASSWORD,
+          { "password", "old_password" },
+          "unknown field; the body has password and old_password" },
     };
-    for (size_t i = 0; i < sizeof(bodies) / sizeof(bodies[0]); i++) {
-        size_t known = 0;
-        for (const char *const *name = bodies[i].names; *name; name++)
-            known += json_object_get(body, *name) != NULL;
-        if (bodies[i].verb == verb && known != json_object_size(body))
+    for (size_t i = 0; i < sizeof(bodies) / sizeof(bodies[0]); i++)
+        if (bodies[i].verb == verb && !access_has_only_fields(body, bodies[i].names))
             return http_refuse(detail, ERR_BAD_REQUEST, bodies[i].refusal);
-    }
     return ERR_OK;
 }
 

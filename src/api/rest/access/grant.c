@@ -150,6 +150,105 @@ bool grant_expand(const struct grant *g, struct arena *arena, struct grants *out
     return ok;
 }
 
+/* ---- revocation ---- */
+
+static const struct auth_permission *find_range(const struct auth_permission *items, size_t n,
+                                                const struct auth_permission *p)
+{
+    for (size_t i = 0; i < n; i++)
+        if (span_equal(items[i].key, p->key) && span_equal(items[i].range_end, p->range_end))
+            return &items[i];
+    return NULL;
+}
+
+/* Returns the ranges that these verbs give on the grant's place and prefix, without those that all
+ * grants share. */
+static struct grants *own_ranges(struct grant g, unsigned verbs, struct arena *arena)
+{
+    struct grants *out = ARENA_NEW(arena, struct grants);
+    g.verbs = verbs;
+    bool fits = grant_expand(&g, arena, out);
+    CHECK(fits);
+    out->n = out->own;
+    return out;
+}
+
+/* True if the role has one of these verbs on exactly the grant's place and prefix. */
+static bool holds_any(const struct auth_permissions *held, const struct grant *g, unsigned verbs,
+                      struct arena *arena)
+{
+    const struct grants *ranges = own_ranges(*g, verbs, arena);
+    for (size_t i = 0; i < ranges->n; i++) {
+        const struct auth_permission *p = &ranges->items[i];
+        if (p->right == AUTH_READ_WRITE && find_range(held->items, held->n, p))
+            return true;
+    }
+    return false;
+}
+
+/* True if the role will still have a permission on configs of the grant's environment. */
+static bool keeps_environment(const struct auth_permissions *held, const struct grant *g,
+                              const struct grants *taken, struct arena *arena)
+{
+    struct span root = ARENA_JOIN(arena, keys_prefix(KEYS_CONFIG), g->place, SPAN("/"));
+    for (size_t i = 0; i < held->n; i++)
+        if (span_starts(held->items[i].key, root) &&
+            !find_range(taken->items, taken->n, &held->items[i]))
+            return true;
+    return false;
+}
+
+/* Verbs and grants share ranges: every verb includes reading the prefix, and every prefix includes
+ * reading the environment's shared flag rules. Returns the rights that the remaining ones need. */
+static struct grants *still_needed(const struct auth_permissions *held, const struct grant *g,
+                                   const struct grants *taken, struct arena *arena)
+{
+    bool reads = holds_any(held, g, (VERBS_ALONE | VERBS_DRAFT) & ~g->verbs, arena);
+    struct grants *kept = own_ranges(*g, reads ? VERB_READ : 0, arena);
+    struct auth_permission rules = { .key = ARENA_JOIN(arena, keys_prefix(KEYS_FLAGSET), g->place),
+                                     .right = AUTH_READ };
+    const struct auth_permission *has = find_range(held->items, held->n, &rules);
+    if (has && has->right != AUTH_READ && !(g->verbs & VERB_ADMIN))
+        rules.right = has->right;
+    if (rules.right != AUTH_READ || keeps_environment(held, g, taken, arena))
+        grants_add(kept, rules);
+    return kept;
+}
+
+/* Returns the narrow verbs that would still allow what is being revoked. */
+static unsigned verbs_that_include(const struct auth_permissions *held, const struct grant *g,
+                                   struct arena *arena)
+{
+    unsigned verbs = g->verbs & VERB_WRITE ? VERBS_ALONE : 0;
+    if (g->verbs & (VERB_READ | VERB_PROPOSE))
+        verbs |= VERBS_ALONE | VERBS_DRAFT;
+    if ((g->verbs & VERBS_DRAFT) && !(g->verbs & (VERB_PUT | VERB_DELETE)) &&
+        holds_any(held, g, VERB_PUT, arena) && holds_any(held, g, VERB_DELETE, arena))
+        verbs |= VERB_PUT | VERB_DELETE;
+    return verbs;
+}
+
+void access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena)
+{
+    struct grant g = *a->revoked;
+    struct auth_permissions held = { NULL, 0 };
+    bool shares =
+        g.of == GRANT_CONFIGS && auth_role_permissions(auth, a->name, arena, &held) == ERR_OK;
+    if (shares)
+        g.verbs |= verbs_that_include(&held, &g, arena);
+    const struct grants *taken = own_ranges(g, g.verbs, arena);
+    a->goal.taken = taken->items;
+    a->goal.n_taken = taken->n;
+    if (!shares)
+        return;
+    struct grants *kept = still_needed(&held, &g, taken, arena);
+    a->goal.permissions = kept->items;
+    a->goal.n_permissions = 0;
+    for (size_t i = 0; i < kept->n; i++)
+        if (find_range(taken->items, taken->n, &kept->items[i]))
+            kept->items[a->goal.n_permissions++] = kept->items[i];
+}
+
 /* ---- and back, for people ---- */
 
 static const struct {
