@@ -164,8 +164,8 @@ struct confman_config {
     int staged;
     /* Not 0: it is unresolved because the server is sealed. The copy keeps trying to read it. */
     int sealed;
-    /* With secret: a number that changes with this config and the configs that it refers to, but
-     * not with its secrets. 0 if the server does not send it. */
+    /* If it refers to a secret: a number that changes with this config and the configs that it
+     * refers to, but not with its secrets. 0 if the server does not send it. */
     uint64_t template_hash;
 };
 CONFMAN_FREE void confman_config_free(struct confman_config *config);

@@ -45,19 +45,44 @@ void copy_failed(struct confman_copy *copy, const struct confman_error *error)
     monitor_leave(c->monitor);
 }
 
+static bool same_template(const struct item *a, const struct item *b)
+{
+    return a->version == b->version && a->revision == b->revision &&
+           a->template_hash == b->template_hash && span_equal(a->key, b->key) &&
+           span_equal(a->environment, b->environment);
+}
+
+static bool same_config(const struct item *a, const struct item *b)
+{
+    return same_template(a, b) && a->secret == b->secret &&
+           span_equal(a->unresolved, b->unresolved) && span_equal(a->value, b->value);
+}
+
 static bool same_configs(const struct part *a, const struct part *b)
 {
     bool same = a && b && a->n == b->n;
     for (size_t i = 0; same && i < a->n; i++)
-        same = a->items[i].version == b->items[i].version &&
-               a->items[i].revision == b->items[i].revision &&
-               a->items[i].secret == b->items[i].secret &&
-               a->items[i].template_hash == b->items[i].template_hash &&
-               span_equal(a->items[i].key, b->items[i].key) &&
-               span_equal(a->items[i].environment, b->items[i].environment) &&
-               span_equal(a->items[i].unresolved, b->items[i].unresolved) &&
-               span_equal(a->items[i].value, b->items[i].value);
+        same = same_config(&a->items[i], &b->items[i]);
     return same;
+}
+
+/* True if the loaded configs are those of the copy, except that a sealed server has withheld their
+ * secrets. The copy then keeps its values, unless it follows a secret that may have changed. */
+static bool differs_only_by_seal(const struct confman_copy *copy, const struct part *loaded)
+{
+    const struct part *own = copy->configs;
+    bool withheld = false;
+    if (!own || !loaded || own->n != loaded->n || copy->rotated ||
+        (copy->follows_secrets && copy->secret_announced))
+        return false;
+    for (size_t i = 0; i < own->n; i++) {
+        const struct item *a = &own->items[i], *b = &loaded->items[i];
+        if (b->sealed && b->template_hash && !a->unresolved.len && same_template(a, b))
+            withheld = true;
+        else if (!same_config(a, b))
+            return false;
+    }
+    return withheld;
 }
 
 static bool same_flags(const struct part *a, const struct part *b)
@@ -128,8 +153,9 @@ static int64_t newest_seen(const struct confman_copy *copy)
     return revision;
 }
 
-/* configs: made anew, or NULL when only flags may have changed. */
-static void publish(struct confman_copy *copy, struct part *configs)
+/* configs: made anew, or NULL when only flags may have changed. If the server is `sealed`, the
+ * copy's secrets are unconfirmed, so unchanged values are not acknowledged. */
+static void publish(struct confman_copy *copy, struct part *configs, bool sealed)
 {
     struct confman *c = copy->client;
     struct part *flags = NULL, *old[2] = { NULL, NULL };
@@ -156,7 +182,8 @@ static void publish(struct confman_copy *copy, struct part *configs)
         old[0] = put_part(&copy->configs, configs);
     if (flags)
         old[1] = put_part(&copy->flags, flags);
-    copy->compared_at = revision;
+    if (!sealed)
+        copy->compared_at = revision;
     if (news || uncertain)
         copy->changed_at = revision;
     if (news) {
@@ -178,9 +205,15 @@ static void publish(struct confman_copy *copy, struct part *configs)
 
 void copy_loaded(struct confman_copy *copy, struct part *configs)
 {
+    bool sealed = differs_only_by_seal(copy, configs);
     copy->failures = 0;
     copy->phase = COPY_FOLLOW;
-    publish(copy, configs);
+    if (sealed) {
+        part_close(configs);
+        configs = NULL;
+        copy->no_store = true;
+    }
+    publish(copy, configs, sealed);
 }
 
 /* All that the client's thread has of it; what callers read stays. */

@@ -93,6 +93,18 @@ class Case(unittest.TestCase):
         return [(s["state"], s.get("old_secret", False))
                 for c in clients if c["connected"] for s in c["subscriptions"]]
 
+    def copy(self):
+        driver = Driver(self.node.endpoint, DRIVER_RESOLVE="1")
+        self.addCleanup(driver.close)
+        cache = os.path.join(self.node.folder, self.id_)
+        self.assertEqual(driver.ask("copy", "default", self.id_ + "/", 0, cache),
+                         "CONFMAN_OK CONFMAN_OK")
+        return driver
+
+    def await_copy(self, driver, key, text):
+        wait_until(lambda: text in driver.ask("cget", self.id_ + "/" + key), SECONDS, text)
+        wait_until(lambda: self.states() == [("running", False)], SECONDS, "it is acknowledged")
+
 
 class ViewTest(Case):
     @classmethod
@@ -217,18 +229,6 @@ class ViewTest(Case):
                 self.assertLess(len(seen), 40)
         self.put("-big", "x" * 500000)
         asyncio.run(asyncio.wait_for(scene(), 2 * SECONDS))
-
-    def copy(self):
-        driver = Driver(self.node.endpoint, DRIVER_RESOLVE="1")
-        self.addCleanup(driver.close)
-        cache = os.path.join(self.node.folder, self.id_)
-        self.assertEqual(driver.ask("copy", "default", self.id_ + "/", 0, cache),
-                         "CONFMAN_OK CONFMAN_OK")
-        return driver
-
-    def await_copy(self, driver, key, text):
-        wait_until(lambda: text in driver.ask("cget", self.id_ + "/" + key), SECONDS, text)
-        wait_until(lambda: self.states() == [("running", False)], SECONDS, "it is acknowledged")
 
     @pytest.mark.check
     def test_libconfman(self):
@@ -364,6 +364,27 @@ class OwnServerTest(Case):
         self.put("-shared", reference)
         self.assertEqual(s.next("error")["code"], "sealed")
         self.assertEqual(self.states(), [("behind", False)])
+
+    def test_libconfman_keeps_its_secrets_while_the_server_is_sealed(self):
+        self.node = self.enterContext(sealed_node())
+        self.put("password", self.rotate("first"))
+        driver, unsealing = self.copy(), self.node.args
+
+        def restart(args):
+            self.node.stop()
+            self.node.args = args
+            self.node.start()
+
+        self.await_copy(driver, "password", "first")
+        restart([])
+        wait_until(lambda: self.states() and not self.metric("subscriptions"), SECONDS,
+                   "the copy was loaded again, and has subscribed without resolve")
+        self.assertIn("first", driver.ask("cget", self.id_ + "/password"))
+        self.put("password", "${secret:secret/%s#password}!" % self.id_)
+        wait_until(lambda: "CONFMAN_INVALID" in driver.ask("cget", self.id_ + "/password"), SECONDS,
+                   "the old value is not passed off as the new one")
+        restart(unsealing)
+        self.await_copy(driver, "password", "first!")
 
     def test_an_outside_vault(self):
         vault = self.enterContext(Vault())

@@ -224,6 +224,21 @@ class RunTest(SecretsCase):
         self.await_states(("running", False), ("running", False))
         self.assertEqual(len(read_lines(self.log)), 6)
 
+    def test_a_secret_that_is_deleted_and_written_again_restarts_nothing(self):
+        self.rotate("first")
+        shared = "/v1/config/shared-" + self.id_
+        self.call("PUT", shared, {"value": "@one"})
+        self.config("password", self.reference() + "${shared-%s}" % self.id_)
+        process = self.start()
+        self.await_states(("running", False))
+        self.call("DELETE", "/v1/secrets/%s?force=true" % self.id_)
+        self.assertIn("cannot be resolved", process.stderr.readline())
+        self.rotate("second")
+        self.assertEqual(self.states(), [("behind", True)])
+        self.call("PUT", shared, {"value": "@two"})
+        self.await_line("start app - second@two")
+        self.assertEqual(len(read_lines(self.log)), 3)
+
     def test_a_config_change_does_not_wait(self):
         self.rotate("first")
         shared = "/v1/config/shared-" + self.id_

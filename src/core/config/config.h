@@ -241,7 +241,8 @@ struct resolving {
     const struct kv_txn *txn; /* pending transaction whose writes count as applied, or NULL */
     struct read_set *seen;    /* records the keys that were read; may be NULL */
     const struct rollout_view *view; /* the rollout values that this reader gets, or NULL */
-    bool secrets; /* true to decrypt secrets, false to leave their references unresolved */
+    bool secrets;          /* true to decrypt secrets, false to leave their references unresolved */
+    bool hashes_templates; /* true to compute template_hash even without secrets */
     /* Optional: the environments in which a reference that names none is looked up, instead of one
      * environment and its parents. Pass chain[0] itself to resolve as the environment. */
     const struct span *chain;
@@ -256,6 +257,7 @@ struct resolving {
     size_t n, bytes;
     size_t parsed;          /* bytes of JSON parsed in referenced configs and secrets */
     bool revealed;          /* true if a secret was decrypted */
+    bool needs_secret;      /* true if resolve() has tried to read a secret */
     uint64_t template_hash; /* with secrets: of all config texts that resolve() has used */
     enum err err;
     struct span pointer; /* JSON Pointer to the string that could not be resolved */
@@ -268,6 +270,10 @@ bool resolve_has_references(struct span value);
  * ERR_PERMISSION_DENIED, and those of reading a secret. */
 enum err resolve(struct resolving *r, struct span key, struct span environment, struct span value,
                  uint8_t type, struct span *out) MUST_CHECK;
+/* After resolve() has failed with needs_secret, sets template_hash to what it would be if the
+ * secrets were readable. Returns false if another reference cannot be resolved either. */
+bool resolve_complete_template_hash(struct resolving *r, struct span key, struct span environment,
+                                    struct span value, uint8_t type);
 /* Resets the limits for the next config of a response. Returns the work done since the last call,
  * in bytes, so that the caller can limit the response as a whole. */
 size_t resolve_reset_limits(struct resolving *r);

@@ -250,6 +250,7 @@ static bool resolve_secret(struct resolving *r, const struct reference *ref, str
     }
     const char *why = NULL;
     enum err e = ERR_SEALED;
+    r->needs_secret = true;
     if (!ref->secret)
         e = r->world->provided(r->world->context, ref->environment, ref->key, &data, &why);
     else if (r->world->secret)
@@ -456,7 +457,7 @@ static bool expand_value(struct resolving *r, const struct frame *at, struct fou
     struct jsonw w;
     bool text = in.type == KV_STRING || (in.type == KV_BYTES && utf8_valid(in.value)), good = false;
     *out = in;
-    if (r->secrets)
+    if (r->secrets || r->hashes_templates)
         r->template_hash = hash_bytes(in.value, r->template_hash + in.type);
     if (!resolve_has_references(in.value) || (!text && in.type != KV_JSON))
         return true;
@@ -477,10 +478,28 @@ enum err resolve(struct resolving *r, struct span key, struct span environment, 
     struct found found = { value, type };
     r->err = ERR_OK;
     r->template_hash = 0;
+    r->needs_secret = false;
     bool good = expand_value(r, &at, found, &found);
     CHECK(good == (r->err == ERR_OK));
     *out = found.value;
     return r->err;
+}
+
+bool resolve_complete_template_hash(struct resolving *r, struct span key, struct span environment,
+                                    struct span value, uint8_t type)
+{
+    CHECK(r->err != ERR_OK && r->needs_secret);
+    struct resolving again = *r;
+    again.secrets = false;
+    again.hashes_templates = true;
+    again.n = again.bytes = again.parsed = 0;
+    enum err e = resolve(&again, key, environment, value, type, &value);
+    r->n += again.n;
+    r->bytes += again.bytes;
+    r->parsed += again.parsed;
+    if (e == ERR_OK)
+        r->template_hash = again.template_hash;
+    return e == ERR_OK;
 }
 
 size_t resolve_reset_limits(struct resolving *r)

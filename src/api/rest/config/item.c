@@ -33,7 +33,11 @@ enum err config_item_resolve(struct resolving *r, struct config_item *item)
     r->revealed = false;
     enum err e = resolve(r, item->mark.key, item->environment, item->value, item->type, &value);
     item->secret = r->revealed;
-    if (r->revealed)
+    /* With the hash, a client can tell an unreadable secret from a change of its configs. */
+    bool only_secret_failed = e != ERR_OK && r->needs_secret &&
+                              resolve_complete_template_hash(r, item->mark.key, item->environment,
+                                                             item->value, item->type);
+    if (r->revealed || only_secret_failed)
         item->template_hash =
             arena_format(r->arena, "%016llx", (unsigned long long)r->template_hash);
     if (e == ERR_OK)

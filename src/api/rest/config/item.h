@@ -7,7 +7,7 @@ struct config_item {
     struct span environment; /* the requested environment, or empty */
     struct span value;
     bool secret;               /* resolving its references has read a secret */
-    const char *template_hash; /* in a list, with secret: see struct resolving; else NULL */
+    const char *template_hash; /* in a list, if it refers to a secret; else NULL */
     const char *unresolved;    /* why resolving its references failed, or NULL */
     int64_t revision, updated_ms, created_ms;
     struct span updated_by, created_by, why;
