@@ -22,6 +22,7 @@ import grpc
 
 from lib.etcd_api import pb
 from lib.node import Node, ServerTest, confman_bin, confman_only, free_port, wait_until
+from lib.protocols import Exchange
 from lib.web import curl
 
 SECONDS = 20
@@ -338,6 +339,25 @@ class Flood(unittest.TestCase):
             for call in calls:
                 call.cancel()
             door.channel.close()
+
+
+@confman_only
+class RoleChanges(unittest.TestCase):
+    def test_a_password_check_outlasts_changes_of_roles(self):
+        with Node(kind="confman", args=("--bcrypt-cost", "9")) as node:
+            door = Door(node.endpoint)
+            self.addCleanup(door.channel.close)
+            door.enable()
+            root = door.login("root", "root")
+            with concurrent.futures.ThreadPoolExecutor(1) as pool:
+                read = pool.submit(Exchange(
+                    node.port, "GET", "/v1/me", None,
+                    {"Authorization": "Basic " + base64.b64encode(b"ann:ann").decode()},
+                    SECONDS).read)
+                while not read.done():
+                    door.auth("RoleAdd", pb.AuthRoleAddRequest(name="changing"), root)
+                    door.auth("RoleDelete", pb.AuthRoleDeleteRequest(role="changing"), root)
+            self.assertEqual(read.result().status, 200, read.result().body)
 
 
 class _Done(concurrent.futures.Future):

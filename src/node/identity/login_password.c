@@ -411,12 +411,21 @@ static void finish_basic(struct login *l, enum err e)
     login_on_password_checked(call, user, e);
 }
 
+/* True if the user still has the hash that was checked. Changes to other users and to roles do not
+ * matter. Also advances the login to the current auth revision. */
+static bool refresh_hash(struct login *l)
+{
+    char checked[sizeof(l->hash)];
+    memcpy(checked, l->hash, sizeof(checked));
+    look_up_hash(l);
+    return strcmp(checked, l->hash) == 0;
+}
+
 static void on_password_checked(struct login *l)
 {
     struct node *n = l->node;
     enum err e = l->right ? l->err : ERR_AUTH_FAILED;
-    /* The password may have changed during the check. */
-    if (l->revision != auth_revision(n->machine.auth)) {
+    if (!refresh_hash(l)) {
         if (++l->tries < LOGIN_TRIES) {
             enqueue(l);
             return;
