@@ -11,12 +11,13 @@ import contextlib
 import inspect
 import itertools
 import os
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from lib.node import free_port
-from lib.sdk import LANGUAGES, PASSWORD, SECONDS, Driver, Program, Relay, SecureCluster, poll
+from lib.sdk import BUILD, LANGUAGES, PASSWORD, SECONDS, Driver, Program, Relay, SecureCluster, poll
 
 SCENARIOS = {}
 TOKEN_WORDS = ("token", "credentials", "401")
@@ -391,6 +392,10 @@ def readme_example(app):
 
 @scenario
 def flags_example(app):
+    if app.language == "go" and not os.path.exists(os.path.join(BUILD, "go", "flags_example")):
+        version = subprocess.check_output(["go", "env", "GOVERSION"], text=True)
+        if version.startswith(("go1.19", "go1.20")):
+            pytest.skip("OpenFeature needs Go 1.24, which this Go cannot download")
     example = app.start("flags_example")
     example.await_line("new-checkout true".__eq__, "new-checkout true")
     assert example.finish() == 0
@@ -457,7 +462,6 @@ class Runner:
 
     def __init__(self, cluster, folder, selected):
         self.cluster, self.selected, self.failures = cluster, selected, {}
-        # One after another, because a change of users or roles can fail a concurrent write.
         self.applications = {language: Application(cluster, language, folder)
                              for language in sorted({language for _, language in selected})}
 
