@@ -293,11 +293,16 @@ static bool print_other_members(const struct options *o, const char *why)
 {
     const char *members = o->context ? o->context->members : NULL;
     if (!members || !strstr(why, "Connection refused") ||
-        endpoints_include_all(o->endpoint, members, connection_forces_tls(o)))
+        endpoints_include_all(connection_endpoints(o), members, connection_forces_tls(o)))
         return false;
     cli_complain(EXIT_DONE, "the members of context %s are %s; name one that runs with --endpoint",
                  o->context->name, members);
     return true;
+}
+
+static bool is_per_member(const struct options *o)
+{
+    return o->verb && o->verb->per_member;
 }
 
 static void start_http2(struct client *c)
@@ -310,9 +315,9 @@ static void start_http2(struct client *c)
 struct client *client_open(const struct options *o)
 {
     char one[TCP_ADDRESS_MAX], why[TCP_WHY_MAX + TLS_WHY_MAX] = "";
-    const char *rest = o->endpoint;
+    const char *rest = connection_endpoints(o);
     struct client *c = mem_zero(&cli_heap, sizeof(*c));
-    bool connected = false;
+    bool connected = false, reported = false;
     buf_open(&c->in, &cli_heap);
     buf_open(&c->wire, &cli_heap);
     buf_open(&c->plain, &cli_heap);
@@ -329,9 +334,13 @@ struct client *client_open(const struct options *o)
     }
     while (!connected && endpoints_next(&rest, one)) {
         connected = open_one(c, o, one, why);
-        if (!connected && (!*rest || (!cli_is_hushed() && is_first_failure(one))))
+        if (!connected && (!*rest || (!cli_is_hushed() && is_first_failure(one)))) {
             cli_complain(EXIT_UNREACHABLE, "%s: cannot connect: %s", one, skip_address(why, one));
+            reported = true;
+        }
     }
+    if (connected && reported && is_per_member(o))
+        cli_complain(EXIT_DONE, "warning: this command applies to the member at %s instead", one);
     if (!connected && !print_other_members(o, why))
         print_hint(c, why);
     if (connected) {
@@ -385,6 +394,8 @@ bool client_try_next_member(struct client *c)
     struct options there = *c->options;
     struct client *next = NULL;
     struct buf token;
+    if (is_per_member(c->options))
+        return false;
     bool hushed = cli_hush(true);
     there.endpoint = one;
     buf_open(&token, &cli_heap);

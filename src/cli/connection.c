@@ -155,6 +155,37 @@ static int resolve_current(struct options *o, struct arena *arena)
     return o->endpoint && status == EXIT_REFUSED ? EXIT_DONE : status;
 }
 
+/* A stored address may since have passed to another server, so the members are tried unasked only
+ * if the context's CA verifies them. */
+static const char *list_failover(const struct options *o, struct arena *arena)
+{
+    const struct context *c = o->context;
+    char one[TCP_ADDRESS_MAX];
+    if (!c || !c->members || o->endpoint != c->endpoint || !c->cacert || o->cacert != c->cacert ||
+        o->insecure_skip_verify || (o->verb && o->verb->per_member))
+        return NULL;
+    const char *list = c->endpoint;
+    for (const char *rest = c->members; endpoints_next(&rest, one);)
+        if (!endpoints_include(list, one, true))
+            list = arena_format(arena, "%s,%s", list, one);
+    return list;
+}
+
+/* Releases have always used TLS here, and plain text would expose the credentials. */
+static void warn_of_http_with_tls(const struct options *o)
+{
+    char one[TCP_ADDRESS_MAX];
+    for (const char *rest = o->endpoint; connection_forces_tls(o) && endpoints_next(&rest, one);) {
+        if (strncmp(one, "http://", strlen("http://")) != 0)
+            continue;
+        cli_complain(EXIT_DONE, "warning: %s is contacted with TLS, because %s; write https://",
+                     one,
+                     o->insecure_skip_verify ? "TLS verification is set to be skipped"
+                                             : "a CA certificate is set");
+        return;
+    }
+}
+
 int connection_resolve(struct options *o, struct arena *arena)
 {
     const char *origin = o->endpoint ? "--endpoint" : "CONFMAN_ENDPOINT";
@@ -172,6 +203,9 @@ int connection_resolve(struct options *o, struct arena *arena)
         status = o->context_name ? resolve_named(o, arena) : resolve_current(o, arena);
     default_to(&o->endpoint, "127.0.0.1:2379");
     o->named_endpoint = o->endpoint;
+    o->failover = list_failover(o, arena);
+    if (status == EXIT_DONE)
+        warn_of_http_with_tls(o);
     return status;
 }
 
@@ -194,10 +228,18 @@ int connection_resolve_source(struct options *o, struct arena *arena)
         cli_complain(status, "the source must be HOST:PORT or the name of a context");
     }
     o->named_endpoint = o->endpoint;
+    o->failover = list_failover(o, arena);
+    if (status == EXIT_DONE)
+        warn_of_http_with_tls(o);
     return status;
 }
 
 /* ---- members ---- */
+
+const char *connection_endpoints(const struct options *o)
+{
+    return o->failover && o->endpoint == o->named_endpoint ? o->failover : o->endpoint;
+}
 
 bool connection_forces_tls(const struct options *o)
 {
@@ -230,6 +272,8 @@ bool connection_trusts(const struct options *o, const char *endpoint)
     bool tls = connection_forces_tls(o);
     if (!named || strcmp(named, endpoint) == 0 || endpoints_include_all(named, endpoint, tls))
         return true;
+    if (o->failover && endpoints_include_all(o->failover, endpoint, tls))
+        return true;
     if (!tls && endpoints_use_tls(named) && !endpoints_use_tls(endpoint))
         return false;
     return !endpoints_are_local(endpoint) ||
@@ -250,7 +294,7 @@ static bool is_reached_locally(const struct options *o, const json_t *members)
         if (!jsonr_get_bool(m, "self") || !endpoints_next(&urls, one) ||
             tcp_parse(one, &own, NULL) != ERR_OK)
             continue;
-        for (const char *rest = o->endpoint; endpoints_next(&rest, one);)
+        for (const char *rest = connection_endpoints(o); endpoints_next(&rest, one);)
             if (tcp_parse(one, &used, NULL) == ERR_OK &&
                 (!used.port[0] || strcmp(used.port, own.port) == 0))
                 return endpoints_are_local(one);

@@ -16,6 +16,9 @@ int connection_resolve(struct options *o, struct arena *arena);
  * Variables do not apply. */
 int connection_resolve_source(struct options *o, struct arena *arena);
 
+/* The addresses to try in turn: o->endpoint, and then the other members of the context, unless the
+ * user or the command has chosen a server. */
+const char *connection_endpoints(const struct options *o);
 bool connection_forces_tls(const struct options *o); /* also for an address without https:// */
 /* False if the cluster has referred the command to an address that must not get stored
  * credentials: one without TLS, or a local one that a remote member advertises. */

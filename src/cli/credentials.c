@@ -5,6 +5,7 @@
 #include <termios.h>
 #include <unistd.h>
 #include "cli/client.h"
+#include "cli/contexts.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -62,15 +63,13 @@ static bool ask(FILE *terminal, const char *prompt, struct buf *out)
     return ok;
 }
 
-static int from_terminal(const char *prompt, bool twice, struct buf *out)
+/* `advice` is the error message for a process without a terminal. */
+static int from_terminal(const char *prompt, bool twice, const char *advice, struct buf *out)
 {
     struct buf again;
     FILE *terminal = fopen("/dev/tty", "r+");
     if (!terminal)
-        return cli_complain(
-            EXIT_USAGE,
-            "there is no terminal to ask for a password; give a file with --password-file (for a "
-            "new password --new-password-file, for a seal share --share-file)");
+        return cli_complain(EXIT_USAGE, "%s", advice);
     setbuf(terminal, NULL);
     buf_open(&again, &cli_heap);
     bool ok = ask(terminal, prompt, out) && (!twice || ask(terminal, "repeat it", &again));
@@ -87,7 +86,31 @@ static int from_terminal(const char *prompt, bool twice, struct buf *out)
 
 int credentials_password(const char *file, const char *prompt, bool twice, struct buf *out)
 {
-    return file ? from_file(file, out) : from_terminal(prompt, twice, out);
+    if (file)
+        return from_file(file, out);
+    return from_terminal(prompt, twice,
+                         "there is no terminal to ask on; give a new password with "
+                         "--new-password-file, a source's with --source-password-file, or a seal "
+                         "share with --share-file",
+                         out);
+}
+
+static int ask_for_login(const struct options *o, struct buf *out)
+{
+    char prompt[300], advice[600];
+    bool logs_in = o->of && strcmp(o->of->name, "login") == 0;
+    snprintf(prompt, sizeof(prompt), "password of %.200s%s", o->user,
+             o->is_source ? " at the source" : "");
+    if (o->context && o->user == o->context->user && !logs_in && !o->is_source)
+        snprintf(advice, sizeof(advice),
+                 "you are not logged in to context %.200s; run `confman login`, or give the "
+                 "password of %.200s with --password-file FILE",
+                 o->context->name, o->user);
+    else
+        snprintf(advice, sizeof(advice),
+                 "there is no terminal to ask for the %s; give it with --%spassword-file FILE",
+                 prompt, o->is_source ? "source-" : "");
+    return from_terminal(prompt, false, advice, out);
 }
 
 /* A password is read once, because a command may connect many times. A user of the same name may
@@ -99,7 +122,6 @@ static int read_password_once(const struct options *o, struct span *out)
         struct buf text;
     } known[2];
     struct known_password *own = &known[o->is_source];
-    char prompt[300];
     for (const struct known_password *k = known; k < known + 2; k++) {
         bool same_file = k->file && o->password_file && strcmp(k->file, o->password_file) == 0;
         if (k->user && strcmp(k->user, o->user) == 0 && (k == own || same_file)) {
@@ -109,9 +131,8 @@ static int read_password_once(const struct options *o, struct span *out)
     }
     if (!own->text.alloc)
         buf_open(&own->text, &cli_heap);
-    snprintf(prompt, sizeof(prompt), "password of %.200s%s", o->user,
-             o->is_source ? " at the source" : "");
-    int status = credentials_password(o->password_file, prompt, false, &own->text);
+    int status =
+        o->password_file ? from_file(o->password_file, &own->text) : ask_for_login(o, &own->text);
     own->user = status == EXIT_DONE ? o->user : NULL;
     own->file = o->password_file;
     if (status == EXIT_DONE)

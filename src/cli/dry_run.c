@@ -1,6 +1,7 @@
 /* Classifies requests during a dry run, reports its result, and asks before data is destroyed. */
 #include "cli/dry_run.h"
 #include <stdarg.h>
+#include <stdlib.h>
 #include <string.h>
 #include <strings.h>
 #include <unistd.h>
@@ -19,6 +20,7 @@ static struct {
     bool confirming;               /* The report is for the confirmation, not for --dry-run. */
     bool reported;
     char detail[DETAIL_BYTES];
+    char *description; /* of dry_run_describe, or NULL */
     json_t *changes;
 } state;
 
@@ -99,6 +101,15 @@ void dry_run_detail(const char *format, ...)
     va_end(args);
 }
 
+void dry_run_describe(const char *format, ...)
+{
+    va_list args;
+    CHECK(state.options && !state.description);
+    va_start(args, format);
+    CHECK(vasprintf(&state.description, format, args) >= 0);
+    va_end(args);
+}
+
 static void append_options(const struct options *o, struct buf *out)
 {
     const char *separator = " (";
@@ -116,8 +127,8 @@ static void append_options(const struct options *o, struct buf *out)
     buf_text(out, separator[1] ? "" : ")");
 }
 
-/* Fills in the verb's template (see cli_verb.would), and ends it with a zero byte. */
-static void describe(const struct options *o, struct buf *out)
+/* Fills in the verb's template (see cli_verb.would). */
+static void fill_template(const struct options *o, struct buf *out)
 {
     for (const char *at = o->verb->would ? o->verb->would : "make a change"; *at; at++) {
         if (*at != '$' && *at != '@') {
@@ -130,6 +141,15 @@ static void describe(const struct options *o, struct buf *out)
         buf_put(out, arg, strcspn(arg, stop));
     }
     append_options(o, out);
+}
+
+/* Ends the text with a zero byte. */
+static void describe(const struct options *o, struct buf *out)
+{
+    if (state.description)
+        buf_text(out, state.description);
+    else
+        fill_template(o, out);
     buf_u8(out, 0);
     redact_urls((char *)out->data);
 }
@@ -223,6 +243,8 @@ static int run_dry(const struct options *o, struct arena *arena, bool confirming
     state.options = NULL;
     json_decref(state.changes);
     state.changes = NULL;
+    free(state.description);
+    state.description = NULL;
     cli_hush(false);
     return state.reported ? EXIT_DRY_RUN : status;
 }
@@ -245,7 +267,8 @@ bool dry_run_should_confirm(const struct options *o)
 int dry_run_confirm(const struct options *o)
 {
     char answer[16] = "";
-    fprintf(stderr, "This cannot be undone. Continue %s %s? [y/N] ",
+    fprintf(stderr, "%s Continue %s %s? [y/N] ",
+            o->verb->risk ? o->verb->risk : "This cannot be undone.",
             o->context ? "in context" : "at",
             terminal_escape(o->context ? o->context->name : o->endpoint));
     fflush(stderr);
@@ -260,7 +283,7 @@ int dry_run_confirm(const struct options *o)
 
 int dry_run_dispatch(const struct options *o, struct arena *arena)
 {
-    bool asks = dry_run_should_confirm(o) && destroys(o);
+    bool asks = dry_run_should_confirm(o) && (o->verb->risk || destroys(o));
     if (!o->dry_run && !asks)
         return o->verb->run(o, arena);
     /* A dry run also precedes the confirmation, so the user is not asked to confirm a request that

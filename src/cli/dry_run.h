@@ -42,5 +42,7 @@ bool dry_run_should_confirm(const struct options *o);
 int dry_run_confirm(const struct options *o);
 /* Adds a diff to the report, for a route whose own dry run returns none. Takes the reference. */
 void dry_run_show_changes(json_t *changes);
+/* Replaces the verb's template in the report, where the effect depends on options or data. */
+void dry_run_describe(const char *format, ...) __attribute__((format(printf, 1, 2)));
 /* Adds a line about the present state to the report, such as the number of keys. */
 void dry_run_detail(const char *format, ...) __attribute__((format(printf, 1, 2)));

@@ -199,6 +199,8 @@ void help_command(const struct cli_command *c, const char *const *words, int n)
     }
     if (s.n == 1 && s.verbs[0]->effect == VERB_DESTROYS)
         puts("  This cannot be undone. On a terminal it asks first.\n");
+    else if (s.n == 1 && s.verbs[0]->risk)
+        printf("  %s\n  On a terminal it asks first.\n\n", s.verbs[0]->risk);
     if (s.n > 1) {
         terminal_print_heading("Verbs");
         for (int i = 0; i < s.n; i++)

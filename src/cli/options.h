@@ -37,6 +37,8 @@ struct options {
     /* The endpoint as the user chose it. A copy that points to another member of that cluster keeps
      * this field, and so keeps the login. For another cluster, use connection_resolve_source. */
     const char *named_endpoint;
+    /* The context's endpoints followed by its other members, or NULL. See connection_endpoints. */
+    const char *failover;
     bool is_source; /* the settings are those of that other cluster */
 
     bool quiet;   /* a refusal by the server is not printed */

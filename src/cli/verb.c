@@ -111,7 +111,8 @@ bool verb_uses_global(const struct cli_verb *v, const char *name)
     if (strcmp(name, "dry-run") == 0)
         return v->would || verb_find_option(v, name) >= 0;
     if (strcmp(name, "yes") == 0)
-        return v->effect == VERB_DESTROYS || v->destroys_with || v->destroys_if || v->confirms;
+        return v->effect == VERB_DESTROYS || v->destroys_with || v->destroys_if || v->confirms ||
+               v->risk;
     return !word_is_listed(v->ignores, name);
 }
 

@@ -55,6 +55,10 @@ struct cli_verb {
     const char *destroys_with; /* options that make a VERB_WRITES a VERB_DESTROYS */
     /* The same where it depends on the stored data. It is called only on a terminal. */
     bool (*destroys_if)(const struct options *o);
+    /* Makes a VERB_WRITES ask on a terminal, with this sentence about the consequence. */
+    const char *risk;
+    /* It is about the member that answers, so another member's answer is no substitute. */
+    bool per_member;
     bool confirms; /* it calls dry_run_confirm itself, once it knows what it would destroy */
     bool forwards; /* its etcd requests go to the home region of their keys */
 };

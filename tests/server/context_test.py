@@ -185,6 +185,32 @@ class TwoServers(Home):
                  "--user", "copier", "--password-file", "secure", "--source-prefix", "empty/",
                  "--mark", "mark-of-empty", "--until-caught-up")
 
+    def test_http_with_a_ca_is_pointed_out(self):
+        done = self.attempt("whoami", "--endpoint", "http://" + self.secure.endpoint)
+        self.assertEqual(done.returncode, 0, done)
+        self.assertIn("is contacted with TLS", done.stderr)
+        self.assertEqual(self.attempt("whoami", "--endpoint", self.secure.url).stderr, "")
+
+    def test_a_context_without_a_login_says_how_to_log_in(self):
+        self.cli("context", "add", "ann", "--endpoint", self.plain.endpoint, "--user", "ann")
+        self.assertIn("run `confman login`", self.cli("status", CONTEXT="ann", status=2))
+        self.assertIn("no terminal", self.cli("login", CONTEXT="ann", status=2))
+
+    def test_a_context_with_a_ca_fails_over_to_its_members(self):
+        path = self.folder / "contexts"
+        stored = json.loads(path.read_text())
+        for name, node in ("secure", self.secure), ("plain", self.plain):
+            stored["contexts"][name].update(endpoint="unix:down", members=node.url)
+        path.write_text(json.dumps(stored))
+        self.assertEqual(self.who(), "root")
+        for _ in range(2):  # A login at another member keeps the list of members.
+            self.cli("login", "--user", "ann:pw")
+        self.assertEqual(self.who(), "ann")
+        for line in "whoami --endpoint unix:down", "seal status", "whoami --context plain":
+            self.assertIn("cannot connect", self.cli(*line.split(), status=3))
+        self.assertIn("applies to the member at " + self.secure.url, self.attempt(
+            "seal", "status", ENDPOINT="unix:down," + self.secure.url).stderr)
+
     def test_variables(self):
         self.cli("context", "unset")
         (self.home / "pw").write_text("pw\n")
@@ -256,6 +282,8 @@ class Members(Home):
         for line in ("put other v", "config set a 1", "get k --stream", "snapshot save backup",
                      "lease keep-alive --once " + lease, "approle list"):
             self.cli(*line.split(), ENDPOINT=both)
+        for line in "seal status", "seal seal", "hash", "defrag", "audit":
+            self.assertIn("confman login", self.cli(*line.split(), ENDPOINT=both, status=1))
         self.cli("compact", "2")
         self.assertIn("is compacted",
                       self.cli("watch", "k", "--revision", "1", ENDPOINT=both, status=1))

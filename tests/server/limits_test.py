@@ -157,7 +157,7 @@ class QuotaTest(ServerTest):
                       ("list", "prefix")):
             self.cli("quota", *words, code=2)
         said = self.cli("quota", "set", "prefix", "x", code=1)
-        self.assertIn("a quota bounds something", said)
+        self.assertIn("a quota needs a limit", said)
 
 
 @unittest.skipIf(target() != "confman", "etcd has no such limits")

@@ -28,7 +28,7 @@ DESTROY = {"del", "compact", "lease revoke", "draft delete", "secret destroy", "
            "member remove", "region remove", "region discard", "region discard-all", "seal init",
            "ca finish",
            "seal migrate", "sink delete", "secret configure", "region share", "region rejoin",
-           "secret import", "txn"}
+           "secret import", "txn", "auth disable"}
 FAILURES = """
 put k v --lease 1
 put none --ignore-value
@@ -133,7 +133,14 @@ class DryRuns(unittest.TestCase):
     def test_reports(self):
         output = self.fixture.output
         self.assertEqual(output("del --prefix q/ --dry-run"),
-                         'dry run: would delete key "q/" (--prefix)\nkeys that match now: 1\n')
+                         'dry run: would delete all keys that begin with "q/"\n'
+                         'keys that match now: 1\n')
+        self.assertIn('from "a" up to, but not including, "b"',
+                      output("del a --range-end b --dry-run"))
+        grant = "role grant %s app/ -e default --verbs read --dry-run"
+        self.assertEqual(output(grant % "r"), 'dry run: would grant read on the prefix "app/" to '
+                                              'role r (--environment default)\n')
+        self.assertIn("role typo does not exist, and would be created", output(grant % "typo"))
         self.assertEqual(output("--dry-run user add bob:hunter2"), "dry run: would add user bob\n")
         self.assertNotIn("not checked", output("secret put s a=3 --dry-run"))
         self.assertIn("not checked", output("secret put s a=3 --namespace new --dry-run"))
@@ -174,6 +181,16 @@ class DryRuns(unittest.TestCase):
             os.close(slave)
         return done.returncode, shown.decode()
 
+    def test_a_terminal_is_told_of_an_unknown_environment(self):
+        self.fixture.output("flag set f '%s' -e flags-only" % (FLAG % "on"))
+        for line in ("flag list -e", "flag export -e", "config list -e", "timeline -e",
+                     "diff --prefix --to-environment"):
+            with self.subTest(line):
+                self.assertIn("typo does not exist", self.on_terminal(line + " typo", "")[1])
+        self.assertNotIn("not exist", self.on_terminal("flag list -e flags-only", "")[1])
+        self.assertIn("check --ns", self.on_terminal("service list --ns typo", "")[1])
+        self.assertEqual(self.fixture.run("flag list -e typo".split()).stderr, "")
+
     def test_a_terminal_is_asked_before_data_is_destroyed(self):
         with open(os.path.join(self.fixture.folder, "range.txt"), "w", encoding="utf-8") as f:
             f.write("\nput t 2\n\ndel q/ --prefix\n")
@@ -187,6 +204,7 @@ class DryRuns(unittest.TestCase):
                            ("secret remove s", "secret s with all its versions"),
                            ("secret configure s max_versions=1", "max_versions destroys: 1"),
                            ("secret configure max_versions=1", "at its next write"),
+                           ("auth disable", "can then read and change everything"),
                            ("user delete ann", "user ann"), ("seal init --renew", "shares")):
             with self.subTest(line):
                 status, shown = self.on_terminal(line, "")

@@ -89,7 +89,7 @@ module.exports = {
     await page.keyboard.press("n");
     const sheet = page.getByRole("dialog");
     await sheet.getByRole("button", { name: "Save" }).click();
-    await sheet.getByRole("alert").filter({ hasText: "a quota bounds something" }).waitFor();
+    await sheet.getByRole("alert").filter({ hasText: "a quota needs a limit" }).waitFor();
     await sheet.getByLabel("Name").fill("confman/config/default/filled/");
     await sheet.getByLabel("Keys").fill("4");
     await sheet.getByLabel("Requests a second").fill("500");

@@ -137,7 +137,8 @@ static const struct cli_option opt_all_members = {
 
 static const struct cli_verb audit_verbs[] = {
     { "[PREFIX]", VERB_READS, run_audit,
-      .options = { &opt_by, &opt_since, &opt_until, &opt_limit, &opt_all_members } },
+      .options = { &opt_by, &opt_since, &opt_until, &opt_limit, &opt_all_members },
+      .per_member = true },
     { 0 },
 };
 

@@ -48,7 +48,8 @@ static const struct cli_verb auth_verbs[] = {
       .text = "require authentication; a user root with the role root must exist",
       .would = "enable authentication" },
     { "disable", VERB_WRITES, auth_disable, .text = "allow all requests without authentication",
-      .would = "disable authentication" },
+      .would = "disable authentication",
+      .risk = "Anyone who can connect can then read and change everything." },
     { "status", VERB_READS, auth_status, .text = "show whether authentication is enabled" },
     { "can-i USER VERB RESOURCE", VERB_READS, cli_can_i,
       .text = "show whether that is allowed, and which role, policy or guard decides; exits with 0 "

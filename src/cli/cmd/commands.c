@@ -1,5 +1,6 @@
 /* The list of all commands, and the dispatch of a command line to the handler of its verb. */
 #include <string.h>
+#include <unistd.h>
 #include "base/nearest.h"
 #include "cli/cmd/cmd.h"
 #include "cli/connection.h"
@@ -144,6 +145,17 @@ static void warn_of_unused_credentials(const struct options *o, bool password_fi
                                 "https:// endpoint");
 }
 
+/* A mistyped environment reads as an empty one. Scripts are spared the further requests. */
+static void note_unknown_environments(const struct options *o)
+{
+    static const char *const names[] = { "environment", "to-environment" };
+    if (o->verb->effect != VERB_READS || o->command || o->json || !isatty(STDERR_FILENO))
+        return;
+    for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++)
+        if (option_text_if_declared(o, names[i]))
+            cli_note_unknown_environment(o, option_text(o, names[i]));
+}
+
 static int run(const struct cli_command *c, int argc, char **argv)
 {
     struct options o;
@@ -166,10 +178,11 @@ static int run(const struct cli_command *c, int argc, char **argv)
     }
     if (status == EXIT_DONE)
         status = dry_run_dispatch(&o, &arena);
+    bool written = fflush(stdout) == 0;
+    if (status == EXIT_DONE)
+        note_unknown_environments(&o);
     arena_close(&arena);
-    if (fflush(stdout) != 0)
-        return cli_complain(EXIT_REFUSED, "standard output cannot be written");
-    return status;
+    return written ? status : cli_complain(EXIT_REFUSED, "standard output cannot be written");
 }
 
 int cli_run(int argc, char **argv)

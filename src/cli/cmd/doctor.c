@@ -75,13 +75,15 @@ static int run_doctor(const struct options *o, struct arena *arena)
     int status = client_http(c, "GET", "/v1/doctor", SPAN_NONE, &body);
     if (status == EXIT_DONE && jsonr_read(body, &report, why) != ERR_OK)
         status = cli_complain(EXIT_UNREACHABLE, "the response is not JSON; is this confman?");
+    bool unsupported = client_http_status(c) == 404;
     client_close(c);
     const char *reason = report || status == EXIT_USAGE ? NULL : health_ask_anonymously(o, arena);
     if (reason)
         report = report_only(reason);
     if (!report)
-        return cli_complain(status, "nothing was checked; doctor needs a user, and a confman "
-                                    "server that supports cluster version 12");
+        return cli_complain(
+            status, "nothing was checked%s",
+            unsupported ? "; doctor needs a confman server that supports cluster version 12" : "");
     if (o->json) {
         door_print(report, false);
         puts("");

@@ -73,6 +73,20 @@ static int run_environment(const struct options *o, struct arena *arena)
     return status;
 }
 
+/* The list of environments lacks those that have only flags. */
+static bool has_flags(const struct options *o, const char *name)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/flags");
+    path_query(&path, "environment", name);
+    json_t *page = door_try(o, "GET", &path, SPAN_NONE);
+    bool has = json_array_size(json_object_get(page, "flags")) > 0;
+    json_decref(page);
+    buf_close(&path);
+    return has;
+}
+
 void cli_note_unknown_environment(const struct options *o, const char *name)
 {
     struct buf path;
@@ -88,7 +102,7 @@ void cli_note_unknown_environment(const struct options *o, const char *name)
         known = known || strcmp(jsonr_get_string(one, "name"), name) == 0 ||
                 strcmp(jsonr_get_string(one, "parent"), name) == 0;
     }
-    if (!known)
+    if (!known && !has_flags(o, name))
         fprintf(stderr, "note: environment %s does not exist yet; see confman environment list\n",
                 name);
     json_decref(list);

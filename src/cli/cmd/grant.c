@@ -3,6 +3,7 @@
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -29,6 +30,36 @@ static void note_new_role(const char *role, struct span answer)
     if (jsonr_get_bool(json, "created"))
         fprintf(stderr, "note: role %s did not exist and was created\n", role);
     json_decref(json);
+}
+
+/* False also if the server does not say. */
+static bool is_missing_role(const struct options *o, const char *role)
+{
+    struct buf path;
+    const json_t *one;
+    size_t i;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/roles");
+    json_t *list = door_try(o, "GET", &path, SPAN_NONE);
+    bool missing = json_is_array(json_object_get(list, "roles"));
+    json_array_foreach(json_object_get(list, "roles"), i, one)
+    {
+        missing = missing && strcmp(jsonr_get_string(one, "name"), role) != 0;
+    }
+    json_decref(list);
+    buf_close(&path);
+    return missing;
+}
+
+static void describe(const struct options *o, const char *scope, const char *place,
+                     const char *prefix)
+{
+    bool grants = strcmp(o->args[0], "grant") == 0;
+    dry_run_describe("%s %s on the prefix \"%s\" %s role %s (--%s %s)", o->args[0],
+                     option_text(o, "verbs"), prefix, grants ? "to" : "from", o->args[1], scope,
+                     place);
+    if (grants && is_missing_role(o, o->args[1]))
+        dry_run_detail("role %s does not exist, and would be created", o->args[1]);
 }
 
 /* True if the grant includes one of the verbs in the comma-separated list. */
@@ -107,6 +138,13 @@ static int check_revocation(const struct options *o, const char *scope, const ch
     return status;
 }
 
+static const char *find_scope(const struct options *o)
+{
+    if (option_text(o, "environment"))
+        return "environment";
+    return option_text(o, "services") ? "services" : "namespace";
+}
+
 int cli_grant(const struct options *o, struct arena *arena)
 {
     char path[PATH_BYTES];
@@ -126,11 +164,11 @@ int cli_grant(const struct options *o, struct arena *arena)
     if (!path_of(o->args[1], o->args[0], path))
         return cli_complain(EXIT_USAGE, "role %s: the name is too long", o->args[0]);
     const char *prefix = o->n_args == 3 ? o->args[2] : "";
-    const char *scope = option_text(o, "environment") ? "environment"
-                        : option_text(o, "services")  ? "services"
-                                                      : "namespace";
+    const char *scope = find_scope(o);
     if (strcmp(o->args[0], "revoke") == 0 && check_revocation(o, scope, place, prefix) != EXIT_DONE)
         return EXIT_REFUSED;
+    if (dry_run_is_active())
+        describe(o, scope, place, prefix);
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
@@ -149,7 +187,8 @@ int cli_grant(const struct options *o, struct arena *arena)
         note_new_role(o->args[1], answer);
     if (c)
         client_close(c);
-    if (status == EXIT_DONE && strcmp(o->args[0], "grant") == 0 && option_text(o, "environment"))
+    bool accepted = status == EXIT_DONE || status == EXIT_DRY_RUN;
+    if (accepted && strcmp(o->args[0], "grant") == 0 && option_text(o, "environment"))
         cli_note_unknown_environment(o, place);
     buf_close(&b);
     return status;

@@ -227,6 +227,17 @@ static int run_get(const struct options *o, struct arena *arena)
 
 /* ---- del ---- */
 
+static void describe_range_deletion(const struct options *o)
+{
+    if (option_flag(o, "prefix"))
+        dry_run_describe("delete all keys that begin with \"%s\"", o->args[0]);
+    else if (option_flag(o, "from-key"))
+        dry_run_describe("delete key \"%s\" and all keys that sort after it", o->args[0]);
+    else if (option_text(o, "range-end"))
+        dry_run_describe("delete all keys from \"%s\" up to, but not including, \"%s\"", o->args[0],
+                         option_text(o, "range-end"));
+}
+
 static int run_del(const struct options *o, struct arena *arena)
 {
     struct span key = span_text(o->args[0]), end = range_end_of(o, &key, arena);
@@ -237,8 +248,10 @@ static int run_del(const struct options *o, struct arena *arena)
     struct buf b;
     struct jsonw w;
     int status = option_flag(o, "force") ? EXIT_DONE : own_keys_check(o, &m, arena);
-    if (status == EXIT_DONE && dry_run_is_active())
+    if (status == EXIT_DONE && dry_run_is_active()) {
+        describe_range_deletion(o);
         status = report_key_count(o, &m, arena);
+    }
     if (status == EXIT_DONE)
         status = delete_range(o, &m, arena, &r);
     if (status != EXIT_DONE)

@@ -62,7 +62,9 @@ static int grant(const struct options *o, struct arena *arena)
     int64_t ttl;
     if (!option_parse(OPTION_SECONDS, o->args[1], &ttl) || ttl == 0)
         return cli_complain(EXIT_USAGE,
-                            "lease grant: wants a TTL in seconds, or a duration such as 1h");
+                            "lease grant: \"%s\" is not a TTL; give whole seconds above 0, or a "
+                            "duration such as 1h",
+                            o->args[1]);
     struct lease_call *c = begin(o, arena);
     struct pb_lease_grant_request m = { .ttl = ttl };
     struct pb_lease_grant_response r;

@@ -112,6 +112,9 @@ static int run_logout(const struct options *o, struct arena *arena)
         status = cli_complain(EXIT_REFUSED, "%s", terminal_escape(detail));
     json_decref(answer);
     int kept = login_forget(o, arena); /* also when the server is away */
+    if (status == EXIT_UNREACHABLE && kept == EXIT_DONE)
+        cli_complain(status, "no login is stored here any more, but no session was revoked: a copy "
+                             "of its token is valid until it expires");
     return status == EXIT_DONE ? kept : status;
 }
 

@@ -144,7 +144,7 @@ const struct cli_command alarm_command = {
 /* ---- confman defrag ---- */
 
 static const struct cli_verb defrag_verbs[] = {
-    { "", VERB_WRITES, .run = run_defrag, .would = "defragment the server" },
+    { "", VERB_WRITES, .run = run_defrag, .would = "defragment the server", .per_member = true },
     { 0 },
 };
 
@@ -165,7 +165,7 @@ static const struct cli_option opt_hash_revision = {
 };
 
 static const struct cli_verb hash_verbs[] = {
-    { "", VERB_READS, run_hash, .options = { &opt_hash_revision } },
+    { "", VERB_READS, run_hash, .options = { &opt_hash_revision }, .per_member = true },
     { 0 },
 };
 

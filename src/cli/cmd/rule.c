@@ -119,9 +119,9 @@ static void print_values(const json_t *values)
 {
     size_t i;
     json_t *one;
-    printf("%lld of %lld values are not so%s\n", jsonr_get_integer(values, "broken"),
-           jsonr_get_integer(values, "checked"),
-           json_is_false(json_object_get(values, "complete")) ? "; there are more, not looked at"
+    printf("%lld of %lld existing values violate the schema%s\n",
+           jsonr_get_integer(values, "broken"), jsonr_get_integer(values, "checked"),
+           json_is_false(json_object_get(values, "complete")) ? "; further values were not checked"
                                                               : "");
     json_array_foreach(json_object_get(values, "errors"), i, one)
     {

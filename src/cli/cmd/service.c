@@ -213,6 +213,14 @@ static void build_path(const struct options *o, const struct verb *v, struct buf
     }
 }
 
+static void note_empty(const struct options *o, const struct verb *v)
+{
+    if (v->print == print_reasons)
+        refusal_note_empty(o, "no instance is registered; see confman service list");
+    else if (v->print == print_names)
+        refusal_note_empty(o, "no service found; check --ns");
+}
+
 static int run_service(const struct options *o, struct arena *arena)
 {
     const struct verb *v = verbs, *end = verbs + sizeof(verbs) / sizeof(verbs[0]);
@@ -245,8 +253,8 @@ static int run_service(const struct options *o, struct arena *arena)
                               "no instance of %s can be called; see confman service "
                               "explain %s",
                               o->args[1], o->args[1]);
-    if (status == EXIT_DONE && v->print == print_reasons && !json_array_size(answer))
-        refusal_note_empty(o, "no instance is registered; see confman service list");
+    if (status == EXIT_DONE && !json_array_size(answer))
+        note_empty(o, v);
     json_decref(answer);
     buf_close(&path);
     buf_close(&body);

@@ -80,8 +80,8 @@ static enum err read_quota(const struct http_request *http, struct arena *arena,
     e = read_body(http->body, arena, r, &c->faults, detail);
     if (e != ERR_OK)
         return e;
-    *detail = "a quota bounds something: max_keys or max_bytes (of a prefix alone), or rate; burst "
-              "goes with rate";
+    *detail = "a quota needs a limit: rate, or for a prefix also max_keys or max_bytes; burst "
+              "requires rate";
     return limit_check(r);
 }
 
