@@ -8,7 +8,7 @@ import { addButton, cut, empty, head, hint, phone, toggle, update } from "./part
 import { publishNow } from "./publish.js";
 import { canConfig, canConfigs } from "./rights.js";
 import { rollback } from "./rollback.js";
-import { exportFile, importFile } from "./transfer.js";
+import { downloadDocument, exportFile, importFile } from "./transfer.js";
 import { previewOf } from "./value.js";
 
 const FOLDERS_MAX = 200; // shown below one prefix
@@ -137,6 +137,7 @@ export async function configs(view) {
         writes && phone.matches && ["Roll back…", back],
         writes && ["Import…", bring],
         ["Export…", () => exportFile(names, current(), view.get("prefix"))],
+        ["Download document…", () => downloadDocument(names, current(), view.get("prefix"))],
         manageEntry(),
       ]),
       writes && [

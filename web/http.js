@@ -125,6 +125,22 @@ export async function textFrom(path, signal) {
   return answer.text();
 }
 
+/**
+ * Fetches a document of configs. Resolves with null if it contains a secret, which the server marks
+ * with no-store. The first request gets only headers, so that no secret is sent or audited as read.
+ * @param {Record<string, string>} query
+ * @returns {Promise<string | null>}
+ */
+export async function documentWithoutSecrets(query) {
+  let answer;
+  for (const headers of [{ "if-none-match": "*" }, {}]) {
+    answer = await send("GET", `/v1/document?${queryOf(query)}`, undefined, headers);
+    if (!answer.ok && answer.status !== 304) throw await refusal(answer);
+    if (answer.headers.get("cache-control")?.includes("no-store")) return null;
+  }
+  return answer.text();
+}
+
 export const refresh = async () => remember(await get("/v1/me"));
 
 // Whom an issuer has signed in is signed out there, too.

@@ -1,7 +1,7 @@
 // Import and export of files. An import goes through the review.
 import { h, dialog, field, orStay } from "./dom.js";
 import { withInherited } from "./environments.js";
-import { call, queryOf, textFrom } from "./http.js";
+import { call, documentWithoutSecrets, queryOf, textFrom } from "./http.js";
 import { checkbox, hint, input, select } from "./parts.js";
 import { faultsOf, review } from "./publish.js";
 
@@ -12,9 +12,11 @@ const FORMATS = [
 ];
 const ENDINGS = { yaml: "yaml", yml: "yaml", json: "json", env: "env" };
 
-function save(text, name) {
+/** @type {(text: string, environment: string, prefix: string, ending: string) => void} */
+function save(text, environment, prefix, ending) {
+  const name = [environment, ...prefix.split("/").filter(Boolean)].join("-");
   const url = URL.createObjectURL(new Blob([text]));
-  h("a", { href: url, download: name }).click();
+  h("a", { href: url, download: `${name.replace(/[^\w.-]/g, "_")}.${ending}` }).click();
   setTimeout(() => URL.revokeObjectURL(url), 1000);
 }
 
@@ -37,8 +39,37 @@ export function exportFile(names, environment, below) {
         `/v1/export?` +
           queryOf({ format: format.value, environment: where.value, prefix: prefix.value, own }),
       );
-      const name = [where.value, ...prefix.value.split("/").filter(Boolean)].join("-");
-      save(text, `${name.replace(/[^\w.-]/g, "_")}.${format.value}`);
+      save(text, where.value, prefix.value, format.value);
+    },
+  });
+}
+
+/**
+ * Opens the dialog that saves resolved configs as one file. It refuses a document with a secret,
+ * because the web UI reveals secrets only one at a time and for a stated reason.
+ * @type {(names: string[], environment: string, below: string) => Promise<any>}
+ */
+export function downloadDocument(names, environment, below) {
+  const where = select("", names, environment),
+    format = select("", [...FORMATS, ["properties", ".properties"]], "yaml"),
+    prefix = input(below);
+  return dialog({
+    title: "Download document",
+    action: "Download",
+    body: [
+      h("div", { class: "fields" }, field("Environment", where), field("Format", format)),
+      field("Prefix", prefix, "Leave it empty for all configs."),
+      hint("The file as a program gets it: with inherited values, and with references resolved."),
+    ],
+    async submit() {
+      const query = { environment: where.value, prefix: prefix.value, format: format.value };
+      const text = await documentWithoutSecrets(query);
+      if (text === null)
+        throw new Error(
+          "This document contains secrets, which the web UI does not save to files. " +
+            "Choose another prefix, or run confman config document.",
+        );
+      save(text, query.environment, query.prefix, query.format);
     },
   });
 }

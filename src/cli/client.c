@@ -857,6 +857,12 @@ int client_http(struct client *c, const char *method, const char *path, struct s
     return action == DRY_RUN_SEND ? EXIT_DONE : dry_run_report_response(*answer);
 }
 
+int client_report_refusal(const struct client *c)
+{
+    struct span answer = buf_all(&c->in);
+    return complain_of_problem(c->options, c->http, &answer);
+}
+
 static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(void *, struct span),
                void *context)
 {

@@ -46,6 +46,9 @@ int client_follow(struct client *c, const char *path, int (*take)(void *, struct
 int client_http(struct client *c, const char *method, const char *path, struct span body,
                 struct span *answer);
 
+/* Prints the error response that client_http has withheld because of o->quiet. */
+int client_report_refusal(const struct client *c);
+
 int client_http_status(const struct client *c);   /* of the last response, or 0 */
 struct span client_token(const struct client *c); /* the token from the login, or "" */
 

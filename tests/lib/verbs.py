@@ -53,6 +53,7 @@ config get k
 config set k 3
 config list
 config history k
+config document
 config delete old
 environment list
 environment get child

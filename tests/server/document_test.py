@@ -119,6 +119,21 @@ class SharedServerTest(Case):
             self.assertEqual(self.kv(f"{self.app}:{form}/{self.app}?raw").body,
                              self.document(query + form).body)
 
+    def test_command(self):
+        self.call("PUT", "/v1/environments/" + self.app, {"parent": "default"})
+        self.put("db/port", 5432)
+        self.put("db/password", self.rotate("é x"), self.app)
+        command = ("config", "document", self.app, "-e", self.app)
+        self.assertEqual(json.loads(cli(self.node, *command)),
+                         {"db": {"password": "é x", "port": 5432}})
+        for form in "yaml", "properties", "env":
+            self.assertEqual(cli(self.node, *command, "--format", form),
+                             self.document(f"environment={self.app}&format={form}").body.decode())
+        self.assertIn("must be json, yaml", cli(self.node, *command, "--format", "xml", status=1))
+        cli(self.node, *command, "--format", "env", "--output", "json", status=2)
+        self.put("db", 1)
+        self.assertIn(f"{self.app}/db is not a JSON object", cli(self.node, *command, status=1))
+
     def test_text_stays_text(self):
         for i, text in enumerate(TEXTS):
             self.put(f"v{i}", text)

@@ -94,6 +94,7 @@ zone z
 """.strip().splitlines())
 # Where the sample or the value above does not fit: (verb, option): (both runs, the second only).
 CASES = {
+    ("config document", "format"): (None, "--format yaml"),
     ("deliveries", "prefix"): ("deliveries k", None),
     ("rollback", "everything"): ("rollback 2", None),
     ("import", "format"): (None, "--format yaml"),

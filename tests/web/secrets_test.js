@@ -1,5 +1,6 @@
 // The seal, and the versions of a secret.
 const assert = require("node:assert");
+const fs = require("node:fs");
 const { accessible, api, close, open, put, row } = require("./browser.js");
 
 module.exports = {
@@ -80,8 +81,30 @@ module.exports = {
     await accessible(page);
     await page.hit("uses/field", "link");
     await page.see("in default, version 1");
+    await page.keyboard.press("Escape");
+
+    // A document is saved only if it has no secret, and the browser is not even sent one that has.
+    const statuses = [];
+    page.on("response", (r) => r.url().includes("/v1/document") && statuses.push(r.status()));
+    await api("DELETE", "config/uses/another");
+    await put("uses/plain/db/host", "db.example");
+    await put("uses/plain/url", "//${uses/plain/db/host}");
+    await page.menu("More", "Download document…");
+    await page.enter("Prefix", "uses/");
+    await page.hit("Download");
+    await page.see("This document contains secrets");
+    assert.deepStrictEqual(statuses, [304]);
+    await accessible(page);
+    await page.enter("Prefix", "uses/plain/");
+    await page.getByRole("dialog").getByLabel("Format").selectOption(".properties");
+    const [file] = await Promise.all([page.waitForEvent("download"), page.hit("Download")]);
+    assert.strictEqual(file.suggestedFilename(), "default-uses-plain.properties");
+    assert.strictEqual(
+      fs.readFileSync(await file.path(), "utf8"),
+      "db.host=db.example\nurl=//db.example\n",
+    );
     await close(page);
-    for (const key of ["escaped", "another", "field", "nested"])
+    for (const key of ["escaped", "field", "nested", "plain/url", "plain/db/host"])
       await api("DELETE", `config/uses/${key}`);
   },
 };

@@ -2,6 +2,7 @@
  * as trees that keep every number as it was written. */
 #include <string.h>
 #include "cli/changes.h"
+#include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/message.h"
@@ -324,6 +325,45 @@ static int pages(const struct options *o, struct arena *arena)
     return status;
 }
 
+/* ---- documents ---- */
+
+static int print_document(const struct options *o, struct client *c, const char *path)
+{
+    struct span text;
+    int status = client_http(c, "GET", path, SPAN_NONE, &text);
+    if (status == EXIT_REFUSED && client_http_status(c) == 404) /* the route never answers 404 */
+        return cli_complain(EXIT_REFUSED,
+                            "config document: this server is too old to serve documents; upgrade "
+                            "it, or use confman export --inherited");
+    if (status == EXIT_REFUSED && client_http_status(c) >= 300)
+        return client_report_refusal(c);
+    if (status != EXIT_DONE)
+        return status;
+    note_if_empty(o, status, span_is(text, "{}\n") ? 0 : text.len);
+    return write_bytes(text) ? EXIT_DONE
+                             : cli_complain(EXIT_REFUSED, "standard output cannot be written");
+}
+
+static int document(const struct options *o, struct arena *arena)
+{
+    const char *format = option_text_or(o, "format", "json");
+    struct options quiet = *o;
+    struct buf path;
+    if (o->json && strcmp(format, "json") != 0)
+        return cli_complain(EXIT_USAGE, "--output json and --format %s exclude each other", format);
+    quiet.quiet = true;
+    struct client *c = client_open(&quiet);
+    if (!c)
+        return EXIT_UNREACHABLE;
+    buf_open(&path, arena->alloc);
+    path_of(&path, o, "document", NULL);
+    path_query(&path, "prefix", o->n_args > 1 ? o->args[1] : NULL);
+    path_query(&path, "format", format);
+    int status = print_document(o, c, arena_take_text(arena, &path));
+    client_close(c);
+    return status;
+}
+
 /* ---- confman config ---- */
 
 static const struct cli_option opt_type = {
@@ -333,6 +373,8 @@ static const struct cli_option opt_type = {
 static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBER, "N",
                                                         .text =
                                                             "start at this revision, and go back" };
+static const struct cli_option opt_format = { "format", OPTION_TEXT, "json|yaml|properties|env",
+                                              .text = "the output format (json)" };
 
 static const struct cli_verb config_verbs[] = {
     { "get KEY", VERB_READS, get, .text = "print a value",
@@ -347,6 +389,9 @@ static const struct cli_verb config_verbs[] = {
       .would = "delete config $1" },
     { "history KEY", VERB_READS, pages, .text = "list its versions, newest first",
       .options = { &opt_environment, &opt_own, &opt_history_revision } },
+    { "document [PREFIX]", VERB_READS, document,
+      .text = "print configs as one file, with references and secrets resolved",
+      .options = { &opt_environment, &opt_format } },
     { 0 },
 };
 
