@@ -15,7 +15,9 @@ import (
 // secret.
 func bind(target reflect.Value, value any, key string) error {
 	if value == nil {
-		return nil
+		kind := target.Kind()
+		nullable := kind == reflect.Pointer || kind == reflect.Interface
+		return expect(nullable, key, "a value, not null")
 	}
 	text, isScalar := scalarText(value)
 	switch pointer := target.Addr().Interface().(type) {
@@ -169,6 +171,9 @@ func bindMap(target reflect.Value, fields map[string]any, key string) error {
 	}
 	target.Set(reflect.MakeMapWithSize(kind, len(fields)))
 	for _, name := range sortedKeys(fields) {
+		if fields[name] == nil && kind.Elem().Kind() != reflect.Interface {
+			continue // as for a field, null means that it is not set
+		}
 		element := reflect.New(kind.Elem()).Elem()
 		if err := bind(element, fields[name], childKey(key, name)); err != nil {
 			return err

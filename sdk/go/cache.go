@@ -1,6 +1,7 @@
 package confman
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -59,9 +60,15 @@ func writeAtomically(path string, content cacheContent) error {
 	return err
 }
 
+// readText reads a file without the byte order mark that some editors write.
+func readText(path string) ([]byte, error) {
+	data, err := os.ReadFile(path)
+	return bytes.TrimPrefix(data, []byte("\uFEFF")), err
+}
+
 // read returns the stored items sorted by key, and the keys of the secret items that it lacks.
 func (f cacheFile) read() (items []item, secrets []string, revision int64, err error) {
-	data, err := os.ReadFile(f.path)
+	data, err := readText(f.path)
 	if err != nil {
 		return nil, nil, 0, err
 	}

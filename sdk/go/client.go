@@ -88,6 +88,9 @@ func newEndpoint(name string, config *tls.Config) (*endpoint, error) {
 	if u.Scheme == "http" && config != nil {
 		return nil, fmt.Errorf("endpoint %s conflicts with the TLS options; use https://", name)
 	}
+	if u.Port() == "" && u.Host == name {
+		e.base = u.Scheme + "://" + net.JoinHostPort(u.Hostname(), "2379")
+	}
 	return e, nil
 }
 
@@ -125,11 +128,17 @@ func New(options Options) (*Client, error) {
 		return nil, err
 	}
 	for _, name := range options.Endpoints {
-		e, err := newEndpoint(strings.TrimSpace(name), config)
+		if name = strings.TrimSpace(name); name == "" {
+			continue
+		}
+		e, err := newEndpoint(name, config)
 		if err != nil {
 			return nil, err
 		}
 		c.endpoints = append(c.endpoints, e)
+	}
+	if len(c.endpoints) == 0 {
+		return nil, errors.New("the list of endpoints (CONFMAN_ENDPOINT) is empty")
 	}
 	c.preferred.Store(random(int64(len(c.endpoints))))
 	return c, nil

@@ -79,7 +79,8 @@ func (c *Config[T]) load(ctx context.Context, client *Client, spec Spec[T]) erro
 	l := &loader[T]{Config: c, spec: spec, cache: cacheFile{
 		first(spec.CacheFile, client.options.CacheFile), client.options.Environment, spec.Prefix}}
 	c.stream = &stream{client: client, kind: "view", cacheFile: l.cache.path, query: l.query,
-		handle: l.onView, fallback: l.startFromCache, report: spec.OnError}
+		handle: l.onView, fallback: l.startFromCache, report: spec.OnError,
+		subject: fmt.Sprintf("prefix %q in environment %s", spec.Prefix, l.cache.environment)}
 	if deadline, ok := ctx.Deadline(); ok {
 		c.stream.giveUp = deadline.Add(-time.Until(deadline) / 5)
 	}

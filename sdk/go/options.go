@@ -130,11 +130,14 @@ func (o *Options) authorization() (string, error) {
 	case password == "" && o.PasswordFile == "":
 		return "", fmt.Errorf("user %s has no password; set CONFMAN_PASSWORD_FILE", o.User)
 	case password == "":
-		data, err := os.ReadFile(o.PasswordFile)
+		data, err := readText(o.PasswordFile)
 		if err != nil {
 			return "", fmt.Errorf("cannot read the password file: %w", err)
 		}
-		password = strings.TrimRight(string(data), "\r\n")
+		line, _, _ := strings.Cut(string(data), "\n")
+		if password = strings.TrimSuffix(line, "\r"); password == "" {
+			return "", fmt.Errorf("the first line of password file %s is empty", o.PasswordFile)
+		}
 	}
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(o.User+":"+password)), nil
 }
@@ -146,7 +149,7 @@ func (o *Options) tlsConfig() (*tls.Config, error) {
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: o.InsecureSkipVerify}
 	if o.CACert != "" {
-		pem, err := os.ReadFile(o.CACert)
+		pem, err := readText(o.CACert)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the CA certificates: %w", err)
 		}

@@ -183,7 +183,8 @@ func (c *Client) findService(name string) (*Service, error) {
 	s.turn.Store(uint64(random(1 << 16)))
 	query := url.Values{"topic": {"services"}, "service": {name}, "ns": {c.options.Namespace}}
 	s.stream = &stream{client: c, kind: "services", handle: s.onServices, report: c.report,
-		query: func() url.Values { return query }, fallback: func(err error) error { return err }}
+		query: func() url.Values { return query }, fallback: func(err error) error { return err },
+		subject: "service " + name}
 	if err := s.stream.start(); err != nil {
 		return nil, err
 	}

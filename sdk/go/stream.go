@@ -46,6 +46,7 @@ type mailbox struct {
 type stream struct {
 	client    *Client
 	kind      string // the type of the messages that go to handle: "view" or "services"
+	subject   string // what is subscribed to, for error messages
 	cacheFile string
 	giveUp    time.Time // if set, the start ends by then even if endpoints are untried
 	query     func() url.Values
@@ -191,8 +192,9 @@ func (s *stream) failed(e *endpoint, err error, deadline time.Time) time.Duratio
 		wait = time.Duration(delay)
 	}
 	if errors.Is(err, ErrDenied) {
-		s.settle(fmt.Errorf("%s denied access: %w", e.name, err))
-		s.reportOnce(err.Error(), fmt.Errorf("%s denied access: %w", e.name, err))
+		denial := fmt.Errorf("%s denied access to %s: %w", e.name, s.subject, err)
+		s.settle(denial)
+		s.reportOnce(err.Error(), denial)
 		return wait
 	}
 	if !s.started() && failure.Status == http.StatusBadRequest {

@@ -94,7 +94,7 @@ func leaves(texts []string, value any) []string {
 }
 
 // redact removes secret values from an error of the application. It also removes their quoted
-// forms, and their words, because a parser may quote only the password of a URL.
+// forms, their words, and words that are part of them, because a parser may quote only a piece.
 func redact(err error, states ...[]item) error {
 	var secrets, hidden, pairs []string
 	var keys strings.Builder
@@ -108,13 +108,17 @@ func redact(err error, states ...[]item) error {
 		}
 	}
 	isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
+	words := strings.FieldsFunc(err.Error(), isSeparator)
 	for _, secret := range secrets {
 		quoted := strconv.Quote(secret)
 		hidden = append(hidden, secret, quoted[1:len(quoted)-1])
-		for _, word := range strings.FieldsFunc(secret, isSeparator) {
-			if len(word) >= 4 && !strings.Contains(keys.String(), word) {
-				hidden = append(hidden, word)
-			}
+		words = append(words, strings.FieldsFunc(secret, isSeparator)...)
+	}
+	all := strings.ToLower(strings.Join(secrets, "\n"))
+	for _, word := range words {
+		if len(word) >= 4 && strings.Contains(err.Error(), word) &&
+			strings.Contains(all, strings.ToLower(word)) && !strings.Contains(keys.String(), word) {
+			hidden = append(hidden, word)
 		}
 	}
 	sort.Slice(hidden, func(i, j int) bool { return len(hidden[i]) > len(hidden[j]) })

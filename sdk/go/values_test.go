@@ -84,6 +84,7 @@ type everything struct {
 func TestBind(t *testing.T) {
 	got, err := bound[everything](`{"debug": "true", "max-conns": "7", "id": 9007199254740993,
 		"ratio": 0.5, "address": "10.0.0.1", "ports": "[1, 2.0]", "limits/a": 1, "skipped": "x",
+		"limits/b": null,
 		"extra": [9007199254740993, 1.5], "db": {"port": 1}, "db/port": 2, "other": 1,
 		"zone": "a"}`)
 	want := everything{embedded: embedded{true}, MaxConns: 7, Big: 9007199254740993, Ratio: 0.5,
@@ -105,6 +106,7 @@ func TestBindErrorsNameTheKey(t *testing.T) {
 		`{"retry": 5}`:                    "app/retry must be a duration",
 		`{"address": "hunter2"}`:          "app/address must be a valid net.IP",
 		`{"ports": [1, true]}`:            "app/ports[1]",
+		`{"ports": [1, null]}`:            "app/ports[1] must be a value",
 		`{"db": 1}`:                       "app/db must be a folder",
 		`{"db/host/x": 1}`:                "app/db/host must be a string",
 		`{"db": 1, "db/a/b": 2}`:          "JSON object, so it cannot contain app/db/a/b",
@@ -125,6 +127,7 @@ func TestRedact(t *testing.T) {
 	secrets := []item{{Key: "app/url", Secret: true, Value: []byte(`["pg://u:hunter2@h", "a\"b"]`)}}
 	err := redact(fmt.Errorf("url pg://u:hunter2@h has hunter2 and %q", `a"b`), secrets)
 	equal(t, err.Error(), `url [secret] has [secret] and "[secret]"`)
+	equal(t, redact(errors.New("bad HUNTE..."), secrets).Error(), "bad [secret]...")
 	equal(t, errors.Is(redact(os.ErrClosed, secrets), os.ErrClosed), true)
 }
 
@@ -148,6 +151,7 @@ func TestCacheFile(t *testing.T) {
 	items, secrets, revision, err := file.read()
 	equal(t, []any{items, secrets, revision, err},
 		[]any{stored[:2], []string{"app/password"}, int64(7), nil})
+	equal(t, os.WriteFile(file.path, append([]byte("\uFEFF"), data...), 0o600), nil)
 	_, _, _, err = cacheFile{file.path, "test", "app/"}.read()
 	fails(t, err, `environment "prod"`)
 	for _, damaged := range []string{"", "null", `{"format":2,"configs":[]}`} {
@@ -155,6 +159,31 @@ func TestCacheFile(t *testing.T) {
 		_, _, _, err = file.read()
 		fails(t, err, "damaged")
 	}
+}
+
+func TestPasswordIsTheFirstLine(t *testing.T) {
+	options := Options{User: "a", PasswordFile: filepath.Join(t.TempDir(), "password")}
+	for _, text := range []string{"b", "b\n", "\uFEFFb\r\n", "b\nnote\n"} {
+		equal(t, os.WriteFile(options.PasswordFile, []byte(text), 0o600), nil)
+		header, err := options.authorization()
+		equal(t, []any{header, err}, []any{"Basic YTpi", nil})
+	}
+	equal(t, os.WriteFile(options.PasswordFile, []byte("\nhunter2"), 0o600), nil)
+	_, err := options.authorization()
+	fails(t, err, "is empty")
+}
+
+func TestEndpoints(t *testing.T) {
+	t.Setenv("CONFMAN_ENDPOINT", "a, [::1],b:1,https://c/, ")
+	c, err := New(Options{})
+	equal(t, err, nil)
+	var bases []string
+	for _, e := range c.endpoints {
+		bases = append(bases, e.base)
+	}
+	equal(t, bases, []string{"http://a:2379", "http://[::1]:2379", "http://b:1", "https://c"})
+	_, err = New(Options{Endpoints: []string{""}})
+	fails(t, err, "is empty")
 }
 
 func TestOptions(t *testing.T) {
