@@ -1,14 +1,11 @@
 package io.confman.spring;
 
-import java.beans.PropertyDescriptor;
-import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
-import org.springframework.beans.BeanUtils;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.context.properties.ConfigurationProperties;
@@ -16,7 +13,6 @@ import org.springframework.boot.context.properties.bind.BindMethod;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.util.ClassUtils;
-import org.springframework.util.ReflectionUtils;
 
 /** A bean of a {@code ConfigurationProperties} class of which further instances can be made. */
 record PropertiesBean(String name, Class<?> type, ConfigurationPropertyName prefix,
@@ -72,36 +68,23 @@ record PropertiesBean(String name, Class<?> type, ConfigurationPropertyName pref
             collection.clear();
             ((Collection<Object>) collection).addAll((Collection<?>) after);
         } else if (!after.getClass().getName().startsWith("java.")) {
-            for (PropertyDescriptor property : BeanUtils.getPropertyDescriptors(after.getClass())) {
-                if (property.getReadMethod() != null) {
-                    updateProperty(property, target, before, after, depth);
-                }
+            for (BeanProperty property : BeanProperty.allOf(after.getClass())) {
+                updateProperty(property, target, before, after, depth);
             }
         }
     }
 
-    private static void updateProperty(PropertyDescriptor property, Object target, Object before,
+    private static void updateProperty(BeanProperty property, Object target, Object before,
             Object after, int depth) {
-        Method getter = property.getReadMethod();
-        boolean settable = property.getWriteMethod() != null;
-        // A getter without a setter or a field of its name computes its value.
-        if (!settable && ReflectionUtils.findField(after.getClass(), property.getName()) == null) {
-            return;
-        }
-        Object oldValue = call(getter, before);
-        Object newValue = call(getter, after);
+        Object oldValue = property.read(before);
+        Object newValue = property.read(after);
         if (Objects.deepEquals(oldValue, newValue)) {
             return;
         }
-        if (settable) {
-            call(property.getWriteMethod(), target, new Object[] {newValue});
+        if (property.setter() != null) {
+            property.write(target, newValue);
         } else {
-            update(call(getter, target), oldValue, newValue, depth + 1);
+            update(property.read(target), oldValue, newValue, depth + 1);
         }
-    }
-
-    private static Object call(Method method, Object target, Object... arguments) {
-        ReflectionUtils.makeAccessible(method);
-        return ReflectionUtils.invokeMethod(method, target, arguments);
     }
 }

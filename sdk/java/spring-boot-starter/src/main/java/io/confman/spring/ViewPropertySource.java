@@ -7,34 +7,57 @@ import java.util.BitSet;
 import java.util.Deque;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.regex.Pattern;
 import org.springframework.core.env.MapPropertySource;
 
 /** The properties of one view. A change replaces the whole source. */
 final class ViewPropertySource extends MapPropertySource {
+    /** Spring drops all other characters from a map's key, unless the key is in brackets. */
+    private static final Pattern NEEDS_NO_BRACKETS = Pattern.compile("[\\w.-]*|.*[\\[\\]].*");
+
     private final Import origin;
+    /** The same values under names without brackets, for placeholders and the Environment. */
+    private final Map<String, Object> plain;
 
     ViewPropertySource(Import origin, View view) {
-        super(origin.toString(), flatten(view.tree()));
+        super(origin.toString(), flatten(view.tree(), true));
         this.origin = origin;
+        plain = flatten(view.tree(), false);
     }
 
     Import origin() {
         return origin;
     }
 
-    static Map<String, Object> flatten(JsonNode tree) {
+    @Override
+    public Object getProperty(String name) {
+        return source.getOrDefault(name, plain.get(name));
+    }
+
+    @Override
+    public boolean containsProperty(String name) {
+        return getProperty(name) != null;
+    }
+
+    static Map<String, Object> flatten(JsonNode tree, boolean brackets) {
         Map<String, Object> properties = new LinkedHashMap<>();
-        tree.properties().forEach(field -> add(properties, field.getKey(), field.getValue()));
+        tree.properties()
+                .forEach(field -> add(properties, field.getKey(), field.getValue(), brackets));
         return properties;
     }
 
-    private static void add(Map<String, Object> properties, String name, JsonNode value) {
+    private static void add(Map<String, Object> properties, String name, JsonNode value,
+            boolean brackets) {
         if (value.isObject()) {
-            value.properties().forEach(
-                    field -> add(properties, name + "." + field.getKey(), field.getValue()));
+            for (Map.Entry<String, JsonNode> field : value.properties()) {
+                String key = field.getKey();
+                boolean enclose = brackets && !NEEDS_NO_BRACKETS.matcher(key).matches();
+                add(properties, name + (enclose ? "[" + key + "]" : "." + key), field.getValue(),
+                        brackets);
+            }
         } else if (value.isArray() && !value.isEmpty()) {
             for (int i = 0; i < value.size(); i++) {
-                add(properties, name + "[" + i + "]", value.get(i));
+                add(properties, name + "[" + i + "]", value.get(i), brackets);
             }
         } else if (!value.isNull()) {
             properties.put(name, escapePlaceholders(value.asText()));

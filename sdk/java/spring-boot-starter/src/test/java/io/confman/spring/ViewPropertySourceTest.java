@@ -7,6 +7,9 @@ import java.io.IOException;
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
+import org.springframework.boot.context.properties.bind.Bindable;
+import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.boot.context.properties.source.MapConfigurationPropertySource;
 import org.springframework.util.PropertyPlaceholderHelper;
 
 class ViewPropertySourceTest {
@@ -17,7 +20,18 @@ class ViewPropertySourceTest {
     void flattensObjectsAndLists() throws IOException {
         assertEquals(Map.of("db.hosts[0].name", "a", "db.hosts[1]", "2", "none", ""),
                 ViewPropertySource.flatten(new ObjectMapper().readTree("""
-                        {"db": {"hosts": [{"name": "a"}, 2]}, "none": [], "unset": null}""")));
+                        {"db": {"hosts": [{"name": "a"}, 2]}, "none": [], "unset": null}"""),
+                        true));
+    }
+
+    @Test
+    void theKeysOfAMapKeepAllTheirCharacters() throws IOException {
+        Map<String, String> keys = Map.of("/api/**", "1", "gr\u00f6\u00dfe", "2", "a b", "3",
+                "a.b", "4", "A_b-c", "5", "ann@example.com", "6");
+        Map<String, Object> properties = ViewPropertySource
+                .flatten(new ObjectMapper().valueToTree(Map.of("map", keys)), true);
+        assertEquals(keys, new Binder(new MapConfigurationPropertySource(properties))
+                .bind("map", Bindable.mapOf(String.class, String.class)).get());
     }
 
     @Test
