@@ -4,10 +4,9 @@ public class Example {
     record Settings(int timeout) { }
 
     public static void main(String[] args) throws InterruptedException {
-        try (Confman confman = new Confman()) {
-            confman.load("app/", Settings.class)
-                    .subscribe(settings -> System.out.println("timeout " + settings.timeout()));
-            Thread.currentThread().join();
-        }
+        Confman confman = new Confman();
+        Runtime.getRuntime().addShutdownHook(new Thread(confman::close));
+        confman.load("app/", Settings.class, s -> System.out.println("timeout " + s.timeout()));
+        Thread.currentThread().join();
     }
 }

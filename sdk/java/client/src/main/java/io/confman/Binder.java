@@ -7,6 +7,9 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.exc.InvalidDefinitionException;
 import com.fasterxml.jackson.databind.exc.MismatchedInputException;
 import com.fasterxml.jackson.databind.exc.ValueInstantiationException;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.BinaryNode;
+import com.fasterxml.jackson.databind.node.NullNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.fasterxml.jackson.databind.node.TextNode;
 import io.confman.ConfmanException.Kind;
@@ -14,6 +17,7 @@ import java.io.IOException;
 import java.lang.reflect.RecordComponent;
 import java.nio.charset.StandardCharsets;
 import java.util.Map;
+import java.util.Optional;
 
 /** Binds a view to a type. Errors name the key, and do not quote the value. */
 final class Binder {
@@ -21,7 +25,7 @@ final class Binder {
 
     static <T> T bind(View view, Class<T> type) {
         ObjectNode tree = view.tree();
-        complete(tree, Json.MAPPER.constructType(type), view.prefix());
+        prepareChildren(tree, Json.MAPPER.constructType(type), view.prefix());
         try {
             return Json.MAPPER.treeToValue(tree, type);
         } catch (JsonMappingException e) {
@@ -32,18 +36,53 @@ final class Binder {
         }
     }
 
-    /** Gives each record in the tree all of its components, under the names that Jackson reads. */
-    private static void complete(JsonNode node, JavaType type, String folder) {
+    /**
+     * Returns the node in the form that Jackson reads: each record has all of its components, under
+     * their own names. Refuses values that Jackson would change silently.
+     */
+    private static JsonNode prepare(JsonNode node, JavaType type, String key) {
+        if (type.hasRawClass(Optional.class)) {
+            return node.isNull() ? node : prepare(node, type.containedTypeOrUnknown(0), key);
+        }
+        if (type.isJavaLangObject() || type.isTypeOrSubTypeOf(JsonNode.class)) {
+            return node;
+        }
+        if (node.isNull()) {
+            throw new ConfmanException(Kind.REFUSED, key + " must not be null");
+        }
+        if (type.hasRawClass(byte[].class) && node.isTextual()) {
+            return BinaryNode.valueOf(node.asText().getBytes(StandardCharsets.UTF_8));
+        }
+        if (type.hasRawClass(byte[].class) && node.isBinary()) {
+            return node;
+        }
+        if (!type.isRecordType() && !type.isContainerType()) {
+            return Scalars.prepare(node, type.getRawClass(), key);
+        }
+        JsonNode parsed = node.isTextual()
+                ? Json.parse(node.asText().getBytes(StandardCharsets.UTF_8)) : node;
+        if (parsed.isContainerNode()) {
+            prepareChildren(parsed, type, key + "/");
+        }
+        return parsed.isContainerNode() ? parsed : node;
+    }
+
+    private static void prepareChildren(JsonNode node, JavaType type, String folder) {
+        JavaType content = type.getContentType();
         if (type.isRecordType() && node instanceof ObjectNode object) {
             for (RecordComponent component : type.getRawClass().getRecordComponents()) {
                 completeComponent(object, component, type, folder);
             }
-        } else if (type.isContainerType()) {
-            for (int i = 0; node.isArray() && i < node.size(); i++) {
-                complete(node.get(i), type.getContentType(), folder + i + "/");
+        } else if (type.isMapLikeType() && node instanceof ObjectNode object) {
+            // As for a component, null means that the entry is not set.
+            object.properties().removeIf(
+                    field -> field.getValue().isNull() && !content.isJavaLangObject());
+            object.properties().forEach(field -> field.setValue(
+                    prepare(field.getValue(), content, folder + field.getKey())));
+        } else if (content != null && node instanceof ArrayNode array) {
+            for (int i = 0; i < array.size(); i++) {
+                array.set(i, prepare(array.get(i), content, folder + i));
             }
-            node.properties().forEach(field -> complete(field.getValue(), type.getContentType(),
-                    folder + field.getKey() + "/"));
         }
     }
 
@@ -57,16 +96,15 @@ final class Binder {
         JsonNode value = find(object, name, folder);
         Default fallback = component.getAnnotation(Default.class);
         if (value == null && fallback != null) {
-            value = type.isContainerType() || type.isRecordType()
-                    ? Json.parse(fallback.value().getBytes(StandardCharsets.UTF_8))
-                    : TextNode.valueOf(fallback.value());
+            value = TextNode.valueOf(fallback.value());
+        } else if (value == null && type.hasRawClass(Optional.class)) {
+            value = NullNode.getInstance();
         } else if (value == null && type.isRecordType()) {
             value = Json.object();
         } else if (value == null) {
             throw new ConfmanException(Kind.REFUSED, folder + name + " is required, but missing");
         }
-        object.set(name, value);
-        complete(value, type, folder + name + "/");
+        object.set(name, prepare(value, type, folder + name));
     }
 
     /** The component maxSize also matches max-size and max_size. */

@@ -33,7 +33,7 @@ public final class ConfigFeed implements AutoCloseable {
         subscription = new Subscription(transport, options, identity.reserve(), "view",
                 () -> "prefix=" + Identity.encode(empty.prefix()) + "&environment="
                         + Identity.encode(options.environmentName()) + "&resolve=true&runs="
-                        + running.revision());
+                        + (running.omittedSecrets().isEmpty() ? running.revision() : 0));
     }
 
     /**
@@ -42,13 +42,14 @@ public final class ConfigFeed implements AutoCloseable {
      */
     public View open() {
         try {
-            boolean hasCache = cache != null && Files.exists(cache.path());
-            received = received.apply(subscription.first(!hasCache));
+            received = received.apply(subscription.first());
             running = received;
             return running;
         } catch (ConfmanException e) {
             if (e.kind() != Kind.UNAVAILABLE) {
-                throw e;
+                throw new ConfmanException(e.kind(), "cannot load the prefix \"" + running.prefix()
+                        + "\" in the environment " + options.environmentName() + ": "
+                        + e.getMessage());
             }
             return fallBack(e);
         }
@@ -102,9 +103,9 @@ public final class ConfigFeed implements AutoCloseable {
         received = received.apply(message);
         try {
             if (!received.tree().equals(running.tree())) {
-                apply.accept(received);
+                runUninterrupted(apply);
             }
-        } catch (Exception | AssertionError | LinkageError e) {
+        } catch (Exception | Error e) {
             ConfmanException error = refusal(received, e);
             acknowledge(error);
             options.report(error);
@@ -112,6 +113,15 @@ public final class ConfigFeed implements AutoCloseable {
         }
         running = received;
         accept();
+    }
+
+    /** A listener may leave the interrupt flag set, which would fail the acknowledgement. */
+    private void runUninterrupted(Consumer<View> apply) {
+        try {
+            apply.accept(received);
+        } finally {
+            Thread.interrupted();
+        }
     }
 
     /** The cause is not attached, since it may quote a secret. */

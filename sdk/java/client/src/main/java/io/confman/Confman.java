@@ -9,6 +9,7 @@ import java.util.Deque;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.Consumer;
 
 /** A client of one cluster. It is thread-safe, and its threads do not keep the JVM running. */
 public final class Confman implements AutoCloseable {
@@ -39,9 +40,17 @@ public final class Confman implements AutoCloseable {
      * @throws ConfmanException if neither the server nor the cache file has usable configs
      */
     public <T> LiveConfig<T> load(String prefix, Class<T> type) {
+        return load(prefix, type, snapshot -> { });
+    }
+
+    /**
+     * Also calls a listener with the first snapshot and each new one. Unlike a listener that is
+     * added later, it can refuse the first snapshot before that is acknowledged and cached.
+     */
+    public <T> LiveConfig<T> load(String prefix, Class<T> type, Consumer<? super T> listener) {
         ConfigFeed feed = feed(prefix);
         try {
-            return LiveConfig.load(feed, type);
+            return LiveConfig.load(feed, type, listener);
         } catch (RuntimeException e) {
             feed.close();
             throw e;
@@ -95,7 +104,7 @@ public final class Confman implements AutoCloseable {
         Subscription subscription = new Subscription(transport, options, null, "services",
                 () -> "topic=services&service=" + Identity.encode(name));
         closeLater(subscription::close);
-        service.apply(subscription.first(true));
+        service.apply(subscription.first());
         subscription.follow(service::apply);
         return service;
     }

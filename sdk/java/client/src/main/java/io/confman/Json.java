@@ -1,8 +1,10 @@
 package io.confman;
 
 import com.fasterxml.jackson.core.JsonParser;
+import com.fasterxml.jackson.databind.BeanProperty;
 import com.fasterxml.jackson.databind.DeserializationContext;
 import com.fasterxml.jackson.databind.DeserializationFeature;
+import com.fasterxml.jackson.databind.JavaType;
 import com.fasterxml.jackson.databind.JsonDeserializer;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.MapperFeature;
@@ -10,12 +12,15 @@ import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.cfg.CoercionAction;
 import com.fasterxml.jackson.databind.cfg.CoercionInputShape;
 import com.fasterxml.jackson.databind.cfg.JsonNodeFeature;
+import com.fasterxml.jackson.databind.deser.ContextualDeserializer;
 import com.fasterxml.jackson.databind.json.JsonMapper;
 import com.fasterxml.jackson.databind.module.SimpleModule;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.fasterxml.jackson.databind.type.LogicalType;
 import java.io.IOException;
 import java.time.Duration;
+import java.time.format.DateTimeParseException;
+import java.util.Optional;
 
 /** The JSON mapper. It converts texts to numbers and booleans, and never drops a fraction. */
 final class Json {
@@ -30,7 +35,8 @@ final class Json {
             .enable(MapperFeature.ACCEPT_CASE_INSENSITIVE_ENUMS)
             .withCoercionConfig(LogicalType.Boolean,
                     rule -> rule.setCoercion(CoercionInputShape.Integer, CoercionAction.Fail))
-            .addModule(new SimpleModule().addDeserializer(Duration.class, new DurationReader()))
+            .addModule(new SimpleModule().addDeserializer(Duration.class, new DurationReader())
+                    .addDeserializer(Optional.class, new OptionalReader(null)))
             .build();
 
     private Json() { }
@@ -52,8 +58,39 @@ final class Json {
         @Override
         public Duration deserialize(JsonParser parser, DeserializationContext context)
                 throws IOException {
-            Duration duration = Options.parseDuration(parser.getValueAsString(""));
-            return duration != null ? duration : context.reportInputMismatch(Duration.class, "");
+            String text = parser.getValueAsString("");
+            Duration duration = Options.parseDuration(text);
+            try {
+                return duration != null ? duration : Duration.parse(text);
+            } catch (DateTimeParseException e) {
+                return context.reportInputMismatch(Duration.class, "");
+            }
+        }
+    }
+
+    private static final class OptionalReader extends JsonDeserializer<Optional<?>>
+            implements ContextualDeserializer {
+        private final JavaType content;
+
+        OptionalReader(JavaType content) {
+            this.content = content;
+        }
+
+        @Override
+        public OptionalReader createContextual(DeserializationContext context,
+                BeanProperty property) {
+            return new OptionalReader(context.getContextualType().containedTypeOrUnknown(0));
+        }
+
+        @Override
+        public Optional<?> deserialize(JsonParser parser, DeserializationContext context)
+                throws IOException {
+            return Optional.ofNullable(context.readValue(parser, content));
+        }
+
+        @Override
+        public Optional<?> getNullValue(DeserializationContext context) {
+            return Optional.empty();
         }
     }
 }

@@ -15,22 +15,21 @@ public final class LiveConfig<T> implements Supplier<T>, AutoCloseable {
     private final List<Consumer<? super T>> listeners = new CopyOnWriteArrayList<>();
     private volatile T current;
 
-    private LiveConfig(ConfigFeed feed, T first) {
+    private LiveConfig(ConfigFeed feed) {
         this.feed = feed;
-        current = first;
     }
 
-    static <T> LiveConfig<T> load(ConfigFeed feed, Class<T> type) {
+    static <T> LiveConfig<T> load(ConfigFeed feed, Class<T> type, Consumer<? super T> listener) {
+        LiveConfig<T> config = new LiveConfig<>(feed);
+        config.listeners.add(listener);
         View view = feed.open();
-        T first = null;
-        while (first == null) {
+        while (config.current == null) {
             try {
-                first = Binder.bind(view, type);
-            } catch (ConfmanException e) {
+                config.replace(Binder.bind(view, type));
+            } catch (Exception | Error e) {
                 view = feed.refuse(e);
             }
         }
-        LiveConfig<T> config = new LiveConfig<>(feed, first);
         feed.start(next -> config.replace(Binder.bind(next, type)));
         return config;
     }
@@ -44,6 +43,7 @@ public final class LiveConfig<T> implements Supplier<T>, AutoCloseable {
     /**
      * Calls the listener with the current snapshot, and then with each new one. If it throws, the
      * change is refused, and the listeners before it are called with the old snapshot again.
+     * The current snapshot is already accepted; to refuse it, pass the listener to {@code load}.
      */
     public synchronized LiveConfig<T> subscribe(Consumer<? super T> listener) {
         listener.accept(current);

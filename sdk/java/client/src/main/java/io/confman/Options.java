@@ -131,7 +131,7 @@ public final class Options {
     void report(ConfmanException error) {
         try {
             errorListener.accept(error);
-        } catch (RuntimeException e) {
+        } catch (Exception | Error e) {
             System.getLogger("io.confman").log(Level.WARNING, "the error listener failed", e);
         }
     }

@@ -62,7 +62,7 @@ public final class Service {
         for (Consumer<List<Instance>> listener : listeners) {
             try {
                 listener.accept(next);
-            } catch (Exception | AssertionError | LinkageError e) {
+            } catch (Exception | Error e) {
                 options.report(new ConfmanException(Kind.REFUSED,
                         "a listener of the service " + name + " failed: " + e));
             }

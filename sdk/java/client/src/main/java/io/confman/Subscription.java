@@ -55,9 +55,9 @@ final class Subscription {
         endpoint = transport.endpoints().get(0);
     }
 
-    /** Tries every member once, and goes on until the timeout if {@code patient}. */
-    JsonNode first(boolean patient) {
-        long deadline = System.nanoTime() + (patient ? transport.timeout().toNanos() : 0);
+    /** Tries every member once, and goes on until the timeout. */
+    JsonNode first() {
+        long deadline = System.nanoTime() + transport.timeout().toNanos();
         while (true) {
             try {
                 return next();
@@ -75,6 +75,7 @@ final class Subscription {
     void follow(Consumer<JsonNode> handler) {
         Transport.daemon("confman-" + wanted, () -> {
             while (!isClosed()) {
+                Thread.interrupted(); // only close ends this thread; a listener may set the flag
                 try {
                     handler.accept(next());
                 } catch (ConfmanException e) {

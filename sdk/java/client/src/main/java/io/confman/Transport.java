@@ -110,8 +110,9 @@ final class Transport {
         synchronized (loginLock) {
             if (token == null && logsIn()) {
                 String[] user = options.get("user", null).split(":", 2);
-                JsonNode login = Json.object().put("user", user[0])
-                        .put("password", user.length == 2 ? user[1] : readPassword());
+                String password = user.length == 2 ? user[1]
+                        : readPassword(Path.of(options.get("password-file", null)));
+                JsonNode login = Json.object().put("user", user[0]).put("password", password);
                 Reply reply =
                         read(endpoint, send(endpoint, postRequest(endpoint, "/v1/login", login)));
                 // 409: authentication is off. The first refusal after it is turned on logs in.
@@ -135,10 +136,12 @@ final class Transport {
         return !options.has("token") && options.has("user");
     }
 
-    private String readPassword() {
+    /** Returns the first line of the file, without the byte order mark that some editors write. */
+    static String readPassword(Path file) {
         try {
-            return Files.readString(Path.of(options.get("password-file", null)))
-                    .replaceFirst("\r?\n\\z", "");
+            return Files.readString(file).replaceFirst("^\uFEFF", "").lines().findFirst()
+                    .filter(line -> !line.isEmpty()).orElseThrow(() -> Options.invalid(
+                            "password-file", "names a file whose first line is empty"));
         } catch (IOException e) {
             throw Options.invalid("password-file", "names a file that cannot be read: " + e);
         }

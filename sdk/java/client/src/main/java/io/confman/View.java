@@ -1,17 +1,24 @@
 package io.confman;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.BinaryNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import io.confman.ConfmanException.Kind;
 import java.util.ArrayList;
+import java.util.Base64;
 import java.util.Collection;
 import java.util.Comparator;
 import java.util.List;
+import java.util.Locale;
 import java.util.SortedMap;
 import java.util.TreeMap;
+import java.util.regex.Pattern;
 
 /** The resolved configs below a prefix at one revision. Immutable. */
 public final class View {
+    private static final Pattern NOT_A_WORD = Pattern.compile("[^\\p{L}\\p{N}]+");
+    private static final int SECRET_WORD_MIN = 4;
+
     private final String prefix;
     private final long revision;
     private final SortedMap<String, JsonNode> items;
@@ -74,7 +81,7 @@ public final class View {
                         key + " cannot be resolved: " + item.get("unresolved").asText());
             }
             if (item.has("value")) {
-                insert(root, key, item.get("value").deepCopy());
+                insert(root, key, valueOf(item));
             }
         });
         return root;
@@ -95,20 +102,24 @@ public final class View {
             }
             start = slash + 1;
         }
-        String name = key.substring(start);
-        folder.set(name, merge(folder.get(name), value));
+        folder.set(key.substring(start), value);
     }
 
-    private static JsonNode merge(JsonNode below, JsonNode above) {
-        if (below instanceof ObjectNode target && above.isObject()) {
-            above.fieldNames().forEachRemaining(
-                    name -> target.set(name, merge(target.get(name), above.get(name))));
-            return target;
+    private static JsonNode valueOf(JsonNode item) {
+        if (!item.path("type").asText().equals("bytes")) {
+            return item.path("value").deepCopy();
         }
-        return above;
+        try {
+            return BinaryNode.valueOf(Base64.getDecoder().decode(item.path("value").asText()));
+        } catch (IllegalArgumentException e) {
+            throw new ConfmanException(Kind.REFUSED, item.path("key").asText() + " is not base64");
+        }
     }
 
-    /** Replaces the values of this view's secret configs in a text. */
+    /**
+     * Replaces the values of this view's secret configs in a text. It also replaces their words,
+     * and words that are part of them, because a parser may quote only a piece.
+     */
     String redact(String text) {
         List<String> secrets = new ArrayList<>();
         for (JsonNode item : items()) {
@@ -116,6 +127,14 @@ public final class View {
                 collectTexts(item.path("value"), secrets);
             }
         }
+        String keys = String.join("\n", items.keySet());
+        String all = String.join("\n", secrets);
+        String lowerCase = all.toLowerCase(Locale.ROOT);
+        NOT_A_WORD.splitAsStream(text + "\n" + all)
+                .filter(word -> word.length() >= SECRET_WORD_MIN && text.contains(word)
+                        && lowerCase.contains(word.toLowerCase(Locale.ROOT))
+                        && !keys.contains(word))
+                .forEach(secrets::add);
         secrets.sort(Comparator.comparingInt(String::length).reversed());
         String redacted = text;
         for (String secret : secrets) {

@@ -12,6 +12,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
@@ -24,6 +25,17 @@ class ConfigsTest {
             @Default("1m30s") Duration pause) { }
 
     record Count(int count) { }
+
+    enum Mode { READ_ONLY }
+
+    record Kinds(Optional<Byte> small, Optional<Float> ratio, Optional<Boolean> on,
+            Optional<Mode> mode, Optional<Duration> pause, Optional<String> text,
+            Optional<byte[]> data, Optional<List<Integer>> ports,
+            Optional<Map<String, Integer>> limits) { }
+
+    private static Kinds kinds(String key, String value) {
+        return Binder.bind(view("{'key':'app/" + key + "','value':" + value + "}"), Kinds.class);
+    }
 
     private static View apply(View view, boolean full, String items) {
         String message = "{'revision':7,'full':" + full + ",'configs':[" + items + "]}";
@@ -64,11 +76,35 @@ class ConfigsTest {
     }
 
     @Test
+    void convertsValuesWithoutLoss() {
+        assertEquals(Optional.empty(), kinds("small", "null").small());
+        assertEquals((byte) -128, kinds("small", "-128.0").small().get());
+        assertEquals(0.5f, kinds("ratio", "'0.5'").ratio().get());
+        assertEquals(Mode.READ_ONLY, kinds("mode", "'read-only'").mode().get());
+        assertEquals(Duration.ofSeconds(5), kinds("pause", "'PT5S'").pause().get());
+        assertEquals("hi", kinds("text", "'aGk=','type':'bytes'").text().get());
+        assertEquals(2, kinds("data", "'aGk=','type':'bytes'").data().get().length);
+        assertEquals(4, kinds("data", "'aGk='").data().get().length);
+        assertEquals(List.of(1), kinds("ports", "'[1]'").ports().get());
+        assertEquals(Map.of("a", 1), kinds("limits", "{'a':1,'b':null}").limits().get());
+    }
+
+    @Test
+    void refusesValuesThatWouldChange() {
+        for (String pair : List.of("small=200", "small=''", "small='null'", "ratio=1e40",
+                "ratio='NaN'", "ratio=''", "on=''", "ports=[1,null]", "ports='null'",
+                "text='/w==','type':'bytes'")) {
+            String[] parts = pair.split("=", 2);
+            assertFails("app/" + parts[0], () -> kinds(parts[0], parts[1]));
+        }
+    }
+
+    @Test
     void theLongerKeyWinsOverAnObject() {
         View view = view("{'key':'app/db/pool','value':{'max':2}},"
                 + "{'key':'app/db/host','value':'b'},"
                 + "{'key':'app/db','value':{'host':'a','pool':{'min':1,'max':1}}}");
-        assertEquals(Map.of("db", Map.of("host", "b", "pool", Map.of("min", 1, "max", 2))),
+        assertEquals(Map.of("db", Map.of("host", "b", "pool", Map.of("max", 2))),
                 Binder.bind(view, Map.class));
         assertEquals("a", apply(view, false, "{'key':'app/db/host','deleted':true}")
                 .tree().at("/db/host").asText());
@@ -87,6 +123,9 @@ class ConfigsTest {
         View view = view("{'key':'app/db','value':{'a':'hunter2','b':['hunter22']},'secret':true},"
                 + "{'key':'app/name','value':'shop'}");
         assertEquals("shop: *** ***", view.redact("shop: hunter2 hunter22"));
+        assertEquals("bad ***...", view.redact("bad HUNTE..."));
+        assertEquals("weak: ***", view("{'key':'app/url','value':'pg://u:hunter2@h','secret':true}")
+                .redact("weak: hunter2"));
     }
 
     @Test

@@ -4,11 +4,14 @@ import static io.confman.ConfigsTest.assertFails;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.IOException;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 
 class OptionsTest {
     private static Options with(String name, String value) {
@@ -23,6 +26,16 @@ class OptionsTest {
         assertEquals("https://a:1", options.caCert(Path.of("ca")).parsedEndpoints().get(0));
         assertFails("use https://",
                 options.caCert(Path.of("ca")).endpoints("http://a:1")::parsedEndpoints);
+    }
+
+    @Test
+    void thePasswordIsTheFirstLine(@TempDir Path folder) throws IOException {
+        Path file = folder.resolve("password");
+        for (String text : List.of("b", "b\n", "\uFEFFb\r\n", "b\nnote\n")) {
+            assertEquals("b", Transport.readPassword(Files.writeString(file, text)));
+        }
+        Files.writeString(file, "\nhunter2");
+        assertFails("is empty", () -> Transport.readPassword(file));
     }
 
     @Test
