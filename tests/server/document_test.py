@@ -151,6 +151,11 @@ class SharedServerTest(Case):
                      r"""v8=it's "$HOME" `id` \\n""", r"v9=\u00e9\u2028\u0085\ud83d\ude00"):
             self.assertIn(line, lines)
 
+    def test_numbers_stay_numbers(self):
+        self.put("rate", 1e-05)
+        self.put("list", [1e+30, {"n": -1.5e-07}, 2, 0.5])
+        self.assertEqual(yaml.safe_load(self.document("format=yaml").body), self.document().json)
+
     def test_collisions_name_both_configs(self):
         self.put("a.b", 1)
         self.put("a/b", 2)
