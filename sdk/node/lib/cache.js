@@ -37,7 +37,7 @@ async function readCache({ path, environment, prefix }) {
   const damaged = new Error("it is damaged; it will be replaced when a server answers");
   let content;
   try {
-    content = parseJson(text);
+    content = parseJson(text.replace(/^\uFEFF/, ""));
   } catch {
     throw damaged;
   }

@@ -50,7 +50,9 @@ function credentials(options, env) {
   const password = () => {
     if (fixed) return fixed;
     if (!file) throw invalid(`user ${user} has no password; set CONFMAN_PASSWORD_FILE`);
-    return readText(file, "password file").replace(/[\r\n]+$/, "");
+    const [line] = readText(file, "password file").split(/\r?\n/);
+    if (!line) throw invalid(`the first line of the password file ${file} is empty`);
+    return line;
   };
   /** Returns the Authorization header, or "" if there are no credentials. */
   const authorization = () => {
@@ -94,7 +96,8 @@ function parseEndpoint(name, tls) {
   }
   const secure = scheme.toLowerCase() === "https";
   if (tls && !secure) throw invalid(`endpoint ${name} conflicts with TLS options; use https://`);
-  return { name, secure, address: { host, port } };
+  const usual = name.includes("://") ? undefined : 2379; // a URL has the port of its scheme
+  return { name, secure, address: { host, port: port ?? usual } };
 }
 
 /** Returns the part of the X-Confman-Client header that follows the instance.
@@ -121,7 +124,8 @@ function labels(options, env) {
 function resolveOptions(options, env) {
   refuseUnknown(options, KNOWN);
   const tls = tlsOptions(options, env);
-  const names = options.endpoints ?? (env.CONFMAN_ENDPOINT || "127.0.0.1:2379").split(",");
+  const names = options.endpoints ??
+    (env.CONFMAN_ENDPOINT || "127.0.0.1:2379").split(",").filter((name) => name.trim());
   if (!Array.isArray(names) || !names.length) throw invalid("endpoints must be a non-empty array");
   const timeoutMs = options.timeoutMs ?? parseTimeout(env.CONFMAN_TIMEOUT || "5s");
   if (typeof timeoutMs !== "number" || !(timeoutMs > 0 && timeoutMs < 2 ** 31)) {

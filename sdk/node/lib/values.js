@@ -10,6 +10,7 @@ const { randomUUID } = require("node:crypto");
 
 // JSON.parse and JSON.stringify see a large integer as a string that starts with this marker.
 const MARKER = randomUUID();
+const MESSAGE_CHARS_MAX = 4000; // Each word of a message is searched for in all secrets.
 const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
 /** Like JSON.parse, but integers beyond 2^53 become bigints, and errors do not quote the text.
@@ -81,8 +82,9 @@ function leaves(value) {
 }
 
 /**
- * Removes secret values from a message of the application. It also removes their quoted forms, and
- * their words, because a parser may quote only the password of a URL.
+ * Removes secret values from a message of the application. It also removes their quoted forms,
+ * their words, and pieces of them in any case: a parser may quote only the password of a URL, and
+ * JSON.parse quotes the ten characters around an error.
  * @param {string} message @param {Item[]} items
  */
 function redact(message, items) {
@@ -92,7 +94,11 @@ function redact(message, items) {
     ...(secret.match(/[\p{L}\p{N}]{4,}/gu) ?? []).filter((word) => !keys.includes(word))]);
   const masked = hidden.sort((a, b) => b.length - a.length)
     .reduce((text, secret) => text.replaceAll(secret, "\0"), message.replaceAll("\0", " "));
-  return masked.replaceAll("\0", "[secret]");
+  const all = secrets.join("\0").toLowerCase();
+  const mask = (/** @type {string} */ piece) =>
+    (all.includes(piece.toLowerCase()) && !keys.includes(piece) ? "\0" : piece);
+  return masked.slice(0, MESSAGE_CHARS_MAX).replace(/[^\s"'`\0]{4,}/g, mask)
+    .replace(/[\p{L}\p{N}]{4,}/gu, mask).replaceAll("\0", "[secret]");
 }
 
 module.exports = { parseJson, stringifyJson, nest, redact };

@@ -84,6 +84,9 @@ test("secrets are removed from messages, also in part", () => {
   const secrets = [{ key: "app/url", secret: true, value: { u: "pg://u:hunter2@h", n: 'a"b' } }];
   assert.equal(redact('url pg://u:hunter2@h has hunter2 and "a\\"b"', secrets),
     'url [secret] has [secret] and "[secret]"');
+  const pieces = [{ key: "app/key", secret: true, value: ["hunter2hunter3", "a#b$c%d&e*f(g"] }];
+  assert.equal(redact('key: "hunter2hun"... ..."c%d&e*f(g" (HUNTER2HUNTER3) is bad', pieces),
+    'key: "[secret]"... ..."[secret]" ([secret]) is bad');
 });
 
 test("events may be cut anywhere", () => {
@@ -112,11 +115,23 @@ test("options override variables, and invalid ones are refused", () => {
   assert.doesNotMatch(inspect(createClient({ token: "hunter2" }), true, null), /hunter2/);
 });
 
+test("endpoints and password files are read as on the command line", (t) => {
+  const { endpoints } = resolveOptions({}, { CONFMAN_ENDPOINT: "a,b:1,https://c," });
+  assert.deepEqual(endpoints.map((e) => e.address.port), [2379, "1", undefined]);
+  const passwordFile = `${folder(t)}/password`;
+  const { authorization } = resolveOptions({ user: "ann", passwordFile }, {});
+  fs.writeFileSync(passwordFile, "pw\r\nmore\r\n");
+  assert.equal(authorization(), basic("ann:pw"));
+  fs.writeFileSync(passwordFile, "\n");
+  assert.throws(authorization, /is empty/);
+});
+
 test("the cache file has no secrets, and belongs to one prefix and environment", async (t) => {
   const cache = { path: `${folder(t)}/cache`, environment: "prod", prefix: "app/" };
   const plain = { key: "app/n", value: 2n ** 60n };
   await writeCache(cache, [plain, { key: "app/p", value: "hunter2", secret: true }], 7);
   assert.doesNotMatch(fs.readFileSync(cache.path, "utf8"), /hunter2/);
+  fs.writeFileSync(cache.path, `\uFEFF${fs.readFileSync(cache.path, "utf8")}\r\n`);
   assert.deepEqual(await readCache(cache), { items: [plain], secrets: ["app/p"], revision: 7 });
   await assert.rejects(readCache({ ...cache, environment: "test" }), /environment "prod"/);
   for (const damaged of ["", "null", '{"format":2,"configs":[]}']) {
