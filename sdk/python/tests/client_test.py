@@ -5,6 +5,7 @@ import json
 import os
 import queue
 import socket
+import sys
 import tempfile
 import threading
 import unittest
@@ -26,11 +27,14 @@ def view(revision, full=True, secret=(), **values):
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
     def do_GET(self):
         self.server.requests.put((self.path, self.headers))
         script = self.server.scripts.get(timeout=SECONDS)
         self.send_response(script if isinstance(script, int) else 200)
         self.send_header("Location", "/redirected")
+        self.send_header("Connection", "close")
         self.end_headers()
         if not isinstance(script, int):
             for message in script:
@@ -39,9 +43,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def do_POST(self):
         self.server.posts.put(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+        body = b'{"value": true, "variant": "%d", "reason": "STATIC", "instance_id": "i"}' % (
+            self.client_address[1])
         self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        self.wfile.write(b'{"value": true, "reason": "STATIC", "variant": "on"}')
+        self.wfile.write(body)
 
     def log_message(self, *unused):
         pass
@@ -141,6 +148,90 @@ class ConfigTest(Case):
             self.assertEqual([post["type"] for post in self.posts(count)], ["ack", "leave"][:count])
             self.assertTrue(self.server.posts.empty())
 
+    def test_start_from_a_cache_without_its_secrets_runs_no_revision(self):
+        path = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "cache")
+        self.serve([WELCOME, view(1, secret=["pin"], pin="1", n=1)], [WELCOME, view(2)])
+        self.client.config("app/", dict, cache_file=path).close()
+        config = self.client.config("app/", lambda d: d["n"], cache_file=path,
+                                    on_error=self.errors.put)
+        self.assertEqual((config.value, config.revision), (1, 0))
+
+    def test_child_of_a_fork_leaves_the_connections_to_its_parent(self):
+        def port():     # The server answers with the client's port as the variant.
+            return flags.get_boolean_details("new-checkout", False).variant
+
+        self.serve([WELCOME, view(1, n=1)], [WELCOME, view(2, n=2)])
+        config = self.client.config("app/", dict)
+        registration = self.client.register("web", "127.0.0.1", 80, ttl=3600)
+        flags = confman.flags.setup(self.client)
+        parents = port()
+        with self.assertLogs("confman") as logs:
+            confman._subscription.logger.warning("before the fork")
+            if not (child := os.fork()):
+                try:
+                    good = port() not in (parents, None) and "fork()" in logs.output[1]
+                    config.close()
+                    registration.close()
+                    good = good and self.client.config("app/", dict).value == {"n": 2}
+                    os._exit(0 if good else 1)
+                finally:
+                    os._exit(2)
+        self.assertEqual(os.waitpid(child, 0)[1], 0)
+        self.assertEqual(self.posts(5)[-1], {"type": "ack", "revision": 2})
+        self.assertTrue(self.server.posts.empty())
+        self.assertEqual(port(), parents)
+        self.assertEqual(len({headers["X-Confman-Client"] for _, headers in self.requests(2)}), 2)
+
+    def test_coroutines_that_nobody_would_await_are_refused(self):
+        async def function(value):
+            pass
+        for schema, listener in (dict, function), (function, None):
+            with self.assertRaises(TypeError):
+                self.client.config("app/", schema, on_change=listener)
+
+    def test_listeners_cannot_end_the_thread(self):
+        def on_change(value):
+            if value["n"] == 2:
+                raise asyncio.CancelledError
+        self.serve([WELCOME, view(1, n=1), view(2, n=2), view(3, n=3)])
+        with self.assertLogs("confman"):
+            self.client.config("app/", dict, on_change=on_change, on_error=sys.exit)
+            self.assertEqual(["error" in ack for ack in self.posts(3)], [False, True, False])
+
+    def test_invalid_subscription_fails_at_once(self):
+        self.serve(400)
+        with self.assertRaisesRegex(confman.ConfmanError, "^http.* answered 400"):
+            self.client.config("app/", dict)
+
+    def test_closing_ends_a_start_that_is_still_waiting(self):
+        self.serve([])
+        threading.Thread(target=lambda: (self.requests(1), self.client.close())).start()
+        with self.assertRaisesRegex(confman.ConfmanError, "the client is closed"):
+            self.client.config("app/", dict)
+
+    def test_cancelled_load_ends_its_subscription(self):
+        async def main():
+            load = asyncio.create_task(client.config("app/", dict))
+            await asyncio.to_thread(self.requests, 1)
+            load.cancel()
+        client = confman.AsyncClient()
+        self.serve([])
+        with mock.patch.object(confman.Config, "close", autospec=True,
+                               side_effect=confman.Config.close) as close:
+            asyncio.run(main())     # waits for the thread of the load
+        close.assert_called_once()
+
+    def test_password_file_as_editors_save_it(self):
+        file = self.enterContext(tempfile.NamedTemporaryFile(buffering=0))
+        client = self.enterContext(confman.Client(self.endpoint + ",", user="a",
+                                                  password_file=file.name))
+        with self.assertRaisesRegex(confman.AuthError, "password file .* is empty"):
+            client.config("app/", dict)
+        file.write(b"b\r\nmore\r\n")
+        self.serve([WELCOME, view(1)])
+        client.config("app/", dict)
+        self.assertEqual(self.requests(1)[0][1]["Authorization"], "Basic YTpi")
+
     def test_malformed_token_is_not_quoted(self):
         with confman.Client(token="hunter2\nx") as client:
             with self.assertRaises(confman.AuthError) as caught:
@@ -190,6 +281,17 @@ class SettingsTest(Case):
         os.environ["TIMEOUT"] = "6"
         self.assertEqual(Settings(name="a").model_dump(), {"timeout": 6, "name": "a", "pool": 3})
         self.assertEqual(self.posts(2), [{"type": "ack", "revision": 1}, {"type": "leave"}])
+
+    def test_source_has_its_own_cache_file(self):
+        path = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "cache")
+
+        class Cached(BaseSettings):
+            @classmethod
+            def settings_customise_sources(cls, settings_cls, **others):
+                return (ConfmanSource(settings_cls, "app/", cache_file=path),)
+        self.serve([WELCOME, view(1)])
+        Cached()
+        self.assertTrue(os.path.exists(path))
 
     def test_invalid_configs_are_refused(self):
         self.serve([WELCOME, view(1, secret=["timeout"], timeout="hunter2", name="a")])

@@ -3,6 +3,7 @@ import base64
 import contextvars
 import copy
 import dataclasses
+import inspect
 import os
 import sys
 import traceback
@@ -72,6 +73,8 @@ def construct_settings(cls: Callable[..., T], prefix: str, document: Document,
 
 
 def make_binder(prefix: str, schema: Schema[T]) -> Callable[[Document], T]:
+    if inspect.iscoroutinefunction(schema):
+        raise TypeError("the schema cannot be a coroutine function; use a plain function")
     if schema is dict or not (isinstance(schema, type) or get_origin(schema)):
         return cast(Callable[[Document], T], schema)
     if hasattr(schema, "settings_customise_sources"):

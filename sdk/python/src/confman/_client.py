@@ -7,6 +7,7 @@ import secrets
 import socket
 import sys
 import threading
+import weakref
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
 
@@ -17,13 +18,23 @@ from ._config import Config
 from ._errors import ConfmanError
 from ._options import Path, variable
 from ._services import Instance, Registration, Service
-from ._subscription import ErrorListener, Subscription
+from ._subscription import ErrorListener, Subscription, logger
 from ._transport import Credentials, Transport
 
 T = TypeVar("T")
 Part = TypeVar("Part", bound=Subscription | Registration)
 
 _client_numbers = itertools.count(1)
+_clients: "weakref.WeakSet[BaseClient]" = weakref.WeakSet()
+
+
+def _after_fork() -> None:
+    for client in list(_clients):
+        client._after_fork()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)
 
 
 class BaseClient:
@@ -61,14 +72,30 @@ class BaseClient:
             credentials, timeout)
         self.environment = environment or variable("ENVIRONMENT") or "default"
         self._name = name or variable("CLIENT") or os.path.basename(sys.argv[0]) or "python"
-        self._instance = (instance or variable("INSTANCE")
-                          or f"{socket.gethostname()}-{os.getpid()}-{next(_client_numbers)}")
-        self._labels = {"boot_id": secrets.token_hex(4),
-                        **_options.parse_labels(variable("LABELS") or ""), **(labels or {})}
+        self._given_instance = instance or variable("INSTANCE")
+        self._given_labels = {**_options.parse_labels(variable("LABELS") or ""), **(labels or {})}
+        self._closed = False
+        self._begin_process(self._given_instance)
+        _clients.add(self)
+
+    def _begin_process(self, instance: str | None) -> None:
+        self._instance = instance or f"{socket.gethostname()}-{os.getpid()}-{next(_client_numbers)}"
+        self._labels = {"boot_id": secrets.token_hex(4), **self._given_labels}
         self._identity = _options.client_header(self._name, self._instance, self._labels)
         self._lock = threading.Lock()
         self._parts: list[Subscription | Registration] = []
-        self._closed = False
+
+    def _after_fork(self) -> None:
+        """Runs in the child. The connections, subscriptions and registrations are the parent's:
+        the child must not read its responses, announce its shutdown or deregister it."""
+        self._transport.after_fork()
+        parts = self._parts
+        if any(isinstance(p, Subscription) and not p._closed.is_set() for p in parts):
+            logger.warning("configs and services that were loaded before fork() do not change in "
+                           "process %d; load them again there to follow changes", os.getpid())
+        for part in parts:
+            part._after_fork()
+        self._begin_process(self._given_instance and f"{self._given_instance}-{os.getpid()}")
 
     def _config(self, prefix: str, schema: Schema[T], cache_file: Path | None,
                 on_change: Callable[[T], object] | None,
@@ -87,10 +114,8 @@ class BaseClient:
             numbered = (_options.client_header(self._name, f"{self._instance}.{n}", self._labels)
                         for n in itertools.count(2))
             identity = next(i for i in itertools.chain([self._identity], numbered) if i not in used)
-            config = self._add(Config(self._transport, identity, self.environment, prefix, bind,
-                                      cache, on_change, on_error))
-        config._start()
-        return config
+            return self._add(Config(self._transport, identity, self.environment, prefix, bind,
+                                    cache, on_change, on_error))
 
     def _service(self, name: str, namespace: str,
                  on_change: Callable[[tuple[Instance, ...]], object] | None,
@@ -98,9 +123,7 @@ class BaseClient:
         if not name:
             raise ValueError("the name of the service is empty")
         with self._lock:
-            service = self._add(Service(self._transport, name, namespace, on_change, on_error))
-        service._start()
-        return service
+            return self._add(Service(self._transport, name, namespace, on_change, on_error))
 
     def _register(self, service: str, host: str, port: int, ttl: int, namespace: str,
                   zone: str | None, tags: Sequence[str], metadata: Mapping[str, str] | None,
@@ -111,10 +134,7 @@ class BaseClient:
                     "zone": zone or self._labels.get("zone", ""), "tags": list(tags),
                     "metadata": dict(metadata or {})}
         with self._lock:
-            registration = self._add(Registration(self._transport, self._identity, instance,
-                                                  on_error))
-        registration._start()
-        return registration
+            return self._add(Registration(self._transport, self._identity, instance, on_error))
 
     def _add(self, part: Part) -> Part:
         if self._closed:
@@ -136,11 +156,30 @@ class BaseClient:
         self._transport.close()
 
 
+def _start(part: Part) -> Part:
+    part._start()
+    return part
+
+
+async def _start_async(part: Part) -> Part:
+    try:
+        return await asyncio.to_thread(_start, part)
+    except asyncio.CancelledError:
+        # The caller never gets the part, so it cannot close it.
+        threading.Thread(target=part.close, name="confman-cancel", daemon=True).start()
+        raise
+
+
+def _refuse_coroutines(*listeners: object) -> None:
+    if any(inspect.iscoroutinefunction(listener) for listener in listeners):
+        raise TypeError("a Client cannot await a listener; use AsyncClient, or a plain function")
+
+
 class Client(BaseClient):
     """A client that any thread may use. Listeners run on its threads, one call at a time for each
     config or service. Without `on_error`, errors go to the logger "confman".
 
-    Its threads do not survive fork(), so create it in the process that uses it.
+    After fork(), the child can use the client, but has to load its configs and services again.
     """
 
     def config(self, prefix: str, schema: Schema[T], *,
@@ -156,13 +195,15 @@ class Client(BaseClient):
 
         Raises ConfigError, AuthError, UnavailableError or CacheError if there is no first value.
         """
-        return self._config(prefix, schema, cache_file, on_change, on_error)
+        _refuse_coroutines(on_change, on_error)
+        return _start(self._config(prefix, schema, cache_file, on_change, on_error))
 
     def service(self, name: str, *, namespace: str = "default",
                 on_change: Callable[[tuple[Instance, ...]], object] | None = None,
                 on_error: ErrorListener | None = None) -> Service:
         """Loads the healthy instances of a service, and follows their changes."""
-        return self._service(name, namespace, on_change, on_error)
+        _refuse_coroutines(on_change, on_error)
+        return _start(self._service(name, namespace, on_change, on_error))
 
     def register(self, service: str, host: str, port: int, *, ttl: int = 30,
                  namespace: str = "default", zone: str | None = None, tags: Sequence[str] = (),
@@ -170,7 +211,9 @@ class Client(BaseClient):
                  on_error: ErrorListener | None = None) -> Registration:
         """Registers an instance until it or the client is closed. `ttl` is in seconds, and `zone`
         defaults to the label of that name."""
-        return self._register(service, host, port, ttl, namespace, zone, tags, metadata, on_error)
+        _refuse_coroutines(on_error)
+        return _start(self._register(service, host, port, ttl, namespace, zone, tags, metadata,
+                                     on_error))
 
     def close(self) -> None:
         """Announces an orderly shutdown, ends all subscriptions, and deregisters. A `with` block
@@ -205,20 +248,20 @@ class AsyncClient(BaseClient):
                      on_error: ErrorListener | None = None,
                      cache_file: Path | None = None) -> Config[T]:
         listeners = _on_loop(on_change), _on_loop(on_error)
-        return await asyncio.to_thread(lambda: self._config(prefix, schema, cache_file, *listeners))
+        return await _start_async(self._config(prefix, schema, cache_file, *listeners))
 
     async def service(self, name: str, *, namespace: str = "default",
                       on_change: Callable[[tuple[Instance, ...]], object] | None = None,
                       on_error: ErrorListener | None = None) -> Service:
-        return await asyncio.to_thread(self._service, name, namespace, _on_loop(on_change),
-                                       _on_loop(on_error))
+        return await _start_async(self._service(name, namespace, _on_loop(on_change),
+                                                _on_loop(on_error)))
 
     async def register(self, service: str, host: str, port: int, *, ttl: int = 30,
                        namespace: str = "default", zone: str | None = None,
                        tags: Sequence[str] = (), metadata: Mapping[str, str] | None = None,
                        on_error: ErrorListener | None = None) -> Registration:
-        return await asyncio.to_thread(self._register, service, host, port, ttl, namespace, zone,
-                                       tags, metadata, _on_loop(on_error))
+        return await _start_async(self._register(service, host, port, ttl, namespace, zone, tags,
+                                                 metadata, _on_loop(on_error)))
 
     async def close(self) -> None:
         await asyncio.to_thread(self._close, None)

@@ -1,5 +1,6 @@
 """The configs below a prefix, as a typed value that follows their changes."""
 import json
+import threading
 import time
 from collections.abc import Callable, Mapping
 from typing import Generic, TypeVar
@@ -22,7 +23,7 @@ class Config(Subscription, Generic[T]):
     value: T
     """The current snapshot. A change replaces it, so read it once to use several fields."""
     revision: int
-    """The revision of `value`."""
+    """The revision of `value`; 0 if it is from a cache file and lacks secrets."""
 
     def __init__(self, transport: Transport, identity: str, environment: str, prefix: str,
                  bind: Callable[[Document], T], cache: CacheFile | None,
@@ -43,7 +44,7 @@ class Config(Subscription, Generic[T]):
     def _rejection(self, response: Response) -> ConfmanError:
         if response.status == 400 and b"unknown query parameter" in response.body:
             return ConfmanError(f"{response.endpoint}: {_TOO_OLD}")
-        return response.error()
+        return super()._rejection(response)
 
     def _handle(self, message: Message) -> None:
         if message.get("type") == "welcome" and not message.get("resolve"):
@@ -88,7 +89,10 @@ class Config(Subscription, Generic[T]):
         if values != self._running:
             try:
                 self._swap(self._bind(nest(self._prefix, items)))
-            except (Exception, SystemExit) as e:    # SystemExit would end only this thread.
+            except BaseException as e:
+                if isinstance(e, KeyboardInterrupt) and threading.current_thread() != self._thread:
+                    raise
+                # Even SystemExit would end only this thread, and silently.
                 return ConfigError(describe(e, self._prefix, items)
                                    + f" (environment {self._environment}, revision {revision})")
         self._running, self.revision, self._loaded = values, revision, True
@@ -117,6 +121,8 @@ class Config(Subscription, Generic[T]):
             note = f"; it does not keep the secrets in {', '.join(secrets)}" if secrets else ""
             raise ConfigError(f"{cause}; the cache file {self._cache.path} cannot be used: "
                               f"{refusal}{note}")
+        if secrets:
+            self.revision = 0   # Without its secrets, the application does not run that revision.
         report(self._on_error, type(cause)(f"started from {self._cache.path}: {cause}"))
 
     def _announce_shutdown(self) -> None:

@@ -35,12 +35,16 @@ def parse_endpoints(given: str | Sequence[str], tls: bool) -> list[Endpoint]:
     """As on the command line, a TLS option turns TLS on for all endpoints."""
     endpoints = []
     for number, text in enumerate(given.split(",") if isinstance(given, str) else given, 1):
+        if not text.strip():
+            continue
         match = _ENDPOINT.fullmatch(text.strip())
         if not match or int(match[3] or 0) > 65535:
             # The text is not quoted, because a URL may contain a password.
             raise ValueError(f"endpoint {number} is not HOST:PORT or https://HOST:PORT")
         port = match[3] or {"http": 80, "https": 443, None: 2379}[match[1]]
         endpoints.append(Endpoint(match[2].strip("[]"), int(port), tls or match[1] == "https"))
+    if not endpoints:
+        raise ValueError("the list of endpoints is empty")
     return endpoints
 
 

@@ -67,7 +67,7 @@ class Service(Subscription):
             try:
                 if changed and self._on_change:
                     self._on_change(instances)
-            except Exception as e:
+            except BaseException as e:
                 report(self._on_error, ConfmanError(
                     f"the listener of service {self._name} failed: {e!r}"))
         self._answered.set()
@@ -113,6 +113,11 @@ class Registration:
         text = f"cannot {action} {self.id}: "
         report(self._on_error, type(error)(text + str(error)) if isinstance(error, ConfmanError)
                else ConfmanError(text + type(error).__name__))
+
+    def _after_fork(self) -> None:
+        """The instance is the parent's, so closing it in the child does nothing."""
+        self._lock, self._closed, self._registered = threading.Lock(), threading.Event(), False
+        self._closed.set()
 
     def close(self) -> None:
         """Deregisters the instance. If no server answers, it drops out when its TTL ends."""

@@ -3,6 +3,7 @@ import contextlib
 import itertools
 import json
 import logging
+import os
 import random
 import socket
 import threading
@@ -34,7 +35,7 @@ def report(listener: ErrorListener | None, error: ConfmanError) -> None:
         return
     try:
         listener(error)
-    except Exception:
+    except BaseException:   # Even SystemExit would end only this thread, and silently.
         logger.exception("the error listener failed on: %s", error)
 
 
@@ -59,7 +60,9 @@ class Subscription(ABC):
         self._errors: dict[str, ConfmanError] = {}      # since the last message with data
         self._closed = threading.Event()
         self._socket_lock = threading.Lock()
-        self._socket: socket.socket | None = None
+        self._socket: socket.socket | None = None       # a duplicate of the next one
+        self._stream_socket: socket.socket | None = None
+        self._invalid: ConfmanError | None = None       # the server's answer to a bad request
         self._reply_to: tuple[Endpoint, str] | None = None
         self._server_delay = 0.0
         self._thread = threading.Thread(target=self._run, name="confman", daemon=True)
@@ -76,6 +79,8 @@ class Subscription(ABC):
         raise cause
 
     def _rejection(self, response: Response) -> ConfmanError:
+        if response.status == 400:
+            self._invalid = response.error()
         return response.error()
 
     def _announce_shutdown(self) -> None:
@@ -87,12 +92,16 @@ class Subscription(ABC):
             self._answered.wait(self._transport.timeout)
             with self._lock:
                 if not self._loaded:
+                    if self._closed.is_set():
+                        raise ConfmanError("the client is closed")
                     self._start_without_server(self._start_error())
         except BaseException:
             self._close(orderly=False)
             raise
 
     def _start_error(self) -> ConfmanError:
+        if self._invalid:
+            raise self._invalid
         for error in self._errors.values():
             if isinstance(error, AuthError):
                 raise error
@@ -131,7 +140,7 @@ class Subscription(ABC):
                 del self._errors[next(iter(self._errors))]
             if is_new and self._loaded and not self._closed.is_set():
                 report(self._on_error, error)
-        if isinstance(error, AuthError):
+        if isinstance(error, AuthError) or self._invalid:
             self._answered.set()
 
     def _follow(self, endpoint: Endpoint) -> None:
@@ -158,12 +167,12 @@ class Subscription(ABC):
             with self._socket_lock:
                 if self._closed.is_set():
                     raise ConfmanError("the subscription is closed")
-                self._socket = duplicate
+                self._socket, self._stream_socket = duplicate, sock
             try:
                 yield
             finally:
                 with self._socket_lock:
-                    self._socket = None
+                    self._socket = self._stream_socket = None
 
     def _dispatch(self, endpoint: Endpoint, sock: socket.socket,
                   messages: Iterator[Message]) -> None:
@@ -189,6 +198,16 @@ class Subscription(ABC):
             raise UnavailableError("the subscription is not connected")
         return self._transport.post_to(*reply_to, message).check()
 
+    def _after_fork(self) -> None:
+        """Closes the child's copy silently. Its descriptors would hide the parent's end from the
+        server."""
+        self._socket_lock, self._closed = threading.Lock(), threading.Event()
+        self._closed.set()
+        for sock in self._socket, self._stream_socket:
+            with contextlib.suppress(OSError):
+                if sock:
+                    os.close(sock.detach())
+
     def close(self) -> None:
         """Stops following changes. The last values stay readable."""
         self._close(orderly=True)
@@ -198,6 +217,7 @@ class Subscription(ABC):
             if self._closed.is_set():
                 return
             self._closed.set()
+        self._answered.set()
         if orderly:
             with contextlib.suppress(Exception):
                 self._announce_shutdown()

@@ -75,9 +75,12 @@ class Credentials:
             return (self._password or "").encode()
         try:
             with open(self._password_file, "rb") as file:
-                return file.readline().rstrip(b"\r\n")
+                password = file.readline().rstrip(b"\r\n")
         except OSError as e:
             raise AuthError(f"cannot read the password file: {e}") from None
+        if not password:
+            raise AuthError(f"the first line of the password file {self._password_file} is empty")
+        return password
 
 
 class Transport:
@@ -145,6 +148,13 @@ class Transport:
                 self._idle[endpoint].append(connection)
                 return
         connection.close()
+
+    def after_fork(self) -> None:
+        """Drops the child's copies of the connections, which leaves them open for the parent."""
+        self._lock = threading.Lock()   # Another thread may have held it.
+        for connections in self._idle.values():
+            while connections:
+                connections.pop().close()
 
     def close(self) -> None:
         with self._lock:

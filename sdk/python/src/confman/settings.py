@@ -8,6 +8,7 @@ from pydantic_settings import BaseSettings, InitSettingsSource, PydanticBaseSett
 from ._binding import Document, construct_settings, current_offer, normalize_prefix
 from ._client import Client
 from ._errors import ConfigError
+from ._options import Path
 
 __all__ = ["ConfmanSource"]
 
@@ -17,13 +18,15 @@ class ConfmanSource(PydanticBaseSettingsSource):
     `settings_customise_sources`, where its position sets its priority.
 
     `Settings()` then loads the configs once, with `client` or else with the CONFMAN_ variables.
+    `cache_file` is for that load, and defaults to CONFMAN_CACHE_FILE; each prefix needs its own.
     `client.config(prefix, Settings)` constructs the class again at each change.
     """
 
     def __init__(self, settings_cls: type[BaseSettings], prefix: str,
-                 client: Client | None = None) -> None:
+                 client: Client | None = None, cache_file: Path | None = None) -> None:
         super().__init__(settings_cls)
         self._prefix, self._client = normalize_prefix(prefix), client
+        self._cache_file = cache_file
 
     def get_field_value(self, field: FieldInfo, field_name: str) -> tuple[Any, str, bool]:
         return None, field_name, False  # The base class requires it, but __call__ does the work.
@@ -60,5 +63,6 @@ class ConfmanSource(PydanticBaseSettingsSource):
             return document
 
         with contextlib.nullcontext(self._client) if self._client else Client() as client:
-            with contextlib.closing(client.config(self._prefix, validate)) as config:
-                return config.value
+            config = client.config(self._prefix, validate, cache_file=self._cache_file)
+            config.close()
+            return config.value
