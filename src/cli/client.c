@@ -300,11 +300,6 @@ static bool print_other_members(const struct options *o, const char *why)
     return true;
 }
 
-static bool is_per_member(const struct options *o)
-{
-    return o->verb && o->verb->per_member;
-}
-
 static void start_http2(struct client *c)
 {
     struct h2_limits limits;
@@ -339,7 +334,7 @@ struct client *client_open(const struct options *o)
             reported = true;
         }
     }
-    if (connected && reported && is_per_member(o))
+    if (connected && reported && connection_is_per_member(o))
         cli_complain(EXIT_DONE, "warning: this command applies to the member at %s instead", one);
     if (!connected && !print_other_members(o, why))
         print_hint(c, why);
@@ -388,23 +383,67 @@ void client_close(struct client *c)
     mem_free(&cli_heap, c, sizeof(*c));
 }
 
-bool client_try_next_member(struct client *c)
+static int prove(struct client *c);
+
+/* Connects to one server. The result is only a source of its connection, and makes no calls. */
+static struct client *open_at(const struct options *o, const char *endpoint)
+{
+    struct options there = *o;
+    there.endpoint = endpoint;
+    struct client *c = client_open(&there);
+    if (c)
+        c->options = o;
+    return c;
+}
+
+static struct client *open_next_with_login(struct client *c)
 {
     char one[TCP_ADDRESS_MAX];
-    struct options there = *c->options;
     struct client *next = NULL;
     struct buf token;
-    if (is_per_member(c->options))
-        return false;
-    bool hushed = cli_hush(true);
-    there.endpoint = one;
     buf_open(&token, &cli_heap);
-    while (!next && c->uses_login && endpoints_next(&c->untried, one)) {
+    while (!next && endpoints_next(&c->untried, one)) {
         buf_reset(&token);
         if (login_find(c->options, one, &token) && span_equal(buf_all(&token), buf_all(&c->token)))
-            next = client_open(&there);
+            next = open_at(c->options, one);
     }
     buf_close(&token);
+    return next;
+}
+
+static bool can_renew_login(const struct client *c)
+{
+    const struct options *o = c->options;
+    return o->context && o->context->login_is_renewable && o->of && strcmp(o->of->name, "logout");
+}
+
+/* Replaces c's token by logging in at the same member with the context's password file. */
+static bool renew_login(struct client *c)
+{
+    struct options user = *c->options;
+    user.endpoint = c->endpoint;
+    user.user = user.context->user;
+    struct client *login = client_open(&user);
+    if (!login)
+        return false;
+    bool renewed = prove(login) == EXIT_DONE && login->token.len;
+    if (renewed) {
+        buf_reset(&c->token);
+        buf_span(&c->token, buf_all(&login->token));
+        c->uses_login = false;
+    }
+    client_close(login);
+    return renewed;
+}
+
+bool client_try_next_member(struct client *c)
+{
+    if (!c->uses_login)
+        return false;
+    bool hushed = cli_hush(true);
+    struct client *next = connection_is_per_member(c->options) ? NULL : open_next_with_login(c);
+    if (!next && can_renew_login(c) && renew_login(c))
+        next = open_at(c->options, c->endpoint);
     cli_hush(hushed);
     if (!next)
         return false;
@@ -567,7 +606,7 @@ static int begin_unchecked(struct client *c, const char *path)
         return status;
     clear(c);
     forget_sent(c);
-    c->sent.kept = c->uses_login && *c->untried;
+    c->sent.kept = c->uses_login && (*c->untried || can_renew_login(c));
     snprintf(c->sent.path, sizeof(c->sent.path), "%s", path);
     c->stream = begin_grpc(c, path);
     return c->stream

@@ -16,7 +16,8 @@ bool client_answered(const struct client *c); /* true if the server ended the la
 /* A member forgets password logins when it restarts, but the others still know them. Moves the
  * connection to the next endpoint that the stored login is for, or returns false and changes
  * nothing. The calls below do this themselves when their status says that the login is unknown.
- * A verb that is about one member never moves. */
+ * A verb that is about one member never moves. If no member is left and the login is renewable,
+ * it logs in again and reconnects to the same member. */
 bool client_try_next_member(struct client *c);
 
 /* Makes a unary gRPC call and returns an exit status. c owns *response, which is valid until the

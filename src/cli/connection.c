@@ -91,7 +91,8 @@ static void apply_context(struct options *o, const struct context *c)
     }
     if (!o->timeout_given && c->timeout_ms)
         o->timeout_ms = c->timeout_ms;
-    if (!o->token && !c->token)
+    /* A supervised program outlives a login, so the password is better if it is the same user's. */
+    if (!o->token && (!c->token || (c->login_is_renewable && o->command)))
         default_to(&o->user, c->user);
     if (c->user && (!o->user || strcmp(o->user, c->user) == 0))
         default_to(&o->password_file, c->password_file);
@@ -162,7 +163,7 @@ static const char *list_failover(const struct options *o, struct arena *arena)
     const struct context *c = o->context;
     char one[TCP_ADDRESS_MAX];
     if (!c || !c->members || o->endpoint != c->endpoint || !c->cacert || o->cacert != c->cacert ||
-        o->insecure_skip_verify || (o->verb && o->verb->per_member))
+        o->insecure_skip_verify || connection_is_per_member(o))
         return NULL;
     const char *list = c->endpoint;
     for (const char *rest = c->members; endpoints_next(&rest, one);)
@@ -239,6 +240,11 @@ int connection_resolve_source(struct options *o, struct arena *arena)
 const char *connection_endpoints(const struct options *o)
 {
     return o->failover && o->endpoint == o->named_endpoint ? o->failover : o->endpoint;
+}
+
+bool connection_is_per_member(const struct options *o)
+{
+    return o->verb && o->verb->per_member && !option_flag_if_declared(o, "all-members");
 }
 
 bool connection_forces_tls(const struct options *o)

@@ -19,6 +19,8 @@ int connection_resolve_source(struct options *o, struct arena *arena);
 /* The addresses to try in turn: o->endpoint, and then the other members of the context, unless the
  * user or the command has chosen a server. */
 const char *connection_endpoints(const struct options *o);
+/* True if the command is about the member that answers; see cli_verb.per_member. */
+bool connection_is_per_member(const struct options *o);
 bool connection_forces_tls(const struct options *o); /* also for an address without https:// */
 /* False if the cluster has referred the command to an address that must not get stored
  * credentials: one without TLS, or a local one that a remote member advertises. */
@@ -31,7 +33,7 @@ const char *connection_list_members(const struct options *o, struct arena *arena
 /* Appends the stored token that is valid for all of the endpoints. Returns false if there is
  * none. */
 bool login_find(const struct options *o, const char *endpoints, struct buf *out);
-/* These print an error and return an exit status. */
-int login_store(const struct options *o, const char *token, const char *members,
+/* These print an error and return an exit status. `user` is NULL for single sign-on. */
+int login_store(const struct options *o, const char *user, const char *token, const char *members,
                 struct arena *arena);
 int login_forget(const struct options *o, struct arena *arena);

@@ -138,7 +138,28 @@ struct context *contexts_get(const struct contexts *c, const char *name, struct 
         const char *copy = text ? arena_text(arena, span_text(text)) : NULL;
         memcpy((char *)one + texts[i].offset, &copy, sizeof(copy));
     }
+    const char *renewable = jsonr_get_string(json_object_get(c->root, "renewable"), name);
+    one->login_is_renewable =
+        one->user && one->password_file && one->token && strcmp(one->token, renewable) == 0;
     return one;
+}
+
+/* A NULL token removes the mark. */
+static void mark_renewable(struct contexts *c, const char *name, const char *token)
+{
+    if (token && !json_is_object(json_object_get(c->root, "renewable")))
+        json_object_set_new(c->root, "renewable", json_object());
+    json_t *all = json_object_get(c->root, "renewable");
+    if (token)
+        json_object_set_new(all, name, json_string(token));
+    else
+        json_object_del(all, name);
+}
+
+void contexts_delete(struct contexts *c, const char *name)
+{
+    json_object_del(c->all, name);
+    mark_renewable(c, name, NULL);
 }
 
 bool contexts_put(struct contexts *c, const struct context *one)
@@ -157,5 +178,6 @@ bool contexts_put(struct contexts *c, const struct context *one)
         json_object_set_new(stored, "timeout", json_integer(one->timeout_ms / 1000));
     if (one->insecure_skip_verify)
         json_object_set_new(stored, "insecure_skip_tls_verify", json_true());
+    mark_renewable(c, one->name, one->login_is_renewable ? one->token : NULL);
     return json_object_set_new(c->all, one->name, stored) == 0 && ok;
 }

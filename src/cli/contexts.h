@@ -10,9 +10,12 @@ struct context {
     const char *members; /* the addresses that the cluster listed at that login */
     int64_t timeout_ms;
     bool insecure_skip_verify;
+    bool login_is_renewable; /* the token is that of `user`, who has a password_file */
 };
 
-/* The file is {"current": NAME, "contexts": {NAME: {...}}}. */
+/* The file is {"current": NAME, "contexts": {NAME: {...}}, "renewable": {NAME: TOKEN}}. The last
+ * is not a field of the context, because earlier releases refuse unknown fields there. It repeats
+ * the token, so that it does not apply to a login that such a release makes later. */
 struct contexts {
     struct user_file file;
     json_t *root, *all; /* `all` is the object "contexts" */
@@ -28,4 +31,5 @@ void contexts_close(struct contexts *c);
 const char *contexts_current(const struct contexts *c);
 /* A copy in the arena. Prints an error and returns NULL if there is none of that name. */
 struct context *contexts_get(const struct contexts *c, const char *name, struct arena *arena);
+void contexts_delete(struct contexts *c, const char *name);
 bool contexts_put(struct contexts *c, const struct context *one); /* false if a text is not UTF-8 */

@@ -256,7 +256,8 @@ void help_markdown(const struct cli_command *const *all)
          "with a dash and a letter; a VALUE needs that only for `-h`, `-o` and "
          "`-e`.\n\n" VALUE_SYNTAX " A bare number counts seconds or bytes, unless the option says "
          "otherwise.\n\n"
-         "## Options of every command\n\nThese may also stand before the command.\n");
+         "## Options of every command\n\nThese, and `--environment`, may also stand before the "
+         "command.\n");
     each_option(&globals, page_option);
     for (; *all; all++)
         if ((*all)->verbs)

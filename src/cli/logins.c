@@ -79,8 +79,8 @@ bool login_find(const struct options *o, const char *endpoints, struct buf *out)
 }
 
 /* A NULL token logs out. */
-static int store_in_context(const struct context *used, const char *token, const char *members,
-                            struct arena *arena)
+static int store_in_context(const struct context *used, const char *user, const char *token,
+                            const char *members, struct arena *arena)
 {
     struct contexts all;
     int status = contexts_open(&all, true, arena);
@@ -90,6 +90,7 @@ static int store_in_context(const struct context *used, const char *token, const
             cli_complain(EXIT_REFUSED, "context \"%s\" was changed meanwhile; try again", c->name);
     } else if (c) {
         c->token = token;
+        c->login_is_renewable = user && c->user && c->password_file && strcmp(user, c->user) == 0;
         c->members = members && members[0] ? members : NULL;
         status = contexts_put(&all, c) ? contexts_save(&all, arena)
                                        : cli_complain(EXIT_REFUSED, "the token is not UTF-8");
@@ -134,15 +135,15 @@ static int store_in_sessions(const char *endpoints, const char *token, const cha
     return status;
 }
 
-int login_store(const struct options *o, const char *token, const char *members,
+int login_store(const struct options *o, const char *user, const char *token, const char *members,
                 struct arena *arena)
 {
-    return o->context ? store_in_context(o->context, token, members, arena)
+    return o->context ? store_in_context(o->context, user, token, members, arena)
                       : store_in_sessions(o->endpoint, token, members, arena);
 }
 
 int login_forget(const struct options *o, struct arena *arena)
 {
-    return o->context ? store_in_context(o->context, NULL, o->context->members, arena)
+    return o->context ? store_in_context(o->context, NULL, NULL, o->context->members, arena)
                       : store_in_sessions(o->endpoint, NULL, NULL, arena);
 }

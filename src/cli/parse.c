@@ -125,10 +125,11 @@ int options_count_leading(int argc, char **argv)
 {
     int n = 0;
     while (n < argc) {
-        const struct cli_option *option = find_global(option_name_of(argv[n]));
-        if (!option)
+        const char *name = option_name_of(argv[n]);
+        const struct cli_option *option = find_global(name);
+        if (!option && !(name && strcmp(name, "environment") == 0))
             return n;
-        n += option->type == OPTION_FLAG || strchr(argv[n], '=') ? 1 : 2;
+        n += (option && option->type == OPTION_FLAG) || strchr(argv[n], '=') ? 1 : 2;
     }
     return argc;
 }
@@ -346,9 +347,12 @@ static int add_dashed_word(struct parser *p, const char *word)
     bool value_due = o->verb && verb_takes_value_at(o->verb, o->n_args);
     bool has_value =
         known && option_lookup(o->of, name)->value && !word[2] && p->left && p->words[0][0] != '-';
-    if (known && (!value_due || has_value))
+    if (help && value_due)
+        cli_complain(EXIT_DONE, "%s: nothing was done. To pass -h as a value, put -- before it",
+                     title(o));
+    if (known && (!value_due || has_value || help))
         return add_option(p, word);
-    if (value_due && !help)
+    if (value_due)
         return add_argument(p->out, word);
     const char *meant = find_long_option(o, word);
     if (meant)
@@ -357,7 +361,6 @@ static int add_dashed_word(struct parser *p, const char *word)
     name = option_name_of((char[]){ '-', word[1], 0 });
     if (name && option_lookup(o->of, name) && option_lookup(o->of, name)->value)
         return add_named_option(p, name, word + 2); /* -eprod */
-    /* -h in place of a value is refused: help would report success to a script. */
     return cli_complain(EXIT_USAGE,
                         "%s: unknown option %s; see confman %s --help. To pass it as an argument, "
                         "put -- before it",

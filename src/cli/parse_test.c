@@ -113,7 +113,7 @@ TEST(cli_values_with_one_dash)
     EXPECT(accepted("set -- -k --help") && is(o.args[1], "-k") && is(o.args[2], "--help") &&
            !o.help);
     EXPECT(accepted("list -e -x") && is(option_text(&o, "environment"), "-x"));
-    EXPECT(says(EXIT_USAGE, "set k -h", "put -- before it"));
+    EXPECT(says(EXIT_DONE, "set k -h", "put -- before it") && o.help);
 }
 
 TEST(cli_verbs_and_their_arguments)
@@ -178,6 +178,8 @@ TEST(cli_global_options_before_the_command)
     move_command_first(argv, 4);
     EXPECT(argv[0] == words[4] && argv[1] == words[0] && argv[4] == words[3] &&
            argv[5] == words[5]);
+    char scoped[][16] = { "-e", "get", "--environment=a", "config" };
+    EXPECT(options_count_leading(4, (char *[]){ scoped[0], scoped[1], scoped[2], scoped[3] }) == 3);
 }
 
 static void read_flag(void *name)

@@ -211,6 +211,37 @@ class TwoServers(Home):
         self.assertIn("applies to the member at " + self.secure.url, self.attempt(
             "seal", "status", ENDPOINT="unix:down," + self.secure.url).stderr)
 
+    def test_an_ended_login_is_renewed_only_for_the_same_user(self):
+        (self.home / "pw").write_text("pw\n")
+        self.cli("context", "add", "own", "--endpoint", self.plain.endpoint, "--user", "root",
+                 "--password-file", "pw")
+        self.cli("context", "use", "own")
+        path = self.folder / "contexts"
+
+        def end_login(*options):
+            self.cli("login", *options)
+            token = json.loads(path.read_text())["contexts"]["own"]["token"]
+            path.write_text(path.read_text().replace(token, "ended.1"))
+
+        end_login()
+        self.assertEqual(self.who(), "root")
+        for line in "put k v", "get k --stream", "hash", "approle list", "run -- true":
+            self.cli(*line.split())
+        end_login("--user", "ann:pw")
+        self.assertIn("session has ended", self.cli("put", "k", "v", status=1))
+        end_login()
+        (self.home / "pw").write_text("wrong\n")
+        self.assertIn("session has ended", self.cli("put", "k", "v", status=1))
+        self.cli("context", "delete", "own")
+        self.assertNotIn("ended.1", path.read_text())
+
+    def test_a_missing_object_is_named(self):
+        for line, said in (("guard delete none --dry-run", "there is no guard"),
+                           ("schema delete none --dry-run", "there is no schema"),
+                           ("-e prod flag delete none --dry-run", "prod: there is no such flag"),
+                           ("service-account delete none", "no such service account")):
+            self.assertIn(said, self.cli(*line.split(), status=1))
+
     def test_variables(self):
         self.cli("context", "unset")
         (self.home / "pw").write_text("pw\n")
@@ -282,7 +313,10 @@ class Members(Home):
         for line in ("put other v", "config set a 1", "get k --stream", "snapshot save backup",
                      "lease keep-alive --once " + lease, "approle list"):
             self.cli(*line.split(), ENDPOINT=both)
-        for line in "seal status", "seal seal", "hash", "defrag", "audit":
+        self.assertIn("output is incomplete",
+                      self.cli("audit", "--all-members", ENDPOINT=both, status=1))
+        for line in ("seal status", "seal seal", "seal init", "seal rotate", "hash", "defrag",
+                     "audit"):
             self.assertIn("confman login", self.cli(*line.split(), ENDPOINT=both, status=1))
         self.cli("compact", "2")
         self.assertIn("is compacted",
@@ -293,6 +327,8 @@ class Members(Home):
         self.cli("login", "--user", "root:pw")
 
         two.kill()
+        wait_until(lambda: ") is away" in self.attempt(
+            "member", "lead", "%x" % two.id, "--dry-run").stderr, 60, "a dry run names the member")
         three.kill()
         self.assertRegex(self.cli("get", "k", ENDPOINT=two.endpoint, status=3),
                          "cannot connect: Connection refused\n.*of context c .*" + one.endpoint)

@@ -68,13 +68,13 @@ class Refusals(unittest.TestCase):
 
     def test_short_options_are_not_arguments(self):
         for line in ("snapshot save -h", "snapshot restore -h", "user add -h --no-password",
-                     "rollout abort 1 -h", "config set k v -h", "put -h"):
+                     "rollout abort 1 -h", "config set k v -h", "config set k -h", "put -h"):
             with self.subTest(line):
                 done = self.run_command(*line.split())
                 self.assertEqual(done.returncode, 0, done)
                 self.assertIn("confman " + line.split()[0], done.stdout)
                 self.assert_did_nothing(done)
-        for line in ("config list -r", "rollout abort 1 -dry-run", "config set k -h"):
+        for line in ("config list -r", "rollout abort 1 -dry-run"):
             with self.subTest(line):
                 self.refused(line.split(), "unknown option " + line.split()[-1])
         self.refused(["snapshot", "save", "-"], "standard output")

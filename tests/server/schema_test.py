@@ -235,7 +235,7 @@ class SchemaTest(Door):
     def test_cli(self):
         self.put("cli/a", "text")
         out = self.cli("schema", "check", "cli/", stdin='{"type": "number"}')
-        self.assertIn("1 of 1 existing values violate the schema", out)
+        self.assertIn("1 of 1 values are not so", out)
         self.assertIn("default:cli/a", out)
         self.ask("GET", "schemas/cli/", status=404)
         self.cli("schema", "set", "cli/", "-", stdin='{"type": "string", "maxLength": 4}')

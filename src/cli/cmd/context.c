@@ -147,7 +147,7 @@ static int delete_context(const struct options *o, struct contexts *all, struct 
 {
     if (!contexts_get(all, o->args[1], arena))
         return EXIT_REFUSED;
-    json_object_del(all->all, o->args[1]);
+    contexts_delete(all, o->args[1]);
     if (strcmp(jsonr_get_string(all->root, "current"), o->args[1]) == 0)
         json_object_del(all->root, "current");
     return EXIT_DONE;

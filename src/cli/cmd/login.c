@@ -91,7 +91,9 @@ static int run_login(const struct options *o, struct arena *arena)
     status = run_whoami(&nobody, arena); /* what does not work takes no other's place */
     if (status != EXIT_DONE)
         return status;
-    return login_store(o, nobody.token, connection_list_members(&nobody, arena), arena);
+    const char *name =
+        user.user ? arena_text(arena, span_of(user.user, strcspn(user.user, ":"))) : NULL;
+    return login_store(o, name, nobody.token, connection_list_members(&nobody, arena), arena);
 }
 
 static int run_logout(const struct options *o, struct arena *arena)

@@ -119,10 +119,14 @@ static void print_values(const json_t *values)
 {
     size_t i;
     json_t *one;
-    printf("%lld of %lld existing values violate the schema%s\n",
-           jsonr_get_integer(values, "broken"), jsonr_get_integer(values, "checked"),
-           json_is_false(json_object_get(values, "complete")) ? "; further values were not checked"
-                                                              : "");
+    bool terminal = terminal_stdout_is_tty(); /* Scripts match the released wording. */
+    printf("%lld of %lld %s", jsonr_get_integer(values, "broken"),
+           jsonr_get_integer(values, "checked"),
+           terminal ? "existing values violate the schema" : "values are not so");
+    if (json_is_false(json_object_get(values, "complete")))
+        fputs(terminal ? "; further values were not checked" : "; there are more, not looked at",
+              stdout);
+    putchar('\n');
     json_array_foreach(json_object_get(values, "errors"), i, one)
     {
         printf("  %s:%s %s: %s\n", json_string_value(json_object_get(one, "environment")),

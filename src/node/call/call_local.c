@@ -184,6 +184,14 @@ void call_record_end_metrics(struct call *call, int code)
                              loop_now_ms(n->loop) - call->began_ms);
 }
 
+static void refuse_member_change(struct call *call, enum err e, const char *why)
+{
+    if (why && call->method)
+        call_finish(call, etcd_status(e, &(const char *){ NULL }), why);
+    else
+        call_end(call, e);
+}
+
 static void on_members_changed(void *context, const struct reconfigured *r)
 {
     struct call *call = context;
@@ -192,10 +200,8 @@ static void on_members_changed(void *context, const struct reconfigured *r)
         call_answer_locally(call, &(struct request){ .type = r->type });
     else if (r->err == ERR_OK)
         answer_members(call, r->member);
-    else if (r->why && call->method)
-        call_finish(call, etcd_status(r->err, &(const char *){ NULL }), r->why);
     else
-        call_end(call, r->err);
+        refuse_member_change(call, r->err, r->why);
 }
 
 static void check_member_change(struct call *call, const struct request *r)
@@ -204,7 +210,8 @@ static void check_member_change(struct call *call, const struct request *r)
     if (e == ERR_OK)
         call_answer_dry_run(call, "whether the other members are up to date and agree", NULL);
     else
-        call_end(call, e);
+        refuse_member_change(call, e,
+                             reconfigure_explain_refusal(call->node, e, &call->node->turn));
 }
 
 void call_change_members(struct call *call, const struct request *r)

@@ -8,6 +8,7 @@
 #include "core/config/config.h"
 #include "core/enroll/enroll.h"
 #include "core/keys/keys.h"
+#include "io/x509/x509.h"
 #include "node/call/pipeline.h"
 #include "node/doctor/facts.h"
 #include "node/replication/replication.h"
@@ -246,7 +247,20 @@ static void add_regions(struct survey *s, struct node *n, struct arena *arena)
     s->cluster.n_regions = regions.n_regions;
 }
 
-static void add_cluster_ca(struct doctor_cluster *c, const struct node *n)
+/* The earliest expiry among the certificates of a PEM chain, or 0. */
+static int64_t find_chain_end_s(struct span chain, struct arena *arena)
+{
+    const struct span begin = SPAN("-----BEGIN CERTIFICATE-----");
+    struct x509_cert_info info;
+    int64_t end_s = 0;
+    for (; chain.len; chain = span_from(chain, 1))
+        if (span_starts(chain, begin) && x509_parse_cert(chain, SPAN_NONE, arena, &info) &&
+            (!end_s || info.until_s < end_s))
+            end_s = info.until_s;
+    return end_s;
+}
+
+static void add_cluster_ca(struct doctor_cluster *c, struct node *n)
 {
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
     struct enroll_ca ca;
@@ -256,6 +270,8 @@ static void add_cluster_ca(struct doctor_cluster *c, const struct node *n)
     c->region_removed = regions_removal_reason(n->machine.regions) != 0;
     c->needs_ca = n->params.managed_tls_dir[0] && (c->region_removed || !joins);
     c->ca_rotating = c->has_ca && ca.previous.len;
+    c->ca_end_s = c->has_ca ? find_chain_end_s(ca.certificate, &n->turn) : 0;
+    c->former_ca_end_s = c->ca_rotating ? find_chain_end_s(ca.previous, &n->turn) : 0;
 }
 
 static void respond(struct survey *s)

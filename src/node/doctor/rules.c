@@ -300,11 +300,17 @@ void doctor_list_certificates(const struct peer_facts *f,
 static const char *advise_on_certificate(struct doctor_report *r, const struct doctor_member *m,
                                          const struct doctor_certificate *x)
 {
-    if (r->cluster->has_ca && x->end_s == m->facts.peer_ca_end_s)
-        return "Replace the cluster CA: confman ca rotate, and then confman ca finish";
+    if (x->end_s == r->cluster->ca_end_s)
+        return "Replace the cluster CA: confman ca rotate (with --ca-cert and --ca-key if you "
+               "supplied the CA), and then confman ca finish";
+    if (x->end_s == r->cluster->former_ca_end_s)
+        return "It is the former cluster CA. Finish the rotation: confman ca finish";
     if (r->cluster->has_ca && x->end_s == m->facts.peer_certificate_end_s)
-        return "The member renews it by itself if its seal is open and it can write to "
-               "--managed-tls-dir. Its log says why that failed.";
+        return arena_format(r->arena,
+                            "The member renews a certificate in --managed-tls-dir by itself if "
+                            "its seal is open; its log says why that failed. If you supplied it, "
+                            "replace it in the file that --%s names.",
+                            x->option);
     return arena_format(r->arena, "Replace it in the file that --%s names. No restart is needed.",
                         x->option);
 }

@@ -73,6 +73,8 @@ struct doctor_cluster {
     bool quorum_confirmed;            /* a read index has arrived since the request began */
     unsigned version;
     int64_t revision;
+    int64_t ca_end_s,
+        former_ca_end_s; /* of the cluster CA, or 0; they identify it in trust files */
     bool auth_enabled;
     bool has_ca, ca_rotating; /* the CA that `confman init` creates */
     bool needs_ca;            /* the answering member renews its certificate with that CA */

@@ -162,6 +162,13 @@ TEST(doctor_certificates)
     EXPECT(
         says("\"findings\":[{\"check\":\"certificates\",\"severity\":\"error\",\"member\":\"z\""));
     EXPECT(says("expired 2 hours ago") && says("--peer-trusted-ca-file"));
+    c.has_ca = true;
+    c.ca_end_s = NOW_S + 100 * DAY_S; /* so z trusts a CA of the operator too */
+    EXPECT(says("--peer-trusted-ca-file") && !says("ca rotate"));
+    c.former_ca_end_s = z->facts.peer_ca_end_s;
+    EXPECT(says("Finish the rotation") && !says("ca rotate"));
+    c.ca_end_s = z->facts.peer_ca_end_s;
+    EXPECT(says("ca rotate") && !says("--peer-trusted-ca-file"));
 }
 
 TEST(doctor_missing_cluster_ca)

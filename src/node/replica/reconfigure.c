@@ -196,10 +196,12 @@ enum err reconfigure_check_quorum(const struct node *n, const struct raft_member
     return started > voters / 2 ? ERR_UNHEALTHY : ERR_MEMBER_NOT_ENOUGH;
 }
 
-/* Builds an error message that lists the voters that are down and says what to do. */
-static const char *explain_refusal(const struct node *n, enum err e, struct arena *arena)
+const char *reconfigure_explain_refusal(const struct node *n, enum err e, struct arena *arena)
 {
     enum { TEXT_MAX = 700 };
+    bool full = n->state.replica->cluster.n == RAFT_MEMBERS_MAX;
+    if (e != ERR_UNHEALTHY && (e != ERR_MEMBER_NOT_ENOUGH || full))
+        return NULL;
     char *text = ARENA_ARRAY(arena, char, TEXT_MAX);
     int named = 0, at = snprintf(text, TEXT_MAX, "%s: ", err_text(e));
     for (size_t i = 0; i < n->state.replica->cluster.n && named < NAMED_MAX; i++) {
@@ -421,11 +423,9 @@ static void finish_request(struct reconfigure *x)
     struct reconfigured r = { .type = x->request.type, .err = x->why, .member = x->member };
     if (x->why == ERR_OK)
         cluster_journal_member_change(x->node, &x->request, x->member, x->name);
-    bool full = x->node->state.replica->cluster.n == RAFT_MEMBERS_MAX;
-    if (x->why == ERR_UNHEALTHY || (x->why == ERR_MEMBER_NOT_ENOUGH && !full)) {
-        r.why = explain_refusal(x->node, x->why, &x->arena);
+    r.why = reconfigure_explain_refusal(x->node, x->why, &x->arena);
+    if (r.why)
         slog(SLOG_WARN, "refused a change of the membership", "error=%s", slog_quote(r.why));
-    }
     if (x->done)
         x->done(x->context, &r);
     free_request(x);

@@ -148,9 +148,24 @@ static void committed(struct call_request *request, const struct reply *reply)
     call_answer(request->call, reply);
 }
 
+static void refused(struct call_request *request, enum err e)
+{
+    struct call *call = request->call;
+    struct account a;
+    int64_t revision;
+    if (e != ERR_NOT_FOUND)
+        call_end(call, e);
+    else if (account_load(call->node, call->rest->access->name, &a, &revision) == ERR_OK)
+        call_refuse_http(call, e, "the service account has no key with this ID");
+    else
+        call_refuse_http(call, e, "there is no such service account");
+}
+
 static void submit_change(struct call *call)
 {
-    static const struct call_ops ops = { .run = change_account, .committed = committed };
+    static const struct call_ops ops = { .run = change_account,
+                                         .committed = committed,
+                                         .refused = refused };
     static const struct call_resource admin = { .verb = CALL_ADMIN };
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
     *request = (struct call_request){ .ops = &ops,

@@ -62,6 +62,23 @@ static void write_config(struct jsonw *w, const struct rest_call *call, const st
                      call->world->watchers ? call->world->watchers(call->world->context, key) : 0);
 }
 
+/* The error that the real request gets. */
+static enum err not_found_error(const struct rest_call *call)
+{
+    switch (call->route) {
+    case ROUTE_CONFIG:
+        return ERR_CONFIG_NOT_FOUND;
+    case ROUTE_FLAG:
+        return ERR_FLAG_NOT_FOUND;
+    case ROUTE_GUARD:
+        return ERR_GUARD_NOT_FOUND;
+    case ROUTE_SCHEMA:
+        return ERR_SCHEMA_NOT_FOUND;
+    default:
+        return ERR_NOT_FOUND;
+    }
+}
+
 void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena *arena,
                 struct http_answer *out)
 {
@@ -77,8 +94,7 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
         if (asked)
             http_error_with_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
         else
-            http_build_error(call->route == ROUTE_CONFIG ? ERR_CONFIG_NOT_FOUND : ERR_NOT_FOUND,
-                             NULL, arena, out);
+            http_build_error(not_found_error(call), NULL, arena, out);
         return;
     }
     buf_open(&b, arena->alloc);
