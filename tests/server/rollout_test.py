@@ -4,6 +4,9 @@ import base64
 import http.client
 import json
 import os
+import select
+import socket
+import socketserver
 import subprocess
 import sys
 import threading
@@ -635,6 +638,32 @@ class RegionsTest(Base):
 
 
 class CommandTest(Base):
+    def test_wait_survives_a_failure_of_its_first_poll(self):
+        dropped, test = [], self
+
+        class Relay(socketserver.BaseRequestHandler):
+            """Drops the first connections that are made once the rollout exists."""
+            def handle(self):
+                rollouts = test.call("GET", "/v1/rollouts")["items"]
+                if len(dropped) < 4 and any(c["environment"] == test.env
+                                            for r in rollouts for c in r["changes"]):
+                    dropped.append(self.client_address)
+                    return
+                with socket.create_connection(("127.0.0.1", test.node.port)) as server:
+                    other = {server: self.request, self.request: server}
+                    while data := (ready := select.select(other, [], [])[0][0]).recv(65536):
+                        other[ready].sendall(data)
+
+        self.fleet(1)
+        relay = self.enterContext(socketserver.TCPServer(("127.0.0.1", 0), Relay))
+        threading.Thread(target=relay.serve_forever, daemon=True).start()
+        self.addCleanup(relay.shutdown)
+        done = subprocess.run(
+            [confman_bin(), "rollout", "start", "app/a", "new", "--environment", self.env, "--wait",
+             "--waves", "all", "--bake", "0", "--timeout", "60",
+             "--endpoint", "%s:%d" % relay.server_address], check=False)
+        self.assertEqual((done.returncode, len(dropped)), (0, 4))
+
     def test_verbs(self):
         self.fleet(3)
         start = ("rollout", "start", "app/a", "new", "--environment", self.env)

@@ -1,11 +1,13 @@
 """`confman run` keeps a working application up, stops all of it, and caches only what ran well."""
 import os
 import shutil
+import socket
+import subprocess
 import tempfile
 
 import pytest
 
-from lib.node import free_port, wait_until
+from lib.node import confman_bin, free_port, wait_until
 from lib.seal import make_key
 from lib.secret_kit import APPLICATION, SecretsCase, read_lines
 
@@ -156,8 +158,44 @@ class RunSafetyTest(SecretsCase):
         for name in "empty", "implicit", "default":
             self.assertEqual(self.once("--environment", name), (0, "- -", ""))
 
+    def test_a_probe_reads_the_whole_response(self):
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            listener.settimeout(60)
+            self.start("--service", "probed", "--port", str(listener.getsockname()[1]),
+                       "--check", "/health", "--drain", "0")
+            with listener.accept()[0] as probe:
+                probe.settimeout(60)
+                probe.recv(4096)
+                probe.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 500\r\n\r\n" + b"x" * 500)
+                probe.shutdown(socket.SHUT_WR)
+                self.assertEqual(probe.recv(1), b"")  # raises if the connection was reset
+
     def test_options_that_would_do_nothing(self):
         for options in (("--spread", "1s"), ("--follow-secrets", "--on-change", "none"),
                         ("--follow-secrets", "--spread", "169h"), ("--cache-key-file", self.log),
                         ("--cache-file", self.log, "--cache-key-file", self.log)):
             self.assertEqual(self.once(*options)[:2], (2, ""), options)
+
+
+@pytest.mark.check
+class RunAccessTest(SecretsCase):
+    def confman(self, *words):
+        subprocess.run([confman_bin(), *words, "--endpoint", self.node.endpoint, *self.root],
+                       check=True, stdout=subprocess.DEVNULL)
+
+    def test_a_refusal_is_reported(self):
+        self.root = ()
+        self.config("host", "db")
+        self.confman("user", "add", "root:password")
+        self.confman("user", "grant-role", "root", "root")
+        self.confman("user", "add", "app:password")
+        self.confman("user", "grant-role", "app", "root")
+        self.confman("auth", "enable")
+        self.root = ("--user", "root:password")
+        process = self.start("--user", "app:password", "--timeout", "60")
+        self.await_line("start app db -")
+        self.confman("user", "revoke-role", "app", "root")
+        self.assertIn("refuses access", process.stderr.readline())
+        self.confman("user", "grant-role", "app", "root")
+        self.assertIn("allows access again", process.stderr.readline())
+        self.assertEqual(read_lines(self.log), ["start app db -"])

@@ -76,6 +76,9 @@ class SourcesTest(SpringCase):
         self.assertEqual(self.seen("app/only/feature(_)x"), {"a": 1})
         self.assertEqual(self.seen("other/default/feature(_)x"), {})
         self.assertEqual(self.get("feature(_)x/app-only.properties"), "a: 1")
+        self.declare("apart")
+        self.put("default", {"@base/app/a": 1})
+        self.assertEqual(self.seen("app/apart/base"), {})
         self.get("app/only/develop", status=404)
         self.get("app/only/main/nginx.conf", status=404)
 

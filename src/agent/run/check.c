@@ -10,6 +10,7 @@ enum {
     PROBE_TIMEOUT_MS = 1500, /* timeout for connecting and getting a response */
     EXEC_TIMEOUT_MS = 10000, /* timeout for a command */
     READ_BYTES = 4096,
+    DRAIN_BYTES = 1 << 20, /* the connection is closed after this much of a response */
 };
 
 int health_check_parse_option(struct look *l, const char *text, int64_t port)
@@ -67,9 +68,24 @@ static void finish_probe(struct look *l, enum confman_health health, const char 
     l->done(l->context, health, why);
 }
 
+static void finish_with_status(struct look *l)
+{
+    char why[64];
+    snprintf(why, sizeof(why), "HTTP status %d", l->status);
+    finish_probe(l,
+                 l->status >= 200 && l->status < 300 ? CONFMAN_PASSING
+                 : l->status == 429                  ? CONFMAN_WARNING
+                                                     : CONFMAN_CRITICAL,
+                 why);
+}
+
 static void on_timeout(void *context)
 {
     struct look *l = context;
+    if (l->status) {
+        finish_with_status(l);
+        return;
+    }
     finish_probe(l, CONFMAN_CRITICAL,
                  l->command ? "the check's command timed out"
                  : l->asked ? "it does not answer the check in time"
@@ -78,10 +94,24 @@ static void on_timeout(void *context)
 
 /* ---- TCP and HTTP probes ---- */
 
+/* Only the status counts, but closing a socket with unread data resets the connection, which the
+ * program would log as an error at every probe. */
+static void on_rest_of_response(void *context, int fd, int events)
+{
+    struct look *l = context;
+    char discarded[READ_BYTES];
+    long n = tcp_read(fd, discarded, sizeof(discarded));
+    (void)events;
+    if (n == TCP_AGAIN)
+        return;
+    l->n += n > 0 ? (size_t)n : 0;
+    if (n <= 0 || l->n > DRAIN_BYTES)
+        finish_with_status(l);
+}
+
 static void on_response(void *context, int fd, int events)
 {
     struct look *l = context;
-    char why[64];
     size_t room = sizeof(l->answer) - 1 - l->n;
     long n = tcp_read(fd, l->answer + l->n, room);
     (void)events;
@@ -90,18 +120,13 @@ static void on_response(void *context, int fd, int events)
     l->n += n > 0 ? (size_t)n : 0;
     if (n > 0 && l->n < sizeof("HTTP/1.1 200") - 1)
         return; /* the status line is still incomplete */
-    int status = 0;
     l->answer[l->n] = 0;
-    if (sscanf(l->answer, "HTTP/1.%*1[01] %3d", &status) != 1) {
+    if (sscanf(l->answer, "HTTP/1.%*1[01] %3d", &l->status) != 1) {
         finish_probe(l, CONFMAN_CRITICAL, "its response to the check is not HTTP");
         return;
     }
-    snprintf(why, sizeof(why), "HTTP status %d", status);
-    finish_probe(l,
-                 status >= 200 && status < 300 ? CONFMAN_PASSING
-                 : status == 429               ? CONFMAN_WARNING
-                                               : CONFMAN_CRITICAL,
-                 why);
+    loop_unwatch(l->loop, fd);
+    loop_watch(l->loop, fd, LOOP_READ, on_rest_of_response, l);
 }
 
 static void on_connected(void *context, int fd, int events)
@@ -153,6 +178,7 @@ void health_check_start(struct look *l)
     char why[TCP_WHY_MAX];
     bool refused;
     l->n = 0;
+    l->status = 0;
     l->asked = false;
     l->late = (struct loop_timer){ .callback = on_timeout, .context = l };
     loop_timer_set(l->loop, &l->late,

@@ -24,7 +24,8 @@ struct look {
     int fd, child;
     bool asked;
     char answer[64];
-    size_t n;
+    size_t n;   /* bytes of the response that have been read */
+    int status; /* its HTTP status, or 0 while the status line is incomplete */
 };
 
 /* Configures the probe from the value of --check, which may be NULL. On an invalid value, prints an

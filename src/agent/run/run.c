@@ -22,6 +22,7 @@ enum {
     STOP_MS = 10000,  /* that a program has to end when asked to */
     KILL_MS = 100,    /* between attempts to kill what the program has left behind */
     RETRY_MS = 5000,  /* after a change failed for lack of a server or of a writable file */
+    ACCESS_MS = 1000, /* between checks for a refusal, while changes are not being followed */
     SETTLE_MS = 5000, /* how long the program must run well before its values are cached */
     FIRST_SETTLE_MS = 1000,
     FIRST_RELOAD_GAP_MS = 1000, /* before each attempt of the reload command after a start */
@@ -44,7 +45,7 @@ struct running {
     struct confman_copy *copy;
     struct loop *loop;
     struct served *served; /* NULL: it is no service */
-    struct loop_timer due, stop, drain, settle, rotate, first_reload, reload_timeout;
+    struct loop_timer due, stop, drain, settle, rotate, first_reload, reload_timeout, access;
     int drained; /* what it is sent when others know that it is not there any more; 0: nothing */
     enum action action;
     int signal; /* to tell of changes by */
@@ -64,6 +65,7 @@ struct running {
     bool signalled; /* its whole process group has got SIGTERM */
     bool killed;    /* and SIGKILL */
     bool offline;   /* it was started from the cache, and no server has answered yet */
+    bool refused;   /* a refusal by the server was reported, and has not ended */
     bool cached;    /* the cache file has usable values */
     bool settling;  /* the timer `settle` is set */
     enum { ROTATION_NONE, ROTATION_WAITING, ROTATION_DUE } rotation; /* of changed secrets */
@@ -465,12 +467,33 @@ static void on_due(void *context)
     }
 }
 
+/* Reports once that the server refuses the login or the configs, and once that this has ended. The
+ * copy signals changes of its state but not of its error, so the error is polled. */
+static void report_access(void *context)
+{
+    struct running *r = context;
+    struct confman_error e;
+    enum confman_code code = confman_copy_wait(r->copy, CONFMAN_LIVE, 0, &e);
+    if (code == CONFMAN_OK) {
+        if (r->refused)
+            cli_complain(EXIT_DONE, "run: the server allows access again");
+        r->refused = false;
+    } else if (!r->refused && (code == CONFMAN_LOGIN || code == CONFMAN_DENIED)) {
+        cli_complain(EXIT_DONE, "run: the server refuses access, so changes may not arrive: %s",
+                     e.text);
+        r->refused = true;
+    } else if (!r->refused) {
+        loop_timer_set(r->loop, &r->access, loop_clock_us() / 1000 + ACCESS_MS);
+    }
+}
+
 static void on_copy(void *context, int fd, int events)
 {
     struct running *r = context;
     uint64_t times;
     ssize_t n = events ? read(fd, &times, sizeof(times)) : 0;
     (void)n; /* it only ends the readiness */
+    loop_timer_set(r->loop, &r->access, loop_clock_us() / 1000 + ACCESS_MS);
     /* The cached secrets may be out of date although the configs are not. */
     bool reconnected = r->offline && confman_copy_state(r->copy) == CONFMAN_LIVE;
     r->offline = r->offline && !reconnected;
@@ -689,6 +712,7 @@ static int follow(struct running *r, struct arena *arena)
                             "run: %s", e.text);
     cli_complain(EXIT_DONE, "run: with the last known good, of revision %lld: %s",
                  (long long)confman_copy_revision(r->copy), e.text);
+    r->refused = e.code == CONFMAN_LOGIN || e.code == CONFMAN_DENIED;
     if (e.code == CONFMAN_DENIED)
         cli_complain(EXIT_DONE,
                      "run: with an older server, or configs that exceed a resolved view, "
@@ -724,6 +748,7 @@ static int supervise(struct running *r)
     }
     r->due = (struct loop_timer){ .callback = on_due, .context = r };
     r->stop = (struct loop_timer){ .callback = on_stop_late, .context = r };
+    r->access = (struct loop_timer){ .callback = report_access, .context = r };
     r->drain = (struct loop_timer){ .callback = on_drained, .context = r };
     loop_watch(r->loop, r->signals, LOOP_READ, on_signal, r);
     loop_watch(r->loop, confman_copy_fd(r->copy), LOOP_READ, on_copy, r);
@@ -738,6 +763,7 @@ static int supervise(struct running *r)
     loop_timer_clear(r->loop, &r->rotate);
     loop_timer_clear(r->loop, &r->first_reload);
     loop_timer_clear(r->loop, &r->reload_timeout);
+    loop_timer_clear(r->loop, &r->access);
     if (r->reload) /* it must not overlap with a command of the next confman run */
         process_signal_tree(r->reload, SIGTERM);
     served_close(r->served);

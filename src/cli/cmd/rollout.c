@@ -222,11 +222,12 @@ static void print_new_events(const json_t *r, json_t **last)
     fflush(stdout);
 }
 
-/* Polls a rollout until it ends. Returns EXIT_REFUSED if it was rolled back. */
-static int wait_for_rollout(const struct options *o, long long id, struct buf *path)
+/* Polls a rollout until it ends. Returns EXIT_REFUSED if it was rolled back. Unless the rollout is
+ * known to exist, a failure of the first poll is final. */
+static int wait_for_rollout(const struct options *o, long long id, bool exists, struct buf *path)
 {
     json_t *r = NULL, *last = NULL;
-    int status = EXIT_DONE, failures = POLL_FAILURES_MAX;
+    int status = EXIT_DONE, failures = exists ? 0 : POLL_FAILURES_MAX;
     while (failures <= POLL_FAILURES_MAX && !has_state(r, "done") && !has_state(r, "undone")) {
         if (r || status != EXIT_DONE)
             usleep(POLL_US);
@@ -270,7 +271,7 @@ static int start(const struct options *o, struct buf *path, struct buf *body, st
         print_waves(r);
     }
     if (r && waits)
-        status = wait_for_rollout(o, jsonr_get_integer(r, "id"), path);
+        status = wait_for_rollout(o, jsonr_get_integer(r, "id"), true, path);
     json_decref(r);
     return status;
 }
@@ -308,7 +309,7 @@ static int run_verb_on_id(const struct options *o, struct buf *path, struct buf 
     buf_format(path, "/%lld", (long long)id);
     if (strcmp(verb, "status") == 0)
         return option_flag_if_declared(o, "wait")
-                   ? wait_for_rollout(o, id, path)
+                   ? wait_for_rollout(o, id, false, path)
                    : request_and_print(o, path, SPAN_NONE, print_status);
     if (strcmp(verb, "clients") == 0) {
         buf_format(path, "/clients?limit=%lld",

@@ -194,7 +194,7 @@ static bool resolve_config(struct resolving *r, const struct frame *at, struct s
         fresh = false;
     }
     if (!fresh && !may_read(r, full))
-        return fail_reference(r, ERR_PERMISSION_DENIED, "may not be read by who asks", reference);
+        return fail_reference(r, ERR_PERMISSION_DENIED, "may not be read by this user", reference);
     if (!there)
         return fail_reference(r, ERR_REFERENCE_UNKNOWN, why_missing(environment), reference);
     if (is_cycle(r, at, full, environment))

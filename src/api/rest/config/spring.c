@@ -548,12 +548,15 @@ static struct kv_range_result keys_below(const struct property_writer *x, struct
     return found;
 }
 
-/* A branch exists if it has a config, of any application, in a requested or declared environment.
- * The client's first request, for "default", must also succeed if only profiles have values. */
+/* A branch exists if it has a config, of any application, in "default" or in a requested or
+ * declared environment. The client's first request, for "default", must also succeed if only
+ * profiles have values. */
 static bool branch_exists(const struct property_writer *x)
 {
     const struct spring_ask *a = x->call->spring;
     struct span records = keys_prefix(KEYS_ENV);
+    if (keys_below(x, config_key(x->arena, SPAN(BASE), a->branch), 1).n)
+        return true;
     for (size_t i = 0; i < a->n_environments; i++)
         if (keys_below(x, config_key(x->arena, a->environments[i], a->branch), 1).n)
             return true;
