@@ -433,6 +433,7 @@ struct confman_copy {
     int64_t seen[OF_KINDS];  /* up to where each subscription has told all */
     int64_t shown[OF_KINDS]; /* up to where callers can read it */
     int64_t level;           /* nothing was left to take in then */
+    int64_t received_at;     /* the revision of the newest change that is not published yet, or 0 */
     bool watching, subscribed[OF_KINDS];
     struct part *made; /* of configs, being made */
     VEC(struct item) gathered;
@@ -506,8 +507,12 @@ struct part *copy_hold(struct confman_copy *copy, struct part *const *place);
 void copy_release(struct confman_copy *copy, struct part *p);
 void copy_failed(struct confman_copy *copy, const struct confman_error *error);
 void copy_loaded(struct confman_copy *copy, struct part *configs);
-void follow_reload(struct confman_copy *copy);        /* copy_view.c */
+void follow_reload(struct confman_copy *copy);
+/* copy_view.c */
 bool view_is_usable(const struct confman_copy *copy); /* for its next subscription */
+/* True if the copy has received configs or flags of a revision that the other subscription has not
+ * reached. Publishing them could show half of a transaction. */
+bool view_awaits_other_subscription(const struct confman_copy *copy);
 void view_encode_subscribe(const struct confman_copy *copy, struct buf *out);
 /* Returns false if the message is malformed. */
 bool view_on_message(struct confman_copy *copy, const struct told *t, struct arena *arena);

@@ -164,6 +164,7 @@ static void publish(struct confman_copy *copy, struct part *configs, bool sealed
     if (copy->flags_changed)
         flags = part_flags(copy->known.items, copy->known.n, copy->shared, revision);
     copy->flags_changed = false;
+    copy->received_at = 0;
     if (configs && same_configs(copy->configs, configs)) {
         part_close(configs);
         configs = NULL;
@@ -321,11 +322,13 @@ static void step(struct confman_copy *copy)
         follow_reload(copy);
     if (copy->phase == COPY_LOAD && copy->not_before_ms <= client_now(c))
         copy_load(copy);
-    if (copy->phase == COPY_FOLLOW && (copy->gathered.n || copy->view || copy->flags_changed))
+    bool complete = !view_awaits_other_subscription(copy);
+    if (copy->phase == COPY_FOLLOW && complete &&
+        (copy->gathered.n || copy->view || copy->flags_changed))
         copy_change(copy);
     if (copy->phase == COPY_FOLLOW && !copy->watching && c->stream.len)
         follow_create(copy);
-    if (copy->phase == COPY_FOLLOW && follow_level(copy)) {
+    if (copy->phase == COPY_FOLLOW && complete && follow_level(copy)) {
         note_level(copy);
         set_state(copy, CONFMAN_LIVE);
     }

@@ -64,8 +64,7 @@ void copy_save(struct confman_copy *copy)
 {
     char why[CONFMAN_TEXT_MAX];
     struct cached c = { .environment = span_text(copy->environment),
-                        .prefix = span_text(copy->prefix),
-                        .shared = copy->shared };
+                        .prefix = span_text(copy->prefix) };
     struct buf b;
     copy->save_ms = 0;
     monitor_enter(copy->client->monitor);
@@ -77,8 +76,11 @@ void copy_save(struct confman_copy *copy)
         c.items = copy->configs->items;
         c.n_items = copy->configs->n;
     }
-    c.flags = copy->known.items;
-    c.n_flags = copy->known.n;
+    if (copy->flags) {
+        c.flags = copy->flags->known;
+        c.n_flags = copy->flags->n_flags;
+        c.shared = copy->flags->shared;
+    }
     c.revision = copy->revision;
     buf_open(&b, &copy->alloc);
     cache_write(&c, &b);

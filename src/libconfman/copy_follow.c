@@ -292,12 +292,15 @@ void follow_move(struct confman *c)
     for (struct confman_copy *copy = c->copies; copy; copy = copy->next) {
         follow_reload(copy);
         follow_forget_revisions(copy);
+        copy->shown[OF_CONFIGS] = 0;
     }
 }
 
 static bool take_changes(struct confman_copy *copy, int kind, const struct told *t,
                          struct arena *arena)
 {
+    if (t->revision > copy->received_at)
+        copy->received_at = t->revision;
     for (uint32_t i = 0; i < t->changes->n; i++) {
         struct told_change x;
         if (!decode_change(&t->changes->items[i], arena, &x) || x.flag != (kind == OF_FLAGS))

@@ -166,7 +166,25 @@ static void ask_flags(struct confman_copy *copy, struct span after)
 
 /* ---- configs ---- */
 
-static void ask_page(struct confman_copy *copy, struct span token);
+static void ask_page(struct confman_copy *copy, struct span token, bool linearizable);
+
+/* A list that is older than the copy comes from a lagging member, or from a cluster that was
+ * restored from a backup. Only a linearizable read tells them apart. Returns true if that has to be
+ * made first. */
+static bool restart_if_older(struct confman_copy *copy, const struct page *page, bool linearizable)
+{
+    if (copy->gathered.n || page->revision >= copy->shown[OF_CONFIGS])
+        return false;
+    if (!linearizable) {
+        ask_page(copy, SPAN_NONE, true);
+        return true;
+    }
+    if (copy->resolves) { /* The application has to report again. */
+        follow_forget_revisions(copy);
+        copy->rotated = true;
+    }
+    return false;
+}
 
 /* Returns true if the server is sealed and the load starts again at another one. */
 static bool restart_if_sealed(struct confman_copy *copy, const struct page *page)
@@ -198,7 +216,8 @@ static void got_page(struct confman *c, struct rpc *call)
                   "the server's response cannot be decoded: is it a confman server?");
     if (call->error.code != CONFMAN_OK)
         copy_failed(copy, &call->error);
-    if (call->error.code != CONFMAN_OK || restart_if_sealed(copy, &page)) {
+    if (call->error.code != CONFMAN_OK || restart_if_older(copy, &page, call->about != 0) ||
+        restart_if_sealed(copy, &page)) {
         rpc_free(call);
         return;
     }
@@ -214,7 +233,7 @@ static void got_page(struct confman *c, struct rpc *call)
     }
     copy->seen[OF_CONFIGS] = page.revision;
     if (page.next.len)
-        ask_page(copy, page.next);
+        ask_page(copy, page.next, false);
     else if (copy->wants[OF_FLAGS])
         ask_flags(copy, SPAN_NONE);
     else
@@ -222,14 +241,17 @@ static void got_page(struct confman *c, struct rpc *call)
     rpc_free(call);
 }
 
-static void ask_page(struct confman_copy *copy, struct span token)
+static void ask_page(struct confman_copy *copy, struct span token, bool linearizable)
 {
     struct rpc *call = ask(copy, "GET", got_page);
+    call->about = linearizable;
     buf_text(&call->path, "/v1/config?environment=");
     path_escape(&call->path, copy->environment);
     buf_format(&call->path, "%s&limit=%d&prefix=", copy->resolves ? "&resolve=true" : "",
                (int)PAGE);
     path_escape(&call->path, copy->prefix);
+    if (linearizable)
+        buf_text(&call->path, "&consistency=linearizable");
     if (token.len) {
         buf_text(&call->path, "&page_token=");
         path_escape(&call->path, arena_text(&copy->made->arena, token));
@@ -249,7 +271,7 @@ void copy_load(struct confman_copy *copy)
                      (!copy->failures || copy->error.code != CONFMAN_DENIED);
     if (copy->wants[OF_CONFIGS]) {
         copy->made = part_open();
-        ask_page(copy, SPAN_NONE);
+        ask_page(copy, SPAN_NONE, false);
     } else {
         ask_flags(copy, SPAN_NONE);
     }

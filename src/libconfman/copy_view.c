@@ -21,16 +21,17 @@ void view_encode_subscribe(const struct confman_copy *copy, struct buf *out)
         buf_text(out, ",\"secrets\":true");
 }
 
-static void start_full_view(struct confman_copy *copy, int64_t revision)
+bool view_awaits_other_subscription(const struct confman_copy *copy)
+{
+    return copy->by_views && copy->wants[OF_FLAGS] &&
+           (copy->seen[OF_CONFIGS] < copy->received_at || copy->seen[OF_FLAGS] < copy->received_at);
+}
+
+static void start_full_view(struct confman_copy *copy)
 {
     copy_ask_end(copy);
     copy->view = VIEW_FULL;
     copy->no_store = false;
-    /* The cluster was restored from a backup, so the application has to report again. */
-    if (revision < copy->seen[OF_CONFIGS]) {
-        follow_forget_revisions(copy);
-        copy->rotated = true;
-    }
 }
 
 bool view_on_message(struct confman_copy *copy, const struct told *t, struct arena *arena)
@@ -42,8 +43,13 @@ bool view_on_message(struct confman_copy *copy, const struct told *t, struct are
             return false;
     if (!t->revision || (!full && !copy->subscribed[OF_CONFIGS]))
         return false;
+    /* The member lags, or the cluster was restored from a backup. A load finds out which. */
+    if (t->revision < copy->seen[OF_CONFIGS] || t->revision < copy->received_at) {
+        follow_reload(copy);
+        return true;
+    }
     if (full)
-        start_full_view(copy, t->revision);
+        start_full_view(copy);
     else if (copy->view == VIEW_NONE)
         copy->view = VIEW_CHANGES;
     for (uint32_t i = 0; i < t->changes->n; i++) {
@@ -52,7 +58,7 @@ bool view_on_message(struct confman_copy *copy, const struct told *t, struct are
     }
     copy->secret_changed |= copy->secret_announced;
     copy->secret_announced = false;
-    copy->seen[OF_CONFIGS] = t->revision;
+    copy->seen[OF_CONFIGS] = copy->received_at = t->revision;
     copy->subscribed[OF_CONFIGS] = true;
     return true;
 }
@@ -68,9 +74,11 @@ void view_on_error(struct confman_copy *copy, const struct told *t)
         return;
     error_set(&error, CONFMAN_UNAVAILABLE, "%.*s", SPAN_ARG(utf8_truncate(t->detail, 200)));
     copy_failed(copy, &error);
-    /* A list from a member without a quorum could be older than what the copy has. */
-    if (span_is(code, err_code(ERR_NO_LEADER)))
+    /* A list would need the quorum too. Views that were not published yet are forgotten. */
+    if (span_is(code, err_code(ERR_NO_LEADER))) {
         copy->phase = COPY_FOLLOW;
+        copy->seen[OF_CONFIGS] = copy->shown[OF_CONFIGS];
+    }
 }
 
 bool view_overflows(struct confman *c, struct span line)

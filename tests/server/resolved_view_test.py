@@ -4,6 +4,7 @@ import base64
 import json
 import os
 import re
+import threading
 import unittest
 
 import pytest
@@ -93,17 +94,18 @@ class Case(unittest.TestCase):
         return [(s["state"], s.get("old_secret", False))
                 for c in clients if c["connected"] for s in c["subscriptions"]]
 
-    def copy(self):
+    def copy(self, flags=0):
         driver = Driver(self.node.endpoint, DRIVER_RESOLVE="1")
         self.addCleanup(driver.close)
         cache = os.path.join(self.node.folder, self.id_)
-        self.assertEqual(driver.ask("copy", "default", self.id_ + "/", 0, cache),
+        self.assertEqual(driver.ask("copy", "default", self.id_ + "/", flags, cache),
                          "CONFMAN_OK CONFMAN_OK")
         return driver
 
     def await_copy(self, driver, key, text):
         wait_until(lambda: text in driver.ask("cget", self.id_ + "/" + key), SECONDS, text)
-        wait_until(lambda: self.states() == [("running", False)], SECONDS, "it is acknowledged")
+        wait_until(lambda: set(self.states()) == {("running", False)}, SECONDS,
+                   "it is acknowledged")
 
 
 class ViewTest(Case):
@@ -302,6 +304,17 @@ class Vault(Web):
         return 200, dict(data=dict(data=dict(password=self.password), metadata=dict(version=1)))
 
 
+class SlowVault(Vault):
+    def __init__(self):
+        self.asked, self.may_answer = threading.Event(), threading.Event()
+        super().__init__()
+
+    def answer(self, request, body):
+        self.asked.set()
+        self.may_answer.wait(SECONDS)
+        return super().answer(request, body)
+
+
 @pytest.mark.check
 class OwnServerTest(Case):
     def test_permissions_and_audit(self):
@@ -398,3 +411,34 @@ class OwnServerTest(Case):
         s.expect(password="second")
         vault.password = None
         self.assertEqual(s.next("error")["code"], "provider")
+
+    def test_libconfman_holds_flags_back_until_the_view_of_their_transaction(self):
+        vault = self.enterContext(SlowVault())
+        self.addCleanup(vault.may_answer.set)
+        self.node = self.enterContext(Node(args=[
+            "--reference-vault-address", vault.url,
+            "--reference-vault-token-file", private_file(vault.folder, "token", "token")]))
+
+        def write_flag(variant, *configs):
+            self.call("POST", "/v1/txn", {"changes": [*configs, {
+                "kind": "flag", "key": "f", "value": {
+                    "state": "ENABLED", "variants": {variant: variant},
+                    "defaultVariant": variant}}]})
+
+        def flag():
+            return driver.ask("flag", "string", "f").split()[1]
+
+        write_flag("one")
+        driver = self.copy(flags=1)
+        self.assertEqual(driver.ask("wait", 2, SECONDS * 1000), "CONFMAN_OK")
+        self.put("password", "plain")
+        self.await_copy(driver, "password", "plain")
+        write_flag("two")
+        wait_until(lambda: flag() == "two", SECONDS, "a flag arrives without a view")
+        write_flag("three", {"key": self.id_ + "/password", "value": "${vault:kv/data/a#password}"})
+        self.assertTrue(vault.asked.wait(SECONDS))
+        driver.ask("get", "default", "none")    # Its response follows the flag on the connection.
+        self.assertEqual(flag(), "two")
+        vault.may_answer.set()
+        self.await_copy(driver, "password", "first")
+        self.assertEqual(flag(), "three")

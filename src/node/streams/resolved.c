@@ -56,6 +56,7 @@ struct resolved_subscriber {
     int64_t waits_since_ms;    /* since when its attempts have had to wait; 0 if they have not */
     int64_t retry_ms;          /* when it makes the next attempt */
     bool forced;               /* the next view is sent even if it is empty */
+    bool owes_progress;        /* flags were sent on its stream since it was last served */
     bool failed;               /* it was sent an error, and is never due again */
 };
 
@@ -282,6 +283,24 @@ static size_t encode_difference(const struct resolved_subscriber *v, const struc
     return n_sent;
 }
 
+/* A client that has configs and flags from one stream applies a revision once both subscriptions
+ * have reached it. One that reads history gets its progress message when it has caught up. */
+static void send_progress_of_flags(struct push_stream *s, int64_t revision)
+{
+    for (const struct subscription *o = s->first; o; o = o->sibling)
+        if (o->view->scope->kind == DELIVERY_FLAGS && !o->behind && o->seen < revision)
+            push_send_notice(s, PUSH_PROGRESS, &o->id, revision);
+}
+
+static void send_owed_progress(struct resolved_subscriber *v)
+{
+    struct subscription *u = v->subscription;
+    if (v->owes_progress)
+        push_send_notice(u->stream, PUSH_PROGRESS, &u->id,
+                         kv_revision(u->stream->call->node->machine.kv));
+    v->owes_progress = false;
+}
+
 static void send_view(struct resolved_subscriber *v, struct buf *configs)
 {
     struct subscription *u = v->subscription;
@@ -292,6 +311,8 @@ static void send_view(struct resolved_subscriber *v, struct buf *configs)
                v->snapshot ? "false" : "true");
     buf_text(configs, "]}");
     push_send_message(u->stream, PUSH_VIEW, 0, buf_all(b), buf_all(configs));
+    send_progress_of_flags(u->stream, u->seen);
+    v->owes_progress = false;
     if (u->known)
         delivery_due(u->known, u->seen);
     n->metrics.push_resolved_views++;
@@ -360,6 +381,7 @@ static void adopt_snapshot(struct resolved_views *x, struct resolved_subscriber 
     snapshot_release(x, v->snapshot);
     v->snapshot = s;
     v->waits_since_ms = v->retry_ms = 0;
+    send_owed_progress(v);
 }
 
 /* The subscription gets no more views. It stays in the deliveries, so that a rollout waits for the
@@ -420,6 +442,10 @@ static void serve(struct resolved_views *x, struct resolved_subscriber *v)
     struct node *n = x->node;
     struct subscription *u = v->subscription;
     struct span user;
+    if (v->snapshot && v->snapshot->n_watchers && !v->forced) { /* Its configs are unchanged. */
+        send_owed_progress(v);
+        return;
+    }
     enum err e = authorize(u, &user);
     if (e != ERR_OK) {
         n->metrics.watch_denied++;
@@ -555,6 +581,16 @@ void resolved_force_view(struct subscription *u)
 {
     u->resolved->forced = true;
     mark_due(views_of(u->stream->call->node), u->resolved);
+}
+
+void resolved_on_flags_sent(struct push_stream *s)
+{
+    for (struct subscription *u = s->first; u; u = u->sibling) {
+        if (!u->resolved)
+            continue;
+        u->resolved->owes_progress = true;
+        mark_due(views_of(s->call->node), u->resolved);
+    }
 }
 
 bool resolved_is_due(const struct subscription *u)

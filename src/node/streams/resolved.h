@@ -29,6 +29,9 @@ void resolved_tick(struct node *n); /* every second */
 /* Serves due subscribers within a time budget. Returns true if more work is ready. */
 bool resolved_send_due(struct node *n);
 
+/* Each resolved subscription of the stream gets a view, or else a progress message. */
+void resolved_on_flags_sent(struct push_stream *s);
+
 /* True if the subscription has resolve, and may lack the current state. */
 bool resolved_is_due(const struct subscription *u);
 bool resolved_any_waits(const struct node *n);

@@ -23,6 +23,8 @@ static void send_changes(struct subscription *u, int64_t revision, struct span t
     push_send_message(u->stream, PUSH_CHANGES, u->id ? 0 : revision, buf_all(b), tail);
     u->seen = revision;
     u->stream->call->node->metrics.push_changes++;
+    if (u->view->scope->kind == DELIVERY_FLAGS)
+        resolved_on_flags_sent(u->stream);
 }
 
 /* Sends a change that is specific to this subscriber and may not apply to others in its view. */
