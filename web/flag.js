@@ -76,7 +76,8 @@ export async function flag(view) {
    */
   let base;
   let text = "",
-    drawn = false;
+    drawn = false,
+    rollout = 0; // the ID of the rollout that serves another definition to some users
   const definition = () => (syntaxFaults("json", text).length ? null : parse(text));
   /** @type {(value: any, where?: string) => any} */
   const item = (value, where = environment) =>
@@ -182,8 +183,16 @@ export async function flag(view) {
           `Inherited from ${now().environment}. ` +
             `A change here gives ${environment} its own version.`,
         ),
+      rollout > 0 &&
+        banner(
+          "hold",
+          `Rollout ${rollout} is changing this flag, so some users get another definition` +
+            (isFlag(d) && !isOn(d) ? ". To keep the flag off, roll that back." : "."),
+          link("See the rollout", `#/rollouts?id=${rollout}`),
+        ),
       isFlag(d) &&
         !isOn(d) &&
+        !rollout &&
         banner(
           "hold",
           `Switched off: everyone gets ` +
@@ -267,6 +276,13 @@ export async function flag(view) {
         ),
     );
   }
+  async function findRollout() {
+    const served =
+      now() && (await peek(`/v1/flags/${encodeURIComponent(name)}?${queryOf({ environment })}`));
+    if (view.closed || rollout === (served?.rollout || 0)) return;
+    rollout = served?.rollout || 0;
+    drawHead();
+  }
   function draw() {
     const kept = unsaved(id);
     base = kept ? kept.base : now();
@@ -289,6 +305,7 @@ export async function flag(view) {
     );
     drawHead();
     drawRecent().catch(complain);
+    findRollout().catch(complain);
   }
   function changed() {
     if (store.follow(names).some((x) => x.loading)) return;

@@ -188,6 +188,29 @@ class WithoutFailover(ThreeRegions):
         ap.cli("flag", "enable", "inherited", "--environment", "prod")
         eventually(lambda: is_on(ap, "inherited", "prod"))
 
+    @pytest.mark.soak
+    def test_a_local_kill_switch_ends_the_rollout_of_a_flag_that_is_stored_as_off(self):
+        eu, ap = self.eu, self.ap
+        eu.do("PUT", "flags/rolled", KILLED)
+        rollout = eu.do("POST", "rollouts", dict(
+            changes=[dict(kind="flag", key="rolled", value=ON)], bake_s=600,
+            waves=[dict(where=dict(plan="staff"))])).json["id"]
+
+        def staff_has_it():
+            context = dict(context=dict(targetingKey="ann", plan="staff"))
+            return ap.ask("POST", "flags/rolled:evaluate", context).json.get("value") is True
+
+        eventually(staff_has_it)
+        self.cut(eu, self.us, ap)
+        eventually(lambda: "home_away" in alarms(ap))
+        self.assertEqual(ap.do("PUT", "flags/rolled", KILLED).status, 202)
+        self.assertFalse(staff_has_it())
+        self.heal()
+        eventually(lambda: "flag_override" not in alarms(ap))
+        self.assertFalse(staff_has_it())
+        eventually(lambda: eu.get("rollouts/%d" % rollout)["state"] == "undone")
+        eu.do("DELETE", "flags/rolled")
+
     def test_a_write_whose_answer_is_lost_is_not_reported_as_refused(self):
         eu, ap = self.eu, self.ap
         self.addCleanup(self.heal)

@@ -347,6 +347,31 @@ class AccessTest(unittest.TestCase):
         self.ask("GET", "roles/typo", status=404)
         self.ask("POST", "users/ann?action=password", {"password": "x", "old": "ann!"}, 400)
 
+    def test_a_misplaced_field_changes_nothing(self):
+        self.ask("PUT", "service-accounts/typo", {"roles": []})
+        self.ask("POST", "service-accounts/typo?action=key", {"grace_s": 5}, 400)
+        self.ask("POST", "service-accounts/typo?action=rotate&key=12345678", {}, 400)
+        self.assertEqual(self.ask("GET", "service-accounts/typo")["keys"], [])
+        self.ask("POST", "service-accounts/typo?action=key", {})
+        account = self.ask("GET", "service-accounts/typo")
+        self.ask("PUT", "service-accounts/typo", account)
+        self.ask("PUT", "service-accounts/typo", dict(account, keys=[]), 400)
+        self.ask("DELETE", "service-accounts/typo")
+        for method, query in ("PUT", ""), ("POST", "?action=patch"):
+            self.ask(method, "secrets/typo" + query, {"data": {"a": "b"}, "version": 7}, 400)
+
+    def test_a_revocation_below_a_wider_permission_is_refused(self):
+        narrow = {"environment": "test", "prefix": "a/b/"}
+        for had, revoked, status in (("write", "write", 400), ("write", "put", 400),
+                                     ("put", "put", 400), ("put", "read", 400),
+                                     ("read", "put", 200), ("read", "write", 200)):
+            with self.subTest(had=had, revoked=revoked):
+                self.ask("PUT", "roles/wide", {"grants": [dict(narrow, prefix="a/", verbs=[had])]})
+                self.ask("POST", "roles/wide?action=revoke", dict(narrow, verbs=[revoked]), status)
+        self.ask("PUT", "roles/wide", {"permissions": [{"right": "read", "prefix": ""}]})
+        self.ask("POST", "roles/wide?action=revoke", dict(narrow, verbs=["read"]), 400)
+        self.ask("DELETE", "roles/wide")
+
     def test_a_revocation_leaves_what_the_other_grants_give(self):
         def grant(text):
             prefix, verbs = text.split(":")

@@ -430,8 +430,17 @@ class DoorsTest(Base):
 
     def test_the_stored_value_as_a_kill_switch_ends_it(self):
         disabled = dict(kind="flag", key="f", value=dict(OFF, state="DISABLED"))
+
+        def publish():
+            draft = self.call("POST", "/v1/drafts?$E", dict(
+                title="off", changes=[disabled, dict(key="app/b", value=1)]))["id"]
+            self.call("POST", "/v1/drafts/%d:publish" % draft, dict(at=2 ** 41), "bad_request")
+            self.call("POST", "/v1/drafts/%d:publish" % draft, {})
+
         for end in (lambda: self.cli("flag", "disable", "f", "--environment", self.env),
-                    lambda: self.call("POST", "/v1/txn?$E", [disabled])):
+                    lambda: self.call("POST", "/v1/txn?$E", [disabled]), publish,
+                    lambda: self.call("POST", "/v1/rollback?$E",
+                                      dict(kind="flag", key="f", version=1))):
             self.call("POST", "/v1/txn?$E", [disabled])
             self.start(changes=[dict(disabled, value=ON)], gates=PERSON, waves=[dict(percent=50)])
             self.wave(1)

@@ -12,6 +12,20 @@ async function opened(name, definition) {
 }
 
 module.exports = {
+  async a_flag_that_is_stored_as_off_names_its_rollout() {
+    await api("PUT", "flags/rolling", { ...ON_OFF, state: "DISABLED" });
+    const { id } = await api("POST", "rollouts", {
+      changes: [{ kind: "flag", key: "rolling", value: { ...ON_OFF, defaultVariant: "on" } }],
+      waves: [{ percent: 50 }],
+      gates: [{ person: 1 }],
+    });
+    const page = await open("#/flag?environment=default&name=rolling");
+    await page.see(`Rollout ${id} is changing this flag`);
+    assert.strictEqual(await page.getByText("Switched off: everyone gets").count(), 0);
+    await close(page);
+    await api("POST", `rollouts/${id}:abort`, {});
+    await api("DELETE", "flags/rolling?now=true");
+  },
   async flags_are_made_tried_switched_copied_and_deleted() {
     await api("PUT", "environments/copy", {});
     const page = await open("#/flags?environment=default");

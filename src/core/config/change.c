@@ -138,18 +138,22 @@ static void check_version(struct change_set *c, const struct change *x)
         f->version = version;
 }
 
-/* During a rollout, some clients have another value than the stored one. Writing the stored value
- * as a kill switch, or with now=true, ends the rollout, so that write has an effect. */
-static bool ends_rollout(const struct change_set *c, const struct change *x, struct arena *arena)
+bool change_ends_rollout(const struct change_set *c, struct span key, struct span value,
+                         struct arena *arena)
 {
-    if (x->deletes || !c->world || !c->world->rollouts || c->consent->as_draft ||
-        !rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), x->key))
+    if (!c->world || !c->world->rollouts || !c->consent || c->consent->as_draft ||
+        !rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), key))
         return false;
     return c->consent->now ||
-           (span_starts(x->key, keys_prefix(KEYS_FLAG)) && flagset_kills(x->value, arena));
+           (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_kills(value, arena));
 }
 
-/* `direct` is true for a transaction whose caller lists the changes and writes them at once. */
+static bool ends_rollout(const struct change_set *c, const struct change *x, struct arena *arena)
+{
+    return !x->deletes && change_ends_rollout(c, x->key, x->value, arena);
+}
+
+/* `direct` is true if the caller names each key, and the changes are written at once. */
 static void drop_unchanged(struct change_set *c, const struct kv *kv, bool direct,
                            struct arena *arena)
 {
@@ -178,6 +182,12 @@ static void drop_unchanged(struct change_set *c, const struct kv *kv, bool direc
 void change_drop_unchanged(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     drop_unchanged(c, kv, false, arena);
+}
+
+void change_drop_unchanged_to_publish(struct change_set *c, const struct kv *kv,
+                                      struct arena *arena)
+{
+    drop_unchanged(c, kv, true, arena);
 }
 
 /* ---- the transaction ---- */
@@ -295,6 +305,6 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
         outcome_refuse(out, e, NULL);
         return;
     }
-    drop_unchanged(c, kv, c->plan == change_set_plan_from_list, arena);
+    drop_unchanged(c, kv, c->plan == change_set_plan_from_list || c->n_keys, arena);
     change_build_txn(c, arena, out);
 }

@@ -221,6 +221,13 @@ void dangling_build_error(const struct config_callbacks *world, enum link_kind k
 struct change *change_set_add_item(struct change_set *c, struct arena *arena);
 void change_set_sort_by_key(struct change_set *c,
                             struct arena *arena); /* Sorts the items by key. */
+/* During a rollout, some clients have another value than the stored one. True if writing this value
+ * ends a rollout even if it is the stored value: it is a kill switch, or it has now=true. */
+bool change_ends_rollout(const struct change_set *c, struct span key, struct span value,
+                         struct arena *arena);
+/* Like change_drop_unchanged, but keeps the changes that end a rollout. */
+void change_drop_unchanged_to_publish(struct change_set *c, const struct kv *kv,
+                                      struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.
  * Call change_drop_unchanged first. */
 void change_build_txn(struct change_set *c, struct arena *arena, struct outcome *out);

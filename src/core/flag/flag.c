@@ -28,8 +28,8 @@ struct flag {
     const struct need *needs;
     uint32_t n_needs;
     int64_t from_ms, until_ms;
-    bool impossible_date; /* such as February 30, in the schedule */
-    size_t bytes;         /* of its definition */
+    const char *tolerated; /* an error that is refused in a write, but not in a stored flag */
+    size_t bytes;          /* of its definition */
 };
 
 void why_put(char *why, const char *text, int64_t place)
@@ -200,6 +200,8 @@ static enum err take_needs(struct making *m, const struct fval_member *v)
         const struct fval *variant = fval_find(&v->value.items[i], SPAN("variant"));
         if (!flag || !variant || flag->type != FVAL_TEXT || variant->type != FVAL_TEXT)
             return refuse(m, wrong);
+        if (v->value.items[i].n > 2)
+            m->flag->tolerated = "/prerequisites: unknown member; known are flag and variant";
         needs[i] = (struct need){ fval_span(flag), fval_span(variant) };
     }
     m->flag->needs = needs;
@@ -234,8 +236,11 @@ static enum err take_schedule(struct making *m, const struct fval_member *v)
         (until && !flag_time_read(until, &m->flag->until_ms)))
         return refuse(m, "/schedule: from and until, as \"2030-01-31T12:00:00Z\"");
     int64_t ms;
-    m->flag->impossible_date = (from && !rfc3339_read(fval_span(from), &ms)) ||
-                               (until && !rfc3339_read(fval_span(until), &ms));
+    if ((from && !rfc3339_read(fval_span(from), &ms)) ||
+        (until && !rfc3339_read(fval_span(until), &ms)))
+        m->flag->tolerated = "/schedule: from or until is not a date of the calendar";
+    if (v->value.n > (uint32_t)(from != NULL) + (until != NULL))
+        m->flag->tolerated = "/schedule: unknown member; known are from and until";
     return ERR_OK;
 }
 
@@ -366,10 +371,10 @@ enum err flag_validate(struct span name, struct span json, struct arena *arena, 
 {
     const struct flag *flag;
     enum err e = flag_compile(name, json, NULL, arena, &flag, why);
-    /* Older releases stored such dates, and switching a flag off writes its definition again. */
-    if (e != ERR_OK || !flag->impossible_date || flag->disabled || flag->killed)
+    /* Older releases stored such flags, and switching a flag off writes its definition again. */
+    if (e != ERR_OK || !flag->tolerated || flag->disabled || flag->killed)
         return e;
-    snprintf(why, FLAG_WHY_MAX, "/schedule: from or until is not a date of the calendar");
+    snprintf(why, FLAG_WHY_MAX, "%s", flag->tolerated);
     return ERR_FLAG_INVALID;
 }
 

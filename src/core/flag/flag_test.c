@@ -429,6 +429,24 @@ TEST(flag_json_that_is_refused)
     EXPECT(close_all(&t));
 }
 
+TEST(flag_unknown_nested_member_is_refused_but_still_loads)
+{
+    static const char *const definitions[] = {
+        "{\"enabled\":true,\"schedule\":{\"form\":1,\"until\":\"2031-01-01T00:00:00Z\"}}",
+        "{\"enabled\":true,\"prerequisites\":[{\"flag\":\"g\",\"variant\":\"on\",\"not\":true}]}"
+    };
+    const struct flag *flag;
+    struct bench t;
+    open_all(&t);
+    for (size_t i = 0; i < sizeof(definitions) / sizeof(*definitions); i++) {
+        struct span json = span_text(definitions[i]);
+        EXPECT(flag_compile(SPAN("f"), json, NULL, &t.arena, &flag, t.why) == ERR_OK);
+        EXPECT(flag_validate(SPAN("f"), json, &t.arena, t.why) == ERR_FLAG_INVALID);
+        EXPECT(strstr(t.why, "unknown member") != NULL);
+    }
+    EXPECT(close_all(&t));
+}
+
 TEST(flag_impossible_date_is_refused_but_still_loads)
 {
     struct span json = SPAN("{\"enabled\":true,\"schedule\":{\"from\":\"2027-02-29T00:00:00Z\"}}");

@@ -187,6 +187,17 @@ static enum err check_role_exists(struct call *call, const char **detail)
     return a->verb == ACCESS_ROLE_REVOKE ? ERR_ROLE_NOT_FOUND : ERR_OK;
 }
 
+static enum err check_revocation(struct call *call, const char **detail)
+{
+    const struct access_request *a = call->rest->access;
+    if (a->verb != ACCESS_ROLE_REVOKE ||
+        !access_revocation_is_ineffective(a, call->node->machine.auth, &call->arena))
+        return ERR_OK;
+    *detail = "nothing was revoked: the role has this right through a wider permission; revoke "
+              "that one, and grant narrower prefixes instead";
+    return ERR_BAD_REQUEST;
+}
+
 /* Before MACHINE_LEVEL_NO_PASSWORD, the state machine reports success and stores nothing. */
 static bool refuse_ignored_password(struct call *call)
 {
@@ -214,6 +225,8 @@ static bool refuse_invalid_goal(struct call *call, const struct reply *reply)
         e = check_roles(call->node->machine.auth, g, &call->arena, &detail);
     if (e == ERR_OK && g->role.len)
         e = check_role_exists(call, &detail);
+    if (e == ERR_OK)
+        e = check_revocation(call, &detail);
     if (e == ERR_OK)
         return false;
     call->node->metrics.requests_refused++;

@@ -177,11 +177,34 @@ static void submit_change(struct call *call)
     call_submit(call, request);
 }
 
+/* A PUT never changes keys, so leaving one out of its list must not look like a revocation. */
+static bool omits_a_key(struct call *call)
+{
+    const struct access_request *ask = call->rest->access;
+    struct account a;
+    int64_t revision;
+    if (!ask->listed_keys || account_load(call->node, ask->name, &a, &revision) != ERR_OK)
+        return false;
+    for (size_t i = 0; i < a.n; i++) {
+        bool listed = false;
+        for (size_t k = 0; k < ask->n_listed_keys && !listed; k++)
+            listed = span_equal(ask->listed_keys[k], span_of(a.keys[i].id, ACCOUNT_ID));
+        if (!listed)
+            return true;
+    }
+    return false;
+}
+
 bool accounts_on_reply(struct call *call, const struct reply *reply)
 {
     enum err e = ERR_OK;
     if (reply->type == REQUEST_USER_LIST) { /* It has passed the read barrier. */
-        submit_change(call);
+        if (omits_a_key(call))
+            call_refuse_http(call, ERR_BAD_REQUEST,
+                             "keys omits a key of the account, but a PUT revokes none; leave the "
+                             "field out, and revoke a key with DELETE ?key=ID");
+        else
+            submit_change(call);
         return false;
     }
     /* Below MACHINE_LEVEL_AUTH_UPDATE, the user is changed after the account's record. */

@@ -122,12 +122,20 @@ static struct span reason_key(struct span flag, struct arena *arena)
     return arena_copy(arena, rollout_pending_key(log, &buffer));
 }
 
+/* A flag that is stored as off is still on for some users while a rollout switches it on. */
+static bool is_off_for_everybody(struct node *n, const struct kv_version *flag)
+{
+    const struct rollout_set *active = rollout_active_set(config_get_rollout_index(n));
+    return flagset_kills(kv_value(flag), &n->turn) &&
+           !rollout_find_by_changed_key(active, kv_key(flag));
+}
+
 /* True if the flag is gone or off. Also true if it was off at some time after the override, because
  * whoever switched it on again did so knowingly. */
 static bool is_obsolete(struct node *n, const struct kv_version *override, struct span key)
 {
     const struct kv_version *now = stored_flag(n, key), *history[HISTORY_MAX];
-    if (!now || flagset_kills(kv_value(now), &n->turn))
+    if (!now || is_off_for_everybody(n, now))
         return true;
     size_t count = kv_versions(n->machine.kv, key, 0, history, HISTORY_MAX);
     for (size_t i = 0; i < count && history[i]->mod_revision > override->mod_revision; i++)

@@ -51,6 +51,17 @@ static enum err read_roles(struct reading *r, const json_t *body)
     return ERR_OK;
 }
 
+/* A client may send back the account that it has read, including its keys. */
+static void read_listed_keys(struct reading *r, const json_t *list)
+{
+    size_t n = json_array_size(list);
+    struct span *ids = ARENA_ARRAY(r->arena, struct span, n + 1);
+    for (size_t i = 0; i < n; i++)
+        ids[i] = arena_copy(r->arena, jsonr_get_text(json_array_get(list, i), "id"));
+    r->ask->listed_keys = json_is_array(list) ? ids : NULL;
+    r->ask->n_listed_keys = n;
+}
+
 static bool read_key(struct reading *r, const json_t *value, struct span *out)
 {
     const json_t *text = json_object_get(value, "base64");
@@ -296,6 +307,8 @@ static enum err read_body(struct reading *r)
         e = read_grants(r, body);
     if (e == ERR_OK)
         e = account_body(body, r->ask, r->detail);
+    if (e == ERR_OK && r->ask->verb == ACCESS_ACCOUNT_SET)
+        read_listed_keys(r, json_object_get(body, "keys"));
     json_decref(body);
     return e;
 }

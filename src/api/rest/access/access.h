@@ -57,6 +57,8 @@ struct access_request {
     struct grant *revoked; /* for ACCESS_ROLE_REVOKE */
     bool creates_role;     /* set by the node if a grant names a role that does not exist */
     /* The following fields are for service accounts. */
+    const struct span *listed_keys; /* the IDs in the "keys" field of a PUT; NULL without it */
+    size_t n_listed_keys;
     bool disabled;   /* true to disable the service account */
     bool rotates;    /* true if the account's other API keys expire after grace_s */
     bool user_done;  /* set by the node if one command changes both the account and its user */
@@ -72,6 +74,9 @@ _Static_assert((int)REST_USER_ROLES_MAX <= (int)AUTH_GOAL_ITEMS_MAX &&
                    (int)REST_GRANTS_MAX <= (int)AUTH_GOAL_ITEMS_MAX,
                "they must fit into a goal");
 
+/* True if the role has no grant on the revoked prefix, and keeps the right through a wider one. */
+bool access_revocation_is_ineffective(const struct access_request *a, const struct auth *auth,
+                                      struct arena *arena);
 /* Fills in the goal of an ACCESS_ROLE_REVOKE, from the permissions that the role has now. */
 void access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena);
 

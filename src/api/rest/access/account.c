@@ -49,6 +49,12 @@ enum err account_body(const json_t *body, struct access_request *a, const char *
     if (!seconds(body, "ttl_s", &a->ttl_s) || !seconds(body, "grace_s", &a->grace_s) ||
         (disabled && !json_is_boolean(disabled)))
         return ERR_BAD_REQUEST;
+    if (a->key_id.len)
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "only DELETE takes ?key=; a rotation ends all keys of the account");
+    if (a->grace_s && !a->rotates)
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "grace_s needs ?action=rotate; ?action=key ends no other key");
     *detail = NULL;
     return check_fields(body, a->verb, detail);
 }

@@ -228,6 +228,47 @@ static unsigned verbs_that_include(const struct auth_permissions *held, const st
     return verbs;
 }
 
+static bool covers(const struct auth_permission *wide, const struct auth_permission *p)
+{
+    bool unbounded = span_equal(wide->range_end, SPAN("\0"));
+    return (wide->right == AUTH_READ_WRITE || wide->right == p->right) && p->range_end.len &&
+           span_compare(wide->key, p->key) <= 0 &&
+           (unbounded || span_compare(p->range_end, wide->range_end) <= 0);
+}
+
+/* True if one wider permission of the role gives a range that stands for one of these verbs. */
+static bool holds_wider(const struct auth_permissions *held, const struct grant *g, unsigned verbs,
+                        struct arena *arena)
+{
+    const struct grants *ranges = own_ranges(*g, verbs, arena);
+    for (const struct auth_permission *p = ranges->items; p < ranges->items + ranges->n; p++) {
+        if (p->right == AUTH_READ && !(verbs & (VERB_READ | VERB_REVEAL)))
+            continue;
+        for (size_t i = 0; i < held->n; i++)
+            if (covers(&held->items[i], p))
+                return true;
+    }
+    return false;
+}
+
+bool access_revocation_is_ineffective(const struct access_request *a, const struct auth *auth,
+                                      struct arena *arena)
+{
+    const struct grant *g = a->revoked;
+    struct auth_permissions held;
+    if (auth_role_permissions(auth, a->name, arena, &held) != ERR_OK)
+        return false;
+    const struct grants *ranges = own_ranges(*g, g->verbs, arena);
+    for (size_t i = 0; i < ranges->n; i++)
+        if (ranges->items[i].range_end.len && find_range(held.items, held.n, &ranges->items[i]))
+            return false;
+    /* Schemas span environments, so a wider admin permission can be that of another one. */
+    unsigned verbs = g->verbs & ~(unsigned)VERB_ADMIN;
+    if (verbs & (VERBS_ALONE | VERBS_DRAFT))
+        verbs |= VERB_WRITE;
+    return holds_wider(&held, g, verbs, arena);
+}
+
 void access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena)
 {
     struct grant g = *a->revoked;

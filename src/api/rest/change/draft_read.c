@@ -56,6 +56,9 @@ static enum err read_body(const struct http_request *http, struct change_set *c,
         e = change_text(body, "text", DRAFT_TEXT_MAX, arena, &d->text, detail);
     if (e == ERR_OK && d->verb == DRAFT_SCHEDULE)
         e = read_at(body, d, detail);
+    else if (e == ERR_OK && jdoc_get(body, "at"))
+        e = http_refuse(detail, ERR_BAD_REQUEST,
+                        "/at: only :schedule takes a time; the other actions take effect at once");
     *detail = e == ERR_OK ? "/text: a comment says something" : *detail;
     return e == ERR_OK && d->verb == DRAFT_COMMENT && !d->text.len ? ERR_BAD_REQUEST : e;
 }

@@ -71,11 +71,15 @@ static enum err take_pair(void *context, struct span name, struct span value)
 /* ---- the body ---- */
 
 /* The object as text, in the arena. */
-static enum err take_data(struct reading *r, const json_t *data)
+static enum err take_data(struct reading *r, const json_t *body)
 {
+    const json_t *data = json_object_get(body, "data");
     struct buf b;
     if (!json_is_object(data))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "the body wants {\"data\": {...}}");
+    if (json_object_size(body) > 1) /* ignoring a condition would overwrite a newer version */
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "the body has only data; version and namespace are query parameters");
     buf_open(&b, r->arena->alloc);
     jsonr_write_exact(data, &b);
     enum err e = b.len > SECRET_DATA_MAX ? ERR_BODY_TOO_LARGE : ERR_OK;
@@ -219,7 +223,7 @@ static enum err read_body(struct reading *r)
     if (e != ERR_OK)
         return e; /* why would quote what is secret */
     if (data)
-        e = take_data(r, json_object_get(body, "data"));
+        e = take_data(r, body);
     else if (r->ask->verb == SECRET_INIT || r->ask->verb == SECRET_UNSEAL ||
              r->ask->verb == SECRET_MIGRATE)
         e = take_seal(r, body);
