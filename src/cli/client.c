@@ -267,6 +267,8 @@ static bool open_one(struct client *c, const struct options *o, const char *endp
         c->tls_context = NULL;
     }
     tcp_close(c->fd);
+    buf_reset(&c->wire); /* The next endpoint must not get the rest of this handshake. */
+    c->heard = false;
     return false;
 }
 
@@ -330,7 +332,8 @@ struct client *client_open(const struct options *o)
     while (!connected && endpoints_next(&rest, one)) {
         connected = open_one(c, o, one, why);
         if (!connected && (!*rest || (!cli_is_hushed() && is_first_failure(one)))) {
-            cli_complain(EXIT_UNREACHABLE, "%s: cannot connect: %s", one, skip_address(why, one));
+            cli_complain(EXIT_UNREACHABLE, "%s: cannot connect: %s%s", one, skip_address(why, one),
+                         *rest ? "; trying the next endpoint" : "");
             reported = true;
         }
     }

@@ -3,6 +3,7 @@ import concurrent.futures
 import json
 import os
 import pathlib
+import socket
 import subprocess
 import tempfile
 import unittest
@@ -92,6 +93,10 @@ class File(Home):
         self.assertIn("CONFMAN_TIMEOUT", self.cli("get", "k", TIMEOUT="soon", status=2))
         self.assertIn("localhost:2379", self.cli("get", "k", "--endpoint", "localhost", status=2))
         self.assertIn("CONFMAN_ENDPOINT", self.cli("get", "k", ENDPOINT="localhost", status=2))
+        self.assertIn("did you mean CONFMAN_CONTEXT?",
+                      self.cli("get", "k", ENDPOINT="unix:none", CONTXT="a", status=3))
+        self.assertNotIn("did you mean", self.cli("get", "k", ENDPOINT="unix:none", CERT="",
+                                                  PORT="1", CONTEXTS="none", status=3))
         self.assertFalse(self.folder.exists())
 
     def test_concurrent_changes_are_all_kept(self):
@@ -232,6 +237,8 @@ class TwoServers(Home):
         end_login()
         (self.home / "pw").write_text("wrong\n")
         self.assertIn("session has ended", self.cli("put", "k", "v", status=1))
+        self.assertIn("still run as root", self.attempt("logout").stderr)
+        end_login("--user", "root:pw")
         self.cli("context", "delete", "own")
         self.assertNotIn("ended.1", path.read_text())
 
@@ -241,6 +248,20 @@ class TwoServers(Home):
                            ("-e prod flag delete none --dry-run", "prod: there is no such flag"),
                            ("service-account delete none", "no such service account")):
             self.assertIn(said, self.cli(*line.split(), status=1))
+
+    def test_a_failed_handshake_does_not_spoil_the_next_endpoint(self):
+        broken = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        broken.settimeout(60)
+        both = "127.0.0.1:%d,%s" % (broken.getsockname()[1], self.secure.endpoint)
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            user = pool.submit(self.who, "--user", "ann:pw", ENDPOINT=both, CACERT=self.secure.cert)
+            with broken.accept()[0] as connection:
+                connection.sendall(b"\x16\x03\x03\x00\x04\xff\0\0\0")  # It provokes an alert.
+                self.assertEqual(user.result(), "ann")
+
+    def test_contradictory_consistency_is_refused(self):
+        self.assertIn("exclude each other", self.cli("get", "k", "--serializable", "--consistency",
+                                                     "linearizable", status=2))
 
     def test_variables(self):
         self.cli("context", "unset")

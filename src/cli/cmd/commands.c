@@ -95,6 +95,8 @@ int cli_man(void)
 static int unknown(const char *name)
 {
     const char *names[COMMANDS + 1] = { "help" };
+    if (strncmp(name, "--endpoints", strlen("--endpoints")) == 0)
+        return cli_complain(EXIT_USAGE, "unknown option --endpoints; did you mean --endpoint?");
     if (name[0] == '-')
         return cli_complain(
             EXIT_USAGE, "%.*s is not a global option; put it after the command. See confman help",
@@ -145,6 +147,24 @@ static void warn_of_unused_credentials(const struct options *o, bool password_fi
                                 "https:// endpoint");
 }
 
+/* With a misspelled variable, the command would go to another cluster. */
+static void warn_of_misspelled_variables(void)
+{
+    static const char *const names[] = { "ENDPOINT", "CONTEXT" };
+    static const char prefix[] = "CONFMAN_";
+    char given[32];
+    for (char **entry = environ; *entry; entry++) {
+        if (strncmp(*entry, prefix, strlen(prefix)) != 0)
+            continue;
+        const char *name = *entry + strlen(prefix);
+        snprintf(given, sizeof(given), "%.*s", (int)strcspn(name, "="), name);
+        const char *near = nearest_word(given, names, sizeof(names) / sizeof(*names));
+        if (near && !word_is_listed("ENDPOINT CONTEXT CONTEXTS", given))
+            cli_complain(EXIT_DONE, "warning: %s%s has no effect; did you mean %s%s?", prefix,
+                         given, prefix, near);
+    }
+}
+
 /* A mistyped environment reads as an empty one. Scripts are spared the further requests. */
 static void note_unknown_environments(const struct options *o)
 {
@@ -172,6 +192,7 @@ static int run(const struct cli_command *c, int argc, char **argv)
         bool password_file_given = o.password_file != NULL;
         if (o.user && o.token && o.token[0] && !word_is_listed("login passwd", c->name))
             cli_complain(EXIT_DONE, "warning: --user has no effect with --token");
+        warn_of_misspelled_variables();
         status = connection_resolve(&o, &arena);
         if (status == EXIT_DONE)
             warn_of_unused_credentials(&o, password_file_given);

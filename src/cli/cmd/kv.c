@@ -188,6 +188,10 @@ static bool is_sorted(const struct pb_range_request *m)
 
 static int run_get(const struct options *o, struct arena *arena)
 {
+    if (option_flag(o, "serializable") && o->consistency &&
+        strcmp(o->consistency, "linearizable") == 0)
+        return cli_complain(EXIT_USAGE,
+                            "--serializable and --consistency linearizable exclude each other");
     struct pb_range_request m;
     struct pb_range_response r;
     struct buf request, b;

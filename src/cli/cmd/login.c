@@ -117,6 +117,9 @@ static int run_logout(const struct options *o, struct arena *arena)
     if (status == EXIT_UNREACHABLE && kept == EXIT_DONE)
         cli_complain(status, "no login is stored here any more, but no session was revoked: a copy "
                              "of its token is valid until it expires");
+    if (o->context && o->context->user && o->context->password_file)
+        cli_complain(EXIT_DONE, "note: context %s has a password file, so commands still run as %s",
+                     o->context->name, o->context->user);
     return status == EXIT_DONE ? kept : status;
 }
 

@@ -240,7 +240,8 @@ static void add_regions(struct survey *s, struct node *n, struct arena *arena)
     }
     struct doctor_region *list = ARENA_ARRAY(arena, struct doctor_region, regions.n_regions + 1);
     for (size_t i = 0; i < regions.n_regions; i++)
-        list[i] = (struct doctor_region){ regions.regions[i].name, regions.regions[i].lag_ms };
+        list[i] = (struct doctor_region){ regions.regions[i].name, regions.regions[i].lag_ms,
+                                          regions.regions[i].overdue };
     s->cluster.region_alarms = s->alarms;
     s->cluster.standby = region_is_on_standby(n);
     s->cluster.regions = list;

@@ -562,6 +562,11 @@ static void check_regions(struct doctor_report *r)
             add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL, "This region is %s behind region %.*s",
                 format_duration(r, o->lag_ms), SPAN_ARG(o->name))
                 ->action = "Check the link between them: confman region status";
+        if (o->overdue && !region_is_away(c, o->name))
+            add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL,
+                "Region %.*s is more than 10 seconds behind this region", SPAN_ARG(o->name))
+                ->action = "It may serve old data. Check the link with confman region status "
+                           "(column UNCONFIRMED), and run confman doctor in that region.";
     }
     if (c->n_regions && !(leader && leader->reported))
         add_gap(r, 1u << DOCTOR_REGIONS, NULL,

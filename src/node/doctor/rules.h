@@ -61,7 +61,8 @@ struct doctor_sink {
 
 struct doctor_region {
     struct span name;
-    int64_t lag_ms; /* how far this region is behind that one */
+    int64_t lag_ms;   /* how far this region is behind that one */
+    uint64_t overdue; /* writes of this region that the other has not confirmed within 10 s */
 };
 
 struct doctor_cluster {

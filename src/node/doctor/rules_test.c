@@ -236,8 +236,10 @@ TEST(doctor_sinks_and_regions)
         { .name = SPAN("slow"), .state = SPAN("running"), .lag_ms = 31000 },
         { .name = SPAN("bad"), .state = SPAN("failing") },
     };
-    const struct doctor_region regions[] = { { .name = SPAN("eu"), .lag_ms = 11000 },
-                                             { .name = SPAN("ap"), .lag_ms = 99000 } };
+    const struct doctor_region regions[] = {
+        { .name = SPAN("eu"), .lag_ms = 11000, .overdue = 1 },
+        { .name = SPAN("ap"), .lag_ms = 99000, .overdue = 1 }
+    };
     const struct peer_region_alarm away = { .kind = SPAN("away"), .region = SPAN("ap") };
     reset();
     c.sinks = sinks;
@@ -248,6 +250,7 @@ TEST(doctor_sinks_and_regions)
     c.n_region_alarms = 1;
     EXPECT(!says("sink fine") && says("sink slow is 31.0 seconds") && says("sink bad is failing"));
     EXPECT(says("behind region eu") && says("Region ap needs attention") && !says("region ap"));
+    EXPECT(says("Region eu is more than 10 seconds behind") && !says("Region ap is more"));
     silence(b, DOCTOR_DOWN, 0);
     EXPECT(says("only the leader knows all alarms"));
 }

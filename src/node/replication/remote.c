@@ -38,7 +38,7 @@ uint64_t remote_applied_number(const struct remote *x, uint32_t group, uint64_t 
     return p ? region_vector_get(&p->has, origin) : 0;
 }
 
-uint64_t remote_count_unacked_records(const struct region *r, struct span name)
+static uint64_t count_unacked(const struct region *r, struct span name, bool only_overdue)
 {
     const struct region_table *t = region_active_table(r);
     uint64_t origin = regions_own_origin(r->n->machine.regions), count = 0;
@@ -49,10 +49,38 @@ uint64_t remote_count_unacked_records(const struct region *r, struct span name)
         uint64_t has = remote_applied_number(remote_find(r, name), group, origin);
         uint64_t written = region_last_applied(r, group, origin),
                  confirmed = has > stable ? has : stable;
+        const struct progress *p = remote_find_progress(remote_find(r, name), group);
+        if (only_overdue)
+            written = p && p->written_origin == origin ? p->written[0] : 0;
         if (written > confirmed && region_in_group(t, name, group))
             count += written - confirmed;
     }
     return count;
+}
+
+uint64_t remote_count_unacked_records(const struct region *r, struct span name)
+{
+    return count_unacked(r, name, false);
+}
+
+uint64_t remote_count_overdue_records(const struct region *r, struct span name)
+{
+    return count_unacked(r, name, true);
+}
+
+static void sample_written(const struct region *r, struct remote *x)
+{
+    uint64_t origin = regions_own_origin(r->n->machine.regions);
+    for (size_t i = 0; i < x->groups.n; i++) {
+        struct progress *p = &x->groups.items[i];
+        if (region_now_ms(r) - p->sampled_ms < WRITTEN_SAMPLE_MS)
+            continue;
+        for (size_t k = 0; k + 1 < WRITTEN_SAMPLES; k++)
+            p->written[k] = p->written_origin == origin ? p->written[k + 1] : 0;
+        p->written[WRITTEN_SAMPLES - 1] = region_last_applied(r, p->group, origin);
+        p->written_origin = origin;
+        p->sampled_ms = region_now_ms(r);
+    }
 }
 
 /* ---- connecting ---- */
@@ -185,6 +213,7 @@ void remotes_tick(struct region *r)
     dial_leader(r, region_federation_id(r) ? replica_leader_id(r->n) : 0);
     for (size_t i = r->remotes.n; i-- > 0;) {
         struct remote *x = r->remotes.items[i];
+        sample_written(r, x);
         if (is_still_needed(r, x))
             continue;
         r->remotes.items[i] = r->remotes.items[--r->remotes.n];

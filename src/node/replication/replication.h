@@ -188,6 +188,7 @@ struct region_overview {
     uint64_t epoch;
     uint64_t behind;      /* the region's records that are not applied here */
     uint64_t unconfirmed; /* our records that the region has not confirmed */
+    uint64_t overdue;     /* those of them that were written at least 10 s ago */
     int64_t lag_ms;       /* the staleness; 0 if the region is reachable and nothing is behind */
     int64_t compared_ms;  /* when anti-entropy with the region last finished (wall clock), or 0 */
 };

@@ -71,6 +71,9 @@ struct channel {
 };
 
 /* Another region's replication progress in one group. */
+/* The oldest sample is at least 10 s old. */
+enum { WRITTEN_SAMPLES = 3, WRITTEN_SAMPLE_MS = 5000 };
+
 struct progress {
     uint32_t group;
     struct region_vector has;
@@ -80,6 +83,9 @@ struct progress {
     struct region_dot awaited;
     int64_t awaited_ms;
     int64_t complete_ms; /* everything the region wrote before this time is applied here */
+    /* The number of our own last record at intervals of WRITTEN_SAMPLE_MS, oldest first. */
+    uint64_t written[WRITTEN_SAMPLES], written_origin;
+    int64_t sampled_ms;
 };
 
 struct verdict {
@@ -266,6 +272,8 @@ struct progress *remote_find_progress(const struct remote *x, uint32_t group);
 uint64_t remote_applied_number(const struct remote *x, uint32_t group, uint64_t origin);
 /* Returns how many of our records the region has not confirmed. */
 uint64_t remote_count_unacked_records(const struct region *r, struct span name);
+/* The same, counting only those that were written at least 10 s ago. */
+uint64_t remote_count_overdue_records(const struct region *r, struct span name);
 
 /* ---- heartbeat.c: sending and receiving heartbeats, vectors and tables ---- */
 

@@ -54,6 +54,7 @@ static struct region_overview overview(const struct region *r, struct span name,
     o.clock_offset_ms = clock_skew_to_peer_ms(r, &x->channel);
     o.epoch = x->epoch;
     o.unconfirmed = remote_count_unacked_records(r, name);
+    o.overdue = remote_count_overdue_records(r, name);
     o.compared_ms = x->compared_ms;
     add_lag(r, x, &o);
     return o;
