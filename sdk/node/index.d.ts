@@ -137,7 +137,8 @@ export interface Client extends EventEmitter {
   service(name: string): Promise<Service>;
   /**
    * Sends one request to the cluster, with the client's credentials and failover. The body is
-   * JSON text. Rejects if no member can answer.
+   * JSON text. Rejects if no member can answer. After a timeout or a server error it is sent to
+   * the next member, so a write must be safe to repeat.
    */
   request(method: string, path: string, body?: string): Promise<Reply>;
   /** Announces an orderly shutdown, ends all subscriptions, and deregisters all instances. */

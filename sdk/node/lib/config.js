@@ -43,6 +43,7 @@ class Config extends EventEmitter {
     this.#validate = validate;
     this.#stream = subscribe({
       kind: "view",
+      subject: `prefix "${prefix}" in environment ${environment}`,
       cacheFile: cache.path,
       query: () => ({ prefix, environment, resolve: "true", runs: String(this.#revision) }),
       handle: (view) => this.#onView(view),

@@ -2,6 +2,8 @@
 "use strict";
 const { createRequire } = require("node:module");
 const { resolve } = require("node:path");
+const { decode } = require("./cluster");
+const { report, wrap } = require("./errors");
 const { invalid } = require("./options");
 
 /**
@@ -20,16 +22,39 @@ function peer(name, load) {
   throw invalid("flags need: npm install @openfeature/server-sdk @openfeature/ofrep-provider");
 }
 
+/**
+ * Returns a function that reports a denied evaluation, once until that flag is allowed again.
+ * OpenFeature returns the default silently, so a missing permission would go unnoticed.
+ * @param {import("../index").Client} client
+ */
+function denialReporter(client) {
+  const denied = new Set();
+  return (/** @type {string} */ path, /** @type {import("../index").Reply} */ reply) => {
+    if (reply.status !== 401 && reply.status !== 403) {
+      denied.delete(path);
+    } else if (!denied.has(path)) {
+      denied.add(path);
+      try {
+        decode(reply);
+      } catch (error) {
+        report(wrap(`cannot evaluate flag ${path.replace(/^.*?\/flags\//, "")}`, error), client);
+      }
+    }
+  };
+}
+
 /** @type {typeof import("../openfeature").createProvider} */
 const createProvider = (client) => {
   /** @type {typeof import("@openfeature/ofrep-provider")} */
   const ofrep = peer("@openfeature/ofrep-provider", () => require("@openfeature/ofrep-provider"));
+  const reportDenial = denialReporter(client);
   return new ofrep.OFREPProvider({
     baseUrl: "http://confman.invalid", // only the path of a request is used
     fetchImplementation: async (input, init) => {
       const request = new Request(input, init);
       const { pathname, search } = new URL(request.url);
       const reply = await client.request(request.method, pathname + search, await request.text());
+      reportDenial(pathname, reply);
       const headers = Object.entries(reply.headers).map(([name, value]) => [name, String(value)]);
       const options = { status: reply.status, headers: Object.fromEntries(headers) };
       return new Response(reply.body || null, options);

@@ -22,10 +22,10 @@ function refuseUnknown(options, known) {
   if (name) throw invalid(`unknown option ${name}; the options are ${known.join(", ")}`);
 }
 
-/** @param {string} path @param {string} what */
-function readText(path, what) {
+/** @param {string} path @param {string} what @param {BufferEncoding} encoding */
+function readText(path, what, encoding = "utf8") {
   try {
-    return readFileSync(path, "utf8");
+    return readFileSync(path, encoding);
   } catch (error) {
     throw invalid(`cannot read the ${what} ${path}: ${messageOf(error)}`);
   }
@@ -48,16 +48,17 @@ function credentials(options, env) {
   const fixed = options.password || rest.join(":");
   const file = options.passwordFile || env.CONFMAN_PASSWORD_FILE;
   const password = () => {
-    if (fixed) return fixed;
+    if (fixed) return Buffer.from(fixed);
     if (!file) throw invalid(`user ${user} has no password; set CONFMAN_PASSWORD_FILE`);
-    const [line] = readText(file, "password file").split(/\r?\n/);
+    // As on the command line, all bytes of the line count, also a byte order mark.
+    const [line] = readText(file, "password file", "latin1").split(/\r?(?:\n|$)/);
     if (!line) throw invalid(`the first line of the password file ${file} is empty`);
-    return line;
+    return Buffer.from(line, "latin1");
   };
   /** Returns the Authorization header, or "" if there are no credentials. */
   const authorization = () => {
-    if (user) return `Basic ${Buffer.from(`${user}:${password()}`).toString("base64")}`;
-    return token && `Bearer ${token}`;
+    if (!user) return token && `Bearer ${token}`;
+    return `Basic ${Buffer.concat([Buffer.from(`${user}:`), password()]).toString("base64")}`;
   };
   return { user, authorization };
 }

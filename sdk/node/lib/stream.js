@@ -10,6 +10,7 @@ const { parseJson } = require("./values");
  * @typedef {import("./cluster").Endpoint} Endpoint
  * @typedef {object} Subscriber
  * @property {"view" | "services"} kind the type of the messages that go to `handle`
+ * @property {string} subject what is subscribed to, for messages
  * @property {() => Record<string, string>} query
  * @property {(message: any) => Promise<void>} handle calls `settle`; an error ends the connection
  * @property {(cause: ConfmanError) => Promise<void>} fallback starts without a server, or throws
@@ -145,7 +146,7 @@ class Stream {
     const causes = [...outage.causes.values()].join("; ");
     const unavailable = new ConfmanError("unavailable", `no server is available: ${causes}`);
     if (denied) {
-      const failure = wrap(`${endpoint.name} denied access`, error);
+      const failure = wrap(`${endpoint.name} denied access to ${this.subscriber.subject}`, error);
       this.settle(failure);
       this.reportOnce(messageOf(error), failure);
     } else if (!this.started && statusOf(error) === 400) {
@@ -218,6 +219,8 @@ class Stream {
   async receive(endpoint, message, limits) {
     const { subscriber } = this;
     if (message.type === "welcome") {
+      // Further calls begin here, instead of waiting for a silent member again.
+      this.cluster.preferred = this.cluster.endpoints.indexOf(endpoint);
       if (subscriber.kind === "view" && !message.resolve) throw new Error(TOO_OLD);
       if (message.ping_ms > 0) limits.subscribed = Math.min(2 * message.ping_ms, 2 ** 31 - 1);
       this.mailbox = { endpoint, path: `/v1/subscribe/${encodeURIComponent(message.stream)}` };

@@ -13,6 +13,7 @@ const { z } = require("zod");
 const { createClient } = require("..");
 const { readCache, writeCache } = require("../lib/cache");
 const { backoff } = require("../lib/cluster");
+const { setupFlags } = require("../lib/openfeature");
 const { resolveOptions } = require("../lib/options");
 const { EventParser } = require("../lib/stream");
 const { nest, parseJson, redact, stringifyJson } = require("../lib/values");
@@ -31,7 +32,8 @@ function folder(t) {
 }
 
 /** Starts a server that sends each subscriber `first`, and returns it with a client for it. */
-async function scripted(t, first, { welcome = {}, options = {}, intercept = () => false } = {}) {
+async function scripted(t, first, changes = {}) {
+  const { welcome = {}, options = {}, intercept = () => false, before = [] } = changes;
   const posts = new EventEmitter();
   const received = on(posts, "post");
   const script = { subscriptions: [], nextPost: async () => (await received.next()).value[0] };
@@ -49,7 +51,7 @@ async function scripted(t, first, { welcome = {}, options = {}, intercept = () =
     script.send(first);
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
-  const endpoints = [`127.0.0.1:${server.address().port}`];
+  const endpoints = [...before, `127.0.0.1:${server.address().port}`];
   script.client = createClient({ endpoints, timeoutMs: 60000, ...options });
   t.after(async () => {
     await script.client.close();
@@ -122,6 +124,8 @@ test("endpoints and password files are read as on the command line", (t) => {
   const { authorization } = resolveOptions({ user: "ann", passwordFile }, {});
   fs.writeFileSync(passwordFile, "pw\r\nmore\r\n");
   assert.equal(authorization(), basic("ann:pw"));
+  fs.writeFileSync(passwordFile, "\xef\xbb\xbfpw\xff\r", "latin1");
+  assert.equal(authorization(), basic(Buffer.from("ann:\xef\xbb\xbfpw\xff", "latin1")));
   fs.writeFileSync(passwordFile, "\n");
   assert.throws(authorization, /is empty/);
 });
@@ -207,6 +211,40 @@ test("an invalid subscription fails at once", async (t) => {
   const intercept = (_, response) => response.writeHead(400).end('{"detail":"bad environment"}');
   const { client } = await scripted(t, {}, { intercept });
   await assert.rejects(client.load("app/"), /refused the subscription: bad environment/);
+});
+
+test("a denial names what was denied", async (t) => {
+  const { client } = await scripted(t, { type: "denied", detail: "no" });
+  await assert.rejects(client.load("app/"), /prefix "app\/" in environment default: no/);
+});
+
+test("a denied flag is reported once for each outage", async (t) => {
+  const statuses = [403, 403, 200, 401];
+  const intercept = (_, response) => response.writeHead(statuses.shift(),
+    { "content-type": "application/json" }).end('{"key":"a","value":true,"detail":"no"}');
+  const { client } = await scripted(t, {}, { intercept });
+  const errors = on(client, "error");
+  const flags = await setupFlags(client);
+  for (const value of [false, false, true, false]) {
+    assert.equal(await flags.getBooleanValue("a", false), value);
+  }
+  assert.match((await errors.next()).value[0].message, /flag a: no \(403/);
+  assert.match((await errors.next()).value[0].message, /flag a: no \(401/);
+});
+
+test("a later load begins at the member that answered", async (t) => {
+  let attempts = 0;
+  const broken = http.createServer((_, response) => response.writeHead(503).end(`${attempts++}`));
+  await once(broken.listen(0, "127.0.0.1"), "listening");
+  t.after(() => broken.close());
+  const random = Math.random;
+  Math.random = () => 0;
+  const before = [`127.0.0.1:${broken.address().port}`];
+  const { client } = await scripted(t, view(1, {}), { before });
+  Math.random = random;
+  await client.load("a/");
+  await client.load("b/");
+  assert.equal(attempts, 1);
 });
 
 test("closing ends a start that is still waiting", async (t) => {

@@ -1,5 +1,6 @@
 """The client against a scripted server, for what the scenarios in tests/sdk cannot cause."""
 import asyncio
+import base64
 import http.server
 import json
 import os
@@ -45,7 +46,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.server.posts.put(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
         body = b'{"value": true, "variant": "%d", "reason": "STATIC", "instance_id": "i"}' % (
             self.client_address[1])
-        self.send_response(200)
+        self.send_response(self.server.post_status)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
@@ -59,6 +60,7 @@ class Case(unittest.TestCase):
         self.server = self.enterContext(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler))
         self.server.scripts, self.server.requests, self.server.posts = (
             queue.Queue() for _ in range(3))
+        self.server.post_status = 200
         threading.Thread(target=self.server.serve_forever, args=(0.01,), daemon=True).start()
         self.addCleanup(self.server.shutdown)
         self.endpoint = f"127.0.0.1:{self.server.server_port}"
@@ -231,6 +233,39 @@ class ConfigTest(Case):
         self.serve([WELCOME, view(1)])
         client.config("app/", dict)
         self.assertEqual(self.requests(1)[0][1]["Authorization"], "Basic YTpi")
+
+    def test_byte_order_mark_is_part_of_the_password_as_on_the_command_line(self):
+        file = self.enterContext(tempfile.NamedTemporaryFile(buffering=0))
+        file.write(b"\xef\xbb\xbfb\xff\r\r\n")
+        self.serve([WELCOME, view(1)])
+        self.enterContext(confman.Client(user="a", password_file=file.name)).config("app/", dict)
+        self.assertEqual(base64.b64decode(self.requests(1)[0][1]["Authorization"].split()[1]),
+                         b"a:\xef\xbb\xbfb\xff\r")
+
+    def test_denial_names_what_was_denied(self):
+        self.serve([WELCOME, {"type": "denied", "detail": "no"}])
+        with self.assertRaisesRegex(confman.AuthError, 'prefix "app/" in environment default: no'):
+            self.client.config("app/", dict)
+
+    def test_denied_flag_is_logged_once_for_each_outage(self):
+        flags = confman.flags.setup(self.client)
+        with self.assertLogs("confman") as logs:
+            for self.server.post_status in 403, 403, 200, 401:
+                self.assertIs(flags.get_boolean_value("a", False), self.server.post_status == 200)
+        self.assertEqual(len(logs.output), 2)
+        self.assertRegex(logs.output[0], "flag a in environment default: .*403")
+
+    def test_heartbeat_does_not_wait_for_the_timeout_of_a_silent_member(self):
+        silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        endpoints = [self.endpoint, f"127.0.0.1:{silent.getsockname()[1]}"]
+        with mock.patch("random.sample", lambda given, count: given):
+            client = self.enterContext(confman.Client(endpoints, timeout=100 * SECONDS))
+        self.addCleanup(silent.close)
+        registration = client.register("web", "127.0.0.1", 80, ttl=1, on_error=self.errors.put)
+        with registration._lock:
+            client._transport._preferred = 1
+            self.server.posts = queue.Queue()
+        self.assertEqual(self.posts(1), [{"instance_id": "i"}])
 
     def test_malformed_token_is_not_quoted(self):
         with confman.Client(token="hunter2\nx") as client:

@@ -28,7 +28,8 @@ class Config(Subscription, Generic[T]):
     def __init__(self, transport: Transport, identity: str, environment: str, prefix: str,
                  bind: Callable[[Document], T], cache: CacheFile | None,
                  on_change: Callable[[T], object] | None, on_error: ErrorListener | None) -> None:
-        super().__init__(transport, {"X-Confman-Client": identity}, on_error)
+        super().__init__(transport, f'prefix "{prefix}" in environment {environment}',
+                         {"X-Confman-Client": identity}, on_error)
         self.revision = 0
         self._environment, self._prefix, self._bind, self._cache = environment, prefix, bind, cache
         self._on_change = on_change

@@ -35,7 +35,7 @@ class Service(Subscription):
     def __init__(self, transport: Transport, name: str, namespace: str,
                  on_change: Callable[[tuple[Instance, ...]], object] | None,
                  on_error: ErrorListener | None) -> None:
-        super().__init__(transport, {}, on_error)
+        super().__init__(transport, f"service {name} in namespace {namespace}", {}, on_error)
         self.instances = ()
         self._name, self._namespace, self._on_change = name, namespace, on_change
         # A random start keeps new processes from all calling the same instance first.
@@ -98,10 +98,13 @@ class Registration:
             self.id, self._registered = json.loads(response.body)["instance_id"], True
 
     def _run(self) -> None:
-        while not self._closed.wait(self._instance["ttl_s"] / 3):
+        interval = self._instance["ttl_s"] / 3
+        while not self._closed.wait(interval):
             try:
                 with self._lock:
-                    response = self._transport.post("/v1/heartbeat", {"instance_id": self.id})
+                    # A member that hangs must not use up the TTL.
+                    response = self._transport.post("/v1/heartbeat", {"instance_id": self.id},
+                                                    limit=interval)
                     if response.status == 404:
                         self._register()
                     else:

@@ -51,9 +51,10 @@ def read_messages(response: HTTPResponse) -> Iterator[Message]:
 
 
 class Subscription(ABC):
-    def __init__(self, transport: Transport, headers: Mapping[str, str],
+    def __init__(self, transport: Transport, subject: str, headers: Mapping[str, str],
                  on_error: ErrorListener | None) -> None:
         self._transport, self._headers, self._on_error = transport, headers, on_error
+        self._subject = subject                 # what is subscribed to, for messages
         self._lock = threading.RLock()          # held while the state changes and listeners run
         self._loaded = False
         self._answered = threading.Event()      # the start has no more reason to wait
@@ -186,7 +187,8 @@ class Subscription(ABC):
                 self._server_delay = message.get("reconnect_ms", 0) / 1000
                 return
             elif kind == "denied":
-                raise AuthError(f"{endpoint} denied these credentials access: {message['detail']}")
+                raise AuthError(f"{endpoint} denied these credentials access to {self._subject}: "
+                                + message["detail"])
             elif kind == "error":
                 raise UnavailableError(f"{endpoint} ended the subscription: {message['detail']}")
             if not self._closed.is_set():

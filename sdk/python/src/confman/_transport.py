@@ -2,6 +2,7 @@
 import base64
 import http.client
 import json
+import math
 import random
 import re
 import ssl
@@ -75,7 +76,7 @@ class Credentials:
             return (self._password or "").encode()
         try:
             with open(self._password_file, "rb") as file:
-                password = file.readline().rstrip(b"\r\n")
+                password = file.readline().removesuffix(b"\n").removesuffix(b"\r")
         except OSError as e:
             raise AuthError(f"cannot read the password file: {e}") from None
         if not password:
@@ -107,15 +108,19 @@ class Transport:
         return {**(more or {}), **self._credentials.headers()}
 
     def post_to(self, endpoint: Endpoint, path: str, body: Any,
-                headers: Mapping[str, str] | None = None) -> Response:
-        """Only for requests that are safe to repeat. `body` is bytes, or is encoded as JSON."""
+                headers: Mapping[str, str] | None = None, limit: float = math.inf) -> Response:
+        """Only for requests that are safe to repeat. `body` is bytes, or is encoded as JSON.
+        `limit` can shorten the time, in seconds, for which the endpoint may be silent."""
         data = body if isinstance(body, bytes) else json.dumps(body).encode()
         headers = {"Content-Type": "application/json", **self.headers(headers)}
         while True:
             with self._lock:
                 reused = self._idle[endpoint].pop() if self._idle.get(endpoint) else None
             connection = reused or self.new_connection(endpoint)
+            connection.timeout = min(self._attempt_timeout, limit)
             try:
+                if connection.sock:
+                    connection.sock.settimeout(connection.timeout)
                 connection.request("POST", path, data, headers)
                 response = Response.read(endpoint, connection.getresponse())
             except NETWORK_ERRORS as e:
@@ -126,13 +131,14 @@ class Transport:
             self._release(endpoint, connection)
             return response
 
-    def post(self, path: str, body: Any, headers: Mapping[str, str] | None = None) -> Response:
+    def post(self, path: str, body: Any, headers: Mapping[str, str] | None = None,
+             limit: float = math.inf) -> Response:
         """Tries each endpoint once, beginning with the one that answered last."""
         errors = []
         first, count = self._preferred, len(self.endpoints)
         for index in ((first + i) % count for i in range(count)):
             try:
-                response = self.post_to(self.endpoints[index], path, body, headers)
+                response = self.post_to(self.endpoints[index], path, body, headers, limit)
             except UnavailableError as e:
                 errors.append(str(e))
                 continue

@@ -9,7 +9,9 @@ from openfeature.contrib.provider.ofrep import OFREPProvider
 from requests.adapters import BaseAdapter
 
 from ._client import AsyncClient, BaseClient, Client
-from ._errors import ConfmanError
+from ._errors import AuthError, ConfmanError
+from ._subscription import report
+from ._transport import Response
 
 __all__ = ["setup"]
 
@@ -18,6 +20,7 @@ def setup(client: Client | AsyncClient, domain: str | None = None) -> OpenFeatur
     """Makes the client's cluster the OpenFeature provider, of one domain or the default one.
 
     Each evaluation is a blocking request. If no server answers, it returns the caller's default.
+    So it does if access is denied, which goes to the logger "confman".
     """
     provider = OFREPProvider(str(client._transport.endpoints[0]))
     provider.session.trust_env = False
@@ -33,6 +36,7 @@ class _Adapter(BaseAdapter):
     def __init__(self, client: BaseClient) -> None:
         super().__init__()
         self._client = client
+        self._denied: set[str] = set()      # the paths that were denied at their last request
 
     def send(self, request: requests.PreparedRequest, *args: Any,
              **options: Any) -> requests.Response:
@@ -42,12 +46,22 @@ class _Adapter(BaseAdapter):
                 {"X-Confman-Environment": self._client.environment})
         except ConfmanError as e:
             raise requests.ConnectionError(str(e)) from None
+        self._report_denial(request.path_url, answer)
         response = requests.Response()
         response.status_code, response.raw = answer.status, io.BytesIO(answer.body)
         response.request, response.url = request, str(answer.endpoint) + request.path_url
         if answer.retry_after:
             response.headers["Retry-After"] = answer.retry_after
         return response
+
+    def _report_denial(self, path: str, answer: Response) -> None:
+        """OpenFeature returns the default silently, so a missing permission would go unnoticed."""
+        if answer.status not in (401, 403):
+            self._denied.discard(path)
+        elif path not in self._denied:
+            self._denied.add(path)
+            report(None, AuthError(f"cannot evaluate flag {path.partition('/flags/')[2]} in "
+                                   f"environment {self._client.environment}: {answer.error()}"))
 
     def close(self) -> None:
         """The connections belong to the client."""
