@@ -283,9 +283,17 @@ func (c *Client) exchange(ctx context.Context, e *endpoint, r request, limit tim
 	return &buffered, err
 }
 
+// avoid makes the next request start after an endpoint that failed.
+func (c *Client) avoid(index int) {
+	c.preferred.CompareAndSwap(int64(index), int64((index+1)%len(c.endpoints)))
+}
+
 // failover tries each endpoint once, for up to limit, until one is able to answer.
 func (c *Client) failover(ctx context.Context, r request, limit time.Duration,
 ) (resp *http.Response, err error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
 	start := int(c.preferred.Load())
 	for i := range c.endpoints {
 		index := (start + i) % len(c.endpoints)
@@ -298,10 +306,10 @@ func (c *Client) failover(ctx context.Context, r request, limit time.Duration,
 			err = decode(resp, nil)
 		}
 		err = fmt.Errorf("%s: %w", c.endpoints[index].name, err)
+		c.avoid(index) // also if ctx has ended, or callers with short deadlines would never move on
 		if ctx.Err() != nil {
 			break
 		}
-		c.preferred.Store(int64((index + 1) % len(c.endpoints)))
 	}
 	return nil, err
 }

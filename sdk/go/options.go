@@ -130,7 +130,7 @@ func (o *Options) authorization() (string, error) {
 	case password == "" && o.PasswordFile == "":
 		return "", fmt.Errorf("user %s has no password; set CONFMAN_PASSWORD_FILE", o.User)
 	case password == "":
-		data, err := readText(o.PasswordFile)
+		data, err := os.ReadFile(o.PasswordFile) // as the command line does, it keeps a BOM
 		if err != nil {
 			return "", fmt.Errorf("cannot read the password file: %w", err)
 		}

@@ -172,7 +172,11 @@ func (s *stream) run() {
 		if s.untilGiveUp(time.Hour) > 0 {
 			err = s.connect(e)
 		}
-		if s.stopped.Load() || !sleep(s.ctx, s.failed(e, err, deadline)) {
+		if s.stopped.Load() {
+			return
+		}
+		c.avoid(index % len(c.endpoints))
+		if !sleep(s.ctx, s.failed(e, err, deadline)) {
 			return
 		}
 	}
@@ -235,6 +239,16 @@ func (s *stream) untilGiveUp(limit time.Duration) time.Duration {
 	return limit
 }
 
+// connectLimit is how long one member may take to deliver the first message. While others are
+// untried, a member that hangs gets only half of the time that is left for the start.
+func (s *stream) connectLimit() time.Duration {
+	timeout := s.client.options.Timeout
+	if s.failures < len(s.client.endpoints)-1 {
+		return s.untilGiveUp(2*timeout) / 2
+	}
+	return s.untilGiveUp(timeout)
+}
+
 func (s *stream) outage() error {
 	var causes []string
 	for _, name := range sortedKeys(s.causes) {
@@ -267,7 +281,7 @@ func (w *watchdog) Read(p []byte) (int, error) {
 // connect subscribes at one member, and returns why the connection ended.
 func (s *stream) connect(e *endpoint) (err error) {
 	ctx, cancel := context.WithCancel(s.ctx)
-	dog := &watchdog{limit: s.untilGiveUp(s.client.options.Timeout)}
+	dog := &watchdog{limit: s.connectLimit()}
 	dog.timer = time.AfterFunc(dog.limit, cancel)
 	defer func() {
 		if ctx.Err() != nil {

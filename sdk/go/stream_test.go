@@ -180,6 +180,39 @@ func TestCacheIsTriedBeforeTheDeadline(t *testing.T) {
 	fails(t, err, "cannot start from cache file")
 }
 
+// besideSilent returns a client of good's server that first tries a member that never answers.
+func besideSilent(t *testing.T, good *Client, onRequest func()) *Client {
+	silent := serve(t, Options{}, func(_ http.ResponseWriter, r *http.Request) {
+		onRequest()
+		<-r.Context().Done()
+	})
+	client, err := New(Options{Timeout: time.Minute,
+		Endpoints: []string{silent.endpoints[0].name, good.endpoints[0].name}})
+	equal(t, err, nil)
+	client.preferred.Store(0)
+	t.Cleanup(func() { client.Close() })
+	return client
+}
+
+func TestAbandonedRequestMovesToTheNextMember(t *testing.T) {
+	ctx, cancel := context.WithCancel(background)
+	good := serve(t, Options{}, func(http.ResponseWriter, *http.Request) {})
+	client := besideSilent(t, good, cancel)
+	for i := 0; i < 2; i++ { // the second request is not sent, and blames no member
+		_, err := client.failover(ctx, request{method: http.MethodGet, path: "/"}, time.Minute)
+		equal(t, []any{errors.Is(err, context.Canceled), client.preferred.Load()},
+			[]any{true, int64(1)})
+	}
+}
+
+func TestSilentMemberLeavesTimeForTheOthers(t *testing.T) {
+	client := besideSilent(t, scripted(t, 30000, `{"n": 1}`).client, func() {})
+	s := &stream{client: client, giveUp: time.Now().Add(time.Minute)}
+	equal(t, s.connectLimit() <= 30*time.Second, true)
+	s.giveUp = time.Time{}
+	equal(t, s.connectLimit(), time.Minute)
+}
+
 type deadlineOnly struct {
 	context.Context
 	deadline time.Time

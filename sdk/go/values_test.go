@@ -163,13 +163,16 @@ func TestCacheFile(t *testing.T) {
 
 func TestPasswordIsTheFirstLine(t *testing.T) {
 	options := Options{User: "a", PasswordFile: filepath.Join(t.TempDir(), "password")}
-	for _, text := range []string{"b", "b\n", "\uFEFFb\r\n", "b\nnote\n"} {
+	for _, text := range []string{"b", "b\n", "b\r\n", "b\nnote\n"} {
 		equal(t, os.WriteFile(options.PasswordFile, []byte(text), 0o600), nil)
 		header, err := options.authorization()
 		equal(t, []any{header, err}, []any{"Basic YTpi", nil})
 	}
+	equal(t, os.WriteFile(options.PasswordFile, []byte("\uFEFFb\n"), 0o600), nil)
+	header, err := options.authorization()
+	equal(t, []any{header, err}, []any{"Basic YTrvu79i", nil}) // with the byte order mark
 	equal(t, os.WriteFile(options.PasswordFile, []byte("\nhunter2"), 0o600), nil)
-	_, err := options.authorization()
+	_, err = options.authorization()
 	fails(t, err, "is empty")
 }
 
