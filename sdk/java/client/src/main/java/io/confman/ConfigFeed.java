@@ -30,10 +30,15 @@ public final class ConfigFeed implements AutoCloseable {
         this.cache = cache;
         received = empty;
         running = empty;
-        subscription = new Subscription(transport, options, identity.reserve(), "view",
+        subscription = new Subscription(transport, options, identity.reserve(), "view", subject(),
                 () -> "prefix=" + Identity.encode(empty.prefix()) + "&environment="
                         + Identity.encode(options.environmentName()) + "&resolve=true&runs="
                         + (running.omittedSecrets().isEmpty() ? running.revision() : 0));
+    }
+
+    private String subject() {
+        return "the prefix \"" + running.prefix() + "\" in the environment "
+                + options.environmentName();
     }
 
     /**
@@ -47,9 +52,8 @@ public final class ConfigFeed implements AutoCloseable {
             return running;
         } catch (ConfmanException e) {
             if (e.kind() != Kind.UNAVAILABLE) {
-                throw new ConfmanException(e.kind(), "cannot load the prefix \"" + running.prefix()
-                        + "\" in the environment " + options.environmentName() + ": "
-                        + e.getMessage());
+                throw new ConfmanException(e.kind(),
+                        "cannot load " + subject() + ": " + e.getMessage());
             }
             return fallBack(e);
         }

@@ -6,9 +6,12 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Deque;
-import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
 
 /** A client of one cluster. It is thread-safe, and its threads do not keep the JVM running. */
@@ -16,8 +19,9 @@ public final class Confman implements AutoCloseable {
     private final Options options;
     private final Transport transport;
     private final Identity identity;
-    private final Map<String, Service> services = new HashMap<>();
+    private final Map<String, CompletableFuture<Service>> services = new ConcurrentHashMap<>();
     private final Deque<Runnable> closers = new ArrayDeque<>();
+    private final Set<String> deniedFlags = ConcurrentHashMap.newKeySet();
     private String firstPrefix;
     private volatile boolean closed;
 
@@ -94,17 +98,36 @@ public final class Confman implements AutoCloseable {
 
     /** Returns the live list of a service. The first call for a name waits for the server. */
     public Service service(String name) {
-        synchronized (services) {
-            return services.computeIfAbsent(name, this::watch);
+        // No lock is held during a lookup, so that it does not delay the calls for other names.
+        CompletableFuture<Service> own = new CompletableFuture<>();
+        CompletableFuture<Service> lookup = services.computeIfAbsent(name, key -> own);
+        if (lookup == own) {
+            try {
+                own.complete(watch(name));
+            } catch (RuntimeException | Error e) {
+                services.remove(name);
+                own.completeExceptionally(e);
+            }
+        }
+        try {
+            return lookup.join();
+        } catch (CompletionException e) {
+            throw e.getCause() instanceof RuntimeException cause ? cause : e;
         }
     }
 
     private Service watch(String name) {
         Service service = new Service(name, options);
         Subscription subscription = new Subscription(transport, options, null, "services",
-                () -> "topic=services&service=" + Identity.encode(name));
-        closeLater(subscription::close);
-        service.apply(subscription.first());
+                "the service " + name, () -> "topic=services&service=" + Identity.encode(name));
+        Runnable closer = subscription::close;
+        closeLater(closer);
+        try {
+            service.apply(subscription.first());
+        } catch (RuntimeException e) {
+            closeNow(closer);
+            throw e;
+        }
         subscription.follow(service::apply);
         return service;
     }
@@ -118,12 +141,26 @@ public final class Confman implements AutoCloseable {
         Transport.Reply reply = transport.postToAny("/ofrep/v1/evaluate/flags/"
                 + Identity.encode(flag) + "?environment="
                 + Identity.encode(options.environmentName()), request, null, transport.timeout());
+        // OpenFeature's value methods return the default and hide the error.
+        if (!Transport.isDenial(reply.status())) {
+            deniedFlags.remove(flag);
+        } else if (deniedFlags.add(flag)) {
+            options.report(new ConfmanException(Kind.DENIED,
+                    "cannot evaluate the flag " + flag + ": " + reply.error().getMessage()));
+        }
         return new OfrepAnswer(reply.status(), reply.body());
     }
 
     private synchronized void closeLater(Runnable closer) {
         checkOpen();
         closers.addLast(closer);
+    }
+
+    private void closeNow(Runnable closer) {
+        synchronized (this) {
+            closers.remove(closer);
+        }
+        closer.run();
     }
 
     private void checkOpen() {

@@ -9,9 +9,11 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Set;
 import java.util.function.Consumer;
 import java.util.function.UnaryOperator;
 import java.util.regex.Matcher;
@@ -170,7 +172,7 @@ public final class Options {
     }
 
     List<String> parsedEndpoints() {
-        List<String> urls = new ArrayList<>();
+        Set<String> urls = new LinkedHashSet<>();
         for (String entry : get("endpoint", "127.0.0.1:2379").split("[,;]")) {
             if (!entry.isBlank()) {
                 urls.add(parseEndpoint(entry.strip()));
@@ -179,7 +181,7 @@ public final class Options {
         if (urls.isEmpty()) {
             throw invalid("endpoint", "names no server");
         }
-        return urls;
+        return new ArrayList<>(urls);
     }
 
     private String parseEndpoint(String entry) {

@@ -26,6 +26,7 @@ final class Subscription {
     private final Options options;
     private final Identity identity;
     private final String wanted;
+    private final String subject;
     private final Supplier<String> query;
     private final CountDownLatch closed = new CountDownLatch(1);
     private final Set<String> reported = new HashSet<>();
@@ -46,11 +47,12 @@ final class Subscription {
 
     /** Delivers the messages of type {@code wanted}. Without an identity it is not a client. */
     Subscription(Transport transport, Options options, Identity identity, String wanted,
-            Supplier<String> query) {
+            String subject, Supplier<String> query) {
         this.transport = transport;
         this.options = options;
         this.identity = identity;
         this.wanted = wanted;
+        this.subject = subject;
         this.query = query;
         endpoint = transport.endpoints().get(0);
     }
@@ -95,7 +97,8 @@ final class Subscription {
         String what = outage ? "outage" : error.getMessage().replaceAll("https?://\\S+", "");
         boolean routine = outage && failures <= transport.endpoints().size();
         if (!isClosed() && !routine && reported.add(what)) {
-            options.report(error);
+            options.report(new ConfmanException(error.kind(),
+                    "cannot follow " + subject + ": " + error.getMessage()));
         }
     }
 

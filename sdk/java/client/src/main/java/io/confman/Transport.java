@@ -136,12 +136,14 @@ final class Transport {
         return !options.has("token") && options.has("user");
     }
 
-    /** Returns the first line of the file, without the byte order mark that some editors write. */
+    /** Returns the first line of the file. As on the command line, a byte order mark is kept. */
     static String readPassword(Path file) {
         try {
-            return Files.readString(file).replaceFirst("^\uFEFF", "").lines().findFirst()
-                    .filter(line -> !line.isEmpty()).orElseThrow(() -> Options.invalid(
-                            "password-file", "names a file whose first line is empty"));
+            String line = (Files.readString(file) + "\n").split("\r?\n", 2)[0];
+            if (line.isEmpty()) {
+                throw Options.invalid("password-file", "names a file whose first line is empty");
+            }
+            return line;
         } catch (IOException e) {
             throw Options.invalid("password-file", "names a file that cannot be read: " + e);
         }
@@ -151,6 +153,10 @@ final class Transport {
     Reply postToAny(String path, JsonNode body, Identity identity, Duration limit) {
         ConfmanException last = null;
         for (String endpoint : endpoints()) {
+            // All further attempts would fail too, and make a member that hangs the first again.
+            if (last != null && Thread.currentThread().isInterrupted()) {
+                break;
+            }
             try {
                 Reply reply = post(endpoint, path, body, identity, limit);
                 if (reply.status() / 100 == 2 || reply.error().kind() != Kind.UNAVAILABLE) {
@@ -255,7 +261,7 @@ final class Transport {
         return thread;
     }
 
-    private static boolean isDenial(int status) {
+    static boolean isDenial(int status) {
         return status == 401 || status == 403;
     }
 }

@@ -20,7 +20,7 @@ class OptionsTest {
 
     @Test
     void tlsSettingsChooseTheScheme() {
-        Options options = with("endpoint", "a:1, [::1]:2,https://b/,c");
+        Options options = with("endpoint", "a:1, [::1]:2,https://b/,c,c:2379");
         assertEquals(List.of("http://a:1", "http://[::1]:2", "https://b", "http://c:2379"),
                 options.parsedEndpoints());
         assertEquals("https://a:1", options.caCert(Path.of("ca")).parsedEndpoints().get(0));
@@ -31,9 +31,10 @@ class OptionsTest {
     @Test
     void thePasswordIsTheFirstLine(@TempDir Path folder) throws IOException {
         Path file = folder.resolve("password");
-        for (String text : List.of("b", "b\n", "\uFEFFb\r\n", "b\nnote\n")) {
+        for (String text : List.of("b", "b\n", "b\r\n", "b\r", "b\nnote\n")) {
             assertEquals("b", Transport.readPassword(Files.writeString(file, text)));
         }
+        assertEquals("\uFEFFa\rb", Transport.readPassword(Files.writeString(file, "\uFEFFa\rb\n")));
         Files.writeString(file, "\nhunter2");
         assertFails("is empty", () -> Transport.readPassword(file));
     }

@@ -5,8 +5,12 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.TreeMap;
+import org.springframework.boot.context.properties.bind.Name;
+import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import org.springframework.boot.context.properties.source.ConfigurationPropertyName.Form;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 import org.springframework.util.StringUtils;
@@ -15,7 +19,7 @@ import org.springframework.util.StringUtils;
  * A property as Spring Boot binds it. Unlike in JavaBeans, its methods may be package-private.
  * Without a getter, as is common for passwords, it is read from its field.
  */
-record BeanProperty(Method getter, Method setter, Field field) {
+record BeanProperty(String name, Method getter, Method setter, Field field) {
     static List<BeanProperty> allOf(Class<?> type) {
         Map<String, Method> getters = new TreeMap<>();
         List<Method> setters = new ArrayList<>();
@@ -30,7 +34,7 @@ record BeanProperty(Method getter, Method setter, Field field) {
         getters.forEach((name, getter) -> {
             // A getter without a setter or a field of its name computes its value.
             if (fieldOf(type, name) != null) {
-                properties.put(name, new BeanProperty(getter, null, null));
+                properties.put(name, new BeanProperty(boundName(type, name), getter, null, null));
             }
         });
         for (Method setter : setters) {
@@ -39,9 +43,9 @@ record BeanProperty(Method getter, Method setter, Field field) {
             Method getter = getters.get(name);
             Field field = fieldOf(type, name);
             if (getter != null && ClassUtils.isAssignable(accepted, getter.getReturnType())) {
-                properties.put(name, new BeanProperty(getter, setter, null));
+                properties.put(name, new BeanProperty(boundName(type, name), getter, setter, null));
             } else if (field != null && ClassUtils.isAssignable(accepted, field.getType())) {
-                properties.put(name, new BeanProperty(null, setter, field));
+                properties.put(name, new BeanProperty(boundName(type, name), null, setter, field));
             }
         }
         return List.copyOf(properties.values());
@@ -55,6 +59,29 @@ record BeanProperty(Method getter, Method setter, Field field) {
 
     private static String nameOf(Method method) {
         return method.getName().replaceFirst("get|is|set", "");
+    }
+
+    /** Returns the name in Spring's uniform form: only lowercase letters and digits. */
+    private static String boundName(Class<?> type, String name) {
+        Field field = fieldOf(type, name);
+        Name renamed = field == null ? null : field.getAnnotation(Name.class);
+        return (renamed == null ? name : renamed.value()).toLowerCase(Locale.ROOT)
+                .replaceAll("[^a-z0-9]", "");
+    }
+
+    /** Returns what follows this property in each of the names that begin with it. */
+    List<ConfigurationPropertyName> below(List<ConfigurationPropertyName> names) {
+        List<ConfigurationPropertyName> rests = new ArrayList<>();
+        for (ConfigurationPropertyName each : names) {
+            // A name may span several elements, as in the environment variable MAX_SIZE.
+            StringBuilder start = new StringBuilder();
+            for (int i = 0; i < each.getNumberOfElements(); i++) {
+                if (name.contentEquals(start.append(each.getElement(i, Form.UNIFORM)))) {
+                    rests.add(each.subName(i + 1));
+                }
+            }
+        }
+        return rests;
     }
 
     private static Field fieldOf(Class<?> type, String name) {

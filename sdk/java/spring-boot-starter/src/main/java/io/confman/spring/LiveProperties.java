@@ -83,8 +83,8 @@ public final class LiveProperties {
         for (PropertiesBean bean : beans) {
             if (!bean.constructorBound() && bean.usesAny(changed)
                     && context.getBeanFactory().containsSingleton(bean.name())) {
-                PropertiesBean.update(context.getBean(bean.name()), previous.get(bean.type()),
-                        next.get(bean.type()));
+                bean.update(context.getBean(bean.name()), previous.get(bean.type()),
+                        next.get(bean.type()), changed);
             }
         }
         if (!changed.isEmpty()) {

@@ -52,12 +52,14 @@ record PropertiesBean(String name, Class<?> type, ConfigurationPropertyName pref
      * Copies to the bean what differs between two newly bound instances. Unlike binding to the
      * bean again, this restores the default of a deleted property.
      */
-    static void update(Object bean, Object before, Object after) {
-        update(bean, before, after, 0);
+    void update(Object bean, Object before, Object after, Set<ConfigurationPropertyName> changed) {
+        update(bean, before, after, changed.stream().filter(prefix::isAncestorOf)
+                .map(each -> each.subName(prefix.getNumberOfElements())).toList(), 0);
     }
 
     @SuppressWarnings("unchecked")
-    private static void update(Object target, Object before, Object after, int depth) {
+    private static void update(Object target, Object before, Object after,
+            List<ConfigurationPropertyName> changed, int depth) {
         if (target == null || before == null || after == null || depth > NESTING_MAX) {
             return;
         }
@@ -69,22 +71,27 @@ record PropertiesBean(String name, Class<?> type, ConfigurationPropertyName pref
             ((Collection<Object>) collection).addAll((Collection<?>) after);
         } else if (!after.getClass().getName().startsWith("java.")) {
             for (BeanProperty property : BeanProperty.allOf(after.getClass())) {
-                updateProperty(property, target, before, after, depth);
+                updateProperty(property, target, before, after, property.below(changed), depth);
             }
         }
     }
 
     private static void updateProperty(BeanProperty property, Object target, Object before,
-            Object after, int depth) {
+            Object after, List<ConfigurationPropertyName> changed, int depth) {
         Object oldValue = property.read(before);
         Object newValue = property.read(after);
         if (Objects.deepEquals(oldValue, newValue)) {
             return;
         }
+        // Without a changed config, a value may differ because each instance generates its own.
+        // One that another setter derives is the same in the bean as in the older instance.
+        if (changed.isEmpty() && !Objects.deepEquals(oldValue, property.read(target))) {
+            return;
+        }
         if (property.setter() != null) {
             property.write(target, newValue);
         } else {
-            update(property.read(target), oldValue, newValue, depth + 1);
+            update(property.read(target), oldValue, newValue, changed, depth + 1);
         }
     }
 }

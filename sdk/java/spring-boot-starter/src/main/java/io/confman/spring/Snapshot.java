@@ -2,6 +2,7 @@ package io.confman.spring;
 
 import io.confman.ConfmanException;
 import io.confman.ConfmanException.Kind;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
@@ -10,6 +11,7 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 import org.springframework.beans.BeanUtils;
 import org.springframework.boot.context.properties.ConfigurationPropertiesBindException;
 import org.springframework.boot.context.properties.ConfigurationPropertiesBindingPostProcessor;
@@ -123,10 +125,19 @@ public final class Snapshot {
         for (ConfigurationPropertySource source : ConfigurationPropertySources.get(environment)) {
             if (source instanceof IterableConfigurationPropertySource names) {
                 names.forEach(name -> values.computeIfAbsent(name,
-                        key -> resolve(source.getConfigurationProperty(key))));
+                        key -> comparable(source, key)));
             }
         }
         return values;
+    }
+
+    /** Spring takes a whole list from one source, so an element that moves changes the list. */
+    private Object comparable(ConfigurationPropertySource source, ConfigurationPropertyName name) {
+        Object value = resolve(source.getConfigurationProperty(name));
+        boolean inList = IntStream.range(0, name.getNumberOfElements())
+                .anyMatch(name::isNumericIndex);
+        return inList && source.getUnderlyingSource() instanceof PropertySource<?> origin
+                ? Arrays.asList(origin.getName(), value) : value;
     }
 
     private Object resolve(ConfigurationProperty property) {

@@ -5,7 +5,11 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.UUID;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
+import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
 
 class PropertiesBeanTest {
     static final class Db {
@@ -30,6 +34,41 @@ class PropertiesBeanTest {
         }
     }
 
+    static final class Generated {
+        private UUID id = UUID.randomUUID();
+        private int idleMillis;
+
+        void setId(UUID id) {
+            this.id = id;
+        }
+
+        void setIdleMillis(int idleMillis) {
+            this.idleMillis = idleMillis;
+        }
+
+        void setIdleSeconds(int seconds) {
+            idleMillis = seconds * 1000;
+        }
+    }
+
+    private static void update(Object bean, Object before, Object after, String... changed) {
+        new PropertiesBean("db", bean.getClass(), ConfigurationPropertyName.of("db"), false)
+                .update(bean, before, after, Stream.of(changed).map(ConfigurationPropertyName::of)
+                        .collect(Collectors.toSet()));
+    }
+
+    @Test
+    void keepsAGeneratedValueUntilItIsConfigured() {
+        Generated bean = new Generated();
+        UUID id = bean.id;
+        Generated after = new Generated();
+        after.setIdleSeconds(2);
+        update(bean, new Generated(), after, "db.idle-seconds");
+        assertEquals(List.of(id, 2000), List.of(bean.id, bean.idleMillis));
+        update(bean, new Generated(), after, "db.id");
+        assertEquals(after.id, bean.id);
+    }
+
     @Test
     void updatesEveryKindOfPropertyThatSpringBinds() {
         Db bean = new Db();
@@ -37,7 +76,7 @@ class PropertiesBeanTest {
         after.setPassword("new");
         after.setSize(2);
         after.getTags().put("a", "b");
-        PropertiesBean.update(bean, new Db(), after);
+        update(bean, new Db(), after, "db.password", "db.size", "db.tags.a");
         assertEquals(List.of("new", 2, Map.of("a", "b")),
                 List.of(bean.password, bean.size, bean.tags));
     }

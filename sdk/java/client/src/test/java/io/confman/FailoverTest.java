@@ -1,0 +1,93 @@
+package io.confman;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.FutureTask;
+import org.junit.jupiter.api.Test;
+
+/** Members that do not answer, or refuse. */
+class FailoverTest {
+    private static ServerSocket listen() throws IOException {
+        return new ServerSocket(0, 0, InetAddress.getByName("127.0.0.1"));
+    }
+
+    private static Options options(ServerSocket... members) {
+        return Options.from(name -> null).timeout(Duration.ofMinutes(1)).onError(error -> { })
+                .endpoints(List.of(members).stream().map(m -> "127.0.0.1:" + m.getLocalPort())
+                        .toArray(String[]::new));
+    }
+
+    @Test
+    void anInterruptedRequestMovesToTheNextMember() throws IOException {
+        try (ServerSocket one = listen(); ServerSocket other = listen()) {
+            Transport transport = new Transport(options(one, other));
+            String next = transport.endpoints().get(1);
+            Thread.currentThread().interrupt();
+            try {
+                assertThrows(ConfmanException.class,
+                        () -> transport.postToAny("/", Json.object(), null, transport.timeout()));
+            } finally {
+                Thread.interrupted();
+            }
+            assertEquals(next, transport.endpoints().get(0));
+        }
+    }
+
+    @Test
+    void aDeniedFlagIsReportedOnce() throws IOException {
+        HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+        server.createContext("/", exchange -> {
+            exchange.getRequestBody().readAllBytes();
+            exchange.sendResponseHeaders(403, -1);
+            exchange.close();
+        });
+        server.start();
+        List<ConfmanException.Kind> errors = new ArrayList<>();
+        try (Confman confman = new Confman(options().onError(error -> errors.add(error.kind()))
+                .endpoints("127.0.0.1:" + server.getAddress().getPort()))) {
+            confman.postOfrep("checkout", Json.object());
+            confman.postOfrep("checkout", Json.object());
+            assertEquals(List.of(ConfmanException.Kind.DENIED), errors);
+        } finally {
+            server.stop(0);
+        }
+    }
+
+    private static FutureTask<Service> lookUp(Confman confman, String name) {
+        FutureTask<Service> lookup = new FutureTask<>(() -> confman.service(name));
+        Transport.daemon("lookup", lookup).start();
+        return lookup;
+    }
+
+    @Test
+    void aLookupDoesNotDelayALiveService() throws Exception {
+        try (ServerSocket member = listen(); Confman confman = new Confman(options(member))) {
+            FutureTask<Service> first = lookUp(confman, "web");
+            try (Socket stream = member.accept()) {
+                stream.getOutputStream().write(
+                        "HTTP/1.1 200 OK\r\n\r\ndata: {\"type\": \"services\"}\n\n"
+                                .getBytes(StandardCharsets.UTF_8));
+                Service web = first.get();
+                FutureTask<Service> waiting = lookUp(confman, "billing");
+                Socket silent = member.accept();
+                try (silent) {
+                    assertSame(web, confman.service("web"));
+                    assertFalse(waiting.isDone());
+                }
+            }
+        }
+    }
+}
