@@ -23,6 +23,7 @@ from lib.spring_repository import PROPERTIES_FILE, YAML_FILE, write_repository
 JAVA = ("java", "-Xmx400m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 SEED = int(os.environ.get("SPRING_SEED", "1"))
 REPOSITORIES = int(os.environ.get("SPRING_REPOSITORIES", "14"))
+LABELS = os.environ.get("SPRING_LABELS")  # compares only these repositories, such as "r1,r4"
 FILES = ("application", "shop", "order-service")
 PROFILES = ("prod", "dev", "metrics", "eu-west")
 APPLICATIONS = ("shop", "order-service", "unknown", "shop,order-service")
@@ -34,9 +35,8 @@ NAMES = ["t.a", "t.b", "t.db.url", "t.db.pool.size", "t.log.level", "t.list0", "
 SCALARS = ("010", "1_000", "1.10", "on", "No", "~", "0x1F", "'007'", "${t.jar2}", "${none:x}")
 
 
-def generate_document(rng, origin, conditional):
-    """The import says that conditional documents override the jar, so these leave it alone."""
-    names = NAMES + ([] if conditional else ["t.jar0", "t.jar1"])
+def generate_document(rng, origin):
+    names = NAMES + ["t.jar0", "t.jar1"]
     document = {}
     for name in rng.sample(names, rng.randint(1, 4)):
         items = ["%s/%d" % (origin, i) for i in range(rng.randint(1, 3))]
@@ -73,7 +73,7 @@ def generate_file(rng, name, may_have_conditions):
     documents = []
     for i in range(rng.choice((1, 1, 2, 3))):
         conditional = may_have_conditions and rng.random() < 0.6
-        document = generate_document(rng, "%s/%d" % (name, i), conditional)
+        document = generate_document(rng, "%s/%d" % (name, i))
         if conditional:
             document["spring.config.activate.on-profile"] = rng.choice(
                 PROFILES + ("dev | prod", "metrics,eu-west"))
@@ -108,19 +108,14 @@ class SpringDifferTest(unittest.TestCase):
         repositories = {"r%d" % i if i else "main": generate_repository(rng, i % 3 == 1)
                         for i in range(REPOSITORIES)}
         repositories["syntax"] = {"shop.yml": YAML_FILE, "shop-prod.properties": PROPERTIES_FILE}
-        cls.announced, cls.reversed, cls.conditional = {}, {}, {}
+        if LABELS:
+            repositories = {label: repositories[label] for label in LABELS.split(",")}
+        cls.labels = list(repositories)
         for label, files in repositories.items():
             folder = write_repository(cls.node.folder + "/repos/" + label, files,
                                       encoding="latin-1")
-            said = cli(cls.node, "import", "spring", folder,
-                       "--source-profiles", ",".join(PROFILES),
-                       *(() if label == "main" else ("--below", "@%s/" % label)))
-            cls.announced[label] = re.findall(r"^(\S+): is set for several profiles", said, re.M)
-            cls.conditional[label] = [
-                name for file, text in files.items() if file.startswith("order-service.")
-                for document in text.split("---") if "on-profile" in document
-                for name in NAMES if name in document]
-            cls.reversed[label] = re.findall(r"^(\S+): is set with on-profile, and", said, re.M)
+            cli(cls.node, "import", "spring", folder, "--source-profiles", ",".join(PROFILES),
+                *(() if label == "main" else ("--below", "@%s/" % label)))
         server = cls.enterClassContext(Daemon([
             *JAVA, "-cp", PEERS + "/config/*",
             "org.springframework.cloud.config.server.ConfigServerApplication",
@@ -149,7 +144,7 @@ class SpringDifferTest(unittest.TestCase):
 
     @pytest.mark.timeout(1800)
     def test_applications_get_equal_properties(self):
-        cases = list(itertools.product(self.announced, APPLICATIONS, ACTIVE))
+        cases = list(itertools.product(self.labels, APPLICATIONS, ACTIVE))
         # Every third client names its profiles itself, and so skips the request for "default".
         cases = [(*case, "default" if i % 3 else case[2]) for i, case in enumerate(cases)]
         results = self.run_clients([
@@ -159,26 +154,21 @@ class SpringDifferTest(unittest.TestCase):
             for label, name, active, named in cases for url in self.urls])
         equal, wrong = 0, []
         for case, theirs, ours in zip(cases, results[::2], results[1::2], strict=True):
-            several = len(set(case[2].split(",")) & set(PROFILES)) > 1
-            excused = (self.announced[case[0]] * several
-                       + self.reversed[case[0]] * (case[3] != "default")
-                       + self.conditional[case[0]] * ("," in case[1]))
             wrong += [(case, name, theirs.get(name), ours.get(name)) for name in theirs | ours
-                      if theirs.get(name) != ours.get(name) and name not in excused]
+                      if theirs.get(name) != ours.get(name)]
             equal += theirs == ours
-        print("%d combinations with %d properties: %d equal; %d differences that the import did "
-              "not announce" % (len(cases), sum(map(len, results[::2])), equal, len(wrong)))
+        print("%d combinations with %d properties: %d equal"
+              % (len(cases), sum(map(len, results[::2])), equal))
         self.assertEqual(wrong[:40], [], "seed %d" % SEED)
-        self.assertGreaterEqual(equal, 500)
+        self.assertEqual(equal, len(cases))
 
     def test_merged_files_are_equal(self):
         readers = {"json": lambda text: json.loads(text).get("t"),
                    "yml": lambda text: yaml.safe_load(text).get("t"),
                    "properties": lambda text: sorted(re.findall(r"^t\..*", text, re.M))}
-        paths = ["/%s/%s-%s." % (label, name, active) for label, names in self.announced.items()
+        paths = ["/%s/%s-%s." % (label, name, active) for label in self.labels
                  for name in ("shop", "order-service") for active in ("default", "prod,metrics")
-                 if label != "syntax"
-                 and (active == "default" or not names + self.reversed[label])]
+                 if label != "syntax"]
         for path in paths:
             for extension, read in readers.items():
                 theirs, ours = (read(get(url + path + extension)) for url in self.urls)

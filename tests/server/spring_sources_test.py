@@ -13,6 +13,8 @@ from lib.sink_targets import SECONDS, ask, cli
 from lib.spring_repository import PROPERTIES_FILE, YAML_FILE, properties, write_repository
 from lib.web import curl
 
+ONLY = "---\nspring.config.activate.on-profile: %s\n"
+
 
 class SpringCase(ServerTest):
     def put(self, environment, values):
@@ -169,19 +171,71 @@ class ImportTest(SpringCase):
             "t.blank name": "x", "t.bare": "", "t.continued": "a#---",
             "t.conditional": "yes"})
 
+    def seen_after_default(self, application, profiles, label):
+        """What a client sees that first requests "default": those sources replace later ones."""
+        first, second = (json.loads(self.get("%s/%s/%s" % (application, active, label)))
+                         ["propertySources"] for active in ("default", profiles))
+        sources = [s for s in second if s["name"] not in [f["name"] for f in first]] + first
+        return {name: value for s in reversed(sources) for name, value in s["source"].items()}
+
     def test_precedence(self):
-        only = "---\nspring.config.activate.on-profile: %s\n"
-        said = self.bring("order", {
-            "application.yml": only % "prod" + "a: shared-document",
-            "shop.yml": "a: own\nlist: [1, 2]\nd: own\n" + only % "prod"
+        self.bring("order", {
+            "application.yml": ONLY % "prod" + "a: shared-document",
+            "shop.yml": "a: own\nlist: [1, 2]\nd: own\n" + ONLY % "prod"
                         + "b: document\nc: document\n---\nc: later",
             "shop.properties": "list[0]=3",
             "application-prod.yml": "b: shared-file\nd: shared-file", "shop-dev.yml": "b: dev"})
-        self.assertEqual(self.seen("shop/prod/order"), {
-            "a": "shared-document", "b": "shared-file", "c": "document", "d": "shared-file",
-            "list[0]": "3"})
-        self.assertEqual(re.findall(r"(\S+): is set with on-profile", said), ["a", "c"])
-        self.assertEqual(re.findall(r"(\S+): is set for several profiles", said), ["b"])
+        expected = {"a": "own", "b": "shared-file", "c": "later", "d": "shared-file",
+                    "list[0]": "3"}
+        self.assertEqual(self.seen("shop/prod/order"), expected)
+        self.assertEqual(json.loads(self.get("order/shop-prod.json"))["c"], "later")
+        self.assertEqual(self.seen_after_default("shop", "prod", "order"),
+                         expected | {"a": "shared-document", "c": "document"})
+
+    def test_conditional_documents_rank_by_position(self):
+        self.bring("position", {
+            "shop.yml": "a: 0\n" + ONLY % "prod" + "a: 1\nx/y: 1\nx/z: 1\n"
+                        + ONLY % "dev | eu-west" + "a: 2\nb: 2\nx/y: 2\n",
+            "shop-prod.yml": "b: file\nx/w: file", "cart.yml": ONLY % "prod" + "a: cart"})
+        for profiles in ("prod,dev", "dev,prod", "eu-west,dev,prod"):
+            self.assertEqual(self.seen("shop/%s/position" % profiles),
+                             {"a": 2, "b": "file", "x/w": "file", "x/y": 2, "x/z": 1})
+        self.assertEqual([self.seen(names + "/prod,dev/position")["a"]
+                          for names in ("shop,cart", "cart,shop")], ["cart", 2])
+        # The client ranks a source above the jar's profile files if its name has "-PROFILE".
+        self.assertEqual(list(self.sources("shop/prod,eu-west/position")), [
+            "confman:shop-prod", "confman:shop (document 3 for eu west)",
+            "confman:shop (document 2 for prod)", "confman:shop (document 1 for default)",
+            "confman:shop (inherited)"])
+        self.assertEqual(self.seen("shop/default/position"), {"a": 0})
+
+    def test_conditional_values_are_configs_of_their_profile(self):
+        self.bring("edit", {"shop.yml": ONLY % "prod" + "a: 1\n" + ONLY % "dev" + "a: 2"})
+        self.assertEqual(ask(self.node, "/v1/config/@edit/shop/a?environment=prod")["value"], 1)
+        self.put("prod", {"@edit/shop/a": 3})
+        self.assertEqual([self.seen("shop/%s/edit" % p) for p in ("prod", "dev,prod")],
+                         [{"a": 3}, {"a": 2}])
+        self.put("prod", {"@edit/shop/a": "${secret:secret/none#value}"})
+        self.assertEqual(self.seen("shop/dev,prod/edit"), {"a": 2})
+        self.put("prod", {"@edit/shop/a": "${@edit/shop/b}", "@edit/shop/b": "b",
+                          "@edit/shop/@on-profile": {}})
+        self.assertEqual(self.seen("shop/prod,dev/edit"), {"a": "b", "b": "b"})
+        for malformed in ({"a": "1"}, [1], "text"):
+            self.put("prod", {"@edit/shop/@on-profile": malformed})
+            self.assertIn("shop/@on-profile in the environment prod",
+                          self.get("shop/prod/edit", status=400))
+
+    def test_a_parent_does_not_override_a_conditional_document(self):
+        self.declare("live", parent="default")
+        self.declare("west", parent="live")
+        self.put("live", {"@parent/shop/a": "live"})
+        self.bring("parent", {"shop.yml": ONLY % "west" + "a: west"})
+        self.assertEqual(self.seen("shop/west/parent"), {"a": "west"})
+
+    def test_the_profile_default_does_not_override_a_conditional_document(self):
+        self.bring("local", {"application.yml": ONLY % "prod" + "a: prod",
+                             "shop-default.yml": "a: local"})
+        self.assertEqual(self.seen("shop/prod/local"), {"a": "prod"})
 
     @pytest.mark.check
     def test_following_undoes_an_edit(self):
@@ -217,16 +271,10 @@ class ImportTest(SpringCase):
         self.assertEqual(re.findall(r"(\S+): is also spelled (\S+);", said),
                          [("maxSize", "max-size")])
 
-    def test_notes_do_not_repeat_for_each_document(self):
-        pair = "spring.profiles=prod\na=%d\n#---\na=0\n#---\n"
-        said = self.bring("many", {"shop.properties": "spring.profiles=prod\nb=1\n#---\n"
-                                   + pair % 7 + "a=1\n#---\n" * 100})
-        self.assertEqual([said.count("will rank like"), said.count("later without")], [1, 1])
-        self.assertEqual(self.seen("shop/prod/many"), {"a": "7", "b": "1"})
-
     def test_refusals(self):
         for text, why in (("a: 1\na: 2", "line 2: the key a is repeated"), ("a: !x 1", "tags"),
                           ("a: &a [*a]", "contains itself"), ("- 1", "not a mapping"),
+                          ("'@on-profile': 1", "reserved"),
                           ("a: [", "line 2"), ("a: 1\nb: \x1a", "line 2: control"),
                           ("a: &x 1\nb: &x 2", "duplicate anchor"),
                           ("a: [%s]" % ",".join("&a%d x" % i for i in range(1001)), "anchors"),

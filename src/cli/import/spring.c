@@ -17,6 +17,8 @@
 
 #define SHARED "application"
 #define BASE "default"
+#define NUMBERS "@on-profile" /* the config from which /spring learns the order of documents */
+#define ANY "/"               /* stands for any application */
 #define REPOSITORY_TOO_LARGE "the properties of all files and profiles exceed 256 MiB"
 enum { FILES_MAX = 20000, DEPTH_MAX = 8 };
 enum extension { YAML, YML, PROPERTIES, OTHER }; /* in increasing order of precedence */
@@ -40,13 +42,12 @@ struct repository {
     /* An index of `values`, so that a document costs no more than its own size. Keyed by profile,
      * root (see root_len), application and property. */
     json_t *index;
-    /* Keyed by application and root: what documents with a condition have set. */
+    /* Keyed by application, or ANY, and root: what documents with a condition have set. */
     json_t *conditional;
-    /* Keyed by property, and then by each "PROFILE/APPLICATION" that sets it. A value is true if
-     * the last setting came from a document with a condition. */
-    json_t *setters;
-    const struct source_file *noted; /* the last file that got a note about on-profile */
-    size_t bytes; /* of all documents, counted once for each profile that they apply to */
+    /* Keyed like `values`: the number of the document that set each property. See record_number. */
+    json_t *numbers;
+    json_t *counts; /* keyed by application: how many documents have been read */
+    size_t bytes;   /* of all documents, counted once for each profile that they apply to */
 };
 
 static json_t *object_at_span(json_t *parent, struct span name)
@@ -253,18 +254,6 @@ static void remove_from_all(json_t *applications, json_t *holders, const char *n
     }
 }
 
-/* Spring's server ranks a document without a condition above an earlier one with a condition. Its
- * client reverses that, as a result of requesting the profile "default" first. The import follows
- * the client. */
-static void note_reversal(struct repository *r, const char *application, const char *name)
-{
-    if (json_object_deln(object_at(r->conditional, application), name, root_len(name)) == 0)
-        collector_print_note(r->h, root_of(name),
-                             "is set with on-profile, and later without; the profile's value "
-                             "will win, as with Spring's server unless the application sets "
-                             "spring.cloud.config.profile");
-}
-
 /* The profile is NULL for a document that always applies. */
 static void add_document(struct repository *r, const char *profile, const char *application,
                          json_t *document)
@@ -280,10 +269,6 @@ static void add_document(struct repository *r, const char *profile, const char *
             remove_from_all(applications, holders, name);
         else
             remove_overridden(own, json_object_get(holders, application), name);
-        if (profile)
-            continue;
-        note_reversal(r, application, name);
-        note_reversal(r, SHARED, name);
     }
     json_object_foreach(document, name, value)
     {
@@ -295,18 +280,30 @@ static void add_document(struct repository *r, const char *profile, const char *
 
 /* ---- documents ---- */
 
-static void record_setters(struct repository *r, const char *profile, const struct source_file *f,
-                           json_t *document)
+/* An application's documents are numbered from 1, lowest precedence first. Those in a profile's own
+ * file get 0. Those of the profile "default" get -1, so that they override no other profile. The
+ * profile is NULL for a document that always applies. */
+static void record_number(struct repository *r, const char *profile, const struct source_file *f,
+                          json_t *document)
 {
-    const char *name, *setter = arena_format(&r->h->scratch, "%s/%s", profile, f->application);
+    const char *name;
     json_t *value;
+    json_t *numbers = object_at(object_at(r->numbers, profile ? profile : BASE), f->application);
+    json_int_t number = json_integer_value(json_object_get(r->counts, f->application));
+    if (profile && strcmp(profile, BASE) == 0)
+        number = -1;
+    else if (f->profile)
+        number = 0;
     json_object_foreach(document, name, value)
     {
-        char *root = arena_text(&r->h->scratch, span_of(name, root_len(name)));
-        json_object_set_new_nocheck(object_at(r->setters, root), setter, json_boolean(!f->profile));
-        if (!f->profile)
-            json_object_set_new_nocheck(object_at(r->conditional, f->application), root,
-                                        json_true());
+        json_object_set_new_nocheck(numbers, name, json_integer(number));
+        if (!profile || number <= 0)
+            continue;
+        json_object_setn_new_nocheck(object_at(r->conditional, f->application), name,
+                                     root_len(name), json_true());
+        json_object_setn_new_nocheck(object_at(r->conditional, ANY), name, root_len(name),
+                                     json_true());
+        object_at(object_at(r->values, BASE), f->application); /* see add_numbers */
     }
 }
 
@@ -383,17 +380,6 @@ static void note_directives(struct repository *r, const struct source_file *f, j
     }
 }
 
-static void note_rank(struct repository *r, const struct source_file *f)
-{
-    if (r->noted != f)
-        collector_print_note(r->h, span_text(f->path),
-                             "a document with on-profile will rank like a file of that profile: "
-                             "unlike with Spring's server, it overrides the jar's "
-                             "application-PROFILE files, and those of earlier names in "
-                             "spring.cloud.config.name");
-    r->noted = f;
-}
-
 /* Adds a document to each profile that it applies to. Returns NULL, or an error message. */
 static const char *add_to_profiles(struct repository *r, const struct source_file *f,
                                    json_t *document)
@@ -404,12 +390,14 @@ static const char *add_to_profiles(struct repository *r, const struct source_fil
     note_directives(r, f, document);
     if (!profiles && !f->profile && !charge_document(r, BASE, document))
         return REPOSITORY_TOO_LARGE;
-    if (!profiles && !f->profile)
+    json_int_t count = json_integer_value(json_object_get(r->counts, f->application));
+    json_object_set_new_nocheck(r->counts, f->application, json_integer(count + 1));
+    if (!profiles && !f->profile) {
+        record_number(r, NULL, f, document);
         add_document(r, NULL, f->application, document);
-    else if (!profiles)
+    } else if (!profiles) {
         profiles = arena_text(&r->h->scratch, span_text(f->profile));
-    else if (!f->profile)
-        note_rank(r, f);
+    }
     for (char *one; (one = strsep(&profiles, "[]()\",| ")) != NULL;) {
         if (!one[0])
             continue;
@@ -420,8 +408,7 @@ static const char *add_to_profiles(struct repository *r, const struct source_fil
         if (strcmp(one, BASE) == 0)
             collector_print_note(r->h, span_text(f->path),
                                  "the values of the profile default will apply to all profiles");
-        else
-            record_setters(r, one, f, document);
+        record_number(r, one, f, document);
         add_document(r, one, f->application, document);
     }
     return NULL;
@@ -498,41 +485,6 @@ static void import_file(struct repository *r, const struct source_file *f)
     arena_reset(&h->scratch);
 }
 
-/* True if both settings, "PROFILE/APPLICATION", are for different profiles and can meet. */
-static bool compete(const char *a, const char *b)
-{
-    const char *x = strchr(a, '/') + 1, *y = strchr(b, '/') + 1;
-    return strncmp(a, b, (size_t)(x - a)) != 0 &&
-           (strcmp(x, y) == 0 || strcmp(x, SHARED) == 0 || strcmp(y, SHARED) == 0);
-}
-
-/* Spring ranks a conditional document by its place in the files, whatever the order of the active
- * profiles. Environments cannot express that. */
-static void note_order(struct repository *r, const char *name, json_t *setters)
-{
-    const char *a, *b;
-    json_t *conditional, *other;
-    json_object_foreach(setters, a, conditional)
-    {
-        if (!json_is_true(conditional))
-            continue;
-        json_object_foreach(setters, b, other)
-        {
-            if (!compete(a, b))
-                continue;
-            collector_print_note(
-                r->h, span_text(name),
-                arena_format(
-                    &r->h->arena,
-                    "is set for several profiles, such as %.*s and %.*s, and by a document "
-                    "with on-profile; if both are active, the last profile will win, "
-                    "unlike with Spring's server",
-                    (int)strcspn(a, "/"), a, (int)strcspn(b, "/"), b));
-            return;
-        }
-    }
-}
-
 /* ---- converting properties to configs ---- */
 
 /* Spring binds max-size, maxSize and max_size to one field, from the strongest file. In one
@@ -562,6 +514,17 @@ static void note_spellings(struct import_collector *h, json_t *own)
     json_decref(seen);
 }
 
+/* The members' values are strings that contain JSON. */
+static void add_object(struct import_collector *h, const char *profile, const char *key,
+                       json_t *members)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    collector_encode_values(members, &b);
+    collector_add_json(h, span_text(profile), span_text(key), buf_all(&b));
+    buf_close(&b);
+}
+
 /* Adds an application's properties as configs. /spring turns the slashes in a key into dots, so
  * properties whose names contain slashes are stored together in one object, under the key
  * "APPLICATION/". */
@@ -570,7 +533,6 @@ static void add_configs(struct import_collector *h, const char *profile, const c
 {
     const char *name;
     json_t *value, *slashed = json_object();
-    struct buf b;
     json_object_foreach(own, name, value)
     {
         const char *json = json_string_value(value), *cipher = strstr(json, "\"{cipher}");
@@ -580,6 +542,8 @@ static void add_configs(struct import_collector *h, const char *profile, const c
         if (cipher && (cipher != json || strchr(name, '/')))
             collector_set_error(h, span_text(key),
                                 "{cipher} inside a list or map cannot be imported");
+        else if (strcmp(name, NUMBERS) == 0)
+            collector_set_error(h, span_text(key), "this name is reserved; rename the property");
         else if (cipher)
             collector_add_secret(h, span_text(profile), span_text(key));
         else if (strchr(name, '/'))
@@ -587,14 +551,31 @@ static void add_configs(struct import_collector *h, const char *profile, const c
         else
             collector_add_json(h, span_text(profile), span_text(key), span_text(json));
     }
-    if (json_object_size(slashed)) {
-        buf_open(&b, &cli_heap);
-        collector_encode_values(slashed, &b);
-        collector_add_json(h, span_text(profile),
-                           span_text(arena_format(&h->arena, "%s/", application)), buf_all(&b));
-        buf_close(&b);
-    }
+    if (json_object_size(slashed))
+        add_object(h, profile, arena_format(&h->arena, "%s/", application), slashed);
     json_decref(slashed);
+}
+
+/* Adds the config NUMBERS, with the properties whose rank depends on their document. An application
+ * with conditional documents has it in "default" even if it is empty: /spring needs to know of them
+ * when it answers for "default". */
+static void add_numbers(struct repository *r, const char *profile, const char *application,
+                        json_t *own)
+{
+    const char *name;
+    json_t *value, *kept = json_object();
+    json_t *numbers = object_at(object_at(r->numbers, profile), application);
+    json_t *conditional = json_object_get(r->conditional, application);
+    json_object_foreach(own, name, value)
+    {
+        json_int_t number = json_integer_value(json_object_get(numbers, name));
+        json_t *rivals = number < 0 ? json_object_get(r->conditional, ANY) : conditional;
+        if (number && json_object_getn(rivals, name, root_len(name)))
+            json_object_set_new_nocheck(kept, name, json_sprintf("%lld", (long long)number));
+    }
+    if (json_object_size(kept) || (conditional && strcmp(profile, BASE) == 0))
+        add_object(r->h, profile, arena_format(&r->h->arena, "%s/" NUMBERS, application), kept);
+    json_decref(kept);
 }
 
 void import_read_spring(struct import_collector *h)
@@ -606,9 +587,10 @@ void import_read_spring(struct import_collector *h)
                             .values = json_object(),
                             .index = json_object(),
                             .conditional = json_object(),
-                            .setters = json_object() };
-    const char *profile, *application, *name;
-    json_t *applications, *own, *setters;
+                            .numbers = json_object(),
+                            .counts = json_object() };
+    const char *profile, *application;
+    json_t *applications, *own;
     object_at(r.values, BASE);
     list_folder(&r);
     find_profiles(&r);
@@ -619,16 +601,13 @@ void import_read_spring(struct import_collector *h)
     note_merged_folders(&r);
     for (size_t i = 0; i < r.files.n && !h->fault.why[0]; i++)
         import_file(&r, &r.files.items[i]);
-    json_object_foreach(r.setters, name, setters)
-    {
-        note_order(&r, name, setters);
-    }
     json_object_foreach(r.values, profile, applications)
     {
         json_object_foreach(applications, application, own)
         {
             note_spellings(h, own);
             add_configs(h, profile, application, own);
+            add_numbers(&r, profile, application, own);
         }
     }
     VEC_CLOSE(&r.files, &cli_heap);
@@ -637,5 +616,6 @@ void import_read_spring(struct import_collector *h)
     json_decref(r.values);
     json_decref(r.index);
     json_decref(r.conditional);
-    json_decref(r.setters);
+    json_decref(r.numbers);
+    json_decref(r.counts);
 }

@@ -4,15 +4,19 @@
  *
  * A profile is an environment, and an application is the first segment of a key: shop/db/url is the
  * property db.url of "shop". A property source has one application's own configs in one
- * environment, as a file of Spring's repository does. */
+ * environment, as a file of Spring's repository does, unless the config NUMBERS divides them. */
 #include "api/rest/config/spring_int.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/vec.h"
 #include "wire/jdoc/jdoc.h"
 
 #define SHARED "application"
 #define BASE "default"
+/* This config of an application maps properties to the numbers of the documents that set them, in
+ * files without a profile. `import spring` writes it if documents have an on-profile condition. */
+#define NUMBERS "@on-profile"
 
 enum {
     APPLICATIONS_MAX = 16,
@@ -21,6 +25,7 @@ enum {
     /* Limits the response size plus the work of resolving references. Flattening repeats a name for
      * every value nested under it, so a small config can produce an arbitrarily large response. */
     ANSWER_BYTES_MAX = 64 << 20,
+    LOOKUP_COST = 32, /* bytes charged for looking up a property's document, besides its name */
 };
 
 struct spring_ask {
@@ -34,6 +39,9 @@ struct spring_ask {
     /* In order of precedence, highest first. Each comes with the profile that it is read for. */
     struct span *environments, *owners;
     size_t n_environments;
+    /* The profiles that have no parent other than "default". */
+    struct span flat[PROFILES_MAX];
+    size_t n_flat;
 };
 
 /* Source i is read by operation i of the transaction. The first source has the highest
@@ -238,7 +246,7 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
     bool undeclared = false;
     a->environments = ARENA_ARRAY(arena, struct span, max);
     a->owners = ARENA_ARRAY(arena, struct span, max);
-    a->n_environments = 0;
+    a->n_environments = a->n_flat = 0;
     for (size_t p = a->n_profiles; p-- > 0;) {
         c->environment = a->profiles[p];
         size_t levels = config_levels(c, kv, arena);
@@ -246,6 +254,8 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
             return ERR_COMPACTED;
         for (size_t i = 0; i < levels; i++)
             place_last(a, c->chain[i], a->profiles[p]);
+        if (levels == 1 || span_is(c->chain[1], BASE))
+            a->flat[a->n_flat++] = a->profiles[p];
         const struct kv_version *record = NULL;
         if (kv_get_kept(kv, environment_key(arena, a->profiles[p]), c->revision, &record) !=
             ERR_COMPACTED)
@@ -280,11 +290,27 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
 
 /* ---- properties ---- */
 
+/* A property source of the response. It has all or some of the configs of one source. */
+struct part {
+    enum part_kind {
+        PART_MAIN,        /* what is not in a conditional document */
+        PART_CONDITIONAL, /* one document of a profile */
+        PART_COPY,        /* what a document of "default" sets, if a conditional one sets it too */
+    } kind;
+    size_t source;
+    size_t application; /* 0 has the highest precedence */
+    json_int_t document;
+};
+
 struct property_writer {
     const struct rest_call *call;
     struct arena *arena;
     struct resolving resolving;
-    struct kv_txn_result found; /* the configs of each source */
+    struct kv_txn_result found;  /* the configs of each source */
+    VEC(struct part) parts;      /* highest precedence first */
+    const struct part *part;     /* the one being written */
+    json_t *numbers[KV_OPS_MAX]; /* each source's NUMBERS, or NULL if it has none that applies */
+    json_t *contested;           /* the set of roots (see root_len) in conditional documents */
     struct jsonw w;
     json_t *source;  /* collects the properties for a merged file; NULL if they go to w */
     struct buf name; /* name of the current property */
@@ -305,6 +331,30 @@ static bool may_continue(struct property_writer *x)
     x->err = ERR_ANSWER_TOO_LARGE;
     x->detail = SPRING_TOO_LARGE;
     return false;
+}
+
+/* Returns the length of the name before its first bracket. A list overrides another as a whole. */
+static size_t root_len(struct span name)
+{
+    return cut(&name, '[').len;
+}
+
+static bool is_base(const struct spring_ask *a, size_t source)
+{
+    return span_is(a->environments[level_of(a, source)], BASE);
+}
+
+/* Returns true if a property of the part's source belongs to the part. */
+static bool part_holds(struct property_writer *x, const struct part *p, struct span name)
+{
+    if (p->kind == PART_MAIN && (!x->numbers[p->source] || is_base(x->call->spring, p->source)))
+        return true;
+    const char *text = name.len ? (const char *)name.data : "";
+    json_int_t number = json_integer_value(json_object_getn(x->numbers[p->source], text, name.len));
+    x->work += name.len + LOOKUP_COST;
+    if (p->kind == PART_MAIN)
+        return number <= 0;
+    return number == p->document && json_object_getn(x->contested, text, root_len(name));
 }
 
 static void emit(struct property_writer *x, enum spring_kind kind, struct span value)
@@ -337,6 +387,8 @@ static void write_flattened(struct property_writer *x, const struct jdoc *v)
     for (uint32_t i = 0; v->type >= JDOC_ARRAY && i < v->n && may_continue(x); i++) {
         if (v->type == JDOC_ARRAY) {
             buf_format(&x->name, "[%u]", i);
+        } else if (!len && !part_holds(x, x->part, v->items[i].name)) {
+            continue;
         } else {
             buf_text(&x->name, len && !span_starts(v->items[i].name, SPAN("[")) ? "." : "");
             buf_span(&x->name, v->items[i].name);
@@ -360,12 +412,19 @@ static bool flatten(struct property_writer *x, struct span json)
     return parsed;
 }
 
-static void write_property(struct property_writer *x, struct span key, struct span value,
-                           uint8_t type)
+/* Makes the key's property the current one, and returns its name. */
+static struct span set_name(struct property_writer *x, struct span key)
 {
     buf_reset(&x->name);
     for (size_t i = 0; i < key.len; i++)
         buf_u8(&x->name, key.data[i] == '/' ? '.' : key.data[i]);
+    return buf_all(&x->name);
+}
+
+static void write_property(struct property_writer *x, struct span key, struct span value,
+                           uint8_t type)
+{
+    set_name(x, key);
     if (type == KV_JSON) {
         if (!flatten(x, value)) {
             x->err = ERR_REFERENCE_LIMIT;
@@ -396,7 +455,8 @@ static struct span relative_key(const struct property_writer *x, size_t source,
                      x->call->request.txn.success[source].range.key.len);
 }
 
-static bool source_has(const struct property_writer *x, size_t source, struct span key)
+static const struct kv_version *source_find(const struct property_writer *x, size_t source,
+                                            struct span key)
 {
     const struct kv_range_result *r = &x->found.ops[source].range;
     size_t low = 0, high = r->n;
@@ -404,13 +464,13 @@ static bool source_has(const struct property_writer *x, size_t source, struct sp
         size_t middle = low + (high - low) / 2;
         int order = span_compare(relative_key(x, source, r->items[middle]), key);
         if (!order)
-            return true;
+            return r->items[middle];
         if (order < 0)
             low = middle + 1;
         else
             high = middle;
     }
-    return false;
+    return NULL;
 }
 
 static bool is_object(const struct kv_version *v)
@@ -424,28 +484,45 @@ static bool is_object(const struct kv_version *v)
 /* Spring's server also sends the values that a higher source overrides. Two kinds are left out
  * here. A value with references could fail the request or reveal a secret that is not needed. An
  * inherited object is replaced as a whole, but the client would merge it; the exception is the key
- * "APPLICATION/", which holds unrelated properties. */
+ * "APPLICATION/", which holds unrelated properties. A copy does not count as a higher source,
+ * because the client may discard it. */
 static bool is_left_out(struct property_writer *x, size_t source, const struct kv_version *v)
 {
     const struct spring_ask *a = x->call->spring;
     struct span key = relative_key(x, source, v);
     bool object = is_object(v);
-    size_t level = level_of(a, source), step = object ? a->n_applications : 1;
+    size_t level = level_of(a, source);
     bool inherited = !span_equal(a->environments[level], a->owners[level]);
     if (object ? !key.len || !inherited : !resolve_has_references(kv_value(v)))
         return false;
-    for (size_t higher = source % step; higher < source; higher += step) {
+    struct span name = set_name(x, key);
+    for (const struct part *p = x->parts.items; p < x->part; p++) {
+        if (object && p->application != x->part->application)
+            continue;
         x->work += key.len;
-        if (source_has(x, higher, key))
+        if (p->kind != PART_COPY && source_find(x, p->source, key) && part_holds(x, p, name))
             return true;
     }
     return false;
 }
 
-static void write_properties(struct property_writer *x, size_t source)
+/* The members of the object "APPLICATION/" are assigned to parts one by one, as it is flattened. */
+static bool is_in_part(struct property_writer *x, const struct kv_version *v)
 {
+    struct span key = relative_key(x, x->part->source, v);
+    if (!key.len && is_object(v)) {
+        x->work += x->part->kind == PART_MAIN ? 0 : kv_value(v).len;
+        return true;
+    }
+    return !span_is(key, NUMBERS) && part_holds(x, x->part, set_name(x, key));
+}
+
+static void write_properties(struct property_writer *x, const struct part *part)
+{
+    size_t source = part->source;
     const struct kv_range_result *found = &x->found.ops[source].range;
     struct resolving *r = &x->resolving;
+    x->part = part;
     if (found->more || found->n > KEYS_MAX) {
         x->err = ERR_ANSWER_TOO_LARGE;
         x->detail = "an application may have at most 10,000 configs in one environment";
@@ -453,7 +530,7 @@ static void write_properties(struct property_writer *x, size_t source)
     for (size_t i = 0; i < found->n && may_continue(x); i++) {
         const struct kv_version *v = found->items[i];
         struct span value, full = rollout_mark(r->view, v).key;
-        if (is_left_out(x, source, v))
+        if (!is_in_part(x, v) || is_left_out(x, source, v))
             continue;
         enum err e = resolve(r, full, r->chain[0], kv_value(v), v->type, &value);
         x->work += resolve_reset_limits(r);
@@ -487,6 +564,129 @@ static struct span source_name(const struct spring_ask *a, size_t source, struct
                       SPAN(" (inherited from "), environment, SPAN(")"));
 }
 
+/* ---- conditional documents ----
+ *
+ * Spring's server ranks the documents of files without a profile below all files with one: by
+ * application, and then by position, whether or not they have a condition. But a client that first
+ * requests "default" moves the documents without a condition to the end, because it has their names
+ * already. To give both results, the configs of "default" stay at the end, and those that compete
+ * with a conditional document are also copied to their document's position. The response for
+ * "default" has empty sources with the names of these copies, which replace them there. */
+
+static struct span part_name(const struct spring_ask *a, const struct part *p, struct arena *arena)
+{
+    if (p->kind == PART_MAIN)
+        return source_name(a, p->source, arena);
+    /* Without hyphens, so that the client finds no "-PROFILE" in it. */
+    char *profile = arena_text(arena, a->environments[level_of(a, p->source)]);
+    for (char *at = profile; (at = strchr(at, '-')) != NULL;)
+        *at = ' ';
+    return ARENA_JOIN(
+        arena, SPAN("confman:"), application_of(a, p->source),
+        span_text(arena_format(arena, " (document %lld for %s)", (long long)p->document, profile)));
+}
+
+static struct part part_of(const struct property_writer *x, enum part_kind kind, size_t source,
+                           json_int_t document)
+{
+    return (struct part){ .kind = kind,
+                          .source = source,
+                          .application = source % x->call->spring->n_applications,
+                          .document = document };
+}
+
+static bool outranks(const struct part *p, const struct part *q)
+{
+    if (p->application != q->application)
+        return p->application < q->application;
+    return p->document != q->document ? p->document > q->document : p->source < q->source;
+}
+
+/* Inserts a document at its rank among those at the end of the parts, unless it is there. */
+static void insert_document(struct property_writer *x, struct part p)
+{
+    size_t n = x->parts.n, at = n;
+    while (at && x->parts.items[at - 1].kind != PART_MAIN && outranks(&p, &x->parts.items[at - 1]))
+        at--;
+    x->work += (n - at) * sizeof(p);
+    if (at && x->parts.items[at - 1].kind != PART_MAIN && !outranks(&x->parts.items[at - 1], &p))
+        return;
+    VEC_PUSH(&x->parts, x->arena->alloc, p);
+    memmove(&x->parts.items[at + 1], &x->parts.items[at], (n - at) * sizeof(p));
+    x->parts.items[at] = p;
+}
+
+/* Reads a source's NUMBERS, and inserts its documents. Returns false if it is malformed. */
+static bool read_numbers(struct property_writer *x, size_t source, struct span json)
+{
+    bool base = is_base(x->call->spring, source);
+    const char *name;
+    json_t *number;
+    char why[JSONR_WHY_MAX];
+    if (jsonr_read(json, &x->numbers[source], why) != ERR_OK)
+        return false;
+    x->work += json.len + SPRING_NODE_COST * json_object_size(x->numbers[source]);
+    json_object_foreach(x->numbers[source], name, number)
+    {
+        if (!json_is_integer(number))
+            return false;
+        if (json_integer_value(number) <= 0 || !may_continue(x))
+            continue;
+        insert_document(
+            x, part_of(x, base ? PART_COPY : PART_CONDITIONAL, source, json_integer_value(number)));
+        if (!base)
+            json_object_setn_new_nocheck(x->contested, name, root_len(span_text(name)),
+                                         json_true());
+    }
+    return json_is_object(x->numbers[source]);
+}
+
+/* Adds the documents of the sources up to "default", whose first source is `base`. A profile with
+ * another parent is not divided, because that parent would override its documents. */
+static void add_documents(struct property_writer *x, size_t base)
+{
+    const struct spring_ask *a = x->call->spring;
+    size_t end = base + a->n_applications;
+    bool copies = false;
+    for (size_t i = 0; i < end && i < x->found.n_ops && may_continue(x); i++) {
+        const struct kv_version *v = source_find(x, i, SPAN(NUMBERS));
+        struct span environment = a->environments[level_of(a, i)];
+        if (!v || (i < base && !contains(a->flat, a->n_flat, environment)))
+            continue;
+        copies = i >= base;
+        if (read_numbers(x, i, kv_value(v)))
+            continue;
+        x->err = ERR_BAD_REQUEST;
+        x->detail = arena_format(
+            x->arena,
+            "the config %s/" NUMBERS " in the environment %s must be a JSON object of "
+            "integers: correct it, or import the repository again",
+            arena_text(x->arena, application_of(a, i)), arena_text(x->arena, environment));
+    }
+    for (size_t i = base; copies && i < end; i++)
+        insert_document(x, part_of(x, PART_COPY, i, 0));
+}
+
+static void open_parts(struct property_writer *x)
+{
+    size_t i = 0;
+    CHECK(x->found.n_ops <= KV_OPS_MAX);
+    x->contested = json_object();
+    for (; i < x->found.n_ops && !is_base(x->call->spring, i); i++)
+        VEC_PUSH(&x->parts, x->arena->alloc, part_of(x, PART_MAIN, i, 0));
+    add_documents(x, i);
+    for (; i < x->found.n_ops; i++)
+        VEC_PUSH(&x->parts, x->arena->alloc, part_of(x, PART_MAIN, i, 0));
+}
+
+static void close_parts(struct property_writer *x)
+{
+    for (size_t i = 0; i < x->found.n_ops; i++)
+        json_decref(x->numbers[i]);
+    json_decref(x->contested);
+    VEC_CLOSE(&x->parts, x->arena->alloc);
+}
+
 /* ---- responses ---- */
 
 static void write_sources(struct property_writer *x, int64_t revision)
@@ -502,11 +702,11 @@ static void write_sources(struct property_writer *x, int64_t revision)
     jsonw_put_raw(w, "state", SPAN("null"));
     jsonw_put_array(w, "propertySources");
     /* Empty sources are sent too: on a refresh the client keeps a source that has disappeared. */
-    for (size_t i = 0; i < x->found.n_ops; i++) {
+    for (size_t i = 0; i < x->parts.n && may_continue(x); i++) {
         jsonw_object(w);
-        jsonw_put_text(w, "name", source_name(a, i, x->arena));
+        jsonw_put_text(w, "name", part_name(a, &x->parts.items[i], x->arena));
         jsonw_put_object(w, "source");
-        write_properties(x, i);
+        write_properties(x, &x->parts.items[i]);
         jsonw_object_end(w);
         jsonw_object_end(w);
     }
@@ -522,10 +722,10 @@ static void write_file(struct property_writer *x)
                                 .sources = json_array(),
                                 .arena = x->arena,
                                 .out = x->w.out };
-    for (size_t i = x->found.n_ops; i-- > 0;) {
+    for (size_t i = x->parts.n; i-- > 0 && may_continue(x);) {
         x->source = json_object();
         json_array_append_new(file.sources, x->source);
-        write_properties(x, i);
+        write_properties(x, &x->parts.items[i]);
     }
     if (may_continue(x) && x->err == ERR_OK) {
         file.budget = ANSWER_BYTES_MAX - x->work;
@@ -596,10 +796,12 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
     buf_open(&b, arena->alloc);
     buf_open(&x.name, arena->alloc);
     jsonw_open(&x.w, &b);
+    open_parts(&x);
     if (a->format == SPRING_SOURCES)
         write_sources(&x, c->revision ? c->revision : reply->revision);
     else
         write_file(&x);
+    close_parts(&x);
     buf_close(&x.name);
     if (may_continue(&x) && x.err == ERR_OK) {
         bool json = a->format == SPRING_SOURCES || a->format == SPRING_JSON;
