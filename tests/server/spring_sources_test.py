@@ -220,10 +220,26 @@ class ImportTest(SpringCase):
         self.put("prod", {"@edit/shop/a": "${@edit/shop/b}", "@edit/shop/b": "b",
                           "@edit/shop/@on-profile": {}})
         self.assertEqual(self.seen("shop/prod,dev/edit"), {"a": "b", "b": "b"})
-        for malformed in ({"a": "1"}, [1], "text"):
+        for malformed in ({"a": "1"}, {"a": 1.5}, {"a": 2 ** 64}, [1], 1, "text"):
             self.put("prod", {"@edit/shop/@on-profile": malformed})
             self.assertIn("shop/@on-profile in the environment prod",
                           self.get("shop/prod/edit", status=400))
+
+    def test_the_number_of_documents_is_limited(self):
+        numbers = {"p%d" % i: 2 ** 63 - 1 - i for i in range(1000)}
+        self.put("prod", {"@limit/shop/p0": 1, "@limit/shop/@on-profile": numbers})
+        self.assertEqual(self.sources("shop/prod/limit"),
+                         {"confman:shop (document %d for prod)" % numbers["p0"]: {"p0": 1}})
+        self.put("prod", {"@limit/application/@on-profile": {"a": 1}})
+        for path in ("shop/prod/limit", "limit/shop-prod.yml"):
+            self.assertIn("more than 1,000 documents", self.get(path, status=400))
+
+    def test_an_edited_value_can_leave_its_document(self):
+        self.bring("leave", {"shop.yml": ONLY % "prod" + "a: 1\n---\na: 2"})
+        self.put("prod", {"@leave/shop/a": 3})
+        self.assertEqual(self.seen("shop/prod/leave"), {"a": 2})
+        self.put("prod", {"@leave/shop/@on-profile": {}})
+        self.assertEqual(self.seen("shop/prod/leave"), {"a": 3})
 
     def test_a_parent_does_not_override_a_conditional_document(self):
         self.declare("live", parent="default")

@@ -25,7 +25,8 @@ enum {
     /* Limits the response size plus the work of resolving references. Flattening repeats a name for
      * every value nested under it, so a small config can produce an arbitrarily large response. */
     ANSWER_BYTES_MAX = 64 << 20,
-    LOOKUP_COST = 32, /* bytes charged for looking up a property's document, besides its name */
+    DOCUMENTS_MAX = 1000, /* in one response */
+    LOOKUP_COST = 32,     /* bytes charged for looking up a property's document, besides its name */
 };
 
 struct spring_ask {
@@ -308,6 +309,7 @@ struct property_writer {
     struct resolving resolving;
     struct kv_txn_result found;  /* the configs of each source */
     VEC(struct part) parts;      /* highest precedence first */
+    size_t n_documents;          /* parts that come from NUMBERS */
     const struct part *part;     /* the one being written */
     json_t *numbers[KV_OPS_MAX]; /* each source's NUMBERS, or NULL if it has none that applies */
     json_t *contested;           /* the set of roots (see root_len) in conditional documents */
@@ -497,6 +499,7 @@ static bool is_left_out(struct property_writer *x, size_t source, const struct k
         return false;
     struct span name = set_name(x, key);
     for (const struct part *p = x->parts.items; p < x->part; p++) {
+        x->work++;
         if (object && p->application != x->part->application)
             continue;
         x->work += key.len;
@@ -602,18 +605,20 @@ static bool outranks(const struct part *p, const struct part *q)
     return p->document != q->document ? p->document > q->document : p->source < q->source;
 }
 
-/* Inserts a document at its rank among those at the end of the parts, unless it is there. */
-static void insert_document(struct property_writer *x, struct part p)
+/* Inserts a document at its rank among those at the end of the parts, unless it is there.
+ * Returns true if it was inserted. */
+static bool insert_document(struct property_writer *x, struct part p)
 {
     size_t n = x->parts.n, at = n;
     while (at && x->parts.items[at - 1].kind != PART_MAIN && outranks(&p, &x->parts.items[at - 1]))
         at--;
     x->work += (n - at) * sizeof(p);
     if (at && x->parts.items[at - 1].kind != PART_MAIN && !outranks(&x->parts.items[at - 1], &p))
-        return;
+        return false;
     VEC_PUSH(&x->parts, x->arena->alloc, p);
     memmove(&x->parts.items[at + 1], &x->parts.items[at], (n - at) * sizeof(p));
     x->parts.items[at] = p;
+    return true;
 }
 
 /* Reads a source's NUMBERS, and inserts its documents. Returns false if it is malformed. */
@@ -632,8 +637,13 @@ static bool read_numbers(struct property_writer *x, size_t source, struct span j
             return false;
         if (json_integer_value(number) <= 0 || !may_continue(x))
             continue;
-        insert_document(
-            x, part_of(x, base ? PART_COPY : PART_CONDITIONAL, source, json_integer_value(number)));
+        struct part p =
+            part_of(x, base ? PART_COPY : PART_CONDITIONAL, source, json_integer_value(number));
+        if (insert_document(x, p) && ++x->n_documents > DOCUMENTS_MAX) {
+            x->err = ERR_BAD_REQUEST;
+            x->detail = "the " NUMBERS " configs of these applications and profiles name more than "
+                        "1,000 documents: merge documents, or move them to files of their profiles";
+        }
         if (!base)
             json_object_setn_new_nocheck(x->contested, name, root_len(span_text(name)),
                                          json_true());
