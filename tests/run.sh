@@ -125,11 +125,11 @@ stage_check() {
     wait "$builds"
     step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest tests/cluster/scenarios_test.py \
         tests/server/client_test.py
-    in_memory step sdk tests/sdk/run.sh &
     in_memory step races tests/sanitized.sh tsan $pytest -m races
     # These use the processor that the browser tests leave idle at the end.
     in_memory step sanitized_regions tests/sanitized.sh asan $pytest \
         tests/cluster/region_*_test.py tests/server/verb_*_test.py
+    in_memory step sdk tests/sdk/run.sh
     wait
 }
 

@@ -144,7 +144,9 @@ class Member(Node):
             pass
 
     def api(self):
-        return Api(self.endpoint, EAGER)
+        """Waits long for the greeting: the caller wants this member, however busy it is."""
+        patient = {"grpc.min_reconnect_backoff_ms": READY_SECONDS * 1000}
+        return Api(self.endpoint, tuple({**dict(EAGER), **patient}.items()))
 
     def status(self, seconds=1):
         """StatusResponse, or None when it does not answer."""
