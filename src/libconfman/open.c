@@ -11,8 +11,7 @@ struct opening {
 };
 
 /* Whether the caller's struct, perhaps of an older header, has the member. */
-#define HAS(o, member)                                                                             \
-    ((o)->size >= offsetof(struct confman_options, member) + sizeof((o)->member))
+#define HAS(o, member) ((o)->size >= offsetof(struct confman_options, member) + sizeof((o)->member))
 
 static enum confman_code take_endpoints(struct opening *p, const char *list)
 {
@@ -28,8 +27,10 @@ static enum confman_code take_endpoints(struct opening *p, const char *list)
         memcpy(address, list, n);
         address[n] = 0;
         if (tcp_parse(address, &a, &tls) != ERR_OK)
-            return error_set(p->error, CONFMAN_INVALID, "endpoint \"%.100s\" is not HOST:PORT, "
-                                                   "https://HOST:PORT or unix:PATH", address);
+            return error_set(p->error, CONFMAN_INVALID,
+                             "endpoint \"%.100s\" is not HOST:PORT, "
+                             "https://HOST:PORT or unix:PATH",
+                             address);
         if (tls != c->secure && c->n_endpoints && !p->o->ca_file)
             return error_set(p->error, CONFMAN_INVALID,
                              "some endpoints are https and some are not");
@@ -104,8 +105,8 @@ static bool take_names(struct opening *p)
     const char *instance = HAS(o, instance) ? o->instance : NULL;
     char host[NAME_MAX_BYTES / 2];
     monitor_names(c->name, sizeof(c->name), host, sizeof(host));
-    snprintf(c->instance, sizeof(c->instance), "%s/%d/%04x", host, monitor_process(),
-             (unsigned)(c->random >> 48));
+    snprintf(c->instance, sizeof(c->instance), "%s/%d/%012llx", host, monitor_process(),
+             (unsigned long long)(c->random >> 16));
     if (client && client[0])
         snprintf(c->name, sizeof(c->name), "%s", client);
     if (instance)
