@@ -13,6 +13,14 @@ from lib.region_secrets import (Readable, decrypts, encrypt, new_shares, put, re
 from lib.regions import PATIENCE, Federation, eventually, request
 
 pytestmark = pytest.mark.check
+KEPT_TWICE = "confman/keyring/transit/twice/"
+
+
+def keys_below(region, prefix):
+    first, end = (base64.b64encode(k.encode()).decode() for k in (prefix, prefix[:-1] + "0"))
+    a = request(region.door.port, "POST", "/v3/kv/range", dict(key=first, range_end=end))
+    assert a.status == 200, a
+    return [base64.b64decode(kv["key"]) for kv in a.json.get("kvs", [])]
 
 
 def conflicts(region, prefix=""):
@@ -51,13 +59,15 @@ class TwoHomes(Readable):
         with self.two_homes():
             text = [encrypt(r, "twice") for r in (eu, us)][0]
         self.expect_readable([eu], [], [text])
-        kept = "get", "confman/keyring/transit/", "--prefix", "--keys-only"
-        eventually(lambda: "twice" in us.cli(*kept))
+        eventually(lambda: keys_below(us, KEPT_TWICE))
+        # Each region publishes its own copy of the losing key. A copy that arrives after the
+        # deletion is stored, though never used.
+        eventually(lambda: not any(keys_below(r, "confman/keyring-new/") for r in (eu, us)))
         self.all.settle()
         a = vault(eu, "sys/mounts/gone", "DELETE")
         self.assertEqual(a.status, 204, a)
         delete_key(eu, "twice")
-        self.assertNotIn("twice", us.cli(*kept))
+        self.assertEqual(keys_below(us, KEPT_TWICE), [])
 
     def test_restore_all_undoes_no_revocation(self):
         eu, us = self.eu, self.us

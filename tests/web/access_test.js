@@ -1,7 +1,7 @@
 // The audit log, signing in, users and roles.
 const assert = require("node:assert");
 const fs = require("node:fs");
-const { accessible, close, open, openShop, put, row } = require("./browser.js");
+const { accessible, close, open, openShop, put, row, becomes } = require("./browser.js");
 
 module.exports = {
   async audit_is_searched_and_kept() {
@@ -12,7 +12,7 @@ module.exports = {
     await page.see("audited/two");
     await page.getByRole("searchbox").fill("confman/config/default/audited/o");
     await lines.filter({ hasText: "audited/two" }).waitFor({ state: "detached" });
-    assert.strictEqual(await lines.count(), 1);
+    await becomes(() => lines.count(), 1);
     const [file] = await Promise.all([page.waitForEvent("download"), page.hit("Export", "link")]);
     assert.deepStrictEqual(JSON.parse(fs.readFileSync(await file.path(), "utf8")).put, [
       "confman/config/default/audited/one",
@@ -131,8 +131,13 @@ module.exports = {
     assert.ok(
       cookies.some((c) => c.name === "confman_session" && c.httpOnly && c.sameSite === "Strict"),
     );
+    const publish = await page
+      .locator("dialog[open]")
+      .getByRole("button", { name: "Publish", exact: true, disabled: false })
+      .elementHandle();
     await page.context().addCookies(cookies.map((c) => ({ ...c, value: "aaaaaaaaaaaaaaaa.1" })));
-    await page.hit("Publish");
+    // A background read may notice first, and cover the button with the sign-in dialog.
+    await publish.evaluate((button) => button.click());
     await page.see("Your session has ended.");
     await page.signIn("root", "secret-root");
     await page.see("shop/limit is published");

@@ -5,6 +5,7 @@ const assert = require("node:assert");
 const { execFileSync } = require("node:child_process");
 const fs = require("node:fs");
 const path = require("node:path");
+const { isDeepStrictEqual } = require("node:util");
 
 const BASE = process.env.PAGE;
 const PICTURES = process.env.PICTURES;
@@ -120,6 +121,15 @@ async function until(page, condition, argument) {
   }
 }
 
+// Waits until read() returns the expected value, for a view that is drawn after a request.
+async function becomes(read, expected) {
+  const end = Date.now() + WAIT_MS;
+  while (!isDeepStrictEqual(await read(), expected)) {
+    if (Date.now() > end) return assert.deepStrictEqual(await read(), expected);
+    await new Promise((done) => setTimeout(done, 50));
+  }
+}
+
 // The demo shop, as one of its users.
 async function openShop(user, hash = "", options = {}) {
   const page = await open(hash, options, process.env.PAGE_SHOP);
@@ -224,6 +234,7 @@ module.exports = {
   PICTURES,
   accessible,
   api,
+  becomes,
   cell,
   inspect,
   inspectEveryLook,

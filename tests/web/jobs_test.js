@@ -1,7 +1,7 @@
 // Ten everyday jobs in the demo shop, each from the overview. A step is a click, or one field
 // filled in. With KEYBOARD=1 every control is reached by Tab and arrows instead.
 const assert = require("node:assert");
-const { cell, close, openShop, row, rows } = require("./browser.js");
+const { cell, close, openShop, row, rows, becomes } = require("./browser.js");
 
 const PROD = -1,
   FLAG_PROD = 4; // columns
@@ -36,7 +36,7 @@ module.exports = {
     await page.hit("default", "checkbox");
     await page.hit("prod", "checkbox");
     await page.hit(/^Different/);
-    assert.deepStrictEqual(await rows(page).locator(".name").allTextContents(), [
+    await becomes(() => rows(page).locator(".name").allTextContents(), [
       "checkout/limits/daily",
       "mail/sender",
       "payment/db/pool",
@@ -124,7 +124,7 @@ module.exports = {
     await page.see("colleague has access to mail/ in prod.");
     const other = await openShop("colleague", "#/configs");
     await other.pick(cell(other, "mail/sender", PROD));
-    assert.strictEqual(await rows(other).count(), 2);
+    await becomes(() => rows(other).count(), 2);
     await other.enter("Value", "news@shop.example");
     await other.publish();
     await other.see("is published");
@@ -148,7 +148,7 @@ module.exports = {
     await page.confirm("Roll back");
     await page.see("is rolled back in prod");
     assert.strictEqual(await value(page, "mail/batch_size"), 200);
-    assert.strictEqual(await row(page, "payment/db/pool").count(), 0);
+    await becomes(() => row(page, "payment/db/pool").count(), 0);
   }),
 
   job_who_runs_the_old_value: job("developer", 1, async (page) => {

@@ -1,6 +1,6 @@
 // Ten thousand of what is listed.
 const assert = require("node:assert");
-const { BASE, accessible, close, open, row, rows, until } = require("./browser.js");
+const { BASE, accessible, close, open, row, rows, until, becomes } = require("./browser.js");
 
 const base64 = (text) => Buffer.from(text).toString("base64");
 
@@ -75,7 +75,7 @@ module.exports = {
     });
     console.log(`search in them: ${searched.toFixed(0)} ms`);
     await row(page, "config-09999").waitFor();
-    assert.strictEqual(await rows(page).count(), 1);
+    await becomes(() => rows(page).count(), 1);
     await page.getByRole("searchbox").fill("value of many/group-7/config-00007");
     await row(page, "config-00007").waitFor();
     await accessible(page);
@@ -121,7 +121,7 @@ module.exports = {
     });
     console.log(`10,000 flags: read in ${read_ms} ms, searched in ${searched.toFixed(0)} ms`);
     await row(page, "many-09999").waitFor();
-    assert.strictEqual(await rows(page).count(), 1);
+    await becomes(() => rows(page).count(), 1);
     await close(page);
   },
 };

@@ -1,6 +1,6 @@
 // Schemas, guards, quotas and service accounts.
 const assert = require("node:assert");
-const { accessible, close, open, send, put, row } = require("./browser.js");
+const { accessible, close, open, send, put, row, becomes } = require("./browser.js");
 
 const at = async (path) => (await send("GET", path)).json();
 
@@ -136,7 +136,7 @@ module.exports = {
       assert.ok(!(await page.textContent("main")).includes(key));
     }
     const card = page.getByRole("region", { name: "Service accounts" });
-    assert.strictEqual(await card.locator(".chip").count(), 2);
+    await becomes(() => card.locator(".chip").count(), 2);
     await card.getByText("expires within a day").waitFor();
     await page.getByRole("button", { name: "Disable" }).click();
     await card.getByText("disabled").waitFor();

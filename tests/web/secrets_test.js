@@ -1,7 +1,7 @@
 // The seal, and the versions of a secret.
 const assert = require("node:assert");
 const fs = require("node:fs");
-const { accessible, api, close, open, put, row } = require("./browser.js");
+const { accessible, api, close, open, put, row, becomes } = require("./browser.js");
 
 module.exports = {
   async secrets_are_revealed_for_a_reason() {
@@ -77,7 +77,7 @@ module.exports = {
     await put("uses/nested", { logins: ["${secret:secret/db/main}"] });
     await page.see("uses/nested");
     const users = page.getByRole("link", { name: /^uses\// });
-    assert.deepStrictEqual(await users.allTextContents(), ["uses/field", "uses/nested"]);
+    await becomes(() => users.allTextContents(), ["uses/field", "uses/nested"]);
     await accessible(page);
     await page.hit("uses/field", "link");
     await page.see("in default, version 1");
