@@ -67,7 +67,9 @@ class TwoHomes(Readable):
         a = vault(eu, "sys/mounts/gone", "DELETE")
         self.assertEqual(a.status, 204, a)
         delete_key(eu, "twice")
-        self.assertEqual(keys_below(us, KEPT_TWICE), [])
+        # Any region may write kept keys, so eu deletes them itself and replicates that.
+        self.assertEqual(keys_below(eu, KEPT_TWICE), [])
+        eventually(lambda: not keys_below(us, KEPT_TWICE))
 
     def test_restore_all_undoes_no_revocation(self):
         eu, us = self.eu, self.us
