@@ -281,6 +281,16 @@ class FlagImportTest(ServerTest):
                               ({"lands": "de"}, "no"), ({"age": "x", "lands": "de"}, "no")):
             self.assertEqual(self.side("clauses", "u", **context), want, context)
 
+    def test_launchdarkly_negated_clauses(self):
+        clause = {"attribute": "groups", "op": "in", "values": ["a"], "negate": True}
+        self.bring("launchdarkly", {"flags": {"other": {
+            "key": "other", "on": True, "offVariation": 0, "variations": [False, True],
+            "fallthrough": {"variation": 0}, "rules": [{"clauses": [clause], "variation": 1}]}}})
+        self.assertIs(self.side("other", "u"), False)
+        for groups, want in ((None, False), ([], True), (["b"], True), (["b", "a"], False),
+                             ("a", False), ("", True), (False, True)):
+            self.assertIs(self.side("other", "u", groups=groups), want, groups)
+
     def test_unleash(self):
         self.assertIn("hashed-twice is left out", self.bring("unleash", UNLEASH, 1))
         for user in filter(None, USERS):

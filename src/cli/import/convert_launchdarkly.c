@@ -165,22 +165,21 @@ static json_t *path_of(struct convert *c, const char *reference)
     return convert_var("key", "key");
 }
 
-/* The attribute as a list, for one that is a list matches when one of its items does. What is not
- * there never does, negated or not. */
-static json_t *items_of(struct convert *c, const json_t *clause)
+/* Returns a rule for the attribute's value, which is null if the context lacks it. */
+static json_t *attribute_of(struct convert *c, const json_t *clause)
 {
     const char *name = jsonr_get_string(clause, "attribute");
     if (!*name)
         convert_refuse(c, "a clause has no attribute");
     if (strcmp(name, "kind") == 0) /* of the context: all are users here */
-        return json_pack("[s]", "user");
+        return json_string("user");
     json_t *value = convert_has(clause, "contextKind") && name[0] == '/' ? path_of(c, name)
                                                                          : convert_var(name, "key");
-    if (strcmp(name, "anonymous") == 0)
-        value = json_pack("{s:[o, b]}", "??", value, 0);
-    return json_pack("{s:[{s:[o]}, {s:[{s:s}, n]}]}", "filter", "merge", value, "!==", "var", "");
+    return strcmp(name, "anonymous") == 0 ? json_pack("{s:[o, b]}", "??", value, 0) : value;
 }
 
+/* A list matches if one of its items does. A missing attribute never matches, negated or not, but
+ * an empty list matches a negated clause (go-server-sdk-evaluation, evaluator_clause.go). */
 static json_t *clause_of(struct convert *c, const json_t *clause)
 {
     const char *attribute = jsonr_get_string(clause, "attribute"),
@@ -200,10 +199,12 @@ static json_t *clause_of(struct convert *c, const json_t *clause)
     {
         json_array_append_new(list, compare(c, op, value));
     }
-    json_t *some = json_pack("{s:[o, o]}", "some", items_of(c, clause), convert_any("or", list));
+    json_t *items = json_pack("{s:[{s:[o]}, {s:[{s:s}, n]}]}", "filter", "merge",
+                              attribute_of(c, clause), "!==", "var", "");
+    json_t *some = json_pack("{s:[o, o]}", "some", items, convert_any("or", list));
     if (!negate)
         return some;
-    return json_pack("{s:[{s:[o, b]}, {s:[o]}]}", "and", "some", items_of(c, clause), 1, "!", some);
+    return json_pack("{s:[{s:[o, n]}, {s:[o]}]}", "and", "!==", attribute_of(c, clause), "!", some);
 }
 
 static json_t *clauses_of(struct convert *c, const json_t *rule)
