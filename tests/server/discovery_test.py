@@ -343,7 +343,7 @@ class DiscoveryTest(unittest.TestCase):
         self.assertEqual(self.hosts("applied"), ["10.0.0.5"])
         with open(path, "w", encoding="ascii") as f:
             f.write("hello")
-        self.assertIn("a JSON array of changes", self.confman("apply", path, status=2))
+        self.assertIn("is not JSON: line 1", self.confman("apply", path, status=2))
 
     def test_commands(self):
         one = self.cli("register", "typed", "10.0.0.5:8080", "--tags", "a,b", "--zone", "z",

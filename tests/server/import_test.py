@@ -72,7 +72,7 @@ class ImportTest(History):
         self.assertEqual(self.done(self.bring(out.body, query + "&replace=true"))["changed"], 0)
         told = self.problem(self.bring("a: [1\nb: 2", query), 400, "body_not_json")
         self.assertIn("line 2", told["detail"])
-        self.assertIn("alias", self.problem(self.bring("a: &x 1\nb: *x", query), 400)["detail"])
+        self.assertIn("alias", self.problem(self.bring("a: &x 1\nb: *y", query), 400)["detail"])
         self.problem(self.bring("a: 1\na: 2\n", query), 400)
         self.problem(self.bring("- 1\n", query), 400)
 
@@ -157,7 +157,7 @@ class ImportTest(History):
         twice = self.bring("apple: 1\nzebra: 2\nzebra: 3\n", query + "yaml")
         self.assertIn("twice: zebra", self.problem(twice, 400)["detail"])
         twice = self.bring('{"apple": 1,\n"zebra": 2,\n"zebra": 3}', query + "json")
-        self.assertIn("line 3: ", self.problem(twice, 400)["detail"])
+        self.assertIn("line 3, column 12: ", self.problem(twice, 400)["detail"])
         self.assertIn("backslash", self.problem(self.bring('a: "^\\d+$"', query + "yaml"),
                                                 400)["detail"])
 
@@ -180,7 +180,7 @@ class ImportTest(History):
         self.assertEqual(len(self.export(query).body.splitlines()), 300)
 
     def test_refused(self):
-        for query in ("", "format=toml", "format=json&unknown=1", "format=json&environment=a/b",
+        for query in ("", "format=docx", "format=json&unknown=1", "format=json&environment=a/b",
                       "format=json&replace=maybe", "format=json&prefix=" + "k" * 257):
             self.problem(self.bring("{}", query), 400)
         for text in ("", "7", "{", '{"a": 1, "a": 2}', '{"": 1}', '{"a": {"$bytes": "?"}}'):

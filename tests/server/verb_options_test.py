@@ -98,6 +98,7 @@ CASES = {
     ("deliveries", "prefix"): ("deliveries k", None),
     ("rollback", "everything"): ("rollback 2", None),
     ("import", "format"): (None, "--format yaml"),
+    ("import", "numbers-as-text"): ("import configs.json --format yaml", None),
     ("import spring", "source-profiles"): (None, "--source-profiles prod"),
     ("join-token create", "this-region"): ("join-token create --region us", "--this-region eu"),
     ("flag import", "format"): ("flag import unleash.json", "--format unleash"),

@@ -2,27 +2,24 @@
 #include <string.h>
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
+#include "cli/document.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
-#include "wire/text/text.h"
 
-/* Builds the request body. The file's text is copied verbatim, so that numbers keep their exact
- * digits. The change_log field is inserted before the file's own fields. */
-static int build_body(const struct options *o, struct span file, struct buf *out)
+/* Builds the request body from the file's JSON. The change_log field is inserted before the file's
+ * own fields. */
+static int build_body(const struct options *o, struct span json, struct buf *out)
 {
-    struct span rest = file;
-    while (rest.len && strchr(" \t\n", rest.data[0]))
-        rest = span_from(rest, 1);
-    bool list = rest.len && rest.data[0] == '[';
-    if (!list && (!rest.len || rest.data[0] != '{'))
+    bool list = json.len && json.data[0] == '[';
+    if (!list && (!json.len || json.data[0] != '{'))
         return cli_complain(EXIT_USAGE,
-                            "apply: %s must have a JSON array of changes, or an object "
+                            "apply: %s must have an array of changes, or an object "
                             "{\"changes\": [...]}",
                             o->args[0]);
     if (!option_text(o, "change-log")) {
-        buf_span(out, rest);
+        buf_span(out, json);
         return EXIT_DONE;
     }
     struct jsonw w;
@@ -30,7 +27,7 @@ static int build_body(const struct options *o, struct span file, struct buf *out
     jsonw_open(&w, out);
     jsonw_text(&w, span_text(option_text(o, "change-log")));
     buf_text(out, list ? ",\"changes\":" : ",");
-    buf_span(out, list ? rest : span_from(rest, 1));
+    buf_span(out, list ? json : span_from(json, 1));
     buf_text(out, list ? "}" : "");
     return EXIT_DONE;
 }
@@ -76,23 +73,15 @@ static int send_txn(const struct options *o, struct span body, struct arena *are
 
 static int run_apply(const struct options *o, struct arena *arena)
 {
-    struct buf file, room, body;
-    struct span text;
-    const char *why;
-    size_t line;
+    struct buf file, body;
     buf_open(&file, arena->alloc);
-    buf_open(&room, arena->alloc);
     buf_open(&body, arena->alloc);
-    int status = door_file(o->args[0], &file);
-    if (status == EXIT_DONE &&
-        text_normalize_file(buf_all(&file), &room, &text, &why, &line) != ERR_OK)
-        status = cli_complain(EXIT_USAGE, "apply: %s, line %zu: %s", o->args[0], line, why);
+    int status = document_read(o->args[0], &file);
     if (status == EXIT_DONE)
-        status = build_body(o, text, &body);
+        status = build_body(o, buf_all(&file), &body);
     if (status == EXIT_DONE)
         status = send_txn(o, buf_all(&body), arena);
     buf_close(&file);
-    buf_close(&room);
     buf_close(&body);
     return status;
 }
@@ -110,9 +99,9 @@ const struct cli_command apply_command = {
     .name = "apply",
     .group = GROUP_CONFIGS,
     .summary = "change configs, flags and services together",
-    .text =
-        "apply the changes in a JSON file as one transaction, like POST /v1/txn: configs, flags, "
-        "references to secrets, and the registration, deregistration or maintenance of services",
+    .text = "apply the changes in a JSON or YAML file as one transaction, like POST /v1/txn: "
+            "configs, flags, references to secrets, and the registration, deregistration or "
+            "maintenance of services",
     .example = "confman apply release-7.json --change-log 'release 7' --dry-run",
     .verbs = apply_verbs,
 };

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
+#include "cli/document.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -149,7 +150,7 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
         path_number(path, "revision", option_number_if_declared(o, "revision"));
     if (v->word && !v->word[0]) {
         path_query(path, "environment", option_text_if_declared(o, "environment"));
-        status = door_file(o->args[last], body);
+        status = document_read(o->args[last], body);
     } else if (v->word) {
         word_body(v->word, o->n_args > last ? o->args[last] : NULL, body);
     }
@@ -226,7 +227,8 @@ const struct cli_command draft_command = {
     .group = GROUP_CONFIGS,
     .summary = "propose, review and publish changes",
     .text = "changes that are proposed, reviewed, and published as one transaction, now or at a "
-            "time; FILE is {\"title\", \"change_log\", \"changes\"} as JSON, - is standard input",
+            "time; FILE is {\"title\", \"change_log\", \"changes\"} as JSON or YAML, - is standard "
+            "input",
     .example = "confman draft schedule 17 2026-12-01T04:00:00Z",
     .verbs = draft_verbs,
     .ignores = "state confirm force now",

@@ -3,24 +3,36 @@
 #include "base/format.h"
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
+#include "cli/document.h"
 #include "cli/door.h"
 #include "cli/import/import.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
 
-/* As the file's name ends; NULL: it says nothing. */
-static const char *format_of(const char *name)
+/* Prints the warnings that the server would have for the file, since the answer to a large import
+ * lacks them. The server reports errors. Returns the format to import the file in: without
+ * --format, a ConfigMap is recognized by its content. */
+static enum docfile_format inspect(const struct options *o, enum docfile_format format,
+                                   struct span text, struct alloc *alloc)
 {
-    static const char *const ends[] = { ".json", "json", ".yaml", "yaml",
-                                        ".yml",  "yaml", ".env",  "env" };
-    size_t len = strlen(name);
-    for (size_t i = 0; i < sizeof(ends) / sizeof(ends[0]); i += 2) {
-        size_t n = strlen(ends[i]);
-        if (len >= n && strcasecmp(name + len - n, ends[i]) == 0)
-            return ends[i + 1];
+    struct docfile_options options = { .format = format,
+                                       .numbers_as_text = option_flag(o, "numbers-as-text") };
+    struct docfile file;
+    struct arena arena;
+    arena_open(&arena, alloc);
+    bool good = docfile_read(text, options, &arena, &file) == ERR_OK;
+    if (good && !option_text(o, "format") && (format == DOCFILE_YAML || format == DOCFILE_JSON) &&
+        docfile_is_configmap(file.root)) {
+        format = DOCFILE_CONFIGMAP;
+    } else if (good) {
+        document_print_warnings(o->args[0], &file);
+        if (file.n_respelled)
+            cli_complain(EXIT_DONE, "to keep such values as they are written, quote them or add "
+                                    "--numbers-as-text");
     }
-    return NULL;
+    arena_close(&arena);
+    return format;
 }
 
 static int bring(const struct options *o, const char *format, const struct buf *file,
@@ -34,6 +46,8 @@ static int bring(const struct options *o, const char *format, const struct buf *
     path_query(&path, "prefix", option_text(o, "below"));
     path_query(&path, "change_log", option_text(o, "change-log"));
     path_query(&path, "nested", option_flag(o, "nested") ? "true" : NULL);
+    path_query(&path, "numbers_as_text", option_flag(o, "numbers-as-text") ? "true" : NULL);
+    path_query(&path, "references_as_text", option_flag(o, "references-as-text") ? "true" : NULL);
     path_query(&path, "replace", option_flag(o, "replace") ? "true" : NULL);
     path_query(&path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
     path_query(&path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
@@ -56,33 +70,50 @@ static int import_etcd(const struct options *o, struct arena *arena)
 
 static int import_file(const struct options *o, struct arena *arena)
 {
-    const char *format = option_text_or(o, "format", format_of(o->args[0]));
+    const char *given = option_text(o, "format");
+    enum docfile_format format;
     struct buf file;
     import_warn_of_partial(o);
-    if (!format)
+    bool known = given ? docfile_format_parse(span_text(given), &format)
+                       : docfile_format_of_path(o->args[0], &format);
+    if (!given && !known)
         return cli_complain(EXIT_USAGE,
                             "import: the format of %s cannot be derived from its name; give "
-                            "--format json, yaml or env",
+                            "--format " DOCFILE_FORMAT_NAMES,
                             o->args[0]);
     buf_open(&file, arena->alloc);
     int status = door_file(o->args[0], &file);
     if (status == EXIT_DONE && !file.len)
         status = cli_complain(EXIT_USAGE, "import: %s is empty", o->args[0]);
+    if (status == EXIT_DONE && known)
+        given = docfile_format_name(inspect(o, format, buf_all(&file), arena->alloc));
     if (status == EXIT_DONE && !option_flag(o, "dry-run"))
         status = environment_check(o);
     if (strcmp(o->args[0], "-") != 0)
         cli_about(arena_format(arena, "import of %s", o->args[0]));
     if (status == EXIT_DONE)
-        status = bring(o, format, &file, arena);
+        status = bring(o, given, &file, arena);
     cli_about(NULL);
+    if (status == EXIT_REFUSED && file.len && !option_flag(o, "references-as-text") &&
+        memmem(file.data, file.len, "${", 2))
+        cli_complain(status, "if ${...} in this file is not meant as a reference to a config, add "
+                             "--references-as-text");
     buf_close(&file);
     return status;
 }
 
 /* ---- confman import ---- */
 
-static const struct cli_option opt_import_format = {
-    "format", OPTION_TEXT, "json|yaml|env", .text = "the format of the file (from its extension)"
+static const struct cli_option opt_import_format = { "format", OPTION_TEXT,
+                                                     "json|yaml|env|properties|toml|ini|configmap",
+                                                     .text =
+                                                         "the format of the file (from its name)" };
+static const struct cli_option opt_numbers_as_text = {
+    "numbers-as-text", OPTION_FLAG,
+    .text = "keep numbers such as 01234 and 1.10 as text, with their spelling"
+};
+static const struct cli_option opt_references_as_text = {
+    "references-as-text", OPTION_FLAG, .text = "keep ${...} as text, not as a reference to a config"
 };
 static const struct cli_option opt_nested = { "nested", OPTION_FLAG,
                                               .text =
@@ -121,10 +152,11 @@ static const struct cli_option opt_from_data_dir = { "from-data-dir", OPTION_TEX
                                                          "the data directory of a stopped etcd" };
 
 static const struct cli_verb import_verbs[] = {
-    { "FILE", VERB_WRITES, import_file, .text = "read configs from a YAML, JSON or .env file",
-      .options = { &opt_import_format, &opt_nested, &opt_environment, &opt_below, &opt_replace,
-                   &opt_partial, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
-                   &opt_now } },
+    { "FILE", VERB_WRITES, import_file,
+      .text = "read configs from a YAML, JSON, .env, .properties, TOML or INI file, or a ConfigMap",
+      .options = { &opt_import_format, &opt_nested, &opt_numbers_as_text, &opt_references_as_text,
+                   &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now } },
     { "postgres URL", VERB_WRITES, import_system,
       .text = "read the tables configurations and feature_flags, or a query",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
@@ -173,8 +205,9 @@ const struct cli_command import_command = {
     .name = "import",
     .group = GROUP_CONFIGS,
     .summary = "read configs from a file or another system",
-    .text = "import configs from a YAML, JSON or .env file, all or none, or from another system "
-            "(docs/migrate/import.md). import etcd creates a data directory with all revisions of "
+    .text = "import configs from a file (docs/configs/files.md), all or none, or from another "
+            "system (docs/migrate/import.md). import etcd creates a data directory with all "
+            "revisions of "
             "an etcd; for a cluster, take one snapshot and import it once for each member",
     .example = "confman import app.yaml --below app/ --environment prod --dry-run",
     .verbs = import_verbs,

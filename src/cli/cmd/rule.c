@@ -1,6 +1,7 @@
 /* `confman schema` and `confman guard`: what configs must hold, over the REST door. */
 #include <string.h>
 #include "cli/cmd/cmd.h"
+#include "cli/document.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -144,7 +145,7 @@ static int set(const struct options *o, struct arena *arena)
     json_t *answer = NULL;
     bool dry = strcmp(o->args[0], "check") == 0;
     buf_open(&body, &cli_heap);
-    int status = door_file(o->n_args > 2 ? o->args[2] : "-", &body);
+    int status = document_read(o->n_args > 2 ? o->args[2] : "-", &body);
     if (status == EXIT_DONE)
         status = ask(o, "PUT", kind, o->args[1], buf_all(&body), dry, &answer);
     buf_close(&body);
@@ -180,7 +181,7 @@ const struct cli_command schema_command = {
     .summary = "validate configs with JSON Schemas",
     .text = "JSON Schemas that configs must match in every environment. NAME is a config's key, or "
             "a prefix that ends with a slash. set and check report how many existing values "
-            "violate the schema; check writes nothing",
+            "violate the schema; check writes nothing. FILE is JSON or YAML",
     .example = "confman schema set app/ app.schema.json",
     .verbs = schema_verbs,
 };

@@ -28,7 +28,7 @@ static int read_file(const char *path, struct sink_settings *s, struct arena *ar
     if (status == EXIT_DONE) {
         if (text_normalize_file(buf_all(&file), &room, &text, &fault, &line) != ERR_OK)
             fault = arena_format(arena, "line %zu: %s", line, fault);
-        else if (yaml_json(text, &json, why) != ERR_OK)
+        else if (yaml_json(text, NULL, &json, why) != ERR_OK)
             fault = why;
         else
             fault = sink_settings_read(s, buf_all(&json), arena);

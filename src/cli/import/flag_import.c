@@ -1,6 +1,7 @@
 /* `confman flag import`: imports all flags of a file in one request, however many there are. */
 #include <string.h>
 #include "cli/changes.h"
+#include "cli/document.h"
 #include "cli/door.h"
 #include "cli/import/import.h"
 #include "cli/message.h"
@@ -186,7 +187,7 @@ int flag_import(const struct options *o, struct arena *arena)
     struct buf text;
     json_t *file = NULL;
     buf_open(&text, arena->alloc);
-    int status = door_file(name, &text);
+    int status = document_read(name, &text);
     if (status == EXIT_DONE) {
         enum err e = jsonr_read_file(buf_all(&text), strcmp(format, "flagd") == 0, &file, why);
         if (e == ERR_BODY_TOO_LARGE)

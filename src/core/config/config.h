@@ -482,8 +482,10 @@ struct import {
     struct span keep; /* unless empty, "replace" spares the names that start with it */
     bool flags;
     bool nested, replace;
-    bool texts;                  /* the file format has only string values */
-    const struct jdoc *document; /* NULL until the file is parsed */
+    bool texts;                               /* the file format has only string values */
+    bool numbers_as_text, references_as_text; /* see struct docfile_options */
+    struct span warnings;                     /* about the file, as a JSON array; or empty */
+    const struct jdoc *document;              /* NULL until the file is parsed */
 };
 enum err change_set_plan_import(struct change_set *c, const struct kv *kv,
                                 struct arena *arena) MUST_CHECK;

@@ -183,6 +183,8 @@ static void write_as_one_txn(struct large *x)
         given[i].value = arena_copy(arena, c->items[i].value);
         given[i].pointer = arena_copy(arena, c->items[i].pointer);
     }
+    if (c->import)
+        c->import->warnings = arena_copy(arena, c->import->warnings);
     c->given = given;
     c->plan = plan_from_gathered;
     c->gathers = c->large = false;

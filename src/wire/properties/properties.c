@@ -68,11 +68,16 @@ static bool parse_until(struct span *text, const char *ends, struct buf *out)
     return true;
 }
 
-enum properties_result properties_parse_next(struct span *text, struct buf *name, struct buf *value)
+void properties_skip_comments(struct span *text)
 {
     for (skip(text, BLANKS "\r\n"); begins_with(*text, "#!"); skip(text, BLANKS "\r\n"))
         while (text->len && !begins_with(*text, "\r\n"))
             *text = span_from(*text, 1);
+}
+
+enum properties_result properties_parse_next(struct span *text, struct buf *name, struct buf *value)
+{
+    properties_skip_comments(text);
     if (!text->len)
         return PROPERTIES_END;
     if (!parse_until(text, BLANKS "=:\r\n", name))

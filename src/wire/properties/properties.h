@@ -8,6 +8,8 @@
 enum properties_result { PROPERTIES_PAIR, PROPERTIES_END, PROPERTIES_BAD_ESCAPE };
 enum properties_result properties_parse_next(struct span *text, struct buf *name,
                                              struct buf *value);
+/* Consumes the comments and white space before the next property. */
+void properties_skip_comments(struct span *text);
 
 /* Appends a line that parses as exactly this name and value, which must be valid UTF-8. */
 void properties_write(struct buf *out, struct span name, struct span value);

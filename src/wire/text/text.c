@@ -90,3 +90,12 @@ enum err text_normalize_file(struct span in, struct buf *room, struct span *out,
     *out = buf_all(room);
     return ERR_OK;
 }
+
+void text_locate(struct span text, size_t offset, size_t *line, size_t *column)
+{
+    *line = *column = 1;
+    for (size_t i = 0; i < offset && i < text.len; i++) {
+        *line += text.data[i] == '\n';
+        *column = text.data[i] == '\n' ? 1 : *column + ((text.data[i] & 0xc0) != 0x80);
+    }
+}

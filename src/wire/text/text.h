@@ -12,3 +12,6 @@
  * then a static message, and *line is the first invalid line, counted from 1. */
 enum err text_normalize_file(struct span in, struct buf *scratch, struct span *out,
                              const char **why, size_t *line) MUST_CHECK;
+
+/* Finds the line and the column, in characters, of a byte of UTF-8 text. Both count from 1. */
+void text_locate(struct span text, size_t offset, size_t *line, size_t *column);

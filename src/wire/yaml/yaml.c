@@ -1,26 +1,63 @@
+/* Writes JSON while libyaml's events arrive. An anchor keeps a copy of the JSON of its value, which
+ * an alias repeats. A merge is applied when its mapping ends and all own keys are known. */
 #include "wire/yaml/yaml.h"
 #include <stdio.h>
 #include <yaml.h>
+#include "base/arena.h"
 #include "base/check.h"
+#include "base/text.h"
+#include "base/tree.h"
 #include "wire/json/json.h"
+#include "wire/text/text.h"
+
+enum { NUMBER_BYTES_MAX = 256 };
+
+/* A key of a mapping, as a JSON string, or an anchor. */
+struct name {
+    struct tree_node link;
+    struct span text;
+    struct span *value; /* of an anchor: its JSON, empty until the value is complete */
+};
+
+struct level {
+    bool mapping, wants_key;
+    bool in_merge;          /* the value that is being read belongs to "<<" */
+    struct jsonw before;    /* the writer's state before that value */
+    size_t merge_start;     /* the output's length before that value */
+    yaml_mark_t merge_mark; /* where "<<" stands */
+    struct span merged;     /* the JSON of that value, once it is complete */
+    struct tree keys;
+    size_t start;        /* of this collection in the output */
+    struct span *anchor; /* or NULL */
+};
 
 struct reading {
     struct jsonw w;
+    struct arena arena;
+    const struct yaml_number_filter *filter;
     char *why;
     int depth;
-    struct level {
-        bool mapping, name; /* name: what comes next is one */
-    } levels[YAML_DEPTH_MAX];
-    size_t documents;
+    struct level levels[YAML_DEPTH_MAX];
+    struct tree anchors;
+    size_t copied_bytes, copied_bytes_max;
+    bool has_document, version_1_1;
 };
 
-static enum err refuse(struct reading *r, const yaml_event_t *event, const char *why)
+static enum err refuse(struct reading *r, yaml_mark_t at, const char *why)
 {
-    snprintf(r->why, YAML_WHY_MAX, "line %zu: %s", event->start_mark.line + 1, why);
+    snprintf(r->why, YAML_WHY_MAX, "line %zu, column %zu: %.150s", at.line + 1, at.column + 1, why);
     return ERR_BODY_NOT_JSON;
 }
 
-/* ---- plain words: YAML 1.2.2, 10.3.2 ---- */
+static enum err refuse_name(struct reading *r, yaml_mark_t at, const char *why, struct span name)
+{
+    char text[YAML_WHY_MAX];
+    name = utf8_truncate(name, 60);
+    snprintf(text, sizeof(text), "%s: %.*s", why, SPAN_ARG(name));
+    return refuse(r, at, text);
+}
+
+/* ---- plain scalars: YAML 1.2.2, 10.3.2 ---- */
 
 static bool is_one_of(struct span s, const char *const *words)
 {
@@ -38,24 +75,22 @@ static size_t count_digits(struct span s, size_t from)
     return n;
 }
 
-/* [-+]? ( \.[0-9]+ | [0-9]+ (\.[0-9]*)? ) ([eE][-+]?[0-9]+)?, written as JSON has it. */
-static bool write_number(struct reading *r, struct span s)
+/* Converts [-+]? ( \.[0-9]+ | [0-9]+ (\.[0-9]*)? ) ([eE][-+]?[0-9]+)? to a JSON number. */
+static bool convert_decimal(struct span s, struct buf *b)
 {
-    uint8_t room[256];
-    struct buf b = { .data = room, .cap = sizeof(room) };
     size_t at = s.data[0] == '-' || s.data[0] == '+';
     size_t whole = count_digits(s, at), skip = 0, part = 0;
-    if (s.len > sizeof(room) - 8)
+    if (s.len > NUMBER_BYTES_MAX - 8)
         return false;
     while (skip + 1 < whole && s.data[at + skip] == '0')
         skip++;
-    buf_text(&b, s.data[0] == '-' ? "-" : "");
-    buf_put(&b, whole ? s.data + at + skip : (const uint8_t *)"0", whole ? whole - skip : 1);
+    buf_text(b, s.data[0] == '-' ? "-" : "");
+    buf_put(b, whole ? s.data + at + skip : (const uint8_t *)"0", whole ? whole - skip : 1);
     at += whole;
     if (at < s.len && s.data[at] == '.') {
         part = count_digits(s, ++at);
-        buf_u8(&b, '.');
-        buf_put(&b, part ? s.data + at : (const uint8_t *)"0", part ? part : 1);
+        buf_u8(b, '.');
+        buf_put(b, part ? s.data + at : (const uint8_t *)"0", part ? part : 1);
         at += part;
     }
     if (!whole && !part)
@@ -65,17 +100,14 @@ static bool write_number(struct reading *r, struct span s)
         size_t power = count_digits(s, at + 1 + sign);
         if (!power)
             return false;
-        buf_put(&b, s.data + at, 1 + sign + power);
+        buf_put(b, s.data + at, 1 + sign + power);
         at += 1 + sign + power;
     }
-    if (at != s.len)
-        return false;
-    jsonw_raw(&r->w, buf_all(&b));
-    return true;
+    return at == s.len;
 }
 
-/* 0o17 and 0xff; false: it is none, or 63 bits do not hold it. */
-static bool write_based(struct reading *r, struct span s)
+/* Converts 0o17 and 0xff. Returns false for other text, and beyond 63 bits. */
+static bool convert_based(struct span s, struct buf *b)
 {
     int64_t n = 0;
     if (s.len < 3 || s.len > 17 || s.data[0] != '0' || (s.data[1] != 'x' && s.data[1] != 'o'))
@@ -87,11 +119,47 @@ static bool write_based(struct reading *r, struct span s)
             return false;
         n = n * base + digit;
     }
-    jsonw_number(&r->w, n);
+    b->len = (size_t)snprintf((char *)b->data, b->cap, "%lld", (long long)n);
     return true;
 }
 
-static enum err write_plain(struct reading *r, const yaml_event_t *event, struct span s)
+static bool has_byte(struct span s, int c)
+{
+    return memchr(s.data, c, s.len) != NULL;
+}
+
+/* True if YAML 1.1 may read a scalar that is not empty otherwise: its booleans, and numbers with a
+ * leading zero, another base, an underscore, a colon or an exponent. */
+static bool differs_in_1_1(struct span s)
+{
+    static const char *const booleans[] = { "y",  "Y",   "yes", "Yes", "YES", "n",
+                                            "N",  "no",  "No",  "NO",  "on",  "On",
+                                            "ON", "off", "Off", "OFF", NULL };
+    struct span digits = span_from(s, s.data[0] == '-' || s.data[0] == '+');
+    if (!count_digits(digits, span_starts(digits, SPAN("."))))
+        return is_one_of(s, booleans);
+    if (digits.data[0] == '0' && digits.len > 1 &&
+        (count_digits(digits, 1) || strchr("box", digits.data[1])))
+        return true;
+    for (size_t i = 0; i < digits.len; i++)
+        if (!strchr("0123456789._:eE+-", digits.data[i]))
+            return false;
+    return has_byte(s, '_') || has_byte(s, ':') || has_byte(s, 'e') || has_byte(s, 'E');
+}
+
+static void write_number_or_text(struct reading *r, yaml_mark_t at, struct span s)
+{
+    uint8_t room[NUMBER_BYTES_MAX];
+    struct buf b = { .data = room, .cap = sizeof(room) };
+    bool is_number = convert_decimal(s, &b) || convert_based(s, &b);
+    struct yaml_number number = { at.line + 1, at.column + 1, s, buf_all(&b) };
+    if (is_number && !(r->filter && r->filter->is_text(r->filter->context, &number)))
+        jsonw_raw(&r->w, number.json);
+    else
+        jsonw_text(&r->w, s);
+}
+
+static enum err write_plain(struct reading *r, yaml_mark_t at, struct span s)
 {
     static const char *const nulls[] = { "", "~", "null", "Null", "NULL", NULL };
     static const char *const trues[] = { "true", "True", "TRUE", NULL };
@@ -104,15 +172,15 @@ static enum err write_plain(struct reading *r, const yaml_event_t *event, struct
     else if (is_one_of(s, trues) || is_one_of(s, falses))
         jsonw_bool(&r->w, is_one_of(s, trues));
     else if (is_one_of(s, others))
-        return refuse(r, event, "JSON has no infinity, and nothing that is not a number");
-    else if (!write_number(r, s) && !write_based(r, s))
-        jsonw_text(&r->w, s);
+        return refuse(r, at, "JSON has no infinity and no NaN; quote the value to keep it as text");
+    else if (r->version_1_1 && differs_in_1_1(s))
+        return refuse_name(r, at, "%YAML 1.1 and 1.2 read this value differently; quote it", s);
+    else
+        write_number_or_text(r, at, s);
     return ERR_OK;
 }
 
-/* ---- events ---- */
-
-static enum err write_bytes(struct reading *r, const yaml_event_t *event, struct span s)
+static enum err write_bytes(struct reading *r, yaml_mark_t at, struct span s)
 {
     struct buf clean, bytes;
     buf_open(&clean, r->w.out->alloc);
@@ -126,49 +194,254 @@ static enum err write_bytes(struct reading *r, const yaml_event_t *event, struct
     jsonw_object_end(&r->w);
     buf_close(&clean);
     buf_close(&bytes);
-    return good ? ERR_OK : refuse(r, event, "this is not base64");
+    return good ? ERR_OK : refuse(r, at, "this is not base64");
 }
 
-static enum err write_scalar(struct reading *r, const yaml_event_t *event)
+/* ---- names, and the JSON that was written ---- */
+
+static int compare_name(const void *key, const struct tree_node *node)
+{
+    return span_compare(*(const struct span *)key, ((const struct name *)node)->text);
+}
+
+static const struct tree_type name_type = { .compare = compare_name };
+
+static struct name *name_add(struct reading *r, struct tree *names, struct span text)
+{
+    struct name *name = ARENA_NEW(&r->arena, struct name);
+    name->text = arena_copy(&r->arena, text);
+    tree_insert(names, &name->text, &name->link);
+    return name;
+}
+
+/* Returns the key or value that was written from `start` on, without the punctuation before it. */
+static struct span written_since(const struct reading *r, size_t start)
+{
+    struct span s = span_from(buf_all(r->w.out), start);
+    return span_from(s, span_starts(s, SPAN(",")));
+}
+
+/* Measures the first key or value of JSON that this file wrote. */
+static size_t measure(struct span json, int *depth_max)
+{
+    bool quoted = false;
+    int depth = 0;
+    size_t i = 0;
+    for (*depth_max = 0; i < json.len; i++) {
+        uint8_t c = json.data[i];
+        if (quoted || c == '"') {
+            quoted ^= c == '"';
+            i += c == '\\';
+        } else if (c == '[' || c == '{') {
+            *depth_max = ++depth > *depth_max ? depth : *depth_max;
+        } else if (!depth && strchr(",:]}", c)) {
+            break;
+        } else {
+            depth -= c == ']' || c == '}';
+        }
+    }
+    return i;
+}
+
+/* Consumes a key or value and the punctuation after it. */
+static struct span take_item(struct span *json)
+{
+    int depth;
+    struct span item = span_of(json->data, measure(*json, &depth));
+    CHECK(item.len < json->len);
+    *json = span_from(*json, item.len + 1);
+    return item;
+}
+
+/* ---- anchors, aliases and merges ---- */
+
+static enum err charge(struct reading *r, yaml_mark_t at, size_t bytes)
+{
+    r->copied_bytes += bytes;
+    return r->copied_bytes <= r->copied_bytes_max
+               ? ERR_OK
+               : refuse(r, at, "aliases expand to more than 1 MiB plus four times the file's size");
+}
+
+static struct level *current_level(struct reading *r)
+{
+    return r->depth ? &r->levels[r->depth - 1] : NULL;
+}
+
+/* An anchor hides an earlier one of the same name. Returns NULL if there is no anchor. */
+static struct span *anchor_open(struct reading *r, const yaml_char_t *anchor)
+{
+    if (!anchor)
+        return NULL;
+    struct span text = span_text((const char *)anchor);
+    struct name *name = (struct name *)tree_find(&r->anchors, &text);
+    if (!name)
+        name = name_add(r, &r->anchors, text);
+    name->value = ARENA_NEW(&r->arena, struct span);
+    return name->value;
+}
+
+/* Completes the value that was written from `start` on. The value of "<<" leaves the output. */
+static enum err finish_value(struct reading *r, yaml_mark_t at, size_t start, struct span *anchor)
+{
+    struct level *l = current_level(r);
+    struct span json = written_since(r, start);
+    bool merges = l && l->in_merge;
+    if (l)
+        l->wants_key = l->mapping;
+    if (!anchor && !merges)
+        return ERR_OK;
+    enum err e = charge(r, at, json.len);
+    if (e != ERR_OK)
+        return e;
+    json = arena_copy(&r->arena, json);
+    if (anchor)
+        *anchor = json;
+    if (merges) {
+        l->in_merge = false;
+        l->merged = json;
+        r->w = l->before;
+        r->w.out->len = l->merge_start;
+    }
+    return ERR_OK;
+}
+
+static enum err on_alias(struct reading *r, const yaml_event_t *event)
+{
+    struct span text = span_text((const char *)event->data.alias.anchor);
+    const struct name *name = (const struct name *)tree_find(&r->anchors, &text);
+    const struct level *l = current_level(r);
+    yaml_mark_t at = event->start_mark;
+    size_t start = r->w.out->len;
+    int depth;
+    if (l && l->wants_key)
+        return refuse(r, at, "an alias cannot be a key");
+    if (!name)
+        return refuse_name(r, at, "no anchor precedes this alias; quote it if it is text", text);
+    if (!name->value->len)
+        return refuse_name(r, at, "this alias refers to a key, or to a value around it", text);
+    enum err e = charge(r, at, measure(*name->value, &depth));
+    if (e != ERR_OK)
+        return e;
+    if (r->depth + depth > YAML_DEPTH_MAX)
+        return refuse(r, at, "with this alias, values are nested more than 64 deep");
+    jsonw_raw(&r->w, *name->value);
+    return finish_value(r, at, start, NULL);
+}
+
+static enum err merge_mapping(struct reading *r, struct level *l, struct span json)
+{
+    if (json.data[0] != '{')
+        return refuse(r, l->merge_mark, "the value of << must be a mapping or a list of mappings");
+    for (json = span_from(json, 1); json.len > 1;) {
+        struct span key = take_item(&json), value = take_item(&json);
+        if (tree_find(&l->keys, &key))
+            continue;
+        name_add(r, &l->keys, key);
+        jsonw_raw(&r->w, key);
+        buf_u8(r->w.out, ':');
+        buf_span(r->w.out, value);
+    }
+    return ERR_OK;
+}
+
+/* Own keys win, then those of earlier mappings in the list (yaml.org/type/merge.html). */
+static enum err merge(struct reading *r, struct level *l)
+{
+    enum err e = ERR_OK;
+    if (l->merged.data[0] != '[')
+        return merge_mapping(r, l, l->merged);
+    for (struct span list = span_from(l->merged, 1); list.len > 1 && e == ERR_OK;)
+        e = merge_mapping(r, l, take_item(&list));
+    return e;
+}
+
+/* ---- events ---- */
+
+static bool is_plain(const yaml_event_t *event)
+{
+    return !event->data.scalar.tag && event->data.scalar.style == YAML_PLAIN_SCALAR_STYLE;
+}
+
+static enum err write_key(struct reading *r, struct level *l, const yaml_event_t *event,
+                          struct span s)
+{
+    size_t start = r->w.out->len;
+    l->wants_key = false;
+    if (is_plain(event) && span_is(s, "<<")) {
+        if (l->merged.len)
+            return refuse(r, event->start_mark, "<< is repeated; write <<: [*first, *second]");
+        l->in_merge = true;
+        l->before = r->w;
+        l->merge_start = start;
+        l->merge_mark = event->start_mark;
+        return ERR_OK;
+    }
+    jsonw_key(&r->w, s);
+    struct span key = written_since(r, start);
+    key.len--; /* the colon */
+    if (tree_find(&l->keys, &key))
+        return refuse_name(r, event->start_mark, "a name comes twice", s);
+    name_add(r, &l->keys, key);
+    return ERR_OK;
+}
+
+static enum err begin_document(struct reading *r, yaml_mark_t at)
+{
+    if (r->has_document)
+        return refuse(r, at, "there is more than one document; put each into its own file");
+    r->has_document = true;
+    return ERR_OK;
+}
+
+static enum err on_scalar(struct reading *r, const yaml_event_t *event)
 {
     const char *tag = (const char *)event->data.scalar.tag;
     struct span s = span_of(event->data.scalar.value, event->data.scalar.length);
-    struct level *l = r->depth ? &r->levels[r->depth - 1] : NULL;
-    if (l && l->mapping && l->name) {
-        l->name = false;
-        jsonw_key(&r->w, s);
-        return ERR_OK;
-    }
-    if (l && l->mapping)
-        l->name = true;
-    if (tag && strcmp(tag, YAML_STR_TAG) == 0) {
+    struct level *l = current_level(r);
+    yaml_mark_t at = event->start_mark;
+    bool is_key = l && l->wants_key, binary = tag && !strcmp(tag, "tag:yaml.org,2002:binary");
+    size_t start = r->w.out->len;
+    if (!l && !s.len && is_plain(event))
+        return ERR_OK; /* an empty document */
+    enum err e = l ? ERR_OK : begin_document(r, at);
+    if (e != ERR_OK)
+        return e;
+    if (tag && strcmp(tag, YAML_STR_TAG) != 0 && (is_key || !binary))
+        return refuse(r, at, "tags other than !!str and !!binary are not supported");
+    struct span *anchor = anchor_open(r, event->data.scalar.anchor);
+    if (is_key)
+        return write_key(r, l, event, s);
+    if (binary)
+        e = write_bytes(r, at, s);
+    else if (is_plain(event))
+        e = write_plain(r, at, s);
+    else
         jsonw_text(&r->w, s);
-        return ERR_OK;
-    }
-    if (tag && strcmp(tag, "tag:yaml.org,2002:binary") == 0)
-        return write_bytes(r, event, s);
-    if (tag && tag[0])
-        return refuse(r, event, "tags other than !!str and !!binary are not taken");
-    if (event->data.scalar.style == YAML_PLAIN_SCALAR_STYLE)
-        return write_plain(r, event, s);
-    jsonw_text(&r->w, s);
-    return ERR_OK;
+    return e == ERR_OK ? finish_value(r, at, start, anchor) : e;
 }
 
 static enum err open_level(struct reading *r, const yaml_event_t *event, bool mapping)
 {
-    struct level *l = r->depth ? &r->levels[r->depth - 1] : NULL;
-    const unsigned char *tag =
-        mapping ? event->data.mapping_start.tag : event->data.sequence_start.tag;
-    if (l && l->mapping && l->name)
-        return refuse(r, event, "a name in a mapping must be a word");
-    if (tag)
-        return refuse(r, event, "tags of mappings and sequences are not taken");
+    const struct level *l = current_level(r);
+    yaml_mark_t at = event->start_mark;
+    enum err e = l ? ERR_OK : begin_document(r, at);
+    if (e != ERR_OK)
+        return e;
+    if (l && l->wants_key)
+        return refuse(r, at, "a key must be a single value; quote text that starts with { or [");
+    if (mapping ? event->data.mapping_start.tag : event->data.sequence_start.tag)
+        return refuse(r, at, "tags of mappings and sequences are not supported");
     if (r->depth == YAML_DEPTH_MAX)
-        return refuse(r, event, "this is nested too deep");
-    if (l)
-        l->name = l->mapping;
-    r->levels[r->depth++] = (struct level){ mapping, mapping };
+        return refuse(r, at, "this is nested more than 64 deep");
+    r->levels[r->depth++] = (struct level){
+        .mapping = mapping,
+        .wants_key = mapping,
+        .keys = { .type = &name_type },
+        .start = r->w.out->len,
+        .anchor = anchor_open(r, mapping ? event->data.mapping_start.anchor
+                                         : event->data.sequence_start.anchor),
+    };
     if (mapping)
         jsonw_object(&r->w);
     else
@@ -176,48 +449,75 @@ static enum err open_level(struct reading *r, const yaml_event_t *event, bool ma
     return ERR_OK;
 }
 
-static enum err take(struct reading *r, const yaml_event_t *event)
+static enum err close_level(struct reading *r, const yaml_event_t *event)
 {
+    CHECK(r->depth > 0);
+    struct level *l = &r->levels[--r->depth];
+    enum err e = l->merged.len ? merge(r, l) : ERR_OK;
+    if (l->mapping)
+        jsonw_object_end(&r->w);
+    else
+        jsonw_array_end(&r->w);
+    return e == ERR_OK ? finish_value(r, event->start_mark, l->start, l->anchor) : e;
+}
+
+static enum err on_event(struct reading *r, const yaml_event_t *event)
+{
+    const yaml_version_directive_t *version;
     switch ((int)event->type) {
     case YAML_DOCUMENT_START_EVENT:
-        return ++r->documents > 1 ? refuse(r, event, "more than one document") : ERR_OK;
+        version = event->data.document_start.version_directive;
+        r->version_1_1 = version && version->minor == 1;
+        r->anchors.root = NULL;
+        return ERR_OK;
     case YAML_SCALAR_EVENT:
-        return write_scalar(r, event);
+        return on_scalar(r, event);
     case YAML_MAPPING_START_EVENT:
         return open_level(r, event, true);
     case YAML_SEQUENCE_START_EVENT:
         return open_level(r, event, false);
     case YAML_MAPPING_END_EVENT:
     case YAML_SEQUENCE_END_EVENT:
-        CHECK(r->depth > 0);
-        if (r->levels[--r->depth].mapping)
-            jsonw_object_end(&r->w);
-        else
-            jsonw_array_end(&r->w);
-        return ERR_OK;
+        return close_level(r, event);
     case YAML_ALIAS_EVENT:
-        return refuse(r, event, "aliases are not taken");
+        return on_alias(r, event);
     default:
         return ERR_OK;
     }
 }
 
-static enum err read_all(struct reading *r, yaml_parser_t *parser)
+static yaml_mark_t mark_at(struct span text, size_t offset)
+{
+    yaml_mark_t at = { 0 };
+    text_locate(text, offset, &at.line, &at.column);
+    at.line--;
+    at.column--;
+    return at;
+}
+
+static enum err refuse_syntax(struct reading *r, const yaml_parser_t *parser, struct span text)
+{
+    const char *problem = parser->problem ? parser->problem : "this is not YAML";
+    char why[YAML_WHY_MAX];
+    snprintf(why, sizeof(why), "%.80s%s", problem,
+             strstr(problem, "escape")      ? "; in \"\" a backslash is \\\\, in '' it is itself"
+             : strstr(problem, "any token") ? "; indent with spaces, not tabs, or quote the value"
+                                            : "");
+    /* For a character that is not allowed, libyaml reports only the offset. */
+    return refuse(r,
+                  parser->error == YAML_READER_ERROR ? mark_at(text, parser->problem_offset)
+                                                     : parser->problem_mark,
+                  why);
+}
+
+static enum err read_all(struct reading *r, yaml_parser_t *parser, struct span text)
 {
     for (size_t i = 0; i < YAML_EVENTS_MAX; i++) {
         yaml_event_t event;
-        if (!yaml_parser_parse(parser, &event)) {
-            const char *problem = parser->problem ? parser->problem : "this is not YAML";
-            snprintf(r->why, YAML_WHY_MAX, "line %zu: %.120s%s", parser->problem_mark.line + 1,
-                     problem,
-                     strstr(problem, "escape") ? ": in \"\" a backslash is \\\\, in '' it is itself"
-                     : strstr(problem, "any token")
-                         ? ": is it a tab, where YAML wants blanks, or a sign that wants quotes?"
-                         : "");
-            return ERR_BODY_NOT_JSON;
-        }
+        if (!yaml_parser_parse(parser, &event))
+            return refuse_syntax(r, parser, text);
         bool over = event.type == YAML_STREAM_END_EVENT;
-        enum err e = take(r, &event);
+        enum err e = on_event(r, &event);
         yaml_event_delete(&event);
         if (e != ERR_OK || over)
             return e;
@@ -225,35 +525,41 @@ static enum err read_all(struct reading *r, yaml_parser_t *parser)
     return ERR_BODY_TOO_LARGE;
 }
 
-/* libyaml looks for each %TAG through all before it. */
-static bool has_directive(struct span text)
+/* libyaml compares each %TAG directive with all before it, and reports them only at the end. */
+static enum err limit_directives(struct reading *r, struct span text)
 {
-    bool start = true;
-    for (size_t i = 0; i < text.len; i++) {
-        if (start && text.data[i] == '%')
-            return true;
-        start = text.data[i] == '\n' || text.data[i] == '\r';
+    size_t n = 0;
+    for (size_t i = 0; i + 4 < text.len; i++) {
+        n += text.data[i] == '%' && !memcmp(text.data + i, "%TAG", 4) && text.data[i + 4] <= ' ';
+        if (n > YAML_TAG_DIRECTIVES_MAX)
+            return refuse(r, mark_at(text, i), "there are more than 100 %TAG directives");
     }
-    return false;
+    return ERR_OK;
 }
 
-enum err yaml_json(struct span text, struct buf *json, char *why)
+enum err yaml_json(struct span text, const struct yaml_number_filter *filter, struct buf *json,
+                   char *why)
 {
-    struct reading r = { .why = why };
+    struct reading r = { .why = why, .filter = filter, .anchors = { .type = &name_type } };
     yaml_parser_t parser;
     if (text.len > YAML_BYTES_MAX)
         return ERR_BODY_TOO_LARGE;
-    if (has_directive(text)) {
-        snprintf(why, YAML_WHY_MAX, "lines that begin with %% are not taken");
-        return ERR_BODY_NOT_JSON;
-    }
-    jsonw_open(&r.w, json);
+    /* libyaml would read UTF-16, in which the directives cannot be counted. */
+    if (text.len && text.data[0] >= 0xfe)
+        return refuse(&r, mark_at(text, 0), "this is not UTF-8");
+    enum err e = limit_directives(&r, text);
+    if (e != ERR_OK)
+        return e;
     if (!yaml_parser_initialize(&parser))
         return ERR_OVERLOADED;
+    r.copied_bytes_max = YAML_COPY_BYTES + YAML_COPY_FACTOR * text.len;
+    jsonw_open(&r.w, json);
+    arena_open(&r.arena, json->alloc);
     yaml_parser_set_input_string(&parser, text.data ? text.data : (const uint8_t *)"", text.len);
-    enum err e = read_all(&r, &parser);
+    e = read_all(&r, &parser, text);
     yaml_parser_delete(&parser);
-    if (e == ERR_OK && !r.documents)
+    arena_close(&r.arena);
+    if (e == ERR_OK && !r.has_document)
         jsonw_raw(&r.w, SPAN("null"));
     return e;
 }

@@ -51,6 +51,8 @@ static void counts_write(struct jsonw *w, const struct change_set *c, int64_t re
     jsonw_put_number(w, "removed", removed);
     if (c->partial)
         jsonw_put_number(w, "left", 0);
+    if (c->import && c->import->warnings.len)
+        jsonw_put_raw(w, "warnings", c->import->warnings);
     jsonw_put_number_if_set(w, "batch", c->batch);
     jsonw_put_text_if_set(w, "change_log", c->log);
 }

@@ -21,7 +21,6 @@ enum rest_format {
     FORMAT_YAML,
     FORMAT_ENV,
     FORMAT_COUNT, /* of exports */
-    FORMAT_FLAGS = FORMAT_COUNT,
 };
 
 /* ---- change.c ---- */

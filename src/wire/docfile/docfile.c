@@ -1,0 +1,444 @@
+/* Decodes a file, converts it to JSON text with the reader of its format, and parses that. */
+#include "base/format.h"
+#include "base/text.h"
+#include "wire/docfile/docfile_int.h"
+#include "wire/dotenv/dotenv.h"
+#include "wire/properties/properties.h"
+#include "wire/text/text.h"
+#include "wire/yaml/yaml.h"
+
+enum { QUOTED_BYTES_MAX = 60 }; /* of a name or a number in a message */
+
+/* ---- errors and warnings ---- */
+
+bool docfile_fail(struct docfile_reader *r, const uint8_t *at, const char *format, ...)
+{
+    size_t line, column;
+    va_list args;
+    if (r->out->why)
+        return false;
+    va_start(args, format);
+    struct span why = arena_vformat(r->arena, format, args);
+    va_end(args);
+    text_locate(r->text, (size_t)(at - r->text.data), &line, &column);
+    r->out->why = arena_format(r->arena, "line %zu, column %zu: %.*s", line, column, SPAN_ARG(why));
+    return false;
+}
+
+/* True if a program that parses the number and prints it again gets other digits: it has an
+ * exponent, its fraction ends with a zero, or a double cannot hold it. */
+static bool is_fragile(struct span number)
+{
+    struct jdoc_decimal d = jdoc_decimal(number);
+    if (memchr(number.data, 'e', number.len) || memchr(number.data, 'E', number.len))
+        return true;
+    if (memchr(number.data, '.', number.len))
+        return number.data[number.len - 1] == '0' || d.count > 17;
+    d.negative = false;
+    return span_is(number, "-0") ||
+           jdoc_decimal_compare(d, jdoc_decimal(SPAN("9007199254740992"))) > 0;
+}
+
+static bool loses_spelling(struct span written, struct span json)
+{
+    return !span_equal(written, json) || is_fragile(json);
+}
+
+static bool filter_number(void *context, const struct yaml_number *n)
+{
+    struct docfile_reader *r = context;
+    struct docfile *out = r->out;
+    if (!loses_spelling(n->written, n->json))
+        return false;
+    if (r->options.numbers_as_text)
+        return true;
+    out->n_respelled++;
+    if (out->n_warnings == DOCFILE_WARNINGS_MAX)
+        return false;
+    bool same = span_equal(n->written, n->json);
+    out->warnings[out->n_warnings++] =
+        arena_format(r->arena, "line %zu, column %zu: %.*s is read as %s%.*s", n->line, n->column,
+                     SPAN_ARG(utf8_truncate(n->written, QUOTED_BYTES_MAX)),
+                     same ? "a number, so programs may see other digits" : "the number ",
+                     SPAN_ARG(utf8_truncate(n->json, same ? 0 : QUOTED_BYTES_MAX)));
+    return false;
+}
+
+bool docfile_number_is_text(struct docfile_reader *r, const uint8_t *at, struct span written,
+                            struct span json)
+{
+    struct yaml_number n = { .written = written, .json = json };
+    /* Locating takes a pass over the text, so it is done only for a warning. */
+    if (!r->options.numbers_as_text && r->out->n_warnings < DOCFILE_WARNINGS_MAX &&
+        loses_spelling(written, json))
+        text_locate(r->text, (size_t)(at - r->text.data), &n.line, &n.column);
+    return filter_number(r, &n);
+}
+
+/* ---- nodes ---- */
+
+static int compare_node(const void *key, const struct tree_node *node)
+{
+    return span_compare(*(const struct span *)key, ((const struct docfile_node *)node)->name);
+}
+
+static const struct tree_type node_type = { .compare = compare_node };
+
+struct docfile_node *docfile_find(const struct docfile_node *object, struct span name)
+{
+    return (struct docfile_node *)tree_find(&object->names, &name);
+}
+
+struct docfile_node *docfile_add(struct docfile_reader *r, struct docfile_node *parent,
+                                 struct span name, const uint8_t *at)
+{
+    if (parent->kind == NODE_OBJECT && docfile_find(parent, name))
+        docfile_fail(r, at, "a name comes twice: %.*s",
+                     SPAN_ARG(utf8_truncate(name, QUOTED_BYTES_MAX)));
+    else if (parent->depth == DOCFILE_DEPTH_MAX)
+        docfile_fail(r, at, "this is nested more than 64 deep");
+    else if (++r->n_nodes > DOCFILE_VALUES_MAX)
+        docfile_fail(r, at, "the file has more than 1,000,000 values");
+    if (r->out->why)
+        return NULL;
+    struct docfile_node *node = ARENA_NEW(&r->scratch, struct docfile_node);
+    node->name = arena_copy(&r->scratch, name);
+    node->names.type = &node_type;
+    node->depth = (uint8_t)(parent->depth + 1);
+    if (parent->kind == NODE_OBJECT)
+        tree_insert(&parent->names, &node->name, &node->link);
+    *(parent->last ? &parent->last->next : &parent->first) = node;
+    parent->last = node;
+    return node;
+}
+
+void docfile_set(struct docfile_reader *r, struct docfile_node *node, enum docfile_kind kind,
+                 struct span text)
+{
+    node->kind = (uint8_t)kind;
+    node->text = arena_copy(&r->scratch, text);
+}
+
+static void write_node(const struct docfile_node *node, struct buf *out)
+{
+    if (node->kind == NODE_STRING) {
+        jdoc_write_text(node->text, out);
+        return;
+    }
+    if (node->kind == NODE_JSON) {
+        buf_span(out, node->text);
+        return;
+    }
+    buf_u8(out, node->kind == NODE_OBJECT ? '{' : '[');
+    for (const struct docfile_node *child = node->first; child; child = child->next) {
+        if (node->kind == NODE_OBJECT) {
+            jdoc_write_text(child->name, out);
+            buf_u8(out, ':');
+        }
+        write_node(child, out);
+        buf_text(out, child->next ? "," : "");
+    }
+    buf_u8(out, node->kind == NODE_OBJECT ? '}' : ']');
+}
+
+/* ---- .env ---- */
+
+struct env_file {
+    struct docfile_reader *reader;
+    struct docfile_node *root;
+    struct buf value;
+};
+
+/* dotenv has escaped each "${" that is text. An export quotes references to secrets, so these are
+ * made references again. */
+static void add_variable(void *context, struct span name, struct span value)
+{
+    struct env_file *f = context;
+    bool as_text = f->reader->options.references_as_text;
+    struct docfile_node *node = docfile_add(f->reader, f->root, name, name.data);
+    buf_reset(&f->value);
+    for (size_t i = 0; node && i < value.len; i++) {
+        struct span rest = span_from(value, i);
+        if (as_text && span_starts(rest, SPAN("${")) && (!i || value.data[i - 1] != '$'))
+            buf_u8(&f->value, '$');
+        if (as_text || !span_starts(rest, SPAN("$${secret:")))
+            buf_u8(&f->value, value.data[i]);
+    }
+    if (node)
+        docfile_set(f->reader, node, NODE_STRING, buf_all(&f->value));
+}
+
+static enum err read_env(struct docfile_reader *r, struct docfile_node *root)
+{
+    struct env_file f = { .reader = r, .root = root };
+    struct buf scratch;
+    size_t line = 0;
+    buf_open(&scratch, r->arena->alloc);
+    buf_open(&f.value, r->arena->alloc);
+    enum err e = dotenv_read(r->text, &scratch, add_variable, &f, &line);
+    buf_close(&scratch);
+    buf_close(&f.value);
+    if (r->out->why)
+        return ERR_BODY_NOT_JSON;
+    if (e != ERR_OK)
+        r->out->why = arena_format(r->arena, "line %zu: %s", line,
+                                   e == ERR_BODY_TOO_LARGE
+                                       ? "the variables of this file expand to more than 16 MiB"
+                                       : "is not NAME=value, a comment, or empty");
+    return e;
+}
+
+/* ---- .properties ---- */
+
+static bool read_properties(struct docfile_reader *r, struct docfile_node *root)
+{
+    struct span rest = r->text;
+    struct buf name, value;
+    buf_open(&name, r->arena->alloc);
+    buf_open(&value, r->arena->alloc);
+    for (properties_skip_comments(&rest); rest.len && !r->out->why;
+         properties_skip_comments(&rest)) {
+        const uint8_t *at = rest.data;
+        struct docfile_node *node = NULL;
+        if (span_starts(rest, SPAN("\\\n")) || span_starts(rest, SPAN("\\\r")))
+            docfile_fail(r, at, "this backslash continues an empty line; remove it");
+        else if (properties_parse_next(&rest, &name, &value) == PROPERTIES_BAD_ESCAPE)
+            docfile_fail(r, at, "a \\u is malformed; a backslash is written \\\\");
+        else if (span_is(buf_all(&name), "spring.config.activate.on-profile"))
+            docfile_fail(r, at, "this file has Spring profiles; use `confman import spring`");
+        else
+            node = docfile_add(r, root, buf_all(&name), at);
+        if (node)
+            docfile_set(r, node, NODE_STRING, buf_all(&value));
+    }
+    buf_close(&name);
+    buf_close(&value);
+    return !r->out->why;
+}
+
+/* Java falls back to ISO 8859-1 too. The bytes 0x80 to 0x9f are control characters there, and
+ * indicate another code page. Bytes that form a UTF-8 character indicate a mixture. */
+static bool is_latin1(struct span file)
+{
+    bool any = false;
+    if (span_starts(file, SPAN("\xff\xfe")) || span_starts(file, SPAN("\xfe\xff")))
+        return false;
+    for (size_t i = 0; i < file.len; i++) {
+        if (file.data[i] >= 0x80 && (file.data[i] < 0xa0 || utf8_decode(span_from(file, i), NULL)))
+            return false;
+        any = any || file.data[i] >= 0x80;
+    }
+    return any;
+}
+
+/* ---- JSON with comments ---- */
+
+/* Returns the length of the comment at the start of s, or 0 if no complete one is there. */
+static size_t comment_length(struct span s)
+{
+    size_t len = 2;
+    if (span_starts(s, SPAN("/*"))) {
+        const uint8_t *end = memmem(s.data + 2, s.len - 2, "*/", 2);
+        return end ? (size_t)(end - s.data) + 2 : 0;
+    }
+    if (!span_starts(s, SPAN("//")))
+        return 0;
+    while (len < s.len && s.data[len] != '\n' && s.data[len] != '\r')
+        len++;
+    return len;
+}
+
+/* Overwrites comments and trailing commas with spaces, so that everything else keeps its offset. */
+static void blank_comments(uint8_t *json, size_t len)
+{
+    uint8_t previous = '[', *comma = NULL;
+    bool quoted = false;
+    for (size_t i = 0; i < len; i++) {
+        uint8_t c = json[i];
+        if (quoted) {
+            quoted = c != '"';
+            i += c == '\\';
+        } else if (c == '/') {
+            size_t n = comment_length(span_of(json + i, len - i));
+            if (!n)
+                return; /* the parser reports it */
+            memset(json + i, ' ', n);
+        } else if (c > ' ') {
+            if (comma && (c == ']' || c == '}'))
+                *comma = ' ';
+            comma = c == ',' && !strchr("[{,:", previous) ? json + i : NULL;
+            quoted = c == '"';
+            previous = c;
+        }
+    }
+}
+
+/* ---- ConfigMaps ---- */
+
+bool docfile_is_configmap(const struct jdoc *root)
+{
+    return span_is(jdoc_get_text(root, "apiVersion"), "v1") &&
+           span_is(jdoc_get_text(root, "kind"), "ConfigMap");
+}
+
+/* Appends the members of `data` or `binaryData`. Returns NULL, or an error message. */
+static const char *write_entries(const struct jdoc *map, bool binary, struct buf *json,
+                                 struct arena *arena)
+{
+    const struct jdoc *all = jdoc_get(map, binary ? "binaryData" : "data");
+    if (!all || all->type == JDOC_NULL)
+        return NULL;
+    if (all->type != JDOC_OBJECT)
+        return "data and binaryData of a ConfigMap must be mappings";
+    for (uint32_t i = 0; i < all->n; i++) {
+        const struct jdoc *v = &all->items[i];
+        if (v->type != JDOC_STRING)
+            return arena_format(arena, "the values of a ConfigMap must be strings; quote %.*s",
+                                SPAN_ARG(utf8_truncate(v->name, QUOTED_BYTES_MAX)));
+        buf_text(json, json->len > 1 ? "," : "");
+        jdoc_write_text(v->name, json);
+        buf_text(json, binary ? ":{\"$bytes\":" : ":");
+        jdoc_write_text(v->text, json);
+        buf_text(json, binary ? "}" : "");
+    }
+    return NULL;
+}
+
+/* ---- whole files ---- */
+
+static enum err parse(struct docfile_reader *r, struct span json, bool has_file_offsets)
+{
+    struct jdoc_fault fault = { .name = SPAN_NONE };
+    enum err e = jdoc_read_large(json, r->arena, &r->out->root, &fault);
+    if (e != ERR_BODY_NOT_JSON)
+        return e;
+    const char *why = arena_format(r->arena, "%s%s%.*s", fault.why, fault.name.len ? ": " : "",
+                                   SPAN_ARG(utf8_truncate(fault.name, QUOTED_BYTES_MAX)));
+    if (has_file_offsets && fault.place <= r->text.len)
+        docfile_fail(r, r->text.data + fault.place, "%s", why);
+    else
+        r->out->why = why;
+    return e;
+}
+
+static enum err unwrap_configmap(struct docfile_reader *r)
+{
+    struct docfile *out = r->out;
+    struct buf json;
+    if (!docfile_is_configmap(out->root)) {
+        out->why = "this is not a ConfigMap: it needs apiVersion: v1 and kind: ConfigMap";
+        return ERR_BODY_NOT_JSON;
+    }
+    buf_open(&json, r->arena->alloc);
+    buf_u8(&json, '{');
+    out->why = write_entries(out->root, false, &json, r->arena);
+    if (!out->why)
+        out->why = write_entries(out->root, true, &json, r->arena);
+    buf_u8(&json, '}');
+    struct span text = arena_take(r->arena, &json);
+    out->n_warnings = out->n_respelled = 0; /* any numbers were in the metadata */
+    return out->why ? ERR_BODY_NOT_JSON : parse(r, text, false);
+}
+
+static enum err convert(struct docfile_reader *r, enum docfile_format format, struct buf *json)
+{
+    struct docfile_node root = { .names.type = &node_type };
+    const struct yaml_number_filter filter = { filter_number, r };
+    char why[YAML_WHY_MAX];
+    enum err e;
+    if (format == DOCFILE_JSON) {
+        buf_span(json, r->text);
+        blank_comments(json->data, json->len);
+        return ERR_OK;
+    }
+    if (format == DOCFILE_YAML) {
+        e = yaml_json(r->text, &filter, json, why);
+        r->out->why = e == ERR_BODY_NOT_JSON ? arena_text(r->arena, span_text(why)) : NULL;
+        return e;
+    }
+    if (format == DOCFILE_ENV) {
+        e = read_env(r, &root);
+    } else {
+        bool good = format == DOCFILE_TOML  ? docfile_read_toml(r, &root)
+                    : format == DOCFILE_INI ? docfile_read_ini(r, &root)
+                                            : read_properties(r, &root);
+        e = good ? ERR_OK : ERR_BODY_NOT_JSON;
+    }
+    if (e == ERR_OK)
+        write_node(&root, json);
+    return e;
+}
+
+static void escape_references(struct jdoc *v, struct arena *arena)
+{
+    struct buf b;
+    for (uint32_t i = 0; (v->type == JDOC_ARRAY || v->type == JDOC_OBJECT) && i < v->n; i++)
+        escape_references(&v->items[i], arena);
+    if (v->type != JDOC_STRING || !v->text.len || !memmem(v->text.data, v->text.len, "${", 2))
+        return;
+    buf_open(&b, arena->alloc);
+    for (size_t i = 0; i < v->text.len; i++) {
+        if (span_starts(span_from(v->text, i), SPAN("${")))
+            buf_u8(&b, '$');
+        buf_u8(&b, v->text.data[i]);
+    }
+    v->text = arena_take(arena, &b);
+}
+
+/* Sets r->text, which may point into `room`. */
+static enum err decode(struct docfile_reader *r, struct span file, struct buf *room)
+{
+    const char *why;
+    size_t line;
+    if (r->options.format == DOCFILE_PROPERTIES && is_latin1(file)) {
+        for (size_t i = 0; i < file.len; i++) {
+            uint8_t *to = buf_room(room, UTF8_BYTES_MAX);
+            room->len += utf8_encode(file.data[i], to);
+        }
+        file = arena_take(&r->scratch, room);
+        buf_open(room, r->arena->alloc);
+        r->out->warnings[r->out->n_warnings++] = "the file is not UTF-8, and is read as ISO 8859-1";
+    }
+    if (text_normalize_file(file, room, &r->text, &why, &line) != ERR_OK) {
+        r->out->why = arena_format(r->arena, "line %zu: %s", line, why);
+        return ERR_BODY_NOT_JSON;
+    }
+    if (!r->text.len)
+        r->text = SPAN(""); /* the readers compute with its address */
+    const uint8_t *zero = memchr(r->text.data, 0, r->text.len);
+    if (zero)
+        docfile_fail(r, zero, "this is a zero byte; if the file is UTF-16, save it as UTF-8");
+    return zero ? ERR_BODY_NOT_JSON : ERR_OK;
+}
+
+enum err docfile_read(struct span file, struct docfile_options options, struct arena *arena,
+                      struct docfile *out)
+{
+    struct docfile_reader r = { .options = options, .out = out, .arena = arena };
+    enum docfile_format syntax = options.format;
+    struct buf room, json;
+    *out = (struct docfile){ 0 };
+    if (options.format == DOCFILE_CONFIGMAP)
+        syntax = docfile_format_of_text(file, arena->alloc);
+    arena_open(&r.scratch, arena->alloc);
+    buf_open(&room, arena->alloc);
+    buf_open(&json, arena->alloc);
+    enum err e = decode(&r, file, &room);
+    if (e == ERR_OK)
+        e = convert(&r, syntax, &json);
+    struct span text = arena_take(arena, &json);
+    if (syntax != DOCFILE_JSON)
+        arena_reset(&r.scratch);
+    if (e == ERR_OK)
+        e = parse(&r, text, syntax == DOCFILE_JSON);
+    arena_close(&r.scratch);
+    buf_close(&room);
+    if (e == ERR_OK && options.format == DOCFILE_CONFIGMAP)
+        e = unwrap_configmap(&r);
+    if (e == ERR_OK && options.references_as_text && options.format != DOCFILE_ENV)
+        escape_references(out->root, arena);
+    if (out->n_respelled > DOCFILE_WARNINGS_MAX)
+        out->warnings[out->n_warnings++] = arena_format(
+            arena, "%zu more numbers lose their spelling", out->n_respelled - DOCFILE_WARNINGS_MAX);
+    return e;
+}

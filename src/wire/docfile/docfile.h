@@ -1,0 +1,57 @@
+/* docfile: reads a configuration file of any supported format as a JSON tree.
+ *
+ * The server and the command line both read files here, so that they agree on every value. A file
+ * that two common parsers of its format read differently is refused. The text is UTF-8, or UTF-16
+ * with a byte order mark; a .properties file may also be ISO 8859-1. docs/configs/files.md states
+ * the rules of each format. */
+#pragma once
+#include "base/arena.h"
+#include "base/err.h"
+#include "wire/jdoc/jdoc.h"
+
+enum docfile_format {
+    DOCFILE_JSON, /* with comments and trailing commas */
+    DOCFILE_YAML,
+    DOCFILE_ENV,
+    DOCFILE_PROPERTIES,
+    DOCFILE_TOML,
+    DOCFILE_INI,
+    DOCFILE_CONFIGMAP, /* the data of a Kubernetes ConfigMap, in YAML or JSON */
+    DOCFILE_FORMAT_COUNT
+};
+#define DOCFILE_FORMAT_NAMES "json, yaml, env, properties, toml, ini or configmap"
+
+enum {
+    DOCFILE_WARNINGS_MAX = 10,
+    DOCFILE_DEPTH_MAX = 64,       /* of TOML */
+    DOCFILE_VALUES_MAX = 1000000, /* of .env, .properties, TOML and INI */
+};
+
+struct docfile_options {
+    enum docfile_format format;
+    bool numbers_as_text;    /* a number that would lose its spelling becomes a string */
+    bool references_as_text; /* "${" in strings becomes "$${", which is not a reference */
+};
+
+struct docfile {
+    struct jdoc *root;
+    const char *why; /* the error, with its line and column; may be NULL for ERR_BODY_TOO_LARGE */
+    const char *warnings[DOCFILE_WARNINGS_MAX + 1]; /* the last one counts those left out */
+    size_t n_warnings;
+    size_t n_respelled; /* numbers that lost their spelling */
+};
+
+/* The result is in the arena, and does not point into the file. Errors: ERR_BODY_NOT_JSON,
+ * ERR_BODY_TOO_LARGE. */
+enum err docfile_read(struct span file, struct docfile_options options, struct arena *arena,
+                      struct docfile *out) MUST_CHECK;
+
+const char *docfile_format_name(enum docfile_format format);
+/* Both return false if they recognize no format. */
+bool docfile_format_parse(struct span name, enum docfile_format *out);
+bool docfile_format_of_path(const char *path, enum docfile_format *out);
+/* Chooses between JSON and YAML by the first character of the text. */
+enum docfile_format docfile_format_of_text(struct span file, struct alloc *alloc);
+
+bool docfile_format_has_only_strings(enum docfile_format format);
+bool docfile_is_configmap(const struct jdoc *root);

@@ -1,0 +1,24 @@
+/* Reads any text in every format. The result is a tree or an error message, and nothing leaks. */
+#include <stdlib.h>
+#include "wire/docfile/docfile.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct alloc heap;
+    alloc_heap(&heap);
+    for (enum docfile_format f = DOCFILE_JSON; f < DOCFILE_FORMAT_COUNT; f++) {
+        struct docfile_options options = { f, size & 1, size & 2 };
+        struct docfile file;
+        struct arena arena;
+        arena_open(&arena, &heap);
+        enum err e = docfile_read(span_of(data, size), options, &arena, &file);
+        if (e == ERR_OK ? !file.root || file.why : e == ERR_BODY_NOT_JSON && !file.why)
+            abort();
+        arena_close(&arena);
+    }
+    if (heap.used)
+        abort();
+    return 0;
+}

@@ -1,0 +1,44 @@
+/* docfile_int: the state and the tree that the readers of the formats share. */
+#pragma once
+#include "base/tree.h"
+#include "wire/docfile/docfile.h"
+
+struct docfile_reader {
+    struct docfile_options options;
+    struct docfile *out;
+    struct arena *arena;  /* of the result */
+    struct arena scratch; /* of the nodes */
+    struct span text;     /* UTF-8 */
+    size_t n_nodes;
+};
+
+enum docfile_kind { NODE_OBJECT, NODE_ARRAY, NODE_STRING, NODE_JSON };
+
+/* A value of a file. Unlike a jdoc, it can get more children at any time. */
+struct docfile_node {
+    struct tree_node link; /* in the parent's `names` */
+    struct span name, text;
+    struct tree names;
+    struct docfile_node *first, *last, *next;
+    uint8_t kind, depth;
+    uint8_t origin; /* for the reader's own use */
+};
+
+/* Records the first error, at a position in r->text. Returns false. */
+__attribute__((format(printf, 3, 4))) bool docfile_fail(struct docfile_reader *r, const uint8_t *at,
+                                                        const char *format, ...);
+/* Returns true if the number is to become a string. Otherwise warns if it loses its spelling. */
+bool docfile_number_is_text(struct docfile_reader *r, const uint8_t *at, struct span written,
+                            struct span json);
+
+struct docfile_node *docfile_find(const struct docfile_node *object, struct span name);
+/* Adds an empty object, and copies its name. Fails and returns NULL if the parent is an object that
+ * has this name, or at a limit. */
+struct docfile_node *docfile_add(struct docfile_reader *r, struct docfile_node *parent,
+                                 struct span name, const uint8_t *at);
+void docfile_set(struct docfile_reader *r, struct docfile_node *node, enum docfile_kind kind,
+                 struct span text);
+
+/* Each reads r->text into root, or fails and returns false. */
+bool docfile_read_toml(struct docfile_reader *r, struct docfile_node *root);
+bool docfile_read_ini(struct docfile_reader *r, struct docfile_node *root);

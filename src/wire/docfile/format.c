@@ -1,0 +1,62 @@
+/* Names the formats, and recognizes them by a file's name or text. */
+#include "wire/docfile/docfile.h"
+#include "wire/text/text.h"
+
+static const struct {
+    const char *name, *extensions[2];
+    bool only_strings;
+} formats[DOCFILE_FORMAT_COUNT] = {
+    [DOCFILE_JSON] = { "json", { ".json", ".jsonc" }, false },
+    [DOCFILE_YAML] = { "yaml", { ".yaml", ".yml" }, false },
+    [DOCFILE_ENV] = { "env", { ".env" }, true },
+    [DOCFILE_PROPERTIES] = { "properties", { ".properties" }, true },
+    [DOCFILE_TOML] = { "toml", { ".toml" }, false },
+    [DOCFILE_INI] = { "ini", { ".ini" }, true },
+    [DOCFILE_CONFIGMAP] = { "configmap", { NULL }, true },
+};
+
+const char *docfile_format_name(enum docfile_format format)
+{
+    return formats[format].name;
+}
+
+bool docfile_format_has_only_strings(enum docfile_format format)
+{
+    return formats[format].only_strings;
+}
+
+bool docfile_format_parse(struct span name, enum docfile_format *out)
+{
+    for (*out = DOCFILE_JSON; *out < DOCFILE_FORMAT_COUNT; (*out)++)
+        if (span_is(name, formats[*out].name))
+            return true;
+    return false;
+}
+
+bool docfile_format_of_path(const char *path, enum docfile_format *out)
+{
+    const char *slash = strrchr(path, '/'), *name = slash ? slash + 1 : path;
+    const char *extension = strrchr(name, '.');
+    for (*out = DOCFILE_JSON; extension && *out < DOCFILE_FORMAT_COUNT; (*out)++)
+        for (size_t i = 0; i < 2 && formats[*out].extensions[i]; i++)
+            if (strcasecmp(extension, formats[*out].extensions[i]) == 0)
+                return true;
+    *out = DOCFILE_ENV;
+    return strncasecmp(name, ".env.", 5) == 0; /* such as .env.production */
+}
+
+enum docfile_format docfile_format_of_text(struct span file, struct alloc *alloc)
+{
+    const char *why;
+    size_t line;
+    struct buf room;
+    struct span text;
+    buf_open(&room, alloc);
+    if (text_normalize_file(file, &room, &text, &why, &line) != ERR_OK)
+        text = SPAN_NONE; /* docfile_read reports it */
+    while (text.len && text.data[0] <= ' ')
+        text = span_from(text, 1);
+    bool json = !text.len || strchr("{[/", text.data[0]);
+    buf_close(&room);
+    return json ? DOCFILE_JSON : DOCFILE_YAML;
+}

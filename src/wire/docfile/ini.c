@@ -1,0 +1,121 @@
+/* Reads INI files as Python's configparser does without interpolation, but keeps the case of names
+ * and allows names before the first section. INI has no standard, so a line that other common
+ * parsers (PHP, git, systemd, Windows) read differently is refused. */
+#include "wire/docfile/docfile_int.h"
+
+struct ini {
+    struct docfile_reader *r;
+    struct docfile_node *root, *section;
+    struct docfile_node *entry; /* whose value may continue; or NULL */
+    struct buf value;
+    size_t indent, blank_lines; /* of the entry's first line; since its last line */
+};
+
+static bool is_blank(uint8_t c)
+{
+    return c == ' ' || (c >= '\t' && c <= '\r');
+}
+
+static struct span trim(struct span s)
+{
+    while (s.len && is_blank(s.data[0]))
+        s = span_from(s, 1);
+    while (s.len && is_blank(s.data[s.len - 1]))
+        s.len--;
+    return s;
+}
+
+static void finish_entry(struct ini *f)
+{
+    if (f->entry)
+        docfile_set(f->r, f->entry, NODE_STRING, buf_all(&f->value));
+    f->entry = NULL;
+    buf_reset(&f->value);
+}
+
+/* A blank, "=" or ":" precedes the text in the file. */
+static bool append_value(struct ini *f, struct span s)
+{
+    for (const uint8_t *c = s.data; c < s.data + s.len; c++)
+        if ((*c == ';' || *c == '#') && is_blank(c[-1]))
+            return docfile_fail(f->r, c,
+                                "INI parsers disagree on whether this starts a comment; put a "
+                                "comment on its own line");
+    if (s.len && s.data[s.len - 1] == '\\')
+        return docfile_fail(f->r, s.data + s.len - 1,
+                            "INI parsers disagree on whether this backslash continues the line");
+    buf_span(&f->value, s);
+    f->blank_lines = 0;
+    return true;
+}
+
+static bool continue_entry(struct ini *f, struct span line)
+{
+    if (f->value.len && f->value.data[0] != '\n' && memchr(line.data, '=', line.len))
+        return docfile_fail(f->r, line.data,
+                            "this indented line may be a name or continue the value above; indent "
+                            "all names of a section alike");
+    for (size_t i = 0; i <= f->blank_lines; i++)
+        buf_u8(&f->value, '\n');
+    return append_value(f, line);
+}
+
+static bool read_section(struct ini *f, struct span line)
+{
+    if (line.len < 3 || line.data[line.len - 1] != ']')
+        return docfile_fail(f->r, line.data, "a section is [NAME], alone on its line");
+    f->section = docfile_add(f->r, f->root, span_of(line.data + 1, line.len - 2), line.data);
+    return f->section != NULL;
+}
+
+static bool read_entry(struct ini *f, struct span line)
+{
+    size_t end = 0;
+    while (end < line.len && line.data[end] != '=' && line.data[end] != ':')
+        end++;
+    if (!end || end == line.len)
+        return docfile_fail(f->r, line.data, "this is not NAME = value, a [section] or a comment");
+    struct span value = trim(span_from(line, end + 1));
+    if (line.data[end] == ':' && value.len && !is_blank(line.data[end + 1]) &&
+        memchr(value.data, '=', value.len))
+        return docfile_fail(f->r, line.data + end,
+                            "INI parsers disagree on whether this colon ends the name");
+    if (value.len > 1 && strchr("\"'", value.data[0]) && value.data[value.len - 1] == value.data[0])
+        return docfile_fail(
+            f->r, value.data,
+            "INI parsers disagree on whether quotes belong to a value; remove them");
+    f->entry = docfile_add(f->r, f->section, trim(span_of(line.data, end)), line.data);
+    return f->entry && append_value(f, value);
+}
+
+static bool read_line(struct ini *f, struct span whole)
+{
+    struct span line = trim(whole);
+    size_t indent = (size_t)(line.data - whole.data);
+    f->blank_lines += !line.len;
+    if (!line.len || line.data[0] == ';' || line.data[0] == '#')
+        return true;
+    if (f->entry && indent > f->indent)
+        return continue_entry(f, line);
+    finish_entry(f);
+    f->indent = indent;
+    return line.data[0] == '[' ? read_section(f, line) : read_entry(f, line);
+}
+
+bool docfile_read_ini(struct docfile_reader *r, struct docfile_node *root)
+{
+    struct ini f = { .r = r, .root = root, .section = root };
+    bool good = true;
+    buf_open(&f.value, r->arena->alloc);
+    for (struct span rest = r->text; rest.len && good;) {
+        size_t len = 0;
+        while (len < rest.len && rest.data[len] != '\n' && rest.data[len] != '\r')
+            len++;
+        good = read_line(&f, span_of(rest.data, len));
+        rest = span_from(rest, len);
+        rest = span_from(rest, span_starts(rest, SPAN("\r\n")) ? 2 : rest.len > 0);
+    }
+    finish_entry(&f);
+    buf_close(&f.value);
+    return good;
+}
