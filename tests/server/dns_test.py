@@ -5,6 +5,8 @@ import os
 import re
 import socket
 import struct
+import subprocess
+import tempfile
 import unittest
 
 import dns.edns
@@ -17,8 +19,9 @@ import pytest
 
 from lib.dns_client import (HOST, SECONDS, SLOW_SECONDS, Daemon, addresses, answers, ask, connects,
                             free_both)
+from lib.dns_recursor import Recursor, reply_to
 from lib.etcd_api import Api, pb
-from lib.node import Node, ServerTest, confman_only, free_port, wait_until
+from lib.node import Node, ServerTest, confman_bin, confman_only, free_port, wait_until
 from lib.setups import Backend, setup
 from lib.users import Caller
 from lib.web import curl
@@ -169,6 +172,193 @@ class Questions(DnsTest):
         self.assertEqual(ask(self.port, "consul", "SOA", tcp=True).rcode(), dns.rcode.NOERROR)
         for stream in [first, *streams]:
             stream.close()
+
+
+@confman_only
+class Settings(DnsTest):
+    more = ("--dns-answer-limit", "8", "--dns-service-ttl", "1m", "--dns-node-ttl", "7",
+            "--dns-only-passing")
+
+    def test_answer_limit(self):
+        for i in range(40):
+            self.registry.put("many", "10.1.0.%d" % i)
+        seen = set()
+        for tcp in (False, True) * 5:
+            answer = ask(self.port, "many.svc", tcp=tcp)
+            self.assertEqual((len(addresses(answer)), answer.flags & dns.flags.TC), (8, 0))
+            seen.update(addresses(answer))
+        self.assertGreater(len(seen), 8)
+        self.assertEqual(len(ask(self.port, "many.svc", "SRV", tcp=True).answer[0]), 40)
+
+    def test_ttls_and_only_passing(self):
+        self.registry.put("web", "10.0.0.5")
+        self.registry.put("web", "10.0.0.6", status="warning")
+        answer = ask(self.port, "web.svc")
+        self.assertEqual((addresses(answer), answer.answer[0].ttl), (["10.0.0.5"], 60))
+        self.assertEqual(ask(self.port, "ip-10-0-0-5.node.consul").answer[0].ttl, 7)
+        self.assertEqual(ask(self.port, "nope.svc").authority[0].ttl, 0)
+
+
+def script(query, tcp):
+    """The replies of a recursor, chosen by the first label of the name."""
+    label = query.question[0].name.labels[0].decode()
+    good = reply_to(query, "@ A 192.0.2.1")
+    if label == "alias":
+        return [reply_to(query, "@ CNAME real.example.", "other.example. A 192.0.2.66",
+                         "real.example. A 192.0.2.2")]
+    if label == "large":
+        records = ["@ A 192.0.2.%d" % i for i in range(200)]
+        return [reply_to(query, *records) if tcp else reply_to(query, flags=dns.flags.TC)]
+    if label == "forged":
+        other_id = reply_to(query, "@ A 192.0.2.66")
+        other_id.id ^= 1
+        other_name = reply_to(dns.message.make_query("forgex.example", "A"), "@ A 192.0.2.66")
+        other_name.id = query.id
+        return [other_id, other_name, good]
+    if label in ("missing", "failing"):
+        good.answer.clear()
+        good.set_rcode(dns.rcode.NXDOMAIN if label == "missing" else dns.rcode.SERVFAIL)
+    return [] if label == "silent" else [good]
+
+
+class RecursorTest(DnsTest):
+    """A server with two recursors: `first` follows the script, and `second` knows little."""
+    timeout = "8s"
+
+    @classmethod
+    def setUpClass(cls):
+        cls.first = Recursor(script)
+        cls.second = Recursor(lambda query, _: [
+            reply_to(query, "@ A 192.0.2.99") if query.question[0].name.labels[1] == b"second"
+            else reply_to(query, code=dns.rcode.REFUSED)])
+        cls.addClassCleanup(cls.first.close)
+        cls.addClassCleanup(cls.second.close)
+        cls.more = ("--dns-recursors", "%s,%s" % (cls.first.address, cls.second.address),
+                    "--dns-recursor-timeout", cls.timeout, "--dns-recursion-allow", "127.0.0.1")
+        super().setUpClass()
+
+
+@confman_only
+class Recursors(RecursorTest):
+    def test_other_names(self):
+        for tcp in (False, True):
+            answer = ask(self.port, "Plain.example", tcp=tcp)
+            self.assertEqual(str(answer.answer[0]), "Plain.example. 30 IN A 192.0.2.1")
+            self.assertEqual((answer.flags & (dns.flags.AA | dns.flags.RA), answer.edns),
+                             (dns.flags.RA, -1))
+            self.assertEqual(ask(self.port, "missing.example", tcp=tcp).rcode(), dns.rcode.NXDOMAIN)
+            self.assertEqual(ask(self.port, "failing.example", tcp=tcp).rcode(), dns.rcode.SERVFAIL)
+            self.assertEqual(addresses(ask(self.port, "failing.second", tcp=tcp)), ["192.0.2.99"])
+
+    def test_large_replies(self):
+        self.assertTrue(ask(self.port, "large.example").flags & dns.flags.TC)
+        for options in (dict(tcp=True), dict(use_edns=0, payload=4096)):
+            self.assertEqual(len(addresses(ask(self.port, "large.example", **options))), 200)
+
+    def test_cname_targets(self):
+        self.registry.put("rds", "10.0.0.5", address="alias.example")
+        self.registry.put("gone", "10.0.0.5", address="missing.example")
+        self.registry.put("broken", "10.0.0.5", address="failing.example")
+        for tcp in (False, True):
+            self.assertEqual([str(r) for r in ask(self.port, "rds.svc", tcp=tcp).answer],
+                             ["rds.svc. 0 IN CNAME alias.example.",
+                              "alias.example. 30 IN CNAME real.example.",
+                              "real.example. 30 IN A 192.0.2.2"])
+        self.assertEqual(texts(ask(self.port, "gone.svc").answer),
+                         ["gone.svc. CNAME missing.example."])
+        self.assertEqual(ask(self.port, "broken.svc").rcode(), dns.rcode.SERVFAIL)
+
+    def test_unrelated_replies_are_ignored(self):
+        self.assertEqual(addresses(ask(self.port, "forged.example")), ["192.0.2.1"])
+
+    def test_ids_and_ports_vary(self):
+        for _ in range(10):
+            ask(self.port, "random.example", id=7)
+        seen = [(q.id, port) for q, port in self.first.queries if "random" in str(q.question[0])]
+        self.assertGreater(min(len(set(column)) for column in zip(*seen)), 5)
+
+    def test_what_is_not_forwarded(self):
+        before = self.metric("forwarded")
+        self.assertEqual(ask(self.port, "nope.service.consul").rcode(), dns.rcode.NXDOMAIN)
+        for kind, options in (("A", dict(flags=0)), ("AXFR", {}), ("TXT", dict(rdclass="CH"))):
+            self.assertEqual(ask(self.port, "a.example", kind, **options).rcode(),
+                             dns.rcode.REFUSED)
+        outsider = dns.query.udp(dns.message.make_query("a.example", "A"), HOST, SECONDS,
+                                 self.port, source="127.0.0.2")
+        self.assertEqual((outsider.rcode(), outsider.flags & dns.flags.RA), (dns.rcode.REFUSED, 0))
+        self.assertEqual(self.metric("forwarded"), before)
+
+    def test_a_stream_keeps_its_order(self):
+        asked = [dns.message.make_query(n, "A") for n in ("a.example", "no.svc", "a.example")]
+        with socket.create_connection((HOST, self.port), SECONDS) as s, s.makefile("rb") as f:
+            s.sendall(b"".join(struct.pack(">H", len(m)) + m
+                               for m in (q.to_wire() for q in asked)))
+            s.shutdown(socket.SHUT_WR)
+            for question in asked:
+                answer = dns.message.from_wire(f.read(struct.unpack(">H", f.read(2))[0]))
+                self.assertTrue(question.is_response(answer))
+            self.assertEqual(f.read(), b"")
+
+
+@confman_only
+class SilentRecursor(RecursorTest):
+    timeout = "500ms"
+
+    def test_the_next_is_asked(self):
+        # On a busy machine the second recursor can miss the timeout too.
+        wait_until(lambda: addresses(ask(self.port, "silent.second")) == ["192.0.2.99"],
+                   SLOW_SECONDS, "the second recursor answers")
+
+    def test_a_client_that_leaves(self):
+        before = self.metric("forwarded"), self.metric("forward_failures")
+        with socket.create_connection((HOST, self.port), SECONDS) as s:
+            s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            dns.query.send_tcp(s, dns.message.make_query("silent.example", "A"))
+            wait_until(lambda: self.metric("forwarded") > before[0], SECONDS, "it is forwarded")
+        wait_until(lambda: self.metric("forward_failures") > before[1], SECONDS, "it times out")
+
+
+@confman_only
+class RecursorLimits(unittest.TestCase):
+    def overflow(self, names):
+        """Sends queries that nobody answers, and expects SERVFAIL for the last one alone."""
+        port, silent = free_both(), Recursor(lambda *_: [])
+        self.addCleanup(silent.close)
+        args = ["--listen-dns", "%s:%d" % (HOST, port), "--dns-recursor-timeout", "8s",
+                "--dns-recursors", ",".join([silent.address] * 8)]
+        with Node(args=args), socket.socket(type=socket.SOCK_DGRAM) as s:
+            s.settimeout(SECONDS)
+            s.connect((HOST, port))
+            for i, name in enumerate(names):
+                s.send(dns.message.make_query(name, "A", id=i).to_wire())
+                if i % 64 == 0:     # our own names are still answered, and no buffer overflows
+                    self.assertEqual(ask(port, "consul", "SOA").rcode(), dns.rcode.NOERROR)
+            answer = dns.message.from_wire(s.recv(512))
+            self.assertEqual((answer.id, answer.rcode()), (len(names) - 1, dns.rcode.SERVFAIL))
+
+    def test_different_questions(self):
+        self.overflow(["n%d.example" % i for i in range(257)])
+
+    def test_equal_questions(self):
+        self.overflow(["n.example"] * 2049)
+
+    def test_a_loop_ends(self):
+        port = free_both()
+        address = "%s:%d" % (HOST, port)
+        with Node(args=["--listen-dns", address, "--dns-recursors", address]) as node:
+            self.assertEqual(ask(port, "a.example").rcode(), dns.rcode.SERVFAIL)
+            self.assertIn(b"\nconfman_dns_forwarded_total 1\n", curl(node.url + "/metrics").body)
+
+    def test_invalid_addresses(self):
+        for bad in ("localhost", "127.0.0.1:0", "127.0.0.1,,::1", "unix:x", ",".join(["::1"] * 9)):
+            with tempfile.TemporaryDirectory() as folder:
+                done = subprocess.run(
+                    [confman_bin(), "server", "--data-dir", folder + "/data",
+                     "--listen", "%s:%d" % (HOST, free_port()), "--dns-recursors", bad,
+                     "--listen-dns", "%s:%d" % (HOST, free_both())],
+                    capture_output=True, timeout=SLOW_SECONDS, check=False)
+            self.assertEqual(done.returncode, 1, bad)
+            self.assertIn(b"dns-recursors", done.stderr)
 
 
 @confman_only

@@ -3,7 +3,7 @@
  *  [TAG.]NAME.service[.DC].DOMAIN    A, AAAA: addresses; SRV: ports, weights; TXT: metadata
  *  _NAME._tcp[.service][.DC].DOMAIN  the same (RFC 2782); _NAME._TAG selects a tag
  *  [TAG.]NAME.geo.DOMAIN             the same, in the best region for the client's address
- *  NODE.node[.DC].DOMAIN             a node's address
+ *  NODE.node[.DC].DOMAIN             A, AAAA: a node's addresses; TXT: its metadata
  *  0a000005.addr[.DC].DOMAIN         the address that the label spells in hexadecimal
  *  DOMAIN                            SOA, NS
  *  5.0.0.10.in-addr.arpa             PTR: the node or service at that address
@@ -40,7 +40,8 @@ enum {
     ZONE_CNAMES_MAX = 3,      /* CNAMEs followed in one response */
     /* Limit on SRV targets that are host names, because each needs its registration parsed. */
     ZONE_HOSTS_MAX = 100,
-    ZONE_SCAN_MAX = 10000, /* instances examined for one response */
+    ZONE_TAGGED_MAX = 1000, /* registrations parsed for tagged addresses in one response */
+    ZONE_SCAN_MAX = 10000,  /* instances examined for one response */
 };
 
 struct zone;
@@ -51,7 +52,14 @@ struct zone *zone_open(struct alloc *alloc, const char *domains, const char *dat
                        uint64_t seed, const char **why);
 void zone_close(struct zone *z);
 
+struct zone_settings {
+    uint32_t answer_limit; /* most addresses of a service in one response; 0 for no limit */
+    uint32_t service_ttl_s, node_ttl_s;
+    bool only_passing; /* leave out instances with a warning */
+};
+
 struct zone_view {
+    struct zone_settings settings;
     const struct catalog *catalog;         /* NULL if no state is loaded; gives SERVFAIL */
     const struct catalog_regions *regions; /* NULL if regions are not in use */
     const struct geo *geo;                 /* NULL if GeoDNS is off */
@@ -62,16 +70,34 @@ struct zone_view {
      * hosts. If the callback is NULL, everything is visible. */
     bool (*may)(void *context, const struct catalog_service *s);
     void *context;
-    bool closed; /* if true, every query is answered with REFUSED */
+    bool closed;    /* if true, every query is answered with REFUSED */
+    bool recursion; /* true if this client's queries may go to a recursor */
+};
+
+/* The part of a response that is known before a recursor is asked. Offsets are in that response. */
+struct zone_forward {
+    size_t name_at, name_len; /* the name to ask for; name_len is 0 if no recursor is needed */
+    size_t len;               /* bytes up to the end of the records */
+    uint16_t cnames;          /* the records, which lead from the question to the name */
+    uint8_t scope;
 };
 
 struct zone_outcome { /* the outcome of a query, for metrics */
     enum dns_code code;
     bool cut;
+    struct zone_forward forward;
 };
 
 /* Writes the response to a DNS query into out, which holds out_size bytes. Over UDP the size is
  * also limited to what the client accepts. Returns the length, or 0 if no response should be
- * sent. */
+ * sent. If outcome->forward names something, the response is incomplete: ask a recursor, and call
+ * zone_complete_response. */
 size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct span message,
                          bool udp, uint8_t *out, size_t out_size, struct zone_outcome *outcome);
+
+/* Completes the response in out, which starts with the outcome->forward.len bytes that
+ * zone_answer_query wrote for the same message. reply has passed dns_check_reply, or is empty if no
+ * recursor answered. Updates *outcome and returns the length. */
+size_t zone_complete_response(const struct zone_settings *settings, struct span message,
+                              struct span reply, bool udp, uint8_t *out, size_t out_size,
+                              struct zone_outcome *outcome);

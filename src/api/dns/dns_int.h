@@ -30,6 +30,9 @@ struct zone {
         const struct catalog_instance *instance;
         size_t target; /* offset of the target name in the response */
     } srv[SRV_MAX];
+    /* The state of the current response. */
+    uint32_t scanned, parsed; /* counted against ZONE_SCAN_MAX and ZONE_TAGGED_MAX */
+    struct zone_forward forward;
 };
 
 /* The lookup of one name. Following a CNAME starts another lookup. */
@@ -63,6 +66,17 @@ enum dns_code zone_lookup_geo(struct lookup *l, size_t n);
 /* record.c */
 bool zone_put_address(const struct lookup *l, struct dns_ref owner,
                       const struct catalog_address *a);
+/* If the query wants the IP version that `primary` does not have, finds the tagged address lan_ipv4
+ * or lan_ipv6 in the registration of i, which may be NULL. */
+bool zone_find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
+                              const struct catalog_address *primary, struct catalog_address *out);
+bool zone_same_address(const struct catalog_address *a, const struct catalog_address *b);
+/* Returns the host name that i has registered in wire format, or an empty span if it is invalid. */
+struct span zone_read_host_name(const struct lookup *l, const struct catalog_instance *i,
+                                uint8_t out[DNS_NAME_MAX]);
+/* Writes a CNAME to the host name of i, and the records of that name. */
+void zone_put_cname(struct lookup *l, const struct catalog_instance *i);
+void zone_put_node_records(struct lookup *l, const struct catalog_agent *a);
 /* Builds "0a000005.addr.dc1.consul" in wire format. */
 struct span zone_build_address_name(const struct domain *d, const struct catalog_address *a,
                                     uint8_t out[TARGET_BYTES]);

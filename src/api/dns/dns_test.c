@@ -39,6 +39,8 @@ static void put(struct fixture *w, const char *key, const char *value)
 #define CHECKED(status)                                                                            \
     "\"checks\":[{\"id\":\"c\",\"type\":\"ttl\",\"ttl_ms\":1000,\"initial\":\"" status "\"}]"
 
+#define TAGGED(name, address) "\"tagged_addresses\":{\"" name "\":{\"address\":\"" address "\"}}"
+
 static const char *const records[][2] = {
     { S "web/10.0.0.5/a", "{\"name\":\"Web\",\"port\":80,\"tags\":[\"V1.2\",\"b\"],"
                           "\"meta\":{\"k\":\"v\"}," CHECKED("passing") "}" },
@@ -291,6 +293,46 @@ TEST(zone_finds_a_named_node_by_its_address)
     EXPECT(teardown(&w));
 }
 
+TEST(zone_answers_with_what_nodes_have_registered)
+{
+    static const struct row rows[] = {
+        { DNS_TXT, "db.node.consul",
+          "0 aa; an db.node.consul TXT \"k=a``b\"; an db.node.consul TXT \"raw\"" },
+        { DNS_A, "db.node.consul", "0 aa; an db.node.consul A 10.7.0.1" },
+        { DNS_AAAA, "db.node.consul", "0 aa; an db.node.consul AAAA fd00::7" },
+        { DNS_AAAA, "pg.service.consul", "0 aa; an pg.service.consul AAAA fd00::7" },
+        { DNS_AAAA, "own.service.consul", NONE },
+        { DNS_A, "_u.service.consul", "0 aa; an _u.service.consul A 10.7.0.9" },
+        { DNS_PTR, "1.0.7.10.in-addr.arpa",
+          "0 aa; an 1.0.7.10.in-addr.arpa PTR db.node.dc1.consul" },
+        { DNS_A, "alias.node.consul",
+          "0 aa; an alias.node.consul CNAME db.node.consul; an db.node.consul A 10.7.0.1" },
+        { DNS_SRV, "in.service.consul",
+          "0 aa; ad db.node.consul A 10.7.0.1; ad db.node.consul AAAA fd00::7; "
+          "an in.service.consul SRV 1 1 1 db.node.consul; an in.service.consul SRV 1 1 2 "
+          "db.node.consul" },
+        { DNS_SRV, "inner.service.consul",
+          "0 aa; ad six.service.consul AAAA fd00::1; "
+          "an inner.service.consul SRV 1 1 7 six.service.consul" },
+        { DNS_SRV, "loop.service.consul",
+          "0 aa; an loop.service.consul SRV 1 1 7 loop.service.consul" },
+    };
+    struct fixture w;
+    setup(&w);
+    put(&w, S "/db/",
+        "{\"address\":\"10.7.0.1\",\"meta\":{\"k\":\"a`b\",\"rfc1035-x\":\"raw\"}," TAGGED(
+            "lan_ipv6", "fd00::7") "}");
+    put(&w, S "pg/db/pg", "{\"name\":\"pg\",\"address\":\"10.7.0.1\"}");
+    put(&w, S "own/db/own", "{\"name\":\"own\",\"address\":\"10.7.0.2\"}");
+    put(&w, S "_u/db/u",
+        "{\"name\":\"_u\",\"address\":\"fd00::9\"," TAGGED("lan_ipv4", "10.7.0.9") "}");
+    put(&w, S "/alias/", "{\"address\":\"db.node.consul\"}");
+    put(&w, S "in/db/1", "{\"name\":\"in\",\"port\":1,\"address\":\"db.node.consul\"}");
+    put(&w, S "in/db/2", "{\"name\":\"in\",\"port\":2,\"address\":\"db.node.consul\"}");
+    EXPECT_ROWS(&w, rows);
+    EXPECT(teardown(&w));
+}
+
 TEST(zone_leaves_out_service_in_other_domains)
 {
     static const struct row rows[] = {
@@ -374,6 +416,48 @@ TEST(zone_cuts_large_services)
     }
     EXPECT(first[0] > 250 && first[1] > 400); /* 10.0.0.5 has two of the three instances */
     EXPECT(teardown(&w));
+}
+
+TEST(zone_limits_answers)
+{
+    struct fixture w;
+    char key[100], value[200];
+    setup(&w);
+    for (int i = 0; i < 1200; i++) {
+        snprintf(key, sizeof(key), S "big/10.0.%d.%d/x", i / 200, i % 200);
+        snprintf(value, sizeof(value), "{\"name\":\"big\"," TAGGED("lan_ipv6", "fd00::%x") "}", i);
+        put(&w, key, value);
+    }
+    uint8_t question[DNS_UDP_BYTES];
+    struct span m = dns_build_query(question, "big.svc", DNS_SRV, SPAN_NONE);
+    m = span_of(room, zone_answer_query(w.zone, &w.view, m, false, room, sizeof(room), &w.asked));
+    /* Over TCP the response is full, but has no truncation mark. */
+    EXPECT(w.asked.cut && !(dns_read_u16_at(m, 2) & 0x200) && dns_read_u16_at(m, 6) > 1000);
+    m = dns_build_query(question, "big.svc", DNS_AAAA, SPAN_NONE);
+    m = span_of(room, zone_answer_query(w.zone, &w.view, m, false, room, sizeof(room), &w.asked));
+    EXPECT(dns_read_u16_at(m, 6) == ZONE_TAGGED_MAX);
+    w.view.settings.answer_limit = 7;
+    static const unsigned types[] = { DNS_A, DNS_AAAA, DNS_ANY };
+    for (size_t i = 0; i < 3; i++)
+        EXPECT(records_of(query(&w, types[i], "big.svc", SPAN_NONE), "; an") == 7 && !w.asked.cut);
+    EXPECT(teardown(&w));
+}
+
+TEST(zone_fails_over_from_warnings_if_only_passing)
+{
+    struct fixture w, far;
+    setup(&w);
+    setup(&far);
+    struct catalog_region region = { .name = SPAN("far"), .catalog = far.c };
+    struct catalog_regions regions = { .self = SPAN("near"), .items = &region, .n = 1 };
+    put(&w, S "x/10.1.0.1/x", "{\"name\":\"x\"," CHECKED("warning") "}");
+    put(&far, S "x/10.2.0.1/x", "{\"name\":\"x\"}");
+    w.view.regions = &regions;
+    EXPECT(strcmp(query(&w, DNS_A, "x.svc", SPAN_NONE), "0 aa; an x.svc A 10.1.0.1") == 0);
+    w.view.settings.only_passing = true;
+    EXPECT(strcmp(query(&w, DNS_A, "x.svc", SPAN_NONE), "0 aa; an x.svc A 10.2.0.1") == 0);
+    EXPECT(strcmp(query(&w, DNS_A, "x.near.svc", SPAN_NONE), "0 aa" SOA("svc")) == 0);
+    EXPECT(teardown(&w) && teardown(&far));
 }
 
 TEST(zone_opens_with_sound_domains)

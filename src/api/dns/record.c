@@ -1,5 +1,6 @@
-/* Writes address, SOA, NS and PTR records, and builds the names that they point to. */
+/* Writes address, CNAME, node, SOA, NS and PTR records, and builds the names that they point to. */
 #include "api/dns/dns_int.h"
+#include "base/format.h"
 #include "base/text.h"
 
 enum { REFRESH_S = 3600, RETRY_S = 600, EXPIRE_S = 86400 };
@@ -11,6 +12,114 @@ bool zone_put_address(const struct lookup *l, struct dns_ref owner, const struct
     if (a->host == CATALOG_IPV6 && zone_query_wants_type(l, DNS_AAAA))
         return dns_put_record(l->answer, owner, DNS_AAAA, span_of(a->bytes, 16)) != 0;
     return false;
+}
+
+bool zone_same_address(const struct catalog_address *a, const struct catalog_address *b)
+{
+    return a->host == b->host && a->host != CATALOG_HOST_NAME &&
+           memcmp(a->bytes, b->bytes, a->host == CATALOG_IPV4 ? 4 : 16) == 0;
+}
+
+bool zone_find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
+                              const struct catalog_address *primary, struct catalog_address *out)
+{
+    bool six = primary->host == CATALOG_IPV4, found = false;
+    struct span name = six ? SPAN("lan_ipv6") : SPAN("lan_ipv4");
+    struct catalog_record r;
+    if (!i || !i->record || !zone_query_wants_type(l, six ? DNS_AAAA : DNS_A))
+        return false;
+    /* Most clients ask for both versions, and few registrations have both: avoid parsing. */
+    struct span value = kv_value(i->record);
+    if (l->zone->parsed == ZONE_TAGGED_MAX || !memmem(value.data, value.len, name.data, name.len))
+        return false;
+    l->zone->parsed++;
+    catalog_read_instance(i, l->view->arena, &r);
+    for (size_t k = 0; k < r.n_tagged && !found; k++)
+        found = span_equal(r.tagged[k].name, name) &&
+                catalog_address_read(r.tagged[k].address, out) && out->host != primary->host;
+    arena_reset(l->view->arena);
+    return found;
+}
+
+struct span zone_read_host_name(const struct lookup *l, const struct catalog_instance *i,
+                                uint8_t out[DNS_NAME_MAX])
+{
+    struct catalog_record r;
+    size_t len = 0;
+    catalog_read_instance(i, l->view->arena, &r);
+    if (r.address.len && r.address.data[r.address.len - 1] == '.')
+        r.address.len--;
+    bool good = r.address.len && dns_append_labels(r.address, out, DNS_NAME_MAX - 1, &len);
+    arena_reset(l->view->arena);
+    if (!good)
+        return SPAN_NONE;
+    out[len] = 0;
+    return span_of(out, len + 1);
+}
+
+/* Stub resolvers do not follow CNAMEs, so the target's records are added: from the catalog if the
+ * target is in one of our domains, and otherwise by a recursor. */
+void zone_put_cname(struct lookup *l, const struct catalog_instance *i)
+{
+    uint8_t bytes[DNS_NAME_MAX];
+    if (l->answer->section != DNS_ANSWERS)
+        return;
+    struct span name = zone_read_host_name(l, i, bytes);
+    size_t place = name.len ? dns_put_record(l->answer, l->owner, DNS_CNAME, name) : 0;
+    if (!place || l->type == DNS_CNAME || ++l->cnames > ZONE_CNAMES_MAX)
+        return;
+    struct lookup further = *l;
+    dns_split_name(name, &further.name);
+    further.owner = dns_ref_to_name(place, name);
+    if (!zone_find_domain(&further)) {
+        if (l->type == DNS_A || l->type == DNS_AAAA)
+            l->zone->forward = (struct zone_forward){ .name_at = place, .name_len = name.len };
+    } else if (further.n) {
+        (void)zone_lookup(&further); /* A missing target does not change the response code. */
+    }
+}
+
+/* Writes metadata as Consul does: "name=value" with backquotes doubled (RFC 1464), or the value
+ * alone if the name starts with "rfc1035-". */
+static void put_node_metadata(const struct lookup *l, const struct catalog_agent *a)
+{
+    struct arena *arena = l->view->arena;
+    struct catalog_record r;
+    catalog_agent_read(a, arena, &r);
+    for (size_t k = 0; k < r.n_meta; k++) {
+        struct span text = r.meta[k].value;
+        if (!span_starts(r.meta[k].name, SPAN("rfc1035-"))) {
+            uint8_t *quoted = ARENA_ARRAY(arena, uint8_t, 2 * text.len + 1);
+            size_t len = 0;
+            for (size_t i = 0; i < text.len; i++) {
+                if (text.data[i] == '`')
+                    quoted[len++] = '`';
+                quoted[len++] = text.data[i];
+            }
+            text = ARENA_JOIN(arena, r.meta[k].name, SPAN("="), span_of(quoted, len));
+        }
+        dns_put_txt_record(l->answer, l->owner, text);
+    }
+    arena_reset(arena);
+}
+
+void zone_put_node_records(struct lookup *l, const struct catalog_agent *a)
+{
+    struct catalog_address tagged;
+    l->answer->ttl_s = l->view->settings.node_ttl_s;
+    if (l->type == DNS_TXT) {
+        put_node_metadata(l, a);
+    } else if (a->address.host != CATALOG_HOST_NAME) {
+        zone_put_address(l, l->owner, &a->address);
+        if (zone_find_tagged_address(l, a->itself, &a->address, &tagged))
+            zone_put_address(l, l->owner, &tagged);
+        if (l->type == DNS_ANY && l->answer->section == DNS_ANSWERS)
+            put_node_metadata(l, a);
+    } else if (a->itself &&
+               (zone_query_wants_type(l, DNS_A) || l->type == DNS_AAAA || l->type == DNS_CNAME)) {
+        zone_put_cname(l, a->itself);
+    }
+    l->answer->ttl_s = 0;
 }
 
 struct span zone_build_address_name(const struct domain *d, const struct catalog_address *a,
@@ -153,7 +262,7 @@ enum dns_code zone_lookup_reverse(struct lookup *l)
     const struct domain *d = &l->zone->domains[0];
     const struct catalog_instance *i =
         agent ? NULL : catalog_find_by_address(l->view->catalog, SPAN(CATALOG_NS), &a);
-    if (i && !i->service)
+    if (i && (!i->service || zone_same_address(&i->agent->address, &a)))
         agent = i->agent;
     if (agent && !zone_is_host_visible(l, agent))
         return DNS_REFUSED;

@@ -30,6 +30,7 @@ static void walk_open(struct lookup *l, const struct catalog_service *s, struct 
                           step,
                           n < ZONE_SCAN_MAX ? n : ZONE_SCAN_MAX,
                           CATALOG_WARNING };
+    l->zone->scanned += out->left;
 }
 
 static const struct catalog_instance *walk_next(struct walk *w)
@@ -83,63 +84,53 @@ static bool wants_address(const struct lookup *l, const struct catalog_address *
            (a->host == CATALOG_IPV6 && zone_query_wants_type(l, DNS_AAAA));
 }
 
+/* Writes an address unless the response has it already. Returns false if it does not fit. */
+static bool put_new_address(struct lookup *l, uint32_t slots, const struct catalog_address *a)
+{
+    struct span bytes = span_of(a->bytes, address_bytes(a));
+    uint16_t *place = wants_address(l, a) ? find_free_slot(l, slots, bytes) : NULL;
+    if (!place)
+        return true;
+    *place = (uint16_t)dns_put_record(l->answer, l->owner,
+                                      a->host == CATALOG_IPV4 ? DNS_A : DNS_AAAA, bytes);
+    return *place != 0;
+}
+
+/* An instance at its node's address also has the node's tagged addresses. */
+static bool find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
+                                struct catalog_address *out)
+{
+    return zone_find_tagged_address(l, i, &i->address, out) ||
+           (i->agent->itself && zone_same_address(&i->address, &i->agent->address) &&
+            zone_find_tagged_address(l, i->agent->itself, &i->address, out));
+}
+
 /* Writes A and AAAA records. If no instance has an IP address, sets *other to an instance with a
  * host name. */
 static void put_addresses(struct lookup *l, struct walk *w, const struct catalog_instance **other)
 {
     const struct catalog_instance *i;
-    uint32_t slots = clear_seen(l->zone, w->left);
-    bool any = false;
-    while (!l->answer->cut && (i = walk_next(w)) != NULL) {
-        const struct catalog_address *a = &i->address;
-        any = any || a->host != CATALOG_HOST_NAME;
-        if (a->host == CATALOG_HOST_NAME)
+    struct dns_answer *a = l->answer;
+    struct catalog_address tagged;
+    uint32_t slots = clear_seen(l->zone, 2 * w->left), limit = l->view->settings.answer_limit;
+    const uint16_t *count = &a->counts[a->section], before = *count;
+    uint32_t end = limit ? before + limit : UINT32_MAX;
+    size_t len = a->len;
+    bool any = false, fits = true;
+    while (fits && *count < end && (i = walk_next(w)) != NULL) {
+        if (i->address.host == CATALOG_HOST_NAME) {
             *other = i;
-        if (!wants_address(l, a))
             continue;
-        struct span bytes = span_of(a->bytes, address_bytes(a));
-        uint16_t *place = find_free_slot(l, slots, bytes);
-        if (place)
-            *place = (uint16_t)dns_put_record(l->answer, l->owner,
-                                              a->host == CATALOG_IPV4 ? DNS_A : DNS_AAAA, bytes);
+        }
+        any = true;
+        fits = put_new_address(l, slots, &i->address);
+        if (fits && *count < end && find_tagged_address(l, i, &tagged))
+            fits = put_new_address(l, slots, &tagged);
     }
+    if (!fits && a->section == DNS_ADDITIONALS) /* all or nothing (RFC 2181 9) */
+        dns_remove_records(a, len, (uint16_t)(*count - before));
     if (any)
         *other = NULL;
-}
-
-/* Returns the instance's registered host name in wire format, or an empty span if it is not a valid
- * name. */
-static struct span host_name(const struct lookup *l, const struct catalog_instance *i,
-                             uint8_t out[DNS_NAME_MAX])
-{
-    struct catalog_record r;
-    size_t len = 0;
-    catalog_read_instance(i, l->view->arena, &r);
-    if (r.address.len && r.address.data[r.address.len - 1] == '.')
-        r.address.len--;
-    bool good = r.address.len && dns_append_labels(r.address, out, DNS_NAME_MAX - 1, &len);
-    arena_reset(l->view->arena);
-    if (!good)
-        return SPAN_NONE;
-    out[len] = 0;
-    return span_of(out, len + 1);
-}
-
-/* Writes a CNAME. If its target is in one of our domains, adds the target's records too, because
- * stub resolvers do not follow CNAMEs. */
-static void put_cname(struct lookup *l, const struct catalog_instance *i)
-{
-    uint8_t bytes[DNS_NAME_MAX];
-    struct span name = host_name(l, i, bytes);
-    struct dns_ref target = { span_of(name.data, name.len ? name.len - 1 : 0), 0 };
-    size_t place = name.len ? dns_put_name_record(l->answer, l->owner, DNS_CNAME, target) : 0;
-    if (!place || l->type == DNS_CNAME || ++l->cnames > ZONE_CNAMES_MAX)
-        return;
-    struct lookup further = *l;
-    dns_split_name(name, &further.name);
-    further.owner = dns_ref_to_name(place, name);
-    if (zone_find_domain(&further) && further.n)
-        (void)zone_lookup(&further); /* A missing target does not change the response code. */
 }
 
 /* Writes an SRV record only if the address record of its target will also fit. */
@@ -147,7 +138,7 @@ static size_t put_srv(struct lookup *l, const struct catalog_instance *i, size_t
 {
     uint8_t bytes[TARGET_BYTES];
     struct span target = i->address.host == CATALOG_HOST_NAME
-                             ? host_name(l, i, bytes)
+                             ? zone_read_host_name(l, i, bytes)
                              : zone_build_address_name(l->domain, &i->address, bytes);
     struct dns_srv srv = { 1, catalog_instance_weight(i), i->port };
     struct dns_answer *a = l->answer;
@@ -159,24 +150,48 @@ static size_t put_srv(struct lookup *l, const struct catalog_instance *i, size_t
     return place;
 }
 
+/* Adds the addresses of SRV targets that are host names in our domains. `targets` holds their
+ * offsets in the response, where they are not compressed and end with their record. */
+static void put_target_addresses(const struct lookup *l, const size_t *targets, size_t n)
+{
+    const uint8_t *data = l->answer->data;
+    struct span names[ZONE_HOSTS_MAX];
+    for (size_t k = 0; k < n && l->zone->scanned < ZONE_SCAN_MAX; k++) {
+        const uint8_t *length = data + targets[k] - DNS_SRV_TARGET - 2;
+        names[k] =
+            span_of(data + targets[k], (size_t)(length[0] << 8 | length[1]) - DNS_SRV_TARGET);
+        size_t same = 0;
+        while (!span_equal(names[same], names[k]))
+            same++;
+        struct lookup further = *l;
+        further.type = DNS_ANY;
+        further.owner = dns_ref_to_name(targets[k], names[k]);
+        dns_split_name(names[k], &further.name);
+        if (same == k && zone_find_domain(&further) && further.n)
+            (void)zone_lookup(&further);
+    }
+}
+
 static void put_srv_records(struct lookup *l, struct walk *w)
 {
     const struct catalog_instance *i;
     struct dns_answer *a = l->answer;
     uint8_t bytes[TARGET_BYTES];
-    size_t n = 0, reserved = 0, hosts = 0;
+    size_t n = 0, reserved = 0, hosts = 0, targets[ZONE_HOSTS_MAX], n_targets = 0;
     while (n < SRV_MAX && !a->cut && (i = walk_next(w)) != NULL) {
         if (i->address.host == CATALOG_HOST_NAME && hosts++ >= ZONE_HOSTS_MAX)
             continue;
         size_t len = address_bytes(&i->address), more = len ? ADDRESS_RECORD + len : 0;
         size_t place = put_srv(l, i, reserved + more);
+        if (place && !len)
+            targets[n_targets++] = place + DNS_SRV_TARGET;
         if (!place || !len)
             continue;
         l->zone->srv[n].instance = i;
         l->zone->srv[n++].target = place + DNS_SRV_TARGET;
         reserved += more;
     }
-    if (!n)
+    if (!n && !n_targets)
         return;
     uint32_t slots = clear_seen(l->zone, (uint32_t)n);
     dns_section(a, DNS_ADDITIONALS);
@@ -190,6 +205,7 @@ static void put_srv_records(struct lookup *l, struct walk *w)
                 (uint16_t)dns_put_record(a, dns_ref_to_name(l->zone->srv[k].target, target),
                                          address->host == CATALOG_IPV4 ? DNS_A : DNS_AAAA, data);
     }
+    put_target_addresses(l, targets, n_targets);
 }
 
 /* Writes metadata as "name=value" TXT records (RFC 1464), without duplicates. */
@@ -272,26 +288,58 @@ static void put_records(struct lookup *l, const struct catalog_service *s, struc
     } else if (zone_query_wants_type(l, DNS_A) || l->type == DNS_AAAA || l->type == DNS_CNAME) {
         put_addresses(l, &w, &other);
         if (other)
-            put_cname(l, other);
+            zone_put_cname(l, other);
     }
+}
+
+static bool has_instance(const struct catalog_service *s, struct span tag,
+                         enum catalog_status worst)
+{
+    for (uint32_t k = 0; s && k < s->instances.n; k++) {
+        const struct catalog_instance *i = s->instances.items[k];
+        if (catalog_instance_status(i) <= worst && (!tag.len || catalog_has_tag(i, tag)))
+            return true;
+    }
+    return false;
+}
+
+/* Returns the service in the nearest region that has an instance to answer with, or else the one in
+ * the queried region, or NULL. */
+static const struct catalog_service *find_service(const struct lookup *l, struct span name,
+                                                  struct span tag, enum catalog_status worst)
+{
+    const struct catalog_regions *regions = l->pinned ? NULL : l->view->regions;
+    const struct catalog_service *here = catalog_service(l->catalog, SPAN(CATALOG_NS), name);
+    if (!regions || has_instance(here, tag, worst))
+        return here;
+    for (size_t i = 0; i < regions->n; i++) {
+        const struct catalog_service *s =
+            catalog_service(regions->items[i].catalog, SPAN(CATALOG_NS), name);
+        if (has_instance(s, tag, worst))
+            return s;
+    }
+    return here;
+}
+
+/* "_tcp.service" has names below it, so it gets an empty answer instead of NXDOMAIN. */
+static enum dns_code missing_service(const struct lookup *l, size_t n)
+{
+    return n == 1 && dns_name_label_at(&l->name, 0).data[0] == '_' ? DNS_OK : DNS_NXDOMAIN;
 }
 
 enum dns_code zone_lookup_service(struct lookup *l, size_t n)
 {
+    const struct zone_settings *settings = &l->view->settings;
+    enum catalog_status worst = settings->only_passing ? CATALOG_PASSING : CATALOG_WARNING;
     char room[DNS_NAME_MAX];
     struct span name, tag;
-    /* "_tcp.service" has names below it, so it gets an empty answer instead of NXDOMAIN. */
-    if (n == 1 && dns_name_label_at(&l->name, 0).data[0] == '_')
-        return DNS_OK;
     split(l, n, &name, &tag, room);
-    const struct catalog_region *other = catalog_find_failover_region(
-        l->catalog, l->pinned ? NULL : l->view->regions, SPAN(CATALOG_NS), name, &tag, tag.len > 0);
-    const struct catalog_service *s =
-        catalog_service(other ? other->catalog : l->catalog, SPAN(CATALOG_NS), name);
+    const struct catalog_service *s = find_service(l, name, tag, worst);
     if (!s || (l->view->may && !l->view->may(l->view->context, s)))
-        return DNS_NXDOMAIN;
-    l->answer->ttl_s = l->view->regions && l->view->regions->degraded ? ZONE_GEO_SHORT_TTL_S : 0;
-    put_records(l, s, tag, CATALOG_WARNING);
+        return missing_service(l, n);
+    bool degraded = l->view->regions && l->view->regions->degraded;
+    l->answer->ttl_s = degraded ? ZONE_GEO_SHORT_TTL_S : settings->service_ttl_s;
+    put_records(l, s, tag, worst);
     l->answer->ttl_s = 0;
     if (l->answer->counts[DNS_ANSWERS] || !tag.len || has_tag(s, tag) || is_tag_suffix(s, tag))
         return DNS_OK;
@@ -317,18 +365,19 @@ enum dns_code zone_lookup_geo(struct lookup *l, size_t n)
     struct catalog_region_query wish = { .here = l->view->catalog, .regions = l->view->regions };
     if (!wish.regions)
         return DNS_SERVFAIL;
-    if (n == 1 && dns_name_label_at(&l->name, 0).data[0] == '_')
-        return DNS_OK;
     split(l, n, &wish.service, &wish.tag, room);
     struct geo_answer found = locate(l);
     struct catalog_choice c = catalog_choose_region(&wish, found.regions, found.n);
     if (!c.service || (l->view->may && !l->view->may(l->view->context, c.service)))
-        return DNS_NXDOMAIN;
+        return missing_service(l, n);
     bool calm = !wish.regions->unsettled && c.fit == CATALOG_FIT;
     l->answer->ttl_s = calm ? ZONE_GEO_TTL_S : ZONE_GEO_SHORT_TTL_S;
     /* A failing instance is better than no answer, because the checks themselves may be broken. */
-    put_records(l, c.service, wish.tag,
-                c.fit == CATALOG_FIT_FAILING ? CATALOG_MAINTENANCE : CATALOG_WARNING);
+    enum catalog_status worst =
+        c.fit == CATALOG_FIT_FAILING ? CATALOG_MAINTENANCE : CATALOG_WARNING;
+    if (l->view->settings.only_passing && has_instance(c.service, wish.tag, CATALOG_PASSING))
+        worst = CATALOG_PASSING;
+    put_records(l, c.service, wish.tag, worst);
     l->answer->ttl_s = 0;
     return DNS_OK;
 }

@@ -1,5 +1,6 @@
 /* Sets up the served domains and dispatches each query by the labels of its name. */
 #include "api/dns/dns_int.h"
+#include "base/check.h"
 #include "base/text.h"
 #include "wire/http/http.h"
 
@@ -121,8 +122,7 @@ static enum dns_code lookup_node(struct lookup *l, size_t n)
         catalog_node(l->catalog, SPAN(CATALOG_NS), zone_join_labels(l, n, text));
     if (!a || !zone_is_host_visible(l, a))
         return DNS_NXDOMAIN;
-    if (a->address.host != CATALOG_HOST_NAME)
-        zone_put_address(l, l->owner, &a->address);
+    zone_put_node_records(l, a);
     return DNS_OK;
 }
 
@@ -133,7 +133,9 @@ static enum dns_code lookup_address(struct lookup *l, size_t n)
     if (n != 1 || (label.len != 8 && label.len != 32) || !hex_decode(label, a.bytes))
         return DNS_NXDOMAIN;
     a.host = label.len == 8 ? CATALOG_IPV4 : CATALOG_IPV6;
+    l->answer->ttl_s = l->view->settings.node_ttl_s;
     zone_put_address(l, l->owner, &a);
+    l->answer->ttl_s = 0;
     return DNS_OK;
 }
 
@@ -207,13 +209,29 @@ static enum dns_code look(struct lookup *l, const struct dns_question *q)
         return DNS_REFUSED;
     dns_split_name(q->name, &l->name);
     bool ours = zone_find_domain(l);
-    if (ours && (q->type == DNS_AXFR || q->type == DNS_IXFR))
+    bool transfer = q->type == DNS_AXFR || q->type == DNS_IXFR;
+    if (ours && transfer)
         return DNS_NOTIMP;
     if (l->view->closed)
         return DNS_REFUSED;
-    if (!l->view->catalog)
-        return DNS_SERVFAIL;
-    return ours ? zone_lookup(l) : zone_lookup_reverse(l);
+    enum dns_code code = DNS_SERVFAIL;
+    if (l->view->catalog)
+        code = ours ? zone_lookup(l) : zone_lookup_reverse(l);
+    /* Without state, it is not known whether a PTR query is for an address in the catalog. */
+    bool foreign = !ours && (l->view->catalog ? code == DNS_REFUSED : q->type != DNS_PTR);
+    if (foreign && !transfer && q->class == DNS_IN)
+        l->zone->forward =
+            (struct zone_forward){ .name_at = DNS_QUESTION_AT, .name_len = q->name.len };
+    return code;
+}
+
+/* Over TCP a client has no way to get more, and resolvers discard a truncated response. */
+static size_t finish(struct dns_answer *a, enum dns_code code, bool udp, struct zone_outcome *asked)
+{
+    asked->code = code;
+    asked->cut = a->cut;
+    a->cut = a->cut && udp;
+    return dns_finish_response(a, code);
 }
 
 size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct span message,
@@ -226,6 +244,9 @@ size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct sp
         return 0;
     dns_begin_response(&a, &q, room, udp && q.offered < most ? q.offered : most);
     enum dns_code code = q.code;
+    a.recursion = view->recursion && !view->closed;
+    z->scanned = z->parsed = 0;
+    z->forward = asked->forward = (struct zone_forward){ 0 };
     if (code == DNS_OK) {
         l.zone = z;
         l.view = view;
@@ -239,6 +260,31 @@ size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct sp
         if (a.authoritative && !a.counts[DNS_ANSWERS] && !a.cut && l.domain)
             zone_put_soa(&l);
     }
-    *asked = (struct zone_outcome){ code, a.cut };
-    return dns_finish_response(&a, code);
+    if (z->forward.name_len && a.recursion && q.recursive)
+        asked->forward = (struct zone_forward){ z->forward.name_at, z->forward.name_len, a.len,
+                                                a.counts[DNS_ANSWERS], a.scope };
+    return finish(&a, code, udp, asked);
+}
+
+size_t zone_complete_response(const struct zone_settings *settings, struct span message,
+                              struct span reply, bool udp, uint8_t *room, size_t most,
+                              struct zone_outcome *asked)
+{
+    const struct zone_forward *f = &asked->forward;
+    struct dns_question q;
+    struct dns_answer a;
+    CHECK(dns_parse_query(message, &q) && f->name_len);
+    dns_begin_response(&a, &q, room, udp && q.offered < most ? q.offered : most);
+    a.recursion = true;
+    a.authoritative = reply.len && f->cnames;
+    /* Also for a CNAME: without its addresses, clients would conclude that there are none. */
+    if (!reply.len)
+        return finish(&a, DNS_SERVFAIL, udp, asked);
+    if (!f->cnames)
+        return finish(&a, dns_copy_reply(&a, reply), udp, asked);
+    a.len = f->len;
+    a.counts[DNS_ANSWERS] = f->cnames;
+    a.scope = f->scope;
+    dns_copy_addresses(&a, reply, f->name_at, settings->answer_limit);
+    return finish(&a, DNS_OK, udp, asked);
 }

@@ -282,3 +282,47 @@ size_t udp_send_responses(struct udp *u)
     u->n = 0;
     return dropped;
 }
+
+void udp_get_sender(const struct udp *u, size_t i, struct udp_sender *out)
+{
+    const struct msghdr *m = &u->in[i].msg_hdr;
+    CHECK(i < u->n && m->msg_namelen <= sizeof(out->address) &&
+          m->msg_controllen <= sizeof(out->control));
+    *out = (struct udp_sender){ .address_len = m->msg_namelen, .control_len = m->msg_controllen };
+    memcpy(out->address, &u->from[i], out->address_len);
+    memcpy(out->control, &u->places[i], out->control_len);
+}
+
+bool udp_send_to(struct udp *u, const struct udp_sender *to, struct span data)
+{
+    union pktinfo_cmsg place;
+    struct sockaddr_storage address;
+    struct iovec bytes = { (void *)(uintptr_t)data.data, data.len };
+    struct msghdr m = { .msg_name = &address,
+                        .msg_namelen = (socklen_t)to->address_len,
+                        .msg_iov = &bytes,
+                        .msg_iovlen = 1,
+                        .msg_control = to->control_len ? &place : NULL,
+                        .msg_controllen = to->control_len };
+    memcpy(&address, to->address, sizeof(address));
+    memcpy(&place, to->control, sizeof(place));
+    clear_interface(&m);
+    return sendmsg(u->fd, &m, MSG_DONTWAIT) >= 0;
+}
+
+/* Linux chooses the port of an unbound UDP socket at random. */
+int udp_connect(const struct tcp_address *a)
+{
+    struct addrinfo hints = { 0 }, *list;
+    hints.ai_socktype = SOCK_DGRAM;
+    hints.ai_flags = AI_NUMERICHOST | AI_NUMERICSERV;
+    if (getaddrinfo(a->host, a->port, &hints, &list) != 0)
+        return -1;
+    int fd = socket(list->ai_family, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    if (fd >= 0 && connect(fd, list->ai_addr, list->ai_addrlen) != 0) {
+        close(fd);
+        fd = -1;
+    }
+    freeaddrinfo(list);
+    return fd;
+}

@@ -36,3 +36,18 @@ uint16_t udp_port(const struct udp *u);
 size_t udp_receive(struct udp *u, struct udp_datagram **out);
 /* Sends the responses for the last batch from udp_receive. Returns the number dropped. */
 size_t udp_send_responses(struct udp *u);
+
+/* The sender of a datagram and the address that it was sent to, for a later response. */
+struct udp_sender {
+    uint64_t address[16], control[8];
+    size_t address_len, control_len;
+};
+/* Gets the sender of the datagram at index i of the last batch. */
+void udp_get_sender(const struct udp *u, size_t i, struct udp_sender *out);
+/* Returns false if the response is dropped. */
+bool udp_send_to(struct udp *u, const struct udp_sender *to, struct span data);
+
+/* Opens a non-blocking client socket at a random port that receives only from the numeric address
+ * a. tcp_read, tcp_write and tcp_close work on it, one datagram at a time. Returns -1 on
+ * failure. */
+int udp_connect(const struct tcp_address *a);

@@ -27,31 +27,47 @@ static bool has_user(const struct node *n)
     return n->params.dns_user[0] && auth_who(n->machine.auth, span_text(n->params.dns_user));
 }
 
-size_t dns_server_answer(struct dns_server *d, const uint8_t from[16], struct span message,
-                         bool udp, uint8_t *room, size_t most)
+void dns_server_count_response(struct dns_server *d, const struct zone_outcome *outcome)
+{
+    struct metrics *m = &d->node->metrics;
+    m->dns_questions++;
+    m->dns_cut += outcome->cut;
+    m->dns_missing += outcome->code == DNS_NXDOMAIN;
+    m->dns_errors += outcome->code != DNS_OK && outcome->code != DNS_NXDOMAIN;
+}
+
+size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, struct span message,
+                         uint8_t *room, size_t most)
 {
     struct node *n = d->node;
-    struct metrics *m = &n->metrics;
+    bool udp = client->udp != NULL;
     struct zone_outcome asked;
     /* Without state the answer is SERVFAIL: a resolver would take NXDOMAIN as final. */
     bool has_state = cluster_can_serve_reads(n);
     bool asks = has_state && auth_enabled(n->machine.auth);
-    struct zone_view view = { .catalog = has_state ? registry_catalog(n) : NULL,
+    struct zone_view view = { .settings = d->settings,
+                              .catalog = has_state ? registry_catalog(n) : NULL,
                               .regions = registry_remote_catalogs(n),
                               .geo = dns_geo_map(n),
-                              .from = from,
+                              .from = client->from,
                               .revision = has_state ? kv_revision(n->machine.kv) : 0,
                               .arena = &d->arena,
                               .may = asks ? may_show : NULL,
                               .context = n,
-                              .closed = asks && !has_user(n) };
+                              .closed = asks && !has_user(n),
+                              .recursion = d->n_recursors &&
+                                           networks_contain(&d->recursion_allowed, client->from) };
     size_t len = zone_answer_query(d->zone, &view, message, udp, room, most, &asked);
     if (!len)
         return 0;
-    m->dns_questions++;
-    m->dns_cut += asked.cut;
-    m->dns_missing += asked.code == DNS_NXDOMAIN;
-    m->dns_errors += asked.code != DNS_OK && asked.code != DNS_NXDOMAIN;
+    if (asked.forward.name_len) {
+        n->metrics.dns_forwarded++;
+        if (dns_forward_start(d, client, message, room, &asked.forward))
+            return 0;
+        n->metrics.dns_forward_failures++;
+        len = zone_complete_response(&d->settings, message, SPAN_NONE, udp, room, most, &asked);
+    }
+    dns_server_count_response(d, &asked);
     return len;
 }
 
@@ -76,10 +92,12 @@ static void on_datagrams(void *context, int fd, int events)
     while (udp_fd(d->udp[i]) != fd)
         i++;
     size_t n = udp_receive(d->udp[i], &items);
-    for (size_t k = 0; k < n; k++)
-        if (dns_server_allows(d, items[k].from))
+    for (size_t k = 0; k < n; k++) {
+        struct dns_client client = { .from = items[k].from, .udp = d->udp[i], .index = k };
+        if (dns_server_allows(d, client.from))
             items[k].out_len =
-                dns_server_answer(d, items[k].from, items[k].in, true, items[k].out, UDP_OUT_BYTES);
+                dns_server_answer(d, &client, items[k].in, items[k].out, UDP_OUT_BYTES);
+    }
     d->node->metrics.dns_unsent += udp_send_responses(d->udp[i]);
 }
 
@@ -99,6 +117,15 @@ static bool open(struct node *n)
     arena_open(&d->arena, &n->alloc);
     if (!networks_parse_list(p->dns_allow, &d->allowed, why))
         return log_failure("dns-allow", why);
+    if (!networks_parse_list(p->dns_recursion_allow, &d->recursion_allowed, why))
+        return log_failure("dns-recursion-allow", why);
+    if (!dns_forward_parse_recursors(d, p->dns_recursors))
+        return log_failure("dns-recursors", "give at most 8 IP addresses, such as "
+                                            "10.0.0.2,10.0.0.3:5353,[fd00::2]:53");
+    d->settings = (struct zone_settings){ .answer_limit = (uint32_t)p->dns_answer_limit,
+                                          .service_ttl_s = (uint32_t)p->dns_service_ttl,
+                                          .node_ttl_s = (uint32_t)p->dns_node_ttl,
+                                          .only_passing = p->dns_only_passing };
     d->zone = zone_open(&n->alloc, p->dns_domains, p->datacenter, loop_random(), &reason);
     return d->zone ? true : log_failure("dns-domains", reason);
 }
@@ -141,6 +168,7 @@ static void end(struct node *n)
     if (!d)
         return;
     dns_stream_close_all(d);
+    dns_forward_cancel_all(d);
     for (size_t i = 0; i < d->n; i++) {
         loop_unwatch(n->loop, udp_fd(d->udp[i]));
         loop_unwatch(n->loop, d->tcp[i]);
@@ -155,7 +183,8 @@ static void close(struct node *n)
     struct dns_server *d = n->state.dns;
     if (!d)
         return;
-    zone_close(d->zone);
+    if (d->zone)
+        zone_close(d->zone);
     arena_close(&d->arena);
     mem_free(&n->alloc, d, sizeof(*d));
 }

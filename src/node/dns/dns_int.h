@@ -15,6 +15,9 @@ enum {
     DNS_STREAM_IDLE_MS = 10000,
     DNS_STREAM_BYTES = 4096,     /* maximum size of a query over TCP */
     DNS_LOG_INTERVAL_MS = 60000, /* minimum time between log lines about refused clients */
+    DNS_RECURSORS_MAX = 8,
+    DNS_EXCHANGES_MAX = 256, /* different questions in flight to recursors; each has a socket */
+    DNS_WAITERS_MAX = 2048,  /* queries that wait for those questions */
 };
 
 /* One TCP client (RFC 7766). Queries have a length prefix and are answered in order. */
@@ -29,12 +32,26 @@ struct dns_stream {
     uint8_t in[2 + DNS_STREAM_BYTES];
     struct buf out; /* output that the socket has not accepted yet */
     size_t sent;
+    struct dns_waiter *waiter; /* the query that waits for a recursor; later ones wait behind it */
+};
+
+/* Where a query came from: a TCP connection, or the datagram at `index` of the batch of `udp`. */
+struct dns_client {
+    const uint8_t *from; /* the IP address, in 16 bytes */
+    struct dns_stream *stream;
+    struct udp *udp;
+    size_t index;
 };
 
 struct dns_server {
     struct node *node;
     struct zone *zone;
-    struct networks allowed;
+    struct zone_settings settings;
+    struct networks allowed, recursion_allowed;
+    struct tcp_address recursors[DNS_RECURSORS_MAX];
+    size_t n_recursors;
+    struct dns_exchange *exchanges;
+    size_t n_exchanges, n_waiters;
     struct arena arena; /* scratch memory for one response */
     struct udp *udp[DNS_SOCKETS_MAX];
     int tcp[DNS_SOCKETS_MAX];
@@ -47,9 +64,10 @@ struct dns_server {
     uint8_t room[2 + DNS_TCP_BYTES]; /* a TCP response with its length prefix */
 };
 
-/* Writes the response to `room` and returns its length, or 0 if there is none to send. */
-size_t dns_server_answer(struct dns_server *d, const uint8_t from[16], struct span message,
-                         bool udp, uint8_t *room, size_t most);
+/* Writes the response to `room` and returns its length, or 0 if there is none to send now. */
+size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, struct span message,
+                         uint8_t *room, size_t most);
+void dns_server_count_response(struct dns_server *d, const struct zone_outcome *outcome);
 /* True if the address may send queries. Counts the query as dropped otherwise. */
 bool dns_server_allows(struct dns_server *d, const uint8_t address[16]);
 
@@ -58,3 +76,16 @@ bool dns_server_allows(struct dns_server *d, const uint8_t address[16]);
 void dns_stream_accept(void *context, int listener, int events);
 void dns_stream_tick(struct dns_server *d);
 void dns_stream_close_all(struct dns_server *d);
+/* Sends the response of `len` bytes at d->room + 2 that the stream has waited for, and continues
+ * with its next queries. May close the stream. */
+void dns_stream_resume(struct dns_stream *s, size_t len);
+
+/* forward.c */
+/* Parses --dns-recursors. Returns false if it is invalid. */
+bool dns_forward_parse_recursors(struct dns_server *d, const char *text);
+/* Asks the recursors what the incomplete response needs, and responds to the client later. Returns
+ * false if a limit is reached or no recursor can be asked. */
+bool dns_forward_start(struct dns_server *d, const struct dns_client *client, struct span message,
+                       const uint8_t *response, const struct zone_forward *forward);
+void dns_forward_forget_stream(struct dns_waiter *w); /* its connection was closed */
+void dns_forward_cancel_all(struct dns_server *d);    /* call after closing the streams */

@@ -7,6 +7,8 @@ enum { ACCEPT_AT_ONCE = 16 };
 static void close_stream(struct dns_stream *s)
 {
     struct dns_server *d = s->server;
+    if (s->waiter)
+        dns_forward_forget_stream(s->waiter);
     loop_unwatch(d->node->loop, s->fd);
     tcp_close(s->fd);
     buf_close(&s->out);
@@ -34,26 +36,31 @@ static bool flush(struct dns_stream *s)
     return true;
 }
 
+/* Sends the response at room + 2. Returns false if the connection is broken. */
+static bool respond(struct dns_stream *s, size_t len)
+{
+    uint8_t *room = s->server->room;
+    room[0] = (uint8_t)(len >> 8);
+    room[1] = (uint8_t)len;
+    buf_put(&s->out, room, len + 2);
+    return flush(s);
+}
+
 /* Answers buffered queries for as long as the client keeps reading. Returns false on invalid input
  * or a broken connection. */
 static bool answer_queries(struct dns_stream *s)
 {
     size_t at = 0;
-    uint8_t *room = s->server->room;
-    while (!s->out.len && s->came - at >= 2) {
+    struct dns_client client = { .from = s->from, .stream = s };
+    while (!s->out.len && !s->waiter && s->came - at >= 2) {
         size_t len = (size_t)(s->in[at] << 8 | s->in[at + 1]);
         if (len > DNS_STREAM_BYTES)
             return false;
         if (s->came - at - 2 < len)
             break;
-        size_t n = dns_server_answer(s->server, s->from, span_of(s->in + at + 2, len), false,
-                                     room + 2, DNS_TCP_BYTES);
-        if (!n)
-            return false;
-        room[0] = (uint8_t)(n >> 8);
-        room[1] = (uint8_t)n;
-        buf_put(&s->out, room, n + 2);
-        if (!flush(s))
+        size_t n = dns_server_answer(s->server, &client, span_of(s->in + at + 2, len),
+                                     s->server->room + 2, DNS_TCP_BYTES);
+        if (!s->waiter && (!n || !respond(s, n)))
             return false;
         at += 2 + len;
     }
@@ -75,18 +82,30 @@ static bool receive(struct dns_stream *s)
     return true;
 }
 
+/* Closes the stream, or waits for what it needs next. */
+static void settle(struct dns_stream *s, bool good)
+{
+    int events = s->waiter ? 0 : LOOP_READ;
+    if (!good || (s->over && !s->out.len && !s->waiter))
+        close_stream(s);
+    else
+        loop_change(s->server->node->loop, s->fd, s->out.len ? LOOP_WRITE : events);
+}
+
 static void on_stream(void *context, int fd, int events)
 {
     struct dns_stream *s = context;
     CHECK(fd == s->fd);
     bool good = flush(s);
-    if (good && !s->out.len && !s->over && events & LOOP_READ)
+    if (good && !s->out.len && !s->over && !s->waiter && events & LOOP_READ)
         good = receive(s);
-    good = good && answer_queries(s);
-    if (!good || events & LOOP_BROKEN || (s->over && !s->out.len))
-        close_stream(s);
-    else
-        loop_change(s->server->node->loop, fd, s->out.len ? LOOP_WRITE : LOOP_READ);
+    settle(s, good && answer_queries(s) && !(events & LOOP_BROKEN));
+}
+
+void dns_stream_resume(struct dns_stream *s, size_t len)
+{
+    s->waiter = NULL;
+    settle(s, respond(s, len) && answer_queries(s));
 }
 
 static void drop_idlest(struct dns_server *d)
@@ -150,7 +169,7 @@ void dns_stream_tick(struct dns_server *d)
     int64_t before_ms = loop_now_ms(d->node->loop) - DNS_STREAM_IDLE_MS;
     for (struct dns_stream *s = d->streams, *next; s; s = next) {
         next = s->next;
-        if (s->since_ms < before_ms)
+        if (s->since_ms < before_ms && !s->waiter)
             close_stream(s);
     }
     for (size_t i = 0; d->full && i < d->n; i++)

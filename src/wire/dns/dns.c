@@ -1,4 +1,4 @@
-/* Parses DNS queries, including EDNS options, and writes responses. */
+/* Parses DNS queries, including EDNS options, writes responses, and reads recursors' replies. */
 #include "wire/dns/dns.h"
 #include "base/check.h"
 
@@ -8,12 +8,15 @@ enum {
     AA = 0x0400,
     TC = 0x0200,
     RD = 0x0100,
+    RA = 0x0080,
     CD = 0x0010,
+    RCODE = 0x000f,
     POINTER = 0xc0,
     RECORD_BYTES = 10,           /* type, class, TTL, length */
     OPT_BYTES = 11,              /* an OPT record without options */
     OPTION_BYTES = 4,            /* code, length */
     OPTION_SUBNET = 8,           /* RFC 7871 6 */
+    OPTION_FORWARDED = 65301,    /* from the range for local use (RFC 6891 9); it has no data */
     SUBNET_BYTES = 4,            /* family, source and scope */
     ADVERTISED_UDP_BYTES = 1232, /* UDP payload size that we advertise; no query is this long */
 };
@@ -101,6 +104,8 @@ static enum dns_code read_options(struct span s, struct dns_question *out)
                 return DNS_FORMERR;
             out->subnet = data;
         }
+        if (get16(s.data) == OPTION_FORWARDED)
+            out->recursive = false;
         s = span_from(s, OPTION_BYTES + len);
     }
     return DNS_OK;
@@ -166,7 +171,8 @@ bool dns_parse_query(struct span message, struct dns_question *out)
         return false;
     *out = (struct dns_question){ .id = get16(message.data),
                                   .flags = get16(message.data + 2),
-                                  .offered = DNS_UDP_BYTES };
+                                  .offered = DNS_UDP_BYTES,
+                                  .recursive = get16(message.data + 2) & RD };
     out->code = read_question(message, out);
     if (out->code == DNS_FORMERR)
         out->subnet = SPAN_NONE;
@@ -393,10 +399,173 @@ size_t dns_finish_response(struct dns_answer *a, enum dns_code code)
     if (q->edns)
         put_opt(a, code);
     uint16_t flags = QR | (q->flags & (OPCODE | RD | CD)) | ((uint16_t)code & 15);
+    flags |= a->recursion ? RA : 0;
     put16(a->data, q->id);
     put16(a->data + 2, (uint16_t)(flags | (a->authoritative ? AA : 0) | (a->cut ? TC : 0)));
     put16(a->data + 4, q->name.len != 0);
     for (int i = 0; i < DNS_SECTIONS; i++)
         put16(a->data + 6 + 2 * i, a->counts[i]);
     return a->len;
+}
+
+/* ---- asking a recursor ---- */
+
+size_t dns_write_query(const struct dns_question *q, struct span name, uint8_t out[DNS_QUERY_BYTES])
+{
+    CHECK(name.len > 0 && name.len <= DNS_NAME_MAX);
+    memset(out, 0, DNS_QUERY_BYTES);
+    put16(out + 2, RD | (q->flags & CD));
+    put16(out + 4, 1);
+    put16(out + 10, 1);
+    uint8_t *p = out + DNS_HEADER_BYTES;
+    for (size_t i = 0; i < name.len; i++)
+        *p++ = lower(name.data[i]);
+    put16(p, q->type);
+    put16(p + 2, DNS_IN);
+    p += 4;
+    put16(p + 1, DNS_OPT);
+    put16(p + 3, ADVERTISED_UDP_BYTES);
+    p[7] = q->dnssec ? 0x80 : 0;
+    put16(p + 9, OPTION_BYTES);
+    put16(p + OPT_BYTES, OPTION_FORWARDED);
+    return (size_t)(p - out) + OPT_BYTES + OPTION_BYTES;
+}
+
+/* Decompresses the name at `at` into out, in lower case. Returns its length, or 0 if it is
+ * malformed. Each pointer must lead further back than the last, so the loop ends. */
+static size_t expand_name(struct span m, size_t at, uint8_t out[DNS_NAME_MAX])
+{
+    size_t len = 0, before = at;
+    for (int pointers = 0; at < m.len && pointers <= DNS_LABELS_MAX;) {
+        size_t label = m.data[at];
+        if (label >= POINTER) {
+            at = at + 1 < m.len ? get16(m.data + at) & 0x3fffu : 0;
+            if (at < DNS_HEADER_BYTES || at >= before)
+                return 0;
+            before = at;
+            pointers++;
+            continue;
+        }
+        if (label > DNS_LABEL_MAX || m.len - at <= label || DNS_NAME_MAX - len <= label)
+            return 0;
+        for (size_t i = 0; i <= label; i++)
+            out[len++] = lower(m.data[at++]);
+        if (label == 0)
+            return len;
+    }
+    return 0;
+}
+
+struct record {
+    size_t at, data_at, end; /* offsets in the message */
+    uint16_t type, class;
+    uint32_t ttl_s;
+};
+
+/* Reads the record that follows r. Returns false if it does not end within the message. */
+static bool next_record(struct span m, struct record *r)
+{
+    size_t at = r->end, name = skip_name(span_from(m, at));
+    if (name == 0 || m.len - at < name + RECORD_BYTES)
+        return false;
+    const uint8_t *p = m.data + at + name;
+    *r = (struct record){ .at = at,
+                          .data_at = at + name + RECORD_BYTES,
+                          .end = at + name + RECORD_BYTES + get16(p + 8),
+                          .type = get16(p),
+                          .class = get16(p + 2),
+                          .ttl_s = (uint32_t)get16(p + 4) << 16 | get16(p + 6) };
+    return r->end <= m.len;
+}
+
+static size_t question_end(struct span m)
+{
+    return DNS_HEADER_BYTES + name_length(span_from(m, DNS_HEADER_BYTES)) + 4;
+}
+
+static unsigned count_of(struct span m, enum dns_section section)
+{
+    return get16(m.data + 6 + 2 * (size_t)section);
+}
+
+static bool records_are_good(struct span m)
+{
+    struct record r = { .end = question_end(m) };
+    uint8_t name[DNS_NAME_MAX];
+    for (enum dns_section s = DNS_ANSWERS; s < DNS_SECTIONS; s++)
+        for (unsigned n = count_of(m, s); n > 0; n--) {
+            if (!next_record(m, &r) || !expand_name(m, r.at, name))
+                return false;
+            if (r.type == DNS_CNAME && !expand_name(span_of(m.data, r.end), r.data_at, name))
+                return false;
+            /* The first byte of an OPT record's TTL extends the response code. */
+            if (r.type == DNS_OPT && (s != DNS_ADDITIONALS || r.ttl_s >> 24))
+                return false;
+        }
+    return true;
+}
+
+enum dns_reply dns_check_reply(struct span query, struct span reply)
+{
+    size_t end = question_end(query);
+    if (reply.len < end || get16(reply.data) != get16(query.data) || get16(reply.data + 4) != 1)
+        return DNS_REPLY_UNRELATED;
+    unsigned flags = get16(reply.data + 2), code = flags & RCODE;
+    if ((flags & (QR | OPCODE)) != QR || memcmp(reply.data + end - 4, query.data + end - 4, 4) != 0)
+        return DNS_REPLY_UNRELATED;
+    for (size_t i = DNS_HEADER_BYTES; i < end - 4; i++)
+        if (lower(reply.data[i]) != query.data[i])
+            return DNS_REPLY_UNRELATED;
+    if (flags & TC)
+        return DNS_REPLY_TRUNCATED;
+    bool referral = !(flags & (RA | AA)) && !count_of(reply, DNS_ANSWERS);
+    if ((code != DNS_OK && code != DNS_NXDOMAIN) || referral || !records_are_good(reply))
+        return DNS_REPLY_FAILED;
+    return DNS_REPLY_GOOD;
+}
+
+/* Every record keeps its offset, so compression pointers stay valid in records of any type. For
+ * that reason the copy ends at the recursor's OPT record. */
+enum dns_code dns_copy_reply(struct dns_answer *a, struct span reply)
+{
+    struct record r = { .end = question_end(reply) };
+    enum dns_code code = (enum dns_code)(get16(reply.data + 2) & RCODE);
+    CHECK(a->len == r.end);
+    for (enum dns_section s = DNS_ANSWERS; s < DNS_SECTIONS; s++)
+        for (unsigned n = count_of(reply, s); n > 0; n--) {
+            if (!next_record(reply, &r) || r.type == DNS_OPT || r.end > a->most) {
+                a->cut = s != DNS_ADDITIONALS;
+                return code;
+            }
+            memcpy(a->data + r.at, reply.data + r.at, r.end - r.at);
+            a->len = r.end;
+            a->counts[s]++;
+        }
+    return code;
+}
+
+void dns_copy_addresses(struct dns_answer *a, struct span reply, size_t name_at, uint32_t limit)
+{
+    struct record r = { .end = question_end(reply) };
+    uint8_t name[DNS_NAME_MAX], owner[DNS_NAME_MAX];
+    size_t len = expand_name(reply, DNS_QUESTION_AT, name);
+    uint16_t type = a->question->type;
+    uint32_t addresses = 0;
+    for (unsigned n = count_of(reply, DNS_ANSWERS); n > 0 && next_record(reply, &r); n--) {
+        if (a->cut || !len || (limit && addresses == limit))
+            return;
+        if (r.class != DNS_IN || expand_name(reply, r.at, owner) != len ||
+            memcmp(owner, name, len) != 0)
+            continue;
+        struct dns_ref ref = dns_ref_to_name(name_at, span_of(owner, len));
+        struct span data = span_of(reply.data + r.data_at, r.end - r.data_at);
+        a->ttl_s = r.ttl_s;
+        if (r.type == DNS_CNAME) {
+            len = expand_name(reply, r.data_at, name);
+            name_at = dns_put_record(a, ref, DNS_CNAME, span_of(name, len));
+        } else if (r.type == type && data.len == (type == DNS_A ? 4 : 16)) {
+            dns_put_record(a, ref, (enum dns_type)type, data);
+            addresses++;
+        }
+    }
 }

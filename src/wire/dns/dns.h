@@ -1,5 +1,5 @@
-/* dns: the server side of DNS messages. Parses queries and writes responses directly into the
- * caller's buffer. Pure, and allocates no memory.
+/* dns: DNS messages. Parses queries and the replies of recursors, and writes messages directly into
+ * the caller's buffer. Pure, and allocates no memory.
  *
  * See RFC 1035 4.1 (messages), 6891 (EDNS), 7871 (client subnet), 2782 (SRV) and 9619 (one question
  * per message). A message that is not a query is dropped, so that two servers never respond to each
@@ -57,6 +57,7 @@ struct dns_question {
     struct span name;   /* in wire format as received; empty if unreadable */
     bool edns, dnssec;  /* dnssec is the DO bit; we never send signatures */
     size_t offered;     /* maximum UDP response size that the client accepts */
+    bool recursive;     /* the RD bit is set, and the query is not from dns_write_query */
     struct span subnet; /* the validated client subnet option, echoed in the response */
 };
 
@@ -98,6 +99,7 @@ struct dns_answer {
     uint16_t counts[DNS_SECTIONS];
     bool cut; /* truncated: an answer record did not fit */
     bool authoritative;
+    bool recursion; /* the RA bit: this client may have its queries forwarded */
     uint8_t scope;  /* prefix length of the client subnet that the response depends on */
     uint32_t ttl_s; /* TTL for the records written next */
 };
@@ -149,3 +151,29 @@ void dns_remove_records(struct dns_answer *a, size_t len, uint16_t n);
 
 /* Writes the header and, for EDNS, the OPT record. Returns the length of the message. */
 size_t dns_finish_response(struct dns_answer *a, enum dns_code code);
+
+/* ---- asking a recursor ---- */
+
+enum { DNS_QUERY_BYTES = DNS_HEADER_BYTES + DNS_NAME_MAX + 4 + 15 };
+
+/* Writes a recursive query with ID 0 for `name` in lower case, with the type and the DNSSEC bits of
+ * the client's query q. Nothing else of q is passed on. An EDNS option marks the query, so that it
+ * is not forwarded again if it comes back. Returns the length. */
+size_t dns_write_query(const struct dns_question *q, struct span name,
+                       uint8_t out[DNS_QUERY_BYTES]);
+
+enum dns_reply {
+    DNS_REPLY_UNRELATED, /* another ID or question, or not a response */
+    DNS_REPLY_TRUNCATED,
+    DNS_REPLY_FAILED, /* malformed, a referral, or an error other than NXDOMAIN */
+    DNS_REPLY_GOOD,
+};
+/* Classifies a message that was received in reply to a query from dns_write_query. */
+enum dns_reply dns_check_reply(struct span query, struct span reply);
+
+/* Copies the records of a good reply into an empty response to the same question, as far as they
+ * fit. Returns the reply's code. */
+enum dns_code dns_copy_reply(struct dns_answer *a, struct span reply);
+/* Appends the CNAMEs of a good reply that lead on from its question's name, and at most `limit` (0
+ * for all) of the addresses at their end. That name is at offset name_at of the response. */
+void dns_copy_addresses(struct dns_answer *a, struct span reply, size_t name_at, uint32_t limit);

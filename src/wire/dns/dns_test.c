@@ -269,3 +269,45 @@ TEST(dns_makes_labels)
         EXPECT(!dns_append_labels(span_text(bad[i]), out, sizeof(out), &len));
     }
 }
+
+/* A reply to the question for "a.b", whose records start at offset 21. */
+#define REPLY(flags, answers)                                                                      \
+    "\0\0" flags "\0\1\0" answers "\0\0\0\0"                                                       \
+    "\1A\1b\0\0\1\0\1"
+#define RECORD(owner, type, len) owner "\0" type "\0\1\0\0\0\x09\0" len
+
+TEST(dns_checks_replies)
+{
+    static const struct {
+        struct span reply;
+        enum dns_reply want;
+    } rows[] = {
+        { SPAN(REPLY("\x81\x83", "\0")), DNS_REPLY_GOOD },
+        { SPAN(REPLY("\x01\x80", "\0")), DNS_REPLY_UNRELATED },
+        { SPAN(REPLY("\x83\x80", "\7")), DNS_REPLY_TRUNCATED },
+        { SPAN(REPLY("\x81\x82", "\0")), DNS_REPLY_FAILED },
+        { SPAN(REPLY("\x81\x00", "\0")), DNS_REPLY_FAILED }, /* a referral */
+        { SPAN(REPLY("\x81\x80", "\1")), DNS_REPLY_FAILED }, /* a record is missing */
+        { SPAN(REPLY("\x81\x80", "\1") RECORD("\xc0\x15", "\1", "\4") "1234"), DNS_REPLY_FAILED },
+        { SPAN(REPLY("\x81\x80", "\1") RECORD("\xc0\x0c", "\5", "\4") "\1c\xc0\x21"),
+          DNS_REPLY_FAILED },
+    };
+    struct span good =
+        SPAN(REPLY("\x81\x80", "\3") RECORD("\xc0\x0c", "\5", "\4") "\1c\xc0\x0e" RECORD(
+            "\1x\0", "\1", "\4") "\6\6\6\6" RECORD("\xc0\x21", "\1", "\4") "\1\2\3\4");
+    uint8_t asked[DNS_UDP_BYTES], sent[DNS_QUERY_BYTES], room[DNS_UDP_BYTES];
+    struct dns_question q, again;
+    struct dns_answer a;
+    EXPECT(dns_parse_query(dns_build_query(asked, "a.B", DNS_A, SPAN_NONE), &q) && q.recursive);
+    struct span query = span_of(sent, dns_write_query(&q, q.name, sent));
+    EXPECT(dns_parse_query(query, &again) && again.code == DNS_OK && !again.recursive);
+    for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
+        EXPECT(dns_check_reply(query, rows[i].reply) == rows[i].want);
+    for (size_t len = 0; len <= good.len; len++)
+        EXPECT((dns_check_reply(query, span_of(good.data, len)) == DNS_REPLY_GOOD) ==
+               (len == good.len));
+    dns_begin_response(&a, &q, room, sizeof(room));
+    dns_copy_addresses(&a, good, DNS_QUESTION_AT, 0);
+    EXPECT(strcmp(dns_format_response(&text, span_of(room, dns_finish_response(&a, DNS_OK))),
+                  "0 aa q a.B A; an a.B CNAME c.b; an c.b A 1.2.3.4") == 0);
+}

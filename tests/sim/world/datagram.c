@@ -192,3 +192,23 @@ size_t udp_send_responses(struct udp *u)
     u->n = 0;
     return 0;
 }
+
+void udp_get_sender(const struct udp *u, size_t i, struct udp_sender *out)
+{
+    *out = (struct udp_sender){ .address = { (uint64_t)u->from[i] } };
+}
+
+bool udp_send_to(struct udp *u, const struct udp_sender *to, struct span data)
+{
+    const struct sock *s = sock_of((int)to->address[0]);
+    if (s)
+        send(sock_of(u->fd), s->host, 0, s->fd, data);
+    return true;
+}
+
+/* The simulated network has no DNS recursors to connect to. */
+int udp_connect(const struct tcp_address *a)
+{
+    CHECK(a->port[0]);
+    return -1;
+}
