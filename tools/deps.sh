@@ -26,7 +26,7 @@ check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy 
        python3-pip python3-venv maven openjdk-17-jdk-headless"
 suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest python3-testtools
         python3-fixtures python3-ddt patroni prometheus pngquant gdnsd bird2
-        libmaxmind-db-writer-perl"
+        libmaxmind-db-writer-perl musl-tools"
 
 list=
 [ "${1:-}" != --list ] || { list=1 && shift; }
