@@ -65,6 +65,8 @@ type endpoint struct {
 func newEndpoint(name string, config *tls.Config) (*endpoint, error) {
 	e := &endpoint{name: name, base: name, transport: &http.Transport{
 		TLSClientConfig: config, IdleConnTimeout: 30 * time.Second, MaxIdleConnsPerHost: 16,
+		// This turns HTTP/2 off, which would keep using a connection that has stopped answering.
+		TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{},
 	}}
 	if scheme, path, _ := strings.Cut(name, ":"); scheme == "unix" && path != "" {
 		e.base = "localhost"

@@ -2,15 +2,19 @@ package confman
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -239,4 +243,39 @@ func TestContextEndsTheStart(t *testing.T) {
 	client.Close()
 	_, err = client.Service(background, "web")
 	equal(t, errors.Is(err, ErrClosed), true)
+}
+
+// Behind a load balancer, only a new connection reaches another member.
+func TestSilentConnectionIsNotUsedAgain(t *testing.T) {
+	ctx, giveUp := context.WithCancel(background)
+	defer giveUp()
+	var silent atomic.Value
+	handler := func(_ http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body) // only then does the server notice a disconnect
+		if silent.CompareAndSwap(nil, r.RemoteAddr) {
+			giveUp()
+			<-r.Context().Done()
+		} else if silent.Load() == r.RemoteAddr {
+			t.Error("the silent connection was used again")
+		}
+	}
+	server := httptest.NewUnstartedServer(http.HandlerFunc(handler))
+	server.EnableHTTP2 = true
+	server.TLS = &tls.Config{NextProtos: []string{"h2", "http/1.1"}}
+	server.StartTLS()
+	defer server.Close()
+	client, err := New(Options{Endpoints: []string{server.URL}})
+	equal(t, err, nil)
+	defer client.Close()
+	transport := client.endpoints[0].transport
+	transport.CloseIdleConnections() // makes it choose its protocols, as without TLS options
+	if transport.TLSClientConfig == nil {
+		transport.TLSClientConfig = &tls.Config{}
+	}
+	transport.TLSClientConfig.RootCAs = x509.NewCertPool()
+	transport.TLSClientConfig.RootCAs.AddCert(server.Certificate())
+	_, err = client.failover(ctx, post("/", "", nil), time.Minute)
+	fails(t, err, "canceled")
+	_, err = client.failover(background, post("/", "", nil), time.Minute)
+	equal(t, err, nil)
 }
