@@ -202,7 +202,10 @@ final class Transport {
                 request.setHeader("Authorization", "Bearer " + bearer);
             }
             HttpResponse<InputStream> response = send(endpoint, request);
-            if (!isDenial(response.statusCode()) || again || !forget(bearer)) {
+            // 403 with a token is a missing permission, which another login does not change.
+            boolean refused = response.statusCode() == 401
+                    || response.statusCode() == 403 && "".equals(bearer);
+            if (!refused || again || !forget(bearer)) {
                 return response;
             }
             close(response.body());

@@ -15,7 +15,9 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 
 /** Members that do not answer, or refuse. */
@@ -61,6 +63,34 @@ class FailoverTest {
             confman.postOfrep("checkout", Json.object());
             confman.postOfrep("checkout", Json.object());
             assertEquals(List.of(ConfmanException.Kind.DENIED), errors);
+        } finally {
+            server.stop(0);
+        }
+    }
+
+    @Test
+    void onlyARefusedTokenCausesAnotherLogin() throws IOException {
+        AtomicInteger logins = new AtomicInteger();
+        AtomicInteger status = new AtomicInteger(403);
+        HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+        server.createContext("/", exchange -> {
+            exchange.getRequestBody().readAllBytes();
+            boolean login = exchange.getRequestURI().getPath().equals("/v1/login");
+            logins.addAndGet(login ? 1 : 0);
+            exchange.sendResponseHeaders(login ? 200 : status.get(), 0);
+            exchange.getResponseBody().write("{\"token\": \"t\"}".getBytes(StandardCharsets.UTF_8));
+            exchange.close();
+        });
+        server.start();
+        Map<String, String> options = Map.of("user", "ann:password", "timeout", "1m",
+                "endpoint", "127.0.0.1:" + server.getAddress().getPort());
+        try (Confman confman = new Confman(Options.from(options::get).onError(error -> { }))) {
+            confman.postOfrep("checkout", Json.object());
+            confman.postOfrep("checkout", Json.object());
+            assertEquals(1, logins.get());
+            status.set(401);
+            confman.postOfrep("checkout", Json.object());
+            assertEquals(2, logins.get());
         } finally {
             server.stop(0);
         }
