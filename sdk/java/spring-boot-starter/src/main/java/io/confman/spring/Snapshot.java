@@ -30,12 +30,21 @@ import org.springframework.core.NestedExceptionUtils;
 import org.springframework.core.convert.ConversionException;
 import org.springframework.core.env.AbstractEnvironment;
 import org.springframework.core.env.ConfigurableEnvironment;
+import org.springframework.core.env.MutablePropertySources;
 import org.springframework.core.env.PropertySource;
 import org.springframework.validation.FieldError;
 import org.springframework.validation.ObjectError;
 
 /** All {@code ConfigurationProperties} at one moment. Later changes do not touch its objects. */
 public final class Snapshot {
+    /** Resolves each random placeholder to its name, so that it does not count as a change. */
+    private static final PropertySource<?> NOT_RANDOM = new PropertySource<Object>("notRandom") {
+        @Override
+        public Object getProperty(String property) {
+            return property.startsWith("random.") ? property : null;
+        }
+    };
+
     private final List<PropertiesBean> beans;
     private final ConfigurableEnvironment environment = new AbstractEnvironment() { };
     /** Binds as the application's context does, but from this snapshot's environment. */
@@ -142,10 +151,12 @@ public final class Snapshot {
 
     private Object resolve(ConfigurationProperty property) {
         Object value = property == null ? null : property.getValue();
-        if (value instanceof String text && text.contains("${") && !text.contains("${random.")) {
+        if (value instanceof String text && text.contains("${")) {
+            MutablePropertySources sources =
+                    new MutablePropertySources(environment.getPropertySources());
+            sources.addFirst(NOT_RANDOM);
             try {
-                return new PropertySourcesPlaceholdersResolver(environment)
-                        .resolvePlaceholders(text);
+                return new PropertySourcesPlaceholdersResolver(sources).resolvePlaceholders(text);
             } catch (IllegalArgumentException circular) {
                 return text;
             }

@@ -7,6 +7,7 @@ import java.util.Map;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import org.springframework.boot.env.RandomValuePropertySource;
 import org.springframework.context.support.GenericApplicationContext;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.core.env.MutablePropertySources;
@@ -23,5 +24,20 @@ class SnapshotTest {
                 new MapPropertySource("import", Map.of("hosts[0]", "a")));
         assertEquals(Set.of(ConfigurationPropertyName.of("hosts[1]")),
                 shorter.differences(new Snapshot(context, List.of(), null)));
+    }
+
+    @Test
+    void onlyTheConfiguredPartOfARandomValueChanges() {
+        GenericApplicationContext context = new GenericApplicationContext();
+        MutablePropertySources sources = context.getEnvironment().getPropertySources();
+        sources.addLast(new RandomValuePropertySource());
+        sources.addLast(new MapPropertySource("import", Map.of("name", "a")));
+        sources.addLast(new MapPropertySource("file", Map.of("id", "${random.uuid}",
+                "queue", "q-${id}", "consumer", "${name}-${random.int[1,9999]}")));
+        Snapshot renamed = new Snapshot(context, List.of(),
+                new MapPropertySource("import", Map.of("name", "b")));
+        assertEquals(List.of("consumer", "name"),
+                renamed.differences(new Snapshot(context, List.of(), null)).stream()
+                        .map(Object::toString).sorted().toList());
     }
 }
