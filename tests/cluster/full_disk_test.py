@@ -89,7 +89,7 @@ class FullDisks(unittest.TestCase):
         page = ask(full, "GET", "/health/ready").body.decode()
         print(page)
         self.assertIn("has stopped following", page)
-        applied = [m.status().raftAppliedIndex for m in (leader, full)]
+        applied = [m.status(SECONDS).raftAppliedIndex for m in (leader, full)]
         self.assertIn("lag: %d\n" % (applied[0] - applied[1]), page)
         self.assertEqual(full.metrics()["confman_stalled"], 1)
         for answer in (evaluate(full), *(ask(full, "GET", path) for path in (

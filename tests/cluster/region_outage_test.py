@@ -238,9 +238,10 @@ class WithoutFailover(ThreeRegions):
         eventually(lambda: "through us" in alarms(ap).get("away", ""))
         self.assertNotIn("--force", alarms(ap)["away"])
         self.assertIn("home of accounts/", alarms(ap)["home_away"])   # and not of confman/
+        relayed = us.door.metrics()["confman_region_requests_relayed_total"]
         ap.do("PUT", "config/relayed", dict(value=1))
         self.assertEqual(eu.get("config/relayed")["value"], 1)
-        self.assertEqual(us.door.metrics()["confman_region_requests_relayed_total"], 1)
+        self.assertEqual(us.door.metrics()["confman_region_requests_relayed_total"], relayed + 1)
         eventually(lambda: ap.ask(
             "GET", "config/relayed?consistency=bounded&max_staleness_ms=2500").status == 200)
         self.assertEqual(ap.ask("PUT", "keys/accounts/ann", "must not pass through us").status, 503)

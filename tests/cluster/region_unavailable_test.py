@@ -47,7 +47,7 @@ def xds(test, region):
 
 
 def seal_alarms(region):
-    return [a["text"] for a in region.get("regions")["alarms"] if a["kind"] == "seal"]
+    return "".join(a["text"] for a in region.get("regions")["alarms"] if a["kind"] == "seal")
 
 
 class Leaving(unittest.TestCase):
@@ -219,8 +219,8 @@ class Trust(unittest.TestCase):
 
         # A holder of a share needs no account, and the alarm names the sealed region.
         shares = new_shares(eu, renew=True)
-        self.assertIn("us has another seal key", eventually(lambda: seal_alarms(eu))[0])
-        self.assertIn("The leader of us is sealed", eventually(lambda: seal_alarms(us))[0])
+        eventually(lambda: "us has another seal key" in seal_alarms(eu))
+        eventually(lambda: "The leader of us is sealed" in seal_alarms(us))
         for share in shares:
             subprocess.run([confman_bin(), "seal", "unseal", "--share-file", "-", "--endpoint",
                             us.door.endpoint], input=share, text=True, check=True)

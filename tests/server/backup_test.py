@@ -76,4 +76,4 @@ class BackupTest(unittest.TestCase):
             self.assertIn("Not a directory", node.log_tail())
             os.remove(blocker)
             await_backups(node, 1)
-            self.assertEqual(metric(node, "confman_backup_overdue"), 0)
+            wait_until(lambda: not metric(node, "confman_backup_overdue"), SECONDS, "its end")

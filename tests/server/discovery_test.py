@@ -197,10 +197,13 @@ class DiscoveryTest(unittest.TestCase):
         for ident, status in zip(ids, ("warning", "critical")):
             self.ask("POST", "/v1/heartbeat", dict(instance_id=ident, status=status), 204)
         self.ask("PUT", "/v1/maintenance", dict(instance_id=ids[2]), 204)
-        told = self.ask("GET", "/v1/services?counts=true")
-        sums = [sum(s[of] for s in told) for of in ("instances", "warning", "critical",
-                                                    "maintenance")]
-        wait_until(lambda: counts() == [*sums, 0], SECONDS, "%s are counted" % sums)
+
+        def sums():
+            """These change when the instance of an earlier test expires."""
+            told = self.ask("GET", "/v1/services?counts=true")
+            return [sum(s[of] for s in told)
+                    for of in ("instances", "warning", "critical", "maintenance")]
+        wait_until(lambda: counts() == [*sums(), 0] and all(sums()), SECONDS, "all are counted")
 
     def test_a_fault_is_named(self):
         told = self.ask("POST", "/v1/register", dict(service="", host="http://a:1", port="80",

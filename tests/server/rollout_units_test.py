@@ -189,8 +189,7 @@ class UnitsTest(unittest.TestCase):
         read()
         self.start(bake_s=600, unhealthy_s=0)
         wait_until(lambda: read() == "new", SECONDS, "the new value")
-        r = self.until("held")
-        self.assertIn("needs a health check", r["why"])
+        r = self.until("held", lambda r: "needs a health check" in r["why"])
         self.assertEqual((r["clients"]["units"], r["clients"]["polling"]), (1, 1))
         instance = self.call("POST", "/v1/register", dict(service="web", port=80, ttl_s=600),
                              "web; instance=i")["instance_id"]

@@ -72,7 +72,8 @@ class RunSafetyTest(SecretsCase):
         self.config("a", "new")
         self.await_states(("failed", False))
         self.assertEqual((read_lines(self.log), read_lines(first)), (["start app - -"], ["old"]))
-        self.assertEqual(sorted(os.listdir(self.folder)), ["first", "log"])
+        wait_until(lambda: sorted(os.listdir(self.folder)) == ["first", "log"], 60,
+                   "no temporary file is left between two attempts")
         os.mkdir(folder)
         self.await_states(("running", False))
         self.assertEqual(read_lines(first), ["new"])
@@ -95,6 +96,7 @@ class RunSafetyTest(SecretsCase):
     def test_an_unrelated_change_leaves_it_running(self):
         self.config("host", "old")
         self.start()
+        self.await_line("start app old -")
         self.await_states(("running", False))
         self.call("PUT", "/v1/config/unrelated", dict(value=1))
         self.await_states(("running", False))

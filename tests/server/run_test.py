@@ -1,4 +1,5 @@
 """`confman run`: programs with their configs as variables and files, told of changes."""
+import json
 import os
 import signal
 import socket
@@ -6,6 +7,7 @@ import subprocess
 import sys
 import unittest
 
+from lib.fleet import ask
 from lib.node import Node, ServerTest, confman_bin, free_port, target, wait_until
 from lib.web import curl
 
@@ -30,10 +32,11 @@ class RunTest(ServerTest):
         self.put("app/limit", "5")
 
     def put(self, key, value):
-        answer = curl("%s/v1/config/%s?environment=%s" % (self.node.url, key, self.environment),
-                      "-X", "PUT", "-H", "Content-Type: application/json",
-                      body=b'{"value":%s}' % value.encode())
-        self.assertIn(answer.status, (200, 201), answer)
+        """Starts no process, so that two writes fit into the time in which they count as one."""
+        answer = ask(self.node.endpoint, "PUT",
+                     "/v1/config/%s?environment=%s" % (key, self.environment),
+                     dict(value=json.loads(value)))
+        self.assertIn(answer[0], (200, 201), answer)
 
     def run_it(self, *words, command=None, endpoint=None, program=()):
         process = subprocess.Popen(
@@ -147,7 +150,7 @@ class RunTest(ServerTest):
                 return s.connect_ex(("127.0.0.1", port)) == 0
 
         def seen():
-            return len(curl(self.node.url + "/v1/services/checked").json)
+            return len(ask(self.node.endpoint, "GET", "/v1/services/checked")[1])
         for check in "/health", "http://127.0.0.1:%d/health" % port, "exec:test -e " + flag:
             process = self.run_it("--service", "checked", "--port", str(port), "--check", check,
                                   command=[sys.executable, "-c", program])
@@ -159,7 +162,8 @@ class RunTest(ServerTest):
             wait_until(lambda: seen() == 1, 20, "it is found")
             process.send_signal(signal.SIGTERM)
             wait_until(lambda: seen() == 0, 20, "it is taken out")
-            self.assertEqual(curl("http://127.0.0.1:%d/health" % port).status, 200)
+            # It drains for one second, which starting curl can take on a busy machine.
+            self.assertEqual(ask("127.0.0.1:%d" % port, "GET", "/health")[0], 200)
             self.assertEqual(process.wait(20), 128 + signal.SIGTERM)
             os.remove(flag)
         for check in "health", "https://a/", "exec:", "/a b", "http:///x":

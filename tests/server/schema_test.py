@@ -702,6 +702,8 @@ class ReferenceTest(Door):
         finally:
             subprocess.run(["etcdctl", "--endpoints", self.node.endpoint, "--user", "root:r",
                             "auth", "disable"], check=True, env=ETCD, capture_output=True)
+        # A search is answered once the earlier lines are in the file.
+        urllib.request.urlopen(self.node.url + "/v1/audit", timeout=60).close()
         with open(self.audit, encoding="utf-8") as f:
             lines = [json.loads(line) for line in f if '"secret_read"' in line]
         self.assertIn("a reference in a config", {line.get("reason") for line in lines})

@@ -230,6 +230,7 @@ class RunTest(SecretsCase):
         self.call("PUT", shared, {"value": "@one"})
         self.config("password", self.reference() + "${shared-%s}" % self.id_)
         process = self.start()
+        self.await_line("start app - first@one")
         self.await_states(("running", False))
         self.call("DELETE", "/v1/secrets/%s?force=true" % self.id_)
         self.assertIn("cannot be resolved", process.stderr.readline())

@@ -191,7 +191,7 @@ class SecretTest(unittest.TestCase):
         self.put("audited", a=1)
         self.ask("GET", "secrets/audited?reason=" + urllib.parse.quote("pager, 3 am"))
         self.put("audited", a=2)
-        self.cli("put", "flush", "1")
+        self.ask("GET", "audit")     # It is answered once the earlier lines are in the file.
         with open(self.audit, encoding="utf-8") as f:
             lines = [json.loads(line) for line in f]
         reads = [x for x in lines if x.get("path") == "audited"]
