@@ -13,6 +13,7 @@ import os
 import re
 import signal
 import socket
+import ssl
 import subprocess
 import time
 
@@ -223,6 +224,21 @@ class Stories(Mesh):
         server.stop()
         self.assertEqual((web.popen.wait(60), web.out.read_text()), (0, "v1"))
 
+    def test_a_stop_during_a_hot_restart(self):
+        self.begin()
+        server, web = self.server("v1"), self.caller()
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            slow = pool.submit(get, web.port, "/slow")
+            self.until(lambda: "/slow" in server.log.read_text())
+            server.popen.send_signal(signal.SIGHUP)
+            self.until(lambda: re.search(r"hot_restart_epoch\S* 1",
+                                         get(server.status, "/metrics")[1]))
+            envoys = server.children("envoy.json")
+            server.stop()
+        self.assertEqual(slow.result(), (200, "v1"))
+        self.assertEqual([os.path.exists(f"/proc/{pid}") for pid in envoys], [False, False])
+        self.assertNotRegex(server.log.read_text(), "assert|critical")
+
     def test_grpc_through_two_envoys(self):
         self.begin()
         self.api.configure("traffic", "payment", protocol="grpc")
@@ -351,6 +367,70 @@ class Traffic(Mesh):
         self.assertEqual({get(web.port)[0] for _ in range(30)}, {503})
 
 
+class Requests(Mesh):
+    """A request reaches the program as it was sent."""
+
+    def test_paths(self):
+        def echo(path):
+            return get(web.port, path, x_echo="1")
+        self.begin()
+        server, web = self.server("v1"), self.caller()
+        rule = {"from": ["web"], "paths": ["/v1/*"]}
+        self.api.configure("callers", "payment", allow=[{"from": ["web"]}], **{"try": [rule]})
+        self.until(lambda: echo("/old")[0] == 200
+                   and "would_refuse" in self.api.cli("mesh", "callers", "payment").stdout)
+        for path in ("/projects/group%2Fapp", "/queues/%2F/q", "/a//b", "/a/../b", "/a%5cb?c=//"):
+            self.assertEqual(echo(path), (200, path))
+
+        # A connection that is older than the first rule with paths does not normalize them.
+        # Envoy closes it after its next request, so each path needs its own.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname = False
+        context.load_verify_locations(web.dir / "now/roots.pem")
+        context.load_cert_chain(web.dir / "now/identity.pem", web.dir / "now/identity.key")
+        port = int((server.dir / "port.mesh").read_text())
+        old = {path: http.client.HTTPSConnection("127.0.0.1", port, context=context) for path in (
+            "/v1/../admin", "/v1/%2e%2E/admin", "/v1/..%2Fadmin", "/v1/..\\admin", "/v1/..%5cadmin",
+            "/v1/..;/admin", "/v1/..", "/v1/..?a", "/v1//a", "/admin", "/v1/..a/b.?c=/../")}
+        for link in old.values():
+            self.addCleanup(link.close)
+            self.assertEqual(get(link)[0], 200)
+        self.api.configure("callers", "payment", allow=[rule])
+        self.until(lambda: echo("/admin")[0] == 403)
+        self.assertEqual({path: status for path, link in old.items()
+                          if (status := get(link, path)[0]) != 403}, {"/v1/..a/b.?c=/../": 200})
+        self.until(lambda: echo("/v1/.//a") == (200, "/v1/a"))
+        self.api.configure("callers", "payment", allow=[{"from": ["web"]}])
+        self.until(lambda: echo("/v1/.//a") == (200, "/v1/.//a"))
+        self.assertEqual(self.api.overview()["rejections"], [])
+
+    def test_tunnels_and_upgrades(self):
+        def tunnel(host, port):
+            link = http.client.HTTPConnection("127.0.0.1", proxy, timeout=60)
+            link.set_tunnel(host, port)
+            self.addCleanup(link.close)
+            return link
+        self.begin()
+        for name in SUBSETS:
+            self.server(name)
+        web = self.caller()
+        proxy = int((web.dir / "port.proxy").read_text())
+        for name in ("TLS/1.2", "SPDY/3.1", "h2c", "web", "websockets", "websocket", "WebSocket"):
+            for to, url in ((web.port, "/"), (proxy, "http://payment/"),
+                            (tunnel("payment", 80), "/")):
+                self.assertEqual(get(to, url, connection="Upgrade", upgrade=name)[0],
+                                 101 if name.lower() == "websocket" else 200, name)
+        self.settle(web, subsets=SUBSETS, routes=[dict(path="/b", to=dict(v2=100)),
+                                                  dict(to=dict(v1=100))])
+        link = tunnel("payment.svc", 8080)
+        self.assertEqual([get(link, path)[1] for path in ("/a", "/b", "/a")], ["v1", "v2", "v1"])
+        self.assertRegex(get(tunnel("payment.default", 80), "/v1/who")[1], "/svc/web$")
+        self.assertEqual(get(tunnel("127.0.0.1", web.status), "/ready")[0], 200)
+        self.api.configure("callers", "payment", allow=[])
+        self.until(lambda: get(link)[0] == 403)
+        self.assertEqual(self.api.overview()["rejections"], [])
+
+
 class Connections(Mesh):
     def test_a_revoked_certificate_loses_its_connections(self):
         self.begin()
@@ -393,6 +473,7 @@ class OldestEnvoy(Mesh):
     """Four minor versions before the newest."""
     envoy = PEERS / "oldest/bin/envoy"
     test_rules, test_traffic = Stories.test_rules, Stories.test_traffic
+    test_paths, test_tunnels = Requests.test_paths, Requests.test_tunnels_and_upgrades
     test_revocation = Connections.test_a_revoked_certificate_loses_its_connections
 
 

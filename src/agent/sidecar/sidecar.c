@@ -26,6 +26,7 @@ enum {
     RESTART_MAX_MS = 10000,
     PROPAGATE_MS = 1000, /* time for the deregistration to reach callers */
     DRAIN_MS = 2000,     /* time for callers to close their connections */
+    STATS_MS = 5000,     /* how often a new Envoy adds the old one's statistics to its own */
     STOP_MS = 30000,     /* timeout for requests in flight, and then for each process to exit */
     EXIT_NO_ENVOY = 127,
 };
@@ -80,12 +81,13 @@ static int spawn(int (*run)(void *), void *context)
 
 static void on_envoy_exit(struct supervisor *v, int status)
 {
-    v->envoy = v->old_envoy; /* falls back to the old Envoy after a failed hot restart */
-    v->old_envoy = 0;
-    v->restart = v->envoy ? v->restart - 1 : 0;
+    v->envoy = 0;
     v->serving = false;
     if (v->stops)
         return;
+    v->envoy = v->old_envoy; /* falls back to the old Envoy after a failed hot restart */
+    v->old_envoy = 0;
+    v->restart = v->envoy ? v->restart - 1 : 0;
     bool ran_long = loop_lasting_ms() - v->envoy_ms > RESTART_MAX_MS;
     v->delay_ms = backoff_next_delay_ms(ran_long ? 0 : v->delay_ms, RESTART_MIN_MS, RESTART_MAX_MS);
     v->envoy_ms = loop_lasting_ms() + v->delay_ms;
@@ -146,7 +148,7 @@ static int validate(struct supervisor *v)
 static void hot_restart(struct supervisor *v)
 {
     v->reload = false;
-    if (validate(v) != EXIT_DONE || !v->envoy)
+    if (validate(v) != EXIT_DONE || !v->envoy || v->stops)
         return;
     SIDECAR_LOG("a new Envoy takes over");
     v->old_envoy = v->envoy;
@@ -242,7 +244,8 @@ static void end_process(struct supervisor *v, const int *id)
             process_kill(*id);
 }
 
-/* Stops the application before Envoy, so that it can call other services until it exits. */
+/* Stops the application before Envoy, so that it can call other services until it exits. During a
+ * hot restart the new Envoy stops first, because it aborts if the old one does not answer it. */
 static void stop(struct supervisor *v)
 {
     struct sidecar *s = &v->sidecar;
@@ -250,14 +253,15 @@ static void stop(struct supervisor *v)
         wait_unless_forced(v, PROPAGATE_MS);
         sidecar_send_http(s->admin, "POST", "/drain_listeners?inboundonly&graceful&skip_exit",
                           NULL);
-        wait_unless_forced(v, DRAIN_MS);
+        wait_unless_forced(v, DRAIN_MS + (v->old_envoy ? STATS_MS : 0));
         for (int64_t until = loop_lasting_ms() + STOP_MS;
              v->stops < 2 && loop_lasting_ms() < until && has_requests(s);)
             poll_events(v);
     }
     end_process(v, &v->program);
-    end_process(v, &v->old_envoy);
+    end_process(v, &v->validator);
     end_process(v, &v->envoy);
+    end_process(v, &v->old_envoy);
     end_process(v, &v->relay);
     shm_unlink(arena_format(s->arena, "/envoy_shared_memory_%u0", v->base_id));
 }

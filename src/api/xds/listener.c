@@ -1,5 +1,6 @@
 /* Builds Listener resources: Envoy's inbound and outbound ports, and their gRPC counterparts. */
 #include "api/xds/xds_int.h"
+#include "base/format.h"
 
 enum { INBOUND = 1, OUTBOUND = 2 };
 enum { SANITIZE_SET = 3, UNESCAPE_AND_REDIRECT = 3, PASS_THROUGH = 2 };
@@ -96,6 +97,22 @@ static struct span manager(struct arena *a, struct span routes, struct span more
                    ANY(typed_config, 4, "extensions.filters.http.router.v3.Router", SPAN_NONE)));
 }
 
+/* Makes Envoy ignore every Upgrade header but WebSocket's (RFC 9110 7.8), instead of answering 403.
+ * RE2 has no negation, so each pattern matches the names that first differ at one position. */
+static struct span ignore_other_upgrades(struct arena *a)
+{
+    static const char kept[] = "websocket";
+    struct xds_list matchers = { 0 };
+    for (int i = 0; i < (int)sizeof(kept); i++) {
+        struct span regex = kept[i] ? arena_format_span(a, "(?i)%.*s([^%c].*)?", i, kept, kept[i])
+                                    : arena_format_span(a, "(?i)%s.+", kept);
+        xds_list_append(
+            a, &matchers,
+            MSG(ignore_http_11_upgrade, 11, MSG(safe_regex, 5, BYTES(regex, 2, regex))));
+    }
+    return LIST(matchers);
+}
+
 static struct span http_filter(struct xds_builder *m, struct span routes, struct span more)
 {
     struct arena *a = m->arena;
@@ -103,7 +120,7 @@ static struct span http_filter(struct xds_builder *m, struct span routes, struct
         more = ALL(more, logs(m, false, span_is(routes, XDS_INBOUND)),
                    WHEN(m->client->tracing, tracing(m)),
                    MSG(http_protocol_options, 8, WRAPPED(allow_absolute_url, 1, true),
-                       INT(accept_http_10, 2, true)),
+                       INT(accept_http_10, 2, true), ignore_other_upgrades(a)),
                    MSG(upgrade_configs, 23, TEXT(upgrade_type, 1, "websocket")),
                    EMPTY(stream_idle_timeout, 24),
                    INT(server_header_transformation, 34, PASS_THROUGH));
@@ -136,8 +153,17 @@ static struct span local_replies(struct arena *a)
                        MSG(header, 1, TEXT(key, 1, XDS_UNREACHED), TEXT(value, 2, "1")))));
 }
 
-/* The RBAC filter denies everything that the route's rules do not allow. Paths are normalized
- * first, or "/v1/../admin" would pass a rule for "/v1/". */
+/* Rules with paths match only normal paths, so "/v1/./pay" is rewritten for them. Other services
+ * get the path as it was sent, because some APIs give "%2F" and "//" a meaning. */
+static struct span normalization(struct xds_builder *m)
+{
+    struct arena *a = m->arena;
+    return WHEN(xds_has_path_rules(m),
+                ALL(WRAPPED(normalize_path, 30, true), INT(merge_slashes, 33, true),
+                    INT(path_with_escaped_slashes_action, 45, UNESCAPE_AND_REDIRECT)));
+}
+
+/* The RBAC filter denies everything that the route's rules do not allow. */
 static struct span inbound_http(struct xds_builder *m, uint32_t connection_ms)
 {
     struct arena *a = m->arena;
@@ -145,14 +171,12 @@ static struct span inbound_http(struct xds_builder *m, uint32_t connection_ms)
         MSG(http_filters, 5, TEXT(name, 1, "envoy.filters.http.rbac"),
             ANY(typed_config, 4, "extensions.filters.http.rbac.v3.RBAC", EMPTY(rules, 1)));
     if (!m->client->grpc)
-        more =
-            ALL(more, INT(forward_client_cert_details, 16, SANITIZE_SET),
-                MSG(set_current_client_cert_details, 17, INT(uri, 5, true)),
-                WRAPPED(normalize_path, 30, true), INT(merge_slashes, 33, true),
-                INT(path_with_escaped_slashes_action, 45, UNESCAPE_AND_REDIRECT), local_replies(a),
-                MSG(common_http_protocol_options, 35,
-                    DURATION(max_connection_duration, 3, connection_ms)),
-                INT(http1_safe_max_connection_duration, 58, true));
+        more = ALL(more, INT(forward_client_cert_details, 16, SANITIZE_SET),
+                   MSG(set_current_client_cert_details, 17, INT(uri, 5, true)), normalization(m),
+                   local_replies(a),
+                   MSG(common_http_protocol_options, 35,
+                       DURATION(max_connection_duration, 3, connection_ms)),
+                   INT(http1_safe_max_connection_duration, 58, true));
     return http_filter(m, SPAN(XDS_INBOUND), more);
 }
 

@@ -97,8 +97,8 @@ static struct span action(struct xds_builder *m, const struct xds_service *v,
 }
 
 /* The XDS_UNREACHED header is removed, because an application that passed it on would make its own
- * callers retry. */
-static struct span virtual_host(struct xds_builder *m, struct mesh_name name, struct span domains)
+ * callers retry. `more` holds the domains, and any routes that precede the service's own. */
+static struct span virtual_host(struct xds_builder *m, struct mesh_name name, struct span more)
 {
     struct arena *a = m->arena;
     const struct xds_service *v = xds_lookup_service(m, name, true);
@@ -107,8 +107,8 @@ static struct span virtual_host(struct xds_builder *m, struct mesh_name name, st
         xds_list_append(
             a, &routes,
             MSG(routes, 3, match(a, &v->traffic.routes[i]), action(m, v, &v->traffic.routes[i])));
-    return MSG(virtual_hosts, 2, BYTES(name, 1, mesh_format_name("", name, a)), domains,
-               LIST(routes), TEXT(response_headers_to_remove, 11, XDS_UNREACHED));
+    return MSG(virtual_hosts, 2, BYTES(name, 1, mesh_format_name("", name, a)), more, LIST(routes),
+               TEXT(response_headers_to_remove, 11, XDS_UNREACHED));
 }
 
 /* Envoy rejects a duplicate domain, and names with dots can collide. The first service to claim a
@@ -123,8 +123,24 @@ static struct span domain(struct arena *a, struct tree *taken, struct span host)
     return BYTES(domains, 2, host);
 }
 
+/* Builds a route that answers CONNECT with a tunnel to `address` or, if that is empty, to the host
+ * that the request names. */
+static struct span tunnel(struct arena *a, struct span address)
+{
+    struct span rewrite =
+        MSG(typed_per_filter_config, 13, TEXT(key, 1, "envoy.filters.http.dynamic_forward_proxy"),
+            ANY(value, 2, "extensions.filters.http.dynamic_forward_proxy.v3.PerRouteConfig",
+                BYTES(host_rewrite_literal, 1, address)));
+    return MSG(
+        routes, 3, MSG(match, 1, EMPTY(connect_matcher, 12)),
+        MSG(route, 2, TEXT(cluster, 1, XDS_OUTSIDE), EMPTY(timeout, 8),
+            MSG(upgrade_configs, 25, TEXT(upgrade_type, 1, "CONNECT"), EMPTY(connect_config, 3))),
+        WHEN(address.len, rewrite));
+}
+
 /* Builds the routes for http_proxy. Upstreams are matched by host name, and all other requests are
- * forwarded unchanged. */
+ * forwarded unchanged. A tunnel to an upstream ends at that upstream's own listener, so that the
+ * requests in it follow the service's routes. */
 static struct span proxy_routes(struct xds_builder *m)
 {
     struct arena *a = m->arena;
@@ -139,15 +155,14 @@ static struct span proxy_routes(struct xds_builder *m)
         if (span_is(name.ns, "default"))
             domains = ALL(domains, domain(a, &taken, ALL(name.service, SPAN(".svc"))));
         if (domains.len)
-            xds_list_append(a, &hosts, virtual_host(m, name, domains));
+            xds_list_append(
+                a, &hosts,
+                virtual_host(m, name, ALL(domains, tunnel(a, m->client->upstreams[i].address))));
     }
     struct span outside = ALL(TEXT(cluster, 1, XDS_OUTSIDE), EMPTY(timeout, 8));
-    struct span tunnel =
-        MSG(upgrade_configs, 25, TEXT(upgrade_type, 1, "CONNECT"), EMPTY(connect_config, 3));
     return ALL(LIST(hosts), INT(ignore_port_in_host_matching, 14, true),
                MSG(virtual_hosts, 2, TEXT(name, 1, XDS_OUTSIDE), TEXT(domains, 2, "*"),
-                   MSG(routes, 3, MSG(match, 1, EMPTY(connect_matcher, 12)),
-                       MSG(route, 2, outside, tunnel)),
+                   tunnel(a, SPAN_NONE),
                    MSG(routes, 3, MSG(match, 1, TEXT(prefix, 1, "/")), MSG(route, 2, outside))));
 }
 

@@ -75,11 +75,14 @@ static struct span principal(struct xds_builder *m, struct mesh_name from)
         MSG(authenticated, 4, MSG(principal_name, 2, xds_encode_string_matcher(a, pattern))));
 }
 
-/* Builds a rule that rejects paths such as "/..;/". Envoy does not normalize them, but servlet
- * containers read them as "/../". */
-static struct span no_hidden_dots(struct arena *a)
+/* Builds a rule that rejects paths which a server may resolve to another path. The listener
+ * normalizes most of them, but not on connections that are older than the first rule with paths. It
+ * never normalizes "/..;/", which servlet containers read as "/../". In RE2, \C is any byte,
+ * whereas a dot would not match invalid UTF-8. */
+static struct span only_normal_paths(struct arena *a)
 {
-    struct span regex = MSG(safe_regex, 5, TEXT(regex, 2, ".*/(\\.|%2[eE]){1,2};.*"));
+    const char *ambiguous = "(?i)\\C*(//|\\\\|%2f|%5c|/(\\.|%2e){1,2}([/;]|$))\\C*";
+    struct span regex = MSG(safe_regex, 5, TEXT(regex, 2, ambiguous));
     return MSG(rules, 1, MSG(not_rule, 8, MSG(url_path, 10, MSG(path, 1, regex))));
 }
 
@@ -103,7 +106,7 @@ static struct span policy(struct xds_builder *m, const struct mesh_rule *rule)
     struct span all = ALL(MSG(rules, 1, INT(any, 3, true)),
                           WHEN(methods.n, MSG(rules, 1, MSG(or_rules, 2, LIST(methods)))),
                           WHEN(paths.n, MSG(rules, 1, MSG(or_rules, 2, LIST(paths)))),
-                          WHEN(paths.n && !m->client->grpc, no_hidden_dots(a)));
+                          WHEN(paths.n && !m->client->grpc, only_normal_paths(a)));
     return ALL(MSG(permissions, 1, MSG(and_rules, 1, all)), LIST(principals));
 }
 
@@ -120,6 +123,29 @@ static struct span policies(struct xds_builder *m, const struct mesh_rules *rule
     return LIST(all);
 }
 
+/* Loads the rules of the client's own service. Returns false if the client may not read them. */
+static bool load_rules(struct xds_builder *m, struct mesh_callers *out,
+                       struct xds_source sources[MESH_LISTS])
+{
+    xds_lookup_service(m, m->client->name, false);
+    if (!m->use || !m->use->permitted_rules)
+        return false;
+    xds_load_caller_rules(m->world->kv, m->client->name, m->arena, out, sources);
+    return true;
+}
+
+bool xds_has_path_rules(struct xds_builder *m)
+{
+    struct mesh_callers callers;
+    struct xds_source sources[MESH_LISTS];
+    if (!load_rules(m, &callers, sources))
+        return false;
+    for (size_t i = 0; i < callers.lists[MESH_ALLOW].n; i++)
+        if (callers.lists[MESH_ALLOW].items[i].n_paths)
+            return true;
+    return false;
+}
+
 struct span xds_encode_rbac(struct xds_builder *m, bool tcp)
 {
     struct arena *a = m->arena;
@@ -127,10 +153,8 @@ struct span xds_encode_rbac(struct xds_builder *m, bool tcp)
     struct mesh_rule open = { .from = &anybody, .n_from = 1 };
     struct mesh_callers callers;
     struct xds_source sources[MESH_LISTS];
-    xds_lookup_service(m, m->client->name, false);
-    if (!m->use || !m->use->permitted_rules)
+    if (!load_rules(m, &callers, sources))
         return EMPTY(rules, 1); /* denies all callers */
-    xds_load_caller_rules(m->world->kv, m->client->name, a, &callers, sources);
     m->config_version = sources[MESH_ALLOW].version;
     if (!callers.lists[MESH_ALLOW].given)
         callers.lists[MESH_ALLOW] = (struct mesh_rules){ true, &open, 1 };
