@@ -146,7 +146,7 @@ stage_conformance() {
         step "${script#*/}" tests/py "tests/$script.py"
     done
     for suite in sink/real_peers cluster/geodns server/consul_clients server/vault_clients \
-        server/eureka_clients server/spring server/spring_differ \
+        server/vault_terraform server/eureka_clients server/spring server/spring_differ \
         sdk/spring_starter; do
         step "${suite#*/}" $serial "tests/$suite.py"
     done

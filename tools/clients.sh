@@ -24,6 +24,14 @@ conda traefik 3.7.1
 conda prometheus 2.34.0
 conda nomad 1.11.3
 conda vault 2.0.1
+if [ ! -x "$to/opentofu/bin/tofu" ]; then
+    echo "clients: installing OpenTofu and Terraform's Vault provider"
+    if ! command -v micromamba >/dev/null ||
+        ! micromamba create -y -q -p "$to/opentofu" -c conda-forge opentofu=1.11.5 \
+            terraform-provider-vault=5.9.0 >"$to/log" 2>&1; then
+        echo "clients: no OpenTofu"
+    fi
+fi
 if [ ! -x "$to/bin/consul-template" ]; then
     echo "clients: building consul-template"
     what=github.com/hashicorp/consul-template@v0.41.1

@@ -102,6 +102,11 @@ class VaultFieldsTest(unittest.TestCase):
             self.assert_has(path, **empty)
             self.root.write(path, **self.root.read(path))
         self.refused(self.root, "auth/jwt/role/r", "groups_claim", groups_claim="groups")
+        self.assert_has("auth/jwt/role/r", allowed_redirect_uris=None)
+        self.root.write("secret/data/authors", data=dict(k="v"))
+        self.assert_has("secret/metadata/authors", last_updated_by=None)
+        version = self.root.read("secret/metadata/authors")["versions"]["1"]
+        self.assertEqual((version["created_by"], version["deleted_by"]), (None, None))
 
     def test_old_names_are_read_back(self):
         user = "auth/userpass/users/old"

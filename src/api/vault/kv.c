@@ -159,6 +159,7 @@ static void write_settings(struct jsonw *w, const struct secret_settings *s, str
     jsonw_put_number(w, "max_versions", s->versions_max);
 }
 
+/* The authors are null, as for a version that Vault wrote before it recorded them. */
 static void write_versions(struct jsonw *w, const struct secret *s, struct arena *arena)
 {
     struct secret_settings own = { s->versions_max, s->delete_after_ms, s->check_required, false };
@@ -166,6 +167,7 @@ static void write_versions(struct jsonw *w, const struct secret *s, struct arena
     write_optional_time(w, "created_time", s->created_ms);
     jsonw_put_number(w, "current_version", s->current);
     write_custom(w, s->custom);
+    jsonw_put_raw(w, "last_updated_by", SPAN("null"));
     jsonw_put_number(w, "oldest_version",
                      s->n && s->versions[0].number > 1 ? s->versions[0].number : 0);
     write_optional_time(w, "updated_time", s->updated_ms);
@@ -173,6 +175,8 @@ static void write_versions(struct jsonw *w, const struct secret *s, struct arena
     for (size_t i = 0; i < s->n; i++) {
         jsonw_put_object(w, arena_format(arena, "%lld", (long long)s->versions[i].number));
         write_version(w, &s->versions[i]);
+        jsonw_put_raw(w, "created_by", SPAN("null"));
+        jsonw_put_raw(w, "deleted_by", SPAN("null"));
         jsonw_object_end(w);
     }
     jsonw_object_end(w);
