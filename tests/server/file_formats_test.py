@@ -52,6 +52,16 @@ prod:
   <<: [*base, *more]
 again: *tags
 """
+XML = """<?xml version="1.0" encoding="UTF-8"?>
+<db tls="on">
+  <!-- a comment -->
+  <host>a &amp; é</host>
+  <host zone="b"><![CDATA[ <b>
+]]></host>
+  <host/>
+  <pool><size>01</size></pool>
+</db>
+"""
 
 
 class FileFormatsTest(History):
@@ -85,6 +95,8 @@ class FileFormatsTest(History):
                 ("a.toml", TOML, tomllib.loads(TOML)),
                 ("a.ini", INI, {s: dict(ini[s]) for s in ini.sections()}),
                 ("a.yml", YAML + "---\n", yaml.safe_load(YAML)),
+                ("a.xml", XML, {"db": {"@tls": "on", "pool": {"size": "01"},
+                                       "host": ["a & é", {"@zone": "b", "$": " <b>\n"}, ""]}}),
                 ("a.jsonc", '// a\n{"u": "http://h/*", /* b\n*/ "l": [1,],\n}\n',
                  {"u": "http://h/*", "l": [1]}),
                 (".env.production", "A=1\nB='x\ny'\n", {"A": "1", "B": "x\ny"}),
@@ -160,6 +172,12 @@ class FileFormatsTest(History):
                 ("a.toml", "[a]\n[a]\n", "line 2, column 1: a name comes twice"),
                 ("a.toml", "a = {}\na.b = 1\n", "line 2, column 1: this key is already defined"),
                 ("a.toml", "a = 2023-02-29\n", "line 1, column 5: "),
+                ("a.xml", "<a>\n<b></a>", "line 2, column 6: mismatched tag"),
+                ("a.xml", "<a>x<b/></a>", "both text and child elements"),
+                ("a.xml", "<a><b/>x</a>", "both text and child elements"),
+                ("a.xml", "<a><b/><c/><b/></a>", "line 1, column 12: elements of one name"),
+                ("a.xml", "<!DOCTYPE a><a/>", "DOCTYPE is not supported"),
+                ("a.xml", '<?xml version="1.0" encoding="latin1"?><a>é</a>', "another encoding"),
                 ("a.ini", "[s]\na = 1 ; b\n", "line 2, column 7: INI parsers disagree"),
                 ("a.ini", '[s]\na = "1"\n', "line 2, column 5: INI parsers disagree"),
                 ("a.ini", "[s]\na = 1\n  b = 2\n", "line 3, column 3: this indented line")):
@@ -177,6 +195,8 @@ class FileFormatsTest(History):
                 ("yaml", doubling, "aliases expand to more than"),
                 ("yaml", "a: &a %s\nb: %s" % (deep % 1, deep % "*a"), "more than 64 deep"),
                 ("yaml", "".join("%%TAG !t%d! x\n" % i for i in range(101)), "more than 100"),
+                ("xml", "<a>" * 100, "more than 64 deep"),
+                ("xml", "<a>%s</a>" % (" " * (8 << 20)), "may have 8 MiB"),
                 ("toml", "a = " + "[" * 100, "more than 64 deep"),
                 ("toml", "a." * 100 + "a = 1", "more than 64 deep"),
                 ("toml", "a = [" + "1," * 1000000 + "]", "more than 1,000,000 values")):

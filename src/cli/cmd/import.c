@@ -104,10 +104,10 @@ static int import_file(const struct options *o, struct arena *arena)
 
 /* ---- confman import ---- */
 
-static const struct cli_option opt_import_format = { "format", OPTION_TEXT,
-                                                     "json|yaml|env|properties|toml|ini|configmap",
-                                                     .text =
-                                                         "the format of the file (from its name)" };
+static const struct cli_option opt_import_format = {
+    "format", OPTION_TEXT, "json|yaml|env|properties|toml|ini|xml|configmap",
+    .text = "the format of the file (from its name)"
+};
 static const struct cli_option opt_numbers_as_text = {
     "numbers-as-text", OPTION_FLAG,
     .text = "keep numbers such as 01234 and 1.10 as text, with their spelling"
@@ -153,7 +153,8 @@ static const struct cli_option opt_from_data_dir = { "from-data-dir", OPTION_TEX
 
 static const struct cli_verb import_verbs[] = {
     { "FILE", VERB_WRITES, import_file,
-      .text = "read configs from a YAML, JSON, .env, .properties, TOML or INI file, or a ConfigMap",
+      .text = "read configs from a YAML, JSON, .env, .properties, TOML, INI or XML file, or a "
+              "ConfigMap",
       .options = { &opt_import_format, &opt_nested, &opt_numbers_as_text, &opt_references_as_text,
                    &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now } },

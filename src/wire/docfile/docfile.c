@@ -7,8 +7,6 @@
 #include "wire/text/text.h"
 #include "wire/yaml/yaml.h"
 
-enum { QUOTED_BYTES_MAX = 60 }; /* of a name or a number in a message */
-
 /* ---- errors and warnings ---- */
 
 bool docfile_fail(struct docfile_reader *r, const uint8_t *at, const char *format, ...)
@@ -58,9 +56,9 @@ static bool filter_number(void *context, const struct yaml_number *n)
     bool same = span_equal(n->written, n->json);
     out->warnings[out->n_warnings++] =
         arena_format(r->arena, "line %zu, column %zu: %.*s is read as %s%.*s", n->line, n->column,
-                     SPAN_ARG(utf8_truncate(n->written, QUOTED_BYTES_MAX)),
+                     SPAN_ARG(utf8_truncate(n->written, DOCFILE_QUOTED_BYTES_MAX)),
                      same ? "a number, so programs may see other digits" : "the number ",
-                     SPAN_ARG(utf8_truncate(n->json, same ? 0 : QUOTED_BYTES_MAX)));
+                     SPAN_ARG(utf8_truncate(n->json, same ? 0 : DOCFILE_QUOTED_BYTES_MAX)));
     return false;
 }
 
@@ -94,7 +92,7 @@ struct docfile_node *docfile_add(struct docfile_reader *r, struct docfile_node *
 {
     if (parent->kind == NODE_OBJECT && docfile_find(parent, name))
         docfile_fail(r, at, "a name comes twice: %.*s",
-                     SPAN_ARG(utf8_truncate(name, QUOTED_BYTES_MAX)));
+                     SPAN_ARG(utf8_truncate(name, DOCFILE_QUOTED_BYTES_MAX)));
     else if (parent->depth == DOCFILE_DEPTH_MAX)
         docfile_fail(r, at, "this is nested more than 64 deep");
     else if (++r->n_nodes > DOCFILE_VALUES_MAX)
@@ -294,7 +292,7 @@ static const char *write_entries(const struct jdoc *map, bool binary, struct buf
         const struct jdoc *v = &all->items[i];
         if (v->type != JDOC_STRING)
             return arena_format(arena, "the values of a ConfigMap must be strings; quote %.*s",
-                                SPAN_ARG(utf8_truncate(v->name, QUOTED_BYTES_MAX)));
+                                SPAN_ARG(utf8_truncate(v->name, DOCFILE_QUOTED_BYTES_MAX)));
         buf_text(json, json->len > 1 ? "," : "");
         jdoc_write_text(v->name, json);
         buf_text(json, binary ? ":{\"$bytes\":" : ":");
@@ -313,7 +311,7 @@ static enum err parse(struct docfile_reader *r, struct span json, bool has_file_
     if (e != ERR_BODY_NOT_JSON)
         return e;
     const char *why = arena_format(r->arena, "%s%s%.*s", fault.why, fault.name.len ? ": " : "",
-                                   SPAN_ARG(utf8_truncate(fault.name, QUOTED_BYTES_MAX)));
+                                   SPAN_ARG(utf8_truncate(fault.name, DOCFILE_QUOTED_BYTES_MAX)));
     if (has_file_offsets && fault.place <= r->text.len)
         docfile_fail(r, r->text.data + fault.place, "%s", why);
     else
@@ -361,6 +359,7 @@ static enum err convert(struct docfile_reader *r, enum docfile_format format, st
     } else {
         bool good = format == DOCFILE_TOML  ? docfile_read_toml(r, &root)
                     : format == DOCFILE_INI ? docfile_read_ini(r, &root)
+                    : format == DOCFILE_XML ? docfile_read_xml(r, &root)
                                             : read_properties(r, &root);
         e = good ? ERR_OK : ERR_BODY_NOT_JSON;
     }

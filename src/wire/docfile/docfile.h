@@ -16,15 +16,17 @@ enum docfile_format {
     DOCFILE_PROPERTIES,
     DOCFILE_TOML,
     DOCFILE_INI,
+    DOCFILE_XML,
     DOCFILE_CONFIGMAP, /* the data of a Kubernetes ConfigMap, in YAML or JSON */
     DOCFILE_FORMAT_COUNT
 };
-#define DOCFILE_FORMAT_NAMES "json, yaml, env, properties, toml, ini or configmap"
+#define DOCFILE_FORMAT_NAMES "json, yaml, env, properties, toml, ini, xml or configmap"
 
 enum {
     DOCFILE_WARNINGS_MAX = 10,
-    DOCFILE_DEPTH_MAX = 64,       /* of TOML */
-    DOCFILE_VALUES_MAX = 1000000, /* of .env, .properties, TOML and INI */
+    DOCFILE_DEPTH_MAX = 64,       /* of TOML and XML */
+    DOCFILE_VALUES_MAX = 1000000, /* of formats other than JSON and YAML */
+    DOCFILE_XML_BYTES_MAX = 8 << 20,
 };
 
 struct docfile_options {

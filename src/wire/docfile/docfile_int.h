@@ -3,6 +3,8 @@
 #include "base/tree.h"
 #include "wire/docfile/docfile.h"
 
+enum { DOCFILE_QUOTED_BYTES_MAX = 60 }; /* of a name or a number in a message */
+
 struct docfile_reader {
     struct docfile_options options;
     struct docfile *out;
@@ -41,4 +43,5 @@ void docfile_set(struct docfile_reader *r, struct docfile_node *node, enum docfi
 
 /* Each reads r->text into root, or fails and returns false. */
 bool docfile_read_toml(struct docfile_reader *r, struct docfile_node *root);
+bool docfile_read_xml(struct docfile_reader *r, struct docfile_node *root);
 bool docfile_read_ini(struct docfile_reader *r, struct docfile_node *root);

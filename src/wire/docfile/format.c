@@ -12,6 +12,7 @@ static const struct {
     [DOCFILE_PROPERTIES] = { "properties", { ".properties" }, true },
     [DOCFILE_TOML] = { "toml", { ".toml" }, false },
     [DOCFILE_INI] = { "ini", { ".ini" }, true },
+    [DOCFILE_XML] = { "xml", { ".xml" }, true },
     [DOCFILE_CONFIGMAP] = { "configmap", { NULL }, true },
 };
 

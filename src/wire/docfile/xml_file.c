@@ -1,0 +1,168 @@
+/* Reads an XML configuration file with expat. An element with only text is a string. Any other is
+ * an object with its children, its attributes as "@name" and its text as "$". Adjacent elements of
+ * one name are an array. What this cannot express is refused. Unlike wire/xml, which follows
+ * Eureka's protocol, it keeps the white space in text. */
+#include <expat.h>
+#include "base/text.h"
+#include "wire/docfile/docfile_int.h"
+
+struct xml_file {
+    struct docfile_reader *r;
+    XML_Parser parser;
+    struct docfile_node *open[DOCFILE_DEPTH_MAX + 1]; /* the root object, then open elements */
+    size_t depth;
+    struct buf text;    /* since the last tag */
+    bool after_end_tag; /* the last tag closed an element */
+};
+
+static const uint8_t *position(const struct xml_file *f)
+{
+#if XML_MAJOR_VERSION > 2 || XML_MINOR_VERSION >= 9 /* expat 2.9 deprecates the 32-bit function */
+    int64_t offset = XML_GetCurrentByteIndex64(f->parser);
+#else
+    int64_t offset = XML_GetCurrentByteIndex(f->parser);
+#endif
+    return f->r->text.data + (offset > 0 && (size_t)offset <= f->r->text.len ? offset : 0);
+}
+
+static void stop(struct xml_file *f, const char *why)
+{
+    docfile_fail(f->r, position(f), "%s", why);
+    XML_StopParser(f->parser, XML_FALSE);
+}
+
+/* Drops the white space between two tags. Returns false if there is other text. */
+static bool drop_indentation(struct xml_file *f)
+{
+    for (size_t i = 0; i < f->text.len; i++)
+        if (f->text.data[i] > ' ') {
+            stop(f, "an element has both text and child elements");
+            return false;
+        }
+    buf_reset(&f->text);
+    return true;
+}
+
+/* Returns NULL after an error. */
+static struct docfile_node *add_element(struct xml_file *f, struct span name)
+{
+    struct docfile_node *parent = f->open[f->depth], *node = docfile_find(parent, name);
+    if (!node)
+        return docfile_add(f->r, parent, name, position(f));
+    if (node != parent->last) {
+        docfile_fail(f->r, position(f),
+                     "elements of one name must be adjacent, or their order would be lost: %.*s",
+                     SPAN_ARG(utf8_truncate(name, DOCFILE_QUOTED_BYTES_MAX)));
+        return NULL;
+    }
+    if (node->kind != NODE_ARRAY) {
+        struct docfile_node single = *node;
+        node->kind = NODE_ARRAY;
+        node->first = node->last = NULL;
+        struct docfile_node *item = docfile_add(f->r, node, SPAN_NONE, position(f));
+        if (!item)
+            return NULL;
+        *item = single;
+    }
+    return docfile_add(f->r, node, SPAN_NONE, position(f));
+}
+
+static void add_text(struct xml_file *f, struct docfile_node *element, struct span name,
+                     struct span text)
+{
+    struct docfile_node *node = docfile_add(f->r, element, name, position(f));
+    if (node)
+        docfile_set(f->r, node, NODE_STRING, text);
+    else
+        XML_StopParser(f->parser, XML_FALSE);
+}
+
+/* expat may call a handler once more after it was stopped. */
+static void XMLCALL on_start(void *context, const XML_Char *name, const XML_Char **attributes)
+{
+    struct xml_file *f = context;
+    if (f->r->out->why || !drop_indentation(f))
+        return;
+    struct docfile_node *element = add_element(f, span_text(name));
+    if (!element) {
+        XML_StopParser(f->parser, XML_FALSE);
+        return;
+    }
+    f->open[++f->depth] = element; /* docfile_add has limited the depth */
+    f->after_end_tag = false;
+    for (; *attributes && !f->r->out->why; attributes += 2) {
+        buf_format(&f->text, "@%s", attributes[0]);
+        add_text(f, element, buf_all(&f->text), span_text(attributes[1]));
+        buf_reset(&f->text);
+    }
+}
+
+static void XMLCALL on_end(void *context, const XML_Char *name)
+{
+    struct xml_file *f = context;
+    (void)name;
+    if (f->r->out->why)
+        return;
+    struct docfile_node *element = f->open[f->depth--];
+    if (f->after_end_tag)
+        drop_indentation(f);
+    else if (!element->first)
+        docfile_set(f->r, element, NODE_STRING, buf_all(&f->text));
+    else if (f->text.len)
+        add_text(f, element, SPAN("$"), buf_all(&f->text));
+    buf_reset(&f->text);
+    f->after_end_tag = true;
+}
+
+static void XMLCALL on_text(void *context, const XML_Char *text, int len)
+{
+    struct xml_file *f = context;
+    buf_put(&f->text, text, (size_t)len);
+}
+
+static void XMLCALL on_doctype(void *context, const XML_Char *name, const XML_Char *system,
+                               const XML_Char *public, int internal)
+{
+    (void)name;
+    (void)system;
+    (void)public;
+    (void)internal;
+    stop(context, "a DOCTYPE is not supported, since it can define values elsewhere; remove it");
+}
+
+/* The text is UTF-8 by now. Another declared encoding matters only beyond ASCII. */
+static void XMLCALL on_declaration(void *context, const XML_Char *version, const XML_Char *encoding,
+                                   int standalone)
+{
+    struct xml_file *f = context;
+    (void)version;
+    (void)standalone;
+    if (!encoding || strncasecmp(encoding, "UTF", 3) == 0)
+        return;
+    for (size_t i = 0; i < f->r->text.len; i++)
+        if (f->r->text.data[i] >= 0x80) {
+            stop(f, "the file is in Unicode, but declares another encoding; declare UTF-8");
+            return;
+        }
+}
+
+bool docfile_read_xml(struct docfile_reader *r, struct docfile_node *root)
+{
+    struct xml_file f = { .r = r, .open = { root } };
+    if (r->text.len > DOCFILE_XML_BYTES_MAX)
+        return docfile_fail(r, r->text.data, "an XML file may have 8 MiB");
+    f.parser = XML_ParserCreate("UTF-8");
+    if (!f.parser)
+        return docfile_fail(r, r->text.data, "there is not enough memory to read the file");
+    buf_open(&f.text, r->arena->alloc);
+    XML_SetUserData(f.parser, &f);
+    XML_SetElementHandler(f.parser, on_start, on_end);
+    XML_SetCharacterDataHandler(f.parser, on_text);
+    XML_SetStartDoctypeDeclHandler(f.parser, on_doctype);
+    XML_SetXmlDeclHandler(f.parser, on_declaration);
+    if (XML_Parse(f.parser, (const char *)r->text.data, (int)r->text.len, 1) != XML_STATUS_OK)
+        docfile_fail(r, position(&f), "%s", XML_ErrorString(XML_GetErrorCode(f.parser)));
+    XML_ParserFree(f.parser);
+    buf_close(&f.text);
+    return !r->out->why;
+}
