@@ -10,7 +10,23 @@ const FORMATS = [
   ["json", "JSON"],
   ["env", ".env"],
 ];
-const ENDINGS = { yaml: "yaml", yml: "yaml", json: "json", env: "env" };
+const IMPORT_FORMATS = [
+  ...FORMATS,
+  ["properties", ".properties"],
+  ["toml", "TOML"],
+  ["ini", "INI"],
+  ["xml", "XML"],
+  ["configmap", "Kubernetes ConfigMap"],
+];
+
+/** Returns "" if the name does not tell. @type {(name: string, text: string) => string} */
+function formatOfFile(name, text) {
+  const ending = name.split(".").pop().toLowerCase(),
+    format = { yml: "yaml", jsonc: "json" }[ending] || ending;
+  if (format === "yaml" && /^kind: *ConfigMap\s*$/m.test(text)) return "configmap";
+  if (IMPORT_FORMATS.some(([one]) => one === format)) return format;
+  return /^\.env\./i.test(name) ? "env" : "";
+}
 
 /** @type {(text: string, environment: string, prefix: string, ending: string) => void} */
 function save(text, environment, prefix, ending) {
@@ -95,7 +111,7 @@ export function importFile(kind, names, environment) {
       : "Choose a file, or paste it here.",
   );
   const where = select("", names, environment),
-    format = select("", FORMATS, "yaml"),
+    format = select("", IMPORT_FORMATS, "yaml"),
     prefix = input();
   file.onchange = async () => {
     const [one] = file.files;
@@ -104,7 +120,7 @@ export function importFile(kind, names, environment) {
     text.value = await textOfFile(one).catch(
       () => (fileField.error("This file is neither UTF-8 nor UTF-16. Save it as UTF-8."), ""),
     );
-    format.value = ENDINGS[one.name.split(".").pop().toLowerCase()] || format.value;
+    format.value = formatOfFile(one.name, text.value) || format.value;
   };
   const bulk = (query, change_log) =>
     call(
@@ -145,6 +161,18 @@ export function importFile(kind, names, environment) {
             false,
             (on) => (options.nested = on),
           ),
+        !flags && [
+          checkbox(
+            "Keep numbers such as 01234 as text (YAML, TOML)",
+            false,
+            (on) => (options.numbers_as_text = on),
+          ),
+          checkbox(
+            "Keep placeholders as text, not as references",
+            false,
+            (on) => (options.references_as_text = on),
+          ),
+        ],
         checkbox("Delete what the file does not have", false, (on) => (options.replace = on)),
       ),
     ],
@@ -154,7 +182,9 @@ export function importFile(kind, names, environment) {
         textField.refuse(faultsOf(e).join("\n") || e.message),
       );
       if (!plan.changed) textField.refuse(`${where.value} has all of these values already.`);
-      return orStay(review({ items: await withInherited(plan.items), plan, bulk, verb: "Import" }));
+      const items = await withInherited(plan.items),
+        summary = plan.warnings && `Warning: ${plan.warnings.join("; ")}.`;
+      return orStay(review({ items, summary, plan, bulk, verb: "Import" }));
     },
   });
 }

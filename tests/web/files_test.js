@@ -70,6 +70,7 @@ module.exports = {
     const sheet = page.getByRole("dialog");
     await sheet.getByLabel("Content").fill("proposed/by/file: 12345678901234567890");
     await sheet.getByRole("button", { name: "Review" }).click();
+    await sheet.getByText("12345678901234567890 is read as a number").waitFor();
     await sheet.getByRole("button", { name: "Save as draft" }).click();
     const words = await page.getByText(/Draft \d+ is proposed/).textContent();
     const draft = await fetch(`${BASE}/v1/drafts/${words.match(/\d+/)[0]}`);
