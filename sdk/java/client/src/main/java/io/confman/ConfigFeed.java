@@ -63,16 +63,20 @@ public final class ConfigFeed implements AutoCloseable {
     public View refuse(Throwable cause) {
         ConfmanException error = refusal(running, cause);
         if (startError != null) {
-            String secrets = running.omittedSecrets().isEmpty() ? ""
-                    : " (a secret is never cached: " + String.join(", ", running.omittedSecrets())
-                            + ")";
             throw new ConfmanException(Kind.REFUSED, startError.getMessage() + "; "
                     + (running.revision() == 0 ? "and without configs: " : "and with the cache "
-                            + "file " + cache.path() + ": ") + error.getMessage() + secrets);
+                            + "file " + cache.path() + ": ") + error.getMessage()
+                    + omittedSecrets());
         }
         acknowledge(error);
         running = View.empty(running.prefix());
         return fallBack(error);
+    }
+
+    private String omittedSecrets() {
+        return running.omittedSecrets().isEmpty() ? ""
+                : " (a secret is never cached: " + String.join(", ", running.omittedSecrets())
+                        + ")";
     }
 
     private View fallBack(ConfmanException error) {
@@ -98,7 +102,8 @@ public final class ConfigFeed implements AutoCloseable {
         } else {
             options.report(new ConfmanException(startError.kind(), startError.getMessage()
                     + (running.revision() == 0 ? "; starting without configs"
-                            : "; starting from the cache file " + cache.path())));
+                            : "; starting from the cache file " + cache.path())
+                    + omittedSecrets()));
         }
         subscription.follow(message -> handle(message, apply));
     }

@@ -9,15 +9,19 @@ import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.net.http.HttpTimeoutException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 
 /** HTTP requests to the members, with login and failover. */
 final class Transport {
@@ -179,9 +183,9 @@ final class Transport {
                 sendAs(identity, endpoint, postRequest(endpoint, path, body).timeout(limit)));
     }
 
+    /** Opens a stream. It has no request timeout, which from JDK 26 on would cover the body. */
     HttpResponse<InputStream> get(String endpoint, String path, Identity identity) {
-        return sendAs(identity, endpoint,
-                HttpRequest.newBuilder(URI.create(endpoint + path)).timeout(timeout));
+        return sendAs(identity, endpoint, HttpRequest.newBuilder(URI.create(endpoint + path)));
     }
 
     private HttpRequest.Builder postRequest(String endpoint, String path, JsonNode body) {
@@ -212,15 +216,39 @@ final class Transport {
         }
     }
 
-    private HttpResponse<InputStream> send(String endpoint, HttpRequest.Builder request) {
+    private HttpResponse<InputStream> send(String endpoint, HttpRequest.Builder builder) {
+        HttpRequest request = builder.build();
         try {
-            return http.send(request.build(), HttpResponse.BodyHandlers.ofInputStream());
+            return request.timeout().isEmpty() ? awaitHeaders(request)
+                    : http.send(request, HttpResponse.BodyHandlers.ofInputStream());
         } catch (IOException e) {
             throw unreachable(endpoint, e);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
             throw unreachable(endpoint, e);
         }
+    }
+
+    private HttpResponse<InputStream> awaitHeaders(HttpRequest request)
+            throws IOException, InterruptedException {
+        CompletableFuture<HttpResponse<InputStream>> pending =
+                http.sendAsync(request, HttpResponse.BodyHandlers.ofInputStream());
+        try {
+            return pending.get(timeout.toMillis(), TimeUnit.MILLISECONDS);
+        } catch (ExecutionException e) {
+            throw e.getCause() instanceof IOException cause ? cause : new IOException(e.getCause());
+        } catch (TimeoutException e) {
+            abandon(pending);
+            throw new HttpTimeoutException("request timed out");
+        } catch (InterruptedException e) {
+            abandon(pending);
+            throw e;
+        }
+    }
+
+    private static void abandon(CompletableFuture<HttpResponse<InputStream>> pending) {
+        pending.cancel(true);
+        pending.thenAccept(late -> close(late.body()));
     }
 
     Reply read(String endpoint, HttpResponse<InputStream> response) {
