@@ -83,6 +83,8 @@ struct span zone_build_address_name(const struct domain *d, const struct catalog
 void zone_put_soa(const struct lookup *l);
 void zone_put_ns_records(const struct lookup *l, enum dns_section section);
 enum dns_code zone_lookup_reverse(struct lookup *l);
-/* True if the client may see the host: it runs a cluster member or a service that the client may
- * see, or the client may read hosts' own records. */
+/* True if the client may read what the host has registered about itself: it runs a service that the
+ * client may see, or the client may read hosts' own records. */
+bool zone_may_read_host(const struct lookup *l, const struct catalog_agent *a);
+/* True if the client may see the host's address: it may read the host, or that runs a member. */
 bool zone_is_host_visible(const struct lookup *l, const struct catalog_agent *a);

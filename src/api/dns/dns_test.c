@@ -366,6 +366,14 @@ TEST(zone_shows_what_may_be_shown)
     EXPECT(strncmp(query(&w, DNS_AAAA, "six.service.consul", SPAN_NONE), "0 aa; an", 8) == 0);
     EXPECT(strncmp(query(&w, DNS_A, "ip-10-0-0-5.node.consul", SPAN_NONE), "0 aa; an", 8) == 0);
     EXPECT(strcmp(query(&w, DNS_A, "ip-10-0-0-6.node.consul", SPAN_NONE), UNKNOWN) == 0);
+    /* A member's address is public, but its host's metadata is not. */
+    put(&w, S "/10.0.0.1/", "{\"meta\":{\"k\":\"v\"}}");
+    EXPECT(strcmp(query(&w, DNS_TXT, "one.node.consul", SPAN_NONE), NONE) == 0);
+    EXPECT(strcmp(query(&w, DNS_ANY, "one.node.consul", SPAN_NONE),
+                  "0 aa; an one.node.consul A 10.0.0.1") == 0);
+    put(&w, S "six/10.0.0.1/six", "{\"name\":\"six\"}");
+    EXPECT(strcmp(query(&w, DNS_TXT, "one.node.consul", SPAN_NONE),
+                  "0 aa; an one.node.consul TXT \"k=v\"") == 0);
     w.view.closed = true;
     EXPECT(strcmp(query(&w, DNS_AAAA, "six.service.consul", SPAN_NONE), "5") == 0);
     w.view.closed = false;

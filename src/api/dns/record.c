@@ -85,6 +85,8 @@ static void put_node_metadata(const struct lookup *l, const struct catalog_agent
 {
     struct arena *arena = l->view->arena;
     struct catalog_record r;
+    if (!zone_may_read_host(l, a))
+        return;
     catalog_agent_read(a, arena, &r);
     for (size_t k = 0; k < r.n_meta; k++) {
         struct span text = r.meta[k].value;

@@ -104,15 +104,20 @@ struct span zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME
     return span_of(out, len);
 }
 
-bool zone_is_host_visible(const struct lookup *l, const struct catalog_agent *a)
+bool zone_may_read_host(const struct lookup *l, const struct catalog_agent *a)
 {
     const struct zone_view *v = l->view;
-    if (!v->may || a->member || v->may(v->context, NULL))
+    if (!v->may || v->may(v->context, NULL))
         return true;
     for (uint32_t i = 0; i < a->instances.n; i++)
         if (a->instances.items[i]->service && v->may(v->context, a->instances.items[i]->service))
             return true;
     return false;
+}
+
+bool zone_is_host_visible(const struct lookup *l, const struct catalog_agent *a)
+{
+    return a->member || zone_may_read_host(l, a);
 }
 
 static enum dns_code lookup_node(struct lookup *l, size_t n)
