@@ -111,7 +111,10 @@ const char *redact_url_if_sensitive(struct span url, struct arena *arena)
     bool sensitive = strchr(copy, '@') != NULL;
     for (size_t i = 0; query && i < sizeof(words) / sizeof(*words); i++)
         sensitive = sensitive || strcasestr(query, words[i]);
-    if (sensitive)
-        redact_urls(copy);
+    if (!sensitive)
+        return copy;
+    for (char *at = copy; (at = strpbrk(at, " \"")) != NULL;) /* these would end the URL early */
+        *at = '_';
+    redact_urls(copy);
     return copy;
 }

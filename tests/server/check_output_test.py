@@ -53,6 +53,21 @@ class CheckOutputTest(unittest.TestCase):
                 self.assertEqual(self.check(name), ("critical", "%s ... (captured %d of %d bytes)"
                                                     % (output[:kept].decode(), kept, len(output))))
 
+    def test_new_note_with_the_same_status_is_written_a_few_times(self):
+        self.register("disk", TTL="1h")
+        for note, shown in (("a", "a"), ("b", "b"), ("c", "c"), ("d", "c")):
+            self.put("agent/check/pass/disk?note=" + note)
+            self.assertEqual(self.check("disk"), ("passing", shown))
+        self.put("agent/check/fail/disk?note=full")
+        self.assertEqual(self.check("disk"), ("critical", "full"))
+
+    def test_new_output_of_an_external_check(self):
+        for output in ("one", "two"):
+            self.put("catalog/register", dict(
+                Node="far", Address="127.0.0.9", Service=dict(Service="far"),
+                Check=dict(Name="far", ServiceID="far", Status="passing", Output=output)))
+            self.assertEqual(self.check("far"), ("passing", output))
+
     def test_note_that_is_not_utf8(self):
         self.register("note", TTL="1h")
         self.put("agent/check/fail/note?note=a%FF%C3%A4%E2%82")

@@ -157,7 +157,7 @@ class ProbeTest(unittest.TestCase):
     def test_asks_nobody_else(self):
         member = self.node.consul_port
         for name, target, why in (
-                ("name", "http://name.invalid/", "nobody but the instance itself"),
+                ("name", "http://127.0.0.02/", "nobody but the instance itself"),
                 ("member", "http://127.0.0.1:%d/v1/status/leader" % member, "port of a member")):
             self.register(name, free_port(), Status="passing", HTTP=target)
             self.assertIn(why, self.until(name, "critical"))
@@ -224,6 +224,7 @@ class ProbeTest(unittest.TestCase):
         for check in ({"HTTP": "ftp://a/"}, {"HTTP": "http://a/", "Method": "G T"},
                       {"GRPC": "a"}, {"OSService": "nginx"}, {"Args": ["/bin/sh"]},
                       {"Args": ["a", "b"]}, {"AliasNode": "other"},
+                      {"HTTP": "http://a/", "TCP": "a:1"}, {"TCP": "a:1", "OutputMaxSize": 9},
                       {"HTTP": "http://a/", "Header": {"A": ["b\r\nc: d"]}}):
             answer = self.register("none", 80, **check)
             self.assertEqual(answer.status, 400, check)

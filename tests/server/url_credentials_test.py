@@ -83,9 +83,13 @@ class UrlCredentialsTest(unittest.TestCase):
         for url in self.urls:
             answer = self.http("POST", "/v1/register", dict(
                 service="web", host="127.0.0.1", port=1, checks=[dict(http=url, interval_s=1)]))
-            self.assertEqual(answer.status < 300, url == self.with_query, answer.body)
-        wait_until(lambda: b"HTTP GET" in self.http("GET", "/v1/services/web:explain").body, 20,
-                   "the check has a result")
+            self.assertEqual(answer.status < 300, url in self.urls[:2], answer.body)
+            if answer.status < 300:
+                wait_until(lambda: (b"/x?" in self.explain()) == (url == self.with_query) and
+                           b"HTTP GET" in self.explain(), 20, "the check has a result")
+
+    def explain(self):
+        return self.http("GET", "/v1/services/web:explain").body
 
     @pytest.mark.check
     def test_commands(self):

@@ -120,10 +120,12 @@ TEST(consul_answer_of_health)
         "\"Checks\":[{\"Node\":\"n1\",\"CheckID\":\"serfHealth\",\"Name\":"
         "\"Serf Health Status\",\"Status\":\"passing\",\"Notes\":\"\",\"Output\":"
         "\"Agent alive and reachable\",\"ServiceID\":\"\",\"ServiceName\":\"\","
-        "\"ServiceTags\":[],\"Type\":\"\",\"CreateIndex\":1,\"ModifyIndex\":1},"
+        "\"ServiceTags\":[],\"Type\":\"\",\"Definition\":{},"
+        "\"CreateIndex\":1,\"ModifyIndex\":1},"
         "{\"Node\":\"n1\",\"CheckID\":\"service:web-1\",\"Name\":\"c\",\"Status\":"
         "\"passing\",\"Notes\":\"\",\"Output\":\"\",\"ServiceID\":\"web-1\",\"ServiceName\":"
-        "\"Web\",\"ServiceTags\":[\"v1\",\"b\"],\"Type\":\"ttl\",\"CreateIndex\":2,"
+        "\"Web\",\"ServiceTags\":[\"v1\",\"b\"],\"Type\":\"ttl\",\"Definition\":{},"
+        "\"CreateIndex\":2,"
         "\"ModifyIndex\":2}]}]"));
     EXPECT(count(get("/v1/health/service/web"), "\"Node\":{") == 2);
     /* The other host's check is a warning, which does not count as passing. */

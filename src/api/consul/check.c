@@ -3,6 +3,7 @@
 #include "api/consul/check.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/redact.h"
 
 enum { ALIAS_INTERVAL_MS = 1000 };
 
@@ -73,12 +74,12 @@ static const struct member members[] = {
     { "SuccessBeforePassing", SHAPE_INTEGER, AT(successes), NULL },
     { "FailuresBeforeWarning", SHAPE_INTEGER, AT(warnings), NULL },
     { "FailuresBeforeCritical", SHAPE_INTEGER, AT(failures), NULL },
-    /* Accepted but ignored. */
-    { "DisableRedirects", SHAPE_IGNORED, 0, NULL },
-    { "Shell", SHAPE_IGNORED, 0, NULL },
-    { "OutputMaxSize", SHAPE_IGNORED, 0, NULL },
-    { "ProxyHTTP", SHAPE_IGNORED, 0, NULL },
-    { "ProxyGRPC", SHAPE_IGNORED, 0, NULL },
+    { "DisableRedirects", SHAPE_BOOLEAN, AT(no_redirects), NULL },
+    { "OutputMaxSize", SHAPE_INTEGER, AT(output_max), NULL },
+    { "Shell", SHAPE_EMPTY, 0, NULL },
+    { "ProxyHTTP", SHAPE_EMPTY, 0, NULL },
+    { "ProxyGRPC", SHAPE_EMPTY, 0, NULL },
+    /* Consul uses this only in an agent's files. Over HTTP, the request's token counts. */
     { "Token", SHAPE_IGNORED, 0, NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
@@ -92,6 +93,8 @@ bool consul_read_check_fields(struct reading *r, const struct jdoc *v, struct pa
         return false;
     if (c->args.n == 1 && !c->script.len)
         c->script = c->args.items[0];
+    if (c->no_redirects && c->http.len)
+        c->http = ARENA_JOIN(r->arena, c->http, SPAN(CATALOG_NO_REDIRECTS));
     return true;
 }
 
@@ -103,12 +106,16 @@ bool good_status(struct span s)
 /* ---- the type of a check ---- */
 
 static const struct kind {
-    const char *type;
+    const char *type, *field, *tls_field;
     size_t at;
 } kinds[] = {
-    { "http", AT(http) },   { "tcp", AT(tcp) },       { "udp", AT(udp) },
-    { "grpc", AT(grpc) },   { "h2ping", AT(h2ping) }, { "script", AT(script) },
-    { "alias", AT(alias) },
+    { "http", "HTTP", NULL, AT(http) },
+    { "tcp", "TCP", "TCPUseTLS", AT(tcp) },
+    { "udp", "UDP", NULL, AT(udp) },
+    { "grpc", "GRPC", "GRPCUseTLS", AT(grpc) },
+    { "h2ping", "H2PING", "H2PingUseTLS", AT(h2ping) },
+    { "script", "ScriptArgs", NULL, AT(script) },
+    { "alias", "AliasService", NULL, AT(alias) },
 };
 
 static struct span target_of(const struct parsed_check *c, const char **type)
@@ -124,6 +131,14 @@ static struct span target_of(const struct parsed_check *c, const char **type)
     return SPAN_NONE;
 }
 
+static size_t count_targets(const struct parsed_check *c)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++)
+        n += ((const struct span *)((const uint8_t *)c + kinds[i].at))->len > 0;
+    return n;
+}
+
 static bool is_count(int64_t n)
 {
     return n >= 0 && n <= UINT16_MAX;
@@ -133,6 +148,10 @@ static const char *unsupported_error(const struct parsed_check *c)
 {
     if (c->alias_node.len)
         return "AliasNode is not offered here: AliasService names another service of the same host";
+    if (count_targets(c) > 1)
+        return "a check has one target: register a check for each";
+    if (c->output_max && c->output_max != CATALOG_OUTPUT_MAX)
+        return "OutputMaxSize is always 4096 here: leave it out";
     if (c->args.n > 1)
         return "a script gets no arguments here: Args is the name of a file in check-scripts";
     return is_count(c->successes) && is_count(c->warnings) && is_count(c->failures)
@@ -187,10 +206,94 @@ struct catalog_check check_taken(const struct parsed_check *g)
                                .ttl_ms = g->ttl_ms,
                                .hide_after_ms = g->hide_after_ms,
                                .initial = CATALOG_CRITICAL };
-    if (c.hide_after_ms > 0 && c.hide_after_ms < CONSUL_HIDE_MIN_MS)
-        c.hide_after_ms = CONSUL_HIDE_MIN_MS;
     if (g->status.len)
         CHECK(catalog_status_read(g->status, &c.initial));
     c.status = c.initial;
     return c;
+}
+
+/* ---- definitions in responses ---- */
+
+/* Writes a duration as Go prints it, such as "1m30s", unless it is 0. */
+static void write_duration(struct jsonw *w, const char *name, int64_t ms, struct arena *arena)
+{
+    long long s = ms / 1000;
+    struct buf b;
+    if (ms <= 0)
+        return;
+    buf_open(&b, arena->alloc);
+    if (s >= 3600)
+        buf_format(&b, "%lldh", s / 3600);
+    if (s >= 60)
+        buf_format(&b, "%lldm", s / 60 % 60);
+    buf_format(&b, "%lld", s ? s % 60 : (long long)ms);
+    if (s && ms % 1000) {
+        buf_format(&b, ".%03d", (int)(ms % 1000));
+        while (b.data[b.len - 1] == '0')
+            b.len--;
+    }
+    buf_text(&b, s ? "s" : "ms");
+    jsonw_put_text(w, name, arena_take(arena, &b));
+}
+
+static struct span header_name(struct span line)
+{
+    const uint8_t *colon = line.len ? memchr(line.data, ':', line.len) : NULL;
+    return colon ? span_of(line.data, (size_t)(colon - line.data)) : line;
+}
+
+/* The inverse of read_headers, which keeps the values of a name together. */
+static void write_headers(struct jsonw *w, const struct catalog_check *c)
+{
+    jsonw_put_object(w, "Header");
+    for (size_t i = 0; i < c->n_headers;) {
+        struct span name = header_name(c->headers[i]);
+        jsonw_key(w, name);
+        jsonw_array(w);
+        for (; i < c->n_headers && span_equal(header_name(c->headers[i]), name); i++) {
+            struct span value = span_from(c->headers[i], name.len + (name.len < c->headers[i].len));
+            jsonw_text(w, span_from(value, span_starts(value, SPAN(" "))));
+        }
+        jsonw_array_end(w);
+    }
+    jsonw_object_end(w);
+}
+
+static void write_target(struct jsonw *w, const struct catalog_check *c, struct span target)
+{
+    for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++) {
+        if (!span_is(c->type, kinds[i].type))
+            continue;
+        if (kinds[i].at == AT(script))
+            jsonw_put_texts(w, kinds[i].field, &target, 1);
+        else
+            jsonw_put_text(w, kinds[i].field, target);
+        if (c->tls && kinds[i].tls_field)
+            jsonw_put_bool(w, kinds[i].tls_field, true);
+    }
+}
+
+void consul_write_check_definition(struct jsonw *w, const struct catalog_check *c, bool whole,
+                                   struct arena *arena)
+{
+    jsonw_put_object(w, "Definition");
+    if (c && !c->ttl_ms) {
+        struct span url = catalog_check_url(c);
+        write_duration(w, "Interval", c->interval_ms, arena);
+        write_duration(w, "Timeout", c->timeout_ms, arena);
+        if (c->hide_after_ms != NEVER_HIDE_MS)
+            write_duration(w, "DeregisterCriticalServiceAfter", c->hide_after_ms, arena);
+        if (url.len)
+            write_target(w, c, whole ? url : span_text(redact_url_if_sensitive(url, arena)));
+        jsonw_put_text_if_set(w, "Method", c->method);
+        jsonw_put_text_if_set(w, "Body", whole ? c->body : SPAN_NONE);
+        if (whole && c->n_headers)
+            write_headers(w, c);
+        jsonw_put_text_if_set(w, "TLSServerName", c->server_name);
+        if (c->skip_verify)
+            jsonw_put_bool(w, "TLSSkipVerify", true);
+        if (!catalog_check_follows_redirects(c))
+            jsonw_put_bool(w, "DisableRedirects", true);
+    }
+    jsonw_object_end(w);
 }

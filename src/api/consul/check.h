@@ -1,6 +1,11 @@
-/* check: converts a Consul check definition into a catalog check. */
+/* check: converts a Consul check definition into a catalog check, and back. */
 #pragma once
 #include "api/consul/decode.h"
+#include "wire/json/json.h"
+
+/* The hide_after_ms of a check that only the registering client updates, through the catalog API.
+ * Its instance is never hidden for being critical. */
+#define NEVER_HIDE_MS (INT64_C(100) * 365 * 24 * 3600 * 1000)
 
 enum optional_bool { OPTIONAL_UNSET, OPTIONAL_FALSE, OPTIONAL_TRUE };
 
@@ -11,9 +16,10 @@ struct parsed_check {
         alias_node; /* what to probe; only one of these fields is used */
     struct span method, body, server_name;
     struct texts args, headers;
-    bool grpc_tls, tcp_tls, skip_verify;
+    bool grpc_tls, tcp_tls, skip_verify, no_redirects;
     enum optional_bool h2ping_tls;
     int64_t ttl_ms, hide_after_ms, interval_ms, timeout_ms;
+    int64_t output_max;
     int64_t successes, warnings, failures; /* consecutive results needed to change status */
     /* The name of an unsupported target field that was set, such as "OSService". */
     const char *foreign;
@@ -29,3 +35,7 @@ bool consul_validate_check(struct reading *r, const struct parsed_check *c) MUST
 bool good_status(struct span s);
 /* Converts a validated check to the catalog's form. */
 struct catalog_check check_taken(const struct parsed_check *g);
+/* Writes the field "Definition"; c is NULL for a built-in check. Unless `whole` is set, leaves out
+ * what may hold credentials: headers, the body and parts of the URL. */
+void consul_write_check_definition(struct jsonw *w, const struct catalog_check *c, bool whole,
+                                   struct arena *arena);

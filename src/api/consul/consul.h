@@ -20,7 +20,6 @@ enum {
     CONSUL_TAGS_MAX = 32,           /* "tag" parameters per request; also "node-meta" */
     CONSUL_WAIT_MS = 5 * 60 * 1000, /* default wait of a blocking query */
     CONSUL_WAIT_MAX_MS = 10 * 60 * 1000,
-    CONSUL_HIDE_MIN_MS = 60 * 1000, /* minimum DeregisterCriticalServiceAfter */
     CONSUL_VALUE_MAX = 512 << 10,
     CONSUL_TTL_MIN_MS = 10 * 1000, /* minimum session TTL */
     CONSUL_TTL_MAX_MS = 24 * 3600 * 1000,

@@ -3,6 +3,7 @@
 #include <openssl/evp.h>
 #include <stdio.h>
 #include "api/consul/element.h"
+#include "api/consul/check.h"
 #include "base/check.h"
 #include "base/format.h"
 
@@ -293,6 +294,7 @@ struct check_fields {
     struct span id, name, notes, output, type;
     enum catalog_status status;
     int64_t modified;
+    const struct catalog_check *definition; /* NULL for a built-in check */
 };
 
 static struct span status_text(enum catalog_status s)
@@ -315,6 +317,8 @@ static void write_check_object(struct telling *t, const struct shown *s,
     jsonw_put_text(&t->w, "ServiceName", own ? s->record.name : SPAN_NONE);
     jsonw_put_texts(&t->w, "ServiceTags", s->record.tags, own ? s->record.n_tags : 0);
     jsonw_put_text(&t->w, "Type", t->untyped ? SPAN_NONE : c->type);
+    /* Consul shows readers of a service the definitions of catalog/register, but not an agent's. */
+    consul_write_check_definition(&t->w, c->definition, s->agent->named, &t->own);
     element_write_indexes(t, s->created, c->modified);
     jsonw_object_end(&t->w);
 }
@@ -368,6 +372,7 @@ void element_write_instance_checks(struct telling *t, const struct shown *s)
                                   .output = from->output,
                                   .type = from->type,
                                   .status = from->status,
+                                  .definition = from,
                                   .modified = health ? health->mod_revision : s->modified };
         write_check(t, s, &c);
     }

@@ -2,10 +2,6 @@
 #include "api/consul/check.h"
 #include "base/check.h"
 
-/* A check that is registered through the catalog API is updated only by the registering client, so
- * its instance is never hidden for being critical. */
-#define NEVER_HIDE_MS (INT64_C(100) * 365 * 24 * 3600 * 1000)
-
 struct given_entry {
     struct span id, node, address, service_id, check_id;
     const struct jdoc *service, *check, *checks;
@@ -91,11 +87,16 @@ static bool read_external_check(struct reading *r, const struct jdoc *v,
         how.name = c.is.name;
         how.notes = c.is.notes;
         how.status = c.is.status;
-        if (check_taken(&how).target.len) {
-            if (!consul_validate_check(r, &how))
-                return false;
-            out->check = check_taken(&how);
+        out->check = check_taken(&how);
+        if (!out->check.target.len) { /* the definition is only stored, as in Consul */
+            out->check.type = SPAN_NONE;
+            out->check.ttl_ms = 0;
+            out->check.hide_after_ms = how.hide_after_ms > 0 ? how.hide_after_ms : NEVER_HIDE_MS;
         }
+        if ((out->check.target.len || how.foreign || how.args.n) && !consul_validate_check(r, &how))
+            return false;
+        if (how.interval_ms < 0 || how.timeout_ms < 0 || how.hide_after_ms < 0)
+            return refuse(r, 400, "Invalid check: a time of a check is negative");
     }
     out->check.output = c.output;
     out->service_id = c.is.service_id;

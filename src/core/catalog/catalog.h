@@ -103,7 +103,8 @@ struct catalog_check {
      * never for warnings. */
     uint16_t failures, warnings, successes;
     int64_t interval_ms, timeout_ms; /* for checks that members probe */
-    /* A ttl_ms of 0 means no TTL; a hide_after_ms of 0 means the default, CATALOG_HIDE_MS. */
+    /* A ttl_ms of 0 means no TTL. The instance is deregistered when the check has been critical for
+     * hide_after_ms; if that is 0, it is hidden after CATALOG_HIDE_MS. */
     int64_t ttl_ms, hide_after_ms;
     enum catalog_status initial;
     /* catalog_read_instance fills in the remaining fields from the health record. */
@@ -116,6 +117,11 @@ struct catalog_check {
     /* If held is CATALOG_UNCONFIRMED, the ID of the member that must confirm the failure. */
     uint64_t second;
 };
+/* An HTTP check whose URL ends in this fragment follows no redirects. */
+#define CATALOG_NO_REDIRECTS "#no-redirects"
+bool catalog_check_follows_redirects(const struct catalog_check *c);
+struct span catalog_check_url(const struct catalog_check *c); /* the target without that fragment */
+
 struct catalog_change { /* a past status of a check */
     struct span check, output;
     enum catalog_status status;
@@ -348,7 +354,10 @@ struct catalog_ttl {
     uint32_t place; /* 1-based position in the timer heap; 0 if not scheduled */
     uint32_t hash;  /* hash of the check's ID */
     uint32_t state; /* digest of the check's stored result */
-    uint8_t at;     /* index of the check in its instance */
+    /* The hash of the stored output, and the low bits of the time of the last status change. */
+    uint32_t output, since;
+    int64_t output_ms; /* when the allowance for writes of output is whole again */
+    uint8_t at;        /* index of the check in its instance */
     uint8_t via;
     bool active; /* true if members probe the check, false if the check waits for heartbeats */
     bool soon;   /* an early probe is scheduled because the last result is not stored yet */
@@ -365,7 +374,8 @@ void catalog_set_replaying(struct catalog *c, bool is_replaying);
  * newer heartbeat is known or the check has no TTL. */
 void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t at,
                           int64_t ms_ago, uint8_t via);
-/* Sets the time of the last heartbeat to assume for checks that have never received one. */
+/* Sets the time of the last heartbeat to assume for checks that have never received one. A new
+ * leader calls this when it begins to expire checks. */
 void catalog_set_default_heartbeat_time(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
 int64_t catalog_next_ttl_expiry(const struct catalog *c);
@@ -433,6 +443,11 @@ void catalog_retry_probe(struct catalog *c, struct catalog_ttl *t);
 /* True if a probe result must be stored, because it changes the check's status or counters. */
 bool catalog_must_store_probe_result(const struct catalog_instance *i, size_t at,
                                      enum catalog_status found);
+
+/* True if the output of a result that repeats the check's status is worth a write: it differs from
+ * the stored one, and neither the check nor the cluster has used up its allowance of writes. */
+bool catalog_should_store_output(const struct catalog *c, const struct catalog_instance *i,
+                                 size_t at, struct span output);
 
 /* Returns the member that must confirm a probe timeout reported by the member with ID `first`.
  * Returns `first` itself only if no other member runs probes. */
@@ -596,6 +611,9 @@ enum err catalog_remove_check(const struct catalog_scope *x, struct span check,
 enum err catalog_update_check(const struct catalog_scope *x, struct span check,
                               enum catalog_status status, struct span output, bool alive,
                               struct txn *out) MUST_CHECK;
+/* Replaces a check's output and keeps its status. */
+enum err catalog_set_check_output(const struct catalog_scope *x, struct span check,
+                                  struct span output, struct txn *out) MUST_CHECK;
 /* The result of a member's probe. */
 struct catalog_result {
     struct span check;
@@ -660,7 +678,8 @@ struct catalog_write {
     bool anew;
     bool on; /* for CATALOG_MAINTAIN: true turns maintenance on, false turns it off */
     enum catalog_status status; /* for CATALOG_CHECK_UPDATE: the check's new status */
-    /* The reason for CATALOG_MAINTAIN, or the check's output for CATALOG_CHECK_UPDATE. */
+    /* The reason for CATALOG_MAINTAIN, or the check's output for CATALOG_CHECK_UPDATE. With `anew`,
+     * a reason puts the registered instance in maintenance. */
     struct span text;
 };
 
@@ -687,8 +706,8 @@ enum {
 #define CATALOG_FORGET_MS (INT64_C(7) * 24 * 3600 * 1000)
 #define CATALOG_TOMBSTONE_MS (INT64_C(3600) * 1000) /* minimum lifetime of a tombstone */
 
-/* Hides an instance that has been critical for too long, or deregisters one that has been hidden
- * for too long. Otherwise the transaction is empty. */
+/* Hides an instance that has been critical for too long. Deregisters one that has been hidden for
+ * too long, or critical for as long as its check allows. Otherwise the transaction is empty. */
 enum err catalog_expire_instance(const struct catalog_scope *x, const struct catalog_instance *i,
                                  struct txn *out) MUST_CHECK;
 /* Builds a transaction that deletes a batch of old tombstones. It keeps those from which a query's

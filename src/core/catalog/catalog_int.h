@@ -122,6 +122,8 @@ struct catalog {
     struct catalog_heap dues[2]; /* [0]: TTL timers; [1]: probe timers */
     /* The caller's monotonic time, and the heartbeat time assumed for checks that have had none. */
     int64_t now_ms, floor_ms;
+    int64_t expiring_ms; /* since when this member expires checks as the leader */
+    int64_t output_ms;   /* when the cluster's allowance for writes of output is whole again */
     /* Secondary index of checks and addresses: hash to a chain of struct catalog_named. */
     struct map named;
     /* Services changed since the list hashes were last computed. */
@@ -174,6 +176,10 @@ void catalog_agent_set_address(struct catalog_agent *a, const struct catalog_rec
 
 /* Returns a check's output, truncated to CATALOG_OUTPUT_MAX bytes. */
 struct span catalog_truncate_output(const struct catalog_scope *x, struct span output);
+/* Extends the transaction that registers an instance, so that it is also in maintenance. An
+ * existing maintenance keeps its reason. */
+enum err catalog_add_maintenance(const struct catalog_scope *x, struct span service, struct span id,
+                                 struct span reason, struct txn *t) MUST_CHECK;
 
 /* Adds the instance's checks to the index by agent and check ID. Checks whose ID contains the
  * instance's ID need no entry. */

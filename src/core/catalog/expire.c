@@ -8,38 +8,59 @@ enum { PURGE_BATCH_MAX = 20, PURGE_SCAN_MAX = 10000 };
 
 /* ---- instances ---- */
 
-/* True if a check has been critical long enough for the instance to be hidden. */
-static bool should_hide(const struct catalog_instance *i, const struct catalog_record *r,
-                        int64_t now)
+static bool is_critical_for(const struct catalog_instance *i, const struct catalog_check *c,
+                            int64_t ms, int64_t now)
 {
-    for (size_t k = 0; k < r->n_checks; k++) {
-        const struct catalog_check *c = &r->checks[k];
-        int64_t after = c->hide_after_ms ? c->hide_after_ms : CATALOG_HIDE_MS;
-        int64_t since = c->since_ms ? c->since_ms : kv_updated_ms(i->record);
-        after = after < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : after;
-        /* A record restored from an etcd-format backup has no timestamp, so it is unknown for how
-         * long the check has been critical. */
-        if (c->status == CATALOG_CRITICAL && since && now - since >= after)
-            return true;
-    }
-    return false;
+    int64_t since = c->since_ms ? c->since_ms : kv_updated_ms(i->record);
+    /* A record restored from an etcd-format backup has no timestamp, so it is unknown for how long
+     * the check has been critical. */
+    return c->status == CATALOG_CRITICAL && since && now - since >= ms;
+}
+
+/* True if a check has been critical for as long as its registration allows. A check without a type
+ * is set by hand and never removes its instance. Results could not be stored while there was no
+ * leader, so a new leader first waits for them. */
+static bool should_deregister(const struct catalog_scope *x, const struct catalog_instance *i,
+                              const struct catalog_check *c)
+{
+    int64_t after = c->hide_after_ms < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : c->hide_after_ms;
+    return c->hide_after_ms && c->type.len && is_critical_for(i, c, after, x->now_ms) &&
+           x->catalog->now_ms - x->catalog->expiring_ms >= CATALOG_HIDE_MS_MIN;
+}
+
+/* The transaction fails if a result is stored before it. */
+static enum err deregister(const struct catalog_scope *x, const struct catalog_instance *i,
+                           struct txn *out)
+{
+    struct span id = catalog_instance_id(i);
+    enum err e = catalog_deregister(x, id, out);
+    if (e == ERR_OK)
+        txn_if_revision(
+            out, catalog_build_key(CATALOG_HEALTH, x->ns, i->service->key, x->agent, id, x->arena),
+            i->health ? i->health->mod_revision : 0);
+    return e;
 }
 
 enum err catalog_expire_instance(const struct catalog_scope *x, const struct catalog_instance *i,
                                  struct txn *out)
 {
     struct catalog_record r;
+    bool hides = false;
     *out = (struct txn){ .arena = x->arena };
     if (!i->service || !i->record)
         return ERR_OK;
-    if (i->hidden)
-        return x->now_ms - kv_updated_ms(i->health) >= CATALOG_FORGET_MS
-                   ? catalog_deregister(x, catalog_instance_id(i), out)
-                   : ERR_OK;
-    if (i->own < CATALOG_CRITICAL)
+    if (i->hidden && x->now_ms - kv_updated_ms(i->health) >= CATALOG_FORGET_MS)
+        return deregister(x, i, out);
+    if (i->own < CATALOG_CRITICAL || catalog_is_provisional(i))
         return ERR_OK;
     catalog_read_instance(i, x->arena, &r);
-    return should_hide(i, &r, x->now_ms) ? catalog_hide_instance(x, i, out) : ERR_OK;
+    for (size_t k = 0; k < r.n_checks; k++) {
+        const struct catalog_check *c = &r.checks[k];
+        if (should_deregister(x, i, c))
+            return deregister(x, i, out);
+        hides = hides || (!c->hide_after_ms && is_critical_for(i, c, CATALOG_HIDE_MS, x->now_ms));
+    }
+    return hides && !i->hidden ? catalog_hide_instance(x, i, out) : ERR_OK;
 }
 
 /* ---- tombstones ---- */

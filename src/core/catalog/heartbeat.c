@@ -7,6 +7,12 @@
 enum {
     TIMERS_PER_CALL = 1000, /* timers examined per call of catalog_next_expired_ttl */
     SPREAD_MS = 2000,
+    /* Writes that change only a check's output: so many at once, then one per period. A check's
+     * period is the default of Consul's check_update_interval. */
+    OUTPUT_CHECK_BURST = 3,
+    OUTPUT_CHECK_PERIOD_MS = 5 * 60 * 1000,
+    OUTPUT_CLUSTER_BURST = 100,
+    OUTPUT_CLUSTER_PERIOD_MS = 50,
 };
 
 /* ---- min-heap of timers ----
@@ -148,6 +154,48 @@ struct catalog_ttl *catalog_next_due_probe(struct catalog *c)
     return catalog_next_probe_ms(c) <= c->now_ms ? c->dues[true].v.items[0] : NULL;
 }
 
+/* ---- new output with an unchanged status ----
+ *
+ * Output often holds a time or a counter, so writing each change would cost a write per result.
+ * Every member charges the allowances when it applies such a write. */
+
+/* Covers only the part that truncation never changes. */
+static uint32_t hash_output(struct span output)
+{
+    output.len = output.len < CATALOG_OUTPUT_MAX - 4 ? output.len : CATALOG_OUTPUT_MAX - 4;
+    return output.len ? (uint32_t)hash_bytes(output, 0) : 0;
+}
+
+static void charge(int64_t *whole_ms, int64_t now_ms, int64_t period_ms, int64_t burst)
+{
+    int64_t next = (*whole_ms > now_ms ? *whole_ms : now_ms) + period_ms;
+    *whole_ms = next < now_ms + burst * period_ms ? next : now_ms + burst * period_ms;
+}
+
+static void note_output(struct catalog *c, struct catalog_ttl *t, const struct catalog_check *check,
+                        bool is_new)
+{
+    uint32_t output = hash_output(check->output), since = (uint32_t)check->since_ms;
+    if (!is_new && !c->replays && output != t->output && since == t->since) {
+        charge(&t->output_ms, c->now_ms, OUTPUT_CHECK_PERIOD_MS, OUTPUT_CHECK_BURST);
+        charge(&c->output_ms, c->now_ms, OUTPUT_CLUSTER_PERIOD_MS, OUTPUT_CLUSTER_BURST);
+    }
+    t->output = output;
+    t->since = since;
+}
+
+/* A write to a hidden instance would postpone its deregistration. */
+bool catalog_should_store_output(const struct catalog *c, const struct catalog_instance *i,
+                                 size_t at, struct span output)
+{
+    const struct catalog_ttl *t = catalog_find_timer(i, at);
+    return t && !i->hidden &&
+           t->output_ms - c->now_ms <= (int64_t)(OUTPUT_CHECK_BURST - 1) * OUTPUT_CHECK_PERIOD_MS &&
+           c->output_ms - c->now_ms <=
+               (int64_t)(OUTPUT_CLUSTER_BURST - 1) * OUTPUT_CLUSTER_PERIOD_MS &&
+           hash_output(output) != t->output;
+}
+
 /* ---- creating and freeing an instance's timers ---- */
 
 struct catalog_ttl *catalog_find_timer(const struct catalog_instance *i, size_t at)
@@ -185,11 +233,13 @@ void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
             every = CATALOG_PROBE_INTERVAL_MS_MIN;
         uint32_t hash = (uint32_t)hash_bytes(check->id, 0);
         struct catalog_ttl *t = unlink_timer(i, hash);
-        if (!t) {
+        bool is_new = !t;
+        if (is_new) {
             t = mem_zero(c->alloc, sizeof(*t));
             t->hash = hash;
             t->instance = i;
         }
+        note_output(c, t, check, is_new);
         t->next = first;
         first = t;
         /* A probe in flight may belong to an older definition of the check. */
@@ -255,6 +305,7 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
 void catalog_set_default_heartbeat_time(struct catalog *c, int64_t at_ms)
 {
     c->floor_ms = at_ms;
+    c->expiring_ms = c->now_ms;
 }
 
 int64_t catalog_next_ttl_expiry(const struct catalog *c)

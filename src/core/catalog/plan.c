@@ -264,6 +264,9 @@ static enum err merge(const struct catalog_scope *x, struct span id, const struc
             copy_results(c, before);
         else
             adopt_check(x, id, c, &others);
+        /* As in Consul, an instance that registers again gets the whole time to recover. */
+        if (before && c->hide_after_ms && c->status == CATALOG_CRITICAL)
+            c->since_ms = x->now_ms;
     }
     for (size_t i = 0; i < old.n_checks && !replace; i++)
         if (!check_of(&d->r, old.checks[i].id))
@@ -315,6 +318,8 @@ static void apply_statuses(const struct catalog_scope *x, struct catalog_record 
         if (before && before->status != told->status)
             catalog_change_check_status(&checks[i], &d->h, told->status, told->output, x->now_ms,
                                         x->arena);
+        else if (!told->target.len && !told->ttl_ms) /* nothing else sets this check's output */
+            checks[i].output = told->output;
     }
     d->r.checks = checks;
 }
@@ -434,6 +439,24 @@ enum err catalog_set_maintenance(const struct catalog_scope *x, struct span id, 
     return ERR_OK;
 }
 
+enum err catalog_add_maintenance(const struct catalog_scope *x, struct span service, struct span id,
+                                 struct span reason, struct txn *t)
+{
+    struct draft d;
+    open_draft(x, catalog_escape_name(service, x->arena), id, &d);
+    if (d.there && maintained(x, &d))
+        return ERR_OK;
+    if (!txn_has_capacity(t))
+        return ERR_CHANGES;
+    /* A transaction writes a key once, so this replaces the removal of a leftover key. */
+    if (maintained(x, &d) && t->n_ops && t->ops[t->n_ops - 1].type != KV_OP_PUT)
+        t->n_ops--;
+    guard_key(t, d.key[RECORD], d.was[RECORD]);
+    guard_key(t, d.key[MAINTENANCE], d.was[MAINTENANCE]);
+    put(t, d.key[MAINTENANCE], maintenance_value(x, true, reason));
+    return ERR_OK;
+}
+
 enum err catalog_add_check(const struct catalog_scope *x, struct span id,
                            const struct catalog_check *check, struct txn *out)
 {
@@ -517,6 +540,19 @@ enum err catalog_update_check(const struct catalog_scope *x, struct span check,
     return save(x, &d, out);
 }
 
+enum err catalog_set_check_output(const struct catalog_scope *x, struct span check,
+                                  struct span output, struct txn *out)
+{
+    const struct catalog_instance *i;
+    struct catalog_check *c;
+    struct draft d;
+    *out = (struct txn){ .arena = x->arena };
+    if (!open_check(x, check, &d, &i, &c))
+        return ERR_CHECK_NOT_FOUND;
+    c->output = catalog_truncate_output(x, output);
+    return save(x, &d, out);
+}
+
 enum err catalog_store_probe_result(const struct catalog_scope *x, const struct catalog_result *r,
                                     struct txn *out)
 {
@@ -537,6 +573,8 @@ enum err catalog_store_probe_result(const struct catalog_scope *x, const struct 
         return ERR_OK;
     }
     catalog_apply_probe_result(c, &d.h, &found, x->now_ms, x->arena);
+    if (c->target.len && c->status == r->status)
+        c->output = found.output;
     if (!was_out && c->status == CATALOG_CRITICAL)
         d.h.alive = kv_revision(x->kv);
     d.h.hidden = d.h.hidden && fails;

@@ -382,6 +382,55 @@ TEST(catalog_retires)
     EXPECT(teardown(&w));
 }
 
+TEST(catalog_deregisters_an_instance_whose_check_asks_for_it)
+{
+    struct fixture w;
+    struct txn late;
+    struct catalog_check c = { .id = SPAN("a"),
+                               .type = SPAN("ttl"),
+                               .ttl_ms = 1000,
+                               .hide_after_ms = 90000,
+                               .initial = CATALOG_CRITICAL };
+    struct catalog_record r = {
+        .name = SPAN("web"), .passing = 1, .warning = 1, .checks = &c, .n_checks = 1
+    };
+    setup(&w);
+    catalog_set_clock(w.c, CATALOG_HIDE_MS_MIN);
+    for (int again = 0; again < 2; again++) { /* each registration starts the time anew */
+        EXPECT(commit(&w, catalog_register(&w.x, SPAN("1"), &r, false, &w.plan)));
+        w.x.now_ms += 89999;
+        EXPECT(catalog_expire_instance(&w.x, get(&w, "1"), &late) == ERR_OK && !late.n_ops);
+    }
+    w.x.now_ms++;
+    EXPECT(catalog_expire_instance(&w.x, get(&w, "1"), &late) == ERR_OK && late.n_ops);
+    EXPECT(update_check(&w, "a", CATALOG_PASSING));
+    w.plan = late;
+    EXPECT(!commit(&w, ERR_OK) && update_check(&w, "a", CATALOG_CRITICAL));
+    w.x.now_ms += 90000;
+    catalog_set_default_heartbeat_time(w.c, 0); /* a new leader waits */
+    EXPECT(catalog_expire_instance(&w.x, get(&w, "1"), &late) == ERR_OK && !late.n_ops);
+    catalog_set_clock(w.c, INT64_C(2) * CATALOG_HIDE_MS_MIN);
+    EXPECT(commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !get(&w, "1"));
+    EXPECT(teardown(&w));
+}
+
+TEST(catalog_limits_writes_of_output)
+{
+    struct fixture w;
+    const struct span outputs[] = { SPAN("1"), SPAN("2"), SPAN("3"), SPAN("4") };
+    setup(&w);
+    EXPECT(add(&w, "web", "1", "a"));
+    for (int i = 0; i < 3; i++) {
+        EXPECT(catalog_should_store_output(w.c, get(&w, "1"), 0, outputs[i]));
+        EXPECT(commit(&w, catalog_set_check_output(&w.x, SPAN("a"), outputs[i], &w.plan)));
+        EXPECT(!catalog_should_store_output(w.c, get(&w, "1"), 0, outputs[i]));
+    }
+    EXPECT(!catalog_should_store_output(w.c, get(&w, "1"), 0, outputs[3]));
+    catalog_set_clock(w.c, INT64_C(5) * 60 * 1000);
+    EXPECT(catalog_should_store_output(w.c, get(&w, "1"), 0, outputs[3]));
+    EXPECT(teardown(&w));
+}
+
 static void save_id_length(void *context, const struct catalog_key_parts *gone,
                            const struct kv_version *tombstone)
 {

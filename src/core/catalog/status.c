@@ -20,6 +20,19 @@ bool catalog_must_store_next_result(const struct catalog_check *c)
     return c->failed || c->passed || c->held || unexplained;
 }
 
+bool catalog_check_follows_redirects(const struct catalog_check *c)
+{
+    size_t len = sizeof(CATALOG_NO_REDIRECTS) - 1;
+    return c->target.len < len ||
+           !span_is(span_from(c->target, c->target.len - len), CATALOG_NO_REDIRECTS);
+}
+
+struct span catalog_check_url(const struct catalog_check *c)
+{
+    size_t suffix = catalog_check_follows_redirects(c) ? 0 : sizeof(CATALOG_NO_REDIRECTS) - 1;
+    return span_of(c->target.data, c->target.len - suffix);
+}
+
 /* ---- status history ---- */
 
 static void append_history(const struct catalog_check *c, struct catalog_health *h,

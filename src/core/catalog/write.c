@@ -46,12 +46,22 @@ static enum err plan_check_update(const struct catalog_scope *x, const struct ca
     return catalog_update_check(x, w->check_id, w->status, w->text, true, out);
 }
 
+/* The maintenance begins in the same transaction, so the instance is never in service. */
+static enum err plan_overwrite(const struct catalog_scope *x, const struct catalog_write *w,
+                               struct txn *out)
+{
+    enum err e = catalog_register_overwrite(x, w->id, w->record, out);
+    if (e != ERR_OK || !w->text.len)
+        return e;
+    return catalog_add_maintenance(x, w->record->name, w->id, w->text, out);
+}
+
 enum err catalog_build_write_txn(const struct catalog_scope *x, const struct catalog_write *w,
                                  struct txn *out)
 {
     switch (w->op) {
     case CATALOG_REGISTER:
-        return w->anew ? catalog_register_overwrite(x, w->id, w->record, out)
+        return w->anew ? plan_overwrite(x, w, out)
                        : catalog_register(x, w->id, w->record, w->replace, out);
     case CATALOG_PUT:
         return catalog_register_external(x, w->id, w->record, w->check, w->n_checks, out);

@@ -1,5 +1,6 @@
 /* Writes the HTTP/1.1 request of a health check and parses its response. */
 #include "link/probe/probe_int.h"
+#include "base/check.h"
 #include "base/text.h"
 
 /* ---- the request ---- */
@@ -37,7 +38,7 @@ const char *probe_options_error(const struct probe_options *w)
     return NULL;
 }
 
-static bool same_name(struct span header, const char *name)
+bool probe_header_is(struct span header, const char *name)
 {
     size_t len = strlen(name);
     if (name_length(header) != len)
@@ -51,9 +52,38 @@ static bool same_name(struct span header, const char *name)
 static bool has_header(const struct probe_options *w, const char *name)
 {
     for (size_t i = 0; i < w->n_headers; i++)
-        if (same_name(w->headers[i], name))
+        if (probe_header_is(w->headers[i], name))
             return true;
     return false;
+}
+
+/* Escapes the bytes that a request line cannot hold, as Go's client does. Escapes are kept. */
+static void write_path(struct span path, struct buf *out)
+{
+    if (span_starts(path, SPAN("?"))) /* as in http://host?query */
+        buf_u8(out, '/');
+    bool in_query = false;
+    for (size_t i = 0; i < path.len; i++) {
+        uint8_t c = path.data[i];
+        in_query = in_query || c == '?';
+        if (c <= ' ' || c >= 127 || (!in_query && strchr("\"<>\\^`{|}", c)))
+            buf_format(out, "%%%02X", c);
+        else
+            buf_u8(out, c);
+    }
+}
+
+/* Sends a URL's user information as basic authentication (RFC 7617). */
+static void write_credentials(struct span user, struct buf *out)
+{
+    uint8_t plain[PROBE_TARGET_MAX + 1];
+    CHECK(user.len <= PROBE_TARGET_MAX);
+    size_t len = percent_decode(user, plain);
+    if (!memchr(user.data, ':', user.len))
+        plain[len++] = ':';
+    buf_text(out, "Authorization: Basic ");
+    base64_encode(span_of(plain, len), false, out);
+    buf_text(out, "\r\n");
 }
 
 /* The request always has "Connection: close" and our own Content-Length, whatever the check
@@ -62,21 +92,24 @@ void probe_http_write_request(const struct probe_target *t, const struct probe_o
                               struct buf *out)
 {
     buf_span(out, w->method.len ? w->method : SPAN("GET"));
-    buf_text(out, span_starts(t->path, SPAN("?")) ? " /" : " "); /* as in http://host?query */
-    buf_span(out, t->path);
+    buf_u8(out, ' ');
+    write_path(t->path, out);
     buf_text(out, " HTTP/1.1\r\n");
     if (!has_header(w, "host")) {
         buf_text(out, "Host: ");
         buf_span(out, t->authority);
         buf_text(out, "\r\n");
     }
+    if (t->user.len && !has_header(w, "authorization"))
+        write_credentials(t->user, out);
     if (!has_header(w, "user-agent"))
         buf_text(out, "User-Agent: Consul Health Check\r\n");
     if (!has_header(w, "accept"))
         buf_text(out, "Accept: text/plain, text/*, */*\r\n");
     for (size_t i = 0; i < w->n_headers; i++) {
-        if (same_name(w->headers[i], "connection") || same_name(w->headers[i], "content-length") ||
-            same_name(w->headers[i], "transfer-encoding"))
+        if (probe_header_is(w->headers[i], "connection") ||
+            probe_header_is(w->headers[i], "content-length") ||
+            probe_header_is(w->headers[i], "transfer-encoding"))
             continue;
         buf_span(out, w->headers[i]);
         buf_text(out, "\r\n");
@@ -139,11 +172,11 @@ static struct head read_head(struct span answer)
             h.whole = !last;
             break;
         }
-        if (same_name(line, "content-length"))
+        if (probe_header_is(line, "content-length"))
             h.length = parse_length(value_of(line));
-        else if (same_name(line, "location"))
+        else if (probe_header_is(line, "location"))
             h.location = value_of(line);
-        else if (same_name(line, "transfer-encoding"))
+        else if (probe_header_is(line, "transfer-encoding"))
             h.chunked = memmem(line.data, line.len, "chunked", 7) != NULL;
     }
     h.body = answer;

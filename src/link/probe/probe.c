@@ -93,32 +93,14 @@ bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool ended
 
 /* ---- the result ---- */
 
-/* Returns the path of a redirect to the same server ("/health" or a full URL), or an empty span. */
-static struct span redirect_path(const struct probe_exchange *t, struct span location)
-{
-    struct probe_target to;
-    bool asks = !t->words->method.len || span_is(t->words->method, "GET") ||
-                span_is(t->words->method, "HEAD");
-    if (!asks || !location.len)
-        return SPAN_NONE;
-    if (location.data[0] == '/' && (location.len == 1 || location.data[1] != '/')) {
-        for (size_t i = 0; i < location.len; i++)
-            if (location.data[i] <= ' ' || location.data[i] >= 127)
-                return SPAN_NONE;
-        return location;
-    }
-    bool same = probe_target_read(PROBE_HTTP, location, false, &to) && to.tls == t->target->tls &&
-                to.port == t->target->port && span_equal(to.host, t->target->host);
-    return same ? to.path : SPAN_NONE;
-}
-
 static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *says,
-                                        struct span *moved)
+                                        struct probe_redirect *redirect)
 {
-    struct span status, location;
+    struct span status;
     struct buf body;
     buf_open(&body, t->alloc);
-    enum probe_verdict v = probe_http_evaluate(buf_all(&t->in), &status, &location, &body);
+    enum probe_verdict v =
+        probe_http_evaluate(buf_all(&t->in), &status, &redirect->location, &body);
     if (status.len) {
         buf_span(says, status);
         buf_text(says, " Output: ");
@@ -126,18 +108,18 @@ static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *sa
     } else {
         buf_text(says, "the answer is not HTTP");
     }
-    *moved = redirect_path(t, location);
+    redirect->keeps_method = span_starts(status, SPAN("307")) || span_starts(status, SPAN("308"));
     buf_close(&body);
     return v;
 }
 
 enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct buf *says,
-                                             struct span *moved)
+                                             struct probe_redirect *redirect)
 {
     CHECK(t->judged);
-    *moved = SPAN_NONE;
+    *redirect = (struct probe_redirect){ .location = SPAN_NONE };
     if (t->target->kind == PROBE_HTTP)
-        return evaluate_http(t, says, moved);
+        return evaluate_http(t, says, redirect);
     if (t->rpc)
         return probe_rpc_get_result(t->rpc, says);
     buf_text(says, t->passes ? "Success" : "the answer is not HTTP/2");

@@ -10,6 +10,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "base/alloc.h"
+#include "base/arena.h"
 #include "base/buf.h"
 #include "base/span.h"
 
@@ -36,15 +37,17 @@ enum probe_verdict { PROBE_PASSES, PROBE_WARNS, PROBE_FAILS };
 struct probe_target {
     enum probe_kind kind;
     bool tls;
-    struct span host;      /* without the brackets of an IPv6 address */
+    struct span user;      /* HTTP: "name[:password]", percent-encoded; may be empty */
+    struct span host;      /* without the brackets of an IPv6 address; empty in ":8080" */
     struct span authority; /* host and port as written, with any brackets */
     struct span path;      /* HTTP: the path; GRPC: the service name, which may be empty */
     uint16_t port;
 };
 
-/* Parses a check's target; returns false if it is malformed. HTTP: "http://host[:port][/path]" or
- * https. GRPC: "host:port[/service]". SCRIPT: a file name, and ALIAS: an ID; both are stored in
- * `path`. Others: "host:port". `tls` applies to the kinds whose target has no scheme. */
+/* Parses a check's target; returns false if it is malformed. HTTP:
+ * "http://[user@]host[:port][/path]" or https. GRPC: "host:port[/service]". SCRIPT: a file name,
+ * and ALIAS: an ID; both are stored in `path`. Others: "host:port". `tls` applies to the kinds
+ * whose target has no scheme. */
 bool probe_target_read(enum probe_kind kind, struct span text, bool tls, struct probe_target *out);
 
 struct probe_options {
@@ -55,6 +58,16 @@ struct probe_options {
 };
 /* Returns an error message if the request cannot be sent, or NULL if it is valid. */
 const char *probe_options_error(const struct probe_options *w);
+
+struct probe_redirect {
+    struct span location; /* empty if the response is not a redirect */
+    bool keeps_method;    /* 307 and 308 */
+};
+/* Turns an HTTP request into the one that follows a redirect, as Go's client does. Credentials are
+ * not passed to another host. The results do not point into the redirect. Returns false, and
+ * changes nothing, if the location is not an HTTP URL. */
+bool probe_follow_redirect(const struct probe_redirect *r, struct arena *arena,
+                           struct probe_target *target, struct probe_options *options);
 
 /* ---- one check's exchange: bytes in, bytes out ---- */
 
@@ -69,8 +82,7 @@ void probe_exchange_close(struct probe_exchange *t);
  * once the result is known. */
 bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool end_of_input,
                             struct buf *out);
-/* Returns the health check's result, and appends its text to `check_output`. For an HTTP redirect
- * to the checked server, *redirect_path is the new path, valid until the check is closed; otherwise
- * it is empty. */
+/* Returns the health check's result, and appends its text to `check_output`. *redirect is valid
+ * until the check is closed. */
 enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct buf *check_output,
-                                             struct span *redirect_path);
+                                             struct probe_redirect *redirect);

@@ -9,7 +9,7 @@ static void run_check(struct alloc *heap, enum probe_kind kind, struct span in, 
 {
     const struct probe_target target = { .kind = kind, .authority = SPAN("a"), .path = SPAN("/") };
     const struct probe_options words = { .n_headers = 0 };
-    struct span moved;
+    struct probe_redirect moved;
     struct buf out, says;
     buf_open(&out, heap);
     buf_open(&says, heap);
@@ -24,6 +24,25 @@ static void run_check(struct alloc *heap, enum probe_kind kind, struct span in, 
     buf_close(&says);
 }
 
+/* Follows the same location twice, so that the second base is also made from the input. */
+static void follow(struct alloc *heap, struct span location)
+{
+    struct probe_target t;
+    struct probe_options options = { .n_headers = 0 };
+    struct arena arena;
+    struct buf out;
+    arena_open(&arena, heap);
+    buf_open(&out, heap);
+    CHECK(probe_target_read(PROBE_HTTP, SPAN("http://a/b/c?d"), false, &t));
+    for (int i = 0; i < 2; i++)
+        if (probe_follow_redirect(&(struct probe_redirect){ location, false }, &arena, &t,
+                                  &options))
+            CHECK(t.path.len && (t.path.data[0] == '/' || t.path.data[0] == '?'));
+    probe_exchange_close(probe_exchange_open(heap, &t, &options, &out));
+    buf_close(&out);
+    arena_close(&arena);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct span in = span_of(data, size);
@@ -32,10 +51,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     alloc_heap(&heap);
     for (int kind = 0; kind < PROBE_KINDS; kind++) {
         if (probe_target_read((enum probe_kind)kind, in, false, &t) && kind < PROBE_SCRIPT)
-            CHECK(t.port && t.host.len && t.host.len <= size);
+            CHECK(t.port && t.host.len <= size);
         if (kind < PROBE_SCRIPT)
             run_check(&heap, (enum probe_kind)kind, in, size ? data[0] % size : 0);
     }
+    if (size)
+        follow(&heap, in);
     CHECK(heap.used == 0);
     return 0;
 }

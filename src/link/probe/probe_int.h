@@ -6,6 +6,8 @@
 
 void probe_http_write_request(const struct probe_target *t, const struct probe_options *options,
                               struct buf *out);
+/* True if the line "Name: value" has this name, in any letter case. */
+bool probe_header_is(struct span header, const char *name);
 /* True if the response is complete according to its headers. The response to a HEAD request has no
  * body. */
 bool probe_http_is_complete(struct span response, bool is_head_request);

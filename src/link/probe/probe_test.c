@@ -27,10 +27,10 @@ TEST(probe_targets)
         { PROBE_HTTP, "http://a:b" },
         { PROBE_HTTP, "http://a:65536" },
         { PROBE_HTTP, "ftp://a/" },
-        { PROBE_HTTP, "http://u@a/" },
-        { PROBE_HTTP, "http://a/ b" },
+        { PROBE_HTTP, "http://u@/" },
+        { PROBE_HTTP, "http://a b/" },
         { PROBE_HTTP, "http://a/\r\nX: y" },
-        { PROBE_HTTP, "http://:80/" },
+        { PROBE_HTTP, "http://[::1/" },
         { PROBE_TCP, "host" },
         { PROBE_UDP, "host:" },
         { PROBE_H2PING, "http://a:80" },
@@ -48,7 +48,7 @@ TEST(probe_targets)
 struct fixture {
     struct alloc heap;
     struct buf out, says;
-    struct span moved;
+    struct probe_redirect moved;
     struct probe_target target;
     struct probe_options words;
     enum probe_verdict verdict;
@@ -84,13 +84,18 @@ static bool fixture_close(struct fixture *w)
     return w->heap.used == 0;
 }
 
-TEST(probe_http_keeps_a_query_without_a_path)
+TEST(probe_http_url_forms)
 {
     static const struct {
         const char *target, *line;
     } table[] = {
         { "http://a?x=1", "GET /?x=1 HTTP/1.1\r\nHost: a\r\n" },
         { "http://a:81?x=/y#z", "GET /?x=/y HTTP/1.1\r\nHost: a:81\r\n" },
+        { "HTTP://a:/b c/\xc3\xa4%20", "GET /b%20c/%C3%A4%20 HTTP/1.1\r\n" },
+        { "http://a/{b}?|", "GET /%7Bb%7D?| HTTP/1.1\r\n" },
+        { "http://:81", "GET / HTTP/1.1\r\nHost: :81\r\n" },
+        { "http://u:%70@a/@", "GET /@ HTTP/1.1\r\nHost: a\r\nAuthorization: Basic dTpw\r\n" },
+        { "http://u@a", "GET / HTTP/1.1\r\nHost: a\r\nAuthorization: Basic dTo=\r\n" },
         { "http://a#z?x=1", "GET / HTTP/1.1\r\nHost: a\r\n" },
     };
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
@@ -134,7 +139,7 @@ TEST(probe_http_answers)
             struct fixture w = { .judged = false };
             EXPECT(run_check(&w, PROBE_HTTP, "http://a/", span_text(table[i].answer),
                              table[i].ended, step));
-            EXPECT(w.judged && w.verdict == table[i].verdict && !w.moved.len);
+            EXPECT(w.judged && w.verdict == table[i].verdict);
             EXPECT(span_is(buf_all(&w.says), table[i].says));
             EXPECT(fixture_close(&w));
         }
@@ -161,34 +166,59 @@ TEST(probe_http_requests)
     EXPECT(probe_options_error(&(struct probe_options){ .method = SPAN("GET /") }));
 }
 
-/* A redirect is followed only to the same server. */
-TEST(probe_redirections)
+/* Most locations are the examples of RFC 3986 5.4. */
+TEST(probe_redirect_locations)
 {
     static const struct {
-        const char *location, *moved;
-    } table[] = { { "/login", "/login" },
-                  { "http://a:80/x?y", "/x?y" },
-                  { "https://a/x", "" },
-                  { "http://a:81/x", "" },
-                  { "//b/x", "" },
-                  { "http://b/x", "" },
-                  { "http://a.b.example/", "" } };
+        const char *location, *authority, *path; /* no authority: it is not followed */
+    } table[] = {
+        { "g", "a", "/b/c/g" },
+        { "./g/", "a", "/b/c/g/" },
+        { "/g?y/..", "a", "/g?y/.." },
+        { "?y", "a", "/b/c/d?y" },
+        { "#s", "a", "/b/c/d?q" },
+        { "..", "a", "/b/" },
+        { ".", "a", "/b/c/" },
+        { "../../../g#s", "a", "/g" },
+        { "g/h:i", "a", "/b/c/g/h:i" },
+        { "//g", "g", "/" },
+        { "https://[::1]:81/x/../y", "[::1]:81", "/y" },
+        { "ftp://a/", NULL, NULL },
+        { "/\rX: y", NULL, NULL },
+    };
+    struct alloc heap;
+    struct arena arena;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
-        struct fixture w = { .judged = false };
-        char answer[200];
-        snprintf(answer, sizeof(answer), "HTTP/1.1 307 T\r\nLocation: %s\r\n\r\n",
-                 table[i].location);
-        alloc_heap(&w.heap);
-        buf_open(&w.out, &w.heap);
-        buf_open(&w.says, &w.heap);
-        EXPECT(probe_target_read(PROBE_HTTP, SPAN("http://a/"), false, &w.target));
-        struct probe_exchange *t = probe_exchange_open(&w.heap, &w.target, &w.words, &w.out);
-        EXPECT(probe_exchange_receive(t, span_text(answer), true, &w.out));
-        EXPECT(probe_exchange_get_result(t, &w.says, &w.moved) == PROBE_FAILS);
-        EXPECT(span_is(w.moved, table[i].moved));
-        probe_exchange_close(t);
-        EXPECT(fixture_close(&w));
+        struct probe_redirect r = { .location = span_text(table[i].location) };
+        struct probe_options options = { .n_headers = 0 };
+        struct probe_target t;
+        EXPECT(probe_target_read(PROBE_HTTP, SPAN("http://a/b/c/d?q"), false, &t));
+        EXPECT(probe_follow_redirect(&r, &arena, &t, &options) == (table[i].authority != NULL));
+        EXPECT(!table[i].authority ||
+               (span_is(t.authority, table[i].authority) && span_is(t.path, table[i].path)));
     }
+    arena_close(&arena);
+}
+
+TEST(probe_redirect_keeps_credentials_from_other_hosts)
+{
+    const struct span headers[] = { SPAN("Authorization: x"), SPAN("Host: h"), SPAN("X-A: 1") };
+    struct probe_options o = {
+        .method = SPAN("POST"), .body = SPAN("{}"), .headers = headers, .n_headers = 3
+    };
+    struct probe_target t;
+    struct alloc heap;
+    struct arena arena;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    EXPECT(probe_target_read(PROBE_HTTP, SPAN("http://u:p@a/"), false, &t));
+    EXPECT(probe_follow_redirect(&(struct probe_redirect){ SPAN("/x"), true }, &arena, &t, &o));
+    EXPECT(t.user.len && o.n_headers == 3 && span_is(o.method, "POST") && o.body.len);
+    EXPECT(probe_follow_redirect(&(struct probe_redirect){ SPAN("//b"), false }, &arena, &t, &o));
+    EXPECT(!t.user.len && o.n_headers == 1 && !o.method.len && !o.body.len);
+    arena_close(&arena);
 }
 
 TEST(probe_pings)

@@ -1,6 +1,8 @@
-/* Parses the target of a health check, as clients specify it. */
+/* Parses the target of a health check, as clients specify it, and the locations of redirects. */
 #include "base/check.h"
-#include "link/probe/probe.h"
+#include "base/format.h"
+#include "link/probe/probe_int.h"
+#include "wire/http/http.h"
 
 static const char *const kinds[PROBE_KINDS] = { "http",   "tcp",    "udp",  "grpc",
                                                 "h2ping", "script", "alias" };
@@ -36,20 +38,39 @@ static bool is_plain(struct span s)
     return true;
 }
 
+static bool has_control(struct span s)
+{
+    for (size_t i = 0; i < s.len; i++)
+        if (s.data[i] < ' ' || s.data[i] == 127)
+            return true;
+    return false;
+}
+
+/* Returns the length of the text up to and including the last c, or 0 if it has none. */
+static size_t length_through_last(struct span s, char c)
+{
+    while (s.len && s.data[s.len - 1] != (uint8_t)c)
+        s.len--;
+    return s.len;
+}
+
+/* The host may be left out if there is a port. */
 static bool authority_read(struct span text, bool port_needed, struct probe_target *out)
 {
-    size_t colon = text.len;
-    while (colon && text.data[colon - 1] != ':' && text.data[colon - 1] != ']')
-        colon--;
-    bool has_port = colon && text.data[colon - 1] == ':';
+    size_t colon = length_through_last(text, ':');
+    if (colon < length_through_last(text, ']'))
+        colon = 0;
+    bool has_port = colon && colon < text.len;
     out->authority = text;
-    out->host = has_port ? span_of(text.data, colon - 1) : text;
-    if (has_port ? !port_read(span_from(text, colon), &out->port) : port_needed)
+    out->host = colon ? span_of(text.data, colon - 1) : text;
+    if (has_port ? !port_read(span_from(text, colon), &out->port) : port_needed || !out->host.len)
         return false;
-    if (out->host.len > 2 && out->host.data[0] == '[')
+    if (span_starts(out->host, SPAN("["))) {
+        if (out->host.len < 3 || out->host.data[out->host.len - 1] != ']')
+            return false;
         out->host = span_of(out->host.data + 1, out->host.len - 2);
-    return out->host.len > 0 && !memchr(text.data, '@', text.len) &&
-           !memchr(text.data, '/', text.len);
+    }
+    return is_plain(text) && !length_through_last(text, '@') && !length_through_last(text, '/');
 }
 
 /* True for a plain file name: it cannot leave the script directory or name a hidden file. */
@@ -67,26 +88,118 @@ static size_t length_until(struct span s, const char *any)
     return n;
 }
 
-bool probe_target_read(enum probe_kind kind, struct span text, bool tls, struct probe_target *out)
+static bool has_scheme(struct span url, const char *scheme)
 {
-    *out = (struct probe_target){ .kind = kind, .tls = tls, .path = text };
-    if (kind == PROBE_ALIAS)
-        return text.len > 0 && text.len <= PROBE_TARGET_MAX;
-    if (text.len > PROBE_TARGET_MAX || !is_plain(text))
-        return false;
-    if (kind == PROBE_SCRIPT)
-        return is_file(text);
-    if (kind != PROBE_HTTP) {
-        size_t end = kind == PROBE_GRPC ? length_until(text, "/") : text.len;
-        out->path = end < text.len ? span_from(text, end + 1) : SPAN_NONE;
-        return authority_read(span_of(text.data, end), true, out);
-    }
-    out->tls = span_starts(text, SPAN("https://"));
-    if (!out->tls && !span_starts(text, SPAN("http://")))
+    size_t len = strlen(scheme);
+    for (size_t i = 0; i < len; i++)
+        if (i == url.len || http_lower(url.data[i]) != (uint8_t)scheme[i])
+            return false;
+    return true;
+}
+
+static bool url_read(struct span text, struct probe_target *out)
+{
+    out->tls = has_scheme(text, "https://");
+    if (has_control(text) || (!out->tls && !has_scheme(text, "http://")))
         return false;
     struct span rest = span_from(text, out->tls ? 8 : 7);
     size_t end = length_until(rest, "/?#"), fragment = length_until(rest, "#");
+    size_t host = length_through_last(span_of(rest.data, end), '@');
+    out->user = span_of(rest.data, host ? host - 1 : 0);
     out->port = out->tls ? 443 : 80;
     out->path = end < fragment ? span_of(rest.data + end, fragment - end) : SPAN("/");
-    return end > 0 && authority_read(span_of(rest.data, end), false, out);
+    return authority_read(span_of(rest.data + host, end - host), false, out);
+}
+
+bool probe_target_read(enum probe_kind kind, struct span text, bool tls, struct probe_target *out)
+{
+    *out = (struct probe_target){ .kind = kind, .tls = tls, .path = text };
+    if (!text.len || text.len > PROBE_TARGET_MAX)
+        return false;
+    if (kind == PROBE_ALIAS)
+        return true;
+    if (kind == PROBE_HTTP)
+        return url_read(text, out);
+    if (!is_plain(text))
+        return false;
+    if (kind == PROBE_SCRIPT)
+        return is_file(text);
+    size_t end = kind == PROBE_GRPC ? length_until(text, "/") : text.len;
+    out->path = end < text.len ? span_from(text, end + 1) : SPAN_NONE;
+    return authority_read(span_of(text.data, end), true, out);
+}
+
+/* ---- redirects ---- */
+
+/* Removes the segments "." and ".." from a path, and keeps its query (RFC 3986 5.2.4). */
+static struct span remove_dot_segments(struct span path, struct arena *arena)
+{
+    uint8_t *out = arena_alloc(arena, path.len + 1);
+    size_t end = length_until(path, "?"), len = 0;
+    for (size_t at = 0; at < end;) {
+        struct span segment = span_of(path.data + at, 1); /* with its leading slash */
+        segment.len += length_until(span_from(path, at + 1), "/?");
+        at += segment.len;
+        bool up = span_is(segment, "/..");
+        if (up && len)
+            len = length_through_last(span_of(out, len), '/') - 1;
+        if (up || span_is(segment, "/."))
+            segment.len = at == end;
+        memcpy(out + len, segment.data, segment.len);
+        len += segment.len;
+    }
+    memcpy(out + len, path.data + end, path.len - end);
+    return span_of(out, len + path.len - end);
+}
+
+/* Returns the path and query of a reference that has no host (RFC 3986 5.2.2). */
+static struct span merge_paths(struct span base, struct span reference, struct arena *arena)
+{
+    reference.len = length_until(reference, "#");
+    if (!reference.len)
+        return base;
+    base.len = reference.data[0] == '/' ? 0 : length_until(base, "?");
+    if (reference.data[0] != '?')
+        base.len = length_through_last(base, '/');
+    return ARENA_JOIN(arena, base.len || reference.data[0] == '/' ? base : SPAN("/"), reference);
+}
+
+static void remove_header(struct probe_options *options, const char *name, struct arena *arena)
+{
+    struct span *kept = ARENA_ARRAY(arena, struct span, options->n_headers + 1);
+    size_t n = 0;
+    for (size_t i = 0; i < options->n_headers; i++)
+        if (!probe_header_is(options->headers[i], name))
+            kept[n++] = options->headers[i];
+    options->headers = kept;
+    options->n_headers = n;
+}
+
+bool probe_follow_redirect(const struct probe_redirect *r, struct arena *arena,
+                           struct probe_target *target, struct probe_options *options)
+{
+    struct probe_target to = *target;
+    struct span url = r->location;
+    if (url.len > PROBE_TARGET_MAX || has_control(url))
+        return false;
+    if (span_starts(url, SPAN("//")))
+        url = ARENA_JOIN(arena, target->tls ? SPAN("https:") : SPAN("http:"), url);
+    if (length_until(url, ":") >= length_until(url, "/?#"))
+        to.path = merge_paths(target->path, url, arena);
+    else if (probe_target_read(PROBE_HTTP, arena_copy(arena, url), false, &to))
+        remove_header(options, "host", arena);
+    else
+        return false;
+    to.path = remove_dot_segments(to.path, arena);
+    if (!span_equal(to.host, target->host)) {
+        remove_header(options, "authorization", arena);
+        remove_header(options, "cookie", arena);
+    }
+    if (!r->keeps_method) {
+        options->body = SPAN_NONE;
+        if (!span_is(options->method, "HEAD"))
+            options->method = SPAN_NONE;
+    }
+    *target = to;
+    return true;
 }

@@ -3,13 +3,15 @@
 #include "node/health/probe_int.h"
 #include <stdio.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "base/redact.h"
 
 enum {
     PROBE_TIMEOUT_MS = 10000,
     PROBE_TIMEOUT_MS_MIN = 100,
     PROBE_PORT_TIMEOUT_MS = 1000, /* timeout of a port probe */
-    PROBE_REDIRECTS_MAX = 5,
+    PROBE_REDIRECTS_MAX = 9,      /* as in Go's client */
+    PROBE_LOOKUP_POLL_MS = 50,
 };
 
 static void disconnect(struct probe *p)
@@ -31,6 +33,7 @@ static void close_probe(struct probe *p)
     if (p->script)
         probe_kill_script(p);
     loop_timer_clear(n->loop, &p->timer);
+    loop_timer_clear(n->loop, &p->lookup);
     if (p->prev)
         p->prev->next = p->next;
     else
@@ -86,11 +89,11 @@ static void write_output_prefix(struct probe *p, struct buf *out)
                                                      "alias " };
     buf_text(out, fronts[p->target.kind]);
     if (p->target.kind == PROBE_HTTP) {
-        buf_span(out, p->words.method.len ? p->words.method : SPAN("GET"));
+        buf_span(out, p->check->method.len ? p->check->method : SPAN("GET"));
         buf_text(out, " ");
     }
     buf_text(out, p->found.look ? p->address.host
-                                : redact_url_if_sensitive(p->check->target, &p->arena));
+                                : redact_url_if_sensitive(catalog_check_url(p->check), &p->arena));
     buf_text(out, ": ");
 }
 
@@ -118,7 +121,10 @@ static void fail(struct probe *p, bool silent, const char *why)
 static void on_timeout(void *context)
 {
     struct probe *p = context;
-    fail(p, !p->script, p->script ? "it ran for too long" : "no answer in time");
+    if (p->resolving)
+        fail(p, true, "cannot look up the host name of a redirect in time");
+    else
+        fail(p, !p->script, p->script ? "it ran for too long" : "no answer in time");
 }
 
 /* ---- the network exchange ---- */
@@ -132,6 +138,7 @@ static void dial(struct probe *p)
     struct dial_options o = { .address = &p->address, .datagram = p->target.kind == PROBE_UDP };
     bool refused = false;
     if (p->target.tls) {
+        host = host.len ? host : SPAN("localhost");
         o.tls = tls_of(p);
         snprintf(name, sizeof(name), "%.*s", (int)host.len, (const char *)host.data);
         o.name = name;
@@ -145,24 +152,41 @@ static void dial(struct probe *p)
         fail(p, !refused, why);
 }
 
+/* The target of a redirect is subject to the same rules as that of a check. */
+static void dial_redirect(void *context)
+{
+    struct probe *p = context;
+    const char *why = probe_resolve_target(p);
+    if (p->resolving)
+        loop_timer_set(p->node->loop, &p->lookup,
+                       loop_now_ms(p->node->loop) + PROBE_LOOKUP_POLL_MS);
+    else if (why)
+        probe_finish(p, CATALOG_CRITICAL, false,
+                     ARENA_JOIN(&p->arena, SPAN("redirect to "), p->target.authority, SPAN(": "),
+                                span_text(why)));
+    else
+        dial(p);
+}
+
 static void evaluate_response(struct probe *p)
 {
     static const enum catalog_status statuses[] = { CATALOG_PASSING, CATALOG_WARNING,
                                                     CATALOG_CRITICAL };
-    struct span moved;
+    struct probe_redirect redirect;
     struct buf says;
     buf_open(&says, &p->node->alloc);
-    enum probe_verdict v = probe_exchange_get_result(p->talk, &says, &moved);
-    if (moved.len && p->moves++ < PROBE_REDIRECTS_MAX) {
-        p->target.path = arena_copy(&p->arena, moved);
-        buf_close(&says);
+    enum probe_verdict v = probe_exchange_get_result(p->talk, &says, &redirect);
+    struct span text = arena_take(&p->arena, &says);
+    if (!redirect.location.len || !catalog_check_follows_redirects(p->check)) {
+        probe_finish(p, statuses[v], false, text);
+    } else if (p->moves++ == PROBE_REDIRECTS_MAX) {
+        fail(p, false, "stopped after 10 redirects");
+    } else if (!probe_follow_redirect(&redirect, &p->arena, &p->target, &p->words)) {
+        fail(p, false, "the location of the redirect is not an HTTP URL");
+    } else {
         disconnect(p);
-        dial(p);
-        return;
+        dial_redirect(p);
     }
-    struct span text = arena_copy(&p->arena, buf_all(&says));
-    buf_close(&says);
-    probe_finish(p, statuses[v], false, text);
 }
 
 static void on_dial_event(void *context, const struct dial_event *news)
@@ -209,13 +233,13 @@ static bool read_target(struct probe *p, const struct catalog_instance *i)
     enum probe_kind kind = PROBE_TCP;
     CHECK(catalog_record_read(arena_copy(&p->arena, kv_value(i->record)), &p->arena, &p->record));
     p->check = &p->record.checks[p->found.at];
+    probe_read_owner(p, i);
     p->words = (struct probe_options){ .method = p->check->method,
                                        .body = p->check->body,
                                        .headers = p->check->headers,
                                        .n_headers = p->check->n_headers };
     if (p->found.look) {
         p->target = (struct probe_target){ .kind = PROBE_TCP, .port = i->port };
-        p->target.host = SPAN("localhost");
         return true;
     }
     return !probe_options_error(&p->words) && probe_kind_read(p->check->type, &kind) &&
@@ -230,7 +254,7 @@ static bool start(struct probe *p, const struct catalog_instance *i)
     else if (p->target.kind == PROBE_SCRIPT)
         why = probe_start_script(p, i);
     else if (p->target.kind != PROBE_ALIAS)
-        why = probe_resolve_target(p, i);
+        why = probe_resolve_target(p);
     if (p->resolving) {
         close_probe(p);
         return false;
@@ -269,6 +293,7 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
                       : r.checks[at].timeout_ms ? r.checks[at].timeout_ms
                                                 : PROBE_TIMEOUT_MS;
     p->timer = (struct loop_timer){ .callback = on_timeout, .context = p };
+    p->lookup = (struct loop_timer){ .callback = dial_redirect, .context = p };
     loop_timer_set(n->loop, &p->timer,
                    loop_now_ms(n->loop) +
                        (timeout < PROBE_TIMEOUT_MS_MIN ? PROBE_TIMEOUT_MS_MIN : timeout));

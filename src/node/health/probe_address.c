@@ -1,6 +1,6 @@
-/* Restricts probe targets to the instance's own address, under whatever name the check uses, and to
- * the networks in --probe-allow. This keeps clients from making a member connect to other hosts
- * (SSRF). */
+/* Finds the address that a check or a redirect names, and restricts it to the instance's own
+ * addresses and the networks in --probe-allow. This keeps clients from making a member connect to
+ * other hosts (SSRF). */
 #include <stdio.h>
 #include <stdlib.h>
 #include "io/tcp/tcp.h"
@@ -9,6 +9,31 @@
 static bool same(const struct catalog_address *a, const struct catalog_address *b)
 {
     return a->host == b->host && memcmp(a->bytes, b->bytes, sizeof(a->bytes)) == 0;
+}
+
+static bool is_loopback(const struct catalog_address *a)
+{
+    static const uint8_t ipv6[16] = { [15] = 1 };
+    return a->host == CATALOG_IPV4
+               ? a->bytes[0] == 127
+               : a->host == CATALOG_IPV6 && memcmp(a->bytes, ipv6, sizeof(ipv6)) == 0;
+}
+
+/* True for the addresses by which a host refers to itself. Debian's /etc/hosts gives the host's own
+ * name the address 127.0.1.1. */
+static bool means_this_host(const struct catalog_address *a)
+{
+    static const struct catalog_address all[] = {
+        { { 127, 0, 0, 1 }, CATALOG_IPV4 },
+        { { 127, 0, 1, 1 }, CATALOG_IPV4 },
+        { { 0 }, CATALOG_IPV4 },
+        { { [15] = 1 }, CATALOG_IPV6 },
+        { { 0 }, CATALOG_IPV6 },
+    };
+    for (size_t i = 0; i < sizeof(all) / sizeof(all[0]); i++)
+        if (same(a, &all[i]))
+            return true;
+    return false;
 }
 
 /* True if one of the comma-separated URLs has this address and port. */
@@ -35,6 +60,8 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
                                                       span_of(text, catalog_address_text(a, text)));
     if (agent && agent->member && (listen_has_port(n, port) || agent->member->port == port))
         return true;
+    if (means_this_host(a) && listen_has_port(n, port))
+        return true;
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         const struct peer_info *info = &replica_cluster(n)->members[i].info;
         if (lists_endpoint(n, info->peer_url, a, port) ||
@@ -44,75 +71,101 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
     return false;
 }
 
-bool probe_match_instance_address(const struct catalog_address *home,
-                                  const struct catalog_address *told, struct span told_text,
-                                  struct span host, struct catalog_address *out)
-{
-    struct catalog_address a;
-    bool local = span_is(host, "localhost");
-    if (local || span_equal(host, told_text)) {
-        *out = local || told->host == CATALOG_HOST_NAME || catalog_address_is_special(told) ? *home
-                                                                                            : *told;
-        return true;
-    }
-    if (!catalog_address_read(host, &a))
-        return false;
-    *out = same(&a, home) || (a.host == CATALOG_IPV4 && a.bytes[0] == 127) ? *home : a;
-    return same(out, home) || (same(&a, told) && !catalog_address_is_special(&a));
-}
-
-/* Resolves a host and checks it against --probe-allow. Returns NULL, or the reason why it is not
- * allowed. */
-static const char *check_probe_allow(struct probe *p, struct catalog_address *out)
-{
-    const struct networks *networks = &p->node->state.health->probed;
-    uint8_t bytes[16];
-    if (!networks->n)
-        return "members ask nobody but the instance itself (see probe-allow)";
-    enum resolver_status status =
-        resolver_find_address(resolver_of(p->node), RESOLVER_CHECKS, p->target.host, out);
-    p->resolving = status == RESOLVER_PENDING || status == RESOLVER_SLOW;
-    if (status == RESOLVER_FULL)
-        return "the checks of this member use too many host names; use an IP address";
-    if (status != RESOLVER_FOUND)
-        return "cannot look up the host name";
-    networks_encode_address(out, bytes);
-    return networks_contain(networks, bytes) ? NULL : "probe-allow does not name this address";
-}
-
-static bool is_loopback(const struct catalog_address *a)
-{
-    static const uint8_t ipv6[16] = { [15] = 1 };
-    return a->host == CATALOG_IPV4 ? a->bytes[0] == 127 : memcmp(a->bytes, ipv6, sizeof(ipv6)) == 0;
-}
-
 /* A node that a client registered by name has an untrusted address, which must not be loopback,
  * link-local or otherwise special. Earlier releases stored a node whose name spells an address like
  * the source of a registration, so only loopback and the addresses of members are trusted there. */
-static bool is_safe_address(const struct catalog_instance *i, const struct catalog_address *a)
+void probe_read_owner(struct probe *p, const struct catalog_instance *i)
 {
-    if (a->host == CATALOG_HOST_NAME)
-        return false;
-    return !catalog_address_is_special(a) ||
-           (!i->agent->named && (i->agent->member || is_loopback(a)));
+    const struct catalog_agent *agent = i->agent;
+    struct probe_owner *o = &p->owner;
+    *o = (struct probe_owner){ .home = agent->address, .registered = i->address };
+    if (o->home.host == CATALOG_HOST_NAME) {
+        struct catalog_record node;
+        catalog_agent_read(agent, &p->node->turn, &node);
+        o->home_name = arena_copy(&p->arena, node.address);
+    }
+    if (!p->record.address.len)
+        o->registered = o->home;
+    else if (!catalog_address_read(p->record.address, &o->registered))
+        o->name = p->record.address;
+    if (o->name.len)
+        o->registered = (struct catalog_address){ .host = CATALOG_HOST_NAME };
+    o->trusts_home = !agent->named && (agent->member || is_loopback(&o->home));
+    o->is_local = o->trusts_home &&
+                  (is_loopback(&o->home) || span_is(agent->member->name, p->node->params.name));
 }
 
-const char *probe_resolve_target(struct probe *p, const struct catalog_instance *i)
+static bool may_probe_home(const struct probe_owner *o)
+{
+    return o->home.host != CATALOG_HOST_NAME &&
+           (o->trusts_home || !catalog_address_is_special(&o->home));
+}
+
+bool probe_match_instance_address(const struct probe_owner *o, struct span name,
+                                  struct catalog_address *a)
+{
+    /* A name that resolves to loopback here is this member's, whoever registered it. */
+    if (means_this_host(a) && may_probe_home(o) && (!name.len || o->is_local)) {
+        /* A local instance may listen on the loopback address of one family only. */
+        static const struct catalog_address ipv4 = { { 127, 0, 0, 1 }, CATALOG_IPV4 },
+                                            ipv6 = { { [15] = 1 }, CATALOG_IPV6 };
+        if (!is_loopback(&o->home) || a->host == o->home.host)
+            *a = o->home;
+        else
+            *a = a->host == CATALOG_IPV4 ? ipv4 : ipv6;
+        return true;
+    }
+    if (same(a, &o->home) && may_probe_home(o))
+        return true;
+    bool own_name = name.len && (span_equal(name, o->name) || span_equal(name, o->home_name));
+    return !catalog_address_is_special(a) && (own_name || same(a, &o->registered));
+}
+
+static const char *look_up(struct probe *p, struct span name, struct catalog_address *out)
+{
+    enum resolver_status status =
+        resolver_find_address(resolver_of(p->node), RESOLVER_CHECKS, name, out);
+    p->resolving = status == RESOLVER_PENDING || status == RESOLVER_SLOW;
+    if (status == RESOLVER_FULL)
+        return "the checks of this member use too many host names; use an IP address";
+    return status == RESOLVER_FOUND ? NULL : "cannot look up the host name";
+}
+
+/* Returns NULL, or the reason why the target's host cannot be probed. */
+static const char *find_check_address(struct probe *p, struct catalog_address *a)
+{
+    const struct probe_owner *o = &p->owner;
+    const struct networks *allowed = &p->node->state.health->probed;
+    struct span name = p->target.host;
+    uint8_t bytes[16];
+    if (!name.len || span_is(name, "localhost"))
+        name = o->home.host == CATALOG_IPV6 ? SPAN("::1") : SPAN("127.0.0.1");
+    if (catalog_address_read(name, a))
+        name = means_this_host(a) ? o->home_name : SPAN_NONE;
+    const char *why = name.len ? look_up(p, name, a) : NULL;
+    if (why || probe_match_instance_address(o, name, a))
+        return why;
+    if (!allowed->n)
+        return "members ask nobody but the instance itself (see probe-allow)";
+    networks_encode_address(a, bytes);
+    return networks_contain(allowed, bytes) ? NULL : "probe-allow does not name this address";
+}
+
+/* The port of an instance that sends heartbeats is probed without a lookup. */
+static const char *find_port_address(const struct probe_owner *o, struct catalog_address *a)
+{
+    bool usable =
+        o->registered.host != CATALOG_HOST_NAME && !catalog_address_is_special(&o->registered);
+    *a = usable ? o->registered : o->home;
+    return usable || may_probe_home(o) ? NULL : "members do not look at such an address";
+}
+
+const char *probe_resolve_target(struct probe *p)
 {
     struct catalog_address a;
     char text[CATALOG_ADDRESS_TEXT];
-    const struct catalog_address *home = &i->agent->address;
-    const char *why = NULL;
-    if (p->found.look)
-        a = i->address.host == CATALOG_HOST_NAME || catalog_address_is_special(&i->address)
-                ? *home
-                : i->address;
-    else if (!probe_match_instance_address(home, &i->address, p->record.address, p->target.host,
-                                           &a) ||
-             !is_safe_address(i, &a))
-        why = check_probe_allow(p, &a);
-    if (!why && p->found.look && !is_safe_address(i, &a))
-        why = "members do not look at such an address";
+    p->resolving = false;
+    const char *why = p->found.look ? find_port_address(&p->owner, &a) : find_check_address(p, &a);
     if (!why && is_member_port(p->node, &a, p->target.port))
         why = "this is a port of a member, and none of an instance";
     if (why)

@@ -1,32 +1,50 @@
 #include "base/test.h"
 #include "node/health/probe_int.h"
 
-/* Tests which address is probed for an instance that host 10.0.0.5 registered at 10.0.0.6. */
+static struct catalog_address address(const char *text)
+{
+    struct catalog_address a = { .host = CATALOG_HOST_NAME };
+    (void)catalog_address_read(span_text(text), &a);
+    return a;
+}
+
+/* Tests which address is probed for an instance that was registered at 10.0.0.6 or as "db". */
 TEST(probe_asks_the_instance_alone)
 {
     static const struct {
-        const char *told, *host, *asked; /* asked is "" if the target is refused */
+        const char *home, *name, *address, *asked; /* asked is "" if the target is refused */
     } table[] = {
-        { "10.0.0.6", "10.0.0.6", "10.0.0.6" },
-        { "10.0.0.6", "localhost", "10.0.0.5" },
-        { "10.0.0.6", "127.0.0.1", "10.0.0.5" },
-        { "10.0.0.6", "10.0.0.5", "10.0.0.5" },
-        { "10.0.0.6", "192.0.2.7", "" },
-        { "10.0.0.6", "db.internal", "" },
-        { "db.internal", "db.internal", "10.0.0.5" },
-        { "127.0.0.1", "127.0.0.1", "10.0.0.5" },
-        { "::1", "::1", "10.0.0.5" },
-        { "::ffff:10.0.0.6", "10.0.0.6", "10.0.0.6" },
-        { "224.0.0.1", "224.0.0.1", "10.0.0.5" },
+        { "10.0.0.5", "", "10.0.0.6", "10.0.0.6" },
+        { "10.0.0.5", "", "::ffff:10.0.0.6", "10.0.0.6" },
+        { "10.0.0.5", "", "10.0.0.5", "10.0.0.5" },
+        { "10.0.0.5", "", "127.0.0.1", "10.0.0.5" },
+        { "10.0.0.5", "", "0.0.0.0", "10.0.0.5" },
+        { "10.0.0.5", "", "::1", "10.0.0.5" },
+        { "10.0.0.5", "", "192.0.2.7", "" },
+        { "10.0.0.5", "", "224.0.0.1", "" },
+        { "10.0.0.5", "db", "10.0.0.9", "10.0.0.9" },
+        { "10.0.0.5", "db", "127.0.0.1", "" },
+        { "10.0.0.5", "db", "169.254.0.1", "" },
+        { "10.0.0.5", "other", "10.0.0.9", "" },
+        { "10.0.0.5", "other", "10.0.0.5", "10.0.0.5" },
+        { "127.0.0.1", "db", "127.0.1.1", "127.0.0.1" },
+        { "127.0.0.1", "", "::1", "::1" },
+        { "127.0.0.1", "", "::", "::1" },
+        { "127.0.0.1", "", "127.0.0.7", "" },
+        { "169.254.0.1", "", "169.254.0.1", "" },
+        { "169.254.0.1", "", "127.0.0.1", "" },
     };
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
-        struct catalog_address home, told = { .host = CATALOG_HOST_NAME }, out;
+        bool local = strcmp(table[i].home, "127.0.0.1") == 0;
+        struct probe_owner owner = { .home = address(table[i].home),
+                                     .registered = address("10.0.0.6"),
+                                     .name = SPAN("db"),
+                                     .trusts_home = local,
+                                     .is_local = local };
+        struct catalog_address a = address(table[i].address);
         char text[CATALOG_ADDRESS_TEXT];
-        EXPECT(catalog_address_read(SPAN("10.0.0.5"), &home));
-        (void)catalog_address_read(span_text(table[i].told), &told);
-        bool own = probe_match_instance_address(&home, &told, span_text(table[i].told),
-                                                span_text(table[i].host), &out);
+        bool own = probe_match_instance_address(&owner, span_text(table[i].name), &a);
         EXPECT(own == (table[i].asked[0] != 0));
-        EXPECT(!own || span_is(span_of(text, catalog_address_text(&out, text)), table[i].asked));
+        EXPECT(!own || span_is(span_of(text, catalog_address_text(&a, text)), table[i].asked));
     }
 }

@@ -7,6 +7,16 @@
 
 struct script;
 
+/* The addresses that belong to the checked instance. */
+struct probe_owner {
+    struct catalog_address home;       /* of the host that registered it, or of its node */
+    struct catalog_address registered; /* the address in its registration, else `home` */
+    struct span home_name, name;       /* the same two, where they are host names */
+    /* True if `home` may be probed even if it is loopback or otherwise special. */
+    bool trusts_home;
+    bool is_local; /* `home` is this member's host */
+};
+
 struct probe {
     struct node *node;
     struct probe *next, *prev;
@@ -15,9 +25,11 @@ struct probe {
     const struct catalog_check *check;
     struct probe_target target;
     struct probe_options words;
+    struct probe_owner owner;
     struct tcp_address address;
     struct arena arena;
     struct loop_timer timer;
+    struct loop_timer lookup;    /* polls for the address of a redirect's host */
     struct dial *dial;           /* NULL if not connected */
     struct probe_exchange *talk; /* NULL before the protocol exchange starts */
     struct script *script;       /* NULL unless a script is running */
@@ -30,16 +42,15 @@ struct probe {
 void probe_finish(struct probe *p, enum catalog_status status, bool no_response,
                   struct span output);
 
-/* Sets p->address to the address to probe. Returns NULL, or the reason why the target is not
- * allowed. */
-const char *probe_resolve_target(struct probe *p, const struct catalog_instance *i);
-/* Resolves a check's host to one of the instance's own addresses. `agent` is the address of the
- * host that registered the instance, and `registered` is the address given in the registration.
- * Returns false if `host` is neither. */
-bool probe_match_instance_address(const struct catalog_address *agent,
-                                  const struct catalog_address *registered,
-                                  struct span registered_text, struct span host,
-                                  struct catalog_address *out);
+/* Sets p->owner, which stays valid when the instance changes. */
+void probe_read_owner(struct probe *p, const struct catalog_instance *i);
+/* Sets p->address to the address of p->target. Returns NULL, or the reason why the target cannot be
+ * probed; sets p->resolving if that reason is temporary. */
+const char *probe_resolve_target(struct probe *p);
+/* True if the instance's own addresses include *a, which a check gives literally or, with
+ * `name`, as a host name. Replaces an address that means "this host" by the instance's host. */
+bool probe_match_instance_address(const struct probe_owner *owner, struct span name,
+                                  struct catalog_address *a);
 
 /* Starts the check's script. Returns NULL, or the reason why it cannot run. */
 const char *probe_start_script(struct probe *p, const struct catalog_instance *i);

@@ -201,12 +201,12 @@ void probers_on_result(struct node *n, struct catalog_report *f)
         return;
     /* The registration has changed during the probe, for example by one more check. */
     bool outdated = catalog_mod_revision(i) != f->revision;
-    if (!outdated && (registry_on_probe_result(n, i, f) ||
-                      !catalog_must_store_probe_result(i, f->at, f->status)))
+    if (!outdated && registry_on_probe_result(n, i, f))
         return;
-    if (t && t->active && !i->hidden)
+    bool needed = outdated || catalog_must_store_probe_result(i, f->at, f->status);
+    if (needed && t && t->active && !i->hidden)
         catalog_retry_probe(d->catalog, t);
-    if (outdated)
+    if (outdated || !(needed || catalog_should_store_output(d->catalog, i, f->at, f->output)))
         return;
     catalog_read_instance(i, &n->turn, &r);
     f->seen = catalog_pack_check_state(&r.checks[f->at]);

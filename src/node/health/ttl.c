@@ -12,6 +12,7 @@ enum {
     /* How long a new leader waits for the members to report their heartbeat ages. */
     HEARTBEAT_COLLECT_MS = 3000,
     HEARTBEAT_RETRY_MS = 1000,          /* delay before retrying an expiry that was not written */
+    HEARTBEAT_STAGGER_MS = 30,          /* and between the retries of one instance's checks */
     HEARTBEAT_PROBE_MS = 2000,          /* time allowed for a TCP probe of an instance's port */
     HEARTBEAT_HELD_MS = 10 * 60 * 1000, /* how long an open port can postpone expiry */
     HEARTBEAT_EXPIRE_US = 2000,         /* time budget per loop iteration for expiry */
@@ -270,8 +271,10 @@ static void handle_overdue(struct node *n, struct catalog_ttl *t)
         catalog_timer_cancel(d->catalog, t);
     } else if (held >= most || (!held && may_expire_now(n, t))) {
         n->metrics.heartbeats_missed += propose_expiry(n, t) == ERR_OK;
-        /* The expiry is proposed again unless it has been applied when this timer fires. */
-        catalog_timer_postpone(d->catalog, t, now + HEARTBEAT_RETRY_MS);
+        /* The expiry is proposed again unless it has been applied when this timer fires. The
+         * checks of one instance share a key, so their retries must not coincide. */
+        catalog_timer_postpone(d->catalog, t,
+                               now + HEARTBEAT_RETRY_MS + t->at * HEARTBEAT_STAGGER_MS);
     } else if (!i->port) {
         if (!held)
             (void)postpone_expiry(n, i, t);

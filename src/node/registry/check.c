@@ -2,6 +2,8 @@
 #include "link/probe/probe.h"
 #include "node/registry/registry_int.h"
 
+enum { CHECK_FORMS_LEVEL = 13 };
+
 /* True unless the check is a plain HTTP GET or TCP check. A leader of an older release supports
  * only those two and would report any other as failing. */
 static bool needs_newer_cluster(const struct catalog_check *c, enum probe_kind kind,
@@ -9,6 +11,17 @@ static bool needs_newer_cluster(const struct catalog_check *c, enum probe_kind k
 {
     return (kind != PROBE_HTTP && kind != PROBE_TCP) || t->tls || c->n_headers || c->body.len ||
            (c->method.len && !span_is(c->method, "GET"));
+}
+
+/* True for the forms of a target that members before cluster version 13 report as failing. */
+static bool has_newer_form(const struct catalog_check *c, const struct probe_target *t)
+{
+    if (t->kind >= PROBE_SCRIPT)
+        return false;
+    for (size_t i = 0; i < c->target.len; i++)
+        if (c->target.data[i] == ' ' || c->target.data[i] > 127)
+            return true;
+    return t->user.len || !t->host.len;
 }
 
 const char *registry_validate_check(struct node *n, const struct catalog_check *c)
@@ -28,7 +41,8 @@ const char *registry_validate_check(struct node *n, const struct catalog_check *
                                       : "the target of a check must be HOST:PORT";
     if (t.tls && kind == PROBE_UDP)
         return "there is no TLS over UDP";
-    if (needs_newer_cluster(c, kind, &t) && n->machine.level < MACHINE_LEVEL_CHECKS)
+    if ((needs_newer_cluster(c, kind, &t) && n->machine.level < MACHINE_LEVEL_CHECKS) ||
+        (has_newer_form(c, &t) && n->machine.level < CHECK_FORMS_LEVEL))
         return "a member of the cluster does not know this kind of check yet";
     return probe_options_error(&words);
 }

@@ -19,6 +19,8 @@ struct registry_work {
     struct journal_wait stored;
     int64_t began_ms, accepted_ms, stamp;
     bool replanned; /* true once it was planned again to remove a duplicate ID */
+    /* True while a heartbeat stores nothing but new output. It succeeds even if that fails. */
+    bool output_only;
 };
 
 /* Sets the request's resource. Its key only selects the rate limits, because an unknown instance
@@ -54,18 +56,23 @@ static enum err revise_write(struct registry_work *w)
     return w->revise(w->call, named ? i : NULL, &w->ask);
 }
 
-static enum err plan(struct registry_work *w, struct txn *out)
+static struct catalog_scope scope_of(const struct registry_work *w)
 {
     struct node *n = w->call->node;
+    return (struct catalog_scope){ .catalog = registry_catalog(n),
+                                   .kv = n->machine.kv,
+                                   .ns = catalog_escape_name(w->ask.ns, &w->call->arena),
+                                   .agent = w->ask.agent,
+                                   .now_ms = loop_wall_ms(n->loop),
+                                   .arena = &w->call->arena };
+}
+
+static enum err plan(struct registry_work *w, struct txn *out)
+{
     enum err e = w->revise ? revise_write(w) : ERR_OK;
     if (e != ERR_OK)
         return e;
-    struct catalog_scope x = { .catalog = registry_catalog(n),
-                               .kv = n->machine.kv,
-                               .ns = catalog_escape_name(w->ask.ns, &w->call->arena),
-                               .agent = w->ask.agent,
-                               .now_ms = loop_wall_ms(n->loop),
-                               .arena = &w->call->arena };
+    struct catalog_scope x = scope_of(w);
     return catalog_build_write_txn(&x, &w->ask, out);
 }
 
@@ -191,6 +198,10 @@ static void accept_provisionally(void *context)
                                          .refused = provisional_refused,
                                          .gone = cancel_waits };
     struct registry_work *w = context;
+    if (w->output_only) {
+        finish(w, ERR_OK);
+        return;
+    }
     call_leave(&w->commit);
     w->call->provisional = true;
     submit(w, &w->provisional, &ops, CALL_LOCAL);
@@ -215,8 +226,10 @@ static bool must_be_provisional(const struct registry_work *w)
 static void refused(struct call_request *request, enum err e)
 {
     struct registry_work *w = request->context;
-    if (may_be_provisional(w) && (e == ERR_NO_LEADER || e == ERR_TIMEOUT ||
-                                  e == ERR_LEADER_FAILED || e == ERR_LEADER_CHANGED))
+    if (w->output_only)
+        finish(w, ERR_OK);
+    else if (may_be_provisional(w) && (e == ERR_NO_LEADER || e == ERR_TIMEOUT ||
+                                       e == ERR_LEADER_FAILED || e == ERR_LEADER_CHANGED))
         accept_provisionally(w);
     else
         finish(w, e);
@@ -285,11 +298,24 @@ static bool heartbeat_is_current(struct registry_work *w)
     return call_read_barrier(&w->commit, CALL_AVAILABLE);
 }
 
+/* Returns true if it has planned the write of a heartbeat's new output. */
+static bool plan_output(struct registry_work *w, struct txn *out)
+{
+    struct node *n = w->call->node;
+    struct catalog_scope x = scope_of(w);
+    size_t at = 0;
+    const struct catalog_instance *i = catalog_find_write_target(x.catalog, &w->ask, &at, &n->turn);
+    return !w->call->waiter.dry_run && catalog_should_store_output(x.catalog, i, at, w->ask.text) &&
+           !must_be_provisional(w) && authorize_instance(w) == ERR_OK &&
+           catalog_set_check_output(&x, w->ask.check_id, w->ask.text, out) == ERR_OK && out->n_ops;
+}
+
 static void run(struct call_request *request)
 {
     struct registry_work *w = request->context;
     bool heartbeat = w->ask.op == CATALOG_CHECK_UPDATE;
     struct txn t;
+    w->output_only = false;
     if (heartbeat && !heartbeat_is_current(w))
         return;
     enum err e = plan(w, &t);
@@ -298,7 +324,10 @@ static void run(struct call_request *request)
         accept_provisionally(w);
         return;
     }
-    if (e == ERR_OK && t.n_ops) {
+    w->output_only = repeats_status && plan_output(w, &t);
+    if (w->output_only)
+        record_heartbeat(w->call->node, &w->ask);
+    if (w->output_only || (e == ERR_OK && !repeats_status && t.n_ops)) {
         commit(w, &t);
         return;
     }
