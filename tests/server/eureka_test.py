@@ -22,6 +22,7 @@ class EurekaTest(unittest.TestCase):
     def setUpClass(cls):
         cls.dns, cls.consul_port = free_both(), free_port()
         cls.node = Node(args=["--listen-dns", "127.0.0.1:%d" % cls.dns,
+                              "--trusted-proxies", "127.0.0.1",
                               "--listen-consul", "127.0.0.1:%d" % cls.consul_port])
         cls.node.start()
 
@@ -120,6 +121,49 @@ class EurekaTest(unittest.TestCase):
         self.ask("PUT", place + "/metadata?zone=b&new=1")
         self.assertEqual(self.told(place)["metadata"],
                          {"management.port": "8081", "zone": "b", "new": "1"})
+
+    def statuses(self, place):
+        one = self.told(place)
+        return one["status"], one["overriddenStatus"]
+
+    def test_override_follows_the_id_to_another_host(self):
+        place = self.register("roams", "h1")
+        self.ask("PUT", place + "/status?value=OUT_OF_SERVICE")
+        portless = info("roams", "h1", ipAddr="127.0.0.1", port={"$": 8080, "@enabled": "false"})
+        for host in ("192.0.2.1", "192.0.2.2"):
+            self.ask("POST", "apps/ROAMS", dict(instance=portless), 204,
+                     "-H", "content-type: application/json", "-H", "x-forwarded-for: " + host)
+            self.assertEqual(self.statuses(place), ("OUT_OF_SERVICE",) * 2)
+            one, = curl(self.node.url + "/v1/services/roams?health=any").json
+            self.assertIn("/%s/" % host, one["id"])
+        self.ask("DELETE", place + "/status")
+        self.assertEqual(self.statuses(place), ("UP", "UNKNOWN"))
+
+    def test_override_in_a_registration(self):
+        place = self.register("brings", "h1", overriddenStatus="OUT_OF_SERVICE")
+        self.assertEqual(self.statuses(place), ("OUT_OF_SERVICE",) * 2)
+        self.assertEqual(curl(self.node.url + "/v1/services/brings").json, [])
+        self.register("brings", "h1", overriddenStatus="UP")       # the stored one wins
+        self.assertEqual(self.statuses(place), ("OUT_OF_SERVICE",) * 2)
+        self.ask("DELETE", place + "/status")
+        self.assertEqual(self.statuses(place), ("UP", "UNKNOWN"))
+
+    def test_heartbeat_of_unknown_asks_for_a_registration(self):
+        place = self.register("unsure", "h1", status="UNKNOWN")
+        self.ask("PUT", place, None, 404)
+        self.register("unsure", "h1")
+        self.ask("PUT", place)
+
+    def test_override_to_up_holds_until_the_client_reports_again(self):
+        for status in ("STARTING", "DOWN", "UNKNOWN"):
+            place = self.register("forced", "h1", status=status)
+            self.assertEqual(self.told(place)["status"], status)
+            self.ask("PUT", place + "/status?value=UP")
+            self.ask("PUT", place)
+            self.assertEqual(self.statuses(place), ("UP", "UP"))
+            self.assertEqual(len(curl(self.node.url + "/v1/services/forced").json), 1)
+        self.ask("DELETE", place + "/status")
+        self.assertEqual(self.statuses(place), ("UNKNOWN", "UNKNOWN"))
 
     def test_hosts_with_one_id(self):
         """Netflix's clients call every instance after its host, so apps of one host share it."""

@@ -69,6 +69,7 @@ struct eureka_info {
     struct span texts[EUREKA_TEXTS];
     enum eureka_status status; /* as reported by the client; in responses, the effective status */
     enum eureka_status overridden; /* the status override; EUREKA_UNKNOWN if there is none */
+    bool forced_up; /* an override to UP was set after the client last reported its status */
     uint16_t port, secure_port;
     bool port_on, secure_on;
     int64_t country, renew_s, ttl_s;
@@ -112,6 +113,10 @@ void eureka_info(const struct catalog_instance *i, struct arena *arena, struct e
 struct span eureka_instance_id(const struct eureka_info *info);
 /* Returns the status that the instance's client reported, ignoring overrides and checks. */
 enum eureka_status eureka_reported_status(const struct catalog_instance *i, struct arena *arena);
+/* Computes the instance's effective status. Returns false if Eureka clients should no longer see
+ * it, as after an eviction. */
+bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,
+                                 enum eureka_status *out);
 /* Returns false if the client's lastDirtyTimestamp shows that it has a newer registration than the
  * stored record r. Sets *check to the ID of the heartbeat check, allocated in the arena, or to an
  * empty span. */

@@ -15,10 +15,6 @@ bool eureka_equal_ignoring_case(struct span a, struct span b);
  * timestamps. The strings point into the record. */
 void eureka_info_from_record(const struct catalog_record *r, struct span agent, struct span id,
                              struct arena *arena, struct eureka_info *out);
-/* Computes the instance's effective status. Returns false if Eureka clients should no longer see
- * it, as after an eviction. */
-bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,
-                                 enum eureka_status *out);
 
 /* Serves the many lookups by Eureka ID that one response can need. The first ones scan the service.
  * Later ones index it, so that the time is linear in lookups plus instances. The caller opens and

@@ -155,7 +155,7 @@ static void make_checks(const struct eureka_info *info, struct span id, struct a
                                    .initial = CATALOG_CRITICAL,
                                    .status = CATALOG_CRITICAL,
                                    .output = span_text(statuses[info->status]) };
-    bool up = info->status == EUREKA_UP ||
+    bool up = info->status == EUREKA_UP || info->forced_up ||
               (info->status == EUREKA_OUT_OF_SERVICE && info->overridden == EUREKA_UP);
     out->checks = c;
     out->n_checks = up ? 1 : 2;
@@ -317,6 +317,15 @@ static bool is_evicted(const struct catalog_instance *i)
     return i->hidden;
 }
 
+/* False if the client reports UP, or an operator has since overridden its status with UP. */
+static bool has_status_check(const struct catalog_record *r)
+{
+    for (size_t k = 0; k < r->n_checks; k++)
+        if (span_is(r->checks[k].type, "status"))
+            return true;
+    return false;
+}
+
 /* Applies Eureka's DownOrStartingRule and OverrideExistsRule, then the catalog's health status. */
 static enum eureka_status status_of(const struct catalog_instance *i,
                                     const struct catalog_record *r, struct arena *arena)
@@ -325,7 +334,7 @@ static enum eureka_status status_of(const struct catalog_instance *i,
     enum catalog_status now = catalog_instance_status(i);
     struct span reason;
     (void)eureka_status_read(find_pair(r->more, r->n_more, "status"), &own);
-    if (own == EUREKA_DOWN || own == EUREKA_STARTING)
+    if (own != EUREKA_UP && own != EUREKA_OUT_OF_SERVICE && has_status_check(r))
         return own;
     if (catalog_in_maintenance(i, arena, &reason))
         return over;
@@ -333,7 +342,7 @@ static enum eureka_status status_of(const struct catalog_instance *i,
         return EUREKA_OUT_OF_SERVICE;
     if (now <= CATALOG_WARNING)
         return EUREKA_UP;
-    return own == EUREKA_UP || over == EUREKA_UP ? EUREKA_DOWN : own;
+    return own != EUREKA_OUT_OF_SERVICE || over == EUREKA_UP ? EUREKA_DOWN : own;
 }
 
 bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,

@@ -118,23 +118,30 @@ static bool authorize_vips(struct eureka_query *q, struct span list)
     return true;
 }
 
-/* An operator's override of the client's status survives a new registration. */
-static enum err build_registration(struct eureka_query *q, const struct catalog_instance *previous)
+/* An operator's override belongs to the instance's ID, so it survives a registration from any host.
+ * Only without one does the override in the registration count. An override other than UP is
+ * maintenance. */
+static enum err build_registration(struct call *call, const struct catalog_instance *stored,
+                                   struct catalog_write *write)
 {
+    struct eureka_query *q = eureka_of(call);
     struct eureka_info info = q->call.info, before;
+    const struct catalog_instance *previous = find_instance(q);
+    struct span reason = SPAN_NONE;
+    if (previous && !span_equal(previous->agent->text, q->agent))
+        q->moved = arena_copy(&call->arena, previous->agent->text);
     if (previous) {
-        eureka_info(previous, &q->owner->arena, &before);
-        if (before.overridden == EUREKA_UP)
-            info.overridden = EUREKA_UP;
+        eureka_info(previous, &call->arena, &before);
+        if (catalog_in_maintenance(previous, &call->arena, &reason) ||
+            before.overridden != EUREKA_UNKNOWN)
+            info.overridden = before.overridden;
     }
+    if (!reason.len && info.overridden != EUREKA_UP && info.overridden != EUREKA_UNKNOWN)
+        reason = span_text(eureka_status_text(info.overridden));
+    /* A maintenance at the same host stays by itself, and may be ended meanwhile. */
+    bool stays = stored && stored->own == CATALOG_MAINTENANCE;
+    write->text = stays ? SPAN_NONE : arena_copy(&call->arena, reason);
     return build_record(q, &info);
-}
-
-static enum err keep_override(struct call *call, const struct catalog_instance *stored,
-                              struct catalog_write *write)
-{
-    (void)write;
-    return stored ? build_registration(eureka_of(call), stored) : ERR_OK;
 }
 
 static void begin_register(struct eureka_query *q)
@@ -144,12 +151,9 @@ static void begin_register(struct eureka_query *q)
     if (!authorize_vips(q, info->texts[EUREKA_VIP_NAME]) ||
         !authorize_vips(q, info->texts[EUREKA_SVIP_NAME]))
         return;
-    const struct catalog_instance *i = find_instance(q);
-    if (i && !span_equal(i->agent->text, q->agent))
-        q->moved = arena_copy(&q->owner->arena, i->agent->text);
-    enum err e = build_registration(q, i);
+    enum err e = build_record(q, info);
     if (e == ERR_OK)
-        rewrite(q, q->agent, true, keep_override);
+        rewrite(q, q->agent, true, build_registration);
     else
         finish(q->owner, e);
 }
@@ -161,7 +165,11 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
     struct catalog_write ask = make_write(q, i);
     ask.op = CATALOG_CHECK_UPDATE;
     ask.status = CATALOG_PASSING;
-    if (!eureka_record_is_current(&q->record, q->call.dirty_ms, &q->owner->arena, &ask.check_id))
+    enum eureka_status status;
+    if (eureka_get_effective_status(i, &q->owner->arena, &status) && status == EUREKA_UNKNOWN)
+        eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, "its status is UNKNOWN: register it again");
+    else if (!eureka_record_is_current(&q->record, q->call.dirty_ms, &q->owner->arena,
+                                       &ask.check_id))
         eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, "the client has changed it: register it again");
     else if (ask.check_id.len)
         registry_write(q->owner, &ask, finish);
@@ -197,10 +205,11 @@ static enum err set_override(struct call *call, const struct catalog_instance *s
     eureka_info(stored, &call->arena, &info);
     info.status = eureka_reported_status(stored, &call->arena);
     info.overridden = wanted_override(eureka_of(call));
+    info.forced_up = info.overridden == EUREKA_UP;
     return build_record(eureka_of(call), &info);
 }
 
-/* Sets or removes an operator's UP override on an instance whose client reports OUT_OF_SERVICE. */
+/* Sets or removes an operator's UP override on an instance whose client reports another status. */
 static void override_up(struct call *call, enum err e)
 {
     struct eureka_query *q = eureka_of(call);
@@ -213,8 +222,8 @@ static void override_up(struct call *call, enum err e)
         return;
     }
     eureka_info(i, &call->arena, &info);
-    bool out = eureka_reported_status(i, &call->arena) == EUREKA_OUT_OF_SERVICE;
-    if (out && info.overridden != wanted_override(q))
+    if (wanted_override(q) == EUREKA_UP ? eureka_reported_status(i, &call->arena) != EUREKA_UP
+                                        : info.overridden == EUREKA_UP)
         modify(q, i, true, set_override);
     else
         finish(call, ERR_OK);
