@@ -107,6 +107,13 @@ class FileFormatsTest(History):
                     self.assertEqual(self.bring(name, saved), "")
                     self.assertEqual(self.stored(), expected)
 
+    def test_a_small_file_that_aliases_expand_to_many_configs(self):
+        text = "a: &a {%s}\n" % ", ".join("k%d: 01" % i for i in range(50))
+        text += "".join("b%d: *a\n" % i for i in range(99))
+        plan = self.done(self.post("format=yaml&nested=true&dry_run=true", text))
+        self.assertEqual(plan["added"], 5000)
+        self.assertEqual(plan["warnings"][-1], "40 more numbers lose their spelling")
+
     def test_latin_1(self):
         self.assertIn("ISO 8859-1", self.bring("a.properties", b"a=caf\xe9\n"))
         self.assertEqual(self.stored(), {"a": "café"})

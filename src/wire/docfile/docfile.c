@@ -27,9 +27,9 @@ bool docfile_fail(struct docfile_reader *r, const uint8_t *at, const char *forma
  * exponent, its fraction ends with a zero, or a double cannot hold it. */
 static bool is_fragile(struct span number)
 {
-    struct jdoc_decimal d = jdoc_decimal(number);
     if (memchr(number.data, 'e', number.len) || memchr(number.data, 'E', number.len))
         return true;
+    struct jdoc_decimal d = jdoc_decimal(number); /* an unchecked exponent would overflow in it */
     if (memchr(number.data, '.', number.len))
         return number.data[number.len - 1] == '0' || d.count > 17;
     d.negative = false;

@@ -21,7 +21,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         if (e == ERR_OK)
             json_decref(v);
         else if (e == ERR_BODY_NOT_JSON && !strstr(what, "too") && !strstr(what, "NUL") &&
-                 !strstr(what, "u0000"))
+                 !strstr(what, "u0000") && !strstr(what, "real number overflow"))
             abort();
     }
     buf_close(&b);

@@ -106,6 +106,13 @@ static struct span warnings_json(const struct docfile *file, struct arena *arena
     return arena_take(arena, &b);
 }
 
+/* Aliases can expand a few kilobytes to 100,000 configs, too many for one step of the core. */
+static bool may_have_aliases(enum docfile_format format, struct span body)
+{
+    return (format == DOCFILE_YAML || format == DOCFILE_CONFIGMAP) && body.len &&
+           memchr(body.data, '&', body.len) && memchr(body.data, '*', body.len);
+}
+
 static enum err read_document(const struct rest_call *call, struct span body, struct arena *arena,
                               const char **detail)
 {
@@ -171,7 +178,7 @@ enum err rest_read_import(const struct http_request *http, struct arena *arena, 
     c->format = (int)a.format;
     m->texts = docfile_format_has_only_strings(a.format);
     x->gathers = true;
-    x->large = http->body.len > BATCH_INLINE_BYTES;
+    x->large = http->body.len > BATCH_INLINE_BYTES || may_have_aliases(a.format, http->body);
     e = x->large ? ERR_OK : read_document(c, http->body, arena, detail);
     if (e != ERR_OK)
         return e;
