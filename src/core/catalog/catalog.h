@@ -522,9 +522,9 @@ int64_t catalog_service_list_revision(const struct catalog *c, struct span ns);
 /* Returns the revision of the namespace's list of nodes, which is also that of its lists of
  * checks. */
 int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
-/* Returns the blocking-query index (revision << 8 | member number) for a response that includes
- * provisional (uncommitted) writes, or 0 if it includes none. An empty service means the whole
- * namespace. */
+/* Returns the blocking-query index for a response that includes provisional (uncommitted) writes,
+ * or 0 if it includes none. It lies between those of two revisions, which are revision << 8. An
+ * empty service means the whole namespace. */
 uint64_t catalog_uncommitted_query_index(const struct catalog *c, struct span ns,
                                          struct span service);
 

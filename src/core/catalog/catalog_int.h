@@ -105,7 +105,7 @@ struct catalog_overlay {
     struct tree shadows;
     struct map marks;
     VEC(struct kv_version *) retired; /* replaced versions that the index may still point at */
-    uint64_t changes;
+    uint64_t index; /* the highest blocking-query index given to an uncommitted change */
     uint8_t place;
 };
 

@@ -9,8 +9,12 @@
 /* Marks a service or a whole namespace whose responses differ from the committed state. */
 struct mark {
     size_t shadows;
-    uint64_t changed;
+    uint64_t index;   /* The blocking-query index as of the last change of the shadows. */
+    int64_t revision; /* The namespace's newest revision when a shadow was last written. */
+    uint8_t removals; /* Shadows removed since then; stops at 255. */
 };
+
+enum { INDEXES_PER_MEMBER = 16 };
 
 static int compare(const void *key, const struct tree_node *node)
 {
@@ -56,18 +60,29 @@ static uint64_t mark_key(struct span ns, struct span service)
     return catalog_hash(service, catalog_hash(ns, ns.len));
 }
 
+/* Uncommitted changes take the indexes between the newest revision and the next one, so that a
+ * later commit has a higher index. Members start at different offsets, since their shadows differ.
+ * `more` is the change in the number of shadows. */
 static void mark(struct catalog *c, struct span key, int more)
 {
     struct catalog_key_parts p;
     CHECK(catalog_key_kind(key, &p) != CATALOG_KEY_KINDS);
     const uint64_t keys[] = { mark_key(p.ns, p.service), mark_key(p.ns, ALL_SERVICES) };
-    c->overlay.changes++;
+    const struct catalog_ns *in = catalog_find_or_add_namespace(c, p.ns);
+    int64_t newest = in->newest > in->list ? in->newest : in->list;
+    newest = newest ? newest : 1;
+    uint64_t lowest = ((uint64_t)newest << 8) + (uint64_t)c->overlay.place * INDEXES_PER_MEMBER;
+    if (more >= 0 && c->overlay.index < lowest)
+        c->overlay.index = lowest;
+    c->overlay.index++;
     for (int i = 0; i < 2; i++) {
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
         if (!m)
             map_set(&c->overlay.marks, keys[i], m = mem_zero(c->alloc, sizeof(*m)));
         m->shadows += (size_t)more;
-        m->changed = c->overlay.changes;
+        m->index = more >= 0 ? c->overlay.index : m->index + 1;
+        m->revision = more >= 0 ? newest : m->revision;
+        m->removals = more >= 0 ? 0 : (uint8_t)(m->removals + (m->removals < UINT8_MAX));
         if (!m->shadows)
             mem_free(c->alloc, map_remove(&c->overlay.marks, keys[i]), sizeof(*m));
     }
@@ -85,8 +100,16 @@ uint64_t catalog_uncommitted_query_index(const struct catalog *c, struct span ns
     struct span key =
         whole ? ALL_SERVICES : span_of(bytes, catalog_escape_name_into(service, bytes));
     const struct mark *m = map_get(&c->overlay.marks, mark_key(in->name, key));
-    int64_t revision = in->newest > in->list ? in->newest : in->list;
-    return m ? ((uint64_t)revision + 1 + m->changed) << 8 | c->overlay.place : 0;
+    if (!m)
+        return 0;
+    int64_t revision = service.len ? catalog_service_revision(c, ns, service) : in->newest;
+    if (revision <= m->revision)
+        return m->index;
+    /* After a commit the index stays just below the committed one, and reaches it when the last
+     * shadow is removed. */
+    uint64_t counted = m->index + (uint64_t)(revision - m->revision);
+    uint64_t below = ((uint64_t)(revision - 1) << 8) + m->removals;
+    return counted > below ? counted : below;
 }
 
 /* ---- changing the overlay ---- */

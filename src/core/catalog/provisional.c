@@ -352,9 +352,6 @@ struct provisional *provisional_open(struct catalog *c, uint64_t random)
     p->alloc = c->alloc;
     p->groups.type = &groups;
     p->prng.state = random;
-    /* The change counter starts at a random value, so that blocking-query indexes from before a
-     * restart are not repeated. */
-    c->overlay.changes = prng_below(&p->prng, 1 << 20);
     map_open(&p->arrivals, p->alloc);
     buf_open(&p->round, p->alloc);
     arena_open(&p->scratch, p->alloc);

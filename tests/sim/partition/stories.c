@@ -33,11 +33,13 @@ static void moves_twice(void)
     EXPECT(was_provisional() && port_at(0, 1) == 1 && port_at(second, 1) == 2);
     for (int m = 0; m < MEMBERS; m++)
         EXPECT((index_at(m) & 255) != (index_at(m + 1) & 255));
+    uint64_t uncommitted = index_at(0);
     link_members(0, second, true);
     pass(15 * SECOND);
-    EXPECT(port_at(0, 1) == 2);
+    EXPECT(port_at(0, 1) == 2 && index_at(0) > uncommitted);
+    uncommitted = index_at(3 - second);
     settle();
-    EXPECT(port_at(0, 1) == 3);
+    EXPECT(port_at(0, 1) == 3 && index_at(3 - second) > uncommitted);
 }
 
 /* The member that merged the older write is gone, and cannot tell its age. */
