@@ -10,3 +10,22 @@ class PrefixWaitTest(DiscoveryTest):
             self.must("PUT", "kv/apple", method.encode())
             self.must(method, "kv/app/b", b"1")
             self.assertEqual([q.result() for q in queries], [(200, keys)] * 10)
+
+    def index_of(self, path):
+        request = self.send("GET", path)
+        request.result()
+        return int(request.headers["x-consul-index"])
+
+    def test_an_empty_prefix_wakes_for_a_change_beside_it(self):
+        """Spring Cloud Consul watches its prefixes in turn, and most of them are empty."""
+        query, = self.block(["kv/config/application/?recurse"])
+        self.must("PUT", "kv/config/shop/timeout", b"1")
+        self.assertEqual(query.result()[0], 404)
+        self.assertEqual(int(query.headers["x-consul-index"]),
+                         self.index_of("kv/config/shop/timeout"))
+
+    def test_what_is_missing_does_not_wait_with_an_old_index(self):
+        for path in ("kv/config/application/?recurse", "kv/config/application/data?raw"):
+            before = self.index_of(path)
+            self.must("PUT", "kv/elsewhere", path.encode())
+            self.assertGreater(self.index_of("%s&index=%d" % (path, before)), before)

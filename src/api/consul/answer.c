@@ -296,11 +296,25 @@ static bool first_seen(struct tag_set *s, struct span tag)
     return true;
 }
 
-/* Writes the union of the instances' tags. Consecutive instances usually share one tag set, which
- * is then scanned only once. */
-static void write_all_tags(struct telling *t, const struct catalog_service *s)
+/* True if the instance passes the filter and the node metadata query. */
+static bool is_selected(struct telling *t, const struct catalog_instance *i)
 {
-    struct tag_set seen = { .size = 8 };
+    struct shown one;
+    if (!element_node_meta_matches(t, i->agent))
+        return false;
+    if (!t->call->filter)
+        return true;
+    show(t, i, &one);
+    struct mark mark = element_begin(t);
+    write_catalog_service(t, &one);
+    bool fit = element_end(t, mark, false);
+    t->w.out->len = mark.at;
+    t->w.comma = mark.comma;
+    return fit;
+}
+
+static void tag_set_open(struct telling *t, const struct catalog_service *s, struct tag_set *out)
+{
     const struct catalog_tags *last = NULL;
     size_t n = 0;
     for (uint32_t i = 0; i < s->instances.n; i++) {
@@ -308,42 +322,36 @@ static void write_all_tags(struct telling *t, const struct catalog_service *s)
         n += tags == last ? 0 : tags->n;
         last = tags;
     }
-    while (seen.size < 2 * n)
-        seen.size *= 2;
+    out->size = 8;
+    while (out->size < 2 * n)
+        out->size *= 2;
     arena_reset(&t->own);
-    seen.slots = ARENA_ARRAY(&t->own, struct span, seen.size);
-    jsonw_array(&t->w);
-    last = NULL;
-    for (uint32_t i = 0; i < s->instances.n; i++) {
-        const struct catalog_tags *tags = s->instances.items[i]->tags;
-        for (uint32_t k = 0; tags != last && k < tags->n; k++)
-            if (first_seen(&seen, tags->items[k]))
-                jsonw_text(&t->w, tags->items[k]);
-        last = tags;
-    }
-    jsonw_array_end(&t->w);
+    out->slots = ARENA_ARRAY(&t->own, struct span, out->size);
 }
 
-/* True if at least one instance of the service passes the filter and the node metadata query. */
-static bool has_matching_instance(struct telling *t, const struct catalog_service *s)
+/* Writes the service's name and the union of the selected instances' tags, or nothing if none is
+ * selected. Consecutive instances usually share one tag set, which is then scanned only once. */
+static void write_service_tags(struct telling *t, const struct catalog_service *s)
 {
-    struct shown one;
-    bool all = !t->call->filter && !t->call->n_node_meta;
-    for (uint32_t i = 0; !all && i < s->instances.n && element_within_budget(t); i++) {
-        if (!element_node_meta_matches(t, s->instances.items[i]->agent))
+    struct tag_set seen = { .size = 0 };
+    const struct catalog_tags *last = NULL;
+    for (uint32_t i = 0; i < s->instances.n && !t->run.exhausted; i++) {
+        const struct catalog_instance *one = s->instances.items[i];
+        if ((seen.size && one->tags == last) || !is_selected(t, one))
             continue;
-        if (!t->call->filter)
-            return true;
-        show(t, s->instances.items[i], &one);
-        struct mark mark = element_begin(t);
-        write_catalog_service(t, &one);
-        bool fit = element_end(t, mark, false);
-        t->w.out->len = mark.at;
-        t->w.comma = mark.comma;
-        if (fit)
-            return true;
+        if (!seen.size) {
+            tag_set_open(t, s, &seen);
+            arena_reset(&t->record);
+            jsonw_key(&t->w, catalog_service_name(s, &t->record));
+            jsonw_array(&t->w);
+        }
+        last = one->tags;
+        for (uint32_t k = 0; k < last->n; k++)
+            if (first_seen(&seen, last->items[k]))
+                jsonw_text(&t->w, last->items[k]);
     }
-    return all;
+    if (seen.size)
+        jsonw_array_end(&t->w);
 }
 
 static void answer_services(struct telling *t)
@@ -352,13 +360,9 @@ static void answer_services(struct telling *t)
     const struct catalog_service *s;
     jsonw_object(&t->w);
     catalog_iterate_services(t->view->catalog, t->call->name_space, &walk);
-    while (element_within_budget(t) && (s = catalog_next_service(&walk)) != NULL) {
-        if (!element_may_read_service(t, s->key) || !has_matching_instance(t, s))
-            continue;
-        arena_reset(&t->record);
-        jsonw_key(&t->w, catalog_service_name(s, &t->record));
-        write_all_tags(t, s);
-    }
+    while (element_within_budget(t) && (s = catalog_next_service(&walk)) != NULL)
+        if (element_may_read_service(t, s->key))
+            write_service_tags(t, s);
     jsonw_object_end(&t->w);
 }
 
@@ -516,14 +520,14 @@ static void answer_datacenters(struct telling *t)
     jsonw_array_end(&t->w);
 }
 
-static void write_member(struct telling *t, const struct consul_member *m)
+static void write_member(struct telling *t, const struct consul_member *m, bool server)
 {
     jsonw_object(&t->w);
     jsonw_put_text(&t->w, "Name", m->place.name);
     jsonw_put_text(&t->w, "Addr", m->place.address);
     jsonw_put_number(&t->w, "Port", m->place.port);
     jsonw_put_object(&t->w, "Tags");
-    jsonw_put_text(&t->w, "role", SPAN("consul"));
+    jsonw_put_text(&t->w, "role", server ? SPAN("consul") : SPAN("node"));
     jsonw_put_text(&t->w, "dc", t->view->datacenter);
     jsonw_put_text(&t->w, "build", SPAN(CONSUL_VERSION ":"));
     element_write_node_id(t, "id", m->place.address);
@@ -542,13 +546,34 @@ static void answer_members(struct telling *t)
 {
     jsonw_array(&t->w);
     for (size_t i = 0; i < t->view->n_members; i++)
-        write_member(t, &t->view->members[i]);
+        write_member(t, &t->view->members[i], true);
     jsonw_array_end(&t->w);
 }
 
+struct span consul_node_name(const struct catalog *c, struct span agent, struct arena *arena)
+{
+    char name[CATALOG_NODE_NAME];
+    struct catalog_agent unknown = { .text = agent };
+    const struct catalog_agent *a = c ? catalog_agent(c, SPAN(CATALOG_NS), agent) : NULL;
+    unknown.named = !catalog_address_read(agent, &unknown.address);
+    return arena_copy(arena, catalog_node_name(a ? a : &unknown, name));
+}
+
+/* Describes the caller's host, as the other agent endpoints do. */
 static void answer_self(struct telling *t)
 {
-    const struct consul_member *m = &t->view->members[t->view->self];
+    const struct consul_view *v = t->view;
+    struct consul_member host = v->members[v->self];
+    const struct consul_member *m = &host;
+    bool server = !v->agent.len || span_equal(host.place.address, v->agent);
+    for (size_t i = 0; !server && i < v->n_members; i++) {
+        server = span_equal(v->members[i].place.address, v->agent);
+        host.place = server ? v->members[i].place : host.place;
+    }
+    if (!server) {
+        host.place.name = consul_node_name(v->catalog, v->agent, t->arena);
+        host.place.address = v->agent;
+    }
     jsonw_object(&t->w);
     jsonw_put_object(&t->w, "Config");
     jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
@@ -556,7 +581,7 @@ static void answer_self(struct telling *t)
     jsonw_put_text(&t->w, "NodeName", m->place.name);
     element_write_node_id(t, "NodeID", m->place.address);
     jsonw_put_text(&t->w, "Revision", SPAN("confman"));
-    jsonw_put_bool(&t->w, "Server", true);
+    jsonw_put_bool(&t->w, "Server", server);
     jsonw_put_text(&t->w, "Version", SPAN(CONSUL_VERSION));
     jsonw_object_end(&t->w);
     jsonw_put_object(&t->w, "DebugConfig");
@@ -564,7 +589,7 @@ static void answer_self(struct telling *t)
     jsonw_put_text(&t->w, "SerfAdvertiseAddrLAN", member_address(t, m));
     jsonw_object_end(&t->w);
     jsonw_name(&t->w, "Member");
-    write_member(t, m);
+    write_member(t, m, server);
     element_write_empty_object(t, "Stats");
     element_write_empty_object(t, "Meta");
     jsonw_object_end(&t->w);
@@ -599,6 +624,11 @@ void consul_indent_json(struct span json, struct buf *out)
     jsonw_indent(json, 4, out);
 }
 
+bool consul_lists_all_services(const struct consul_call *c)
+{
+    return c->op == CONSUL_CATALOG_SERVICES && !c->filter && !c->n_node_meta;
+}
+
 uint64_t consul_compute_response_index(const struct consul_call *c, const struct catalog *catalog)
 {
     bool service = c->op == CONSUL_HEALTH_SERVICE || c->op == CONSUL_HEALTH_CHECKS ||
@@ -606,7 +636,7 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
     int64_t r;
     if (service)
         r = catalog_service_revision(catalog, c->name_space, c->name);
-    else if (c->op == CONSUL_CATALOG_SERVICES)
+    else if (consul_lists_all_services(c))
         r = catalog_service_list_revision(catalog, c->name_space);
     else
         r = catalog_node_list_revision(catalog, c->name_space);

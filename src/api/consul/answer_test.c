@@ -176,7 +176,7 @@ TEST(consul_answer_of_the_catalog)
 {
     setup();
     EXPECT(body_is("/v1/catalog/services", "{\"consul\":[],\"db\":[],\"Web\":[\"v1\",\"b\"]}"));
-    EXPECT(body_is("/v1/catalog/services?filter=ServicePort==81", "{\"Web\":[\"v1\",\"b\"]}"));
+    EXPECT(body_is("/v1/catalog/services?filter=ServicePort==81", "{\"Web\":[\"v1\"]}"));
     EXPECT(count(get("/v1/catalog/service/web"), "\"ServiceAddress\":\"10.0.0.5\"") == 1);
     EXPECT(count(get("/v1/catalog/nodes"), "\"Address\":") == 3);
     EXPECT(count(get("/v1/catalog/nodes?filter=Node==n2"), "\"lan_ipv6\":\"fd00::2\"") == 1);
@@ -232,7 +232,7 @@ TEST(consul_answer_of_the_agent)
     EXPECT(body_is("/v1/agent/health/service/name/none", "[]") && w.answer.status == 404);
     w.view.agent = SPAN("10.0.0.9");
     EXPECT(body_is("/v1/agent/services", "{}") && body_is("/v1/agent/checks", "{}"));
-    EXPECT(count(get("/v1/agent/self"), "\"NodeName\":\"n1\"") == 1);
+    EXPECT(count(get("/v1/agent/self"), "\"NodeName\":\"ip-10-0-0-9\"") == 1);
     EXPECT(count(get("/v1/agent/members"), "\"Status\":4") == 1);
     EXPECT(teardown());
 }

@@ -179,3 +179,9 @@ __attribute__((format(printf, 4, 5))) void consul_format_response(struct arena *
 void consul_error_response(enum err e, const char *detail, struct arena *arena,
                            struct http_answer *out);
 void consul_empty_response(struct http_answer *out); /* an empty 200 response */
+
+/* True for catalog/services without a filter, which only a new name or tag can change. With a
+ * filter, any change of an instance or node can. */
+bool consul_lists_all_services(const struct consul_call *c);
+/* Returns the node name of an agent, also if the catalog, which may be NULL, does not have it. */
+struct span consul_node_name(const struct catalog *c, struct span agent, struct arena *arena);

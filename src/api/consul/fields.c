@@ -73,6 +73,8 @@ const struct filter_field consul_instance_fields[] = {
     { "EnableTagOverride", FILTER_BOOL, NULL },
     { "Proxy", FILTER_OBJECT, proxy_fields },
     { "Connect", FILTER_OBJECT, connect_fields },
+    { "SocketPath", FILTER_TEXT, NULL },
+    { "PeerName", FILTER_TEXT, NULL },
     END,
 };
 
@@ -87,6 +89,7 @@ const struct filter_field consul_check_fields[] = {
     { "ServiceName", FILTER_TEXT, NULL },
     { "ServiceTags", FILTER_TEXTS, NULL },
     { "Type", FILTER_TEXT, NULL },
+    { "PeerName", FILTER_TEXT, NULL },
     END,
 };
 
@@ -97,6 +100,7 @@ const struct filter_field consul_node_fields[] = {
     { "Datacenter", FILTER_TEXT, NULL },
     { "TaggedAddresses", FILTER_TEXT_MAP, NULL },
     { "Meta", FILTER_TEXT_MAP, NULL },
+    { "PeerName", FILTER_TEXT, NULL },
     END,
 };
 
@@ -119,6 +123,8 @@ const struct filter_field consul_flat_fields[] = {
     { "ServiceEnableTagOverride", FILTER_BOOL, NULL },
     { "ServiceProxy", FILTER_OBJECT, proxy_fields },
     { "ServiceConnect", FILTER_OBJECT, connect_fields },
+    { "ServiceSocketPath", FILTER_TEXT, NULL },
+    { "PeerName", FILTER_TEXT, NULL },
     END,
 };
 

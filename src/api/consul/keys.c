@@ -207,7 +207,7 @@ void consul_build_kv_response(const struct consul_call *c, const struct coordina
 {
     struct buf b;
     struct jsonw w;
-    if (!n) {
+    if (!n && (!c->keys || c->name.len)) { /* The root folder exists even if it is empty. */
         *out = (struct http_answer){ .status = 404 };
         return;
     }

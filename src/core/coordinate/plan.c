@@ -206,9 +206,9 @@ static bool lock(struct plan *p, struct slot *s, const struct coordinate_op *op)
 
 static bool unlock(struct plan *p, struct slot *s, const struct coordinate_op *op)
 {
-    struct coordinate_session session;
-    if (!find_session(p, op->session, &session))
-        return false;
+    if (!op->session.len)
+        return fail(p, "missing session");
+    /* As in Consul, a session that has ended is no error here: it just holds no lock. */
     if (!s->there || !span_equal(s->entry.session, op->session))
         return fail(p,
                     "failed to unlock key \"%.*s\", lock isn't held, or is held by another session",
@@ -265,8 +265,8 @@ static bool get_any(struct plan *p, struct slot *s, const struct coordinate_op *
 
 static bool check_index(struct plan *p, struct slot *s, const struct coordinate_op *op)
 {
-    if (!get(p, s, op))
-        return false;
+    if (!s->there)
+        return fail(p, "failed to check index, key \"%.*s\" doesn't exist", SPAN_ARG(op->key));
     int64_t index = s->entry.modified ? s->entry.modified : kv_revision(p->kv) + 1;
     return has_index(s, op->index) ||
            fail(p, "failed index check for key \"%.*s\", current modify index %lld != %llu",
@@ -275,8 +275,8 @@ static bool check_index(struct plan *p, struct slot *s, const struct coordinate_
 
 static bool check_session(struct plan *p, struct slot *s, const struct coordinate_op *op)
 {
-    if (!get(p, s, op))
-        return false;
+    if (!s->there)
+        return fail(p, "failed to check session, key \"%.*s\" doesn't exist", SPAN_ARG(op->key));
     return span_equal(s->entry.session, op->session) ||
            fail(p, "failed session check for key \"%.*s\", current session \"%.*s\" != \"%.*s\"",
                 SPAN_ARG(op->key), SPAN_ARG(s->entry.session), SPAN_ARG(op->session));

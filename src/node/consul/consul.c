@@ -180,13 +180,12 @@ static bool names_service(enum consul_op op)
 
 static void wait_for_change(struct consul_query *q, int64_t wait_ms)
 {
-    enum consul_op op = q->call.op;
-    bool service = names_service(op);
+    bool service = names_service(q->call.op);
     struct arena *turn = &q->owner->node->turn;
     consul_wait(q,
-                service                         ? CONSUL_OF_SERVICE
-                : op == CONSUL_CATALOG_SERVICES ? CONSUL_OF_LIST
-                                                : CONSUL_OF_NODES,
+                service                               ? CONSUL_OF_SERVICE
+                : consul_lists_all_services(&q->call) ? CONSUL_OF_LIST
+                                                      : CONSUL_OF_NODES,
                 catalog_escape_name(q->call.name_space, turn),
                 service ? catalog_escape_name(q->call.name, turn) : SPAN_NONE, wait_ms);
 }

@@ -91,6 +91,7 @@ struct consul_waits {
     struct consul_deletion gone[CONSUL_GONE_MAX]; /* ring buffer */
     size_t gone_at;
     int64_t gone_since; /* The ring buffer `gone` holds every deletion after this revision. */
+    int64_t newest_key; /* The revision of the last change of a Consul key. */
 };
 
 /* Suspends a blocking query. It runs again when its result may have changed, or after wait_ms. */
@@ -102,6 +103,8 @@ int64_t consul_remaining_wait_ms(struct consul_query *q);
  * Also true if that is no longer known. */
 bool consul_was_deleted(struct node *n, enum consul_topic_kind kind, struct span key,
                         int64_t since);
+/* Returns the revision of the last change of a Consul key, or a later one. */
+int64_t consul_newest_key_revision(struct node *n);
 void consul_stop_waiting(struct consul_query *q);
 void consul_waits_open(struct node *n, struct consul_waits *w);
 void consul_waits_close(struct node *n, struct consul_waits *w);

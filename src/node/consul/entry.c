@@ -128,6 +128,20 @@ static size_t checks_of(struct consul_query *q, struct span id)
     return n;
 }
 
+/* SkipNodeUpdate leaves an existing node alone. A new one is still created if the caller is allowed
+ * to write it. */
+static bool skips_node(struct call *call)
+{
+    const struct consul_query *q = consul_of(call);
+    struct arena *turn = &call->node->turn;
+    if (!q->call.entry->skips_node)
+        return false;
+    struct span key =
+        catalog_build_key(CATALOG_SERVICES, catalog_escape_name(q->call.name_space, turn),
+                          SPAN_NONE, q->entering->agent, SPAN_NONE, turn);
+    return agent_of(call) || !call_allows(&q->request, call_key(CALL_PUT, key));
+}
+
 static bool put_node(struct call *call)
 {
     struct consul_query *q = consul_of(call);
@@ -140,9 +154,10 @@ static bool put_node(struct call *call)
         q->entering->record.address = SPAN_NONE;
     const struct catalog_record *r = &q->entering->record;
     bool says = r->address.len || r->n_meta || r->n_tagged || r->n_more || node_has_id(call);
-    if (!n && (entry->skips_node || !says))
+    bool skips = skips_node(call);
+    if (!n && (skips || !says))
         return false;
-    put(call, SPAN_NONE, entry->skips_node ? NULL : r, n, keep_id);
+    put(call, SPAN_NONE, skips ? NULL : r, n, keep_id);
     return true;
 }
 

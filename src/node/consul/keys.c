@@ -41,6 +41,32 @@ static struct span store_key_of(const struct consul_query *q)
     return coordinate_session_key(is_tree(q) ? SPAN_NONE : q->call.name, turn);
 }
 
+static bool is_empty_prefix(const struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    if (is_session_query(q) || !is_tree(q))
+        return false;
+    struct span place = store_key_of(q);
+    return !kv_count(n->machine.kv, place, kv_prefix_end(place, &n->turn));
+}
+
+/* Returns the store prefix of the folder that contains the query's prefix. */
+static struct span parent_folder_of(const struct consul_query *q)
+{
+    struct span name = q->call.name;
+    name.len -= name.len > 0;
+    while (name.len && name.data[name.len - 1] != '/')
+        name.len--;
+    return coordinate_build_store_key(name, &q->owner->node->turn);
+}
+
+/* In Consul, a prefix without keys has the index of the newest change of any key. Clients that
+ * watch several prefixes in turn, as Spring Cloud Consul does, rely on that to reach the next. */
+static bool any_key_is_newer(const struct consul_query *q)
+{
+    return q->call.index < (uint64_t)consul_newest_key_revision(q->owner->node);
+}
+
 bool consul_keys_have_changed(const struct consul_query *q)
 {
     if (q->call.op == CONSUL_EVENT_LIST)
@@ -54,6 +80,8 @@ bool consul_keys_have_changed(const struct consul_query *q)
     }
     if (q->prefix_revision > since)
         return true; /* spares each woken query a search of the prefix */
+    if (any_key_is_newer(q) && is_empty_prefix(q))
+        return true;
     struct kv_range_result found;
     struct kv_range r = {
         .key = place, .range_end = kv_prefix_end(place, &n->turn), .limit = 1, .min_mod = since + 1
@@ -107,11 +135,8 @@ static void encode_entries(struct consul_query *q, const struct kv_range_result 
 
 static struct span node_of(struct consul_query *q, struct span agent)
 {
-    char name[CATALOG_NODE_NAME];
     struct node *n = q->owner->node;
-    const struct catalog *c = registry_catalog(n);
-    const struct catalog_agent *a = c ? catalog_agent(c, SPAN(CATALOG_NS), agent) : NULL;
-    return a ? arena_copy(&n->turn, catalog_node_name(a, name)) : agent;
+    return consul_node_name(registry_catalog(n), agent, &n->turn);
 }
 
 static void encode_sessions(struct consul_query *q, const struct kv_range_result *found,
@@ -157,14 +182,23 @@ static void respond_to_read(struct consul_query *q)
     consul_respond(q->owner, &a);
 }
 
+/* A query for a missing key does not begin to wait with an index that is already old. */
+static bool is_stale_miss(const struct consul_query *q)
+{
+    return !is_session_query(q) && !is_tree(q) && any_key_is_newer(q) &&
+           !kv_get(q->owner->node->machine.kv, store_key_of(q), 0);
+}
+
 static void read_keys(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
-    if (!q->call.blocks || q->request.timed_out || (!ahead && consul_keys_have_changed(q)))
+    if (!q->call.blocks || q->request.timed_out || (!ahead && consul_keys_have_changed(q)) ||
+        is_stale_miss(q))
         respond_to_read(q);
     else
-        consul_wait(q, is_tree(q) ? CONSUL_OF_TREE : CONSUL_OF_KEY, SPAN_NONE, store_key_of(q),
+        consul_wait(q, is_tree(q) ? CONSUL_OF_TREE : CONSUL_OF_KEY, SPAN_NONE,
+                    is_empty_prefix(q) ? parent_folder_of(q) : store_key_of(q),
                     ahead ? CONSUL_CATCH_UP_MS : q->call.wait_ms);
 }
 
@@ -336,7 +370,8 @@ static void create_session(struct consul_query *q)
     q->session.agent = q->agent;
     if (n->machine.level >= MACHINE_LEVEL_OWNERS)
         q->session.owner = arena_copy(&q->owner->arena, q->request.user);
-    if (q->call.node.len) {
+    /* The caller's own node is not in the catalog until it registers something. */
+    if (q->call.node.len && !span_equal(q->call.node, node_of(q, q->agent))) {
         const struct catalog_agent *agent =
             c ? catalog_node(c, SPAN(CATALOG_NS), q->call.node) : NULL;
         if (!agent) {

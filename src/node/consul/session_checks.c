@@ -1,6 +1,6 @@
-/* Ends the sessions whose health checks have failed or were deregistered. Every member keeps an
- * index from each check to its sessions, so a change costs only what it affects. The leader revokes
- * the sessions' leases. */
+/* Ends the sessions whose node or checks are gone, or whose checks have failed. Every member keeps
+ * an index from each check to its sessions, so a change costs only what it affects. The leader
+ * revokes the sessions' leases. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "node/consul/consul_int.h"
@@ -83,15 +83,19 @@ static void unlink_session(struct node *n, const struct coordinate_session *s, s
         check_free(n, map_remove(checks, key));
 }
 
-/* Visits the checks of a session record, except for "serfHealth", which cannot fail. */
+/* Visits the checks of a session record, except for "serfHealth", which cannot fail. An external
+ * node counts as a check with an empty ID. Other hosts need not be in the catalog. */
 static void each_check(struct node *n, const struct kv_version *v,
                        void (*visit)(struct node *n, const struct coordinate_session *s,
                                      struct span id))
 {
     struct coordinate_session s;
+    struct catalog_address address;
     arena_reset(&index_of(n)->scratch);
     if (!v || v->tombstone || !coordinate_session_read(v, &index_of(n)->scratch, &s) || !s.lease)
         return;
+    if (s.agent.len && !catalog_address_read(s.agent, &address))
+        visit(n, &s, SPAN_NONE);
     for (size_t i = 0; i < s.n_node_checks + s.n_service_checks; i++) {
         struct span id =
             i < s.n_node_checks ? s.node_checks[i] : s.service_checks[i - s.n_node_checks];
@@ -159,8 +163,10 @@ static void instance_changed(struct node *n, const struct kv_change *change)
     arena_reset(scratch);
     key = catalog_build_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, scratch);
     set_checks_due(n, p.agent, kv_get(n->machine.kv, key, 0));
-    if (record)
-        set_checks_due(n, p.agent, change->replaced);
+    if (!record)
+        return;
+    set_checks_due(n, p.agent, change->replaced);
+    set_due(n, key_of(p.agent, SPAN_NONE));
 }
 
 void consul_session_checks_on_applied(struct node *n, const struct machine_done *d)
@@ -183,6 +189,8 @@ static bool has_failed(struct node *n, const struct session_check *c)
     size_t at;
     const struct catalog *catalog = registry_catalog(n);
     const struct catalog_agent *a = catalog_agent(catalog, SPAN(CATALOG_NS), c->agent);
+    if (!c->id.len)
+        return !a;
     arena_reset(&index_of(n)->scratch);
     const struct catalog_instance *i =
         a ? catalog_find_check(catalog, a, c->id, &at, &index_of(n)->scratch) : NULL;

@@ -138,6 +138,11 @@ bool consul_was_deleted(struct node *n, enum consul_topic_kind about, struct spa
     return since < w->gone_since;
 }
 
+int64_t consul_newest_key_revision(struct node *n)
+{
+    return waits_of(n)->newest_key;
+}
+
 /* ---- waking queries ---- */
 
 static void set_due(struct consul_waits *w, struct consul_topic *t)
@@ -200,6 +205,8 @@ void consul_waits_on_applied(struct node *n, const struct machine_done *d)
         const struct kv_version *now = d->own[i].now;
         if (!is_coordinate(kv_key(now)))
             continue;
+        if (span_starts(kv_key(now), SPAN(COORDINATE_KEYS)))
+            waits_of(n)->newest_key = now->mod_revision;
         if (now->tombstone)
             record_deletion(n, now);
         if (waits_of(n)->topics.n)
@@ -213,7 +220,7 @@ void consul_wake_all(struct node *n)
 {
     struct consul_waits *w = waits_of(n);
     clear_deletions(n);
-    w->gone_since = kv_revision(n->machine.kv);
+    w->gone_since = w->newest_key = kv_revision(n->machine.kv);
     for (size_t i = 0; i < w->topics.cap; i++) {
         struct consul_topic *t = w->topics.slots[i].value;
         for (struct consul_query *q = t ? t->first : NULL; q; q = q->next)

@@ -1,0 +1,69 @@
+"""Nodes in Consul's API: their sessions, queries that select by node, and the caller's own."""
+import http.client
+import json
+from urllib.parse import quote
+
+from lib.discovery import SECONDS, DiscoveryTest
+from lib.node import wait_until
+
+
+class NodesTest(DiscoveryTest):
+    args = ("--trusted-proxies", "127.0.0.1")
+
+    def register(self, node, **more):
+        self.must("PUT", "catalog/register", {"Node": node, "Address": "192.0.2.1", **more})
+
+    def session(self, node):
+        return self.must("PUT", "session/create", {"Node": node, "NodeChecks": []})["ID"]
+
+    def test_sessions_end_with_their_node(self):
+        self.register("db-1", Service={"Service": "db"})
+        self.register("db-2", Service={"Service": "db"})
+        ends, stays = [self.session("db-1") for _ in range(3)], self.session("db-2")
+        self.assertTrue(self.must("PUT", "kv/leader?acquire=" + ends[0], b"1"))
+        self.must("PUT", "catalog/deregister", {"Node": "db-2", "ServiceID": "db"})
+        self.must("PUT", "catalog/deregister", {"Node": "db-1"})
+        wait_until(lambda: [s["ID"] for s in self.must("GET", "session/list")] == [stays],
+                   SECONDS, "the node's sessions end")
+        self.assertNotIn("Session", self.must("GET", "kv/leader")[0])
+        self.assertIs(self.must("PUT", "kv/leader?release=" + ends[0]), False)
+
+    def test_a_selected_list_of_services_wakes_and_has_only_selected_tags(self):
+        self.register("a", Service={"Service": "db", "Tags": ["old"]})
+        self.register("b", Service={"Service": "db", "Tags": ["new"]})
+        queries = self.block(["catalog/services?node-meta=rack:r1",
+                              "catalog/services?filter=" + quote('NodeMeta.rack == "r1"')])
+        self.register("b", NodeMeta={"rack": "r1"})
+        self.assertEqual([q.result() for q in queries], [(200, {"db": ["new"]})] * 2)
+
+    def test_skip_node_update_creates_a_node_but_does_not_change_it(self):
+        for address in ("192.0.2.1", "192.0.2.2"):
+            self.register("a", Address=address, SkipNodeUpdate=True)
+            self.assertEqual(self.must("GET", "catalog/node/a")["Node"]["Address"], "192.0.2.1")
+
+    def from_another_host(self, method, path, body=None):
+        connection = http.client.HTTPConnection("127.0.0.1", self.node.consul_port, timeout=SECONDS)
+        self.addCleanup(connection.close)
+        connection.request(method, "/v1/" + path, body and json.dumps(body),
+                           {"X-Forwarded-For": "192.0.2.9"})
+        response = connection.getresponse()
+        text = response.read()
+        self.assertEqual(response.status, 200, text)
+        return text and json.loads(text)
+
+    def test_agent_self_describes_the_caller(self):
+        own = self.from_another_host("GET", "agent/self")
+        name = own["Config"]["NodeName"]
+        self.assertEqual((name, own["Member"]["Addr"], own["Config"]["Server"]),
+                         ("ip-192-0-2-9", "192.0.2.9", False))
+        session = self.from_another_host("PUT", "session/create", {"Node": name})["ID"]
+        self.assertEqual([s["ID"] for s in self.must("GET", "session/node/" + name)], [session])
+        self.from_another_host("PUT", "agent/service/register", {"Name": "web"})
+        node = self.must("GET", "catalog/node/" + name)
+        self.assertEqual((node["Node"]["ID"], list(node["Services"])),
+                         (own["Config"]["NodeID"], ["web"]))
+        self.assertTrue(self.must("GET", "agent/self")["Config"]["Server"])
+
+    def test_the_root_folder_lists_no_keys(self):
+        self.assertEqual(self.call("GET", "kv/?keys"), (200, []))
+        self.assertEqual(self.call("GET", "kv/app/?keys")[0], 404)
