@@ -505,9 +505,20 @@ static bool records_are_good(struct span m)
     return true;
 }
 
+/* Servers often leave out the question when they refuse a client or cannot parse its query. */
+static bool is_bare_error(struct span query, struct span reply)
+{
+    if (reply.len < DNS_HEADER_BYTES || get16(reply.data) != get16(query.data))
+        return false;
+    unsigned flags = get16(reply.data + 2);
+    return flags & QR && (flags & RCODE) != DNS_OK && get16(reply.data + 4) == 0;
+}
+
 enum dns_reply dns_check_reply(struct span query, struct span reply)
 {
     size_t end = question_end(query);
+    if (is_bare_error(query, reply))
+        return DNS_REPLY_FAILED;
     if (reply.len < end || get16(reply.data) != get16(query.data) || get16(reply.data + 4) != 1)
         return DNS_REPLY_UNRELATED;
     unsigned flags = get16(reply.data + 2), code = flags & RCODE;

@@ -286,6 +286,8 @@ TEST(dns_checks_replies)
         { SPAN(REPLY("\x01\x80", "\0")), DNS_REPLY_UNRELATED },
         { SPAN(REPLY("\x83\x80", "\7")), DNS_REPLY_TRUNCATED },
         { SPAN(REPLY("\x81\x82", "\0")), DNS_REPLY_FAILED },
+        { SPAN("\0\0\x81\x05\0\0\0\0\0\0\0\0"), DNS_REPLY_FAILED }, /* without the question */
+        { SPAN("\0\1\x81\x05\0\0\0\0\0\0\0\0"), DNS_REPLY_UNRELATED },
         { SPAN(REPLY("\x81\x00", "\0")), DNS_REPLY_FAILED }, /* a referral */
         { SPAN(REPLY("\x81\x80", "\1")), DNS_REPLY_FAILED }, /* a record is missing */
         { SPAN(REPLY("\x81\x80", "\1") RECORD("\xc0\x15", "\1", "\4") "1234"), DNS_REPLY_FAILED },
