@@ -185,6 +185,8 @@ class FileFormatsTest(History):
                 ("a.xml", "<a><b/><c/><b/></a>", "line 1, column 12: elements of one name"),
                 ("a.xml", "<!DOCTYPE a><a/>", "DOCTYPE is not supported"),
                 ("a.xml", '<?xml version="1.0" encoding="latin1"?><a>é</a>', "another encoding"),
+                ("a.toml", "a =\u00a01", "line 1, column 4 has a no-break space"),
+                ("a.ini", "[s]\na =\u00a01", "whether U+00A0 is a space"),
                 ("a.ini", "[s]\na = 1 ; b\n", "line 2, column 7: INI parsers disagree"),
                 ("a.ini", '[s]\na = "1"\n', "line 2, column 5: INI parsers disagree"),
                 ("a.ini", "[s]\na = 1\n  b = 2\n", "line 3, column 3: this indented line")):

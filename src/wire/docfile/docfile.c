@@ -394,7 +394,7 @@ static enum err decode(struct docfile_reader *r, struct span file, struct buf *r
             uint8_t *to = buf_room(room, UTF8_BYTES_MAX);
             room->len += utf8_encode(file.data[i], to);
         }
-        file = arena_take(&r->scratch, room);
+        file = arena_take(r->arena, room);
         buf_open(room, r->arena->alloc);
         r->out->warnings[r->out->n_warnings++] = "the file is not UTF-8, and is read as ISO 8859-1";
     }
@@ -410,6 +410,18 @@ static enum err decode(struct docfile_reader *r, struct span file, struct buf *r
     return zero ? ERR_BODY_NOT_JSON : ERR_OK;
 }
 
+/* A no-break space comes with text from a web page, and looks like a space in an editor. */
+static void mention_no_break_space(struct docfile_reader *r)
+{
+    const uint8_t *at = r->text.len ? memmem(r->text.data, r->text.len, "\xc2\xa0", 2) : NULL;
+    size_t line, column;
+    if (!at)
+        return;
+    text_locate(r->text, (size_t)(at - r->text.data), &line, &column);
+    r->out->why = arena_format(r->arena, "%s (line %zu, column %zu has a no-break space)",
+                               r->out->why, line, column);
+}
+
 enum err docfile_read(struct span file, struct docfile_options options, struct arena *arena,
                       struct docfile *out)
 {
@@ -423,14 +435,15 @@ enum err docfile_read(struct span file, struct docfile_options options, struct a
     buf_open(&room, arena->alloc);
     buf_open(&json, arena->alloc);
     enum err e = decode(&r, file, &room);
-    if (e == ERR_OK)
+    bool decoded = e == ERR_OK;
+    if (decoded)
         e = convert(&r, syntax, &json);
     struct span text = arena_take(arena, &json);
-    if (syntax != DOCFILE_JSON)
-        arena_reset(&r.scratch);
+    arena_close(&r.scratch);
     if (e == ERR_OK)
         e = parse(&r, text, syntax == DOCFILE_JSON);
-    arena_close(&r.scratch);
+    if (e == ERR_BODY_NOT_JSON && decoded)
+        mention_no_break_space(&r);
     buf_close(&room);
     if (e == ERR_OK && options.format == DOCFILE_CONFIGMAP)
         e = unwrap_configmap(&r);

@@ -1,6 +1,7 @@
 /* Reads INI files as Python's configparser does without interpolation, but keeps the case of names
  * and allows names before the first section. INI has no standard, so a line that other common
  * parsers (PHP, git, systemd, Windows) read differently is refused. */
+#include "base/text.h"
 #include "wire/docfile/docfile_int.h"
 
 struct ini {
@@ -25,6 +26,20 @@ static struct span trim(struct span s)
     return s;
 }
 
+/* Python strips Unicode's white space around names and values, and other parsers keep it. */
+static bool check_edges(struct ini *f, struct span s)
+{
+    uint32_t c = 0;
+    for (size_t i = 0, n; i < s.len && (n = utf8_decode(span_from(s, i), &c)) > 0; i += n) {
+        bool is_space = c == 0x85 || c == 0xa0 || c == 0x1680 || (c >= 0x2000 && c <= 0x200a) ||
+                        c == 0x2028 || c == 0x2029 || c == 0x202f || c == 0x205f || c == 0x3000;
+        if (is_space && (i == 0 || i + n == s.len))
+            return docfile_fail(f->r, s.data + i,
+                                "INI parsers disagree on whether U+%04X is a space; remove it", c);
+    }
+    return true;
+}
+
 static void finish_entry(struct ini *f)
 {
     if (f->entry)
@@ -46,7 +61,7 @@ static bool append_value(struct ini *f, struct span s)
                             "INI parsers disagree on whether this backslash continues the line");
     buf_span(&f->value, s);
     f->blank_lines = 0;
-    return true;
+    return check_edges(f, s);
 }
 
 static bool continue_entry(struct ini *f, struct span line)
@@ -84,8 +99,9 @@ static bool read_entry(struct ini *f, struct span line)
         return docfile_fail(
             f->r, value.data,
             "INI parsers disagree on whether quotes belong to a value; remove them");
-    f->entry = docfile_add(f->r, f->section, trim(span_of(line.data, end)), line.data);
-    return f->entry && append_value(f, value);
+    struct span name = trim(span_of(line.data, end));
+    f->entry = docfile_add(f->r, f->section, name, line.data);
+    return f->entry && check_edges(f, name) && append_value(f, value);
 }
 
 static bool read_line(struct ini *f, struct span whole)
