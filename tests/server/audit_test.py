@@ -152,9 +152,10 @@ class AuditTest(Commands):
             answer = curl(self.node.url + "/v1/txn", "-X", "POST",
                           body=json.dumps(changes).encode())
             self.assertEqual(answer.status, 200, answer)
+        told = self.ask("?limit=1000&prefix=" + mine)["items"]
+        # The search has waited for the thread that writes the file.
         size = os.path.getsize(self.node.args[1])
         self.assertGreater(size, 300000)
-        told = self.ask("?limit=1000&prefix=" + mine)["items"]
         self.assertEqual(len(told), 16)
         self.assertEqual(sorted((i["revision"] for i in told), reverse=True),
                          [i["revision"] for i in told])
