@@ -19,12 +19,13 @@ static bool is_critical_for(const struct catalog_instance *i, const struct catal
 
 /* True if a check has been critical for as long as its registration allows. A check without a type
  * is set by hand and never removes its instance. Results could not be stored while there was no
- * leader, so a new leader first waits for them. */
+ * leader, so a new leader first waits for them. A damped check already passes. */
 static bool should_deregister(const struct catalog_scope *x, const struct catalog_instance *i,
                               const struct catalog_check *c)
 {
     int64_t after = c->hide_after_ms < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : c->hide_after_ms;
-    return c->hide_after_ms && c->type.len && is_critical_for(i, c, after, x->now_ms) &&
+    return c->hide_after_ms && c->type.len && c->held != CATALOG_DAMPED &&
+           is_critical_for(i, c, after, x->now_ms) &&
            x->catalog->now_ms - x->catalog->expiring_ms >= CATALOG_HIDE_MS_MIN;
 }
 

@@ -414,6 +414,38 @@ TEST(catalog_deregisters_an_instance_whose_check_asks_for_it)
     EXPECT(teardown(&w));
 }
 
+static bool store_result(struct fixture *w, enum catalog_status status)
+{
+    struct catalog_result r = { .check = SPAN("a"), .status = status, .damps = true };
+    return commit(w, catalog_store_probe_result(&w->x, &r, &w->plan));
+}
+
+TEST(catalog_keeps_a_passing_instance_whose_recovery_is_delayed)
+{
+    struct fixture w;
+    struct catalog_check c = { .id = SPAN("a"),
+                               .type = SPAN("tcp"),
+                               .target = SPAN("localhost:80"),
+                               .interval_ms = 1000,
+                               .hide_after_ms = CATALOG_HIDE_MS_MIN,
+                               .initial = CATALOG_CRITICAL };
+    struct catalog_record r = {
+        .name = SPAN("web"), .passing = 1, .warning = 1, .checks = &c, .n_checks = 1
+    };
+    setup(&w);
+    catalog_set_clock(w.c, CATALOG_HIDE_MS_MIN);
+    EXPECT(commit(&w, catalog_register(&w.x, SPAN("1"), &r, false, &w.plan)));
+    for (int falls = 0; falls < 3; falls++)
+        EXPECT(store_result(&w, CATALOG_PASSING) && store_result(&w, CATALOG_CRITICAL));
+    w.x.now_ms += CATALOG_HIDE_MS_MIN - 1;
+    EXPECT(store_result(&w, CATALOG_PASSING) && get(&w, "1")->held == CATALOG_DAMPED);
+    w.x.now_ms++;
+    EXPECT(catalog_expire_instance(&w.x, get(&w, "1"), &w.plan) == ERR_OK && !w.plan.n_ops);
+    EXPECT(store_result(&w, CATALOG_CRITICAL));
+    EXPECT(commit(&w, catalog_expire_instance(&w.x, get(&w, "1"), &w.plan)) && !get(&w, "1"));
+    EXPECT(teardown(&w));
+}
+
 TEST(catalog_limits_writes_of_output)
 {
     struct fixture w;
