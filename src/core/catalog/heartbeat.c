@@ -3,6 +3,7 @@
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 #include "base/hash.h"
+#include "base/text.h"
 
 enum {
     TIMERS_PER_CALL = 1000, /* timers examined per call of catalog_next_expired_ttl */
@@ -159,11 +160,19 @@ struct catalog_ttl *catalog_next_due_probe(struct catalog *c)
  * Output often holds a time or a counter, so writing each change would cost a write per result.
  * Every member charges the allowances when it applies such a write. */
 
-/* Covers only the part that truncation never changes. */
+/* Hashes the output as it is stored, with U+FFFD for each byte that is not UTF-8. Covers only the
+ * part that truncation never changes. */
 static uint32_t hash_output(struct span output)
 {
-    output.len = output.len < CATALOG_OUTPUT_MAX - 4 ? output.len : CATALOG_OUTPUT_MAX - 4;
-    return output.len ? (uint32_t)hash_bytes(output, 0) : 0;
+    uint8_t stored[CATALOG_OUTPUT_MAX];
+    size_t len = 0;
+    while (output.len && len < CATALOG_OUTPUT_MAX - UTF8_BYTES_MAX) {
+        uint32_t code;
+        size_t n = utf8_decode(output, &code);
+        len += utf8_encode(n ? code : 0xfffd, stored + len);
+        output = span_from(output, n ? n : 1);
+    }
+    return len ? (uint32_t)hash_bytes(span_of(stored, len), 0) : 0;
 }
 
 static void charge(int64_t *whole_ms, int64_t now_ms, int64_t period_ms, int64_t burst)

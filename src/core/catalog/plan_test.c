@@ -460,6 +460,11 @@ TEST(catalog_limits_writes_of_output)
     EXPECT(!catalog_should_store_output(w.c, get(&w, "1"), 0, outputs[3]));
     catalog_set_clock(w.c, INT64_C(5) * 60 * 1000);
     EXPECT(catalog_should_store_output(w.c, get(&w, "1"), 0, outputs[3]));
+    /* Output that is not UTF-8 is stored in another form, but is not new. */
+    catalog_set_clock(w.c, INT64_C(60) * 60 * 1000);
+    EXPECT(commit(&w, catalog_set_check_output(&w.x, SPAN("a"), SPAN("caf\xe9"), &w.plan)));
+    EXPECT(!catalog_should_store_output(w.c, get(&w, "1"), 0, SPAN("caf\xe9")));
+    EXPECT(catalog_should_store_output(w.c, get(&w, "1"), 0, SPAN("caf\xc3\xa9")));
     EXPECT(teardown(&w));
 }
 
