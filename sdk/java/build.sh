@@ -11,7 +11,9 @@ sources=$(find . "$root/tests/sdk/drivers/java" -type f ! -name README.md -exec 
     sort | cksum)
 [ "$sources" != "$(cat "$out/sources" 2>/dev/null)" ] || exit 0
 rm -rf "$out"
-MAVEN_OPTS="$short_lived ${MAVEN_OPTS:-}" mvn -B -q -Pdrivers -Dconfman.output="$out" package
+# A test fills the common pool, which CompletableFuture does not use with fewer than two threads.
+MAVEN_OPTS="$short_lived -Djava.util.concurrent.ForkJoinPool.common.parallelism=2 ${MAVEN_OPTS:-}" \
+    mvn -B -q -Pdrivers -Dconfman.output="$out" package
 
 # The manifest of the drivers' jar lists the dependencies, so the libraries' own jars come first.
 path=

@@ -78,9 +78,9 @@ final class Transport {
                 : sharedHttp();
     }
 
-    private static HttpClient.Builder httpBuilder() {
+    static HttpClient.Builder httpBuilder() {
         return HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1)
-                .followRedirects(HttpClient.Redirect.NEVER);
+                .followRedirects(HttpClient.Redirect.NEVER).proxy(HttpClient.Builder.NO_PROXY);
     }
 
     /** An HttpClient of Java 17 has a thread and cannot be closed, so clients share one. */
@@ -229,25 +229,34 @@ final class Transport {
         }
     }
 
+    /** Uses a thread, since sendAsync needs the common pool, which the application may fill. */
     private HttpResponse<InputStream> awaitHeaders(HttpRequest request)
             throws IOException, InterruptedException {
-        CompletableFuture<HttpResponse<InputStream>> pending =
-                http.sendAsync(request, HttpResponse.BodyHandlers.ofInputStream());
+        CompletableFuture<HttpResponse<InputStream>> pending = new CompletableFuture<>();
+        Thread sender = daemon("confman-connect", () -> {
+            try {
+                pending.complete(http.send(request, HttpResponse.BodyHandlers.ofInputStream()));
+            } catch (IOException | InterruptedException | RuntimeException e) {
+                pending.completeExceptionally(e);
+            }
+        });
+        sender.start();
         try {
             return pending.get(timeout.toMillis(), TimeUnit.MILLISECONDS);
         } catch (ExecutionException e) {
             throw e.getCause() instanceof IOException cause ? cause : new IOException(e.getCause());
         } catch (TimeoutException e) {
-            abandon(pending);
+            abandon(sender, pending);
             throw new HttpTimeoutException("request timed out");
         } catch (InterruptedException e) {
-            abandon(pending);
+            abandon(sender, pending);
             throw e;
         }
     }
 
-    private static void abandon(CompletableFuture<HttpResponse<InputStream>> pending) {
-        pending.cancel(true);
+    private static void abandon(Thread sender,
+            CompletableFuture<HttpResponse<InputStream>> pending) {
+        sender.interrupt();
         pending.thenAccept(late -> close(late.body()));
     }
 

@@ -9,14 +9,20 @@ import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
+import java.net.ProxySelector;
 import java.net.ServerSocket;
 import java.net.Socket;
+import java.net.URI;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 
@@ -93,6 +99,59 @@ class FailoverTest {
             assertEquals(2, logins.get());
         } finally {
             server.stop(0);
+        }
+    }
+
+    /** Answers each request with an empty list of instances. */
+    private static HttpServer serve(int status) throws IOException {
+        HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+        server.createContext("/", exchange -> {
+            exchange.sendResponseHeaders(status, 0);
+            exchange.getResponseBody()
+                    .write("data: {\"type\": \"services\"}\n\n".getBytes(StandardCharsets.UTF_8));
+            exchange.close();
+        });
+        server.start();
+        return server;
+    }
+
+    @Test
+    void aStreamOpensWhileTheCommonPoolIsBusy() throws IOException {
+        HttpServer server = serve(200);
+        int workers = ForkJoinPool.getCommonPoolParallelism();
+        Semaphore busy = new Semaphore(0);
+        Semaphore done = new Semaphore(0);
+        for (int i = 0; i < workers; i++) {
+            ForkJoinPool.commonPool().execute(() -> {
+                busy.release();
+                done.acquireUninterruptibly();
+            });
+        }
+        busy.acquireUninterruptibly(workers);
+        try (Confman confman =
+                new Confman(options().endpoints("127.0.0.1:" + server.getAddress().getPort()))) {
+            assertEquals(List.of(), confman.service("web").instances());
+        } finally {
+            done.release(workers);
+            server.stop(0);
+        }
+    }
+
+    @Test
+    void credentialsDoNotGoToTheProxyOfTheJvm() throws IOException, InterruptedException {
+        HttpServer member = serve(200);
+        HttpServer proxy = serve(404);
+        ProxySelector original = ProxySelector.getDefault();
+        ProxySelector.setDefault(ProxySelector.of(proxy.getAddress()));
+        try {
+            HttpRequest request = HttpRequest.newBuilder(
+                    URI.create("http://127.0.0.1:" + member.getAddress().getPort())).build();
+            assertEquals(200, Transport.httpBuilder().build()
+                    .send(request, HttpResponse.BodyHandlers.discarding()).statusCode());
+        } finally {
+            ProxySelector.setDefault(original);
+            member.stop(0);
+            proxy.stop(0);
         }
     }
 

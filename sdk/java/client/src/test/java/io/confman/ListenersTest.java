@@ -61,15 +61,19 @@ class ListenersTest {
     @Timeout(300)
     void aFailingListenerKeepsTheCacheFileAndTheUpdates(@TempDir Path folder) throws Exception {
         CacheFile cache = new CacheFile(folder.resolve("cache"), "default", "app/");
-        cache.write(View.empty("app/").apply(Json.MAPPER.readTree(view(1))));
+        String secret = ",{\"key\":\"app/password\",\"value\":\"hunter2\",\"secret\":true}]";
+        cache.write(View.empty("app/").apply(Json.MAPPER.readTree(view(1).replace("]", secret))));
+        BlockingQueue<Exception> errors = new LinkedBlockingQueue<>();
         HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
         server.createContext("/", this::answer);
         server.start();
         try (Confman confman = new Confman(Options.from(name -> null).cacheFile(cache.path())
                 .endpoints("127.0.0.1:" + server.getAddress().getPort())
-                .timeout(Duration.ofMinutes(1)).onError(error -> { }))) {
+                .timeout(Duration.ofMinutes(1)).onError(errors::add))) {
             LiveConfig<Count> config = confman.load("app/", Count.class, ListenersTest::listen);
             assertEquals("two", acknowledgements.take());
+            assertEquals("two; starting from the cache file " + cache.path()
+                    + " (a secret is never cached: app/password)", errors.take().getMessage());
             send(view(3));
             assertEquals("three", acknowledgements.take());
             assertEquals(1, config.get().count());
