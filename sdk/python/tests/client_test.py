@@ -122,6 +122,13 @@ class ConfigTest(Case):
         with self.assertRaisesRegex(confman.ConfigError, "does not keep the secrets in app/pin"):
             self.client.config("app/", lambda d: d["pin"], cache_file=path)
 
+    def test_start_from_a_cache_names_the_missing_secrets(self):
+        path = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "cache")
+        self.serve([WELCOME, view(1, secret=["pin"], pin="1", n=1)], [WELCOME, view(2)])
+        self.client.config("app/", lambda d: d["n"], cache_file=path).close()
+        self.client.config("app/", lambda d: d["n"], cache_file=path, on_error=self.errors.put)
+        self.assertRegex(str(self.errors.get_nowait()), "started from .* the secrets in app/pin")
+
     def test_cache_that_cannot_be_written_refuses_nothing(self):
         self.serve([WELCOME, view(1, n=1)])
         path = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "no", "cache")

@@ -118,13 +118,13 @@ class Config(Subscription, Generic[T]):
         if not self._cache or not cached:
             raise cause
         revision, items, secrets = cached
+        note = f"; it does not keep the secrets in {', '.join(secrets)}" if secrets else ""
         if refusal := self._apply(revision, items):
-            note = f"; it does not keep the secrets in {', '.join(secrets)}" if secrets else ""
             raise ConfigError(f"{cause}; the cache file {self._cache.path} cannot be used: "
                               f"{refusal}{note}")
         if secrets:
             self.revision = 0   # Without its secrets, the application does not run that revision.
-        report(self._on_error, type(cause)(f"started from {self._cache.path}: {cause}"))
+        report(self._on_error, type(cause)(f"started from {self._cache.path}: {cause}{note}"))
 
     def _announce_shutdown(self) -> None:
         """Keeps a rollout from counting this process as lost."""
