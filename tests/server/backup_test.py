@@ -58,6 +58,19 @@ class BackupTest(unittest.TestCase):
             self.assertEqual(run("etcdctl", "--endpoints", restored.endpoint, "get", "kept"),
                              "kept\nyes\n")
 
+    def test_stop_while_a_backup_waits_for_its_checkpoint(self):
+        with Node() as node:
+            for key in range(20):
+                run("etcdctl", "--endpoints", node.endpoint, "put", str(key),
+                    os.urandom(50000).hex())
+            self.assertEqual(node.stop(), 0)
+            node.args += self.args("1") + ["--checkpoint-bytes-per-second", "65536"]
+            node.start()
+            run("etcdctl", "--endpoints", node.endpoint, "put", "after", "the last checkpoint")
+            part = os.path.join(node.data, "checkpoint.part")
+            wait_until(lambda: os.path.exists(part), SECONDS, "a checkpoint begins")
+            self.assertEqual(node.stop(), 0, node.log_tail())
+
     def test_next_leader_goes_by_the_folder(self):
         newest = "confman_backup_newest_timestamp_seconds"
         with Cluster(3, args=self.args("3600")) as cluster:

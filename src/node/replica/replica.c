@@ -170,15 +170,21 @@ void replica_finish_install(struct node *n)
     }
 }
 
-static void shut_down(struct node *n)
+static void finish_checkpoint_readers(struct node *n)
 {
-    peers_close(n);
-    thread_drain(n->state.replica->disk);
     while (transfer_has_pending_jobs(n) || n->subsystems.readers->busy(n)) {
         thread_drain(n->state.replica->writer);
         thread_drain(n->state.replica->disk);
     }
+}
+
+static void shut_down(struct node *n)
+{
+    peers_close(n);
+    thread_drain(n->state.replica->disk);
+    finish_checkpoint_readers(n);
     upkeep_write_final_checkpoint(n);
+    finish_checkpoint_readers(n); /* a backup that waited for a checkpoint opens this one */
     thread_close(n->state.replica->disk);
     thread_close(n->state.replica->writer);
     proposer_fail_all(n);
