@@ -146,6 +146,14 @@ class ViewTest(Case):
         self.call("PUT", "/v1/environments/" + env, {"parent": other})
         s.expect(b=None, url=None)
 
+    def test_every_small_change_of_a_short_value_arrives(self):
+        self.put("ratio", 100)
+        s = Subscriber(self, "prefix=%s/" % self.id_)
+        s.expect(ratio=100)
+        for value in range(101, 141):
+            self.put("ratio", value)
+            s.expect(ratio=value)
+
     def test_one_key(self):
         s = Subscriber(self, "key=%s/a" % self.id_)
         self.assertEqual(s.view(), {})

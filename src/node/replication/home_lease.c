@@ -32,8 +32,8 @@ static uint64_t hash_homes(const struct region *r, struct span home, struct span
         const struct region_rule *rule = &t->rules[i];
         if (rule->kind == REGION_HOME && span_equal(region_rule_home(r, rule), home) &&
             region_in_group(t, witness, rule->group) && region_in_group(t, home, rule->group))
-            hash = hash_bytes(rule->prefix,
-                              hash + regions_get_home(r->n->machine.regions, rule).turn) |
+            hash = hash_bytes_xxh3(rule->prefix,
+                                   hash + regions_get_home(r->n->machine.regions, rule).turn) |
                    1;
     }
     return hash;
