@@ -20,6 +20,10 @@ metadata:
   name: {{ include "confman.name" . }}
   labels: {{- include "confman.labels" . | nindent 4 }}
 spec:
+  # An SDK must send its acknowledgements to the member that serves its stream.
+  sessionAffinity: ClientIP
+  sessionAffinityConfig:
+    clientIP: {timeoutSeconds: 86400}
   selector: {{- include "confman.selector" . | nindent 4 }}
   ports:
     - {name: client, port: 2379, targetPort: client}
