@@ -4,6 +4,9 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import io.confman.ConfmanException.Kind;
 import java.nio.file.Files;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Set;
 import java.util.function.Consumer;
 
 /**
@@ -17,17 +20,20 @@ public final class ConfigFeed implements AutoCloseable {
     private final Options options;
     private final CacheFile cache;
     private final Subscription subscription;
+    /** The open feeds of the client. An error of one may quote a secret of another. */
+    private final Set<ConfigFeed> feeds;
     /** The server's last state. Its changes apply to this, even if the application refused it. */
-    private View received;
+    private volatile View received;
     /** The view that the application runs, or is starting with. */
-    private View running;
+    private volatile View running;
     /** Why the start does not use the server's view; null if it does. */
     private ConfmanException startError;
 
     ConfigFeed(Transport transport, Options options, Identity identity, View empty,
-            CacheFile cache) {
+            CacheFile cache, Set<ConfigFeed> feeds) {
         this.options = options;
         this.cache = cache;
+        this.feeds = feeds;
         received = empty;
         running = empty;
         subscription = new Subscription(transport, options, identity.reserve(), "view", subject(),
@@ -61,7 +67,7 @@ public final class ConfigFeed implements AutoCloseable {
 
     /** Refuses the view that was returned last. Returns that of the cache file, or throws. */
     public View refuse(Throwable cause) {
-        ConfmanException error = refusal(running, cause);
+        ConfmanException error = refusal(cause, List.of());
         if (startError != null) {
             throw new ConfmanException(Kind.REFUSED, startError.getMessage() + "; "
                     + (running.revision() == 0 ? "and without configs: " : "and with the cache "
@@ -110,12 +116,13 @@ public final class ConfigFeed implements AutoCloseable {
 
     private void handle(JsonNode message, Consumer<View> apply) {
         received = received.apply(message);
+        List<View> before = views(); // another feed may replace a secret while apply runs
         try {
             if (!received.tree().equals(running.tree())) {
                 runUninterrupted(apply);
             }
         } catch (Exception | Error e) {
-            ConfmanException error = refusal(received, e);
+            ConfmanException error = refusal(e, before);
             acknowledge(error);
             options.report(error);
             return;
@@ -134,9 +141,24 @@ public final class ConfigFeed implements AutoCloseable {
     }
 
     /** The cause is not attached, since it may quote a secret. */
-    private ConfmanException refusal(View view, Throwable cause) {
+    private ConfmanException refusal(Throwable cause, List<View> earlier) {
+        List<View> views = views();
+        views.addAll(earlier);
         return new ConfmanException(Kind.REFUSED,
-                running.redact(view.redact(ConfmanException.describe(cause))));
+                View.redact(ConfmanException.describe(cause), views));
+    }
+
+    /** Returns the views of all open feeds, and those of this one even if it is closed. */
+    private List<View> views() {
+        List<View> views = viewsOf(feeds);
+        views.addAll(List.of(running, received));
+        return views;
+    }
+
+    static List<View> viewsOf(Set<ConfigFeed> feeds) {
+        List<View> views = new ArrayList<>();
+        feeds.forEach(feed -> views.addAll(List.of(feed.running, feed.received)));
+        return views;
     }
 
     private void accept() {
@@ -164,5 +186,6 @@ public final class ConfigFeed implements AutoCloseable {
     @Override
     public void close() {
         subscription.close();
+        feeds.remove(this);
     }
 }

@@ -21,6 +21,7 @@ public final class Confman implements AutoCloseable {
     private final Identity identity;
     private final Map<String, CompletableFuture<Service>> services = new ConcurrentHashMap<>();
     private final Deque<Runnable> closers = new ArrayDeque<>();
+    private final Set<ConfigFeed> feeds = ConcurrentHashMap.newKeySet();
     private final Set<String> deniedFlags = ConcurrentHashMap.newKeySet();
     private String firstPrefix;
     private volatile boolean closed;
@@ -65,8 +66,9 @@ public final class Confman implements AutoCloseable {
     public synchronized ConfigFeed feed(String prefix) {
         checkOpen();
         View empty = View.empty(prefix);
-        ConfigFeed feed =
-                new ConfigFeed(transport, options, identity, empty, cacheFile(empty.prefix()));
+        ConfigFeed feed = new ConfigFeed(transport, options, identity, empty,
+                cacheFile(empty.prefix()), feeds);
+        feeds.add(feed);
         closers.addFirst(feed::close);
         return feed;
     }
@@ -117,7 +119,7 @@ public final class Confman implements AutoCloseable {
     }
 
     private Service watch(String name) {
-        Service service = new Service(name, options);
+        Service service = new Service(name, options, feeds);
         Subscription subscription = new Subscription(transport, options, null, "services",
                 "the service " + name, () -> "topic=services&service=" + Identity.encode(name));
         Runnable closer = subscription::close;

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import io.confman.ConfmanException.Kind;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ThreadLocalRandom;
@@ -14,14 +15,16 @@ import java.util.function.Consumer;
 public final class Service {
     private final String name;
     private final Options options;
+    private final Set<ConfigFeed> feeds;
     private final Map<String, Instance> byId = new TreeMap<>();
     private final List<Consumer<List<Instance>>> listeners = new CopyOnWriteArrayList<>();
     private final AtomicLong turn = new AtomicLong(ThreadLocalRandom.current().nextInt());
     private volatile List<Instance> instances = List.of();
 
-    Service(String name, Options options) {
+    Service(String name, Options options, Set<ConfigFeed> feeds) {
         this.name = name;
         this.options = options;
+        this.feeds = feeds;
     }
 
     public List<Instance> instances() {
@@ -64,7 +67,8 @@ public final class Service {
                 listener.accept(next);
             } catch (Exception | Error e) {
                 options.report(new ConfmanException(Kind.REFUSED,
-                        "a listener of the service " + name + " failed: " + e));
+                        "a listener of the service " + name + " failed: "
+                                + View.redact(e.toString(), ConfigFeed.viewsOf(feeds))));
             }
         }
     }

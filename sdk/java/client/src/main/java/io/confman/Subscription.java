@@ -82,7 +82,7 @@ final class Subscription {
                     handler.accept(next());
                 } catch (ConfmanException e) {
                     reportOnce(e);
-                } catch (RuntimeException e) {
+                } catch (RuntimeException | Error e) {
                     drop(0);
                     reportOnce(new ConfmanException(Kind.UNAVAILABLE,
                             "a message could not be handled: " + e.getClass().getName()));

@@ -240,7 +240,11 @@ final class Transport {
                 pending.completeExceptionally(e);
             }
         });
-        sender.start();
+        try {
+            sender.start();
+        } catch (OutOfMemoryError e) { // the limit of threads; the caller reports and tries again
+            throw new IOException("cannot start a thread: " + e.getMessage(), e);
+        }
         try {
             return pending.get(timeout.toMillis(), TimeUnit.MILLISECONDS);
         } catch (ExecutionException e) {

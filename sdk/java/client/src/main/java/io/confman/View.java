@@ -117,10 +117,22 @@ public final class View {
     }
 
     /**
-     * Replaces the values of this view's secret configs in a text. It also replaces their words,
+     * Replaces the values of the views' secret configs in a text. It also replaces their words,
      * and words that are part of them, because a parser may quote only a piece.
      */
-    String redact(String text) {
+    static String redact(String text, List<View> views) {
+        // Longest first across all views: replacing a short secret would split a longer one.
+        List<String> secrets = views.stream().distinct()
+                .flatMap(view -> view.secretsFor(text).stream())
+                .sorted(Comparator.comparingInt(String::length).reversed()).toList();
+        String redacted = text;
+        for (String secret : secrets) {
+            redacted = redacted.replace(secret, "***");
+        }
+        return redacted;
+    }
+
+    private List<String> secretsFor(String text) {
         List<String> secrets = new ArrayList<>();
         for (JsonNode item : items()) {
             if (item.path("secret").asBoolean()) {
@@ -135,12 +147,7 @@ public final class View {
                         && lowerCase.contains(word.toLowerCase(Locale.ROOT))
                         && !keys.contains(word))
                 .forEach(secrets::add);
-        secrets.sort(Comparator.comparingInt(String::length).reversed());
-        String redacted = text;
-        for (String secret : secrets) {
-            redacted = redacted.replace(secret, "***");
-        }
-        return redacted;
+        return secrets;
     }
 
     private static void collectTexts(JsonNode value, List<String> texts) {

@@ -122,10 +122,10 @@ class ConfigsTest {
     void redactsSecrets() {
         View view = view("{'key':'app/db','value':{'a':'hunter2','b':['hunter22']},'secret':true},"
                 + "{'key':'app/name','value':'shop'}");
-        assertEquals("shop: *** ***", view.redact("shop: hunter2 hunter22"));
-        assertEquals("bad ***...", view.redact("bad HUNTE..."));
-        assertEquals("weak: ***", view("{'key':'app/url','value':'pg://u:hunter2@h','secret':true}")
-                .redact("weak: hunter2"));
+        assertEquals("shop: *** ***", View.redact("shop: hunter2 hunter22", List.of(view)));
+        assertEquals("bad ***...", View.redact("bad HUNTE...", List.of(view)));
+        assertEquals("weak: ***", View.redact("weak: hunter2",
+                List.of(view("{'key':'app/url','value':'pg://u:hunter2@h','secret':true}"))));
     }
 
     @Test

@@ -1,0 +1,144 @@
+package io.confman;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.io.OutputStream;
+import java.net.InetSocketAddress;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.Map;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.LinkedBlockingQueue;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+/** Several feeds of one client, against a scripted server. */
+@Timeout(300)
+class FeedsTest {
+    private final BlockingQueue<String> refusals = new LinkedBlockingQueue<>();
+    private final BlockingQueue<Exception> errors = new LinkedBlockingQueue<>();
+    private final Map<String, OutputStream> streams = new ConcurrentHashMap<>();
+    private HttpServer server;
+    private Options options;
+
+    @BeforeEach
+    void startServer() throws IOException {
+        server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+        server.createContext("/", this::answer);
+        server.start();
+        options = Options.from(name -> null).endpoints("127.0.0.1:" + server.getAddress().getPort())
+                .timeout(Duration.ofMinutes(1)).onError(errors::add);
+    }
+
+    @AfterEach
+    void stopServer() {
+        server.stop(0);
+    }
+
+    private void answer(HttpExchange exchange) throws IOException {
+        if (exchange.getRequestMethod().equals("POST")) {
+            Json.parse(exchange.getRequestBody().readAllBytes()).findValuesAsText("error")
+                    .forEach(refusals::add);
+            exchange.sendResponseHeaders(204, -1);
+            exchange.close();
+        } else if (exchange.getRequestURI().getQuery().contains("topic=services")) {
+            exchange.sendResponseHeaders(200, 0);
+            streams.put("web", exchange.getResponseBody());
+            send("web", "{'type':'welcome'}");
+            send("web", "{'type':'services','full':true}");
+        } else {
+            boolean shared = exchange.getRequestURI().getQuery().contains("prefix=shared/");
+            String prefix = shared ? "shared/" : "app/";
+            exchange.sendResponseHeaders(200, 0);
+            streams.put(prefix, exchange.getResponseBody());
+            send(prefix, "{'type':'welcome','resolve':true}");
+            sendSecret(prefix, 1, shared ? "a-b-c" : "b");
+        }
+    }
+
+    private synchronized void send(String prefix, String message) throws IOException {
+        streams.get(prefix).write(
+                ("data: " + message.replace('\'', '"') + "\n\n").getBytes(StandardCharsets.UTF_8));
+        streams.get(prefix).flush();
+    }
+
+    private void sendSecret(String prefix, int revision, String value) throws IOException {
+        send(prefix, "{'type':'view','full':true,'revision':" + revision + ",'configs':[{'key':'"
+                + prefix + "key','secret':true,'value':'" + value + "'}]}");
+    }
+
+    private static void fail(View view) {
+        throw new IllegalArgumentException("a-b-c, hunter2, swordfish");
+    }
+
+    private void assertRefused(String message) throws InterruptedException {
+        assertEquals(message, refusals.take());
+        assertEquals(message, errors.take().getMessage());
+    }
+
+    @Test
+    void aRefusedStartHidesTheSecretsOfAllFeeds() throws InterruptedException {
+        try (Confman confman = new Confman(options)) {
+            confman.feed("shared/").open();
+            ConfigFeed app = confman.feed("app/");
+            app.open();
+            assertEquals("invalid: ***", assertThrows(ConfmanException.class,
+                    () -> app.refuse(new IllegalArgumentException("invalid: a-b-c"))).getMessage());
+            assertEquals("invalid: ***", refusals.take());
+        }
+    }
+
+    @Test
+    void aRefusedChangeHidesTheSecretsOfAllOpenFeeds() throws Exception {
+        try (Confman confman = new Confman(options)) {
+            ConfigFeed shared = confman.feed("shared/");
+            shared.open();
+            shared.start(FeedsTest::fail);
+            ConfigFeed app = confman.feed("app/");
+            app.open();
+            app.start(FeedsTest::fail);
+            sendSecret("shared/", 2, "hunter2");
+            assertRefused("***, ***, swordfish");
+            sendSecret("app/", 3, "swordfish");
+            assertRefused("***, ***, ***");
+            shared.close();
+            sendSecret("app/", 4, "swordfish");
+            assertRefused("a-***-c, hunter2, ***");
+        }
+    }
+
+    @Test
+    void aFailingServiceListenerHidesTheSecrets() throws Exception {
+        try (Confman confman = new Confman(options)) {
+            confman.feed("shared/").open();
+            confman.service("web").subscribe(all -> all.forEach(instance -> {
+                throw new IllegalStateException("a-b-c");
+            }));
+            send("web", "{'type':'services','up':[{'id':'1','host':'web','port':80}]}");
+            assertEquals("a listener of the service web failed: "
+                    + "java.lang.IllegalStateException: ***", errors.take().getMessage());
+        }
+    }
+
+    @Test
+    void anErrorDoesNotEndASubscription() throws InterruptedException {
+        Subscription subscription = new Subscription(new Transport(options), options, null, "view",
+                "app/", () -> {
+                    throw new OutOfMemoryError("unable to create native thread");
+                });
+        try {
+            subscription.follow(message -> { });
+            assertEquals("cannot follow app/: a message could not be handled: "
+                    + "java.lang.OutOfMemoryError", errors.take().getMessage());
+        } finally {
+            subscription.close();
+        }
+    }
+}
