@@ -16,6 +16,7 @@ import grpc
 
 from lib.cluster import Cluster, free_port
 from lib.etcd_api import pb
+from lib.events import Events
 from lib.node import ROOT, wait_until
 
 HAPROXY = "/usr/sbin/haproxy"
@@ -43,13 +44,13 @@ def settings(members, http, tcp):
 
 class Front:
     def __init__(self, members):
-        self.http, tcp = free_port(), free_port()
+        self.http, self.tcp = free_port(), free_port()
         self.file = tempfile.NamedTemporaryFile("w", suffix=".cfg")
-        self.file.write(settings(members, self.http, tcp))
+        self.file.write(settings(members, self.http, self.tcp))
         self.file.flush()
         self.process = subprocess.Popen([HAPROXY, "-db", "-q", "-f", self.file.name],
                                         stdin=subprocess.DEVNULL)
-        self.url, self.grpc = "http://127.0.0.1:%d" % self.http, "127.0.0.1:%d" % tcp
+        self.url, self.grpc = "http://127.0.0.1:%d" % self.http, "127.0.0.1:%d" % self.tcp
 
     def __enter__(self):
         return self
@@ -77,12 +78,28 @@ def leads(m):
     return ask(m.url + "/health/leader")[0] == 200
 
 
+def check_acknowledgements(port):
+    """Each is sent on a new connection, and must reach the member that serves the stream."""
+    for _ in range(3):
+        events = Events(port, "/v1/subscribe?resolve=true&prefix=a&client=shop")
+        url = "http://127.0.0.1:%d/v1/subscribe/" % port
+        url += json.loads(events.next()["data"])["stream"]
+        while (view := events.next()).get("event") != "view":
+            pass
+        ack = {"type": "ack", "revision": json.loads(view["data"])["revision"]}
+        answer = ask(url, "POST", json.dumps(ack).encode())
+        assert answer[0] == 204, answer
+        events.close()
+
+
 def check_front(cluster):
     members = list(cluster.members.values())
     leader = cluster.leader()
     assert [m for m in members if leads(m)] == [leader], "/health/leader"
     told = ask(cluster.followers()[0].url + "/health/leader")[2].decode()
     assert "%x" % leader.id in told, told
+    # HAProxy would move a client if a member's readiness changed between two of its requests.
+    wait_until(lambda: all(ask(m.url + "/health/ready")[0] == 200 for m in members), 30, "ready")
     with Front(members) as front:
         wait_until(lambda: writes(front, 1), 10, "a write through HAProxy")
         before = [m.metrics()["etcd_server_proposals_committed_total"] for m in members]
@@ -92,6 +109,8 @@ def check_front(cluster):
                               pb.RangeResponse.FromString)
         assert get(pb.RangeRequest(key=b"x"), timeout=5, wait_for_ready=True).header.revision > 1
         api.close()
+        check_acknowledgements(front.http)
+        check_acknowledgements(front.tcp)
         leader.kill()
         wait_until(lambda: writes(front, 2), 15, "a write after the leader's death")
         second = cluster.leader()
