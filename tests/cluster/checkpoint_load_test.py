@@ -68,11 +68,12 @@ def fetch(url, method="GET", body=None, token=None):
             return error.code, error.read()
 
 
-def outrun(member, leader, token=None):
-    """Pauses the member until the leader no longer has the entries that it needs."""
+def outrun(member, leader, token=None, mib=16):
+    """Pauses the member until the leader no longer has the entries that it needs. `mib` must exceed
+    the 8 MiB in flight plus the log that the leader keeps, up to a quarter of the store."""
     member.pause()
     with contextlib.closing(leader.api()) as api:
-        for i in range(64):
+        for i in range(4 * mib):
             done = api.Put(pb.PutRequest(key=b"fill/%d" % i, value=bytes(256 << 10)),
                            timeout=SECONDS, metadata=proof(token))
         api.Compact(pb.CompactionRequest(revision=done.header.revision), timeout=SECONDS,
@@ -80,8 +81,12 @@ def outrun(member, leader, token=None):
 
 
 def wait_installed(member, count):
-    wait_until(lambda: member.log().count('message="installed a checkpoint"') >= count, SECONDS,
-               "the member installs a checkpoint")
+    try:
+        wait_until(lambda: member.log().count('message="installed a checkpoint"') >= count, SECONDS,
+                   "the member installs checkpoint %d" % count)
+    except AssertionError as error:
+        raise AssertionError("%s; exit status %s\n%s"
+                             % (error, member.process.poll(), member.log()[-4000:])) from None
 
 
 class Pipeline:
@@ -280,7 +285,7 @@ class Downloads(unittest.TestCase):
                 verified = pool.submit(self.verify_downloads, member, done)
                 try:
                     for count in (1, 2):
-                        outrun(member, cluster.leader())
+                        outrun(member, cluster.leader(), mib=24)
                         member.resume()
                         wait_installed(member, count)
                         revision = cluster.settle()
