@@ -74,10 +74,11 @@ def outrun(member, leader, token=None, mib=16):
     member.pause()
     with contextlib.closing(leader.api()) as api:
         for i in range(4 * mib):
-            done = api.Put(pb.PutRequest(key=b"fill/%d" % i, value=bytes(256 << 10)),
+            done = api.Put(pb.PutRequest(key=b"fill/%d" % (i % 64), value=bytes(256 << 10)),
                            timeout=SECONDS, metadata=proof(token))
-        api.Compact(pb.CompactionRequest(revision=done.header.revision), timeout=SECONDS,
-                    metadata=proof(token))
+            if i % 8 == 7:  # so that the store does not grow beyond its 64 values
+                api.Compact(pb.CompactionRequest(revision=done.header.revision, physical=True),
+                            timeout=SECONDS, metadata=proof(token))
 
 
 def wait_installed(member, count):
@@ -285,7 +286,7 @@ class Downloads(unittest.TestCase):
                 verified = pool.submit(self.verify_downloads, member, done)
                 try:
                     for count in (1, 2):
-                        outrun(member, cluster.leader(), mib=24)
+                        outrun(member, cluster.leader(), mib=32)
                         member.resume()
                         wait_installed(member, count)
                         revision = cluster.settle()
