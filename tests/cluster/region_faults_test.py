@@ -803,6 +803,8 @@ class Quorum(Regions):
                     self.cut(away, r)
             eventually(lambda: others[number % 2].ask("PUT", self.KEY, str(number)).status < 300)
             known.append(number)
+            count = len(known)
+            eventually(lambda: stale or len(known) > count, "a read follows the write")
         stop.set()
         for t in readers:
             t.join()
