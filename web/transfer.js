@@ -19,7 +19,7 @@ const IMPORT_FORMATS = [
   ["configmap", "Kubernetes ConfigMap"],
 ];
 
-/** Returns "" if the name does not tell. @type {(name: string, text: string) => string} */
+/** Returns "" for an unknown format. @type {(name: string, text: string) => string} */
 function formatOfFile(name, text) {
   const ending = name.split(".").pop().toLowerCase(),
     format = { yml: "yaml", jsonc: "json" }[ending] || ending;

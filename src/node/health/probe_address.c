@@ -104,7 +104,7 @@ static bool may_probe_home(const struct probe_owner *o)
 bool probe_match_instance_address(const struct probe_owner *o, struct span name,
                                   struct catalog_address *a)
 {
-    /* A name that resolves to loopback here is this member's, whoever registered it. */
+    /* A name that resolves to loopback here is this member's, not the registering host's. */
     if (means_this_host(a) && may_probe_home(o) && (!name.len || o->is_local)) {
         /* A local instance may listen on the loopback address of one family only. */
         static const struct catalog_address ipv4 = { { 127, 0, 0, 1 }, CATALOG_IPV4 },
