@@ -44,6 +44,7 @@ struct client {
     bool logging_in;
     bool dry_run;        /* The response is marked as that of a dry run. */
     int http;            /* status; 0: none yet */
+    char request_id[64]; /* of the HTTP response; empty if it has none */
     const char *untried; /* the endpoints that follow this one */
     bool uses_login;     /* the token is that of a stored login */
     /* The gRPC call, kept until its first response so that another member can be asked. */
@@ -62,8 +63,12 @@ static void on_response(void *context, struct h2_stream *s, int status,
     struct client *c = context;
     (void)s;
     c->http = status;
-    for (size_t i = 0; i < n; i++)
+    c->request_id[0] = 0;
+    for (size_t i = 0; i < n; i++) {
         c->dry_run = c->dry_run || span_is(headers[i].name, "x-confman-dry-run");
+        if (span_is(headers[i].name, "x-request-id"))
+            snprintf(c->request_id, sizeof(c->request_id), "%.*s", SPAN_ARG(headers[i].value));
+    }
     region_session_hear(c->options, headers, n);
     c->code = grpc_status(headers, n, &c->text);
     if (status != 200 && c->code < 0) {
@@ -819,8 +824,10 @@ static void complain_of_errors(const json_t *errors, const char *headline)
 
 /* What the problem says (RFC 9457), the door for Vault's clients ({"errors": [...]}), or all of an
  * answer that is neither. A list with nothing in it is 404 without errors there: that is done. */
-static int complain_of_problem(const struct options *o, int http, struct span *answer)
+static int complain_of_problem(const struct client *c, struct span *answer)
 {
+    const struct options *o = c->options;
+    int http = c->http;
     char why[JSONR_WHY_MAX];
     json_t *json = NULL;
     if (jsonr_read(*answer, &json, why) != ERR_OK)
@@ -844,6 +851,8 @@ static int complain_of_problem(const struct options *o, int http, struct span *a
         print_reach(stderr, json);
         refusal_print_hint(o, code, detail);
     }
+    if (http >= 500 && c->request_id[0])
+        cli_complain(EXIT_DONE, "request ID: %s", c->request_id);
     json_decref(json);
     return status;
 }
@@ -895,14 +904,14 @@ int client_http(struct client *c, const char *method, const char *path, struct s
     if (action == DRY_RUN_PREFIX && !c->dry_run && c->http == 404)
         return report_old_server();
     if (c->http >= 300)
-        return c->options->quiet ? EXIT_REFUSED : complain_of_problem(c->options, c->http, answer);
+        return c->options->quiet ? EXIT_REFUSED : complain_of_problem(c, answer);
     return action == DRY_RUN_SEND ? EXIT_DONE : dry_run_report_response(*answer);
 }
 
 int client_report_refusal(const struct client *c)
 {
     struct span answer = buf_all(&c->in);
-    return complain_of_problem(c->options, c->http, &answer);
+    return complain_of_problem(c, &answer);
 }
 
 static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(void *, struct span),
@@ -918,7 +927,7 @@ static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(v
         return status;
     struct span answer = buf_all(&c->in);
     if (c->http != 200 && c->http != 0)
-        return complain_of_problem(c->options, c->http, &answer);
+        return complain_of_problem(c, &answer);
     return c->whole
                ? EXIT_DONE
                : cli_complain(EXIT_UNREACHABLE,

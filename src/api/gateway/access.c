@@ -94,9 +94,9 @@ enum err gateway_access(const struct gateway_access *a, const struct http_reques
         { SPAN("access-control-allow-origin"), any ? SPAN("*") : origin },
         { SPAN("access-control-allow-headers"),
           SPAN("accept, content-type, authorization, if-match, if-none-match, last-event-id, "
-               "x-confman-environment, x-confman-reason") },
+               "x-confman-environment, x-confman-reason, x-request-id, traceparent") },
         { SPAN("access-control-expose-headers"),
-          SPAN("etag, location, retry-after, x-confman-age-ms") },
+          SPAN("etag, location, retry-after, x-confman-age-ms, x-request-id") },
     };
     memcpy(headers + *n, more, sizeof(more));
     *n += sizeof(more) / sizeof(more[0]);

@@ -6,6 +6,7 @@
 #include "node/call/call_int.h"
 #include <stddef.h>
 #include <stdio.h>
+#include "api/http/request_id.h"
 #include "base/check.h"
 
 static const struct waiter_ops waiter_ops;
@@ -35,6 +36,22 @@ struct call *call_new(struct conn *c)
     VEC_PUSH(&n->state.serve->calls, &n->alloc, call);
     n->metrics.calls_begun++;
     return call;
+}
+
+void call_take_request_id(struct call *call, const struct http_request *r)
+{
+    struct span id = request_id_of_caller(r);
+    if (id.len)
+        call->request_id = arena_copy(&call->arena, id);
+}
+
+struct span call_request_id(struct call *call)
+{
+    struct prng *halves = call->node->state.serve->request_ids;
+    if (!call->request_id.len)
+        call->request_id = request_id_format(prng_next(&halves[0]), prng_next(&halves[1]),
+                                             arena_alloc(&call->arena, REQUEST_ID_DIGITS));
+    return call->request_id;
 }
 
 static void call_free(struct call *call)
@@ -250,7 +267,7 @@ static bool has_cache_control(const struct http_header *own, size_t n)
 size_t call_build_headers(struct call *call, const struct http_header *own, size_t n,
                           struct http_header *out)
 {
-    CHECK(n + 4 + REGIONAL_HEADERS_MAX + call->n_cors < CALL_HEADERS_MAX);
+    CHECK(n + 5 + REGIONAL_HEADERS_MAX + call->n_cors < CALL_HEADERS_MAX);
     bool told = has_cache_control(own, n);
     memcpy(out, own, n * sizeof(*out));
     memcpy(out + n, browser_security_headers, sizeof(browser_security_headers));
@@ -259,6 +276,7 @@ size_t call_build_headers(struct call *call, const struct http_header *own, size
         memcpy(out + n, call->cors, call->n_cors * sizeof(*out));
     n += call->n_cors;
     out[n++] = net_date_header(&call->node->state.serve->date, loop_wall_ms(call->node->loop));
+    out[n++] = (struct http_header){ SPAN(REQUEST_ID_HEADER), call_request_id(call) };
     if (!told) /* caches must revalidate, using the ETag if there is one */
         out[n++] = (struct http_header){ SPAN("cache-control"), SPAN("no-cache") };
     if (call->provisional)
@@ -795,6 +813,7 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
     enum err e = grpc_head(head, &g);
     call_record_start_metrics(call, head);
     slow_log_begin_grpc(call);
+    call_take_request_id(call, head);
     login_authenticate_from_headers(call, head);
     call->waiter.needs_leader = e == ERR_OK && g.has_leader;
     call->bounded = e == ERR_OK && g.bounded;

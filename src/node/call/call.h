@@ -110,6 +110,7 @@ struct call {
     const char *detail; /* The encoded details of an etcd error, in the arena; NULL if none. */
     struct caller caller;
     struct slow_trace slow;
+    struct span request_id; /* In the arena. Read it with call_request_id. */
 };
 
 /* Each of these returns the protocol's state, or NULL if the call belongs to another protocol. */
@@ -151,6 +152,10 @@ static inline const char *call_protocol_name(const struct call *call)
            : call_vault(call)           ? "vault"
                                         : "rest";
 }
+
+/* Returns the caller's request ID, or generates one at the first use. It needs no escaping between
+ * quotes, and is valid as long as the call's arena. */
+struct span call_request_id(struct call *call);
 
 /* ---- requests ---- */
 

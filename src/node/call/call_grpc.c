@@ -118,6 +118,7 @@ static void copy_http_head(struct call *call, const struct http_request *head)
     size_t copied = 0;
     call->http = http_request_copy(head, &call->arena, &copied);
     call->head_only = span_is(head->method, "HEAD");
+    call_take_request_id(call, head); /* The body may be refused before it is complete. */
 }
 
 static void open_grpc(struct call *call, const struct http_request *head,

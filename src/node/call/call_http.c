@@ -1,6 +1,7 @@
 /* Routes HTTP calls other than gRPC: origin and host checks, the REST API and its streams, and the
  * status pages. */
 #include "api/http/dry_run.h"
+#include "api/http/request_id.h"
 #include "api/rest/admin/region.h"
 #include "api/rest/push/watch.h"
 #include "api/rest/flag/values.h"
@@ -55,6 +56,9 @@ bool call_begin_websocket(struct call *call, const struct http_request *r,
     } else if (e != ERR_OK) {
         call_refuse_http(call, e, "this is not a WebSocket handshake (RFC 6455)");
     } else {
+        accept.len -= 2; /* Inserts a header before the empty line that ends the head. */
+        struct span id = call_request_id(call);
+        buf_format(&accept, REQUEST_ID_HEADER ": %.*s\r\n\r\n", SPAN_ARG(id));
         net_begin_websocket(&c->net, buf_all(&accept), limits);
         c->on_text = on_text;
         call->begun = true;
@@ -216,6 +220,7 @@ void call_route_http_request(struct call *call, const struct http_request *r)
     const struct subsystem *own = call->conn->own;
     call->head_only = span_is(r->method, "HEAD");
     slow_log_begin_http(call, r);
+    call_take_request_id(call, r);
     if (!http_is_host(r->authority) && !call->from->local) {
         call_refuse_http(call, ERR_BAD_REQUEST,
                          "the Host header is not a valid host name or address");
@@ -434,8 +439,10 @@ void call_end_download(struct call *call, enum err e)
         call_end_text_stream(call);
         return;
     }
+    struct span id = call_request_id(call);
     if (e != ERR_OK)
-        slog(SLOG_WARN, "a snapshot could not be sent", "error=%s", slog_quote(err_text(e)));
+        slog(SLOG_WARN, "a snapshot could not be sent", "error=%s request_id=\"%.*s\"",
+             slog_quote(err_text(e)), SPAN_ARG(id));
     if (call->method) {
         call_end(call, e);
         return;

@@ -22,6 +22,7 @@
 #include "node/call/long_range.h"
 #include "node/call/pipeline.h"
 #include "node/call/range_stream.h"
+#include "base/prng.h"
 #include "node/call/call.h"
 
 enum {
@@ -76,7 +77,8 @@ struct serve {
     bool told_ready;
     int64_t slow_requests; /* since the last tick */
     struct net_date_header date;
-    int64_t age_ms; /* the value that `age` holds as text */
+    struct prng request_ids[2]; /* the halves of generated IDs */
+    int64_t age_ms;             /* the value that `age` holds as text */
     char age[24];
     size_t age_len; /* 0 until `age` is first formatted */
 };
@@ -224,6 +226,7 @@ bool status_is_ready(const struct node *n, const char **why);
 bool health_page_respond(struct call *call, const struct http_request *r);
 
 struct call *call_new(struct conn *c);
+void call_take_request_id(struct call *call, const struct http_request *r);
 
 static inline bool call_can_stream(const struct call *call)
 {
@@ -258,7 +261,7 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
 void call_handle_grpc_message(struct call *call, struct span message, struct request *decoded);
 /* call_build_headers writes the response's own headers plus the common ones to `out`, which must
  * hold CALL_HEADERS_MAX entries, and returns their number. */
-enum { CALL_HEADERS_MAX = 24 + REGIONAL_HEADERS_MAX };
+enum { CALL_HEADERS_MAX = 25 + REGIONAL_HEADERS_MAX };
 size_t call_build_headers(struct call *call, const struct http_header *own, size_t n,
                           struct http_header *out);
 /* Sends the headers of a streamed response. The caller must have checked call_can_stream. */

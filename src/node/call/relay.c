@@ -35,6 +35,7 @@ static void run_method(struct call *call)
 void relay_run_call(struct call *call, enum err refusal)
 {
     bool grpc = span_is(call->http.method, RELAY_GRPC);
+    call_take_request_id(call, &call->http);
     if (refusal && grpc)
         relay_send_grpc_status(call, err_grpc(refusal), err_text(refusal));
     else if (refusal)

@@ -85,15 +85,17 @@ static void write_line(struct call *call, int64_t took_us, int status)
     struct span user =
         call->caller.who ? principal_name(call->caller.who) : buf_all(&call->from->author);
     const char *subject = quote_bytes(n, subject_of(call));
+    struct span id = call_request_id(call);
     char number[16];
     snprintf(number, sizeof(number), "%d", status);
     /* "request stats" is the message by which etcd's operators search for these lines. */
     slog(SLOG_WARN, "slow request stats",
-         "took_ms=%lld protocol=%s request=%s key=%s status=%s user=%s remote=%s",
+         "took_ms=%lld protocol=%s request=%s key=%s status=%s user=%s remote=%s "
+         "request_id=\"%.*s\"",
          (long long)(took_us / 1000), call_protocol_name(call),
          call->method ? call->method->path : subject, call->method ? subject : "\"\"",
          status < METRIC_CODES ? metric_grpc_code_name(status) : number, quote_bytes(n, user),
-         slog_quote(call->from->peer));
+         slog_quote(call->from->peer), SPAN_ARG(id));
 }
 
 void slow_log_end(struct call *call, int status)

@@ -146,8 +146,13 @@ static struct audit_note *note_begin(struct call *call, const struct request *r)
     /* A write that the node makes on a user's behalf, such as revoking a token, is attributed to
      * that user. */
     bool for_him = r->auth_revision == REQUEST_BY_NODE && call->caller.who;
-    return note_open(call->node, call_protocol_name(call), from,
-                     for_him ? principal_name(call->caller.who) : r->author);
+    struct audit_note *note = note_open(call->node, call_protocol_name(call), from,
+                                        for_him ? principal_name(call->caller.who) : r->author);
+    if (note) {
+        jsonw_put_text(&(struct jsonw){ &note->text, true }, "request_id", call_request_id(call));
+        note->caller_bytes = note->text.len;
+    }
+    return note;
 }
 
 static void on_outcome(struct node *n, struct note *note, enum err e, const struct reply *reply,

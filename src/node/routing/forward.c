@@ -5,6 +5,7 @@
 #include "base/number.h"
 #include "node/consul/consul.h"
 #include "node/routing/routing_int.h"
+#include "api/http/request_id.h"
 
 enum { HEADERS_MAX = 256 }; /* per request */
 
@@ -104,6 +105,8 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
     put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
     put_number(&headers, "confirm_deletions", x->confirm_deletions);
     put_header(&headers, SPAN(SESSION_HEADER), session_encode_tokens(&x->session, &x->call->arena));
+    /* The receiver reads the first header of this name, so both regions log the same ID. */
+    put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(x->call));
     /* The receiver quotes the idempotency key in errors. */
     if (x->id_key.len && quorum_is_requested(x->call))
         put_header(&headers, SPAN(ID_HEADER), x->id_key);

@@ -28,8 +28,10 @@ void secrets_refuse(struct call *call, enum err e, const char *detail)
     struct secret_ask *a = call->rest->secret;
     n->metrics.secrets_refused++;
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
+    struct span id = call_request_id(call);
     if (e == ERR_CORRUPT || e == ERR_FORMAT)
-        slog(SLOG_ERROR, "a secret cannot be opened", "error=%s", slog_quote(err_text(e)));
+        slog(SLOG_ERROR, "a secret cannot be opened", "error=%s request_id=\"%.*s\"",
+             slog_quote(err_text(e)), SPAN_ARG(id));
     if (call->secret_responder)
         call->secret_responder->error(call, e, detail);
     else if (detail)
@@ -447,8 +449,9 @@ static void seal_node(struct call *call)
     }
     seal_wipe_keys(n);
     seal_of(n)->by_hand = true;
-    slog(SLOG_WARN, "this node was told to seal its secrets", "user=%s",
-         slog_quote(arena_text(&n->turn, r.author)));
+    struct span id = call_request_id(call);
+    slog(SLOG_WARN, "this node was told to seal its secrets", "user=%s request_id=\"%.*s\"",
+         slog_quote(arena_text(&n->turn, r.author)), SPAN_ARG(id));
     respond_status(call);
 }
 

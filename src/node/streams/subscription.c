@@ -678,6 +678,7 @@ static void free_request_memory(struct call *call)
         s->user = arena_copy(&small, s->user);
     if (s->labels.len)
         s->labels = arena_copy(&small, s->labels);
+    call->request_id = arena_copy(&small, call_request_id(call));
     arena_close(&call->arena);
     call->arena = small;
     call->regional = NULL;

@@ -1,0 +1,16 @@
+/* request_id: the ID that connects an HTTP response with the log lines and audit records of its
+ * request. A caller can choose it, so it is a label and proves nothing. */
+#pragma once
+#include <stdint.h>
+#include "wire/http/http.h"
+
+#define REQUEST_ID_HEADER "x-request-id"
+enum { REQUEST_ID_MAX = 128 };
+
+/* Returns the value of X-Request-Id, or else the trace ID of traceparent (W3C Trace Context 3.2).
+ * Returns an empty span if the request has neither in a form that is safe in headers and logs. */
+struct span request_id_of_caller(const struct http_request *r);
+
+/* Formats 128 random bits as hexadecimal digits, like a trace ID. */
+enum { REQUEST_ID_DIGITS = 32 };
+struct span request_id_format(uint64_t high, uint64_t low, uint8_t out[REQUEST_ID_DIGITS]);
