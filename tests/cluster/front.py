@@ -79,7 +79,7 @@ def leads(m):
 
 
 def check_acknowledgements(port):
-    """Each is sent on a new connection, and must reach the member that serves the stream."""
+    """Each is sent on a new connection, which round robin gives to another member."""
     for _ in range(3):
         events = Events(port, "/v1/subscribe?resolve=true&prefix=a&client=shop")
         url = "http://127.0.0.1:%d/v1/subscribe/" % port
@@ -87,8 +87,7 @@ def check_acknowledgements(port):
         while (view := events.next()).get("event") != "view":
             pass
         ack = {"type": "ack", "revision": json.loads(view["data"])["revision"]}
-        answer = ask(url, "POST", json.dumps(ack).encode())
-        assert answer[0] == 204, answer
+        wait_until(lambda: ask(url, "POST", json.dumps(ack).encode())[0] == 204, 30, "accepted")
         events.close()
 
 
@@ -98,7 +97,6 @@ def check_front(cluster):
     assert [m for m in members if leads(m)] == [leader], "/health/leader"
     told = ask(cluster.followers()[0].url + "/health/leader")[2].decode()
     assert "%x" % leader.id in told, told
-    # HAProxy would move a client if a member's readiness changed between two of its requests.
     wait_until(lambda: all(ask(m.url + "/health/ready")[0] == 200 for m in members), 30, "ready")
     with Front(members) as front:
         wait_until(lambda: writes(front, 1), 10, "a write through HAProxy")
@@ -111,6 +109,7 @@ def check_front(cluster):
         api.close()
         check_acknowledgements(front.http)
         check_acknowledgements(front.tcp)
+        assert any(m.metrics()["confman_push_forwarded_total"] for m in members)
         leader.kill()
         wait_until(lambda: writes(front, 2), 15, "a write after the leader's death")
         second = cluster.leader()

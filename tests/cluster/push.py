@@ -84,7 +84,7 @@ def subscribe(member, query):
 
 
 def events(cluster):
-    """A summary is of all members; who speaks on a stream elsewhere is told where it is."""
+    """A summary is of all members; a message reaches its stream through any member."""
     first, second = cluster.members[1], cluster.members[2]
     with subscribe(first, "topic=deliveries&client=load") as stream:
         one = told(stream, "deliveries", lambda m: m["complete"])
@@ -96,11 +96,10 @@ def events(cluster):
         expect("it is back", told(stream, "deliveries", lambda m: m["complete"]))
     with subscribe(first, "prefix=x/&client=e") as stream:
         path = "/v1/subscribe/" + told(stream, "welcome")["stream"]
-        for member, status in ((first, 204), (second, 421)):
+        for member in (first, second):
             answer = curl(member.url + path, "-H", "Content-Type: application/json",
                           body=b'{"type":"ack","revision":1}')
-            expect("said to %d" % member.port, answer.status == status, answer)
-        expect("it says where", str(first.port) in answer.json["detail"], answer.json)
+            expect("said to %d" % member.port, answer.status == 204, answer)
 
 
 def who_runs_what(cluster, options):

@@ -141,9 +141,14 @@ static bool step(struct node *n)
 
 static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
-    if (f->type != PEER_DELIVERIES && f->type != PEER_DELIVERED)
+    if (f->type == PEER_DELIVERIES || f->type == PEER_DELIVERED)
+        deliveries_on_peer_frame(n, from, f);
+    else if (f->type == PEER_STREAM_POST)
+        sse_on_forwarded_post(n, from, &f->stream_post);
+    else if (f->type == PEER_STREAM_RESULT)
+        sse_on_forward_result(n, from, &f->stream_result);
+    else
         return false;
-    deliveries_on_peer_frame(n, from, f);
     return true;
 }
 

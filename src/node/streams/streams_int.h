@@ -111,6 +111,11 @@ void subscription_stop_all(struct node *n); /* redirects all clients to other me
 void subscription_tick(struct node *n);     /* every second */
 void subscription_collect_gauges(const struct node *n, struct gauges *g);
 
+/* ---- subscription_sse.c ---- */
+
+void sse_on_forwarded_post(struct node *n, uint64_t from, const struct peer_stream_post *post);
+void sse_on_forward_result(struct node *n, uint64_t from, const struct peer_stream_result *result);
+
 /* ---- deliveries.c ---- */
 
 enum { DELIVERIES_WAIT_MS = 1000, DELIVERIES_REQUESTS_MAX = 100 /* concurrent requests */ };

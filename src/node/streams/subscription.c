@@ -21,6 +21,7 @@ void subscription_open(struct node *n)
     p->pollers = delivery_open(&n->alloc, DELIVERY_POLLERS_MAX, n->params.deliveries_keep_ms);
     p->rest.route = ROUTE_SUBSCRIBE;
     map_open(&p->by_number, &n->alloc);
+    map_open(&p->forwarded, &n->alloc);
     buf_open(&p->text, &n->alloc);
     buf_open(&p->tail, &n->alloc);
 }
@@ -31,6 +32,7 @@ void subscription_close(struct node *n)
     CHECK(!p->streams && !p->n_subscriptions && !p->summaries);
     resolved_close(n);
     map_close(&p->by_number);
+    map_close(&p->forwarded);
     delivery_close(p->table);
     delivery_close(p->pollers);
     watch_close(p->hub);
@@ -190,7 +192,7 @@ void push_send_error(struct push_stream *s, enum push_server_type what, const in
     struct buf *b = push_get_message_buffer(s);
     s->call->node->metrics.push_errors++;
     if (said && said->stream == s) {
-        *said = (struct said){ s, e, detail };
+        *said = (struct said){ .stream = s, .err = e, .detail = detail };
         return;
     }
     push_encode_error(what, id, e, detail, b);

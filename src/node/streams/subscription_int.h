@@ -52,6 +52,7 @@ struct subscriptions {
     struct delivery_table *table, *pollers;
     struct push_stream *streams;
     struct map by_number;
+    struct map forwarded; /* the POSTed messages that await another member's result, by ID */
     int64_t n_streams, n_subscriptions, n_views, n_summaries;
     int64_t progress; /* the store's revision at the last progress interval */
     bool ahead;       /* some subscription has seen a revision newer than the state */
@@ -72,6 +73,7 @@ struct said {
     const struct push_stream *stream;
     enum err err;
     const char *detail;
+    bool pending; /* a shutdown that a rollout has not recorded yet */
 };
 
 /* ---- subscription.c ---- */

@@ -20,7 +20,8 @@ metadata:
   name: {{ include "confman.name" . }}
   labels: {{- include "confman.labels" . | nindent 4 }}
 spec:
-  # An SDK must send its acknowledgements to the member that serves its stream.
+  # Members older than cluster version 14 do not forward an SDK's acknowledgements to each other,
+  # so this keeps rollouts safe during an upgrade from them.
   sessionAffinity: ClientIP
   sessionAffinityConfig:
     clientIP: {timeoutSeconds: 86400}
