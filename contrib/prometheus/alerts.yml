@@ -9,29 +9,34 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmandown
           summary: "{{ $labels.instance }} does not answer"
       - alert: ConfmanNoQuorum
         expr: sum by (job) (up{job="confman"}) < floor(count by (job) (up{job="confman"}) / 2) + 1
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmannoquorum
           summary: "fewer members than a majority answer: no write is taken"
       - alert: ConfmanNoLeader
         expr: etcd_server_has_leader{job="confman"} == 0
         for: 30s
         labels: {severity: critical}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmannoleader
           summary: "{{ $labels.instance }} knows no leader"
       - alert: ConfmanLeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total{job="confman"}[15m]) > 3
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanleaderchanges
           summary: "{{ $labels.instance }} has seen {{ $value }} changes of leader in 15 minutes"
       - alert: ConfmanMemberLags
         expr: confman_raft_lag_max{job="confman"} > 10000
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanmemberlags
           summary: "a member lacks {{ $value }} entries of the log"
       - alert: ConfmanMembersFarApart
         expr: >
@@ -40,28 +45,33 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanmembersfarapart
           summary: "{{ $labels.instance }} to {{ $labels.To }}: a round trip takes {{ $value }} s"
       - alert: ConfmanNoSpace
         expr: confman_nospace{job="confman"} == 1
         labels: {severity: critical}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmannospace
           summary: "{{ $labels.instance }} refuses writes for want of disk or memory"
       - alert: ConfmanMemberStalled
         expr: confman_stalled{job="confman"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanmemberstalled
           summary: "{{ $labels.instance }} has stopped following the leader"
       - alert: ConfmanClockWrong
         expr: confman_clock_suspect{job="confman"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanclockwrong
           summary: "{{ $labels.instance }} does not trust its clock"
       - alert: ConfmanCorrupt
         expr: confman_corrupt{job="confman"} == 1
         labels: {severity: critical}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmancorrupt
           summary: "members have different states: the alarm CORRUPT is raised"
       - alert: ConfmanCertificateEnds
         expr: >
@@ -69,6 +79,7 @@ groups:
           and confman_certificate_end_seconds{job="confman"} - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmancertificateends
           summary: "{{ $labels.instance }}: the certificate that clients are shown ends soon"
       - alert: ConfmanClientCaEnds
         expr: >
@@ -76,6 +87,7 @@ groups:
           and confman_client_ca_end_seconds{job="confman"} - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanclientcaends
           summary: "{{ $labels.instance }}: a certificate in trusted-ca-file expires soon"
       - alert: ConfmanPeerCertificateEnds
         expr: >
@@ -83,6 +95,7 @@ groups:
           and confman_peer_certificate_end_seconds{job="confman"} - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanpeercertificateends
           summary: "{{ $labels.instance }}: a certificate in peer-cert-file expires soon"
       - alert: ConfmanPeerClientCertificateEnds
         expr: >
@@ -90,6 +103,7 @@ groups:
           and confman_peer_client_certificate_end_seconds{job="confman"} - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanpeerclientcertificateends
           summary: "{{ $labels.instance }}: a certificate in peer-client-cert-file expires soon"
       - alert: ConfmanPeerCaEnds
         expr: >
@@ -97,6 +111,7 @@ groups:
           and confman_peer_ca_end_seconds{job="confman"} - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanpeercaends
           summary: "{{ $labels.instance }}: a certificate in peer-trusted-ca-file expires soon"
       - alert: ConfmanMemoryLow
         expr: >
@@ -105,6 +120,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanmemorylow
           summary: "{{ $labels.instance }}: the store has {{ $value | humanizePercentage }} of what it may"
       - alert: ConfmanSlowDisk
         expr: >
@@ -113,28 +129,33 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanslowdisk
           summary: "{{ $labels.instance }}: writing the log takes {{ $value }} s"
       - alert: ConfmanFailedProposals
         expr: rate(etcd_server_proposals_failed_total{job="confman"}[5m]) > 5
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanfailedproposals
           summary: "{{ $labels.instance }}: {{ $value }} writes a second find no place in the log"
       - alert: ConfmanOverloaded
         expr: rate(confman_requests_overloaded_total{job="confman"}[5m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanoverloaded
           summary: "{{ $labels.instance }} refuses requests: too much is in progress"
       - alert: ConfmanAnswersRefused
         expr: increase(confman_answers_refused_total{job="confman"}[5m]) > 0
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmananswersrefused
           summary: "{{ $labels.instance }}: ranges ask for more at once than answers may hold"
       - alert: ConfmanAuditLost
         expr: increase(confman_audit_dropped_total{job="confman"}[5m]) > 0
         labels: {severity: critical}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanauditlost
           summary: "{{ $labels.instance }}: {{ $value }} lines of the audit log are lost"
       - alert: ConfmanInstancesOut
         expr: >
@@ -143,6 +164,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmaninstancesout
           summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of all instances of
             services fail their checks"
       - alert: ConfmanInstancesUnconfirmed
@@ -150,6 +172,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmaninstancesunconfirmed
           summary: "{{ $labels.instance }}: {{ $value }} instances of services are silent, and stay in
             because many are at once"
       - alert: ConfmanProvisionalWrites
@@ -157,18 +180,21 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanprovisionalwrites
           summary: "{{ $labels.instance }}: {{ $value }} registry writes are not committed"
       - alert: ConfmanBackupOverdue
         expr: confman_backup_overdue{job="confman"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanbackupoverdue
           summary: "{{ $labels.instance }}: the newest backup is too old"
       - alert: ConfmanRegionCannotWrite
         expr: confman_region_alarm{job="confman", kind=~"home_away|fenced|clock_skew|removed|no_source|standby"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanregioncannotwrite
           summary: "{{ $labels.instance }}: shared keys cannot be written ({{ $labels.kind }},
             region {{ $labels.peer }})"
       - alert: ConfmanRegionAlarm
@@ -176,23 +202,27 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanregionalarm
           summary: "{{ $labels.instance }}: alarm {{ $labels.kind }} about region {{ $labels.peer }}"
       - alert: ConfmanRegionLags
         expr: confman_region_lag_seconds{job="confman"} > 10 and confman_region_up{job="confman"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanregionlags
           summary: "{{ $labels.instance }} is {{ $value }} s behind region {{ $labels.peer }}"
       - alert: ConfmanCheckpointsFail
         expr: increase(confman_checkpoints_failed_total{job="confman"}[15m]) > 0
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmancheckpointsfail
           summary: "{{ $labels.instance }}: a checkpoint could not be written"
       - alert: ConfmanSinkDown
         expr: max by (job) (confman_sinks_down{job="confman"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmansinkdown
           summary: "a sink is failing or stopped; confman sink list says why"
       - alert: ConfmanErrors
         expr: >
@@ -202,10 +232,12 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmanerrors
           summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the calls fail"
       - alert: ConfmanDescriptorsLow
         expr: process_open_fds{job="confman"} / process_max_fds{job="confman"} > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/runbooks/alerts.md#confmandescriptorslow
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its descriptors open"

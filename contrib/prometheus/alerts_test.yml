@@ -14,17 +14,23 @@ tests:
         alertname: ConfmanRegionCannotWrite
         exp_alerts:
           - exp_labels: {severity: critical, job: confman, instance: a, kind: home_away, peer: eu}
-            exp_annotations: {summary: "a: shared keys cannot be written (home_away, region eu)"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanregioncannotwrite
+              summary: "a: shared keys cannot be written (home_away, region eu)"
       - eval_time: 4m
         alertname: ConfmanRegionAlarm
         exp_alerts:
           - exp_labels: {severity: warning, job: confman, instance: a, kind: away, peer: eu}
-            exp_annotations: {summary: "a: alarm away about region eu"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanregionalarm
+              summary: "a: alarm away about region eu"
       - eval_time: 4m
         alertname: ConfmanRegionLags
         exp_alerts:
           - exp_labels: {severity: warning, job: confman, instance: a, peer: ap}
-            exp_annotations: {summary: "a is 30 s behind region ap"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanregionlags
+              summary: "a is 30 s behind region ap"
   - interval: 30s
     input_series:
       - {series: 'up{job="confman", instance="a"}', values: '1x20'}
@@ -39,12 +45,16 @@ tests:
         alertname: ConfmanMemberStalled
         exp_alerts:
           - exp_labels: {severity: critical, job: confman, instance: a}
-            exp_annotations: {summary: "a has stopped following the leader"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanmemberstalled
+              summary: "a has stopped following the leader"
       - eval_time: 9m
         alertname: ConfmanClockWrong
         exp_alerts:
           - exp_labels: {severity: critical, job: confman, instance: a}
-            exp_annotations: {summary: "a does not trust its clock"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanclockwrong
+              summary: "a does not trust its clock"
       - eval_time: 2m
         alertname: ConfmanDown
         exp_alerts: []
@@ -52,7 +62,9 @@ tests:
         alertname: ConfmanDown
         exp_alerts:
           - exp_labels: {severity: critical, job: confman, instance: b}
-            exp_annotations: {summary: "b does not answer"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmandown
+              summary: "b does not answer"
       - eval_time: 5m
         alertname: ConfmanNoQuorum
         exp_alerts: []
@@ -61,17 +73,22 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: confman}
             exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmannoquorum
               summary: "fewer members than a majority answer: no write is taken"
       - eval_time: 9m
         alertname: ConfmanNoLeader
         exp_alerts:
           - exp_labels: {severity: critical, job: confman, instance: a}
-            exp_annotations: {summary: "a knows no leader"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmannoleader
+              summary: "a knows no leader"
       - eval_time: 9m
         alertname: ConfmanNoSpace
         exp_alerts:
           - exp_labels: {severity: critical, job: confman, instance: a}
-            exp_annotations: {summary: "a refuses writes for want of disk or memory"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmannospace
+              summary: "a refuses writes for want of disk or memory"
   - interval: 30s
     input_series:
       - series: 'confman_corrupt{job="confman", instance="a"}'
@@ -91,12 +108,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: confman, instance: a}
             exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmancorrupt
               summary: "members have different states: the alarm CORRUPT is raised"
       - eval_time: 5m
         alertname: ConfmanCertificateEnds
         exp_alerts:
           - exp_labels: {severity: warning, job: confman, instance: a}
             exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmancertificateends
               summary: "a: the certificate that clients are shown ends soon"
   - interval: 30s
     input_series:
@@ -115,24 +134,30 @@ tests:
         alertname: ConfmanErrors
         exp_alerts:
           - exp_labels: {severity: warning, job: confman, instance: a}
-            exp_annotations: {summary: "a: 2% of the calls fail"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanerrors
+              summary: "a: 2% of the calls fail"
       - eval_time: 12m
         alertname: ConfmanInstancesUnconfirmed
         exp_alerts:
           - exp_labels: {severity: warning, job: confman, instance: a}
             exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmaninstancesunconfirmed
               summary: "a: 3 instances of services are silent, and stay in because many are at once"
       - eval_time: 12m
         alertname: ConfmanInstancesOut
         exp_alerts:
           - exp_labels: {severity: warning, job: confman, instance: a}
             exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmaninstancesout
               summary: "a: 25% of all instances of services fail their checks"
       - eval_time: 12m
         alertname: ConfmanMemoryLow
         exp_alerts:
           - exp_labels: {severity: warning, job: confman, instance: a}
-            exp_annotations: {summary: "a: the store has 95% of what it may"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanmemorylow
+              summary: "a: the store has 95% of what it may"
       - eval_time: 9m
         alertname: ConfmanAuditLost
         exp_alerts: []
@@ -155,19 +180,27 @@ tests:
         alertname: ConfmanClientCaEnds
         exp_alerts:
           - exp_labels: {severity: warning, job: confman, instance: a}
-            exp_annotations: {summary: "a: a certificate in trusted-ca-file expires soon"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanclientcaends
+              summary: "a: a certificate in trusted-ca-file expires soon"
       - eval_time: 1m
         alertname: ConfmanPeerCertificateEnds
         exp_alerts:
           - exp_labels: {severity: warning, job: confman, instance: a}
-            exp_annotations: {summary: "a: a certificate in peer-cert-file expires soon"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanpeercertificateends
+              summary: "a: a certificate in peer-cert-file expires soon"
       - eval_time: 1m
         alertname: ConfmanPeerClientCertificateEnds
         exp_alerts:
           - exp_labels: {severity: warning, job: confman, instance: a}
-            exp_annotations: {summary: "a: a certificate in peer-client-cert-file expires soon"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanpeerclientcertificateends
+              summary: "a: a certificate in peer-client-cert-file expires soon"
       - eval_time: 1m
         alertname: ConfmanPeerCaEnds
         exp_alerts:
           - exp_labels: {severity: warning, job: confman, instance: a}
-            exp_annotations: {summary: "a: a certificate in peer-trusted-ca-file expires soon"}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanpeercaends
+              summary: "a: a certificate in peer-trusted-ca-file expires soon"

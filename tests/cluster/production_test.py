@@ -24,12 +24,14 @@ from lib.node import confman_only, wait_until
 
 SETUP = ("start/production.md", "A production cluster")
 TOKENS = ("start/production.md", "Join tokens")
-REPLACING = ("start/production.md", "Replacing a member")
+REPLACING = ("runbooks/lost-member.md", "Steps")
+REUSING = ("runbooks/lost-member.md", "Reuse a machine")
 REGIONS = ("start/production.md", "A second region")
 CERTIFICATES = ("start/production.md", "Certificates")
-LOSSES = ("start/production.md", "When something is lost")
-BACKUPS = ("operate/operations.md", "Backups")
-VERIFYING = ("operate/operations.md", "Verify")
+LOST_QUORUM = ("runbooks/lost-quorum.md", "Steps")
+LOST_CLUSTER = ("runbooks/lost-cluster.md", "Steps")
+LOST_PASSWORD = ("runbooks/root-password.md", "Steps")
+BACKUPS = ("operate/backup.md", "Take a backup")
 
 SECONDS = 120
 POLL_SECONDS = 0.3  # Each poll starts a process.
@@ -40,12 +42,13 @@ CAUSED_BY_THE_TEST_MACHINE = ("load", "space")
 @pytest.mark.check
 class Production(unittest.TestCase):
     token = password_file = None
-    typed = ()
+    typed = not_run = ()
 
     @isolated
     def test_by_the_manual(self):
         network = self.enterContext(Network("host1", "host2", "host3", "host4", "us1"))
         self.password_file, self.typed = network.folder / "password", []
+        self.not_run = manual.commands_for_hosts()
         self.addCleanup(self.write_transcript)
         one, two, three, four, abroad = network.hosts
 
@@ -59,6 +62,7 @@ class Production(unittest.TestCase):
                 "https://host3:2379/health" % ca)
         self.recover_password(three)
         self.add_region(three, (two, one, three), abroad, four)
+        self.assertEqual(self.not_run, set())
 
     # ---- the steps ----
 
@@ -87,7 +91,8 @@ class Production(unittest.TestCase):
     def replace_member(self, dead, new, survivors):
         dead.stop(signal.SIGKILL)
         self.await_voters(survivors[-1], *survivors)
-        self.follow(survivors[-1], manual.commands(*TOKENS, "create")[:1])
+        self.follow(survivors[-1], manual.commands(*TOKENS, "create"))
+        self.follow(survivors[-1], manual.commands(*REPLACING, "create"))
         self.follow(new, manual.commands(*REPLACING, "--replace"))
         self.assert_healthy(new, new, *survivors)
         self.assert_has_secret(new)
@@ -119,9 +124,9 @@ class Production(unittest.TestCase):
             host.stop(signal.SIGKILL)
         self.wait(lambda: "--force-new-cluster" in survivor.run("confman doctor", None).stdout,
                   "doctor says how to recover")
-        self.follow(survivor, manual.commands(*LOSSES, "--force-new-cluster"))
+        self.follow(survivor, manual.commands(*LOST_QUORUM, "--force-new-cluster"))
         survivor.stop(signal.SIGINT)
-        self.follow(survivor, manual.commands(*LOSSES, "systemctl start"))
+        self.follow(survivor, manual.commands(*LOST_QUORUM, "systemctl start"))
         self.empty(*lost)
         self.join(*lost)
         self.assert_healthy(lost[0], survivor, *lost)
@@ -134,14 +139,14 @@ class Production(unittest.TestCase):
         shutil.copy(lost[0].home / "backup.snap", new.home)
         shutil.copy(seal_key, new.home)
         self.empty(new, *lost)
-        self.follow(new, manual.commands(*VERIFYING, "verify"))
-        self.follow(new, manual.commands(*LOSSES, "--restore"), host1=new.name)
+        self.follow(new, manual.commands(*LOST_CLUSTER, "verify"))
+        self.follow(new, manual.commands(*LOST_CLUSTER, "--restore"), host1=new.name)
         self.join(*lost[1:])
         self.assert_healthy(lost[-1], new, *lost[1:])
         self.assert_has_secret(lost[-1])
 
     def recover_password(self, host):
-        password = self.follow(host, manual.commands(*LOSSES, "reset-root"))
+        password = self.follow(host, manual.commands(*LOST_PASSWORD, "reset-root"))
         host.run("confman login", status=1, CONFMAN_PASSWORD_FILE=str(self.password_file))
         self.password_file.write_text(password)
         self.log_in(host)
@@ -168,6 +173,7 @@ class Production(unittest.TestCase):
             values = dict(names, TOKEN=self.token)
             command = re.sub(r"\w+", lambda word, values=values: values.get(word[0], word[0]), line)
             output = self.execute(host, command)
+            self.not_run.discard(line)
             self.typed.append((host, command, output))
             printed += output
         self.token = next(iter(re.findall(r"\bcm[a-z]+_[\w-]{40,}", printed)), self.token)
@@ -190,7 +196,7 @@ class Production(unittest.TestCase):
 
     def empty(self, *hosts):
         for host in hosts:
-            self.follow(host, manual.commands(*REPLACING, "-delete"))
+            self.follow(host, manual.commands(*REUSING, "-delete"))
 
     def log_in(self, host):
         self.follow(host, manual.commands(*SETUP, "login")[:1])

@@ -76,7 +76,7 @@ class Restore(unittest.TestCase):
         cluster.close()
 
     def test_documented_restore_makes_one_cluster(self):
-        for page in ("operate/operations.md", "migrate/kubernetes.md"):
+        for page in ("operate/backup.md", "migrate/kubernetes.md"):
             for words in documented(page, "snapshot restore backup.snap"):
                 self.follow_recipe(("snapshot", "restore", self.backup), words)
 

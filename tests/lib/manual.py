@@ -1,10 +1,11 @@
 """Reads commands from the manual's pages, so that a test runs what the reader would."""
 import os
+import pathlib
 import re
 
 from lib.node import ROOT
 
-BLOCK = re.compile(r"^```sh\n(.*?)^```$|(?<=\n\n)((?: {4}[^\n]+\n)+)", re.M | re.S)
+BLOCK = re.compile(r"^```sh(?: hosts)?\n(.*?)^```$|(?<=\n\n)((?: {4}[^\n]+\n)+)", re.M | re.S)
 
 
 def commands(page, heading, word):
@@ -16,3 +17,11 @@ def commands(page, heading, word):
         if word in fenced + indented:
             return [line.strip() for line in (fenced + indented).replace("\\\n", "").splitlines()]
     raise AssertionError("%s, %r has no code block with %r" % (page, heading, word))
+
+
+def commands_for_hosts():
+    """The lines of all blocks that are marked `sh hosts`."""
+    return {line.strip() for page in pathlib.Path(ROOT, "docs").rglob("*.md")
+            for block in re.findall(r"^```sh hosts\n(.*?)^```$", page.read_text(encoding="utf-8"),
+                                    re.M | re.S)
+            for line in block.replace("\\\n", "").splitlines()}

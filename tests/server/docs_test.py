@@ -7,9 +7,17 @@ their order, in an empty folder, against a server of that page's own with nothin
     ```sh refused    the last command has to end with another status
     ```sh streams    has to print something, and is interrupted then
 
-Other blocks are not run. Whatever stands there, the words and options of a `confman ...`,
-parameters, metrics, paths and links have to be ones that there are.
+Two more marks are for blocks that are not run here:
+
+    ```sh hosts      needs several machines; tests/cluster/production_test.py runs all of these
+    ```sh not-run    no test runs it
+
+In the tutorials and runbooks every block of commands must have one of these five marks. Blocks
+marked json or yaml are parsed. Everywhere, the commands, options, parameters, metrics, paths and
+links that a page names must exist.
 """
+import collections
+import json
 import os
 import re
 import shlex
@@ -18,6 +26,8 @@ import subprocess
 import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+
+import yaml
 
 from lib.node import ROOT, Node, confman_bin, free_port, target
 
@@ -31,8 +41,13 @@ SERVERS = {
     "audit.md": ["--audit-log", "audit.log"],
     "schemas.md": ["--seal-key-file", "seal.key"],
     "references.md": ["--seal-key-file", "seal.key"],
+    "backup.md": ["--seal-key-file", "seal.key"],
+    "sealed.md": ["--seal-key-file", "seal.key"],
+    "leak.md": ["--audit-log", "audit.log", "--seal-key-file", "seal.key"],
     "consul.md": ["--listen-consul", "127.0.0.1:8500"],
 }
+RUN_HERE = ("sh", "sh refused", "sh streams")
+TUTORIALS = ("README.md", "docs/start/start.md", "docs/start/production.md", "docs/runbooks/")
 BLOCK_SECONDS = 30
 CONSUL = "127.0.0.1:8500"
 FENCE = re.compile(r"^```(.*?)\n(.*?)^```$", re.M | re.S)
@@ -56,6 +71,15 @@ def text_of(path):
 def generated(what):
     return subprocess.run([confman_bin(), "docs", what], check=True, text=True,
                           capture_output=True).stdout
+
+
+def command_marks(text):
+    """The mark of each block of shell commands; "" if it is indented or its fence has none."""
+    blocks = FENCE.findall(text)
+    blocks += [("", b) for b in re.findall(r"(?<=\n\n)(?:    .*\n)+", FENCE.sub("", text))]
+    command = re.compile(r"^\s*(\$ |sudo |\./)?(confman|curl|etcdctl|make|systemctl) ", re.M)
+    return [mark for mark, body in blocks
+            if mark.split()[:1] == ["sh"] or (not mark and command.search(body))]
 
 
 def commands(text):
@@ -185,8 +209,43 @@ class Names(unittest.TestCase):
         shipped = text_of(os.path.join(ROOT, "contrib/prometheus/alerts.yml"))
         names = re.findall(r"alert: (\w+)", shipped)
         self.assertTrue(names)
-        page = text_of(os.path.join(DOCS, "operate/operations.md"))
-        self.assertEqual([n for n in names if "`%s`" % n not in page], [])
+        page = text_of(os.path.join(DOCS, "runbooks/alerts.md"))
+        self.assertCountEqual(re.findall(r"^## (\w+)$", page, re.M), names)
+        self.assertEqual(re.findall(r"runbook: (\S+)", shipped),
+                         ["docs/runbooks/alerts.md#" + name.lower() for name in names])
+
+    def test_embedded_json_and_yaml(self):
+        parsers = {"json": json.loads, "yaml": lambda text: list(yaml.safe_load_all(text))}
+        bad = []
+        for path in pages():
+            for mark, body in FENCE.findall(text_of(path)):
+                try:
+                    if mark in parsers:
+                        parsers[mark](body)
+                except (ValueError, yaml.YAMLError) as e:
+                    bad.append("%s: %s" % (os.path.relpath(path, ROOT), e))
+        self.assertEqual(bad, [])
+
+    def test_command_blocks_are_marked(self):
+        """Prints how many blocks are run and how many are not; pytest shows that with -s."""
+        counts = {"tutorials and runbooks": collections.Counter(),
+                  "other pages": collections.Counter()}
+        bad = []
+        for path in pages():
+            name = os.path.relpath(path, ROOT)
+            strict = name.startswith(TUTORIALS)
+            for mark in command_marks(text_of(path)):
+                if mark in RUN_HERE + ("sh hosts",):
+                    kind = "run"
+                elif mark == "sh not-run" or not (mark or strict):
+                    kind = "not run"
+                else:
+                    bad.append("%s: a block of commands is marked %r" % (name, mark))
+                    continue
+                counts["tutorials and runbooks" if strict else "other pages"][kind] += 1
+        for where, n in counts.items():
+            print("command blocks of %s: %d run, %d not run" % (where, n["run"], n["not run"]))
+        self.assertEqual(bad, [])
 
     def test_every_page_is_found(self):
         """From README.md or another page."""
@@ -206,7 +265,7 @@ class Page:
     def __init__(self, path):
         self.name = os.path.basename(path)
         self.blocks = [(mark.split(), body) for mark, body in FENCE.findall(text_of(path))
-                       if mark.split()[:1] == ["sh"]]
+                       if mark in RUN_HERE]
         self.wrong = []
         self.consul = "127.0.0.1:%d" % free_port()
 
