@@ -1,5 +1,6 @@
 # make             build ./confman; V=1 shows the commands, CC=clang selects the compiler
 # make run         install what is missing, build, and run one node with its data in ./data
+# make demo        the same, but three members with sample data and a small application
 # make test        install what is missing, and run the unit, black-box and short cluster tests
 # make check       the rest of CI: linters, every suite under sanitizers, regions, the browser
 # make lint        the linters and type checkers alone, with clang's analyzer: 15 minutes
@@ -199,10 +200,10 @@ $O/replay/run: $(FUZZ:%.c=$O/replay/%.o) $O/tests/replay.o $(PURE) ; $(LINK) $(L
 objects: $(OBJ)
 fuzzers: $(FUZZ:%.c=$O/%)
 
-run:
+run demo:
 	@tools/deps.sh run
 	+@$(MAKE) --no-print-directory all
-	@contrib/run
+	@contrib/$@
 
 test check:
 	@tools/deps.sh $@
@@ -348,7 +349,7 @@ format:
 	clang-format-14 -i $$(git ls-files '*.c' '*.h')
 help: ; @sed -n 's/^# make/make/p' Makefile
 clean: ; rm -rf build confman
-.PHONY: all binary libconfman objects fuzzers run test check tidy lint unit stories server cluster fuzz mutants race page conformance formal soak bench cover install uninstall deb \
+.PHONY: all binary libconfman objects fuzzers run demo test check tidy lint unit stories server cluster fuzz mutants race page conformance formal soak bench cover install uninstall deb \
         dist release docs format help clean always
 # What is generated is kept, also when a build stops half-way.
 .SECONDARY:

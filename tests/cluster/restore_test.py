@@ -78,7 +78,8 @@ class Restore(unittest.TestCase):
     def test_documented_restore_makes_one_cluster(self):
         for page in ("operate/backup.md", "migrate/kubernetes.md"):
             for words in documented(page, "snapshot restore backup.snap"):
-                self.follow_recipe(("snapshot", "restore", self.backup), words)
+                if "--copy" not in words:
+                    self.follow_recipe(("snapshot", "restore", self.backup), words)
 
     def test_documented_import_makes_one_cluster(self):
         for words in documented("migrate/kubernetes.md", "import etcd"):

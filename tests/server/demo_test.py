@@ -1,0 +1,67 @@
+"""`make demo` starts, and the README's rollout and figures are what the README says."""
+import os
+import pathlib
+import re
+import shlex
+import signal
+import subprocess
+import tempfile
+import unittest
+
+import pytest
+
+from lib.node import ROOT, confman_bin, confman_only, free_port
+
+PORTS = 15
+SECONDS = 120
+README = pathlib.Path(ROOT, "README.md").read_text(encoding="utf-8")
+
+
+def consecutive_free_ports():
+    while True:
+        ports = [free_port() for _ in range(PORTS)]
+        if ports[-1] - ports[0] == PORTS - 1:
+            return ports[0]
+
+
+def outline(output):
+    """The first and the last line, without what differs between runs: ID, time and instance."""
+    lines = output.strip().splitlines()
+    return [re.sub(r"^\S+|\(\S+/\S+\)", "", line) for line in (lines[0], lines[-1])]
+
+
+@confman_only
+class Readme(unittest.TestCase):
+    def test_figures_come_from_the_performance_page(self):
+        measured = pathlib.Path(ROOT, "docs/reference/performance.md").read_text(encoding="utf-8")
+        section = README.split("\n## Performance\n")[1].split("\n## ")[0]
+        figures = re.findall(r"\| (\d[\d,]*(?: ms)?)", section)
+        self.assertTrue(figures)
+        self.assertEqual([f for f in figures if f not in measured], [])
+
+    @pytest.mark.check
+    def test_the_demo_stops_the_bad_config(self):
+        command, shown = re.search(r"```console\n\$ \./confman (.*?)\n(.*?)```", README,
+                                   re.S).groups()
+        port, folder = consecutive_free_ports(), self.enterContext(tempfile.TemporaryDirectory())
+        env = dict(os.environ, CONFMAN_BIN=confman_bin(), PORT=str(port), TMPDIR=folder)
+
+        def confman(words):
+            return subprocess.run([confman_bin(), *shlex.split(words), "--timeout", "60s",
+                                   "--endpoint", "127.0.0.1:%d" % port], text=True, check=False,
+                                  capture_output=True, timeout=SECONDS)
+
+        with subprocess.Popen([os.path.join(ROOT, "contrib/demo")], env=env, text=True,
+                              stdout=subprocess.PIPE) as demo:
+            try:
+                self.assertIn("The demo is running", demo.stdout.readline())
+                rollout = confman(command)
+                self.assertEqual(rollout.returncode, 1, rollout.stderr)
+                self.assertEqual(outline(rollout.stdout), outline(shown))
+                self.assertNotIn("wave 2", rollout.stdout)
+                self.assertEqual(confman("config get shop/workers --environment prod").stdout,
+                                 "4\n")
+            finally:
+                demo.send_signal(signal.SIGTERM)
+                demo.communicate(timeout=SECONDS)
+        self.assertEqual((demo.returncode, os.listdir(folder)), (0, []))
