@@ -116,6 +116,15 @@ class ViewTest(Case):
         cls.addClassCleanup(cls.node.close)
         cls.node.start()
 
+    def test_a_warning_for_an_unknown_environment(self):
+        def warning(environment):
+            view = Subscriber(self, self.prefix + "&environment=" + environment).next("view")
+            return view.get("warning", "")
+        self.call("PUT", "/v1/environments/declared", {})
+        self.put("-elsewhere", 1, "implicit")
+        self.assertEqual([warning(e) for e in ("default", "declared", "implicit")], [""] * 3)
+        self.assertIn("environment implici has no configs", warning("implici"))
+
     def test_inheritance_and_references(self):
         env, other = self.id_, self.id_ + "2"
         self.call("PUT", "/v1/environments/" + env, {"parent": "default"})

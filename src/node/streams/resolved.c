@@ -301,12 +301,28 @@ static void send_owed_progress(struct resolved_subscriber *v)
     v->owes_progress = false;
 }
 
+/* True if the environment has neither a record nor configs, so that its name may be mistyped. */
+static bool is_unknown_environment(struct node *n, struct span name)
+{
+    struct span found, from = config_key(&n->turn, name, SPAN_NONE);
+    return !span_is(name, "default") &&
+           !kv_get(n->machine.kv, environment_key(&n->turn, name), 0) &&
+           !(environment_iterate_names(n->machine.kv, &from, &n->turn, &found) &&
+             span_equal(found, name));
+}
+
 static void send_view(struct resolved_subscriber *v, struct buf *configs)
 {
     struct subscription *u = v->subscription;
     struct node *n = u->stream->call->node;
     struct buf *b = subscription_begin_message(u, PUSH_VIEW);
+    struct span environment = u->view->scope->environment; /* a valid name needs no escaping */
     u->seen = kv_revision(n->machine.kv);
+    if (!v->snapshot && !configs->len && is_unknown_environment(n, environment))
+        buf_format(b,
+                   "\"warning\":\"the environment %.*s has no configs and is not declared; correct "
+                   "its name, or run: confman environment set %.*s\",",
+                   SPAN_ARG(environment), SPAN_ARG(environment));
     buf_format(b, "\"revision\":%lld,\"full\":%s,\"configs\":[", (long long)u->seen,
                v->snapshot ? "false" : "true");
     buf_text(configs, "]}");

@@ -191,6 +191,8 @@ void push_send_error(struct push_stream *s, enum push_server_type what, const in
     struct said *said = s->call->node->state.streams->subscriptions->said;
     struct buf *b = push_get_message_buffer(s);
     s->call->node->metrics.push_errors++;
+    if (e == ERR_USER_EMPTY && s->user.len) /* The stream's credential is no longer valid. */
+        e = ERR_AUTH_TOKEN;
     if (said && said->stream == s) {
         *said = (struct said){ .stream = s, .err = e, .detail = detail };
         return;
