@@ -2,6 +2,7 @@ package confman
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,11 +16,12 @@ import (
 type cacheFile struct{ path, environment, prefix string }
 
 type cacheContent struct {
-	Format      int    `json:"format"`
-	Environment string `json:"environment"`
-	Prefix      string `json:"prefix"`
-	Revision    int64  `json:"revision"`
-	Configs     []item `json:"configs"`
+	SHA256      json.RawMessage `json:"sha256,omitempty"` // only read; earlier releases wrote none
+	Format      int             `json:"format"`
+	Environment string          `json:"environment"`
+	Prefix      string          `json:"prefix"`
+	Revision    int64           `json:"revision"`
+	Configs     []item          `json:"configs"`
 }
 
 // write replaces the file atomically. Of a secret item it stores only the key.
@@ -27,7 +29,7 @@ func (f cacheFile) write(items []item, revision int64) error {
 	if f.path == "" {
 		return nil
 	}
-	content := cacheContent{1, f.environment, f.prefix, revision, []item{}}
+	content := cacheContent{nil, 1, f.environment, f.prefix, revision, []item{}}
 	for _, it := range items {
 		if it.Secret {
 			it = item{Key: it.Key, Secret: true}
@@ -40,12 +42,26 @@ func (f cacheFile) write(items []item, revision int64) error {
 	return nil
 }
 
+// checksumHead returns the beginning of a file: a first member that has the checksum of the rest.
+func checksumHead(rest []byte) []byte {
+	return fmt.Appendf(nil, `{"sha256":"%x",`, sha256.Sum256(rest))
+}
+
+func checksumMatches(data []byte) bool {
+	data, size := bytes.TrimSpace(data), len(checksumHead(nil))
+	return len(data) > size && bytes.Equal(data[:size], checksumHead(data[size:]))
+}
+
 func writeAtomically(path string, content cacheContent) error {
+	data, err := json.Marshal(content)
+	if err != nil {
+		return err
+	}
 	file, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.tmp") // mode 0600
 	if err != nil {
 		return err
 	}
-	if err = json.NewEncoder(file).Encode(content); err == nil {
+	if _, err = fmt.Fprintf(file, "%s%s\n", checksumHead(data[1:]), data[1:]); err == nil {
 		err = file.Sync()
 	}
 	if closeErr := file.Close(); err == nil {
@@ -75,7 +91,7 @@ func (f cacheFile) read() (items []item, secrets []string, revision int64, err e
 	var content cacheContent
 	damaged := errors.New("it is damaged; it will be replaced when a server answers")
 	if json.Unmarshal(data, &content) != nil || content.Format != 1 || content.Configs == nil ||
-		content.Revision < 0 {
+		content.Revision < 0 || (content.SHA256 != nil && !checksumMatches(data)) {
 		return nil, nil, 0, damaged
 	}
 	if content.Environment != f.environment || content.Prefix != f.prefix {

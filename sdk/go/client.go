@@ -15,6 +15,7 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"strconv"
 	"strings"
@@ -62,8 +63,11 @@ type endpoint struct {
 	transport  *http.Transport // used without http.Client, so no redirect is followed
 }
 
-func newEndpoint(name string, config *tls.Config) (*endpoint, error) {
+func newEndpoint(name string, config *tls.Config, timeout time.Duration) (*endpoint, error) {
+	// net/http goes on connecting after a request has ended, so these need limits of their own.
+	dialer := &net.Dialer{Timeout: timeout}
 	e := &endpoint{name: name, base: name, transport: &http.Transport{
+		DialContext: dialer.DialContext, TLSHandshakeTimeout: timeout,
 		TLSClientConfig: config, IdleConnTimeout: 30 * time.Second, MaxIdleConnsPerHost: 16,
 		// This turns HTTP/2 off, which would keep using a connection that has stopped answering.
 		TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{},
@@ -71,7 +75,7 @@ func newEndpoint(name string, config *tls.Config) (*endpoint, error) {
 	if scheme, path, _ := strings.Cut(name, ":"); scheme == "unix" && path != "" {
 		e.base = "localhost"
 		e.transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", path)
+			return dialer.DialContext(ctx, "unix", path)
 		}
 	}
 	if !strings.Contains(e.base, "://") && config != nil {
@@ -133,7 +137,7 @@ func New(options Options) (*Client, error) {
 		if name = strings.TrimSpace(name); name == "" {
 			continue
 		}
-		e, err := newEndpoint(name, config)
+		e, err := newEndpoint(name, config, options.Timeout)
 		if err != nil {
 			return nil, err
 		}
@@ -156,10 +160,14 @@ func (c *Client) GoString() string { return c.String() }
 // It waits for running callbacks, so do not call it from one.
 func (c *Client) Close() (err error) {
 	c.mu.Lock()
-	streams, registrations := c.streams, c.registrations
-	c.closed, c.streams, c.registrations = true, nil, nil
+	var streams []*stream // each stays in c.streams until its callbacks have returned
+	for s := range c.streams {
+		streams = append(streams, s)
+	}
+	registrations := c.registrations
+	c.closed, c.registrations = true, nil
 	c.mu.Unlock()
-	for s := range streams {
+	for _, s := range streams {
 		s.close()
 	}
 	for r := range registrations {
@@ -181,6 +189,18 @@ func (c *Client) report(err error) {
 	}
 }
 
+// states returns the configs of all subscriptions. An error of one may quote a secret of another.
+func (c *Client) states() (all [][]item) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for s := range c.streams {
+		if states := s.states.Load(); states != nil {
+			all = append(all, *states...)
+		}
+	}
+	return all
+}
+
 // identity returns the X-Confman-Client header. The server counts only one connection for each
 // instance, so every further subscription to configs has a slot that is appended to the instance.
 func (c *Client) identity(slot int) string {
@@ -195,11 +215,12 @@ type request struct {
 	method, path string
 	identity     string
 	body         []byte
+	once         bool // it must not be repeated if it may have reached a member
 }
 
 func post(path, identity string, body map[string]any) request {
 	data, _ := json.Marshal(body) // callers pass only strings, numbers and collections of them
-	return request{http.MethodPost, path, identity, data}
+	return request{method: http.MethodPost, path: path, identity: identity, body: data}
 }
 
 func (c *Client) sendOnce(ctx context.Context, e *endpoint, r request) (*http.Response, error) {
@@ -207,7 +228,9 @@ func (c *Client) sendOnce(ctx context.Context, e *endpoint, r request) (*http.Re
 	if err != nil {
 		return nil, err
 	}
-	req.Header["Idempotency-Key"] = nil // lets net/http retry if an idle connection was closed
+	if !r.once {
+		req.Header["Idempotency-Key"] = nil // lets net/http retry if an idle connection was closed
+	}
 	if len(r.body) > 0 {
 		req.Header.Set("Content-Type", "application/json")
 	}
@@ -299,7 +322,10 @@ func (c *Client) failover(ctx context.Context, r request, limit time.Duration,
 	start := int(c.preferred.Load())
 	for i := range c.endpoints {
 		index := (start + i) % len(c.endpoints)
-		resp, err = c.exchange(ctx, c.endpoints[index], r, limit)
+		var connected atomic.Bool
+		traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+			GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
+		resp, err = c.exchange(traced, c.endpoints[index], r, limit)
 		if err == nil && resp.StatusCode < 500 {
 			c.preferred.Store(int64(index))
 			return resp, nil
@@ -309,7 +335,7 @@ func (c *Client) failover(ctx context.Context, r request, limit time.Duration,
 		}
 		err = fmt.Errorf("%s: %w", c.endpoints[index].name, err)
 		c.avoid(index) // also if ctx has ended, or callers with short deadlines would never move on
-		if ctx.Err() != nil {
+		if ctx.Err() != nil || (r.once && connected.Load()) {
 			break
 		}
 	}
@@ -337,7 +363,8 @@ func (c *Client) call(ctx context.Context, limit time.Duration, r request, resul
 
 // Transport returns a RoundTripper that sends requests to the cluster with the Client's
 // credentials and failover. It uses only the method, path, query and body of a request, and
-// cannot stream.
+// cannot stream. A write is sent to the next member only if no connection could be made, so after
+// an error it may or may not have been applied.
 func (c *Client) Transport() http.RoundTripper { return clusterTransport{c} }
 
 type clusterTransport struct{ client *Client }
@@ -345,6 +372,8 @@ type clusterTransport struct{ client *Client }
 func (t clusterTransport) RoundTrip(req *http.Request) (resp *http.Response, err error) {
 	c := t.client
 	r := request{method: req.Method, path: req.URL.RequestURI(), identity: c.identity(1)}
+	r.once = r.method != "" && r.method != http.MethodGet && r.method != http.MethodHead &&
+		!strings.HasPrefix(r.path, "/ofrep/") // an evaluation is a POST, but changes nothing
 	if req.Body != nil {
 		defer req.Body.Close()
 		if r.body, err = io.ReadAll(req.Body); err != nil {

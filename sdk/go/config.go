@@ -2,6 +2,7 @@ package confman
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 	"reflect"
@@ -112,6 +113,9 @@ func (l *loader[T]) query() url.Values {
 }
 
 func (l *loader[T]) onView(m *message) error {
+	if m.Warning != "" {
+		l.spec.OnError(errors.New(m.Warning))
+	}
 	if m.Full || l.server == nil {
 		l.server = map[string]item{}
 	}
@@ -159,6 +163,7 @@ func ackText(err error) string {
 
 // apply makes items the running state, or changes nothing and returns the reason.
 func (l *loader[T]) apply(items []item, revision int64) error {
+	l.stream.states.Store(&[][]item{items, l.running})
 	tree, err := nest(items, l.spec.Prefix)
 	if err != nil {
 		return err
@@ -167,14 +172,18 @@ func (l *loader[T]) apply(items []item, revision int64) error {
 	if err := bind(reflect.ValueOf(next).Elem(), tree, l.spec.Prefix); err != nil {
 		return err
 	}
+	before := l.stream.client.states() // another Config may replace a secret during a callback
+	hide := func(err error) error {
+		return redact(err, append(before, l.stream.client.states()...)...)
+	}
 	if err := protect(l.spec.Validate, next); err != nil {
-		return fmt.Errorf("validation failed: %w", redact(err, items, l.running))
+		return fmt.Errorf("validation failed: %w", hide(err))
 	}
 	if !reflect.DeepEqual(previous, next) {
 		l.snapshot.Store(next)
 		if err := protect(l.spec.OnChange, next); err != nil {
 			l.snapshot.Store(previous)
-			return fmt.Errorf("OnChange failed: %w", redact(err, items, l.running))
+			return fmt.Errorf("OnChange failed: %w", hide(err))
 		}
 	}
 	l.running, l.revision = items, revision

@@ -21,6 +21,7 @@ var errTooOld = errors.New("the server is too old for resolved subscriptions; up
 // message has the fields of all server messages that this package uses.
 type message struct {
 	Type, Stream, Code, Detail string
+	Warning                    string
 	ID                         *int64
 	Revision                   int64
 	Resolve, Full              bool
@@ -58,6 +59,7 @@ type stream struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 	mailbox  atomic.Pointer[mailbox]
+	states   atomic.Pointer[[][]item] // the configs that the application may have seen last
 	stopped  atomic.Bool
 	closing  sync.Once
 	ready    chan struct{} // closed by settle

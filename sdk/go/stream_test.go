@@ -279,3 +279,48 @@ func TestSilentConnectionIsNotUsedAgain(t *testing.T) {
 	_, err = client.failover(background, post("/", "", nil), time.Minute)
 	equal(t, err, nil)
 }
+
+func TestRefusalHidesTheSecretsOfOtherConfigs(t *testing.T) {
+	s := scripted(t, 30000, `{}`)
+	_, err := Load(background, s.client, Spec[struct{}]{Prefix: "app/"})
+	equal(t, err, nil)
+	s.views <- `{"type":"view","revision":2,"warning":"mistyped",` +
+		`"configs":[{"key":"app/p","value":"hunter2","secret":true}]}`
+	fails(t, <-s.errors, "mistyped")
+	<-s.posts
+	<-s.posts
+	_, err = Load(background, s.client, Spec[struct{}]{Prefix: "other/",
+		Validate: func(*struct{}) error { return errors.New("not hunter2") }})
+	fails(t, err, "not [secret]")
+	equal(t, strings.Contains(<-s.posts, "not [secret]"), true)
+}
+
+func TestTransportRepeatsOnlyReads(t *testing.T) {
+	var requests atomic.Int64
+	client := serve(t, Options{}, func(w http.ResponseWriter, _ *http.Request) {
+		requests.Add(1)
+		w.WriteHeader(http.StatusGatewayTimeout)
+	})
+	down, err := newEndpoint("unix:"+filepath.Join(t.TempDir(), "none"), nil, time.Minute)
+	equal(t, err, nil)
+	client.endpoints = []*endpoint{down, client.endpoints[0], client.endpoints[0]}
+	for line, want := range map[string]int64{"GET /v1/config/a": 2, "POST /ofrep/v1/x": 2,
+		"POST /v1/txn": 1, "DELETE /v1/config/a": 1} {
+		method, path, _ := strings.Cut(line, " ")
+		client.preferred.Store(0)
+		_, err := client.Transport().RoundTrip(httptest.NewRequest(method, path, nil))
+		fails(t, err, "504")
+		equal(t, requests.Swap(0), want)
+	}
+}
+
+func TestSilentHandshakeIsEnded(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	equal(t, err, nil)
+	defer listener.Close()
+	e, err := newEndpoint(listener.Addr().String(), &tls.Config{}, 50*time.Millisecond)
+	equal(t, err, nil)
+	request, _ := http.NewRequest(http.MethodGet, e.base, nil)
+	_, err = e.transport.RoundTrip(request)
+	fails(t, err, "timeout")
+}

@@ -154,7 +154,11 @@ func TestCacheFile(t *testing.T) {
 	equal(t, os.WriteFile(file.path, append([]byte("\uFEFF"), data...), 0o600), nil)
 	_, _, _, err = cacheFile{file.path, "test", "app/"}.read()
 	fails(t, err, `environment "prod"`)
-	for _, damaged := range []string{"", "null", `{"format":2,"configs":[]}`} {
+	equal(t, os.WriteFile(file.path, []byte("{"+string(data[len(checksumHead(nil)):])), 0o600), nil)
+	items, _, _, err = file.read() // the form of earlier releases
+	equal(t, []any{items, err}, []any{stored[:2], nil})
+	edited := strings.Replace(string(data), "9007199254740993", "9007199254740994", 1)
+	for _, damaged := range []string{"", "null", `{"format":2,"configs":[]}`, edited} {
 		equal(t, os.WriteFile(file.path, []byte(damaged), 0o600), nil)
 		_, _, _, err = file.read()
 		fails(t, err, "damaged")

@@ -155,7 +155,7 @@ export class ConfmanError extends Error {
   constructor(code: string, message: string, options?: { cause?: unknown });
   /**
    * `options`, `denied`, `unavailable`, `refused`, `cache`, `listener`, `no_instances`, `closed`,
-   * or a code of the server, listed in docs/reference/errors.md.
+   * `warning`, or a code of the server, listed in docs/reference/errors.md.
    */
   readonly code: string;
 }

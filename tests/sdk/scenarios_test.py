@@ -382,6 +382,26 @@ def damaged_cache_file(app):
 
 
 @scenario
+def edited_cache_file(app):
+    """The file is still valid JSON."""
+    app.reset()
+    cache = app.copy_cache()[1]
+    cache.write_bytes(cache.read_bytes().replace(b"cached-", b"edited-"))
+    app.fails_to_start(cache.name, CONFMAN_CACHE_FILE=str(cache), CONFMAN_TIMEOUT="1",
+                       CONFMAN_ENDPOINT="https://127.0.0.1:%d" % free_port())
+
+
+@scenario
+def mistyped_environment(app):
+    if app.language == "c":
+        pytest.skip("libconfman does not report the server's warnings")
+    driver = app.start(CONFMAN_ENVIRONMENT="mistyped", CONFMAN_TOKEN=None,
+                       CONFMAN_USER="root:" + PASSWORD)
+    assert driver.finish() == 1
+    assert "environment mistyped has no configs" in driver.output(), driver.output()
+
+
+@scenario
 def readme_example(app):
     app.write({"app/timeout": 5, **DEFAULTS})
     example = app.start("example")
@@ -450,6 +470,7 @@ def revoked_token(app):
     app.cleanup.callback(app.stop_driver)
     app.call("DELETE", "/v1/service-accounts/%s?key=%s" % (app.language, app.token.split("_")[2]))
     driver.expect_message("error", *TOKEN_WORDS)
+    assert "user name is empty" not in driver.output()
     app.await_deliveries()
     app.write_timeout()
     assert driver.current()["timeout"] == app.timeout

@@ -24,27 +24,33 @@ class Config extends EventEmitter {
   #server = new Map();
   /** @type {Item[] | undefined} The source of the snapshot. */
   #running;
+  /** @type {Item[]} The configs that the application may have seen last. */
+  #seen = [];
   #revision = 0;
   #cache;
   #validate;
   #client;
   #stream;
+  #allItems;
 
   /**
    * @param {EventEmitter} client @param {import("./cache").CacheFile} cache
    * @param {(configs: import("../index").Tree) => T | Promise<T>} validate
    * @param {(subscriber: import("./stream").Subscriber) => Stream} subscribe
+   * @param {() => Item[]} allItems returns the configs of all of the client's subscriptions
    */
-  constructor(client, cache, validate, subscribe) {
+  constructor(client, cache, validate, subscribe, allItems) {
     super();
     const { prefix, environment } = cache;
     this.#client = client;
     this.#cache = cache;
     this.#validate = validate;
+    this.#allItems = allItems;
     this.#stream = subscribe({
       kind: "view",
       subject: `prefix "${prefix}" in environment ${environment}`,
       cacheFile: cache.path,
+      items: () => this.#seen,
       query: () => ({ prefix, environment, resolve: "true", runs: String(this.#revision) }),
       handle: (view) => this.#onView(view),
       fallback: (cause) => this.#startFromCache(cause),
@@ -73,8 +79,9 @@ class Config extends EventEmitter {
     this.#stream.ready.then(deliver, deliver);
   }
 
-  /** @param {{revision: number, full: boolean, configs: Item[]}} view */
-  async #onView({ revision, full, configs }) {
+  /** @param {{revision: number, full: boolean, configs: Item[], warning?: string}} view */
+  async #onView({ revision, full, configs, warning }) {
+    if (warning) this.#report(new ConfmanError("warning", warning));
     if (full) this.#server.clear();
     for (const item of configs) {
       if (item.deleted) this.#server.delete(item.key);
@@ -107,9 +114,10 @@ class Config extends EventEmitter {
    * @param {Item[]} items @param {number} revision */
   async #apply(items, revision) {
     const { prefix } = this.#cache;
+    this.#seen = [...items, ...(this.#running ?? [])];
     const tree = nest(items, prefix);
     if (!this.#running || !isDeepStrictEqual(tree, nest(this.#running, prefix))) {
-      const all = [...items, ...(this.#running ?? [])];
+      const before = this.#allItems(); // another Config may replace a secret during a callback
       const validate = this.#validate;
       let step = "validation";
       try {
@@ -118,6 +126,7 @@ class Config extends EventEmitter {
         step = "a change listener";
         await this.#swap(next);
       } catch (error) {
+        const all = [...new Set([...this.#seen, ...before, ...this.#allItems()])];
         const cause = all.some((item) => item.secret) ? undefined : error;
         throw new Error(`${step} failed: ${redact(messageOf(error), all)}`, { cause });
       }

@@ -19,6 +19,8 @@ class Client extends EventEmitter {
   #services = new Map();
   /** @type {Promise<void> | undefined} */
   #closing;
+  /** An error of one subscription may quote a secret of another. */
+  #allItems = () => [...this.#streams].flatMap((stream) => stream.subscriber.items?.() ?? []);
 
   /** @param {import("../index").Options} options */
   constructor(options) {
@@ -54,7 +56,8 @@ class Client extends EventEmitter {
     if (prefix && !prefix.endsWith("/")) prefix += "/";
     const { cacheFile, environment } = this.#cluster.settings;
     const cache = { path: options.cacheFile ?? cacheFile, environment, prefix };
-    return Config.start(new Config(this, cache, validate, (s) => this.#subscribe(s)));
+    return Config.start(
+      new Config(this, cache, validate, (s) => this.#subscribe(s), this.#allItems));
   }
 
   /** @param {string} service @param {string} host @param {number} port
@@ -85,7 +88,7 @@ class Client extends EventEmitter {
     let started = this.#services.get(name);
     if (!started) {
       const ns = this.#cluster.settings.namespace;
-      const service = new Service(this, name, ns, (s) => this.#subscribe(s));
+      const service = new Service(this, name, ns, (s) => this.#subscribe(s), this.#allItems);
       started = Service.start(service).catch((error) => {
         this.#services.delete(name);
         throw wrap(`cannot look up service ${name}`, error);

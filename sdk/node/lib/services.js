@@ -4,6 +4,7 @@ const { EventEmitter } = require("node:events");
 const { isDeepStrictEqual } = require("node:util");
 const { sleep } = require("./cluster");
 const { ConfmanError, messageOf, report, retryAfterOf, statusOf, wrap } = require("./errors");
+const { redact } = require("./values");
 
 /** @typedef {import("../index").Instance} Instance */
 
@@ -93,14 +94,17 @@ class Service extends EventEmitter {
   #turn = Math.floor(Math.random() * 2 ** 16);
   #name;
   #client;
+  #allItems;
   #stream;
 
   /**
    * @param {EventEmitter} client @param {string} name @param {string} ns
    * @param {(subscriber: import("./stream").Subscriber) => import("./stream").Stream} subscribe
+   * @param {() => import("./values").Item[]} allItems returns the configs of the client
    */
-  constructor(client, name, ns, subscribe) {
+  constructor(client, name, ns, subscribe, allItems) {
     super();
+    this.#allItems = allItems;
     this.#name = name;
     this.#client = client;
     this.#stream = subscribe({
@@ -143,8 +147,11 @@ class Service extends EventEmitter {
     if (!isDeepStrictEqual(list, this.#instances)) {
       this.#instances = Object.freeze(list);
       for (const listener of this.rawListeners("change")) {
-        new Promise((resolve) => resolve(listener.call(this, list))).catch((cause) => {
-          const message = `a listener of service ${this.#name} failed: ${messageOf(cause)}`;
+        new Promise((resolve) => resolve(listener.call(this, list))).catch((error) => {
+          const items = this.#allItems();
+          const cause = items.some((item) => item.secret) ? undefined : error;
+          const message =
+            `a listener of service ${this.#name} failed: ${redact(messageOf(error), items)}`;
           report(new ConfmanError("listener", message, { cause }), this, this.#client);
         });
       }

@@ -16,6 +16,7 @@ const { parseJson } = require("./values");
  * @property {(cause: ConfmanError) => Promise<void>} fallback starts without a server, or throws
  * @property {(error: ConfmanError) => void} report
  * @property {string} [cacheFile]
+ * @property {() => import("./values").Item[]} [items] the configs that an error may quote
  */
 
 const TOO_OLD = "the server is too old for resolved subscriptions; upgrade it";

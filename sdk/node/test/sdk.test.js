@@ -138,7 +138,10 @@ test("the cache file has no secrets, and belongs to one prefix and environment",
   fs.writeFileSync(cache.path, `\uFEFF${fs.readFileSync(cache.path, "utf8")}\r\n`);
   assert.deepEqual(await readCache(cache), { items: [plain], secrets: ["app/p"], revision: 7 });
   await assert.rejects(readCache({ ...cache, environment: "test" }), /environment "prod"/);
-  for (const damaged of ["", "null", '{"format":2,"configs":[]}']) {
+  const good = fs.readFileSync(cache.path, "utf8");
+  fs.writeFileSync(cache.path, good.replace(/"sha256":"\w+",/, "")); // as earlier releases wrote it
+  assert.deepEqual((await readCache(cache)).items, [plain]);
+  for (const damaged of ["", "null", '{"format":2,"configs":[]}', good.replace("app/n", "app/m")]) {
     fs.writeFileSync(cache.path, damaged);
     await assert.rejects(readCache(cache), /damaged/);
   }
@@ -162,6 +165,17 @@ test("a failing listener restores the snapshot; an unheard error is a warning", 
   assert.deepEqual(config.current, { n: 2 });
   await config.close();
   assert.deepEqual(await server.nextPost(), { type: "leave" });
+});
+
+test("a refusal hides the secrets of other configs", async (t) => {
+  const server = await scripted(t, view(1, {}));
+  await server.client.load("app/");
+  server.send({ ...view(2, {}), configs: [{ key: "app/p", value: "hunter2", secret: true }] });
+  await server.nextPost();
+  await server.nextPost();
+  await assert.rejects(server.client.load("other/", () => Promise.reject(new Error("not hunter2"))),
+    (error) => error.message.endsWith("not [secret]") && error.cause === undefined);
+  assert.match((await server.nextPost()).error, /not \[secret\]/);
 });
 
 test("a zod error names the key, and the cache file replaces a refused first view", async (t) => {

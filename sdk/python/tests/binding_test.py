@@ -83,6 +83,15 @@ class CacheTest(unittest.TestCase):
         with self.assertRaisesRegex(confman.CacheError, "another environment"):
             CacheFile(self.path, "test", "app/").read()
 
+    def test_checksum(self):
+        self.cache.write(7, items({"app/a": "right"}))
+        good = self.path.read_text()
+        self.path.write_text(good.replace("right", "wrong"))
+        with self.assertRaisesRegex(confman.CacheError, "is damaged"):
+            self.cache.read()
+        self.path.write_text("{" + good.partition(",")[2])     # the form of earlier releases
+        self.assertEqual(self.cache.read(), (7, items({"app/a": "right"}), []))
+
     def test_damaged(self):
         head = '{"format": 1, "environment": "prod", "prefix": "app/", "revision": 1, "configs": '
         for text in ("", "[]", "{}", head + "[1]}", head + '[{"key": "app/a"}]}',

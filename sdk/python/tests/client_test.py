@@ -95,6 +95,15 @@ class ConfigTest(Case):
         self.assertEqual((config.value, config.revision), ({"n": 1}, 1))
         self.assertIsInstance(self.errors.get_nowait(), confman.ConfigError)
 
+    def test_refusal_hides_the_secrets_of_other_configs(self):
+        def refuse(document):
+            raise ValueError("not hunter2")
+        self.serve([WELCOME, view(1, secret=["p"], p="hunter2")], [WELCOME, view(1)])
+        self.client.config("app/", dict)
+        with self.assertRaisesRegex(confman.ConfigError, "may quote a secret"):
+            self.client.config("other/", refuse)
+        self.assertRegex(self.posts(2)[1]["error"], "^ValueError at .* may quote a secret")
+
     def test_listener_runs_only_for_other_values(self):
         seen = []
         self.serve([WELCOME, view(1, n=1), view(2, n=1), view(3, False), view(4, n=True)])

@@ -88,25 +88,30 @@ def make_binder(prefix: str, schema: Schema[T]) -> Callable[[Document], T]:
     return adapter.validate_python
 
 
-def describe(error: BaseException, prefix: str, items: Mapping[str, Item]) -> str:
-    """Says why the application refused the configs. Leaves out any text that may quote a secret."""
+def describe(error: BaseException, prefix: str, items: Mapping[str, Item],
+             has_other_secrets: bool = False) -> str:
+    """Says why the application refused the configs. Leaves out any text that may quote a secret,
+    which may also be one that it got earlier, or from another prefix."""
     secrets = {key[len(prefix):].split("/")[0].lower()
                for key, item in items.items() if item.get("secret")}
+    has_secrets = has_other_secrets or bool(secrets)
     pydantic = sys.modules.get("pydantic")
     if pydantic and isinstance(error, pydantic.ValidationError):
-        return "; ".join(_describe_field(field, prefix, secrets) for field in error.errors())
+        return "; ".join(_describe_field(field, prefix, secrets, has_secrets)
+                         for field in error.errors())
     if isinstance(error, ConfigError):
         return str(error)
-    if not secrets:
+    if not has_secrets:
         return f"{type(error).__name__}: {error}"
     frame = traceback.extract_tb(error.__traceback__)[-1]
     return (f"{type(error).__name__} at {os.path.basename(frame.filename)}:{frame.lineno} "
             "(its message is left out, because it may quote a secret)")
 
 
-def _describe_field(field: Mapping[str, Any], prefix: str, secrets: set[str]) -> str:
+def _describe_field(field: Mapping[str, Any], prefix: str, secrets: set[str],
+                    has_secrets: bool) -> str:
     path = [str(part) for part in field["loc"]]
     # The application's own validators can see every field. Only pydantic's errors have a URL.
     is_custom = "url" not in field or field["type"] in ("value_error", "assertion_error")
-    may_quote = secrets and (is_custom or not path or path[0].lower() in secrets)
+    may_quote = has_secrets and (is_custom or not path or path[0].lower() in secrets)
     return f"{prefix}{'/'.join(path)}: {field['type'] if may_quote else field['msg']}"

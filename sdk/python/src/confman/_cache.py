@@ -1,15 +1,32 @@
 """The file with the last known good configs. It lists secrets without their values."""
+import codecs
 import contextlib
+import hashlib
 import json
 import os
 import tempfile
 from collections.abc import Mapping
+from typing import Any
 
 from ._binding import Item
 from ._errors import CacheError
 from ._options import Path
 
 _FORMAT = 1
+
+
+def _checksum_head(rest: bytes) -> bytes:
+    """The beginning of a file: a first member that has the checksum of the rest."""
+    return b'{"sha256":"%s",' % hashlib.sha256(rest).hexdigest().encode()
+
+
+def _parse(data: bytes) -> Any:
+    """Accepts a file without a checksum, as earlier releases wrote it."""
+    data, size = data.removeprefix(codecs.BOM_UTF8).strip(), len(_checksum_head(b""))
+    content = json.loads(data)
+    if "sha256" in content and data[:size] != _checksum_head(data[size:]):
+        raise ValueError("wrong checksum")
+    return content
 
 
 class CacheFile:
@@ -21,12 +38,13 @@ class CacheFile:
     def write(self, revision: int, items: Mapping[str, Item]) -> None:
         configs = [{"key": key, "secret": True} if item.get("secret") else item
                    for key, item in sorted(items.items())]
+        rest = json.dumps({**self._head, "revision": revision, "configs": configs}).encode()[1:]
         folder, name = os.path.split(self.path)
         temporary = None
         try:
             descriptor, temporary = tempfile.mkstemp(prefix=name + ".", dir=folder)  # mode 0600
-            with open(descriptor, "w", encoding="ascii") as file:
-                json.dump({**self._head, "revision": revision, "configs": configs}, file)
+            with open(descriptor, "wb") as file:
+                file.write(_checksum_head(rest) + rest)
                 file.flush()
                 os.fsync(descriptor)
             os.replace(temporary, self.path)
@@ -40,7 +58,7 @@ class CacheFile:
         """The revision, the configs and the keys of the secrets; None if there is no file."""
         try:
             with open(self.path, "rb") as file:
-                content = json.load(file)
+                content = _parse(file.read())
             if any(content[name] != value for name, value in self._head.items()):
                 raise CacheError(f"the cache file {self.path} is of another environment, prefix or "
                                  "format; give each its own file")

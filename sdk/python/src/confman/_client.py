@@ -75,6 +75,7 @@ class BaseClient:
         self._given_instance = instance or variable("INSTANCE")
         self._given_labels = {**_options.parse_labels(variable("LABELS") or ""), **(labels or {})}
         self._closed = False
+        self._saw_secret = threading.Event()
         self._begin_process(self._given_instance)
         _clients.add(self)
 
@@ -115,7 +116,7 @@ class BaseClient:
                         for n in itertools.count(2))
             identity = next(i for i in itertools.chain([self._identity], numbered) if i not in used)
             return self._add(Config(self._transport, identity, self.environment, prefix, bind,
-                                    cache, on_change, on_error))
+                                    cache, on_change, on_error, self._saw_secret))
 
     def _service(self, name: str, namespace: str,
                  on_change: Callable[[tuple[Instance, ...]], object] | None,
@@ -123,7 +124,8 @@ class BaseClient:
         if not name:
             raise ValueError("the name of the service is empty")
         with self._lock:
-            return self._add(Service(self._transport, name, namespace, on_change, on_error))
+            return self._add(Service(self._transport, name, namespace, on_change, on_error,
+                                     self._saw_secret))
 
     def _register(self, service: str, host: str, port: int, ttl: int, namespace: str,
                   zone: str | None, tags: Sequence[str], metadata: Mapping[str, str] | None,

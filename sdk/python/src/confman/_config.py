@@ -27,12 +27,14 @@ class Config(Subscription, Generic[T]):
 
     def __init__(self, transport: Transport, identity: str, environment: str, prefix: str,
                  bind: Callable[[Document], T], cache: CacheFile | None,
-                 on_change: Callable[[T], object] | None, on_error: ErrorListener | None) -> None:
+                 on_change: Callable[[T], object] | None, on_error: ErrorListener | None,
+                 saw_secret: threading.Event) -> None:
         super().__init__(transport, f'prefix "{prefix}" in environment {environment}',
                          {"X-Confman-Client": identity}, on_error)
         self.revision = 0
         self._environment, self._prefix, self._bind, self._cache = environment, prefix, bind, cache
         self._on_change = on_change
+        self._saw_secret = saw_secret   # shared by all configs of a client
         # Differences are relative to the server's state, even if the application has refused it.
         self._served: dict[str, Item] = {}
         self._running: str | None = None    # the values behind `value`, for comparison
@@ -52,6 +54,8 @@ class Config(Subscription, Generic[T]):
             raise ConfmanError(_TOO_OLD)
         if message.get("type") != "view":
             return
+        if warning := message.get("warning"):
+            report(self._on_error, ConfmanError(warning))
         if message["full"]:
             self._served = {}
         for item in message["configs"]:
@@ -87,6 +91,8 @@ class Config(Subscription, Generic[T]):
         exception, which may quote a secret."""
         values = json.dumps([(key, item.get("type"), item.get("value"), item.get("unresolved"))
                              for key, item in sorted(items.items())])
+        if any(item.get("secret") for item in items.values()):
+            self._saw_secret.set()
         if values != self._running:
             try:
                 self._swap(self._bind(nest(self._prefix, items)))
@@ -94,7 +100,7 @@ class Config(Subscription, Generic[T]):
                 if isinstance(e, KeyboardInterrupt) and threading.current_thread() != self._thread:
                     raise
                 # Even SystemExit would end only this thread, and silently.
-                return ConfigError(describe(e, self._prefix, items)
+                return ConfigError(describe(e, self._prefix, items, self._saw_secret.is_set())
                                    + f" (environment {self._environment}, revision {revision})")
         self._running, self.revision, self._loaded = values, revision, True
         return None

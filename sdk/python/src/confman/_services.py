@@ -6,6 +6,7 @@ import random
 import threading
 from collections.abc import Callable, Mapping
 
+from ._binding import describe
 from ._errors import ConfmanError, UnavailableError
 from ._subscription import ErrorListener, Message, Subscription, report
 from ._transport import Transport
@@ -34,8 +35,9 @@ class Service(Subscription):
 
     def __init__(self, transport: Transport, name: str, namespace: str,
                  on_change: Callable[[tuple[Instance, ...]], object] | None,
-                 on_error: ErrorListener | None) -> None:
+                 on_error: ErrorListener | None, saw_secret: threading.Event) -> None:
         super().__init__(transport, f"service {name} in namespace {namespace}", {}, on_error)
+        self._saw_secret = saw_secret
         self.instances = ()
         self._name, self._namespace, self._on_change = name, namespace, on_change
         # A random start keeps new processes from all calling the same instance first.
@@ -68,8 +70,9 @@ class Service(Subscription):
                 if changed and self._on_change:
                     self._on_change(instances)
             except BaseException as e:
+                cause = describe(e, "", {}, True) if self._saw_secret.is_set() else repr(e)
                 report(self._on_error, ConfmanError(
-                    f"the listener of service {self._name} failed: {e!r}"))
+                    f"the listener of service {self._name} failed: {cause}"))
         self._answered.set()
 
 

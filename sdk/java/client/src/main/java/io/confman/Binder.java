@@ -14,10 +14,15 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.fasterxml.jackson.databind.node.TextNode;
 import io.confman.ConfmanException.Kind;
 import java.io.IOException;
+import java.lang.reflect.Method;
 import java.lang.reflect.RecordComponent;
 import java.nio.charset.StandardCharsets;
+import java.util.Arrays;
+import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
+import java.util.stream.IntStream;
 
 /** Binds a view to a type. Errors name the key, and do not quote the value. */
 final class Binder {
@@ -33,6 +38,38 @@ final class Binder {
         } catch (IOException e) {
             throw new ConfmanException(Kind.REFUSED,
                     view.prefix() + " cannot be bound to " + type.getSimpleName());
+        }
+    }
+
+    /** Like equals, but compares arrays by content, also within records and collections. */
+    static boolean sameValue(Object a, Object b) {
+        if (Objects.deepEquals(a, b)) {
+            return true;
+        }
+        if (a == null || b == null || a.getClass() != b.getClass()) {
+            return false;
+        }
+        if (a instanceof Optional<?> first) {
+            return sameValue(first.orElse(null), ((Optional<?>) b).orElse(null));
+        }
+        if (a instanceof Map<?, ?> first && b instanceof Map<?, ?> second) {
+            return first.keySet().equals(second.keySet()) && first.keySet().stream()
+                    .allMatch(key -> sameValue(first.get(key), second.get(key)));
+        }
+        if (a instanceof List<?> first && b instanceof List<?> second) {
+            return first.size() == second.size() && IntStream.range(0, first.size())
+                    .allMatch(i -> sameValue(first.get(i), second.get(i)));
+        }
+        return a instanceof Record && Arrays.stream(a.getClass().getRecordComponents())
+                .allMatch(component -> sameComponent(component.getAccessor(), a, b));
+    }
+
+    private static boolean sameComponent(Method accessor, Object a, Object b) {
+        try {
+            accessor.trySetAccessible();
+            return sameValue(accessor.invoke(a), accessor.invoke(b));
+        } catch (ReflectiveOperationException e) {
+            return false;
         }
     }
 

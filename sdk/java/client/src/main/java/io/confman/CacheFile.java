@@ -1,5 +1,7 @@
 package io.confman;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
@@ -9,17 +11,46 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
+import java.util.HexFormat;
 
 /** The last known good configs of one prefix, without their secrets. */
 record CacheFile(Path path, String environment, String prefix) {
     private static final int FORMAT = 1;
 
-    View read() {
-        JsonNode file;
+    /**
+     * Returns the file of a prefix. A file holds one prefix, so the others get files beside it.
+     * A prefix keeps the file that it has, whatever the order in which they are loaded.
+     *
+     * @param isFirst whether it may take the configured name if no prefix has that yet
+     */
+    static CacheFile choose(Path configured, String environment, String prefix, boolean isFirst) {
+        Path beside = Path.of(configured + "." + Identity.encode(prefix));
+        String owner = prefixOf(configured);
+        boolean takes = owner == null ? isFirst && !Files.exists(beside) : owner.equals(prefix);
+        return new CacheFile(takes ? configured : beside, environment, prefix);
+    }
+
+    /** Returns null if the file is missing or cannot be parsed. */
+    private static String prefixOf(Path path) {
         try {
-            file = Json.parse(Files.readAllBytes(path));
+            return Json.parse(Files.readAllBytes(path)).path("prefix").textValue();
+        } catch (IOException e) {
+            return null;
+        }
+    }
+
+    View read() {
+        byte[] bytes;
+        try {
+            bytes = Files.readAllBytes(path);
         } catch (IOException e) {
             throw error("cannot be read: " + e.getClass().getSimpleName());
+        }
+        JsonNode file = Json.parse(bytes);
+        if (file.has("sha256") && !checksumMatches(bytes)) { // earlier releases wrote none
+            throw error("is damaged");
         }
         if (file.path("format").asInt() != FORMAT || !file.path("revision").isIntegralNumber()
                 || file.path("revision").asLong() < 0 || !file.path("configs").isArray()) {
@@ -51,7 +82,9 @@ record CacheFile(Path path, String environment, String prefix) {
             Path temporary = Files.createTempFile(folder, ".confman", ".tmp"); // has mode 0600
             try {
                 try (FileOutputStream out = new FileOutputStream(temporary.toFile())) {
-                    out.write(Json.MAPPER.writeValueAsBytes(file));
+                    String rest =
+                            new String(Json.MAPPER.writeValueAsBytes(file), UTF_8).substring(1);
+                    out.write((checksumHead(rest) + rest).getBytes(UTF_8));
                     out.getFD().sync();
                 }
                 Files.move(temporary, path, StandardCopyOption.ATOMIC_MOVE);
@@ -61,6 +94,22 @@ record CacheFile(Path path, String environment, String prefix) {
         } catch (IOException e) {
             throw error("cannot be written: " + e);
         }
+    }
+
+    /** Returns the beginning of a file: a first member that has the checksum of the rest. */
+    private static String checksumHead(String rest) {
+        try {
+            byte[] sum = MessageDigest.getInstance("SHA-256").digest(rest.getBytes(UTF_8));
+            return "{\"sha256\":\"" + HexFormat.of().formatHex(sum) + "\",";
+        } catch (NoSuchAlgorithmException e) {
+            throw new IllegalStateException("every Java platform has SHA-256", e);
+        }
+    }
+
+    private static boolean checksumMatches(byte[] bytes) {
+        String text = new String(bytes, UTF_8).replaceFirst("^\uFEFF", "").strip();
+        int size = checksumHead("").length();
+        return text.length() > size && text.startsWith(checksumHead(text.substring(size)));
     }
 
     ConfmanException error(String problem) {

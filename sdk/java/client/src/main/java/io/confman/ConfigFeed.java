@@ -53,7 +53,7 @@ public final class ConfigFeed implements AutoCloseable {
      */
     public View open() {
         try {
-            received = received.apply(subscription.first());
+            receive(subscription.first());
             running = received;
             return running;
         } catch (ConfmanException e) {
@@ -114,8 +114,15 @@ public final class ConfigFeed implements AutoCloseable {
         subscription.follow(message -> handle(message, apply));
     }
 
-    private void handle(JsonNode message, Consumer<View> apply) {
+    private void receive(JsonNode message) {
         received = received.apply(message);
+        if (message.has("warning")) {
+            options.report(new ConfmanException(Kind.INVALID, message.get("warning").asText()));
+        }
+    }
+
+    private void handle(JsonNode message, Consumer<View> apply) {
+        receive(message);
         List<View> before = views(); // another feed may replace a secret while apply runs
         try {
             if (!received.tree().equals(running.tree())) {

@@ -73,13 +73,11 @@ public final class Confman implements AutoCloseable {
         return feed;
     }
 
-    /** A file holds one prefix, so further prefixes get files beside it. */
     private CacheFile cacheFile(String prefix) {
         firstPrefix = firstPrefix == null ? prefix : firstPrefix;
-        String suffix = prefix.equals(firstPrefix) ? "" : "." + Identity.encode(prefix);
         String file = options.get("cache-file", null);
-        return file == null ? null
-                : new CacheFile(Path.of(file + suffix), options.environmentName(), prefix);
+        return file == null ? null : CacheFile.choose(Path.of(file), options.environmentName(),
+                prefix, prefix.equals(firstPrefix));
     }
 
     /** Registers an instance with a TTL of 30 seconds. */

@@ -53,7 +53,7 @@ public final class LiveConfig<T> implements Supplier<T>, AutoCloseable {
 
     private synchronized void replace(T next) {
         T previous = current;
-        if (next.equals(previous)) {
+        if (Binder.sameValue(next, previous)) {
             return;
         }
         current = next;

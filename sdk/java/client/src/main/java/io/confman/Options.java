@@ -2,10 +2,12 @@ package io.confman;
 
 import io.confman.ConfmanException.Kind;
 import java.lang.System.Logger.Level;
+import java.math.BigDecimal;
 import java.net.URI;
 import java.net.URISyntaxException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
@@ -25,9 +27,11 @@ public final class Options {
             "cacert", "cert", "key", "insecure-skip-tls-verify", "timeout", "labels",
             "environment", "client", "instance", "cache-file");
     private static final Pattern DURATION_PART =
-            Pattern.compile("\\G(\\d{1,9}(?:\\.\\d+)?)(ms|s|m|h|d)");
-    private static final Map<String, Integer> UNIT_MS =
-            Map.of("ms", 1, "s", 1000, "m", 60_000, "h", 3_600_000, "d", 86_400_000);
+            Pattern.compile("\\G(\\d{1,9}(?:\\.\\d+)?)(ns|us|\u00b5s|ms|s|m|h|d)");
+    private static final Map<String, ChronoUnit> UNITS = Map.of("ns", ChronoUnit.NANOS,
+            "us", ChronoUnit.MICROS, "\u00b5s", ChronoUnit.MICROS, "ms", ChronoUnit.MILLIS,
+            "s", ChronoUnit.SECONDS, "m", ChronoUnit.MINUTES, "h", ChronoUnit.HOURS,
+            "d", ChronoUnit.DAYS);
 
     private final Map<String, String> values;
     private final Consumer<ConfmanException> errorListener;
@@ -152,7 +156,7 @@ public final class Options {
 
     Duration parsedTimeout() {
         Duration timeout = parseDuration(get("timeout", "5s"));
-        if (timeout == null || timeout.isZero()) {
+        if (timeout == null || timeout.toMillis() == 0) {
             throw invalid("timeout", "must be a positive duration such as 500ms or 30s");
         }
         return timeout;
@@ -162,13 +166,17 @@ public final class Options {
     static Duration parseDuration(String text) {
         String withUnit = text.matches("\\d+") ? text + "s" : text.toLowerCase(Locale.ROOT);
         Matcher part = DURATION_PART.matcher(withUnit);
-        long millis = 0;
+        Duration sum = Duration.ZERO;
         int end = -1;
         while (part.find()) {
-            millis += Math.round(Double.parseDouble(part.group(1)) * UNIT_MS.get(part.group(2)));
+            BigDecimal number = new BigDecimal(part.group(1));
+            Duration unit = UNITS.get(part.group(2)).getDuration();
+            BigDecimal nanos = number.remainder(BigDecimal.ONE)
+                    .multiply(BigDecimal.valueOf(unit.toNanos()));
+            sum = sum.plus(unit.multipliedBy(number.longValue())).plusNanos(nanos.longValue());
             end = part.end();
         }
-        return end == withUnit.length() ? Duration.ofMillis(millis) : null;
+        return end == withUnit.length() ? sum : null;
     }
 
     List<String> parsedEndpoints() {

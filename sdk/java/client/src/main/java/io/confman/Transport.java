@@ -16,12 +16,15 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicReference;
 
 /** HTTP requests to the members, with login and failover. */
 final class Transport {
@@ -37,8 +40,9 @@ final class Transport {
     private final Duration timeout;
     private final List<String> endpoints;
     private final HttpClient http;
-    private final Object loginLock = new Object();
-    private volatile String token;
+    private final AtomicReference<String> token = new AtomicReference<>();
+    /** The logins in progress, by endpoint. */
+    private final Map<String, CompletableFuture<String>> logins = new ConcurrentHashMap<>();
     private volatile String preferred;
 
     /** A complete answer. The body is a missing node if it is not JSON. */
@@ -67,8 +71,8 @@ final class Transport {
         endpoints = options.parsedEndpoints();
         Collections.shuffle(endpoints);
         preferred = endpoints.get(0);
-        token = options.has("token") ? options.get("token", null).strip() : null;
-        if (token != null && !token.matches("[!-~]+")) {
+        token.set(options.has("token") ? options.get("token", null).strip() : null);
+        if (token.get() != null && !token.get().matches("[!-~]+")) {
             throw Options.invalid("token", "has characters that no token has");
         }
         if (logsIn() && !options.get("user", "").contains(":") && !options.has("password-file")) {
@@ -109,31 +113,63 @@ final class Transport {
         }
     }
 
-    /** Returns the token, after a login at that member if one is needed; null without any. */
+    /**
+     * Returns the token, after a login at that member if one is needed; null without any. Requests
+     * to one member share a login, so a member that hangs does not delay those to another.
+     */
     private String token(String endpoint) {
-        synchronized (loginLock) {
-            if (token == null && logsIn()) {
-                String[] user = options.get("user", null).split(":", 2);
-                String password = user.length == 2 ? user[1]
-                        : readPassword(Path.of(options.get("password-file", null)));
-                JsonNode login = Json.object().put("user", user[0]).put("password", password);
-                Reply reply =
-                        read(endpoint, send(endpoint, postRequest(endpoint, "/v1/login", login)));
-                // 409: authentication is off. The first refusal after it is turned on logs in.
-                token = reply.status() == 409 ? "" : reply.orThrow().body().path("token").asText();
-            }
-            return token;
+        String known = token.get();
+        if (known != null || !logsIn()) {
+            return known;
+        }
+        CompletableFuture<String> own = new CompletableFuture<>();
+        CompletableFuture<String> shared = logins.putIfAbsent(endpoint, own);
+        if (shared != null) {
+            return awaitLogin(endpoint, shared);
+        }
+        try {
+            known = token.get(); // a login may have ended meanwhile
+            String bearer = known != null ? known : login(endpoint);
+            token.compareAndSet(null, bearer);
+            own.complete(bearer);
+            return bearer;
+        } catch (RuntimeException | Error e) {
+            own.completeExceptionally(e);
+            throw e;
+        } finally {
+            logins.remove(endpoint);
+        }
+    }
+
+    private String login(String endpoint) {
+        String[] user = options.get("user", null).split(":", 2);
+        String password = user.length == 2 ? user[1]
+                : readPassword(Path.of(options.get("password-file", null)));
+        JsonNode login = Json.object().put("user", user[0]).put("password", password);
+        Reply reply = read(endpoint, send(endpoint, postRequest(endpoint, "/v1/login", login)));
+        // 409: authentication is off. The first refusal after it is turned on logs in.
+        return reply.status() == 409 ? "" : reply.orThrow().body().path("token").asText();
+    }
+
+    private static String awaitLogin(String endpoint, Future<String> login) {
+        try {
+            return login.get();
+        } catch (ExecutionException e) {
+            throw e.getCause() instanceof ConfmanException cause
+                    ? new ConfmanException(cause.kind(), cause.getMessage())
+                    : unreachable(endpoint, e);
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            throw unreachable(endpoint, e);
         }
     }
 
     /** Forgets a refused token. Returns whether a login can replace it. */
     private boolean forget(String refused) {
-        synchronized (loginLock) {
-            if (logsIn() && refused.equals(token)) {
-                token = null;
-            }
-            return logsIn();
+        if (logsIn()) {
+            token.updateAndGet(current -> refused.equals(current) ? null : current);
         }
+        return logsIn();
     }
 
     boolean logsIn() {

@@ -129,6 +129,38 @@ class ConfigsTest {
     }
 
     @Test
+    void aPrefixKeepsItsCacheFileInAnyOrder(@TempDir Path folder) {
+        Path path = folder.resolve("cache");
+        CacheFile app = CacheFile.choose(path, "prod", "app/", true);
+        CacheFile web = CacheFile.choose(path, "prod", "web/", false);
+        assertEquals(path, app.path());
+        web.write(View.empty("web/"));
+        assertEquals(web, CacheFile.choose(path, "prod", "web/", true));
+        app.write(View.empty("app/"));
+        assertEquals(web, CacheFile.choose(path, "prod", "web/", true));
+        assertEquals(app, CacheFile.choose(path, "prod", "app/", false));
+    }
+
+    @Test
+    void comparesBytesByContent() {
+        assertTrue(Binder.sameValue(kinds("data", "'a'"), kinds("data", "'a'")));
+        assertFalse(Binder.sameValue(kinds("data", "'a'"), kinds("data", "'b'")));
+        assertFalse(Binder.sameValue(kinds("ports", "[1]"), kinds("ports", "[1, 2]")));
+    }
+
+    @Test
+    void keepsFractionsOfAMillisecond() {
+        assertEquals(Duration.ofNanos(1_400_250),
+                kinds("pause", "'0.4ms1000us250ns'").pause().get());
+    }
+
+    @Test
+    void keepsTheCaseOfMapKeys() {
+        assertEquals(Map.of("Eu-West", 1, "eu_west", 2),
+                kinds("limits", "{'Eu-West':1,'eu_west':2}").limits().get());
+    }
+
+    @Test
     void theCacheFileHasNoSecretsAndFitsOnePrefix(@TempDir Path folder) throws IOException {
         Path path = folder.resolve("cache");
         CacheFile cache = new CacheFile(path, "prod", "app/");
@@ -141,8 +173,11 @@ class ConfigsTest {
         assertFails("another environment", new CacheFile(path, "test", "app/")::read);
         assertFails("another environment", new CacheFile(path, "prod", "web/")::read);
         String good = Files.readString(path);
-        for (String damaged : List.of("", good + "x", good.replace("app/a", "a"),
-                good.replace("value", "velue"))) {
+        String earlier = good.replaceFirst("\"sha256\":\"\\w+\",", "");
+        Files.writeString(path, earlier);
+        assertEquals(7, cache.read().revision());
+        for (String damaged : List.of("", good + "x", good.replace("0.10", "0.11"),
+                earlier.replace("app/a", "a"), earlier.replace("value", "velue"))) {
             Files.writeString(path, damaged);
             assertFails(path + " is damaged", cache::read);
         }

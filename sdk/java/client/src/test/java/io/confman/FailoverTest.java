@@ -55,6 +55,26 @@ class FailoverTest {
     }
 
     @Test
+    void aLoginThatHangsDoesNotDelayOneAtAnotherMember() throws Exception {
+        try (ServerSocket one = listen(); ServerSocket other = listen()) {
+            other.setSoTimeout(120_000);
+            Transport transport = new Transport(Options.from(Map.of("user", "ann:password",
+                    "timeout", "1h", "endpoint", "127.0.0.1:" + one.getLocalPort())::get));
+            try (Socket first = startLogin(transport, one);
+                    Socket second = startLogin(transport, other)) {
+                assertEquals('P', first.getInputStream().read());
+                assertEquals('P', second.getInputStream().read());
+            }
+        }
+    }
+
+    private static Socket startLogin(Transport transport, ServerSocket member) throws IOException {
+        Transport.daemon("login", new FutureTask<>(() -> transport.get(
+                "http://127.0.0.1:" + member.getLocalPort(), "/", null))).start();
+        return member.accept();
+    }
+
+    @Test
     void aDeniedFlagIsReportedOnce() throws IOException {
         HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
         server.createContext("/", exchange -> {

@@ -21,6 +21,7 @@ import org.springframework.boot.context.properties.bind.PropertySourcesPlacehold
 import org.springframework.boot.context.properties.bind.validation.BindValidationException;
 import org.springframework.boot.context.properties.source.ConfigurationProperty;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import org.springframework.boot.context.properties.source.ConfigurationPropertyName.Form;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySource;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
 import org.springframework.boot.context.properties.source.IterableConfigurationPropertySource;
@@ -140,13 +141,18 @@ public final class Snapshot {
         return values;
     }
 
-    /** Spring takes a whole list from one source, so an element that moves changes the list. */
+    /**
+     * Spring takes a whole list from one source, so an element that moves changes the list. Names
+     * are equal regardless of their spelling, but a map's keys are not.
+     */
     private Object comparable(ConfigurationPropertySource source, ConfigurationPropertyName name) {
         Object value = resolve(source.getConfigurationProperty(name));
         boolean inList = IntStream.range(0, name.getNumberOfElements())
                 .anyMatch(name::isNumericIndex);
+        List<String> spelling = IntStream.range(0, name.getNumberOfElements())
+                .mapToObj(i -> name.getElement(i, Form.ORIGINAL)).toList();
         return inList && source.getUnderlyingSource() instanceof PropertySource<?> origin
-                ? Arrays.asList(origin.getName(), value) : value;
+                ? Arrays.asList(spelling, value, origin.getName()) : Arrays.asList(spelling, value);
     }
 
     private Object resolve(ConfigurationProperty property) {

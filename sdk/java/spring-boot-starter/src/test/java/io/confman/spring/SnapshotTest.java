@@ -27,6 +27,17 @@ class SnapshotTest {
     }
 
     @Test
+    void aMapKeyThatIsRenamedByCaseIsAChange() {
+        GenericApplicationContext context = new GenericApplicationContext();
+        context.getEnvironment().getPropertySources()
+                .addLast(new MapPropertySource("import", Map.of("limits.eu", "1")));
+        Snapshot renamed = new Snapshot(context, List.of(),
+                new MapPropertySource("import", Map.of("limits.EU", "1")));
+        assertEquals(Set.of(ConfigurationPropertyName.of("limits.eu")),
+                renamed.differences(new Snapshot(context, List.of(), null)));
+    }
+
+    @Test
     void onlyTheConfiguredPartOfARandomValueChanges() {
         GenericApplicationContext context = new GenericApplicationContext();
         MutablePropertySources sources = context.getEnvironment().getPropertySources();
