@@ -190,6 +190,11 @@ $O/src/cli/version.o: $O/gen/cli/commit.h
 # The web page stands in the binary.
 $O/gen/node/call/page_files.h: tools/embed.py $(wildcard web/*) ; @python3 tools/embed.py web $@
 $O/src/node/call/page.o: $O/gen/node/call/page_files.h
+# So does the description of the REST API.
+$O/gen/node/rest/openapi_text.h: tools/openapi.py src/base/err.def src/base/version.h \
+		$(wildcard src/api/rest/*.def src/api/rest/spec/*)
+	@python3 tools/openapi.py src $@
+$O/src/node/rest/openapi.o: $O/gen/node/rest/openapi_text.h
 # All fuzz targets in one, without a fuzzer, for the normal check.
 TARGETS = $(patsubst %_fuzz.c,%,$(notdir $(FUZZ)))
 $O/replay/%_fuzz.o: %_fuzz.c $O/compiler | $(addsuffix .h,$(GEN))

@@ -237,6 +237,7 @@ REST = [
     *of_rest("SERVICE", "GET", "/v1/services/{t}?consistency=linearizable", None, SHOW),
     *of_rest("SERVICE_EXPLAIN", "GET HEAD", "/v1/services/{t}:explain", None, SHOW),
     *of_rest("SD_PROMETHEUS", "GET HEAD", "/sd/prometheus?service={t}", None, SHOW),
+    *of_rest("OPENAPI", "GET HEAD", "/v1/openapi.json", None, ANY),
     *of_rest("STATUS", "GET HEAD", "/v1/status", None, KNOWN),
 ]
 
@@ -716,7 +717,7 @@ LOCKS = Selection(etcd="/lock/lock /election/campaign")
 NOT_RATE_LIMITED = Selection(
     rest="WATCH SUBSCRIBE OFREP_EVENTS SAY HEARTBEAT STATUS CLUSTER.* QUOTA.* LOG(IN|OUT).* "
          "JOIN_TOKENS? DOCTOR SEAL:GET USERS? ROLES? ME ACCOUNT:(PUT|POST|DELETE) SNAPSHOT "
-         "MESH_(TRUST|CERTIFICATE) REGIONS? REGIONS_ACTION:POST ROLLOUT:POST",
+         "MESH_(TRUST|CERTIFICATE) REGIONS? REGIONS_ACTION:POST ROLLOUT:POST OPENAPI",
     etcd="/watch .*/lease/(revoke|keepalive) /cluster/.* /auth/.* /lock/unlock "
          "/election/(observe|resign) "
          "/maintenance/(alarm|status|defragment|snapshot|transfer-leadership|downgrade)",

@@ -238,6 +238,7 @@ static inline int drive_request(struct drive *d, const struct http_request *http
             drive_change(d);
         else
             rest_answer(&d->call, d->m.kv, &reply, &d->arena, &d->answer);
+        d->answer = *rest_translate_list(&d->call, &d->answer, &d->arena);
     }
     drive_check_answer(&d->answer);
     return d->answer.status;

@@ -9,8 +9,8 @@
  * are UTF-8, else as "bytes" in base64.
  *
  * Answers are JSON; errors are RFC 9457 problem+json with a stable "code" (base/err.def). Routes
- * stand in route.def, from which docs/reference/rest.md is made. Each subfolder has the headers for
- * its own routes. */
+ * stand in route.def, and spec/ describes them for OpenAPI and docs/reference/rest.md. Each
+ * subfolder has the headers for its own routes. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -68,6 +68,8 @@ struct rest_call {
         struct spring_ask *spring;
         struct timeline_query *timeline;
     };
+
+    const struct rest_page *page; /* NULL unless rest_translate_list has to change the response */
 
     bool filterable; /* A list that is filtered, not refused, if only a part is readable. */
     const struct rest_filter *filter; /* Set by the node if it has filtered the list, else NULL. */
@@ -167,6 +169,11 @@ enum err rest_author(const struct rest_call *call, struct span author) MUST_CHEC
 /* The answer to a unary call. */
 void rest_answer(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
                  struct arena *arena, struct http_answer *out);
+
+/* Returns the response in the common shape of lists if the request has asked for that (list.def),
+ * and otherwise `a` itself. Every response passes through here once. */
+const struct http_answer *rest_translate_list(const struct rest_call *call,
+                                              const struct http_answer *a, struct arena *arena);
 
 /* What rest_call refused: with all that is wrong with the body. */
 void rest_refusal(const struct rest_call *call, enum err e, const char *detail, struct arena *arena,

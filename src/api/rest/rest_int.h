@@ -51,6 +51,13 @@ enum err conditions_read(const struct http_request *http, struct rest_call *call
 void conditions_txn(struct rest_call *call, struct span key, struct kv_op write,
                     struct arena *arena);
 
+/* ---- list.c ---- */
+
+/* Replaces page_size and page_token in the query of a list with the route's own parameters, and
+ * sets call->page. ERR_BAD_REQUEST. */
+enum err list_translate_request(struct http_request *http, struct arena *arena,
+                                struct rest_call *call, const char **detail) MUST_CHECK;
+
 /* ---- filter.c: lists of which the caller may read only a part ---- */
 
 /* True if the request has an X-Confman-Client header, as every request of every release of the

@@ -202,6 +202,8 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
         return e;
     struct http_request asked = *http;
     e = asked.query.len ? extract_common_params(&asked, arena, out, detail) : ERR_OK;
+    if (e == ERR_OK && reads && asked.query.len)
+        e = list_translate_request(&asked, arena, out, detail);
     if (e != ERR_OK)
         return e;
     *detail = NULL;

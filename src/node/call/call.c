@@ -332,6 +332,8 @@ void call_answer_http(struct call *call, const struct http_answer *a)
         encode_problem(call, ERR_HOME_SILENT, NULL, &unknown);
         a = &unknown;
     }
+    if (call->rest)
+        a = rest_translate_list(call->rest, a, &call->arena);
     if (a->status >= 400)
         call_audit_refusal(call, error_of(a));
     if (call_mcp(call))

@@ -236,8 +236,12 @@ void oidc_handle_login_callback(struct call *call)
     struct span code = SPAN_NONE, words[3];
     bool has_code = false;
     const char *detail = NULL;
-    bool known = o && o->discovery.token_url.len;
-    if (o && !known && oidc_wait_for_issuer(call))
+    if (!o) {
+        oidc_send_login_error(call, ERR_NOT_FOUND, "no issuer of logins is set: see oidc-issuer");
+        return;
+    }
+    bool known = o->discovery.token_url.len;
+    if (!known && oidc_wait_for_issuer(call))
         return; /* this node has just started and has not run discovery yet */
     enum err e = known ? ERR_OK : ERR_OIDC_AWAY;
     if (e == ERR_OK)

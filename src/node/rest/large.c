@@ -344,7 +344,7 @@ static void respond_with_batch(struct large *x, int status)
         refuse(x, ERR_BATCH_NOT_FOUND, NULL);
         return;
     }
-    rest_respond_batches(&b, 1, false, n->machine.kv, &x->call->arena, &a);
+    rest_respond_batches(&b, 1, false, 0, n->machine.kv, &x->call->arena, &a);
     a.status = status;
     answer(x, &a);
 }
@@ -597,6 +597,7 @@ static void run_batches(struct call_request *request)
         found = batch_list(n->machine.kv, a->before, (size_t)a->limit, &call->arena, all);
     else
         found = batch_find(n->machine.kv, a->id, &call->arena, all);
+    int64_t next_before = found && found == (size_t)a->limit ? all[found - 1].id : 0;
     for (size_t i = 0; i < found; i++)
         if (may_see(request, &all[i]))
             all[kept++] = all[i];
@@ -605,8 +606,8 @@ static void run_batches(struct call_request *request)
     } else if (a->verb == BATCHES_RESUME && all[0].state == BATCH_STOPPED) {
         resume(request, &all[0]);
     } else {
-        rest_respond_batches(all, kept, a->verb == BATCHES_LIST, n->machine.kv, &call->arena,
-                             &answer);
+        rest_respond_batches(all, kept, a->verb == BATCHES_LIST, next_before, n->machine.kv,
+                             &call->arena, &answer);
         call_answer_http(call, &answer);
     }
 }

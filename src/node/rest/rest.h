@@ -24,5 +24,10 @@ void figures_handle_rest(struct call *call);
 extern const struct subsystem timeline_subsystem; /* the history of changes */
 void timeline_handle_rest(struct call *call);
 
+/* The description of the API: over HTTP, and for `confman docs`. */
+void openapi_handle_rest(struct call *call);
+void openapi_print_json(void);
+void openapi_print_markdown(void);
+
 /* Searches the audit log, once the caller is authorized. */
 void audit_on_rest_reply(struct call *call, const struct reply *reply);

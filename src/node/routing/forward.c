@@ -259,6 +259,7 @@ void forward_send_response(struct regional *x)
     } else if (call->rest) {
         if (call->rest->secret)
             conn_mark_sensitive(call->conn);
+        call->rest->page = NULL; /* The other region has translated the list. */
         call_answer_http(call, a);
     } else if (code) {
         call_finish(call, code, arena_text(&call->arena, a->body));

@@ -7,16 +7,7 @@
 #include "node/params/metric.h"
 #include "node/node.h"
 #include "node/params/param.h"
-
-static void print_rest(void)
-{
-    printf("# REST\n\nMade from `src/api/rest/route.def` by `make docs`; how to use it: "
-           "[the guide](../start/guide.md).\n\n| methods | path | what |\n|---|---|---|\n");
-#define ROUTE(NAME, methods, path, options, handler, read, plan, answer, text)                     \
-    printf("| %s | `%s` | %s |\n", methods, path, text);
-#include "api/rest/route.def"
-#undef ROUTE
-}
+#include "node/rest/rest.h"
 
 static void print_errors(void)
 {
@@ -123,7 +114,8 @@ int node_docs(const char *what)
         void (*print)(void);
     } pages[] = { { "parameters", param_print_markdown },
                   { "metrics", metric_print_markdown },
-                  { "rest", print_rest },
+                  { "rest", openapi_print_markdown },
+                  { "openapi", openapi_print_json },
                   { "errors", print_errors },
                   { "peer", print_peer_frames },
                   { "region", print_region_frames },

@@ -38,6 +38,7 @@ static const struct rest_handler
     on_batches     = { .start = batches_handle_rest },
     on_document    = { .start = document_handle_rest },
     on_figures     = { .start = figures_handle_rest },
+    on_openapi     = { .start = openapi_handle_rest },
     on_doctor      = { .start = doctor_handle_rest },
     on_enroll      = { .start = enroll_handle_rest },
     on_explain     = { .start = explain_handle_rest },

@@ -71,8 +71,8 @@ static void write_batch(struct jsonw *w, const struct batch *b, const struct kv 
     jsonw_object_end(w);
 }
 
-void rest_respond_batches(const struct batch *items, size_t n, bool list, const struct kv *kv,
-                          struct arena *arena, struct http_answer *out)
+void rest_respond_batches(const struct batch *items, size_t n, bool list, int64_t next_before,
+                          const struct kv *kv, struct arena *arena, struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
@@ -86,6 +86,7 @@ void rest_respond_batches(const struct batch *items, size_t n, bool list, const 
         write_batch(&w, &items[i], kv, arena);
     if (list) {
         jsonw_array_end(&w);
+        jsonw_put_number_if_set(&w, "next_before", next_before);
         jsonw_object_end(&w);
     }
     http_answer_set_body(out, 200, "application/json", &b, arena);
@@ -101,5 +102,5 @@ void rest_answer_batch(const struct rest_call *call, const struct kv *kv, const 
     else if (!batch_find(kv, call->batch->id, arena, &b))
         http_build_error(ERR_BATCH_NOT_FOUND, NULL, arena, out);
     else
-        rest_respond_batches(&b, 1, false, kv, arena, out);
+        rest_respond_batches(&b, 1, false, 0, kv, arena, out);
 }

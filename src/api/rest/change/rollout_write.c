@@ -314,6 +314,8 @@ void rest_respond_rollout_clients(const struct rollout_rest_request *ask, const 
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
+    if (ask->offset < (int64_t)census->n - ask->limit)
+        jsonw_put_number(w, "next_offset", ask->offset + ask->limit);
     jsonw_put_number(w, "total", (int64_t)census->n);
     jsonw_put_text_if_set(w, "silent_member", census->silent);
     http_json_end(w, 200, arena, out);

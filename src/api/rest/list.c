@@ -1,0 +1,253 @@
+/* Gives all lists one shape and one way of paging. If a request has ?page_size= or ?page_token=,
+ * its query is translated to the route's own parameters, and the route's response to "items" and
+ * "next_page_token". Other requests are not touched. */
+#include "api/rest/rest_int.h"
+#include "api/rest/admin/region.h"
+#include "base/text.h"
+#include "wire/jdoc/jdoc.h"
+
+enum { TOKEN_BYTES_MAX = 16 << 10, BATCH_PAGE_MAX = 100, TIMELINE_PAGE_MAX = 500 };
+
+static const struct list {
+    const char *field, *key, *limit, *cursor, *next;
+} lists[REST_ROUTES] = {
+#define LIST(ROUTE, ...) [ROUTE_##ROUTE] = { __VA_ARGS__ },
+#include "api/rest/list.def"
+#undef LIST
+};
+
+struct rest_page {
+    const struct list *list;
+    size_t size;
+    bool has_after;
+    struct span after; /* the decoded token: a key, or the route's own cursor */
+};
+
+/* ---- the request ---- */
+
+static bool has_own_tokens(const struct list *l)
+{
+    return strcmp(l->cursor, "page_token") == 0;
+}
+
+static bool decode_token(struct span token, struct arena *arena, struct span *out)
+{
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    bool good = token.len <= TOKEN_BYTES_MAX && base64_decode(token, true, &b) && b.len;
+    *out = arena_take(arena, &b);
+    good = good && out->data[0] == '>';
+    *out = good ? span_from(*out, 1) : SPAN_NONE;
+    return good;
+}
+
+/* Appends the route's own parameters. Of a repeated parameter, the routes use the last value. */
+static struct span translate_query(struct span query, const struct rest_page *p, int route,
+                                   struct arena *arena)
+{
+    size_t most = route == ROUTE_BATCHES    ? BATCH_PAGE_MAX
+                  : route == ROUTE_TIMELINE ? TIMELINE_PAGE_MAX
+                                            : REST_PAGE_MAX;
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    while (query.len && query.data[0] == '&') /* Some routes accept only an empty query. */
+        query = span_from(query, 1);
+    buf_span(&b, query);
+    if (*p->list->limit)
+        buf_format(&b, "&%s=%zu", p->list->limit, p->size < most ? p->size : most);
+    if (*p->list->cursor && p->has_after) {
+        buf_format(&b, "&%s=", p->list->cursor);
+        percent_encode(p->after, "", &b);
+    }
+    return arena_take(arena, &b);
+}
+
+enum err list_translate_request(struct http_request *http, struct arena *arena,
+                                struct rest_call *call, const char **detail)
+{
+    const struct list *l = &lists[call->route];
+    struct span size, token = SPAN_NONE, unused;
+    int64_t n = REST_PAGE_DEFAULT;
+    if (!l->field)
+        return ERR_OK;
+    bool sized = query_remove_param(&http->query, "page_size", arena, &size);
+    bool continues =
+        !has_own_tokens(l) && query_remove_param(&http->query, "page_token", arena, &token);
+    if (!sized && !continues)
+        return ERR_OK;
+    if (sized && query_number(size, 1, REST_PAGE_MAX, &n) != ERR_OK)
+        return http_refuse(detail, ERR_BAD_REQUEST, "page_size must be a number from 1 to 1000");
+    if (query_remove_param(&http->query, "limit", arena, &unused))
+        return http_refuse(detail, ERR_BAD_REQUEST, "use page_size instead of limit");
+    struct rest_page *p = ARENA_NEW(arena, struct rest_page);
+    *p = (struct rest_page){ .list = l, .size = (size_t)n, .has_after = token.len > 0 };
+    if (p->has_after && !decode_token(token, arena, &p->after))
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "page_token must be the next_page_token of the previous page");
+    http->query = translate_query(http->query, p, call->route, arena);
+    bool has_the_shape = has_own_tokens(l) && strcmp(l->field, "items") == 0;
+    call->page = has_the_shape ? NULL : p;
+    return ERR_OK;
+}
+
+/* ---- JSON that the server has written ----
+ *
+ * It is split without building a tree, because a list may exceed the size and depth of a jdoc. */
+
+/* The text between the brackets of an array or object; empty if `json` is not of that kind. */
+static struct span inside(struct span json, uint8_t bracket)
+{
+    return json.len >= 2 && json.data[0] == bracket ? span_of(json.data + 1, json.len - 2)
+                                                    : SPAN_NONE;
+}
+
+/* Removes the first name or value from *rest, and the comma or colon after it. */
+static struct span take_value(struct span *rest)
+{
+    size_t i = 0, depth = 0;
+    for (bool quoted = false; i < rest->len; i++) {
+        uint8_t c = rest->data[i];
+        if (quoted && c == '\\' && i + 1 < rest->len)
+            i++;
+        else if (quoted || c == '"')
+            quoted = quoted != (c == '"');
+        else if (c == '[' || c == '{')
+            depth++;
+        else if (depth && (c == ']' || c == '}'))
+            depth--;
+        else if (!depth && (c == ',' || c == ':'))
+            break;
+    }
+    struct span value = span_of(rest->data, i);
+    *rest = i < rest->len ? span_from(*rest, i + 1) : SPAN_NONE;
+    return value;
+}
+
+static struct span find_field(struct span object, struct span name)
+{
+    for (struct span rest = inside(object, '{'); rest.len;) {
+        struct span own = inside(take_value(&rest), '"'), value = take_value(&rest);
+        if (span_equal(own, name))
+            return value;
+    }
+    return SPAN_NONE;
+}
+
+/* Returns the text of a string, and any other value as it is. */
+static struct span text_of(struct span value, struct arena *arena)
+{
+    struct jdoc *v;
+    struct jdoc_fault fault;
+    if (!value.len || value.data[0] != '"')
+        return value;
+    return memchr(value.data, '\\', value.len) && jdoc_read(value, arena, &v, &fault) == ERR_OK
+               ? v->text
+               : inside(value, '"');
+}
+
+/* ---- the response ---- */
+
+struct item {
+    struct span key, json;
+};
+
+static struct span key_of(struct span item, const char *fields, struct arena *arena)
+{
+    size_t len = strcspn(fields, " ");
+    if (item.len && item.data[0] == '"')
+        return text_of(item, arena);
+    struct span first = text_of(find_field(item, span_of(fields, len)), arena);
+    if (!fields[len])
+        return first;
+    struct span second = text_of(find_field(item, span_text(fields + len + 1)), arena);
+    return ARENA_JOIN(arena, first, SPAN("\0"), second);
+}
+
+/* Fills `out` with the first page->size + 1 items after the token, in the order of their keys, and
+ * returns their number. */
+static size_t select_items(const struct rest_page *page, struct span array, struct arena *arena,
+                           struct item *out)
+{
+    size_t n = 0;
+    for (struct span rest = inside(array, '['); rest.len;) {
+        struct item item = { .json = take_value(&rest) };
+        item.key = key_of(item.json, page->list->key, arena);
+        if (page->has_after && span_compare(item.key, page->after) <= 0)
+            continue;
+        size_t at = 0;
+        for (size_t end = n; at < end;) {
+            size_t middle = (at + end) / 2;
+            if (span_compare(item.key, out[middle].key) < 0)
+                end = middle;
+            else
+                at = middle + 1;
+        }
+        if (at > page->size)
+            continue;
+        n += n <= page->size;
+        memmove(out + at + 1, out + at, (n - 1 - at) * sizeof(*out));
+        out[at] = item;
+    }
+    return n;
+}
+
+/* The leading '>' keeps the token of an empty key from being empty. */
+static struct span encode_token(struct span position, struct arena *arena)
+{
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    base64_encode(ARENA_JOIN(arena, SPAN(">"), position), true, &b);
+    return arena_take(arena, &b);
+}
+
+/* Writes the field "items". Returns the token of the next page if it has left items out. */
+static struct span write_items(struct jsonw *w, const struct rest_page *page, struct span array,
+                               struct arena *arena)
+{
+    if (!*page->list->key) {
+        jsonw_put_raw(w, "items", array);
+        return SPAN_NONE;
+    }
+    struct item *items = ARENA_ARRAY(arena, struct item, page->size + 1);
+    size_t n = select_items(page, array, arena, items);
+    jsonw_put_array(w, "items");
+    for (size_t i = 0; i < n && i < page->size; i++)
+        jsonw_raw(w, items[i].json);
+    jsonw_array_end(w);
+    return n > page->size ? encode_token(items[page->size - 1].key, arena) : SPAN_NONE;
+}
+
+const struct http_answer *rest_translate_list(const struct rest_call *call,
+                                              const struct http_answer *a, struct arena *arena)
+{
+    if (!call->page || a->status != 200)
+        return a;
+    const struct list *l = call->page->list;
+    struct http_answer *out = ARENA_NEW(arena, struct http_answer);
+    struct span array = *l->field ? find_field(a->body, span_text(l->field)) : a->body;
+    if (!array.len || array.data[0] != '[') {
+        http_build_error(ERR_BAD_REQUEST, "page_size and page_token are only for lists in JSON",
+                         arena, out);
+        return out;
+    }
+    struct jsonw *w = http_json_begin(arena);
+    struct span token = write_items(w, call->page, array, arena);
+    for (struct span rest = inside(a->body, '{'); rest.len;) {
+        struct span name = inside(take_value(&rest), '"'), value = take_value(&rest);
+        bool is_next = span_is(name, l->next);
+        if (is_next && !token.len)
+            token = has_own_tokens(l) ? text_of(value, arena)
+                                      : encode_token(text_of(value, arena), arena);
+        /* "more" of the list of secrets repeats "next", and would be wrong after a cut. */
+        if (is_next || span_is(name, l->field) ||
+            (call->route == ROUTE_SECRETS && span_is(name, "more")))
+            continue;
+        jsonw_key(w, name);
+        jsonw_raw(w, value);
+    }
+    jsonw_put_text_if_set(w, "next_page_token", token);
+    jsonw_object_end(w);
+    *out = *a;
+    out->body = arena_take(arena, w->out);
+    return out;
+}

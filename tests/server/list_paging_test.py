@@ -1,0 +1,93 @@
+"""Every list of the REST API has the same shape and paging with page_size and page_token."""
+import unittest
+
+from lib import routes
+from lib.node import confman_only
+from lib.samples import add_samples, sample_node
+from lib.web import curl
+
+# The path of each list that has several items in the samples, and its array without page_size.
+LISTS = dict(
+    CONFIG_LIST=("config?prefix=shop/", "items"), KEYS=("keys?", "items"),
+    HISTORY=("history/shop/timeout?", "items"), BATCHES=("batches?", "items"),
+    DRAFTS=("drafts?", "items"), ROLLOUTS=("rollouts?", "items"),
+    TIMELINE=("timeline?prefix=shop/", "items"), AUDIT=("audit?prefix=jobs/", "items"),
+    FLAGS=("flags?", "flags"), SECRETS=("secrets?", "names"),
+    ENVIRONMENTS=("environments?", "items"), SCHEMAS=("schemas?", "items"),
+    GUARDS=("guards?", "items"), QUOTAS=("quotas?", "quotas"),
+    ACCOUNTS=("service-accounts?", "service_accounts"), USERS=("users?", "users"),
+    ROLES=("roles?", "roles"), SERVICES=("services?counts=true", None),
+    SERVICE=("services/web?", None), SERVICE_EXPLAIN=("services/web:explain?", None))
+EMPTY = dict(CONFLICTS="conflicts", DELIVERIES="deliveries", SINKS="sinks",
+             ROLLOUT_CLIENTS="rollouts/{id}/clients", JOIN_TOKENS="cluster/tokens")
+
+
+def identify(item):
+    """Leaves out what changes with time."""
+    if isinstance(item, dict) and ("id" in item or "name" in item):
+        return str(item.get("id", item.get("name")))
+    return str(item)
+
+
+@confman_only
+class PagingTest(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.node = cls.enterClassContext(sample_node())
+        add_samples(cls.node)
+
+    def get(self, path, status=200):
+        answer = curl(self.node.url + "/v1/" + path)
+        self.assertEqual(answer.status, status, answer)
+        return answer.json
+
+    def pages(self, path, size):
+        pages = [self.get("%s&page_size=%d" % (path, size))]
+        while "next_page_token" in pages[-1]:
+            self.assertLess(len(pages), 100)
+            pages.append(self.get("%s&page_size=%d&page_token=%s" % (
+                path, size, pages[-1]["next_page_token"])))
+        return [page["items"] for page in pages]
+
+    def test_these_are_all_lists(self):
+        self.assertEqual(set(routes.table("src/api/rest/list.def", r"^LIST\((\w+)")),
+                         {*LISTS, *EMPTY})
+
+    def test_the_pages_add_up_to_the_whole_list(self):
+        for route, (path, field) in LISTS.items():
+            whole = self.get(path)[field] if field else self.get(path)
+            self.assertGreater(len(whole), 2, route)
+            for size in (1, 2, 1000):
+                with self.subTest(route, size=size):
+                    pages = self.pages(path, size)
+                    self.assertCountEqual([identify(item) for page in pages for item in page],
+                                          map(identify, whole))
+                    if route != "AUDIT":    # Its pages do not end within a millisecond.
+                        self.assertEqual(max(map(len, pages)), min(size, len(whole)))
+
+    def test_empty_lists(self):
+        rollout = self.get("rollouts")["items"][0]
+        for path in EMPTY.values():
+            self.assertEqual(self.pages(path.format(**rollout) + "?", 1), [[]], path)
+
+    def test_the_items_are_not_sent_twice(self):
+        page = self.get("flags?page_size=1")
+        self.assertEqual(set(page) - {"$evaluators"}, {"items", "revision", "next_page_token"})
+        self.assertNotIn("items", self.get("flags"))
+
+    def test_a_deletion_between_pages_skips_nothing(self):
+        def role(method, name):
+            self.assertEqual(curl(self.node.url + "/v1/roles/" + name, "-X", method,
+                                  body=b"{}" if method == "PUT" else None).status, 200)
+        role("PUT", "0")
+        first = self.get("roles?page_size=1")
+        role("DELETE", "0")
+        second = self.get("roles?page_token=" + first["next_page_token"])
+        self.assertEqual([page["items"][0]["name"] for page in (first, second)], ["0", "a"])
+
+    def test_refusals(self):
+        for query in ("users?page_size=0", "users?page_size=1001", "users?page_size=x",
+                      "users?page_token=!", "users?page_token=YQ", "drafts?page_token=Png",
+                      "config?page_size=1&limit=1", "audit?format=lines&page_size=1",
+                      "secrets?metadata=true&page_size=1", "status?page_size=1"):
+            self.assertEqual(self.get(query, 400)["code"], "bad_request", query)
