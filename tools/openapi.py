@@ -157,6 +157,7 @@ class Types:
 
     def single(self, tokens: list[str]) -> Schema:
         token = tokens.pop(0)
+        schema: Schema
         if token.startswith("'"):
             return {"enum": [token.strip("'")]}
         if token in ("[", "{"):
@@ -228,8 +229,8 @@ class Api:
     def parameter(self, line: str) -> Schema:
         text, example, description = split(line)
         name, kind = text.split(": ", 1)
-        out = {"name": name.strip("?^{}!"), "schema": self.types.parse(kind),
-               "in": {"?": "query", "^": "header", "{": "path"}[name[0]]}
+        out: Schema = {"name": name.strip("?^{}!"), "schema": self.types.parse(kind),
+                       "in": {"?": "query", "^": "header", "{": "path"}[name[0]]}
         if name[-1] in "!}":
             out["required"] = True
         if example:
@@ -379,7 +380,7 @@ def show_type(schema: Schema) -> str:
     name = {"date-time": "time", "binary": "bytes"}.get(schema.get("format", ""))
     if "maximum" in schema:
         name = "integer from %d to %d" % (schema["minimum"], schema["maximum"])
-    return name or schema.get("type", "any")
+    return name or str(schema.get("type", "any"))
 
 
 def show_field(schema: Schema, name: str) -> str:
@@ -412,8 +413,8 @@ def show_operation(method: str, path: str, op: Schema) -> Iterator[str]:
         if status.isdigit():
             content = show_content(response.get("content", {}))
             plain = response["description"] == http.HTTPStatus(int(status)).phrase + "."
-            parts = [content and content + ".", "" if plain and content else response["description"]]
-            yield "- %s: %s" % (status, " ".join(filter(None, parts)))
+            about = "" if plain and content else response["description"]
+            yield ("- %s: %s%s" % (status, content and content + ". ", about)).rstrip()
 
 
 def show_schema(name: str, schema: Schema) -> Iterator[str]:

@@ -27,7 +27,8 @@ def install_tools():
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not os.path.exists(installed) or not filecmp.cmp(pins, installed, shallow=False):
             subprocess.run([sys.executable, "-m", "venv", "--clear", VENV], check=True)
-            subprocess.run([VENV + "/bin/pip", "install", "-q", "--no-deps", "-r", pins], check=True)
+            subprocess.run([VENV + "/bin/pip", "install", "-q", "--no-deps", "--no-compile",
+                            "-r", pins], check=True)
             shutil.copy(pins, installed)
 
 
