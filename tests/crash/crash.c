@@ -166,7 +166,8 @@ static enum err open_and_read(struct storage **s, char *why)
                                  .member = 8,
                                  .salt = prng_next(&prng),
                                  .incarnation = prng_next(&prng) | 1,
-                                 .segment_bytes = SEGMENT_BYTES };
+                                 .segment_bytes = SEGMENT_BYTES,
+                                 .starts_small = true };
     struct reading r = { 0 };
     struct storage_reader reader = { &r, take_piece, take_checkpoint, take_record, NULL, NULL };
     seen = (struct model){ .last = 0 };
@@ -528,7 +529,8 @@ static bool work(struct work *w, int steps, bool *good)
             return false;
         if (!w->spare && prng_below(&prng, 2)) {
             w->spares_made++;
-            if (storage_preallocate_segment(w->s, w->spares_made) == ERR_OK)
+            if (storage_preallocate_segment(w->s, w->spares_made,
+                                            storage_next_segment_bytes(w->s)) == ERR_OK)
                 w->spare = w->spares_made;
         }
         checkpoint(w);

@@ -34,6 +34,9 @@ struct storage_options {
     uint64_t salt;            /* random seed for the segment salts */
     uint64_t incarnation;     /* random, not 0; used if the directory has none yet */
     uint32_t segment_bytes;   /* LOG_SEGMENT_BYTES, except in tests */
+    /* A new log begins with segments of an eighth of that size, and grows to it. Releases before
+     * cluster version 14 cannot append to such a log. */
+    bool starts_small;
 };
 
 /* Sets *out if dir has an identity file. A joining node must obtain its ids before storage_open
@@ -81,12 +84,15 @@ enum err storage_recover(struct storage *s, const struct storage_reader *reader,
 enum err storage_append(struct storage *s, struct span records, uint64_t last_index,
                         uint64_t spare_number, bool *spare_was_used) MUST_CHECK;
 
-/* Creates a zero-filled spare segment. Numbers start at 1 and must not be reused. May return
- * ERR_DISK_FULL. */
-enum err storage_preallocate_segment(struct storage *s, uint64_t number) MUST_CHECK;
+/* Returns the size that the next segment should have. Call this where storage_append may be. */
+uint32_t storage_next_segment_bytes(const struct storage *s);
+/* Creates a zero-filled spare segment. Numbers start at 1. The number of an unused spare replaces
+ * it, and no other may be reused. May return ERR_DISK_FULL, which leaves the unused spare. */
+enum err storage_preallocate_segment(struct storage *s, uint64_t number, uint32_t bytes) MUST_CHECK;
 /* Returns the number of a preallocated log segment left by an earlier process, or 0. storage_open
  * removes all but one. */
 uint64_t storage_leftover_spare_segment(const struct storage *s);
+uint32_t storage_leftover_spare_bytes(const struct storage *s);
 /* Returns the size of the incomplete batch that storage_recover cut off the log, or 0. */
 uint64_t storage_dropped_log_bytes(const struct storage *s);
 

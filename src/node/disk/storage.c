@@ -173,7 +173,13 @@ static void index_file(void *context, const char *name)
     }
 }
 
-static enum err has_segment_size(const struct storage *s, const char *path, bool *out)
+static uint32_t smallest_segment_bytes(const struct storage *s)
+{
+    return s->segment_bytes / SMALL_SEGMENT_DIVISOR;
+}
+
+/* Sets *out to the size of a spare or segment, or to 0 if no segment can have its size. */
+static enum err read_segment_size(const struct storage *s, const char *path, uint32_t *out)
 {
     uint64_t size = 0;
     struct file *f;
@@ -182,7 +188,10 @@ static enum err has_segment_size(const struct storage *s, const char *path, bool
         return e;
     e = file_size(f, &size);
     file_close(f);
-    *out = size == s->segment_bytes;
+    *out = 0;
+    for (uint32_t bytes = s->segment_bytes; bytes >= smallest_segment_bytes(s); bytes /= 2)
+        if (size == bytes)
+            *out = bytes;
     return e;
 }
 
@@ -194,14 +203,16 @@ static enum err tidy_spares(struct storage *s)
     uint64_t kept = 0;
     enum err e = ERR_OK;
     for (size_t i = 0; i < s->spares.n && e == ERR_OK; i++) {
-        bool good = false;
+        uint32_t bytes = 0;
         storage_build_path(s, path, "spare-", s->spares.items[i]);
         if (!kept)
-            e = has_segment_size(s, path, &good);
-        if (e == ERR_OK && good)
+            e = read_segment_size(s, path, &bytes);
+        if (e == ERR_OK && bytes) {
             kept = s->spares.items[i];
-        else if (e == ERR_OK)
+            s->spare_found_bytes = bytes;
+        } else if (e == ERR_OK) {
             e = file_remove(path);
+        }
     }
     storage_build_path(s, path, "spare-", kept);
     storage_build_path(s, first, "spare-", 1);
@@ -280,6 +291,7 @@ enum err storage_open(struct alloc *alloc, const struct storage_options *o, stru
     CHECK(o->incarnation != 0);
     s->salts.state = o->salt;
     s->segment_bytes = o->segment_bytes;
+    s->starts_small = o->starts_small;
     s->sync_bytes = o->segment_bytes / SYNCS_OF_A_SEGMENT;
     buf_open(&s->batch, alloc);
     enum err e = lock_and_scan(s, why);
@@ -336,6 +348,11 @@ uint64_t storage_leftover_spare_segment(const struct storage *s)
     return s->spare_found;
 }
 
+uint32_t storage_leftover_spare_bytes(const struct storage *s)
+{
+    return s->spare_found_bytes;
+}
+
 uint64_t storage_dropped_log_bytes(const struct storage *s)
 {
     return s->dropped_bytes;
@@ -348,7 +365,18 @@ uint64_t storage_available_disk_bytes(const struct storage *s)
 
 /* ---- appending ---- */
 
-enum err storage_preallocate_segment(struct storage *s, uint64_t number)
+/* A small log has two segments of the smallest size, and then doubles with each. */
+uint32_t storage_next_segment_bytes(const struct storage *s)
+{
+    const struct log_segment *newest = &s->writer.segment;
+    if (!s->file)
+        return s->starts_small ? smallest_segment_bytes(s) : s->segment_bytes;
+    if (newest->size >= s->segment_bytes / 2)
+        return s->segment_bytes;
+    return newest->number == 1 ? newest->size : 2 * newest->size;
+}
+
+enum err storage_preallocate_segment(struct storage *s, uint64_t number, uint32_t bytes)
 {
     static const uint8_t zeros[64 << 10];
     char part[PATH_BYTES], path[PATH_BYTES];
@@ -358,8 +386,9 @@ enum err storage_preallocate_segment(struct storage *s, uint64_t number)
     enum err e = file_open(part, FILE_CREATE, &f);
     if (e != ERR_OK)
         return e;
-    for (uint64_t at = 0; at < s->segment_bytes && e == ERR_OK; at += sizeof(zeros))
-        e = file_write(f, at, span_of(zeros, sizeof(zeros)));
+    for (uint64_t at = 0; at < bytes && e == ERR_OK; at += sizeof(zeros))
+        e = file_write(f, at,
+                       span_of(zeros, bytes - at < sizeof(zeros) ? bytes - at : sizeof(zeros)));
     if (e == ERR_OK)
         e = file_sync(f);
     file_close(f);
@@ -373,7 +402,7 @@ enum err storage_preallocate_segment(struct storage *s, uint64_t number)
 
 /* Turns a spare file into the next segment. The header is durable before the rename. Returns
  * ERR_DISK_FULL only if nothing has changed yet. */
-static enum err begin_segment(struct storage *s, uint64_t spare, uint64_t last)
+static enum err begin_segment(struct storage *s, uint64_t spare, uint32_t bytes)
 {
     char from[PATH_BYTES], to[PATH_BYTES];
     struct file *f;
@@ -382,10 +411,10 @@ static enum err begin_segment(struct storage *s, uint64_t spare, uint64_t last)
                                          .salt = prng_next(&s->salts),
                                          .cluster = s->cluster,
                                          .member = s->member,
-                                         .index_first = last + 1,
+                                         .index_first = s->last + 1,
                                          .batch_first = s->writer.batch_next,
                                          .chain = s->writer.chain,
-                                         .size = s->segment_bytes };
+                                         .size = bytes };
     storage_build_path(s, from, "spare-", spare);
     storage_build_path(s, to, "log-", next.segment.number);
     enum err e = file_open(from, FILE_DSYNC, &f);
@@ -412,21 +441,27 @@ static enum err begin_segment(struct storage *s, uint64_t spare, uint64_t last)
 
 static enum err ensure_segment_space(struct storage *s, size_t size, uint64_t spare, bool *used)
 {
-    if (s->file && s->offset + size <= s->segment_bytes)
+    if (s->file && s->offset + size <= s->writer.segment.size)
         return ERR_OK;
     if (s->recycled.n) {
-        enum err e = begin_segment(s, s->recycled.items[s->recycled.n - 1], s->last);
+        enum err e = begin_segment(s, s->recycled.items[s->recycled.n - 1], s->segment_bytes);
         s->recycled.n -= e == ERR_OK;
         return e;
     }
-    bool given = spare != 0;
-    enum err e = ERR_OK;
-    if (!given) { /* no spare is ready: create one now */
+    char path[PATH_BYTES];
+    uint32_t bytes = 0;
+    storage_build_path(s, path, "spare-", spare);
+    enum err e = spare ? read_segment_size(s, path, &bytes) : ERR_OK;
+    bool given = LOG_BLOCK + size <= bytes;
+    if (e == ERR_OK && !given) { /* no spare is ready, or it is too small: create one now */
         spare = SPARE_OF_DISK_THREAD | (s->writer.segment.number + 1);
-        e = storage_preallocate_segment(s, spare);
+        bytes = storage_next_segment_bytes(s);
+        while (LOG_BLOCK + size > bytes)
+            bytes *= 2;
+        e = storage_preallocate_segment(s, spare, bytes);
     }
     if (e == ERR_OK)
-        e = begin_segment(s, spare, s->last);
+        e = begin_segment(s, spare, bytes);
     *used = given && e == ERR_OK;
     return e;
 }
@@ -498,15 +533,18 @@ enum err storage_append(struct storage *s, struct span records, uint64_t last, u
 }
 
 /* Recycles or removes the oldest segment. The directory is synced before the next segment is
- * touched, so a crash leaves no gap in the log. */
+ * touched, so a crash leaves no gap in the log. Only segments of the full size are recycled. */
 static enum err release_oldest_segment(struct storage *s)
 {
     char from[PATH_BYTES], to[PATH_BYTES];
     uint64_t spare = SPARE_OF_DISK_THREAD | s->segments.items[0];
-    bool again = s->recycled.n < RECYCLED_MAX;
+    uint32_t bytes = 0;
     storage_build_path(s, from, "log-", s->segments.items[0]);
     storage_build_path(s, to, "spare-", spare);
-    enum err e = again ? file_rename(from, to) : file_remove(from);
+    enum err e = read_segment_size(s, from, &bytes);
+    bool again = s->recycled.n < RECYCLED_MAX && bytes == s->segment_bytes;
+    if (e == ERR_OK)
+        e = again ? file_rename(from, to) : file_remove(from);
     if (e == ERR_OK && again)
         VEC_PUSH(&s->recycled, s->alloc, spare);
     if (e != ERR_OK && e != ERR_NOT_FOUND) /* already gone if the last sync failed */

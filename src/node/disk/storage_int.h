@@ -12,6 +12,7 @@ enum {
     PATH_BYTES = STORAGE_PATH_MAX,
     BATCH_KEEP = 1 << 20,
     SYNCS_OF_A_SEGMENT = 8,
+    SMALL_SEGMENT_DIVISOR = 8,
     RECYCLED_MAX = 2, /* old segments kept for reuse; the rest are removed */
 };
 /* This bit is set in the numbers of spare segments that the disk thread recycled. */
@@ -30,8 +31,10 @@ struct storage {
     bool unfinished; /* a restore is running or was interrupted; see restore_dir.c */
     bool used;       /* the log or a checkpoint had content at startup */
     uint32_t segment_bytes;
+    bool starts_small;
     uint64_t sync_bytes; /* checkpoint bytes between syncs, which keeps each sync short */
     uint64_t spare_found;
+    uint32_t spare_found_bytes;
     uint64_t dropped_bytes;                      /* size of the torn batch that recovery cut off */
     struct numbered spares, parts, staged_found; /* files found by storage_open */
 

@@ -545,6 +545,7 @@ static void disk_run(struct job *job)
     d->err = storage_append(d->node->state.replica->storage, buf_all(&d->records), d->last,
                             d->spare, &d->spare_used);
     d->took_us = loop_clock_us() - start_us;
+    d->next_segment_bytes = storage_next_segment_bytes(d->node->state.replica->storage);
 }
 
 static void disk_done(struct job *job)
@@ -552,6 +553,7 @@ static void disk_done(struct job *job)
     struct disk_job *d = (struct disk_job *)job;
     struct node *n = d->node;
     n->state.replica->disk_busy = false;
+    n->state.replica->next_segment_bytes = d->next_segment_bytes;
     if (d->spare_used)
         n->state.replica->spare = 0;
     n->state.replica->space.log_blocked = d->err == ERR_DISK_FULL;

@@ -44,6 +44,7 @@ struct disk_job {
     struct node *node;
     struct buf records;
     uint64_t last, spare;
+    uint32_t next_segment_bytes;
     uint64_t number;          /* number of the newest Raft update in the batch */
     bool spare_used, waiting; /* waiting: the disk was full, so the batch must be retried */
     bool may_retry;           /* set at each check of the disk */
@@ -152,8 +153,10 @@ struct replica {
     struct vitals vitals;
     int64_t store_bytes_max;
     struct upkeep *upkeep;
-    uint64_t spare;          /* number of a preallocated segment; 0 if none */
-    uint64_t auth_index;     /* index of the last auth change in the log at startup */
+    uint64_t spare;       /* number of a preallocated segment; 0 if none */
+    uint32_t spare_bytes; /* its size; if there is none, at most that of the newest segment */
+    uint32_t next_segment_bytes; /* from storage_next_segment_bytes */
+    uint64_t auth_index;         /* index of the last auth change in the log at startup */
     bool auth_asked;         /* the checkpoint and log at startup leave authentication enabled */
     uint64_t ready_index;    /* last index of the log at startup */
     uint64_t log_bytes_read; /* size of the entries after the checkpoint at startup */

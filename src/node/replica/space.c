@@ -38,10 +38,15 @@ static bool needs_reserve(const struct node *n, int64_t cost)
     return space_refuses_writes(n) || exceeds_backend_quota(n, cost);
 }
 
-/* On disk, even the smallest write may take a whole block of the log. */
+/* On disk, even the smallest write may take a whole block of the log. The reserve must fit into
+ * half of a preallocated segment, so writes count several times while segments are small. */
 static int64_t charge_of(const struct node *n, int64_t cost)
 {
-    return cost + (space_of(n)->disk_low || space_of(n)->quorum_low ? LOG_BLOCK : 0);
+    const struct replica *r = n->state.replica;
+    if (!space_of(n)->disk_low && !space_of(n)->quorum_low)
+        return cost;
+    int64_t times = r->segment_bytes / 2 / r->spare_bytes;
+    return (cost + LOG_BLOCK) * (times > 1 ? times : 1);
 }
 
 struct request_reserve space_classify(struct node *n, const struct request *r)

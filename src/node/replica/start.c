@@ -94,12 +94,16 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
 {
     char why[STORAGE_WHY_MAX];
     struct replica *r = n->state.replica;
+    /* A new server without other members goes straight to the newest cluster version, unless it is
+     * held back for a downgrade. */
+    bool small = !n->params.join[0] && !n->params.initial_cluster[0] && !n->params.hold_level;
     struct storage_options o = { .dir = n->params.data_dir,
                                  .cluster = cluster,
                                  .member = member,
                                  .salt = loop_random(),
                                  .incarnation = r->incarnation,
-                                 .segment_bytes = r->segment_bytes };
+                                 .segment_bytes = r->segment_bytes,
+                                 .starts_small = small };
     if (storage_open(&n->mem.storage, &o, &r->storage, why) != ERR_OK)
         return log_failure("the data directory cannot be opened", why);
     n->header.cluster_id = storage_cluster_id(r->storage);

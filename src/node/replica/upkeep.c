@@ -19,6 +19,8 @@ struct writer_job {
     enum writer_task what;
     struct buf piece;
     uint64_t index, term, spare, log_from;
+    uint32_t spare_bytes;
+    bool replaces_spare; /* with a larger one of the same number */
     int64_t took_us;
     enum err err;
 };
@@ -52,7 +54,7 @@ static void writer_run(struct job *job)
     int64_t init_timer = loop_clock_us();
     switch (w->what) {
     case MAKE_SPARE:
-        w->err = storage_preallocate_segment(s, w->spare);
+        w->err = storage_preallocate_segment(s, w->spare, w->spare_bytes);
         break;
     case BEGIN:
         w->err = storage_checkpoint_begin(s, w->index, w->term);
@@ -202,6 +204,8 @@ static void writer_done(struct job *job)
     if (w->what == MAKE_SPARE) {
         u->spare_failed = w->err != ERR_OK;
         if (w->err == ERR_OK)
+            n->state.replica->spare_bytes = w->spare_bytes;
+        if (w->err == ERR_OK || w->replaces_spare)
             n->state.replica->spare = w->spare;
         return;
     }
@@ -254,14 +258,37 @@ bool upkeep_has_disk_work(const struct node *n)
            n->state.replica->upkeep->trimming;
 }
 
+/* A leader counts on the preallocated log of other members when their disks are full (space.c), and
+ * does not know its size. So only a member without others has small segments. */
+static uint32_t wanted_spare_bytes(const struct replica *r)
+{
+    return r->cluster.alone ? r->next_segment_bytes : r->segment_bytes;
+}
+
+/* A spare that is too small is replaced, but not while the disk thread may be using it. */
+static bool needs_spare(const struct replica *r)
+{
+    return !r->spare || (r->spare_bytes < wanted_spare_bytes(r) && !r->disk_busy);
+}
+
+static void make_spare(struct node *n)
+{
+    struct replica *r = n->state.replica;
+    struct upkeep *u = r->upkeep;
+    u->job.replaces_spare = r->spare != 0;
+    u->job.spare = r->spare ? r->spare : ++u->spares_made;
+    u->job.spare_bytes = wanted_spare_bytes(r);
+    r->spare = 0;
+    submit_job(n, MAKE_SPARE);
+}
+
 static void start_next_job(struct node *n)
 {
     struct upkeep *u = n->state.replica->upkeep;
     if (u->writer_busy || u->save || n->state.stopping || transfer_is_installing_snapshot(n))
         return;
-    if (!n->state.replica->spare && !u->spare_failed) {
-        u->job.spare = ++u->spares_made;
-        submit_job(n, MAKE_SPARE);
+    if (needs_spare(n->state.replica) && !u->spare_failed) {
+        make_spare(n);
     } else if (checkpoint_due(n)) {
         begin_checkpoint(n, false);
     } else if (u->aside_kept && !n->subsystems.readers->count(n)) {
@@ -343,7 +370,7 @@ static void on_space_timer(void *context)
     struct upkeep *u = n->state.replica->upkeep;
     if (u->spare_failed && !u->writer_busy && !u->save &&
         storage_available_disk_bytes(n->state.replica->storage) >
-            LOG_SEGMENT_BYTES + 2 * (uint64_t)DISK_RESERVE_BYTES)
+            wanted_spare_bytes(n->state.replica) + 2 * (uint64_t)DISK_RESERVE_BYTES)
         u->spare_failed = false; /* the next iteration retries */
     space_update(n, u->spare_failed);
     n->state.replica->disk_job.may_retry = true;
@@ -369,8 +396,12 @@ void upkeep_open(struct node *n)
     u->pace = (struct loop_timer){ .callback = on_throttle_timer, .context = n };
     buf_open(&u->job.piece, &n->alloc);
     u->log_bytes_at = 0 - n->state.replica->log_bytes_read;
-    n->state.replica->spare = storage_leftover_spare_segment(n->state.replica->storage);
-    u->spares_made = n->state.replica->spare;
+    struct replica *r = n->state.replica;
+    r->next_segment_bytes = storage_next_segment_bytes(r->storage);
+    r->spare = storage_leftover_spare_segment(r->storage);
+    r->spare_bytes =
+        r->spare ? storage_leftover_spare_bytes(r->storage) : r->next_segment_bytes / 2;
+    u->spares_made = r->spare;
     init_timer(n, &n->state.replica->lease_timer, leasing_on_timer, -1);
     init_timer(n, &n->state.replica->raft_timer, proposer_on_raft_timer, -1);
     init_timer(n, &n->state.replica->space_timer, on_space_timer, SPACE_CHECK_MS);

@@ -1,0 +1,103 @@
+"""The log of a new server begins small and grows with use."""
+import os
+import subprocess
+import tempfile
+import unittest
+
+import pytest
+
+from lib.isolated import isolated
+from lib.node import Node, confman_bin, confman_only, free_port, wait_until
+from lib.protocols import Exchange
+
+MIB, SECONDS = 1 << 20, 60
+FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
+
+
+class NewNode(Node):
+    def give_spare(self):
+        """The server makes all its files itself."""
+
+    def sizes(self):
+        """In MiB: the log segments in order, then the spares."""
+        try:
+            return [os.path.getsize(os.path.join(self.data, name)) / MIB
+                    for name in sorted(os.listdir(self.data))
+                    if name.startswith(("log-", "spare-"))]
+        except FileNotFoundError:
+            return None
+
+    def await_sizes(self, *sizes):
+        wait_until(lambda: self.sizes() == list(sizes), SECONDS, "the files have %s MiB" % (sizes,))
+
+    def ask(self, method, path, body=None):
+        return Exchange(self.port, method, path, body, {}, SECONDS).read()
+
+    def put(self, key, size):
+        return self.ask("PUT", "/v1/keys/" + key, bytes(size)).status
+
+
+@confman_only
+class LogGrowth(unittest.TestCase):
+    def test_segments_grow_with_use_and_survive_a_crash(self):
+        with NewNode() as node:
+            node.await_sizes(8, 8)
+            written = 0
+            for count, sizes in ((8, (8, 8, 16)), (7, (8, 8, 16, 32))):
+                for written in range(written + 1, written + count + 1):
+                    self.assertEqual(node.put("k%d" % written, MIB), 201)
+                node.await_sizes(*sizes)
+                node.kill()
+                node.start()
+                self.assertEqual(node.sizes(), list(sizes))
+            for i in range(1, written + 1):
+                self.assertEqual(node.ask("GET", "/v1/keys/k%d" % i).body, bytes(MIB))
+
+    def test_a_batch_that_is_larger_than_the_spare(self):
+        with NewNode(args=["--request-bytes-max", str(12 * MIB)]) as node:
+            node.await_sizes(8, 8)
+            self.assertEqual(node.put("k", 9 * MIB), 201)
+            node.await_sizes(8, 16, 32)
+            node.kill()
+            self.assertEqual(len(node.start().ask("GET", "/v1/keys/k").body), 9 * MIB)
+
+    def test_an_added_member_brings_the_full_size(self):
+        with NewNode(args=["--listen-peers", "127.0.0.1:%d" % free_port()]) as node:
+            node.await_sizes(8, 8)
+            subprocess.run([confman_bin(), "member", "add", "second", "--learner",
+                            "--peer", "127.0.0.1:%d" % free_port(), "--endpoint", node.endpoint],
+                           check=True, timeout=SECONDS)
+            node.await_sizes(8, 64)
+
+    def test_a_server_that_may_be_downgraded_has_the_full_size(self):
+        with NewNode(args=["--hold-level", "13"]) as node:
+            node.await_sizes(64, 64)
+
+    @pytest.mark.check
+    @isolated
+    def test_the_reserve_fits_into_small_segments(self):
+        """Frequent writes stop while the log still has space for switching a flag off."""
+        disk = tempfile.mkdtemp()
+        self.addCleanup(os.rmdir, disk)
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", disk], check=True)
+        self.addCleanup(subprocess.run, ["umount", "-l", disk], check=True)
+        node = NewNode()
+        node.data = disk + "/data"
+        instance = dict(service="shop", id="one", port=80)
+        with node:
+            node.await_sizes(8, 8)
+            self.assertEqual(node.ask("PUT", "/v1/flags/checkout", FLAG).status, 201)
+            self.assertLess(node.ask("POST", "/v1/register", instance).status, 300)
+            for _ in range(7):
+                self.assertLess(node.put("k", MIB), 300)
+            subprocess.run(["mount", "-o", "remount,size=17m", disk], check=True)
+            wait_until(lambda: b"\nconfman_nospace 1\n" in node.ask("GET", "/metrics").body,
+                       SECONDS, "the disk counts as full")
+            for accepted in range(3000):
+                answer = node.ask("POST", "/v1/register", dict(instance, port=81 + accepted))
+                if answer.status >= 300:
+                    break
+            self.assertEqual(answer.status, 507, answer.body)
+            self.assertTrue(100 < accepted < 1000, accepted)
+            answer = node.ask("PUT", "/v1/flags/checkout", dict(FLAG, state="DISABLED"))
+            self.assertEqual(answer.status, 200, answer.body)
