@@ -14,7 +14,6 @@ struct response_writer {
      * it lists; a delta counts all that exist. */
     size_t counts[EUREKA_STATUSES];
     bool open; /* an application element is open */
-    struct eureka_id_index ids;
 };
 
 /* ---- writing either JSON or XML ---- */
@@ -344,9 +343,10 @@ static void write_service(struct response_writer *t, const struct catalog_servic
 static void write_deleted(struct response_writer *t, struct eureka_info *info)
 {
     enum eureka_status status;
+    struct catalog_record r;
     const struct catalog_instance *i =
-        eureka_find_indexed(&t->ids, t->view->catalog, info->texts[EUREKA_APP_NAME],
-                            info->texts[EUREKA_ID], &t->scratch);
+        eureka_find_instance(t->view->catalog, info->texts[EUREKA_APP_NAME], info->texts[EUREKA_ID],
+                             SPAN_NONE, &t->scratch, &r);
     if (i && eureka_get_effective_status(i, &t->scratch, &status))
         return; /* it was registered again from another host */
     info->action = "DELETED";
@@ -494,9 +494,6 @@ bool eureka_write_read_response(const struct eureka_call *c, const struct eureka
     struct response_writer t = { .call = c, .view = view, .arena = arena, .b = body };
     bool found = true;
     arena_open(&t.scratch, arena->alloc);
-    t.ids.arena = arena;
-    map_open(&t.ids.services, arena->alloc);
-    map_open(&t.ids.ids, arena->alloc);
     jsonw_open(&t.w, body);
     if (c->json)
         jsonw_object(&t.w);
@@ -508,8 +505,6 @@ bool eureka_write_read_response(const struct eureka_call *c, const struct eureka
         write_apps(&t);
     if (c->json && found)
         jsonw_object_end(&t.w);
-    map_close(&t.ids.services);
-    map_close(&t.ids.ids);
     arena_close(&t.scratch);
     return found;
 }

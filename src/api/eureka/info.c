@@ -1,6 +1,5 @@
 /* Converts between Eureka's InstanceInfo and a catalog record. */
 #include "api/eureka/eureka_int.h"
-#include "base/hash.h"
 #include "base/check.h"
 #include "base/format.h"
 
@@ -441,33 +440,23 @@ static bool has_name(const struct catalog_instance *i, struct span id, struct ar
     return span_equal(name_of(r, i->agent->text, catalog_instance_id(i), arena), id);
 }
 
-/* Rules out most instances without parsing their records. Clients know an instance by its own ID,
- * by that ID without the "app:" prefix, or as "agent:ID". */
-static bool may_have_name(const struct catalog_instance *i, struct span id)
+/* Sets *best and its record if the list has a better instance with this Eureka ID. If several
+ * match, the instance has moved between hosts, so the newest visible registration is the best. */
+static void find_in_list(struct catalog_list l, struct span id, struct arena *arena,
+                         const struct catalog_instance **best, struct catalog_record *out)
 {
-    struct span own = catalog_instance_id(i), agent = i->agent->text;
-    if (id.len <= own.len)
-        return span_equal(span_from(own, own.len - id.len), id);
-    return id.len == agent.len + 1 + own.len && span_starts(id, agent) &&
-           span_equal(span_from(id, agent.len + 1), own);
-}
-
-/* Finds an instance by its Eureka ID. If several match, the instance has moved between hosts, so
- * the newest registration is returned. */
-static const struct catalog_instance *find_in_list(const struct catalog_list *l, struct span id,
-                                                   struct arena *arena, struct catalog_record *out)
-{
-    const struct catalog_instance *best = NULL;
     struct catalog_record r;
-    for (uint32_t k = 0; k < l->n; k++) {
-        const struct catalog_instance *i = l->items[k];
-        if (!may_have_name(i, id) || !has_name(i, id, arena, &r) ||
-            (best && catalog_mod_revision(best) > catalog_mod_revision(i)))
+    for (uint32_t k = 0; k < l.n; k++) {
+        const struct catalog_instance *i = l.items[k];
+        if (!has_name(i, id, arena, &r))
             continue;
-        best = i;
+        if (*best &&
+            (i->hidden == (*best)->hidden ? catalog_mod_revision(*best) > catalog_mod_revision(i)
+                                          : i->hidden))
+            continue;
+        *best = i;
         *out = r;
     }
-    return best;
 }
 
 const struct catalog_instance *eureka_find_instance(const struct catalog *c, struct span app,
@@ -484,71 +473,14 @@ const struct catalog_instance *eureka_find_instance(const struct catalog *c, str
     const struct catalog_service *s = catalog_service(c, ns, app);
     if (!s)
         return NULL;
-    i = find_in_list(&s->instances, id, arena, record);
-    return i ? i : find_in_list(&s->hidden, id, arena, record);
-}
-
-struct indexed_id {
-    struct span id;
-    const struct catalog_instance *instance;
-    const struct catalog_list *list;
-    struct indexed_id *next;
-};
-
-static struct indexed_id *find_id(const struct eureka_id_index *index,
-                                  const struct catalog_service *s, struct span id)
-{
-    struct indexed_id *e = map_get(&index->ids, hash_bytes(id, (uintptr_t)s));
-    while (e && (e->instance->service != s || !span_equal(e->id, id)))
-        e = e->next;
-    return e;
-}
-
-/* An ID keeps its newest instance in the first list that has one. */
-static void index_list(struct eureka_id_index *index, const struct catalog_service *s,
-                       const struct catalog_list *l)
-{
-    struct arena scratch;
-    struct catalog_record r;
-    arena_open(&scratch, index->arena->alloc);
-    for (uint32_t k = 0; k < l->n; k++) {
-        const struct catalog_instance *i = l->items[k];
-        if (!i->record)
-            continue;
-        arena_reset(&scratch);
-        catalog_read_instance(i, &scratch, &r);
-        struct span id = name_of(&r, i->agent->text, catalog_instance_id(i), &scratch);
-        if (!may_have_name(i, id))
-            continue;
-        struct indexed_id *e = find_id(index, s, id);
-        if (!e) {
-            uint64_t hash = hash_bytes(id, (uintptr_t)s);
-            e = ARENA_NEW(index->arena, struct indexed_id);
-            *e = (struct indexed_id){ arena_copy(index->arena, id), i, l,
-                                      map_get(&index->ids, hash) };
-            map_set(&index->ids, hash, e);
-        } else if (e->list == l && catalog_mod_revision(e->instance) <= catalog_mod_revision(i)) {
-            e->instance = i;
-        }
-    }
-    arena_close(&scratch);
-}
-
-const struct catalog_instance *eureka_find_indexed(struct eureka_id_index *index,
-                                                   const struct catalog *c, struct span app,
-                                                   struct span id, struct arena *scratch)
-{
-    struct catalog_record r;
-    if (index->scans++ < EUREKA_SCANS_MAX)
-        return eureka_find_instance(c, app, id, SPAN_NONE, scratch, &r);
-    const struct catalog_service *s = catalog_service(c, SPAN(CATALOG_NS), app);
-    if (!s)
-        return NULL;
-    if (!map_get(&index->services, (uintptr_t)s)) {
-        map_set(&index->services, (uintptr_t)s, index);
-        index_list(index, s, &s->instances);
-        index_list(index, s, &s->hidden);
-    }
-    const struct indexed_id *e = find_id(index, s, id);
-    return e ? e->instance : NULL;
+    /* Clients know an instance by its own ID, by that ID without "app:", or as "agent:ID". */
+    i = NULL;
+    find_in_list(catalog_service_find_id(s, id, SPAN_NONE), id, arena, &i, record);
+    find_in_list(catalog_service_find_id(s, joined(key, id, arena), SPAN_NONE), id, arena, &i,
+                 record);
+    for (size_t k = 1; k < id.len; k++)
+        if (id.data[k] == ':')
+            find_in_list(catalog_service_find_id(s, span_from(id, k + 1), span_of(id.data, k)), id,
+                         arena, &i, record);
+    return i;
 }

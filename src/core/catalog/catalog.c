@@ -193,10 +193,12 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     catalog_set_instance_address(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
     if (i->service) {
         struct catalog_service *s = i->service;
+        if (!i->hidden && !catalog_has_twin(i))
+            catalog_list_hash_invalidate(c, s);
+        catalog_list_remove(&s->by_id, c->alloc, i, catalog_compare_by_id_and_agent);
         catalog_list_remove(i->hidden ? &s->hidden : &s->instances, c->alloc, i,
                             catalog_compare_by_agent);
         catalog_list_remove(&a->instances, c->alloc, i, catalog_compare_by_id);
-        catalog_list_hash_invalidate(c, s);
         catalog_free_service_if_unused(c, s);
     } else {
         a->itself = NULL;
@@ -206,13 +208,15 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     free_instance(c, i);
 }
 
-static void index_record(struct catalog *c, struct catalog_instance *i,
+/* Returns true if the instance had the same tags before. */
+static bool index_record(struct catalog *c, struct catalog_instance *i,
                          const struct catalog_record *r, bool heard)
 {
     catalog_set_check_timers(c, i, r, heard);
     const struct catalog_tags *before = i->tags;
     catalog_index_checks(c, i, r);
     i->tags = catalog_intern_tags(c, r->tags, r->n_tags);
+    bool same_tags = i->tags == before;
     if (before)
         catalog_tags_release(c, before);
     i->port = r->port;
@@ -238,13 +242,16 @@ static void index_record(struct catalog *c, struct catalog_instance *i,
     }
     if (i->maintenance && catalog_maintenance_read(kv_value(i->maintenance), &c->spare, NULL))
         i->own = CATALOG_MAINTENANCE;
+    return same_tags;
 }
 
 static void place_instance(struct catalog *c, struct catalog_instance *i, struct catalog_service *s,
                            bool fresh, bool hidden)
 {
-    if (fresh)
+    if (fresh) {
         catalog_list_add(&i->agent->instances, c->alloc, i, catalog_compare_by_id);
+        catalog_list_add(&s->by_id, c->alloc, i, catalog_compare_by_id_and_agent);
+    }
     if (!fresh && hidden == i->hidden)
         return;
     if (!fresh)
@@ -274,18 +281,22 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
         catalog_unindex_checks(c, i);
     }
     bool heard = c->ready && !c->replays && i->record != l->record;
+    bool had_record = i->record != NULL;
     i->record = l->record;
     i->health = l->health;
     i->maintenance = l->maintenance;
-    index_record(c, i, r, heard);
+    bool same_tags = index_record(c, i, r, heard);
     if (!s) {
         a->itself = i;
         catalog_agent_set_address(a, r);
         return;
     }
-    catalog_list_hash_invalidate(c, s);
     bool was_hidden = !fresh && i->hidden;
     place_instance(c, i, s, fresh, h.hidden);
+    /* Hashing a service visits all its instances, so most changes should not need it. */
+    if (fresh ? h.hidden || !catalog_has_twin(i)
+              : !had_record || !same_tags || h.hidden != was_hidden)
+        catalog_list_hash_invalidate(c, s);
     if (h.hidden || was_hidden)
         touch_missing(c, ns, h.hidden ? l->revision : 0);
     if (fresh && a->itself && !kv_is_detached(a->itself->record))
@@ -462,6 +473,7 @@ struct catalog *catalog_open(struct alloc *alloc)
     c->tombstones.type = &tombstones;
     catalog_overlay_open(c);
     map_open(&c->named, alloc);
+    map_open(&c->addressed, alloc);
     arena_open(&c->told, alloc);
     arena_open(&c->spare, alloc);
     buf_open(&c->at, alloc);
@@ -487,6 +499,7 @@ static void free_service(struct tree_node *node, void *context)
     struct catalog *c = context;
     catalog_list_close(&s->instances, c->alloc);
     catalog_list_close(&s->hidden, c->alloc);
+    catalog_list_close(&s->by_id, c->alloc);
     mem_free(c->alloc, s, sizeof(*s) + s->key.len);
 }
 
@@ -514,6 +527,7 @@ static void clear(struct catalog *c)
     catalog_tags_close(c);
     catalog_free_secondary_index(c);
     map_open(&c->named, c->alloc);
+    map_open(&c->addressed, c->alloc);
     c->touched.n = 0;
     c->stale.n = 0;
 }
@@ -524,6 +538,7 @@ void catalog_close(struct catalog *c)
     catalog_members_close(c);
     catalog_overlay_close(c);
     map_close(&c->named);
+    map_close(&c->addressed);
     VEC_CLOSE(&c->touched, c->alloc);
     VEC_CLOSE(&c->dues[false].v, c->alloc);
     VEC_CLOSE(&c->dues[true].v, c->alloc);

@@ -204,6 +204,7 @@ struct catalog_service {
     struct span key;               /* the name as stored in keys: lower case, escaped */
     struct catalog_list instances; /* visible instances; may be empty */
     struct catalog_list hidden;
+    struct catalog_list by_id; /* visible and hidden instances, by ID and agent */
     int64_t revision;
     /* The last change that reported this service, so that one change never reports it twice. */
     uint64_t touched;
@@ -318,6 +319,10 @@ struct span catalog_agent_key_for_node(const struct catalog *c, struct span ns, 
 /* Reads the host's own record: address, metadata, tagged addresses and checks. */
 void catalog_agent_read(const struct catalog_agent *a, struct arena *arena,
                         struct catalog_record *out);
+/* Returns the service's instances with this ID, also hidden ones, as a view that is valid until the
+ * next change. Unless `agent` is empty, only the instance at the agent with that text counts. */
+struct catalog_list catalog_service_find_id(const struct catalog_service *s, struct span id,
+                                            struct span agent);
 /* Returns the agent's newest instance with this ID, even if it is hidden, or NULL. */
 const struct catalog_instance *catalog_instance(const struct catalog_agent *a, struct span id);
 /* True if the agent has this ID under several services. */

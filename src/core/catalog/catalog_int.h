@@ -126,6 +126,7 @@ struct catalog {
     int64_t output_ms;   /* when the cluster's allowance for writes of output is whole again */
     /* Secondary index of checks and addresses: hash to a chain of struct catalog_named. */
     struct map named;
+    struct map addressed; /* from an instance's pointer to its entry in an address's chain */
     /* Services changed since the list hashes were last computed. */
     VEC(struct catalog_service *) stale;
     /* Counts the scans of services' tags, so that one scan visits each shared tag set only once. */
@@ -233,6 +234,11 @@ void catalog_members_close(struct catalog *c);
 /* list.c */
 int catalog_compare_by_agent(const struct catalog_instance *a, const struct catalog_instance *b);
 int catalog_compare_by_id(const struct catalog_instance *a, const struct catalog_instance *b);
+int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
+                                    const struct catalog_instance *b);
+/* True if a neighbour in the service's list is registered with the same tags as this visible
+ * instance. Then the hash of the service list is the same with and without it. */
+bool catalog_has_twin(const struct catalog_instance *i);
 typedef int catalog_order(const struct catalog_instance *a, const struct catalog_instance *b);
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,
                       catalog_order *order);

@@ -238,6 +238,44 @@ TEST(catalog_address_index_forgets_instances_of_named_nodes)
     EXPECT(teardown(&w));
 }
 
+TEST(catalog_instances_that_share_an_address_leave_in_any_order)
+{
+    static const char *const keys[] = { ROOT "pg/10.0.0.1/a", ROOT "pg/10.0.0.1/b",
+                                        ROOT "pg/10.0.0.1/c" };
+    struct fixture w;
+    struct catalog_address at;
+    setup(&w);
+    EXPECT(catalog_address_read(SPAN("10.0.0.7"), &at));
+    for (size_t first = 0; first < 3; first++) {
+        for (size_t i = 0; i < 3; i++)
+            put(&w, keys[i], "{\"name\":\"pg\",\"address\":\"10.0.0.7\"}");
+        for (size_t i = 0; i < 3; i++) {
+            EXPECT(catalog_find_by_address(w.c, SPAN("default"), &at));
+            delete_key(&w, keys[(first + i) % 3]);
+        }
+        EXPECT(!catalog_find_by_address(w.c, SPAN("default"), &at));
+    }
+    EXPECT(teardown(&w));
+}
+
+TEST(catalog_finds_the_instances_of_a_service_by_id)
+{
+    struct fixture w;
+    setup(&w);
+    put(&w, ROOT "pg/10.0.0.2/a", "{\"name\":\"pg\"}");
+    put(&w, ROOT "pg/10.0.0.1/b", "{\"name\":\"pg\"}");
+    put(&w, ROOT "pg/10.0.0.1/a", "{\"name\":\"pg\"}");
+    const struct catalog_service *pg = service(&w, "pg");
+    EXPECT(catalog_service_find_id(pg, SPAN("a"), SPAN_NONE).n == 2);
+    struct catalog_list one = catalog_service_find_id(pg, SPAN("a"), SPAN("10.0.0.2"));
+    EXPECT(one.n == 1 && span_is(one.items[0]->agent->text, "10.0.0.2"));
+    EXPECT(!catalog_service_find_id(pg, SPAN("b"), SPAN("10.0.0.2")).n);
+    delete_key(&w, ROOT "pg/10.0.0.1/a");
+    EXPECT(catalog_service_find_id(pg, SPAN("a"), SPAN_NONE).n == 1);
+    EXPECT(!catalog_service_find_id(pg, SPAN("c"), SPAN_NONE).n);
+    EXPECT(teardown(&w));
+}
+
 TEST(catalog_registration_replaces_the_instance_of_a_member)
 {
     struct fixture w;

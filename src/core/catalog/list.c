@@ -17,6 +17,35 @@ int catalog_compare_by_id(const struct catalog_instance *a, const struct catalog
     return c || a->service == b->service ? c : span_compare(a->service->key, b->service->key);
 }
 
+static int compare_id_and_agent(const struct catalog_instance *i, struct span id, struct span agent)
+{
+    int c = span_compare(catalog_instance_id(i), id);
+    return c || !agent.len ? c : span_compare(i->agent->text, agent);
+}
+
+int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
+                                    const struct catalog_instance *b)
+{
+    return compare_id_and_agent(a, catalog_instance_id(b), b->agent->text);
+}
+
+struct catalog_list catalog_service_find_id(const struct catalog_service *s, struct span id,
+                                            struct span agent)
+{
+    const struct catalog_list *l = &s->by_id;
+    uint32_t low = 0, high = l->n;
+    while (low < high) {
+        uint32_t middle = (low + high) / 2;
+        if (compare_id_and_agent(l->items[middle], id, agent) < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    while (high < l->n && compare_id_and_agent(l->items[high], id, agent) == 0)
+        high++;
+    return (struct catalog_list){ .items = high > low ? l->items + low : NULL, .n = high - low };
+}
+
 /* Returns the first index whose item is not less than i. Checks the end first, because instances
  * often arrive in order. */
 static uint32_t lower_bound(const struct catalog_list *l, const struct catalog_instance *i,
@@ -33,6 +62,17 @@ static uint32_t lower_bound(const struct catalog_list *l, const struct catalog_i
             high = middle;
     }
     return low;
+}
+
+bool catalog_has_twin(const struct catalog_instance *i)
+{
+    const struct catalog_list *l = &i->service->instances;
+    uint32_t at = lower_bound(l, i, catalog_compare_by_agent);
+    CHECK(at < l->n && l->items[at] == i);
+    for (uint32_t k = at ? at - 1 : 0; k <= at + 1 && k < l->n; k++)
+        if (k != at && l->items[k]->record && l->items[k]->tags == i->tags)
+            return true;
+    return false;
 }
 
 static void resize(struct catalog_list *l, struct alloc *alloc, uint32_t cap)

@@ -46,6 +46,7 @@ void catalog_member_instance_add(struct catalog *c, struct catalog_agent *a)
                                     .warning = 1 };
     catalog_list_add(&a->instances, c->alloc, i, catalog_compare_by_id);
     catalog_list_add(&s->instances, c->alloc, i, catalog_compare_by_agent);
+    catalog_list_add(&s->by_id, c->alloc, i, catalog_compare_by_id_and_agent);
 }
 
 static void index_member(struct catalog *c, struct catalog_member_node *m)

@@ -335,6 +335,22 @@ TEST(catalog_hash_of_a_list)
     EXPECT(teardown(&w));
 }
 
+/* An instance with the tags of its neighbour changes no hash, so its service is not visited. */
+TEST(catalog_hashes_a_service_only_if_its_tags_may_have_changed)
+{
+    struct fixture w;
+    setup(&w);
+    EXPECT(add(&w, "web", "1", "") && update_list_hash(&w).len);
+    const struct catalog_service *web = catalog_service(w.c, SPAN("default"), SPAN("web"));
+    EXPECT(add(&w, "web", "2", "c") && add(&w, "web", "0", "") && !web->stale);
+    EXPECT(update_check(&w, "c", CATALOG_PASSING) && !web->stale);
+    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("1"), &w.plan)) && !web->stale);
+    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("2"), &w.plan)) && !web->stale);
+    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("0"), &w.plan)) &&
+           span_is(update_list_hash(&w), "0"));
+    EXPECT(teardown(&w));
+}
+
 TEST(catalog_keeps_a_critical_instance_of_unknown_age)
 {
     struct fixture w;

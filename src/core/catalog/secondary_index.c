@@ -7,7 +7,8 @@
 
 struct catalog_named {
     struct catalog_instance *instance;
-    struct catalog_named *next; /* next entry with the same hash */
+    struct catalog_named *next, *previous; /* entries with the same hash */
+    uint64_t hash;
 };
 
 static uint64_t hash_of(const struct catalog_agent *a, struct span id)
@@ -43,11 +44,14 @@ static bool needs_index_entry(const struct catalog_instance *i, struct span chec
            !(parse_numbered_id(check, &id) && span_equal(id, catalog_instance_id(i)));
 }
 
-static void index_add(struct catalog *c, uint64_t hash, struct catalog_instance *i)
+static struct catalog_named *index_add(struct catalog *c, uint64_t hash, struct catalog_instance *i)
 {
     struct catalog_named *n = mem_alloc(c->alloc, sizeof(*n));
-    *n = (struct catalog_named){ .instance = i, .next = map_get(&c->named, hash) };
+    *n = (struct catalog_named){ .instance = i, .next = map_get(&c->named, hash), .hash = hash };
+    if (n->next)
+        n->next->previous = n;
     map_set(&c->named, hash, n);
+    return n;
 }
 
 void catalog_index_checks(struct catalog *c, struct catalog_instance *i,
@@ -62,20 +66,27 @@ void catalog_index_checks(struct catalog *c, struct catalog_instance *i,
     }
 }
 
-static void index_remove(struct catalog *c, uint64_t hash, const struct catalog_instance *i)
+static void remove_entry(struct catalog *c, struct catalog_named *n)
 {
-    struct catalog_named *first = map_get(&c->named, hash), **at = &first;
-    while (*at && (*at)->instance != i)
-        at = &(*at)->next;
-    struct catalog_named *n = *at;
     if (!n)
         return;
-    *at = n->next;
-    mem_free(c->alloc, n, sizeof(*n));
-    if (first)
-        map_set(&c->named, hash, first);
+    if (n->next)
+        n->next->previous = n->previous;
+    if (n->previous)
+        n->previous->next = n->next;
+    else if (n->next)
+        map_set(&c->named, n->hash, n->next);
     else
-        map_remove(&c->named, hash);
+        map_remove(&c->named, n->hash);
+    mem_free(c->alloc, n, sizeof(*n));
+}
+
+static void index_remove(struct catalog *c, uint64_t hash, const struct catalog_instance *i)
+{
+    struct catalog_named *n = map_get(&c->named, hash);
+    while (n && n->instance != i)
+        n = n->next;
+    remove_entry(c, n);
 }
 
 static bool same_address(const struct catalog_address *a, const struct catalog_address *b)
@@ -97,11 +108,12 @@ static bool needs_address_entry(const struct catalog_instance *i)
 void catalog_set_instance_address(struct catalog *c, struct catalog_instance *i,
                                   const struct catalog_address *address)
 {
-    if (needs_address_entry(i))
-        index_remove(c, hash_of_address(i->agent->ns->name, &i->address), i);
+    /* Thousands of instances may share an address, so its chain is not searched. */
+    remove_entry(c, map_remove(&c->addressed, (uintptr_t)i));
     i->address = *address;
     if (needs_address_entry(i))
-        index_add(c, hash_of_address(i->agent->ns->name, &i->address), i);
+        map_set(&c->addressed, (uintptr_t)i,
+                index_add(c, hash_of_address(i->agent->ns->name, &i->address), i));
 }
 
 const struct catalog_instance *catalog_find_by_address(const struct catalog *c, struct span ns,
@@ -176,6 +188,7 @@ void catalog_free_secondary_index(struct catalog *c)
             mem_free(c->alloc, n, sizeof(*n));
         }
     map_close(&c->named);
+    map_close(&c->addressed);
 }
 
 /* ---- queries ---- */
