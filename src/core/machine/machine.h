@@ -188,6 +188,7 @@ struct auth_request {
     struct span password; /* as it came: the node makes a hash of it, it never goes further */
     struct span hash;     /* USER_ADD, USER_PASSWORD */
     bool no_password;
+    bool without_names;  /* USER_LIST, ROLE_LIST: the request only authorizes the caller */
     bool has_permission; /* ROLE_GRANT: else it is not given; ROLE_REVOKE has the range alone */
     struct auth_permission permission;
     /* AUTHENTICATE: SHA-256 of the token that stands for user from now on, and the revision of auth

@@ -16,7 +16,9 @@ static enum err read_auth(const struct machine *m, const struct request *r, stru
         return auth_user_roles(m->auth, r->auth.user, arena, &reply->names);
     if (r->type == REQUEST_ROLE_GET)
         return auth_role_permissions(m->auth, r->auth.role, arena, &reply->permissions);
-    if (r->type == REQUEST_USER_LIST) {
+    if (r->type != REQUEST_AUTH_STATUS && r->auth.without_names) {
+        reply->names = (struct auth_names){ NULL, 0 };
+    } else if (r->type == REQUEST_USER_LIST) {
         auth_users(m->auth, arena, &reply->names);
     } else if (r->type == REQUEST_ROLE_LIST) {
         auth_roles(m->auth, arena, &reply->names);

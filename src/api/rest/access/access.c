@@ -454,6 +454,8 @@ enum err rest_read_access(const struct http_request *http, struct arena *arena, 
         account_request(a, arena, &c->request);
     else
         make_request(a, &c->request);
+    if (c->request.type == REQUEST_USER_LIST || c->request.type == REQUEST_ROLE_LIST)
+        c->request.auth.without_names = true;
     return e;
 }
 
