@@ -476,6 +476,25 @@ class TokenTest(unittest.TestCase):
         with self.assertRaises(hvac.exceptions.InvalidPath):
             role.read_role_id("app")
 
+    def test_secret_ids_by_accessor(self):
+        """The accessor of a generated secret ID leads to its key. That of a custom one, which may
+        be weak, tells nothing about its hash."""
+        role = self.root.auth.approle
+        role.create_or_update_approle("accessors")
+        self.addCleanup(role.delete_role, "accessors")
+        for made, derived in ((role.generate_secret_id("accessors")["data"], True),
+                              (role.create_custom_secret_id("accessors", "weak")["data"], False)):
+            accessor = made["secret_id_accessor"]
+            digest = hashlib.sha256(made["secret_id"].encode()).hexdigest()
+            self.assertEqual(digest.startswith(accessor.replace("-", "")), derived)
+            found = role.read_secret_id_accessor("accessors", accessor)["data"]
+            self.assertEqual(found["secret_id_accessor"], accessor)
+            with self.assertRaises(hvac.exceptions.InvalidPath):
+                role.read_secret_id_accessor("accessors", accessor + "0")
+            role.destroy_secret_id_accessor("accessors", accessor)
+            with self.assertRaises(hvac.exceptions.InvalidPath):
+                role.read_secret_id_accessor("accessors", accessor)
+
     def test_secret_ids_of_their_own_limits(self):
         role = self.root.auth.approle
         role.create_or_update_approle("app", secret_id_num_uses=3, secret_id_ttl="1h")

@@ -7,7 +7,7 @@
 
 #define NO_ACCESSOR "failed to find accessor entry for secret_id_accessor: \"%.100s\""
 
-enum { ROLE_ID_MAX = 1024, EXPIRY_SCAN_KEYS = 200 };
+enum { ROLE_ID_MAX = 1024, EXPIRY_SCAN_KEYS = 200, ACCESSOR_HEX_DIGITS = 32 };
 
 struct role {
     const char *name, *key;
@@ -168,6 +168,26 @@ static json_t *id_list(struct vault_work *w, const struct role *r)
         if ((id = id_get(w, r, vault_item(hashes, i))))
             vault_set(out, jsonr_get_string(id, "secret_id_accessor"), vault_item(hashes, i));
     return out;
+}
+
+/* Returns the hash of the secret ID with this accessor, or "". The accessor of a generated secret ID
+ * is the first half of its hash. Custom ones and those of older releases take a scan of the role. */
+static const char *find_by_accessor(struct vault_work *w, const struct role *r,
+                                    const char *accessor)
+{
+    char digits[ACCESSOR_HEX_DIGITS + 1];
+    size_t n = 0;
+    for (const char *c = accessor; *c && n < ACCESSOR_HEX_DIGITS; c++)
+        if (*c != '-')
+            digits[n++] = *c;
+    digits[n] = 0;
+    json_t *rests = n == ACCESSOR_HEX_DIGITS ? vault_names(w, id_key(w, r, digits), true) : NULL;
+    for (size_t i = 0; i < json_array_size(rests); i++) {
+        const char *hash = VAULT_TEXT(w, "%s%s", digits, vault_item(rests, i));
+        if (strcmp(jsonr_get_string(id_get(w, r, hash), "secret_id_accessor"), accessor) == 0)
+            return hash;
+    }
+    return jsonr_get_string(id_list(w, r), accessor);
 }
 
 void vault_expire_secret_ids(struct node *n)
@@ -361,7 +381,8 @@ bool vault_on_secret_id_create(struct vault_work *w)
         return false;
     json_t *id = vault_autorelease(
         w, vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c", w->in));
-    w->wrapped_accessor = vault_make_uuid(w, NULL);
+    /* A custom secret ID may be weak enough to be guessed from a part of its hash. */
+    w->wrapped_accessor = vault_make_uuid(w, custom ? NULL : hash);
     vault_set(id, "secret_id_accessor", w->wrapped_accessor);
     vault_set_number(id, "secret_id_num_uses", uses);
     vault_set_number(id, "created_ms", now_ms);
@@ -399,8 +420,7 @@ bool vault_on_secret_id(struct vault_work *w)
     struct role r;
     if (!load_named(w, &r) || !given[0])
         return VAULT_BAD(w, "missing %s", field);
-    const char *hash =
-        by_accessor ? jsonr_get_string(id_list(w, &r), given) : vault_sha256_hex(w, given);
+    const char *hash = by_accessor ? find_by_accessor(w, &r, given) : vault_sha256_hex(w, given);
     json_t *id = id_get(w, &r, hash);
     if (!id && by_accessor && destroys && w->mount.record)
         return VAULT_FAIL(w, 500, VAULT_ONE_ERROR(NO_ACCESSOR), given);
