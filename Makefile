@@ -299,6 +299,7 @@ ifndef AGAINST
 	@tests/py tests/perf/region_speed.py
 	@tests/py tests/perf/counters.py
 	@tests/py tests/perf/large.py
+	@tests/py tests/perf/growth.py
 	@tests/py tests/perf/eureka.py
 endif
 cover:
