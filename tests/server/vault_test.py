@@ -287,7 +287,7 @@ class KvTest(unittest.TestCase):
             a = self.vault(path, json.dumps(body).encode())
             self.assertEqual(a.status, 400, (path, body, a))
             self.assertIn(named, a.json["errors"][0])
-        for path, body in ( # as Vault's own programs send what they do not ask for
+        for path, body in (  # as Vault's own programs send what they do not ask for
                 ("sys/mounts/even", {"type": "kv-v2", "description": "", "options": None,
                                      "config": {"default_lease_ttl": "0s", "max_lease_ttl": "0s",
                                                 "force_no_cache": False}}),

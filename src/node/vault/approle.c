@@ -170,8 +170,8 @@ static json_t *id_list(struct vault_work *w, const struct role *r)
     return out;
 }
 
-/* Returns the hash of the secret ID with this accessor, or "". The accessor of a generated secret ID
- * is the first half of its hash. Custom ones and those of older releases take a scan of the role. */
+/* Returns the hash of the secret ID with this accessor, or "". The accessor of a generated secret
+ * ID is the first half of its hash. Custom ones and those of older releases take a scan. */
 static const char *find_by_accessor(struct vault_work *w, const struct role *r,
                                     const char *accessor)
 {

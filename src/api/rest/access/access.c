@@ -411,6 +411,7 @@ static void make_request(const struct access_request *a, struct request *out)
              out->type == REQUEST_AUTHENTICATE || out->type == REQUEST_USER_PASSWORD)
         out->auth.user = a->name;
     out->auth.password = a->password;
+    out->auth.without_names = out->type == REQUEST_USER_LIST || out->type == REQUEST_ROLE_LIST;
 }
 
 enum err rest_read_access(const struct http_request *http, struct arena *arena, struct rest_call *c,
@@ -454,8 +455,6 @@ enum err rest_read_access(const struct http_request *http, struct arena *arena, 
         account_request(a, arena, &c->request);
     else
         make_request(a, &c->request);
-    if (c->request.type == REQUEST_USER_LIST || c->request.type == REQUEST_ROLE_LIST)
-        c->request.auth.without_names = true;
     return e;
 }
 
