@@ -41,10 +41,11 @@ static bool starts_with_one_of(const char *path, const char *const *prefixes)
 
 static bool has_dry_run_parameter(const char *path)
 {
-    static const char wanted[] = "dry_run=true";
-    for (const char *at = strchr(path, '?'); at; at = strchr(at + 1, '&'))
-        if (strcspn(at + 1, "&") == strlen(wanted) && strncmp(at + 1, wanted, strlen(wanted)) == 0)
+    for (const char *at = strchr(path, '?'); at; at = strchr(at + 1, '&')) {
+        struct span pair = span_of(at + 1, strcspn(at + 1, "&"));
+        if (span_is(pair, "dry_run=true") || span_is(pair, "dry_run=draft"))
             return true;
+    }
     return false;
 }
 
@@ -66,7 +67,8 @@ enum dry_run_action dry_run_http_action(const char *method, const char *path, st
     static const char *const honored[] = { "/v1/rollback",      "/v1/import",   "/v1/rollouts?",
                                            "/v1/environments/", "/v1/regions/", NULL };
     static const char *const with_field[] = { "/v1/vault/sys/import/", NULL };
-    if (!state.options || word_is_listed("GET HEAD LIST", method))
+    if (!state.options || word_is_listed("GET HEAD LIST", method) ||
+        span_starts(span_text(path), SPAN(DRY_RUN_PATH_PREFIX "/")))
         return DRY_RUN_SEND;
     bool asked = has_dry_run_parameter(path);
     if (starts_with_one_of(path, with_changes))

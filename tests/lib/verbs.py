@@ -17,6 +17,7 @@ FILES = {
     "flags.json": '{"flags": {"g": %s}}' % (FLAG % "on"), "flag.json": FLAG % "on",
     "schema.json": '{"type": "number"}', "guard.json": '{"approvals": 1}', "password": "p\n",
     "unleash.json": '{"features": [{"name": "u", "enabled": true, "strategies": []}]}',
+    "tree/confman.yaml": "environment: default\nconfigs: {e: 1}\n",
     "txn.txt": "\nput t 1\n\n", "spring/shop-prod.properties": "c=1\n",
 }
 SETUP = """
@@ -62,6 +63,8 @@ environment delete child
 deliveries
 diff k --from 1
 apply changes.json
+validate tree
+plan tree
 rollback v1 k
 draft list
 draft propose draft.json

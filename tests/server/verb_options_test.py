@@ -27,6 +27,7 @@ burst 7
 by ann
 change-log why
 client c
+commit 7
 configs p/
 domain example.test
 draft 1
@@ -97,6 +98,7 @@ CASES = {
     ("config document", "format"): (None, "--format yaml"),
     ("deliveries", "prefix"): ("deliveries k", None),
     ("rollback", "everything"): ("rollback 2", None),
+    **{("apply", option): ("apply tree", None) for option in ("commit", "draft", "rollout")},
     ("import", "format"): (None, "--format yaml"),
     ("import", "numbers-as-text"): ("import configs.json --format yaml", None),
     ("import spring", "source-profiles"): (None, "--source-profiles prod"),
@@ -123,6 +125,7 @@ ELSEWHERE = {"run", "watch", "lock", "elect", "lease keep-alive", "service watch
 # These matter only in a state that the fixture does not have.
 NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollout status", "wait"),
               ("region restore-all", "force"), ("ca rotate", "ca-cert"), ("ca rotate", "ca-key"),
+              ("apply", "plan"), ("plan", "out"), ("export", "dir"), ("export", "kinds"),
               ("seal unseal", "share-file")}
 # One function reads these for all imports of other systems, and `import spring` shows their effect.
 LIKE_SPRING = {"replace", "partial", "change-log", "confirm", "force", "now"}
@@ -193,7 +196,7 @@ class Recorder:
 class Options(unittest.TestCase):
     def observe(self, verb, words, statuses=(0, 1, 2)):
         done = self.fixture.run([*words, *["--dry-run"] * verb.dry_run], self.recorder.endpoint)
-        self.assertIn(done.returncode, statuses, done)
+        self.assertIn(done.returncode, (4,) if verb.name == "plan" else statuses, done)
         # The report of a dry run repeats the options, which is no effect.
         printed = re.sub(r"^dry run: would .*", "", done.stdout) + done.stderr
         return self.recorder.take(), printed

@@ -1,7 +1,10 @@
-/* `confman apply`: sends the config, flag and service changes in a file as one /v1/txn request. */
+/* `confman apply`: sends the config, flag and service changes in a file as one /v1/txn request,
+ * or applies a directory. `confman plan` and `confman validate` check a directory. */
 #include <string.h>
+#include <sys/stat.h>
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
+#include "cli/directory/directory.h"
 #include "cli/document.h"
 #include "cli/door.h"
 #include "cli/message.h"
@@ -71,7 +74,7 @@ static int send_txn(const struct options *o, struct span body, struct arena *are
     return status;
 }
 
-static int run_apply(const struct options *o, struct arena *arena)
+static int apply_file(const struct options *o, struct arena *arena)
 {
     struct buf file, body;
     buf_open(&file, arena->alloc);
@@ -86,22 +89,91 @@ static int run_apply(const struct options *o, struct arena *arena)
     return status;
 }
 
-/* ---- confman apply ---- */
+static int run_apply(const struct options *o, struct arena *arena)
+{
+    static const char *const for_directory[] = { "plan", "commit", "draft", "rollout" };
+    struct stat s;
+    if (strcmp(o->args[0], "-") != 0 && stat(o->args[0], &s) == 0 && S_ISDIR(s.st_mode))
+        return option_given(o, "environment")
+                   ? cli_complain(EXIT_USAGE, "apply: the files of a directory name their "
+                                              "environments; leave out --environment")
+                   : directory_apply(o, arena);
+    for (size_t i = 0; i < sizeof(for_directory) / sizeof(*for_directory); i++)
+        if (option_given(o, for_directory[i]))
+            return cli_complain(EXIT_USAGE, "apply: --%s needs a directory, and %s is not one",
+                                for_directory[i], o->args[0]);
+    return apply_file(o, arena);
+}
+
+/* ---- confman apply, plan and validate ---- */
+
+static const struct cli_option opt_commit = {
+    "commit", OPTION_TEXT, "ID",
+    .text = "the commit of DIR, for the change log (GITHUB_SHA or CI_COMMIT_SHA)"
+};
+static const struct cli_option opt_plan = {
+    "plan", OPTION_TEXT, "FILE", .text = "apply DIR only if this saved plan is still current"
+};
+static const struct cli_option opt_draft = { "draft", OPTION_FLAG,
+                                             .text = "propose the changes of DIR as a draft",
+                                             .excludes = "rollout now" };
+static const struct cli_option opt_rollout = { "rollout", OPTION_FLAG,
+                                               .text = "roll out the changes of DIR in waves",
+                                               .excludes = "now" };
+static const struct cli_option opt_out = { "out", OPTION_TEXT, "FILE",
+                                           .text = "save the plan, for confman apply --plan" };
+static const struct cli_option opt_markdown = { "markdown", OPTION_FLAG,
+                                                .text = "print Markdown, for a pull request" };
 
 static const struct cli_verb apply_verbs[] = {
-    { "FILE|-", VERB_WRITES, run_apply,
+    { "FILE|DIR|-", VERB_WRITES, run_apply,
       .options = { &opt_environment, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
-                   &opt_now } },
+                   &opt_now, &opt_commit, &opt_plan, &opt_draft, &opt_rollout } },
     { 0 },
 };
 
 const struct cli_command apply_command = {
     .name = "apply",
     .group = GROUP_CONFIGS,
-    .summary = "change configs, flags and services together",
+    .summary = "apply a file of changes, or a directory",
     .text = "apply the changes in a JSON or YAML file as one transaction, like POST /v1/txn: "
             "configs, flags, references to secrets, and the registration, deregistration or "
-            "maintenance of services",
+            "maintenance of services. Or make the cluster match a directory "
+            "(docs/configs/directory.md); if a step of that fails, the earlier ones are undone, "
+            "and the exit status is 5 if some could not be",
     .example = "confman apply release-7.json --change-log 'release 7' --dry-run",
     .verbs = apply_verbs,
+};
+
+static const struct cli_verb plan_verbs[] = {
+    { "DIR", VERB_READS, directory_plan,
+      .options = { &opt_out, &opt_markdown, &opt_commit, &opt_change_log, &opt_confirm,
+                   &opt_force } },
+    { 0 },
+};
+
+const struct cli_command plan_command = {
+    .name = "plan",
+    .group = GROUP_CONFIGS,
+    .summary = "show how the cluster differs from a directory",
+    .text = "show and check what confman apply DIR would change (docs/configs/directory.md). The "
+            "exit status is 0 if the cluster matches the directory, and 4 if it does not",
+    .example = "confman plan config/ --out plan.json",
+    .verbs = plan_verbs,
+};
+
+static const struct cli_verb validate_verbs[] = {
+    { "DIR", VERB_READS, .run = directory_validate },
+    { 0 },
+};
+
+const struct cli_command validate_command = {
+    .name = "validate",
+    .group = GROUP_CONFIGS,
+    .summary = "check a directory without a server",
+    .text = "check the files of a directory (docs/configs/directory.md): their syntax, each "
+            "definition, references, and configs against the directory's schemas",
+    .example = "confman validate config/",
+    .verbs = validate_verbs,
+    .local = true,
 };

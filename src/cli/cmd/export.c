@@ -1,7 +1,8 @@
-/* `confman export`: prints configs as a file. */
+/* `confman export`: prints configs as a file, or writes all objects to a directory. */
 #include <string.h>
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/directory/directory.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -19,6 +20,10 @@ static int run_export(const struct options *o, struct arena *arena)
 {
     const char *format = option_text_or(o, "format", o->json ? "json" : "yaml");
     struct buf path;
+    if (option_given(o, "dir"))
+        return directory_export(o, arena);
+    if (option_given(o, "kinds"))
+        return cli_complain(EXIT_USAGE, "export: --kinds needs --dir");
     if (o->json && strcmp(format, "json") != 0)
         return cli_complain(EXIT_USAGE, "--output json and --format %s exclude each other", format);
     buf_open(&path, arena->alloc);
@@ -44,19 +49,28 @@ static int run_export(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_format = { "format", OPTION_TEXT, "yaml|json|env",
                                               .text = "the output format (yaml)" };
+static const struct cli_option opt_dir = { "dir", OPTION_TEXT, "DIR",
+                                           .text =
+                                               "write a new directory for confman plan and apply",
+                                           .excludes = "format inherited revision" };
+static const struct cli_option opt_kinds = {
+    "kinds", OPTION_TEXT, "KIND,...", .text = "with --dir: only these kinds, such as configs,flags"
+};
 
 static const struct cli_verb export_verbs[] = {
     { "[PREFIX]", VERB_READS, run_export,
-      .options = { &opt_format, &opt_environment, &opt_inherited, &opt_revision } },
+      .options = { &opt_format, &opt_environment, &opt_inherited, &opt_revision, &opt_dir,
+                   &opt_kinds } },
     { 0 },
 };
 
 const struct cli_command export_command = {
     .name = "export",
     .group = GROUP_CONFIGS,
-    .summary = "write configs to a file",
+    .summary = "write configs to a file, or all objects to a directory",
     .text = "print configs as YAML, JSON or NAME=\"value\" lines; the prefix is removed from their "
-            "names",
+            "names. With --dir, write environments, configs, flags, schemas, guards, roles, "
+            "policies and quotas as a directory (docs/configs/directory.md)",
     .example = "confman export app/ --environment prod > app.yaml",
     .verbs = export_verbs,
 };

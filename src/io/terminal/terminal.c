@@ -174,3 +174,19 @@ void terminal_print_heading(const char *text)
         write_all(STDOUT_FILENO, SPAN("\x1b[0m"));
     putchar('\n');
 }
+
+void terminal_print_colored(enum terminal_color color, struct span text)
+{
+    char sequence[16];
+    bool colored = color != TERMINAL_PLAIN && has_styles();
+    if (colored) {
+        snprintf(sequence, sizeof(sequence), "\x1b[%dm", (int)color);
+        fflush(stdout);
+        write_all(STDOUT_FILENO, span_text(sequence));
+    }
+    fwrite(text.data, 1, text.len, stdout);
+    if (colored) {
+        fflush(stdout);
+        write_all(STDOUT_FILENO, SPAN("\x1b[0m"));
+    }
+}

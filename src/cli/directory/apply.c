@@ -1,0 +1,346 @@
+/* Applies a plan step by step, and undoes it if a step fails or a signal arrives. Every write, also
+ * of an undo, is conditional on the state that this process has last seen. */
+#include <signal.h>
+#include "cli/directory/directory_int.h"
+#include "cli/door.h"
+
+static volatile sig_atomic_t interrupted;
+
+static void on_signal(int number)
+{
+    interrupted = number;
+}
+
+/* Further signals do not stop the undo: CI systems send SIGTERM soon after SIGINT. */
+static void catch_signals(void)
+{
+    const struct sigaction note = { .sa_handler = on_signal, .sa_flags = SA_RESTART };
+    sigaction(SIGINT, &note, NULL);
+    sigaction(SIGTERM, &note, NULL);
+    sigaction(SIGHUP, &note, NULL);
+    sigaction(SIGPIPE, &(struct sigaction){ .sa_handler = SIG_IGN }, NULL);
+}
+
+static struct span value_of(const struct object *x)
+{
+    return x ? x->value : SPAN_NONE;
+}
+
+static const char *label_of(struct run *r, const struct planned *c)
+{
+    return directory_label(c->kind, c->name, &r->scratch);
+}
+
+/* ---- writing ---- */
+
+enum outcome_of_write { WRITE_DONE, WRITE_REFUSED, WRITE_UNKNOWN };
+
+/* After a timeout or a change of the leader, the write may still be committed. */
+static enum outcome_of_write outcome_of(const struct run *r, int status)
+{
+    if (status == EXIT_DONE)
+        return WRITE_DONE;
+    return status == EXIT_UNREACHABLE || (r->http_status >= 500 && r->http_status != 507)
+               ? WRITE_UNKNOWN
+               : WRITE_REFUSED;
+}
+
+/* Writes an object that is not part of a transaction. The routes of kinds without versions have no
+ * conditions, so such an object is compared just before the write. */
+static enum outcome_of_write write_object(struct run *r, struct planned *c, bool undo)
+{
+    struct span from = value_of(undo ? c->after : c->before),
+                to = value_of(undo ? c->before : c->after);
+    int64_t version = undo ? c->written_version : c->before ? c->before->version : 0;
+    const struct jdoc *answer;
+    struct object now = { .value = from };
+    if (!c->kind->versioned && directory_read_one(r, c->kind, c->name, &now) != EXIT_DONE)
+        return WRITE_REFUSED;
+    if (!span_equal(now.value, from)) {
+        cli_complain(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
+        return WRITE_REFUSED;
+    }
+    const char *path = directory_path(c->kind, c->name, &r->scratch);
+    if (c->kind->versioned)
+        path = arena_format(&r->scratch, "%s?version=%lld", path, (long long)version);
+    int status = directory_request(r, to.len ? "PUT" : "DELETE", path,
+                                   directory_body(c->kind, to, &r->scratch), &answer);
+    enum outcome_of_write outcome = outcome_of(r, status);
+    if (status == EXIT_DONE) {
+        c->written = !undo;
+        c->written_version = to.len ? jdoc_get_count(answer, "version", 0) : 0;
+    } else if (status == EXIT_REFUSED) {
+        cli_complain(status, "%s is refused:", label_of(r, c));
+        (void)directory_print_refusal(r, status);
+    }
+    return outcome;
+}
+
+static void note_written(struct step step, const struct jdoc *item, struct arena *arena)
+{
+    struct span name = jdoc_get_text(item, "key"), environment = jdoc_get_text(item, "environment");
+    if (environment.len)
+        name = ARENA_JOIN(arena, environment, SPAN("/"), name);
+    for (size_t i = 0; i < step.n; i++) {
+        struct planned *c = step.changes[i];
+        if (span_equal(c->name, name) && span_is(jdoc_get_text(item, "kind"), c->kind->txn_kind)) {
+            c->written = true;
+            c->written_version = c->after ? jdoc_get_count(item, "version", 0) : 0;
+        }
+    }
+}
+
+/* The server names a change whose condition has failed only by its index. */
+static void report_conflicts(struct run *r, struct step step, const struct jdoc *answer)
+{
+    const struct jdoc *errors = jdoc_get_typed(answer, "errors", JDOC_ARRAY);
+    for (uint32_t k = 0; errors && k < errors->n; k++)
+        for (size_t i = 0; i < step.n; i++)
+            if (span_is(jdoc_get_text(&errors->items[k], "pointer"),
+                        arena_format(&r->scratch, "/changes/%zu", i)))
+                cli_complain(EXIT_REFUSED, "%s was changed by someone else",
+                             label_of(r, step.changes[i]));
+}
+
+static enum outcome_of_write write_transaction(struct run *r, struct step step, bool undo)
+{
+    const struct jdoc *answer;
+    /* Deleting what this apply has created needs no confirmation by the user. */
+    const char *path = directory_change_path(r, undo ? "/v1/txn?confirm=true" : "/v1/txn");
+    int status = directory_request(r, "POST", path, directory_txn_body(r, step, undo), &answer);
+    enum outcome_of_write outcome = outcome_of(r, status);
+    const struct jdoc *items = jdoc_get_typed(answer, "items", JDOC_ARRAY);
+    for (size_t i = 0; status == EXIT_DONE && undo && i < step.n; i++)
+        step.changes[i]->written = false;
+    for (uint32_t i = 0; status == EXIT_DONE && !undo && items && i < items->n; i++)
+        note_written(step, &items->items[i], &r->scratch);
+    if (undo && step.n > 1) /* Its changes are tried one by one next. */
+        return outcome;
+    if (r->http_status == 412)
+        report_conflicts(r, step, answer);
+    else
+        (void)directory_print_refusal(r, status);
+    return outcome;
+}
+
+static enum outcome_of_write write_step(struct run *r, struct step step, bool undo)
+{
+    return step.changes[0]->kind->txn_kind ? write_transaction(r, step, undo)
+                                           : write_object(r, step.changes[0], undo);
+}
+
+/* ---- undoing ---- */
+
+/* Finds out what a request without a definite response has written. Returns false unless it has
+ * certainly been applied, since it could otherwise still take effect later. */
+static bool recover_step(struct run *r, struct step step)
+{
+    bool applied = true;
+    for (size_t i = 0; i < step.n; i++) {
+        struct planned *c = step.changes[i];
+        struct object now;
+        if (directory_read_one(r, c->kind, c->name, &now) != EXIT_DONE ||
+            directory_print_refusal(r, directory_load_version(r, &now)) != EXIT_DONE)
+            return false;
+        c->written = span_equal(now.value, value_of(c->after));
+        c->written_version = now.version;
+        applied = applied && c->written;
+    }
+    return applied;
+}
+
+static size_t count_written(struct step step)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < step.n; i++)
+        n += step.changes[i]->written;
+    return n;
+}
+
+/* Returns false if the server does not answer, so that further attempts would be futile. */
+static bool undo_step(struct run *r, struct step step)
+{
+    enum outcome_of_write outcome = count_written(step) ? write_step(r, step, true) : WRITE_DONE;
+    if (outcome != WRITE_REFUSED || step.n == 1)
+        return outcome != WRITE_UNKNOWN;
+    for (size_t i = step.n; i-- > 0;)
+        if (!undo_step(r, (struct step){ step.changes + i, 1 }))
+            return false;
+    return true;
+}
+
+/* The transactions come last, because the old values need the old schemas, guards and quotas. */
+static void undo_all(struct run *r)
+{
+    bool answers = true;
+    for (int transactions = 0; transactions < 2; transactions++)
+        for (size_t i = r->steps.n; answers && i-- > 0;)
+            if ((r->steps.items[i].changes[0]->kind->txn_kind != NULL) == transactions)
+                answers = undo_step(r, r->steps.items[i]);
+}
+
+static int undo(struct run *r, size_t failed, enum outcome_of_write outcome)
+{
+    const struct step all = { r->changes.items, r->changes.n };
+    bool certain = outcome != WRITE_UNKNOWN || recover_step(r, r->steps.items[failed]);
+    size_t written = count_written(all);
+    cli_complain(EXIT_REFUSED, "%s step %zu of %zu%s",
+                 outcome == WRITE_DONE ? "interrupted before" : "failed in", failed + 1, r->steps.n,
+                 written ? "; undoing what was applied" : "");
+    undo_all(r);
+    size_t left = count_written(all);
+    for (size_t i = 0, shown = 0; i < all.n && shown < DIRECTORY_ERRORS_MAX; i++) {
+        if (all.changes[i]->written)
+            cli_complain(EXIT_REFUSED, "not undone: %s", label_of(r, all.changes[i]));
+        shown += all.changes[i]->written;
+    }
+    if (!certain)
+        cli_complain(EXIT_REFUSED, "step %zu got no definite response, and may have been applied",
+                     failed + 1);
+    if (left || !certain)
+        return cli_complain(EXIT_PARTLY_APPLIED,
+                            "the directory may be partly applied: %zu of %zu changes were undone; "
+                            "confman plan shows the present state",
+                            written - left, written);
+    return written ? cli_complain(EXIT_REFUSED, "all %zu applied changes were undone", written)
+                   : cli_complain(EXIT_REFUSED, "nothing was changed");
+}
+
+static int write_all(struct run *r)
+{
+    catch_signals();
+    for (size_t i = 0; i < r->steps.n; i++) {
+        if (interrupted)
+            return undo(r, i, WRITE_DONE);
+        enum outcome_of_write outcome = write_step(r, r->steps.items[i], false);
+        if (outcome != WRITE_DONE)
+            return undo(r, i, outcome);
+    }
+    return EXIT_DONE;
+}
+
+/* ---- drafts and rollouts ---- */
+
+/* Returns "draft", "rollout" or NULL. */
+static const char *proposal_kind(const struct options *o)
+{
+    return option_flag(o, "draft") ? "draft" : option_flag(o, "rollout") ? "rollout" : NULL;
+}
+
+static int check_proposal(struct run *r, const char *proposal)
+{
+    bool rollout = option_flag(&r->options, "rollout");
+    for (size_t i = 0; i < r->changes.n; i++) {
+        const struct planned *c = r->changes.items[i];
+        if (!c->kind->txn_kind || (rollout && !c->kind->rolls_out))
+            return cli_complain(EXIT_REFUSED,
+                                "--%s cannot change %s, such as %s; apply those separately",
+                                proposal, c->kind->section, label_of(r, c));
+    }
+    if (r->steps.n > 1)
+        return cli_complain(EXIT_REFUSED,
+                            "these %zu changes do not fit into one %s: it takes 120, or 60 with a "
+                            "change log or commit, and 1.4 MB; split them",
+                            r->changes.n, proposal);
+    return EXIT_DONE;
+}
+
+static int propose(struct run *r, const char *proposal, int64_t *id)
+{
+    const struct jdoc *answer;
+    const char *path = arena_format(&r->scratch, "/v1/%ss", proposal);
+    int status = directory_request(r, "POST", directory_change_path(r, path),
+                                   directory_txn_body(r, r->steps.items[0], false), &answer);
+    *id = jdoc_get_count(answer, "id", 0);
+    return directory_print_refusal(r, status);
+}
+
+/* ---- the command ---- */
+
+static const char *find_plan_mismatch(struct run *r, const struct jdoc *saved)
+{
+    const struct jdoc *changes = jdoc_get_typed(saved, "changes", JDOC_ARRAY);
+    if (!changes || !jdoc_get_bool(saved, "valid"))
+        return "is not a valid plan of confman plan --out";
+    if (!span_equal(jdoc_get_text(saved, "directory_digest"),
+                    directory_digest(&r->desired, r->arena)))
+        return "is out of date: the directory has changed since";
+    if (!span_equal(jdoc_get_text(saved, "cluster_digest"),
+                    directory_digest(&r->current, r->arena)))
+        return "is out of date: the cluster has changed since, or the directory owns other objects";
+    if (changes->n != r->changes.n)
+        return "is out of date: the directory owns other objects";
+    if (jdoc_get_bool(saved, "atomic") && r->steps.n > 1)
+        return "is atomic, but with this change log or commit the changes take several steps";
+    return NULL;
+}
+
+static int check_saved_plan(struct run *r, const char *file)
+{
+    struct buf text;
+    buf_open(&text, &cli_heap);
+    int status = door_file(file, &text);
+    const char *why = status == EXIT_DONE
+                          ? find_plan_mismatch(r, directory_parse(buf_all(&text), &r->scratch))
+                          : NULL;
+    buf_close(&text);
+    return why ? cli_complain(EXIT_REFUSED, "%s %s; run confman plan again", file, why) : status;
+}
+
+static void print_result(struct run *r, const char *proposal, int64_t id)
+{
+    bool applied = !r->options.dry_run && !proposal;
+    struct buf b;
+    struct jsonw w = { &b, false };
+    if (r->options.json) {
+        buf_open(&b, &cli_heap);
+        jsonw_object(&w);
+        jsonw_put_bool(&w, "applied", applied);
+        if (id)
+            jsonw_put_number(&w, proposal, id);
+        directory_write_json(r, true, &w);
+        jsonw_object_end(&w);
+        print_json(&b);
+    } else if (r->options.dry_run) {
+        puts("dry run: nothing was changed");
+    } else if (id) {
+        printf("Created %s %lld; see confman %s %s %lld\n", proposal, (long long)id, proposal,
+               option_flag(&r->options, "draft") ? "show" : "status", (long long)id);
+    } else if (r->changes.n) {
+        puts("Applied.");
+    }
+}
+
+static int apply(struct run *r)
+{
+    const struct options *o = &r->options;
+    const char *proposal = proposal_kind(o);
+    int64_t id = 0;
+    int status = directory_prepare(r);
+    if (status == EXIT_DONE && option_text(o, "plan"))
+        status = check_saved_plan(r, option_text(o, "plan"));
+    if (status == EXIT_DONE && proposal)
+        status = check_proposal(r, proposal);
+    if (status == EXIT_DONE)
+        status = directory_print_refusal(r, directory_check_steps(r, proposal != NULL));
+    if (status != EXIT_DONE)
+        return status;
+    if (!o->json)
+        directory_print_text(r);
+    if (fflush(stdout) != 0)
+        return cli_complain(EXIT_REFUSED, "standard output cannot be written");
+    if (!o->dry_run && r->changes.n)
+        status = proposal ? propose(r, proposal, &id) : write_all(r);
+    if (status == EXIT_DONE)
+        print_result(r, proposal, id);
+    return status;
+}
+
+int directory_apply(const struct options *o, struct arena *arena)
+{
+    struct run r;
+    directory_open(&r, o, arena);
+    int status = apply(&r);
+    directory_close(&r);
+    return status;
+}

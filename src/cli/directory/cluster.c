@@ -1,0 +1,413 @@
+/* Reads objects from the cluster. A reader returns all that is selected, or an error. */
+#include <time.h>
+#include "base/text.h"
+#include "cli/directory/directory_int.h"
+#include "cli/door.h"
+#include "cli/refusal.h"
+#include "core/config/config.h"
+
+enum {
+    CONFIG_PAGE_ITEMS = 1000,
+    STORED_PAGE_ITEMS = 200,
+    RATE_RETRIES = 240,
+    RATE_PAUSE_MS = 250,
+};
+
+/* ---- requests ---- */
+
+static bool connect_once(struct run *r)
+{
+    if (!r->client)
+        r->client = client_open(&r->options);
+    return r->client != NULL;
+}
+
+void directory_disconnect(struct run *r)
+{
+    if (r->client)
+        client_close(r->client);
+    r->client = NULL;
+}
+
+int directory_request(struct run *r, const char *method, const char *path, struct span body,
+                      const struct jdoc **out)
+{
+    struct span answer = SPAN_NONE;
+    int status = EXIT_UNREACHABLE;
+    r->http_status = 0;
+    /* A request that exceeds a rate limit has had no effect, so it can be repeated. */
+    for (int i = 0; connect_once(r); i++) {
+        answer = SPAN_NONE;
+        status = client_http(r->client, method, path, body, &answer);
+        r->http_status = status == EXIT_UNREACHABLE ? 0 : client_http_status(r->client);
+        if (r->http_status != 429 || i == RATE_RETRIES || !answer.len ||
+            !memmem(answer.data, answer.len, "rate_limited", strlen("rate_limited")))
+            break;
+        nanosleep(&(struct timespec){ .tv_nsec = RATE_PAUSE_MS * 1000000L }, NULL);
+    }
+    arena_reset(&r->scratch);
+    *out = directory_parse(arena_copy(&r->scratch, answer), &r->scratch);
+    r->error_code = status == EXIT_DONE ? SPAN_NONE : jdoc_get_text(*out, "code");
+    if (status == EXIT_DONE && !*out && r->http_status != 204)
+        status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check "
+                                                "that --endpoint names a confman server");
+    if (status == EXIT_UNREACHABLE)
+        directory_disconnect(r);
+    return status;
+}
+
+int directory_print_refusal(struct run *r, int status)
+{
+    if (status == EXIT_REFUSED && r->client && r->http_status >= 300)
+        (void)client_report_refusal(r->client);
+    r->http_status = 0;
+    return status;
+}
+
+/* Sends a linearizable GET request, and closes the path. */
+static int get(struct run *r, struct buf *path, const struct jdoc **out)
+{
+    path_query(path, "consistency", r->options.consistency ? NULL : "linearizable");
+    return directory_request(r, "GET", arena_take_text(&r->scratch, path), SPAN_NONE, out);
+}
+
+static int get_path(struct run *r, const char *text, const struct jdoc **out)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, text);
+    return get(r, &path, out);
+}
+
+/* Sets *list to an array of the response, unless the server has left something out. */
+static int complete_list(const struct jdoc *answer, const char *field, const struct jdoc **list)
+{
+    *list = jdoc_get_typed(answer, field, JDOC_ARRAY);
+    if (jdoc_get_bool(answer, "filtered"))
+        return cli_complain(EXIT_REFUSED, "you are permitted to read only part of the list");
+    if (!*list || jdoc_get_bool(answer, "more"))
+        return cli_complain(EXIT_REFUSED, "the server has returned an incomplete list");
+    return EXIT_DONE;
+}
+
+static bool selects(struct selection s, struct span name)
+{
+    return s.is_prefix ? span_starts(name, s.name) : span_equal(name, s.name);
+}
+
+static void add(struct run *r, struct objects *out, struct object x)
+{
+    x.name = arena_copy(r->arena, x.name);
+    x.value = arena_copy(r->arena, x.value);
+    objects_add(out, x);
+}
+
+/* ---- kinds that are stored as keys ----
+ *
+ * etcd's API refuses a range that the caller cannot read completely. Unlike the REST lists, it also
+ * finds the flags of an environment that has no configs. */
+
+static void add_stored(struct run *r, const struct kind *kind, const struct pb_key_value *kv,
+                       struct objects *out)
+{
+    const struct jdoc text = { .type = JDOC_STRING, .text = kv->value };
+    const struct jdoc *value = kind->body_field ? NULL : directory_parse(kv->value, &r->scratch);
+    add(r, out,
+        (struct object){ .kind = kind,
+                         .name = span_from(kv->key, strlen(kind->stored)),
+                         .value = jdoc_serialize(value ? value : &text, &r->scratch),
+                         .revision = kv->mod_revision });
+}
+
+static int call_range(struct run *r, const struct pb_range_request *m,
+                      struct pb_range_response *out)
+{
+    struct span response;
+    struct buf request;
+    buf_open(&request, &cli_heap);
+    pb_range_request_encode(m, &request);
+    r->http_status = 0;
+    int status = connect_once(r)
+                     ? client_call(r->client, "/etcdserverpb.KV/Range", &request, &response)
+                     : EXIT_UNREACHABLE;
+    buf_close(&request);
+    arena_reset(&r->scratch);
+    if (status == EXIT_DONE && (pb_range_response_decode(response, &r->scratch, out) != ERR_OK ||
+                                !out->header || (out->more && !out->n_kvs)))
+        status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded");
+    if (status == EXIT_UNREACHABLE)
+        directory_disconnect(r);
+    return status;
+}
+
+int directory_read_stored(struct run *r, struct selection s, struct objects *out)
+{
+    struct span root = span_text(s.kind->stored);
+    struct pb_range_request m = { .key = ARENA_JOIN(r->arena, root, s.name),
+                                  .limit = STORED_PAGE_ITEMS };
+    if (s.is_prefix)
+        m.range_end = kv_prefix_end(m.key, r->arena);
+    for (;;) {
+        struct pb_range_response page = { 0 };
+        int status = call_range(r, &m, &page);
+        if (status != EXIT_DONE)
+            return status;
+        for (size_t i = 0; i < page.n_kvs; i++)
+            if (span_starts(page.kvs[i].key, root))
+                add_stored(r, s.kind, &page.kvs[i], out);
+        if (!page.more)
+            return EXIT_DONE;
+        m.key = ARENA_JOIN(r->arena, page.kvs[page.n_kvs - 1].key, SPAN("\0"));
+        m.revision = m.revision ? m.revision : page.header->revision;
+    }
+}
+
+/* ---- configs ---- */
+
+static int add_config(struct run *r, struct span environment, const struct jdoc *item,
+                      struct objects *out)
+{
+    const struct jdoc *value = jdoc_get(item, "value");
+    if (!value)
+        return cli_complain(EXIT_UNREACHABLE, "the server has returned a config without a value");
+    add(r, out,
+        (struct object){
+            .kind = KIND(CONFIG),
+            .name = ARENA_JOIN(&r->scratch, environment, SPAN("/"), jdoc_get_text(item, "key")),
+            .value = directory_wrap_config(value, jdoc_get_text(item, "type"), &r->scratch),
+            .version = jdoc_get_count(item, "version", 0),
+            .revision = jdoc_get_count(item, "revision", 0) });
+    return EXIT_DONE;
+}
+
+/* Requests the stored values: not inherited, not resolved, and not those of a rollout. */
+static void begin_config_path(struct buf *path, const struct span *key, struct span environment)
+{
+    buf_open(path, &cli_heap);
+    buf_text(path, key ? "/v1/config/" : "/v1/config");
+    percent_encode(key ? *key : SPAN_NONE, "", path);
+    buf_text(path, "?own=true&stable=true&environment=");
+    percent_encode(environment, "", path);
+}
+
+static int list_configs(struct run *r, struct span environment, struct span prefix,
+                        struct objects *out)
+{
+    const char *token = NULL;
+    for (int64_t limit = CONFIG_PAGE_ITEMS;;) {
+        const struct jdoc *page, *items = NULL;
+        struct buf path;
+        begin_config_path(&path, NULL, environment);
+        buf_text(&path, "&prefix=");
+        percent_encode(prefix, "", &path);
+        path_number(&path, "limit", limit);
+        path_query(&path, "page_token", token);
+        int status = get(r, &path, &page);
+        if (span_is(r->error_code, "answer_too_large") && limit > 1) {
+            limit = (limit + 3) / 4;
+            continue;
+        }
+        status = status == EXIT_DONE ? complete_list(page, "items", &items)
+                                     : directory_print_refusal(r, status);
+        for (uint32_t i = 0; status == EXIT_DONE && items && i < items->n; i++)
+            status = add_config(r, environment, &items->items[i], out);
+        if (status != EXIT_DONE || !jdoc_get_text(page, "next_page_token").len)
+            return status;
+        token = arena_text(r->arena, jdoc_get_text(page, "next_page_token"));
+    }
+}
+
+/* Includes the environments that have configs but no record. */
+static int list_environments(struct run *r, struct objects *out)
+{
+    const struct jdoc *answer, *items = NULL;
+    int status = directory_print_refusal(r, get_path(r, "/v1/environments", &answer));
+    if (status == EXIT_DONE)
+        status = complete_list(answer, "items", &items);
+    for (uint32_t i = 0; status == EXIT_DONE && items && i < items->n; i++) {
+        struct span parent = jdoc_get_text(&items->items[i], "parent");
+        add(r, out,
+            (struct object){ .kind = KIND(ENVIRONMENT),
+                             .name = jdoc_get_text(&items->items[i], "name"),
+                             .value = parent.len ? ARENA_JOIN(&r->scratch, SPAN("{\"parent\":\""),
+                                                              parent, SPAN("\"}"))
+                                                 : SPAN("{}") });
+    }
+    return status;
+}
+
+int directory_read_configs(struct run *r, struct selection s, struct objects *out)
+{
+    struct span environment, key = directory_split_name(s.kind, s.name, &environment);
+    struct objects all = { 0 };
+    const struct jdoc *item;
+    struct buf path;
+    int status;
+    if (!s.is_prefix) {
+        begin_config_path(&path, &key, environment);
+        status = get(r, &path, &item);
+        if (span_is(r->error_code, "config_not_found"))
+            return EXIT_DONE;
+        return status == EXIT_DONE ? add_config(r, environment, item, out)
+                                   : directory_print_refusal(r, status);
+    }
+    if (s.name.len)
+        return list_configs(r, environment, key, out);
+    status = list_environments(r, &all);
+    for (size_t i = 0; status == EXIT_DONE && i < all.n; i++)
+        status = list_configs(r, all.items[i].name, SPAN_NONE, out);
+    VEC_CLOSE(&all, &cli_heap);
+    return status;
+}
+
+void directory_read_environments(struct run *r)
+{
+    bool hushed = cli_hush(true);
+    r->knows_environments = list_environments(r, &r->environments) == EXIT_DONE;
+    cli_hush(hushed);
+    objects_sort(&r->environments);
+}
+
+/* ---- roles and quotas ---- */
+
+static int add_role(struct run *r, const struct jdoc *role, struct objects *out)
+{
+    struct object x = { .kind = KIND(ROLE), .name = jdoc_get_text(role, "name") };
+    const struct jdoc *permissions = jdoc_get(role, "permissions");
+    struct defect defect = { 0 };
+    struct arena arena;
+    int status = EXIT_DONE;
+    if (span_is(x.name, "root")) /* It has no settings. */
+        return EXIT_DONE;
+    arena_open(&arena, &cli_heap);
+    const struct jdoc *value = directory_parse(
+        ARENA_JOIN(&arena, SPAN("{\"permissions\":"),
+                   permissions ? jdoc_serialize(permissions, &arena) : SPAN_NONE, SPAN("}")),
+        &arena);
+    if (value)
+        x.value = directory_normalize_role(value, &arena, &defect);
+    if (x.value.len)
+        add(r, out, x);
+    else
+        status = cli_complain(EXIT_REFUSED, "%s has no form as a file: %s",
+                              directory_label(x.kind, x.name, &arena),
+                              defect.message ? defect.message : "it has no permissions field");
+    arena_close(&arena);
+    return status;
+}
+
+int directory_read_roles(struct run *r, struct selection s, struct objects *out)
+{
+    const char *path = s.is_prefix ? "/v1/roles" : directory_path(s.kind, s.name, &r->scratch);
+    const struct jdoc *answer, *roles = NULL;
+    int status = directory_request(r, "GET", path, SPAN_NONE, &answer);
+    if (!s.is_prefix && span_is(r->error_code, "role_not_found"))
+        return EXIT_DONE;
+    if (status != EXIT_DONE)
+        return directory_print_refusal(r, status);
+    status = s.is_prefix ? complete_list(answer, "roles", &roles) : add_role(r, answer, out);
+    for (uint32_t i = 0; status == EXIT_DONE && roles && i < roles->n; i++)
+        if (selects(s, jdoc_get_text(&roles->items[i], "name")))
+            status = add_role(r, &roles->items[i], out);
+    return status;
+}
+
+int directory_read_quotas(struct run *r, struct selection s, struct objects *out)
+{
+    const struct jdoc *answer, *quotas = NULL;
+    int status = directory_print_refusal(r, get_path(r, "/v1/quotas", &answer));
+    if (status == EXIT_DONE)
+        status = complete_list(answer, "quotas", &quotas);
+    for (uint32_t i = 0; status == EXIT_DONE && quotas && i < quotas->n; i++) {
+        const struct jdoc *quota = &quotas->items[i];
+        const struct jdoc *name = jdoc_get(quota, s.kind == KIND(USER_QUOTA) ? "user" : "prefix");
+        if (name && name->type != JDOC_STRING && s.is_prefix)
+            status = cli_complain(EXIT_REFUSED, "the name of a quota is not UTF-8");
+        else if (jdoc_is(name, JDOC_STRING) && selects(s, name->text))
+            add(r, out,
+                (struct object){ .kind = s.kind,
+                                 .name = name->text,
+                                 .value = directory_quota_limits(quota, &r->scratch) });
+    }
+    return status;
+}
+
+/* ---- all kinds ---- */
+
+static int read_selected(struct run *r, const struct object *x, bool is_prefix)
+{
+    int status = x->kind->read(r, (struct selection){ x->kind, x->name, is_prefix }, &r->current);
+    if (status == EXIT_REFUSED)
+        cli_complain(status, "the %s \"%.*s%s\" cannot be read; get the permission, or %s",
+                     x->kind->section, SPAN_ARG(x->name), is_prefix ? "*" : "",
+                     strcmp(r->options.of->name, "export")
+                         ? "remove them from the directory and its manifest"
+                         : "export less with PREFIX, --environment or --kinds");
+    return status;
+}
+
+int directory_read_cluster(struct run *r)
+{
+    int status = connect_once(r) ? EXIT_DONE : EXIT_UNREACHABLE;
+    for (size_t i = 0; status == EXIT_DONE && i < r->owned_prefixes.n; i++)
+        status = read_selected(r, &r->owned_prefixes.items[i], true);
+    for (size_t i = 0; status == EXIT_DONE && i < r->owned_names.n; i++)
+        status = read_selected(r, &r->owned_names.items[i], false);
+    for (size_t i = 0; status == EXIT_DONE && i < r->desired.n; i++)
+        if (!directory_owns(r, r->desired.items[i].kind, r->desired.items[i].name))
+            status = read_selected(r, &r->desired.items[i], false);
+    objects_sort(&r->current);
+    return status;
+}
+
+int directory_read_one(struct run *r, const struct kind *kind, struct span name, struct object *out)
+{
+    struct objects found = { 0 };
+    int status = kind->read(r, (struct selection){ kind, name, false }, &found);
+    *out = found.n ? found.items[0] : (struct object){ .kind = kind, .name = name };
+    VEC_CLOSE(&found, &cli_heap);
+    return status;
+}
+
+/* No route returns the version of shared rules, but a failed condition does, for every kind of a
+ * transaction. */
+static int request_version(struct run *r, const struct object *x, int64_t *version)
+{
+    const struct jdoc *answer;
+    struct buf b;
+    struct jsonw w = { &b, false };
+    int status;
+    if (!x->kind->txn_kind) {
+        status = get_path(r, directory_path(x->kind, x->name, &r->scratch), &answer);
+        *version = jdoc_get_count(answer, "version", 0);
+        return r->http_status == 404 ? EXIT_DONE : status;
+    }
+    buf_open(&b, &cli_heap);
+    jsonw_array(&w);
+    directory_write_txn_item(&w, x->kind, x->name, SPAN_NONE, 0);
+    jsonw_array_end(&w);
+    status =
+        directory_request(r, "POST", "/v1/txn?dry_run=true", arena_take(&r->scratch, &b), &answer);
+    const struct jdoc *errors = jdoc_get_typed(answer, "errors", JDOC_ARRAY);
+    *version = errors && errors->n ? jdoc_get_count(errors->items, "version", 0) : 0;
+    return r->http_status == 412 ? EXIT_DONE : status;
+}
+
+/* etcd's version restarts when a key is deleted, so it is not the one that conditions compare. */
+int directory_load_version(struct run *r, struct object *x)
+{
+    struct object now;
+    int64_t version;
+    if (!x->kind->versioned || x->version || !x->value.len)
+        return EXIT_DONE;
+    int status = request_version(r, x, &version);
+    if (status == EXIT_DONE)
+        status = directory_read_one(r, x->kind, x->name, &now);
+    if (status != EXIT_DONE)
+        return status;
+    if (!version || now.revision != x->revision)
+        return cli_complain(EXIT_REFUSED, "%s has changed since it was read; try again",
+                            directory_label(x->kind, x->name, &r->scratch));
+    x->version = version;
+    return EXIT_DONE;
+}

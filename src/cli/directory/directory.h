@@ -1,0 +1,17 @@
+/* directory: a directory of YAML files as the desired state of a cluster.
+ *
+ * The commands use only released APIs. An object is deleted only if confman.yaml declares it as
+ * owned, and a list that the server has filtered is an error, never evidence of absence.
+ * docs/configs/directory.md describes the layout. Each function returns an exit status. */
+#pragma once
+#include "cli/options.h"
+
+enum {
+    EXIT_DRIFT = 4,          /* the plan has changes */
+    EXIT_PARTLY_APPLIED = 5, /* an apply failed, and could not be undone completely */
+};
+
+int directory_export(const struct options *o, struct arena *arena);
+int directory_validate(const struct options *o, struct arena *arena);
+int directory_plan(const struct options *o, struct arena *arena);
+int directory_apply(const struct options *o, struct arena *arena);

@@ -1,0 +1,257 @@
+/* directory_int: the objects, changes and steps that the files of this folder share. */
+#pragma once
+#include "base/format.h"
+#include "base/vec.h"
+#include "cli/client.h"
+#include "cli/directory/directory.h"
+#include "cli/message.h"
+#include "cli/output.h"
+#include "wire/jdoc/jdoc.h"
+
+#define DIRECTORY_MANIFEST "confman"
+
+enum {
+    DIRECTORY_ERRORS_MAX = 20, /* that are printed */
+    DIRECTORY_DEPTH_MAX = 16,  /* of folders in one another */
+};
+
+/* ---- objects ---- */
+
+struct source_file {
+    const char *path;
+    struct span text;
+};
+
+struct object {
+    const struct kind *kind;
+    struct span name;  /* ENVIRONMENT/KEY for a config or flag */
+    struct span value; /* JSON in a normal form, so that equal values have equal texts */
+    int64_t version;   /* 0 if the kind has none, or until directory_load_version */
+    int64_t revision;
+    const struct source_file *file; /* NULL for an object of the cluster */
+    const struct jdoc *node;        /* in that file */
+    struct planned *change;         /* NULL if the directory and the cluster agree */
+};
+
+/* Lookups require the order of objects_sort: by kind, then by name. */
+struct objects {
+    struct object *items;
+    size_t n, cap;
+};
+
+/* A validation error. The pointer is relative to the object's value. */
+struct defect {
+    const char *message;
+    struct span pointer;
+};
+
+struct run;
+
+/* Selects the object with this name, or all whose names start with it. */
+struct selection {
+    const struct kind *kind;
+    struct span name;
+    bool is_prefix;
+};
+
+enum kind_scope {
+    SCOPE_CLUSTER,
+    SCOPE_IN_ENVIRONMENT,  /* an environment has many, named ENVIRONMENT/KEY */
+    SCOPE_PER_ENVIRONMENT, /* an environment has one, which has the environment's name */
+};
+
+struct kind {
+    const char *section; /* the field of a file */
+    const char *noun;
+    enum kind_scope scope;
+    int set_phase, delete_phase; /* changes are applied in this order */
+    const char *txn_kind;        /* in /v1/txn; NULL if each object takes its own request */
+    const char *path;            /* of that request, without the name */
+    const char *dry_run_prefix;  /* of the path; NULL if the route has no dry run */
+    const char *body_field;      /* if set, the body has the value in this field, in base64 */
+    const char *stored;          /* the prefix of its keys, for directory_read_stored */
+    const char *permanent;       /* the name of an object that cannot be deleted */
+    bool versioned;              /* writes can be conditional */
+    bool rolls_out;
+    /* Appends the cluster's objects, all of them or an error. */
+    int (*read)(struct run *r, struct selection s, struct objects *out);
+    /* Returns the normal form of a value of a file, or sets the defect. NULL keeps the value. */
+    struct span (*normalize)(const struct jdoc *value, struct arena *arena, struct defect *defect);
+    void (*check)(const struct object *x, struct arena *arena, struct defect *defect);
+};
+
+enum {
+    KIND_ENVIRONMENT,
+    KIND_CONFIG,
+    KIND_FLAG,
+    KIND_SHARED_RULES,
+    KIND_SCHEMA,
+    KIND_GUARD,
+    KIND_ROLE,
+    KIND_POLICY,
+    KIND_PREFIX_QUOTA,
+    KIND_USER_QUOTA,
+    KIND_COUNT
+};
+extern const struct kind directory_kinds[KIND_COUNT];
+#define KIND(name) (&directory_kinds[KIND_##name])
+#define KIND_SECTIONS                                                                              \
+    "environments, configs, flags, shared_rules, schemas, guards, roles, policies, "               \
+    "prefix_quotas and user_quotas"
+
+/* ---- plans ---- */
+
+/* An environment that a change reaches, and possibly one guard there. */
+struct reach {
+    struct span environment, guard;
+    bool guarded, hidden, rollout; /* hidden: the caller is not allowed to see the guard's name */
+    int64_t approvals;
+};
+struct reaches {
+    struct reach *items;
+    size_t n, cap;
+};
+
+struct dependency {
+    struct planned *on;
+    struct dependency *next;
+};
+
+struct planned {
+    const struct kind *kind;
+    struct span name;
+    struct object *before, *after; /* NULL for a creation and a deletion, respectively */
+    /* Other changes that the new value needs, or deletions that the deleted value needs. */
+    struct dependency *dependencies;
+    int depth;          /* of the longest chain of those; -1 until it is known */
+    size_t lookups;     /* keys that the server reads to resolve its references */
+    bool needs_earlier; /* it may be valid only after a change of a schema or environment */
+    struct reaches reaches;
+    bool written;
+    int64_t written_version;
+};
+
+/* One request: a transaction, or the write of an object of another kind. */
+struct step {
+    struct planned **changes;
+    size_t n;
+};
+
+struct run {
+    struct options options; /* with `quiet` set */
+    struct arena *arena;
+    struct arena scratch; /* of one response or one check */
+    size_t errors;
+
+    struct objects desired, current;
+    struct objects owned_names, owned_prefixes;
+    /* The cluster's environments, if references need them and the caller can list them all. */
+    struct objects environments;
+    bool knows_environments;
+
+    struct client *client;
+    int http_status;
+    struct span error_code; /* of the last refusal; in the scratch arena */
+
+    struct span change_log;
+    VEC(struct planned *) changes;
+    VEC(struct step) steps;
+    struct reaches reaches;
+    size_t unchecked; /* changes that the server can check only when they are applied */
+    bool forbidden;   /* the caller lacks the permission for a dry run */
+};
+
+/* ---- object.c ---- */
+
+void directory_open(struct run *r, const struct options *o, struct arena *arena);
+void directory_close(struct run *r);
+void objects_add(struct objects *list, struct object x);
+void objects_sort(struct objects *list);
+int object_compare(const struct object *a, const struct object *b);
+struct object *objects_find(const struct objects *list, const struct kind *kind, struct span name);
+void directory_own(struct run *r, struct selection s);
+void directory_finish_owning(struct run *r);
+bool directory_owns(const struct run *r, const struct kind *kind, struct span name);
+/* Returns the name without the environment, which is empty for a kind of the whole cluster. */
+struct span directory_split_name(const struct kind *kind, struct span name,
+                                 struct span *environment);
+/* Returns a text such as "config prod/app/timeout", with an unusual name in quotes. */
+const char *directory_label(const struct kind *kind, struct span name, struct arena *arena);
+const struct jdoc *directory_parse(struct span json, struct arena *arena); /* NULL if invalid */
+
+/* ---- kinds.c ---- */
+
+const struct kind *directory_find_kind(struct span section);
+/* Converts between the value and type of a config in the REST API, and its normal form. The type is
+ * NULL if it follows from the value. */
+struct span directory_wrap_config(const struct jdoc *value, struct span type, struct arena *arena);
+struct span directory_unwrap_config(struct span normal, const char **type);
+struct span directory_quota_limits(const struct jdoc *quota, struct arena *arena);
+/* Writes an item of /v1/txn. An empty value deletes, and a negative version is left out. */
+void directory_write_txn_item(struct jsonw *w, const struct kind *kind, struct span name,
+                              struct span value, int64_t version);
+const char *directory_path(const struct kind *kind, struct span name, struct arena *arena);
+struct span directory_body(const struct kind *kind, struct span value, struct arena *arena);
+struct rest_call;
+/* Parses a PUT as the server would. Returns NULL and sets the defect if it is invalid. */
+const struct rest_call *directory_parse_put(const char *path, struct span body, struct arena *arena,
+                                            struct defect *defect);
+
+/* ---- role.c ---- */
+
+struct span directory_normalize_role(const struct jdoc *value, struct arena *arena,
+                                     struct defect *defect);
+
+/* ---- files.c ---- */
+
+int directory_load(struct run *r, const char *path);
+/* True for hidden files and documentation, which a directory may contain. */
+bool directory_ignores(const char *file_name);
+void directory_report(struct run *r, const struct object *x, struct defect defect);
+int directory_errors_status(const struct run *r); /* EXIT_USAGE if any error was reported */
+
+/* ---- cluster.c ---- */
+
+/* Resets the scratch arena, which then holds *out: the response, also of a refusal, or NULL. A
+ * refusal is not printed until directory_print_refusal. The path and body may be in that arena. */
+int directory_request(struct run *r, const char *method, const char *path, struct span body,
+                      const struct jdoc **out);
+int directory_print_refusal(struct run *r, int status); /* returns status */
+void directory_disconnect(struct run *r);
+int directory_read_stored(struct run *r, struct selection s, struct objects *out);
+int directory_read_configs(struct run *r, struct selection s, struct objects *out);
+int directory_read_roles(struct run *r, struct selection s, struct objects *out);
+int directory_read_quotas(struct run *r, struct selection s, struct objects *out);
+/* Fills r->current with what the directory owns or defines. */
+int directory_read_cluster(struct run *r);
+void directory_read_environments(struct run *r);
+/* Reads one object as it is now. Its value is empty if it does not exist. */
+int directory_read_one(struct run *r, const struct kind *kind, struct span name,
+                       struct object *out);
+/* Sets x->version, or fails if the object has changed since it was read. Like directory_request,
+ * it does not print a refusal for lack of permission. */
+int directory_load_version(struct run *r, struct object *x);
+
+/* ---- model.c ---- */
+
+/* Validates the changed objects and what they affect, and finds the dependencies of the changes. */
+void directory_check(struct run *r);
+
+/* ---- plan.c ---- */
+
+void directory_compare(struct run *r);
+/* Loads the directory, reads the cluster, validates, and divides the changes into steps. */
+int directory_prepare(struct run *r);
+/* Has the server check each step. With as_draft, guards do not ask for approvals or a rollout. */
+int directory_check_steps(struct run *r, bool as_draft);
+/* Returns the path with the query that the options --confirm, --force and --now add. */
+const char *directory_change_path(struct run *r, const char *path);
+/* Returns the body of a transaction, a draft or a rollout. */
+struct span directory_txn_body(struct run *r, struct step step, bool undo);
+struct span directory_digest(const struct objects *list, struct arena *arena);
+
+/* ---- print.c ---- */
+
+void directory_print_text(struct run *r);
+void directory_print_markdown(struct run *r, bool valid);
+void directory_write_json(struct run *r, bool valid, struct jsonw *w); /* the plan's fields */

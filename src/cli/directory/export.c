@@ -1,0 +1,267 @@
+/* Writes the objects of a cluster as a directory. Each file is read back before it is written. */
+#include <dirent.h>
+#include <errno.h>
+#include <strings.h>
+#include <sys/stat.h>
+#include "cli/directory/directory_int.h"
+#include "cli/directory/yaml_text.h"
+#include "core/config/config.h"
+#include "wire/docfile/docfile.h"
+
+/* A file ends after this many bytes of JSON, which keeps it within the limits of the reader. */
+enum { FILE_JSON_BYTES = 2 << 20, FILE_BYTES_MAX = 64 << 20 };
+
+/* ---- what is exported ---- */
+
+static void own_kind(struct run *r, const struct kind *kind, const char *environment,
+                     const char *prefix)
+{
+    struct selection s = { kind, span_text(prefix ? prefix : ""), true };
+    bool named_by_environment = kind == KIND(ENVIRONMENT) || kind->scope == SCOPE_PER_ENVIRONMENT;
+    if (environment && named_by_environment)
+        s = (struct selection){ kind, span_text(environment), false };
+    else if (environment && kind->scope == SCOPE_IN_ENVIRONMENT)
+        s.name = ARENA_JOIN(r->arena, span_text(environment), SPAN("/"), s.name);
+    directory_own(r, s);
+}
+
+static int select_objects(struct run *r)
+{
+    const struct options *o = &r->options;
+    const char *prefix = o->n_args ? o->args[0] : NULL;
+    const char *environment = option_text_or(o, "environment", prefix ? "default" : NULL);
+    const char *kinds = option_text_or(o, "kinds",
+                                       prefix        ? "configs"
+                                       : environment ? "environments,configs,flags,shared_rules"
+                                                     : NULL);
+    if (environment && !environment_name_is_valid(span_text(environment)))
+        return cli_complain(EXIT_USAGE, ENVIRONMENT_RULE);
+    for (size_t i = 0; !kinds && i < KIND_COUNT; i++)
+        own_kind(r, &directory_kinds[i], NULL, NULL);
+    for (char *rest = kinds ? arena_text(r->arena, span_text(kinds)) : NULL; rest;) {
+        const char *word = strsep(&rest, ",");
+        const struct kind *kind = directory_find_kind(span_text(word));
+        if (!kind)
+            return cli_complain(EXIT_USAGE, "unknown kind \"%s\"; known are " KIND_SECTIONS, word);
+        own_kind(r, kind, environment, prefix);
+    }
+    directory_finish_owning(r);
+    return EXIT_DONE;
+}
+
+/* ---- files ---- */
+
+static int check_empty(const char *folder)
+{
+    DIR *d = opendir(folder);
+    bool empty = true;
+    if (!d)
+        return errno == ENOENT && folder[0]
+                   ? EXIT_DONE
+                   : cli_complain(EXIT_USAGE, "--dir %s: %s", folder, strerror(errno));
+    for (const struct dirent *e; empty && (e = readdir(d)) != NULL;)
+        empty = directory_ignores(e->d_name);
+    closedir(d);
+    return empty ? EXIT_DONE
+                 : cli_complain(EXIT_USAGE, "%s is not empty; export to a new directory", folder);
+}
+
+static int make_folder(const char *path)
+{
+    return mkdir(path, 0777) == 0 || errno == EEXIST
+               ? EXIT_DONE
+               : cli_complain(EXIT_REFUSED, "%s cannot be created: %s", path, strerror(errno));
+}
+
+static int create_file(const char *path, struct span text)
+{
+    FILE *f = fopen(path, "wbx");
+    bool good = f && fwrite(text.data, 1, text.len, f) == text.len;
+    if (f && fclose(f) != 0)
+        good = false;
+    return good ? EXIT_DONE
+                : cli_complain(EXIT_REFUSED, "%s cannot be written: %s", path, strerror(errno));
+}
+
+static bool reads_back(struct span text, enum docfile_format format, struct span json)
+{
+    struct docfile file;
+    struct arena arena;
+    arena_open(&arena, &cli_heap);
+    bool same =
+        text.len <= FILE_BYTES_MAX &&
+        docfile_read(text, (struct docfile_options){ .format = format }, &arena, &file) == ERR_OK &&
+        span_equal(jdoc_serialize(file.root, &arena), json);
+    arena_close(&arena);
+    return same;
+}
+
+/* What the YAML reader would refuse or change, such as very deep nesting, is written as JSON. */
+static int write_document(struct run *r, const char *stem, struct span json)
+{
+    const struct jdoc *root = directory_parse(json, &r->scratch);
+    struct buf b;
+    if (!root)
+        return cli_complain(EXIT_REFUSED,
+                            "%s cannot be exported: a name or value is not UTF-8, or is nested too "
+                            "deeply; correct it, or export less",
+                            stem);
+    buf_open(&b, &cli_heap);
+    for (uint32_t i = 0; i < root->n; i++)
+        yaml_text_write_field(root->items[i].name, &root->items[i], 0, &b);
+    bool is_yaml = reads_back(buf_all(&b), DOCFILE_YAML, json);
+    if (!is_yaml) {
+        buf_reset(&b);
+        jsonw_indent(json, 2, &b);
+        buf_u8(&b, '\n');
+    }
+    int status = create_file(arena_format(&r->scratch, "%s.%s", stem, is_yaml ? "yaml" : "json"),
+                             b.len <= FILE_BYTES_MAX ? buf_all(&b) : json);
+    buf_close(&b);
+    return status;
+}
+
+/* Names that differ only in case, hidden names and the device names of Windows are escaped, so that
+ * every file system keeps the files apart. */
+static void write_file_name(struct span name, struct buf *out)
+{
+    char stem[8] = "";
+    snprintf(stem, sizeof(stem), "%.*s", SPAN_ARG(name));
+    stem[strcspn(stem, ".0123456789")] = 0;
+    bool is_device = word_is_listed("con prn aux nul com lpt", stem);
+    for (size_t i = 0; i < name.len; i++) {
+        uint8_t c = name.data[i];
+        bool plain = (c >= 'a' && c <= 'z') || (c && strchr("0123456789_-.", c));
+        if (plain && (i || (c != '.' && !is_device)))
+            buf_u8(out, c);
+        else
+            buf_format(out, "%%%02X", c);
+    }
+}
+
+static struct span environment_of(const struct object *x)
+{
+    struct span environment;
+    (void)directory_split_name(x->kind, x->name, &environment);
+    return environment;
+}
+
+static bool shares_file(const struct object *a, const struct object *b)
+{
+    return a->kind == b->kind && span_equal(environment_of(a), environment_of(b));
+}
+
+/* Returns the document that starts with object *at, and advances *at. */
+static struct span build_document(struct run *r, size_t *at)
+{
+    const struct object *first = &r->current.items[*at];
+    bool single = first->kind->scope == SCOPE_PER_ENVIRONMENT;
+    struct span environment = environment_of(first);
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_u8(&b, '{');
+    if (first->kind->scope != SCOPE_CLUSTER) {
+        buf_text(&b, "\"environment\":");
+        jdoc_write_text(environment, &b);
+        buf_u8(&b, ',');
+    }
+    buf_format(&b, "\"%s\":%s", first->kind->section, single ? "" : "{");
+    do {
+        const struct object *x = &r->current.items[(*at)++];
+        if (!single) {
+            buf_text(&b, x == first ? "" : ",");
+            jdoc_write_text(directory_split_name(x->kind, x->name, &environment), &b);
+            buf_u8(&b, ':');
+        }
+        buf_span(&b, x->value);
+    } while (*at < r->current.n && shares_file(first, &r->current.items[*at]) &&
+             b.len < FILE_JSON_BYTES);
+    buf_text(&b, single ? "}" : "}}");
+    return arena_take(&r->scratch, &b);
+}
+
+static int write_objects(struct run *r, const char *folder)
+{
+    int status = EXIT_DONE;
+    for (size_t at = 0, part = 0; status == EXIT_DONE && at < r->current.n;) {
+        const struct object *first = &r->current.items[at];
+        struct buf stem;
+        arena_reset(&r->scratch);
+        part = at && shares_file(first - 1, first) ? part + 1 : 1;
+        buf_open(&stem, &cli_heap);
+        buf_format(&stem, "%s/%s", folder, first->kind->section);
+        if (first->kind->scope != SCOPE_CLUSTER) {
+            status = make_folder(arena_text(&r->scratch, buf_all(&stem)));
+            buf_u8(&stem, '/');
+            write_file_name(environment_of(first), &stem);
+        }
+        if (part > 1)
+            buf_format(&stem, "+%zu", part);
+        const char *path = arena_take_text(&r->scratch, &stem);
+        if (status == EXIT_DONE)
+            status = write_document(r, path, build_document(r, &at));
+    }
+    return status;
+}
+
+/* An export owns one name or prefix of each kind. */
+static int write_manifest(struct run *r, const char *folder)
+{
+    const struct objects *lists[] = { &r->owned_names, &r->owned_prefixes };
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, "# confman apply deletes the objects that match these names and are in no file.\n"
+                 "owns:\n");
+    for (size_t k = 0; k < 2; k++)
+        for (size_t i = 0; i < lists[k]->n; i++) {
+            const struct object *x = &lists[k]->items[i];
+            buf_format(&b, "  %s: [", x->kind->section);
+            yaml_text_write_string(ARENA_JOIN(r->arena, x->name, span_text(k ? "*" : "")), &b);
+            buf_text(&b, "]\n");
+        }
+    return create_file(arena_format(r->arena, "%s/" DIRECTORY_MANIFEST ".yaml", folder),
+                       arena_take(r->arena, &b));
+}
+
+/* etcd's API can write keys that are the name of no object. */
+static int check_names(struct run *r)
+{
+    for (size_t i = 0; i < r->current.n; i++) {
+        const struct object *x = &r->current.items[i];
+        struct span environment, key = directory_split_name(x->kind, x->name, &environment);
+        if (x->kind->scope != SCOPE_CLUSTER &&
+            (!environment_name_is_valid(environment) ||
+             (x->kind->scope == SCOPE_IN_ENVIRONMENT && !key.len)))
+            return cli_complain(EXIT_REFUSED,
+                                "%s has an invalid name; delete its key, or export less",
+                                directory_label(x->kind, x->name, r->arena));
+    }
+    return EXIT_DONE;
+}
+
+/* The manifest comes last. Without it, an incomplete export cannot be applied. */
+int directory_export(const struct options *o, struct arena *arena)
+{
+    const char *folder = option_text(o, "dir");
+    struct run r;
+    directory_open(&r, o, arena);
+    int status = select_objects(&r);
+    if (status == EXIT_DONE)
+        status = check_empty(folder);
+    if (status == EXIT_DONE)
+        status = directory_read_cluster(&r);
+    if (status == EXIT_DONE)
+        status = check_names(&r);
+    if (status == EXIT_DONE)
+        status = make_folder(folder);
+    if (status == EXIT_DONE)
+        status = write_objects(&r, folder);
+    if (status == EXIT_DONE)
+        status = write_manifest(&r, folder);
+    if (status == EXIT_DONE && o->json)
+        printf("{\"objects\":%zu}\n", r.current.n);
+    else if (status == EXIT_DONE)
+        printf("Exported to %s. Objects: %zu\n", terminal_escape(folder), r.current.n);
+    directory_close(&r);
+    return status;
+}

@@ -1,0 +1,315 @@
+/* Reads the files of a directory into objects, and reports errors with their positions. Names of
+ * files mean nothing, except that of the manifest. */
+#include <dirent.h>
+#include <errno.h>
+#include <stdlib.h>
+#include <strings.h>
+#include <sys/stat.h>
+#include "cli/directory/directory_int.h"
+#include "cli/directory/yaml_text.h"
+#include "cli/door.h"
+#include "core/config/config.h"
+#include "wire/docfile/docfile.h"
+#include "wire/text/text.h"
+#include "wire/yaml/yaml.h"
+
+struct loader {
+    struct run *run;
+    const struct source_file *file;
+    bool has_manifest;
+};
+
+/* ---- errors ---- */
+
+static bool count_error(struct run *r)
+{
+    return ++r->errors <= DIRECTORY_ERRORS_MAX;
+}
+
+static void report_at(struct run *r, const struct source_file *file, const struct jdoc *node,
+                      struct span below, const char *message)
+{
+    struct buf pointer;
+    size_t line, column;
+    if (!count_error(r))
+        return;
+    buf_open(&pointer, &cli_heap);
+    jdoc_pointer(node, &pointer);
+    buf_span(&pointer, below);
+    yaml_text_locate(file->text, buf_all(&pointer), &line, &column);
+    buf_close(&pointer);
+    cli_complain(EXIT_USAGE, "%s: line %zu, column %zu: %s", file->path, line, column, message);
+}
+
+static void refuse(struct loader *l, const struct jdoc *node, const char *message)
+{
+    report_at(l->run, l->file, node, SPAN_NONE, message);
+}
+
+static void refuse_path(struct run *r, const char *path, const char *message)
+{
+    if (count_error(r))
+        cli_complain(EXIT_USAGE, "%s: %s", path, message);
+}
+
+void directory_report(struct run *r, const struct object *x, struct defect defect)
+{
+    const char *end = defect.message[0] == '/' ? strstr(defect.message, ": ") : NULL;
+    if (end && !defect.pointer.len) /* Some parsers put the pointer in front of the message. */
+        defect =
+            (struct defect){ end + 2, span_of(defect.message, (size_t)(end - defect.message)) };
+    report_at(r, x->file, x->node, defect.pointer,
+              arena_format(&r->scratch, "%s: %.*s%s%s",
+                           directory_label(x->kind, x->name, &r->scratch), SPAN_ARG(defect.pointer),
+                           defect.pointer.len ? ": " : "", defect.message));
+}
+
+int directory_errors_status(const struct run *r)
+{
+    if (r->errors > DIRECTORY_ERRORS_MAX)
+        cli_complain(EXIT_USAGE, "%zu more errors are not shown", r->errors - DIRECTORY_ERRORS_MAX);
+    return r->errors ? EXIT_USAGE : EXIT_DONE;
+}
+
+/* ---- the manifest ---- */
+
+static void read_owned(struct loader *l, const struct kind *kind, const struct jdoc *entry)
+{
+    struct selection s = { kind, entry->text, false };
+    if (entry->type != JDOC_STRING) {
+        refuse(l, entry, "must be a name, or a prefix followed by *; quote it");
+        return;
+    }
+    s.is_prefix = s.name.len && s.name.data[s.name.len - 1] == '*';
+    s.name.len -= s.is_prefix;
+    struct span environment, key = directory_split_name(kind, s.name, &environment);
+    bool names_environment = environment.len < s.name.len && environment_name_is_valid(environment);
+    bool good = s.is_prefix ? !s.name.len || names_environment
+                            : names_environment && key.len && key.data[key.len - 1] != '/';
+    if (kind->scope == SCOPE_IN_ENVIRONMENT && !good)
+        refuse(l, entry, "must be ENVIRONMENT/PREFIX*, ENVIRONMENT/KEY, or \"*\" for all");
+    else
+        directory_own(l->run, s);
+}
+
+static void read_owns(struct loader *l, const struct jdoc *owns)
+{
+    for (uint32_t i = 0; i < owns->n; i++) {
+        const struct jdoc *list = &owns->items[i];
+        const struct kind *kind = directory_find_kind(list->name);
+        if (!kind)
+            refuse(l, list, "unknown kind; known are " KIND_SECTIONS);
+        else if (list->type != JDOC_ARRAY)
+            refuse(l, list, "must be a list of names, and of prefixes followed by *");
+        for (uint32_t k = 0; kind && list->type == JDOC_ARRAY && k < list->n; k++)
+            read_owned(l, kind, &list->items[k]);
+    }
+}
+
+/* ---- objects ---- */
+
+static void add_object(struct loader *l, const struct kind *kind, struct span name,
+                       const struct jdoc *node)
+{
+    struct run *r = l->run;
+    struct object x = { .kind = kind, .name = name, .file = l->file, .node = node };
+    struct defect defect = { 0 };
+    arena_reset(&r->scratch);
+    x.value = arena_copy(r->arena, kind->normalize ? kind->normalize(node, &r->scratch, &defect)
+                                                   : jdoc_serialize(node, &r->scratch));
+    if (defect.message)
+        directory_report(r, &x, defect);
+    else
+        objects_add(&r->desired, x);
+}
+
+static void read_section(struct loader *l, const struct kind *kind, const struct jdoc *section)
+{
+    struct span environment = jdoc_get_text(section->parent, "environment");
+    if (kind->scope != SCOPE_CLUSTER && !jdoc_get(section->parent, "environment")) {
+        refuse(l, section, "the file must name its environment, as in \"environment: default\"");
+    } else if (kind->scope == SCOPE_PER_ENVIRONMENT) {
+        add_object(l, kind, environment, section);
+    } else if (section->type != JDOC_OBJECT) {
+        refuse(l, section, "must be a mapping of names to values");
+    } else {
+        for (const struct jdoc *v = section->items; v && v < section->items + section->n; v++)
+            add_object(l, kind,
+                       kind->scope == SCOPE_CLUSTER
+                           ? v->name
+                           : ARENA_JOIN(l->run->arena, environment, SPAN("/"), v->name),
+                       v);
+    }
+}
+
+static void read_field(struct loader *l, const struct jdoc *field, bool is_manifest)
+{
+    const struct kind *kind = directory_find_kind(field->name);
+    if (kind) {
+        if (field->type != JDOC_NULL)
+            read_section(l, kind, field);
+    } else if (span_is(field->name, "environment")) {
+        if (field->type != JDOC_STRING || !environment_name_is_valid(field->text))
+            refuse(l, field, ENVIRONMENT_RULE "; quote it if it looks like a number");
+    } else if (!span_is(field->name, "owns")) {
+        refuse(l, field, "unknown field; known are environment, " KIND_SECTIONS);
+    } else if (!is_manifest) {
+        refuse(l, field, "only " DIRECTORY_MANIFEST ".yaml at the top can have this field");
+    } else if (field->type == JDOC_OBJECT) {
+        read_owns(l, field);
+    } else if (field->type != JDOC_NULL) {
+        refuse(l, field, "must be a mapping of kinds to lists, as in configs: [prod/app/*]");
+    }
+}
+
+/* ---- files ---- */
+
+static bool refuse_respelled(void *context, const struct yaml_number *n)
+{
+    struct loader *l = context;
+    if (!span_equal(n->written, n->json) && count_error(l->run))
+        cli_complain(EXIT_USAGE,
+                     "%s: line %zu, column %zu: %.*s would be stored as %.*s; write that, or "
+                     "quote the value",
+                     l->file->path, n->line, n->column, SPAN_ARG(n->written), SPAN_ARG(n->json));
+    return false;
+}
+
+/* An import only warns of a number such as 0755. Here nobody would see the warning. */
+static void check_numbers(struct loader *l)
+{
+    const struct yaml_number_filter filter = { refuse_respelled, l };
+    char why[YAML_WHY_MAX];
+    struct buf json;
+    buf_open(&json, &cli_heap);
+    if (yaml_json(l->file->text, &filter, &json, why) != ERR_OK)
+        refuse_path(l->run, l->file->path, "cannot be read as YAML");
+    buf_close(&json);
+}
+
+static void read_document(struct loader *l, struct source_file *file, enum docfile_format format,
+                          bool is_manifest)
+{
+    struct run *r = l->run;
+    struct docfile doc;
+    struct buf room;
+    const char *why;
+    size_t line;
+    if (docfile_read(file->text, (struct docfile_options){ .format = format }, r->arena, &doc) !=
+        ERR_OK) {
+        refuse_path(r, file->path, doc.why ? doc.why : "has too many values; split it");
+        return;
+    }
+    buf_open(&room, &cli_heap);
+    if (text_normalize_file(file->text, &room, &file->text, &why, &line) == ERR_OK && room.len)
+        file->text = arena_copy(r->arena, file->text);
+    buf_close(&room);
+    l->file = file;
+    if (doc.n_respelled)
+        check_numbers(l);
+    if (doc.root->type != JDOC_OBJECT && doc.root->type != JDOC_NULL)
+        refuse(l, doc.root, "must be a mapping with fields such as environment and configs");
+    for (uint32_t i = 0; doc.root->type == JDOC_OBJECT && i < doc.root->n; i++)
+        read_field(l, &doc.root->items[i], is_manifest);
+}
+
+static bool has_extension(const char *name, const char *extension)
+{
+    const char *dot = strrchr(name, '.');
+    return dot && strcasecmp(dot + 1, extension) == 0;
+}
+
+bool directory_ignores(const char *file_name)
+{
+    return file_name[0] == '.' || has_extension(file_name, "md") ||
+           word_is_listed("README LICENSE CODEOWNERS OWNERS", file_name);
+}
+
+static void read_file(struct loader *l, const char *path, bool is_manifest)
+{
+    struct source_file *file = ARENA_NEW(l->run->arena, struct source_file);
+    bool is_json = has_extension(path, "json");
+    struct buf text;
+    if (!is_json && !has_extension(path, "yaml") && !has_extension(path, "yml")) {
+        refuse_path(l->run, path, "is not a .yaml, .yml or .json file; rename or remove it");
+        return;
+    }
+    if (is_manifest && l->has_manifest)
+        refuse_path(l->run, path, "is a second manifest; keep only one");
+    l->has_manifest = l->has_manifest || is_manifest;
+    buf_open(&text, &cli_heap);
+    int status = door_file(path, &text);
+    *file = (struct source_file){ path, arena_take(l->run->arena, &text) };
+    if (status == EXIT_DONE)
+        read_document(l, file, is_json ? DOCFILE_JSON : DOCFILE_YAML, is_manifest);
+    else
+        l->run->errors++;
+}
+
+static void read_folder(struct loader *l, const char *folder, int depth);
+
+static void read_entry(struct loader *l, const char *folder, const char *name, int depth)
+{
+    const char *slash = folder[strlen(folder) - 1] == '/' ? "" : "/";
+    const char *path = arena_format(l->run->arena, "%s%s%s", folder, slash, name);
+    struct stat target, link;
+    if (stat(path, &target) != 0 || lstat(path, &link) != 0)
+        refuse_path(l->run, path, strerror(errno));
+    else if (S_ISREG(target.st_mode))
+        read_file(l, path, !depth && word_is_listed("confman.yaml confman.yml confman.json", name));
+    else if (!S_ISDIR(link.st_mode))
+        refuse_path(l->run, path, "is not a file, a link to a file, or a folder; remove it");
+    else if (depth == DIRECTORY_DEPTH_MAX)
+        refuse_path(l->run, path, "is nested more than 16 folders deep");
+    else
+        read_folder(l, path, depth + 1);
+}
+
+static void read_folder(struct loader *l, const char *folder, int depth)
+{
+    struct dirent **entries;
+    int n = scandir(folder, &entries, NULL, alphasort);
+    if (n < 0) {
+        refuse_path(l->run, folder, strerror(errno));
+        return;
+    }
+    for (int i = 0; i < n; i++) {
+        if (!directory_ignores(entries[i]->d_name))
+            read_entry(l, folder, entries[i]->d_name, depth);
+        free(entries[i]);
+    }
+    free(entries);
+}
+
+static bool has_manifest(const char *folder, struct arena *arena)
+{
+    static const char *const extensions[] = { "yaml", "yml", "json" };
+    struct stat s;
+    for (size_t i = 0; i < sizeof(extensions) / sizeof(*extensions); i++)
+        if (!stat(arena_format(arena, "%s/" DIRECTORY_MANIFEST ".%s", folder, extensions[i]), &s))
+            return true;
+    return false;
+}
+
+int directory_load(struct run *r, const char *path)
+{
+    struct loader l = { .run = r };
+    if (!path[0] || !has_manifest(path, r->arena))
+        return cli_complain(EXIT_USAGE,
+                            "%s is not a directory with a file " DIRECTORY_MANIFEST
+                            ".yaml; confman export --dir writes one",
+                            path);
+    read_folder(&l, path, 0);
+    directory_finish_owning(r);
+    objects_sort(&r->desired);
+    for (size_t i = 1; i < r->desired.n; i++) {
+        const struct object *x = &r->desired.items[i];
+        arena_reset(&r->scratch);
+        if (object_compare(x - 1, x) == 0)
+            directory_report(
+                r, x,
+                (struct defect){ .message = arena_format(&r->scratch, "is also defined in %s",
+                                                         x[-1].file->path) });
+    }
+    return directory_errors_status(r);
+}

@@ -1,0 +1,276 @@
+/* The table of the kinds of object, with the normal form and the validation of each. Values are
+ * validated by the server's own parsers. */
+#include "api/rest/rest.h"
+#include "base/text.h"
+#include "cli/directory/directory_int.h"
+#include "cli/dry_run.h"
+#include "core/config/guard_text.h"
+#include "core/policy/policy.h"
+#include "core/schema/schema.h"
+
+/* ---- requests ---- */
+
+void directory_write_txn_item(struct jsonw *w, const struct kind *kind, struct span name,
+                              struct span value, int64_t version)
+{
+    struct span environment, key = directory_split_name(kind, name, &environment);
+    const char *type = NULL;
+    jsonw_object(w);
+    jsonw_put_string(w, "kind", kind->txn_kind);
+    if (kind->scope != SCOPE_CLUSTER)
+        jsonw_put_text(w, "environment", environment);
+    if (kind->scope != SCOPE_PER_ENVIRONMENT)
+        jsonw_put_text(w, "key", key);
+    if (!value.len)
+        jsonw_put_string(w, "op", "delete");
+    else
+        jsonw_put_raw(w, "value",
+                      kind == KIND(CONFIG) ? directory_unwrap_config(value, &type) : value);
+    jsonw_put_string_if_set(w, "type", type);
+    if (version >= 0)
+        jsonw_put_number(w, "if_version", version);
+    jsonw_object_end(w);
+}
+
+const char *directory_path(const struct kind *kind, struct span name, struct arena *arena)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, kind->path);
+    percent_encode(name, "", &b);
+    return arena_take_text(arena, &b);
+}
+
+/* Vault's API decodes any text that is valid base64, so only an encoded text arrives unchanged. */
+struct span directory_body(const struct kind *kind, struct span value, struct arena *arena)
+{
+    struct buf b;
+    if (!kind->body_field || !value.len)
+        return value;
+    buf_open(&b, &cli_heap);
+    buf_format(&b, "{\"%s\":\"", kind->body_field);
+    base64_encode(directory_parse(value, arena)->text, false, &b);
+    buf_text(&b, "\"}");
+    return arena_take(arena, &b);
+}
+
+const struct rest_call *directory_parse_put(const char *path, struct span body, struct arena *arena,
+                                            struct defect *defect)
+{
+    struct http_request *http = ARENA_NEW(arena, struct http_request);
+    struct rest_call *call = ARENA_NEW(arena, struct rest_call);
+    const char *detail = NULL;
+    *http = (struct http_request){ .method = SPAN("PUT"), .path = span_text(path), .body = body };
+    enum err e = rest_call(http, arena, call, &detail);
+    if (e == ERR_OK)
+        return call;
+    defect->message = detail ? detail : err_native_text(e);
+    return NULL;
+}
+
+/* ---- configs: {"$bytes": ...} and {"$json": ...} state the type ---- */
+
+static bool is_type_marker(struct span name)
+{
+    return span_is(name, "$bytes") || span_is(name, "$json");
+}
+
+struct span directory_wrap_config(const struct jdoc *value, struct span type, struct arena *arena)
+{
+    struct span text = jdoc_serialize(value, arena);
+    bool ambiguous =
+        value->type == JDOC_OBJECT
+            ? value->n && is_type_marker(value->items[0].name)
+            : span_is(type, "json") && value->type != JDOC_ARRAY && value->type != JDOC_NULL;
+    if (span_is(type, "bytes"))
+        return ARENA_JOIN(arena, SPAN("{\"$bytes\":"), text, SPAN("}"));
+    return ambiguous ? ARENA_JOIN(arena, SPAN("{\"$json\":"), text, SPAN("}")) : text;
+}
+
+struct span directory_unwrap_config(struct span normal, const char **type)
+{
+    *type = span_starts(normal, SPAN("{\"$bytes\":"))  ? "bytes"
+            : span_starts(normal, SPAN("{\"$json\":")) ? "json"
+                                                       : NULL;
+    normal.len -= *type != NULL;
+    return span_from(normal, *type ? strlen("{\"$\":") + strlen(*type) : 0);
+}
+
+static struct span normalize_config(const struct jdoc *value, struct arena *arena,
+                                    struct defect *defect)
+{
+    struct buf b;
+    if (value->type != JDOC_OBJECT || value->n != 1 || !is_type_marker(value->items[0].name))
+        return directory_wrap_config(value, SPAN_NONE, arena);
+    value = &value->items[0];
+    if (span_is(value->name, "$json"))
+        return directory_wrap_config(value, SPAN("json"), arena);
+    buf_open(&b, &cli_heap);
+    if (value->type != JDOC_STRING || !base64_decode(value->text, false, &b))
+        defect->message = "$bytes must be a string in base64";
+    struct jdoc text = { .type = JDOC_STRING, .text = arena_take(arena, &b) };
+    if (utf8_valid(text.text)) /* The server shows such bytes as a string. */
+        return directory_wrap_config(&text, SPAN_NONE, arena);
+    buf_open(&b, &cli_heap);
+    base64_encode(text.text, false, &b);
+    text.text = arena_take(arena, &b);
+    return directory_wrap_config(&text, SPAN("bytes"), arena);
+}
+
+/* ---- the other kinds ---- */
+
+static struct span normalize_environment(const struct jdoc *value, struct arena *arena,
+                                         struct defect *defect)
+{
+    for (uint32_t i = 0; value->type == JDOC_OBJECT && i < value->n; i++)
+        if (!span_is(value->items[i].name, "parent"))
+            defect->message = arena_format(arena, "/%.*s: unknown field; the only one is parent",
+                                           SPAN_ARG(value->items[i].name));
+    bool empty = value->type == JDOC_NULL || jdoc_get_typed(value, "parent", JDOC_NULL);
+    return empty ? SPAN("{}") : jdoc_serialize(value, arena);
+}
+
+struct span directory_quota_limits(const struct jdoc *quota, struct arena *arena)
+{
+    static const char *const limits[] = { "max_keys", "max_bytes", "rate", "burst" };
+    struct buf b;
+    struct jsonw w = { &b, false };
+    buf_open(&b, &cli_heap);
+    jsonw_object(&w);
+    for (size_t i = 0; i < sizeof(limits) / sizeof(*limits); i++)
+        jsonw_put_number_if_set(&w, limits[i], jdoc_get_count(quota, limits[i], 0));
+    jsonw_object_end(&w);
+    return arena_take(arena, &b);
+}
+
+static struct span normalize_quota(const struct jdoc *value, struct arena *arena,
+                                   struct defect *defect)
+{
+    (void)directory_parse_put("/v1/quotas/prefix/p", jdoc_serialize(value, arena), arena, defect);
+    return directory_quota_limits(value, arena);
+}
+
+static void check_txn_item(const struct object *x, struct arena *arena, struct defect *defect)
+{
+    struct change_set *set = ARENA_NEW(arena, struct change_set);
+    struct buf b;
+    struct jsonw w = { &b, false };
+    buf_open(&b, &cli_heap);
+    jsonw_array(&w);
+    directory_write_txn_item(&w, x->kind, x->name, x->value, -1);
+    jsonw_array_end(&w);
+    change_set_init(set, arena);
+    set->environment = SPAN("default");
+    set->list_at = "";
+    set->list = directory_parse(arena_take(arena, &b), arena);
+    if (set->list)
+        change_set_parse_items(set, arena);
+    defect->message = !set->list      ? "the value is nested too deeply"
+                      : set->n_faults ? set->faults[0].detail
+                                      : NULL;
+}
+
+static void check_put(const struct object *x, struct arena *arena, struct defect *defect)
+{
+    (void)directory_parse_put(directory_path(x->kind, x->name, arena), x->value, arena, defect);
+}
+
+static void check_schema(const struct object *x, struct arena *arena, struct defect *defect)
+{
+    struct schema_report report = { .arena = arena };
+    struct schema *compiled = NULL;
+    enum err e = schema_compile(x->value, &schema_usual, &cli_heap, &compiled, &report);
+    if (e == ERR_OK) {
+        schema_free(compiled);
+        check_put(x, arena, defect);
+    } else if (report.n) {
+        *defect =
+            (struct defect){ arena_text(arena, report.items[0].message), report.items[0].pointer };
+    } else {
+        defect->message = err_native_text(e);
+    }
+}
+
+static void check_guard(const struct object *x, struct arena *arena, struct defect *defect)
+{
+    defect->message = guard_text_validation_error(x->value, arena, &defect->pointer);
+    if (!defect->message)
+        check_put(x, arena, defect);
+}
+
+static bool is_policy_name(struct span name)
+{
+    for (size_t i = 0; i < name.len; i++) {
+        uint8_t c = name.data[i];
+        if (c < 0x20 || c == 0x7f || c == ',' || (c >= 'A' && c <= 'Z'))
+            return false;
+    }
+    return name.len && name.len <= 128 && !span_is(name, "root");
+}
+
+static void check_policy(const struct object *x, struct arena *arena, struct defect *defect)
+{
+    const struct jdoc *text = directory_parse(x->value, arena);
+    char *why = arena_alloc(arena, POLICY_WHY_MAX);
+    if (!is_policy_name(x->name)) {
+        defect->message = "the name must have 1 to 128 bytes without capital letters, commas and "
+                          "control characters, and must not be root";
+    } else if (!jdoc_is(text, JDOC_STRING) || !text->text.len) {
+        defect->message = "must be the text of the policy, in HCL or JSON";
+    } else {
+        json_t *parsed = policy_parse_acl(text->text, why);
+        defect->message = parsed ? NULL : why;
+        json_decref(parsed);
+    }
+}
+
+/* ---- the table ----
+ *
+ * Schemas come first, because the new values must satisfy the new schemas. Guards and quotas come
+ * after the values, so that an apply is bound by those that were in force at its start. The kinds
+ * of /v1/txn have adjacent phases, and so can share a transaction. */
+
+/* clang-format off */
+const struct kind directory_kinds[KIND_COUNT] = {
+    [KIND_ENVIRONMENT] = { "environments", "environment", SCOPE_CLUSTER, 1, 8,
+        .txn_kind = "environment", .stored = "confman/env/", .versioned = true,
+        .read = directory_read_stored, .normalize = normalize_environment,
+        .check = check_txn_item },
+    [KIND_CONFIG] = { "configs", "config", SCOPE_IN_ENVIRONMENT, 6, 7,
+        .txn_kind = "config", .versioned = true, .rolls_out = true,
+        .read = directory_read_configs, .normalize = normalize_config, .check = check_txn_item },
+    [KIND_FLAG] = { "flags", "flag", SCOPE_IN_ENVIRONMENT, 3, 4,
+        .txn_kind = "flag", .stored = "confman/flag/", .versioned = true, .rolls_out = true,
+        .read = directory_read_stored, .check = check_txn_item },
+    [KIND_SHARED_RULES] = { "shared_rules", "shared rules", SCOPE_PER_ENVIRONMENT, 2, 5,
+        .txn_kind = "flagset", .stored = "confman/flagset/", .versioned = true,
+        .read = directory_read_stored, .check = check_txn_item },
+    [KIND_SCHEMA] = { "schemas", "schema", SCOPE_CLUSTER, 0, 0,
+        .path = "/v1/schemas/", .dry_run_prefix = "", .stored = "confman/schema/",
+        .versioned = true, .read = directory_read_stored, .check = check_schema },
+    [KIND_GUARD] = { "guards", "guard", SCOPE_CLUSTER, 9, 10,
+        .path = "/v1/guards/", .dry_run_prefix = "", .stored = "confman/guard/",
+        .versioned = true, .read = directory_read_stored, .check = check_guard },
+    [KIND_ROLE] = { "roles", "role", SCOPE_CLUSTER, 11, 12,
+        .path = "/v1/roles/", .dry_run_prefix = DRY_RUN_PATH_PREFIX,
+        .read = directory_read_roles, .normalize = directory_normalize_role, .check = check_put },
+    [KIND_POLICY] = { "policies", "policy", SCOPE_CLUSTER, 11, 12,
+        .path = "/v1/vault/sys/policies/acl/", .body_field = "policy",
+        .stored = "confman/policy/", .permanent = "default",
+        .read = directory_read_stored, .check = check_policy },
+    [KIND_PREFIX_QUOTA] = { "prefix_quotas", "prefix quota", SCOPE_CLUSTER, 14, 13,
+        .path = "/v1/quotas/prefix/", .dry_run_prefix = DRY_RUN_PATH_PREFIX,
+        .read = directory_read_quotas, .normalize = normalize_quota, .check = check_put },
+    [KIND_USER_QUOTA] = { "user_quotas", "user quota", SCOPE_CLUSTER, 14, 13,
+        .path = "/v1/quotas/user/", .dry_run_prefix = DRY_RUN_PATH_PREFIX,
+        .read = directory_read_quotas, .normalize = normalize_quota, .check = check_put },
+};
+/* clang-format on */
+
+const struct kind *directory_find_kind(struct span section)
+{
+    for (const struct kind *k = directory_kinds; k < directory_kinds + KIND_COUNT; k++)
+        if (span_is(section, k->section))
+            return k;
+    return NULL;
+}

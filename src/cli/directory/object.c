@@ -1,0 +1,139 @@
+/* Sorted lists of objects, and the names and prefixes that a directory owns. */
+#include <stdlib.h>
+#include "base/text.h"
+#include "cli/directory/directory_int.h"
+#include "cli/directory/yaml_text.h"
+
+void directory_open(struct run *r, const struct options *o, struct arena *arena)
+{
+    *r = (struct run){ .options = *o, .arena = arena };
+    r->options.quiet = true;
+    arena_open(&r->scratch, &cli_heap);
+}
+
+void directory_close(struct run *r)
+{
+    struct objects *lists[] = { &r->desired, &r->current, &r->owned_names, &r->owned_prefixes,
+                                &r->environments };
+    for (size_t i = 0; i < sizeof(lists) / sizeof(*lists); i++)
+        VEC_CLOSE(lists[i], &cli_heap);
+    for (size_t i = 0; i < r->changes.n; i++)
+        VEC_CLOSE(&r->changes.items[i]->reaches, &cli_heap);
+    VEC_CLOSE(&r->changes, &cli_heap);
+    VEC_CLOSE(&r->steps, &cli_heap);
+    VEC_CLOSE(&r->reaches, &cli_heap);
+    directory_disconnect(r);
+    arena_close(&r->scratch);
+}
+
+/* ---- lists ---- */
+
+void objects_add(struct objects *list, struct object x)
+{
+    VEC_PUSH(list, &cli_heap, x);
+}
+
+int object_compare(const struct object *a, const struct object *b)
+{
+    return a->kind != b->kind ? (int)(a->kind - b->kind) : span_compare(a->name, b->name);
+}
+
+static int compare_items(const void *a, const void *b)
+{
+    return object_compare(a, b);
+}
+
+void objects_sort(struct objects *list)
+{
+    if (list->n)
+        qsort(list->items, list->n, sizeof(*list->items), compare_items);
+}
+
+/* Returns the last object that does not sort after the name, if it is of that kind. */
+static struct object *find_floor(const struct objects *list, const struct kind *kind,
+                                 struct span name)
+{
+    const struct object wanted = { .kind = kind, .name = name };
+    size_t low = 0, high = list->n;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        if (object_compare(&list->items[middle], &wanted) <= 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low && list->items[low - 1].kind == kind ? &list->items[low - 1] : NULL;
+}
+
+struct object *objects_find(const struct objects *list, const struct kind *kind, struct span name)
+{
+    struct object *x = find_floor(list, kind, name);
+    return x && span_equal(x->name, name) ? x : NULL;
+}
+
+/* ---- ownership ---- */
+
+void directory_own(struct run *r, struct selection s)
+{
+    objects_add(s.is_prefix ? &r->owned_prefixes : &r->owned_names,
+                (struct object){ .kind = s.kind, .name = s.name });
+}
+
+static bool has_prefix_of(const struct objects *prefixes, const struct kind *kind, struct span name)
+{
+    const struct object *x = find_floor(prefixes, kind, name);
+    return x && span_starts(name, x->name);
+}
+
+/* Removes the entries that others cover, so that no object is read twice. */
+void directory_finish_owning(struct run *r)
+{
+    struct objects *prefixes = &r->owned_prefixes, *names = &r->owned_names;
+    size_t n_prefixes = prefixes->n, n_names = names->n;
+    objects_sort(prefixes);
+    objects_sort(names);
+    prefixes->n = names->n = 0;
+    for (size_t i = 0; i < n_prefixes; i++)
+        if (!has_prefix_of(prefixes, prefixes->items[i].kind, prefixes->items[i].name))
+            prefixes->items[prefixes->n++] = prefixes->items[i];
+    for (size_t i = 0; i < n_names; i++)
+        if (!directory_owns(r, names->items[i].kind, names->items[i].name))
+            names->items[names->n++] = names->items[i];
+}
+
+bool directory_owns(const struct run *r, const struct kind *kind, struct span name)
+{
+    return has_prefix_of(&r->owned_prefixes, kind, name) ||
+           objects_find(&r->owned_names, kind, name);
+}
+
+/* ---- names and values ---- */
+
+struct span directory_split_name(const struct kind *kind, struct span name,
+                                 struct span *environment)
+{
+    *environment = kind->scope == SCOPE_CLUSTER ? SPAN_NONE : name;
+    if (kind->scope != SCOPE_IN_ENVIRONMENT)
+        return kind->scope == SCOPE_CLUSTER ? name : SPAN_NONE;
+    const uint8_t *slash = name.len ? memchr(name.data, '/', name.len) : NULL;
+    if (!slash)
+        return SPAN_NONE;
+    environment->len = (size_t)(slash - name.data);
+    return span_from(name, environment->len + 1);
+}
+
+const char *directory_label(const struct kind *kind, struct span name, struct arena *arena)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_format(&b, "%s ", kind->noun);
+    yaml_text_write_string(name, &b);
+    return arena_take_text(arena, &b);
+}
+
+const struct jdoc *directory_parse(struct span json, struct arena *arena)
+{
+    struct jdoc_fault fault;
+    struct jdoc *tree;
+    return jdoc_read_large(json, arena, &tree, &fault) == ERR_OK ? tree : NULL;
+}

@@ -1,0 +1,487 @@
+/* Compares a directory with the cluster, divides the changes into steps, and has the server check
+ * them. `confman validate` and `confman plan` end here. */
+#include <errno.h>
+#include <openssl/evp.h>
+#include <stdlib.h>
+#include "base/check.h"
+#include "base/text.h"
+#include "cli/directory/directory_int.h"
+#include "cli/door.h"
+#include "cli/user_file.h"
+#include "core/config/config.h"
+
+enum {
+    STEP_BYTES_MAX = 1400 << 10, /* leaves a margin below the default of --request-bytes-max */
+    ITEM_BYTES = 128,            /* of a change in a request, without its name and value */
+};
+
+/* ---- changes ---- */
+
+static void add_change(struct run *r, struct object *before, struct object *after)
+{
+    const struct object *x = after ? after : before;
+    if (before && after && span_equal(before->value, after->value))
+        return;
+    if (!after && x->kind->permanent && span_is(x->name, x->kind->permanent))
+        return;
+    CHECK(after || directory_owns(r, x->kind, x->name));
+    struct planned *c = ARENA_NEW(r->arena, struct planned);
+    *c = (struct planned){
+        .kind = x->kind, .name = x->name, .before = before, .after = after, .depth = -1
+    };
+    if (before)
+        before->change = c;
+    if (after)
+        after->change = c;
+    VEC_PUSH(&r->changes, &cli_heap, c);
+}
+
+void directory_compare(struct run *r)
+{
+    for (size_t i = 0; i < r->desired.n; i++) {
+        struct object *x = &r->desired.items[i];
+        add_change(r, objects_find(&r->current, x->kind, x->name), x);
+    }
+    for (size_t i = 0; i < r->current.n; i++) {
+        struct object *x = &r->current.items[i];
+        if (!objects_find(&r->desired, x->kind, x->name) && directory_owns(r, x->kind, x->name))
+            add_change(r, x, NULL);
+    }
+}
+
+static int phase_of(const struct planned *c)
+{
+    return c->after ? c->kind->set_phase : c->kind->delete_phase;
+}
+
+/* What an object refers to is written before it, and deleted after it. */
+static int compare_order(const void *left, const void *right)
+{
+    const struct planned *a = *(struct planned *const *)left, *b = *(struct planned *const *)right;
+    int a_depth = a->after ? a->depth : -a->depth, b_depth = b->after ? b->depth : -b->depth;
+    if (phase_of(a) != phase_of(b))
+        return phase_of(a) - phase_of(b);
+    if (a_depth != b_depth)
+        return a_depth - b_depth;
+    return a->kind != b->kind ? (int)(a->kind - b->kind) : span_compare(a->name, b->name);
+}
+
+/* ---- steps ---- */
+
+/* The undo must fit as well, so the larger value counts. */
+static size_t request_bytes(const struct run *r, const struct planned *c)
+{
+    size_t before = c->before ? c->before->value.len : 0,
+           after = c->after ? c->after->value.len : 0;
+    return ITEM_BYTES + 2 * c->name.len + r->change_log.len + (before > after ? before : after);
+}
+
+/* Returns how many changes from this one on go into one transaction. The server limits the keys
+ * that a transaction depends on, so unless all changes fit, each lookup takes room too. */
+static size_t count_fitting(const struct run *r, size_t first, bool with_lookups)
+{
+    size_t n = 0, bytes = 0, keys = 0, max = r->change_log.len ? CHANGES_MAX / 2 : CHANGES_MAX;
+    for (; first + n < r->changes.n && n < max; n++) {
+        const struct planned *c = r->changes.items[first + n];
+        bytes += request_bytes(r, c);
+        keys += 1 + (with_lookups ? c->lookups : 0);
+        if (!c->kind->txn_kind || bytes > STEP_BYTES_MAX || keys > CHANGES_MAX)
+            break;
+    }
+    return n ? n : 1;
+}
+
+static void divide_into_steps(struct run *r)
+{
+    size_t in_transactions = 0;
+    if (r->changes.n)
+        qsort(r->changes.items, r->changes.n, sizeof(struct planned *), compare_order);
+    for (size_t i = 0; i < r->changes.n; i++)
+        in_transactions += r->changes.items[i]->kind->txn_kind != NULL;
+    for (size_t i = 0, n; i < r->changes.n; i += n) {
+        n = r->changes.items[i]->kind->txn_kind ? count_fitting(r, i, false) : 1;
+        if (r->changes.items[i]->kind->txn_kind && n < in_transactions)
+            n = count_fitting(r, i, true);
+        VEC_PUSH(&r->steps, &cli_heap, ((struct step){ r->changes.items + i, n }));
+    }
+}
+
+static int read_change_log(struct run *r)
+{
+    const char *commit = option_text(&r->options, "commit");
+    const char *text = option_text_or(&r->options, "change-log", "");
+    commit = commit ? commit : getenv("GITHUB_SHA");
+    commit = commit ? commit : getenv("CI_COMMIT_SHA");
+    r->change_log = span_text(text);
+    if (commit && commit[0])
+        r->change_log = text[0] ? arena_format_span(r->arena, "%s (commit %s)", text, commit)
+                                : arena_format_span(r->arena, "commit %s", commit);
+    if (r->change_log.len > CHANGE_LOG_MAX || !utf8_valid(r->change_log))
+        return cli_complain(EXIT_USAGE, "--change-log and --commit must be at most 1000 bytes of "
+                                        "UTF-8 together");
+    return EXIT_DONE;
+}
+
+int directory_prepare(struct run *r)
+{
+    int status = read_change_log(r);
+    if (status == EXIT_DONE)
+        status = directory_load(r, r->options.args[0]);
+    if (status == EXIT_DONE)
+        status = directory_read_cluster(r);
+    if (status != EXIT_DONE)
+        return status;
+    directory_compare(r);
+    if (r->changes.n)
+        directory_read_environments(r);
+    directory_check(r);
+    divide_into_steps(r);
+    return directory_errors_status(r);
+}
+
+/* ---- requests ---- */
+
+const char *directory_change_path(struct run *r, const char *path)
+{
+    static const char *const options[] = { "confirm", "force", "now" };
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, path);
+    for (size_t i = 0; i < sizeof(options) / sizeof(*options); i++)
+        if (option_flag_if_declared(&r->options, options[i]) && !strstr(path, options[i]))
+            path_query(&b, options[i], "true");
+    return arena_take_text(&r->scratch, &b);
+}
+
+struct span directory_txn_body(struct run *r, struct step step, bool undo)
+{
+    struct span log = r->change_log;
+    struct buf b;
+    struct jsonw w = { &b, false };
+    if (undo && log.len)
+        log = utf8_truncate(ARENA_JOIN(&r->scratch, SPAN("undo of: "), log), CHANGE_LOG_MAX);
+    buf_open(&b, &cli_heap);
+    jsonw_object(&w);
+    jsonw_put_text_if_set(&w, "change_log", log);
+    jsonw_put_array(&w, "changes");
+    for (size_t i = 0; i < step.n; i++) {
+        const struct planned *c = step.changes[i];
+        const struct object *to = undo ? c->before : c->after;
+        int64_t version = undo ? c->written_version : c->before ? c->before->version : 0;
+        if (!undo || c->written)
+            directory_write_txn_item(&w, c->kind, c->name, to ? to->value : SPAN_NONE, version);
+    }
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    return arena_take(&r->scratch, &b);
+}
+
+/* ---- what changes reach ---- */
+
+static int compare_reach(const struct reach *a, const struct reach *b)
+{
+    int order = span_compare(a->environment, b->environment);
+    order = order ? order : 2 * (a->guarded - b->guarded) + a->hidden - b->hidden;
+    return order ? order : span_compare(a->guard, b->guard);
+}
+
+/* Keeps the list sorted and free of duplicates. */
+static void add_reach(struct run *r, struct reaches *list, struct reach x)
+{
+    size_t at = list->n;
+    while (at && compare_reach(&list->items[at - 1], &x) > 0)
+        at--;
+    if (at && compare_reach(&list->items[at - 1], &x) == 0) {
+        struct reach *same = &list->items[at - 1]; /* Hidden guards share one entry. */
+        same->approvals = x.approvals > same->approvals ? x.approvals : same->approvals;
+        same->rollout |= x.rollout;
+        return;
+    }
+    x.environment = arena_copy(r->arena, x.environment);
+    x.guard = arena_copy(r->arena, x.guard);
+    VEC_PUSH(list, &cli_heap, x);
+    memmove(list->items + at + 1, list->items + at, (list->n - 1 - at) * sizeof(x));
+    list->items[at] = x;
+}
+
+static void read_reaches(struct run *r, const struct jdoc *answer, struct reaches *out)
+{
+    const struct jdoc *all = jdoc_get_typed(answer, "reaches", JDOC_ARRAY);
+    for (uint32_t i = 0; all && i < all->n; i++) {
+        const struct jdoc *guards = jdoc_get_typed(&all->items[i], "guards", JDOC_ARRAY);
+        struct span environment = jdoc_get_text(&all->items[i], "environment");
+        add_reach(r, out, (struct reach){ .environment = environment });
+        for (uint32_t k = 0; guards && k < guards->n; k++) {
+            const struct jdoc *g = &guards->items[k];
+            add_reach(r, out,
+                      (struct reach){ environment, jdoc_get_text(g, "name"), true,
+                                      !jdoc_get(g, "name"), jdoc_get_bool(g, "rollout"),
+                                      jdoc_get_count(g, "approvals", 0) });
+        }
+    }
+}
+
+/* ---- the server's checks ---- */
+
+struct checker {
+    struct run *run;
+    bool as_draft;
+    size_t deleting_steps;
+    struct reaches deleted; /* what those steps reach */
+};
+
+static int dry_run(const struct checker *k, struct step step, const char *more,
+                   const struct jdoc **answer)
+{
+    struct run *r = k->run;
+    const char *path =
+        arena_format(&r->scratch, "/v1/txn?dry_run=%s%s", k->as_draft ? "draft" : "true", more);
+    return directory_request(r, "POST", directory_change_path(r, path),
+                             directory_txn_body(r, step, false), answer);
+}
+
+/* True if the last refusal could be due to an earlier step that has not been applied. */
+static bool may_need_earlier_steps(const struct run *r)
+{
+    return span_is(r->error_code, "referred") || span_is(r->error_code, "cycle") ||
+           r->http_status == 422;
+}
+
+/* Repeats a dry run without the changes that depend on earlier steps. Deletions of configs are
+ * forced instead, so that guards still see them. */
+static int dry_run_independent(const struct checker *k, struct step step,
+                               const struct jdoc **answer)
+{
+    struct planned *kept[CHANGES_MAX];
+    struct step rest = { kept, 0 };
+    size_t deletions = 0;
+    for (size_t i = 0; i < step.n; i++) {
+        struct planned *c = step.changes[i];
+        if (c->kind == KIND(CONFIG) && (!c->after || (!c->depth && !c->needs_earlier)))
+            kept[rest.n++] = c;
+        deletions += c->kind == KIND(CONFIG) && !c->after;
+    }
+    k->run->unchecked += step.n - rest.n + deletions;
+    return dry_run(k, rest, deletions ? "&force=true" : "", answer);
+}
+
+static int check_transaction(struct checker *k, struct step step, bool is_first)
+{
+    struct run *r = k->run;
+    const struct jdoc *answer;
+    bool deletes = false;
+    int status = dry_run(k, step, "", &answer);
+    if (!is_first && may_need_earlier_steps(r))
+        status = dry_run_independent(k, step, &answer);
+    read_reaches(r, answer, &r->reaches);
+    /* Another parent can take values away from an environment too. */
+    for (size_t i = 0; i < step.n; i++)
+        deletes |= step.changes[i]->kind == KIND(CONFIG)
+                       ? !step.changes[i]->after
+                       : step.changes[i]->kind == KIND(ENVIRONMENT) && step.changes[i]->before;
+    k->deleting_steps += deletes;
+    if (deletes)
+        read_reaches(r, answer, &k->deleted);
+    return status;
+}
+
+static int check_write(struct run *r, const struct planned *c)
+{
+    const struct jdoc *answer;
+    const char *prefix = c->kind->dry_run_prefix;
+    if (!prefix) {
+        r->unchecked++;
+        return EXIT_DONE;
+    }
+    const char *path =
+        arena_format(&r->scratch, "%s%s%s", prefix, directory_path(c->kind, c->name, &r->scratch),
+                     prefix[0] ? "" : "?dry_run=true");
+    int status = directory_request(r, c->after ? "PUT" : "DELETE", path,
+                                   c->after ? c->after->value : SPAN_NONE, &answer);
+    if (status == EXIT_REFUSED && r->http_status != 403)
+        cli_complain(status, "%s is refused:", directory_label(c->kind, c->name, &r->scratch));
+    return status;
+}
+
+/* The server applies max_deleted_percent to each transaction, so steps would evade it. */
+static int check_deletion_limits(const struct checker *k)
+{
+    struct run *r = k->run;
+    if (k->deleting_steps < 2 || option_flag(&r->options, "confirm"))
+        return EXIT_DONE;
+    for (size_t i = 0; i < k->deleted.n; i++) {
+        const struct reach *x = &k->deleted.items[i];
+        const struct jdoc *answer;
+        if (!x->guarded)
+            continue;
+        if (!x->hidden &&
+            directory_request(r, "GET", directory_path(KIND(GUARD), x->guard, &r->scratch),
+                              SPAN_NONE, &answer) == EXIT_DONE &&
+            !jdoc_get(jdoc_get(answer, "guard"), "max_deleted_percent"))
+            continue;
+        r->http_status = 0;
+        return cli_complain(EXIT_REFUSED,
+                            "the deletions take several steps, and may exceed the limit of %s in "
+                            "environment %.*s; check them, and add --confirm",
+                            x->hidden ? "a guard"
+                                      : directory_label(KIND(GUARD), x->guard, r->arena),
+                            SPAN_ARG(x->environment));
+    }
+    return EXIT_DONE;
+}
+
+/* Deleting a role also takes it from its users, which an undo could not restore. */
+static int check_deleted_roles(struct run *r)
+{
+    const struct jdoc *answer;
+    bool deletes = false;
+    for (size_t i = 0; i < r->changes.n; i++)
+        deletes |= r->changes.items[i]->kind == KIND(ROLE) && !r->changes.items[i]->after;
+    if (!deletes)
+        return EXIT_DONE;
+    int status = directory_request(r, "GET", "/v1/users", SPAN_NONE, &answer);
+    const struct jdoc *users = jdoc_get_typed(answer, "users", JDOC_ARRAY);
+    for (uint32_t i = 0; users && i < users->n; i++) {
+        const struct jdoc *roles = jdoc_get_typed(&users->items[i], "roles", JDOC_ARRAY);
+        for (uint32_t k = 0; roles && k < roles->n; k++) {
+            const struct object *x = objects_find(&r->current, KIND(ROLE), roles->items[k].text);
+            if (x && x->change && !x->change->after)
+                status = cli_complain(EXIT_REFUSED,
+                                      "%s cannot be deleted while user %.*s has it; see confman "
+                                      "user revoke-role",
+                                      directory_label(x->kind, x->name, &r->scratch),
+                                      SPAN_ARG(jdoc_get_text(&users->items[i], "name")));
+        }
+    }
+    return status;
+}
+
+int directory_check_steps(struct run *r, bool as_draft)
+{
+    struct checker k = { .run = r, .as_draft = as_draft };
+    int status = EXIT_DONE;
+    for (size_t i = 0; status == EXIT_DONE && i < r->changes.n; i++)
+        if (r->changes.items[i]->before)
+            status = directory_load_version(r, r->changes.items[i]->before);
+    for (size_t i = 0; status == EXIT_DONE && i < r->steps.n; i++) {
+        struct step step = r->steps.items[i];
+        status = step.changes[0]->kind->txn_kind ? check_transaction(&k, step, i == 0)
+                                                 : check_write(r, step.changes[0]);
+    }
+    if (status == EXIT_DONE)
+        status = check_deletion_limits(&k);
+    if (status == EXIT_DONE)
+        status = check_deleted_roles(r);
+    VEC_CLOSE(&k.deleted, &cli_heap);
+    return status;
+}
+
+/* The server reports the reach of a whole transaction, so each change is also tried alone. */
+static void find_reach_of_each(struct run *r)
+{
+    const struct checker k = { .run = r, .as_draft = true };
+    for (size_t i = 0; r->client && r->changes.n <= CHANGES_MAX && i < r->changes.n; i++) {
+        const struct jdoc *answer;
+        if (!r->changes.items[i]->kind->txn_kind)
+            continue;
+        (void)dry_run(&k, (struct step){ &r->changes.items[i], 1 }, "&force=true&confirm=true",
+                      &answer);
+        read_reaches(r, answer, &r->changes.items[i]->reaches);
+    }
+}
+
+/* ---- saved plans ---- */
+
+struct span directory_digest(const struct objects *list, struct arena *arena)
+{
+    uint8_t digest[32] = { 0 }, *hex = arena_alloc(arena, 2 * sizeof(digest));
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    for (size_t i = 0; i < list->n; i++) {
+        const struct object *x = &list->items[i];
+        buf_reset(&b);
+        buf_put(&b, digest, sizeof(digest));
+        buf_sized(&b, span_text(x->kind->section));
+        buf_sized(&b, x->name);
+        buf_sized(&b, x->value);
+        buf_whole(&b, x->revision);
+        int done = EVP_Digest(b.data, b.len, digest, NULL, EVP_sha256(), NULL);
+        CHECK(done);
+    }
+    buf_close(&b);
+    hex_encode(span_of(digest, sizeof(digest)), hex);
+    return span_of(hex, 2 * sizeof(digest));
+}
+
+static int write_plan(struct run *r, bool valid, const char *file)
+{
+    struct buf b;
+    struct jsonw w = { &b, false };
+    int status = EXIT_DONE;
+    buf_open(&b, &cli_heap);
+    jsonw_object(&w);
+    directory_write_json(r, valid, &w);
+    jsonw_object_end(&w);
+    buf_u8(&b, '\n');
+    if (!file)
+        write_bytes(buf_all(&b));
+    else if (!cli_replace_file(file, buf_all(&b)))
+        status = cli_complain(EXIT_USAGE, "%s cannot be written: %s", file, strerror(errno));
+    buf_close(&b);
+    return status;
+}
+
+/* ---- the commands ---- */
+
+static int plan(struct run *r)
+{
+    const struct options *o = &r->options;
+    if (o->json && option_flag(o, "markdown"))
+        return cli_complain(EXIT_USAGE, "--json and --markdown exclude each other");
+    int status = directory_prepare(r);
+    if (status != EXIT_DONE)
+        return status;
+    status = directory_check_steps(r, true);
+    /* Detecting drift needs only the permission to read. */
+    r->forbidden = status == EXIT_REFUSED && r->http_status == 403;
+    status = r->forbidden ? EXIT_DONE : directory_print_refusal(r, status);
+    bool valid = status == EXIT_DONE;
+    if (valid && !r->forbidden)
+        find_reach_of_each(r);
+    if (o->json)
+        (void)write_plan(r, valid, NULL);
+    else if (option_flag(o, "markdown"))
+        directory_print_markdown(r, valid);
+    else
+        directory_print_text(r);
+    if (valid && option_text(o, "out"))
+        status = write_plan(r, valid, option_text(o, "out"));
+    return status == EXIT_DONE && r->changes.n ? EXIT_DRIFT : status;
+}
+
+int directory_plan(const struct options *o, struct arena *arena)
+{
+    struct run r;
+    directory_open(&r, o, arena);
+    int status = plan(&r);
+    directory_close(&r);
+    return status;
+}
+
+int directory_validate(const struct options *o, struct arena *arena)
+{
+    struct run r;
+    directory_open(&r, o, arena);
+    int status = directory_load(&r, o->args[0]);
+    if (status == EXIT_DONE) {
+        directory_compare(&r); /* Without a cluster, every object counts as new. */
+        directory_check(&r);
+        status = directory_errors_status(&r);
+    }
+    if (status == EXIT_DONE && o->json)
+        printf("{\"valid\":true,\"objects\":%zu}\n", r.desired.n);
+    else if (status == EXIT_DONE)
+        printf("The directory is valid. Objects: %zu\n", r.desired.n);
+    directory_close(&r);
+    return status;
+}

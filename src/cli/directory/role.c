@@ -1,0 +1,192 @@
+/* The normal form of a role. The server stores only permissions on key ranges, and different grants
+ * can give the same ones. So a role is expanded to those, and then written as the grants that they
+ * contain, followed by the remaining permissions. */
+#include <stdlib.h>
+#include "api/rest/access/access.h"
+#include "base/text.h"
+#include "cli/directory/directory_int.h"
+
+struct permissions {
+    struct auth_permission items[REST_GRANTS_MAX];
+    bool granted[REST_GRANTS_MAX]; /* a grant of the normal form gives exactly this permission */
+    size_t n;
+};
+
+/* A verb precedes those that it includes, which are then left out. */
+static const struct place {
+    const char *field, *keys, *verbs[10];
+} places[] = {
+    { "environment",
+      "confman/config/",
+      { "write", "put", "delete", "publish", "approve", "propose", "read", "admin", "override" } },
+    { "namespace", "confman/secret/", { "write", "reveal", "admin" } },
+    { "services", "confman/service/", { "write", "read" } },
+};
+
+static const struct auth_goal *expand(struct span role, struct arena *arena, struct defect *defect)
+{
+    const struct rest_call *call = directory_parse_put("/v1/roles/r", role, arena, defect);
+    return call ? &call->access->goal : NULL;
+}
+
+static int compare_ranges(const void *left, const void *right)
+{
+    const struct auth_permission *a = left, *b = right;
+    int order = span_compare(a->key, b->key);
+    return order ? order : span_compare(a->range_end, b->range_end);
+}
+
+/* Returns the index of the permission that includes p on the same range, or -1. */
+static ptrdiff_t find_including(const struct permissions *all, const struct auth_permission *p)
+{
+    const struct auth_permission *has = bsearch(p, all->items, all->n, sizeof(*p), compare_ranges);
+    return has && (has->right == p->right || has->right == AUTH_READ_WRITE) ? has - all->items : -1;
+}
+
+/* True if the role has all that the grant gives, and some of it is not yet explained. */
+static bool use_grant(struct permissions *all, struct span grant)
+{
+    struct defect defect = { 0 };
+    struct arena arena;
+    bool is_new = false;
+    arena_open(&arena, &cli_heap);
+    const struct auth_goal *g =
+        expand(ARENA_JOIN(&arena, SPAN("{\"grants\":["), grant, SPAN("]}")), &arena, &defect);
+    bool held = g != NULL;
+    for (size_t i = 0; held && i < g->n_permissions; i++)
+        held = find_including(all, &g->permissions[i]) >= 0;
+    for (size_t i = 0; held && i < g->n_permissions; i++) {
+        ptrdiff_t at = find_including(all, &g->permissions[i]);
+        if (all->items[at].right == g->permissions[i].right && !all->granted[at])
+            is_new = all->granted[at] = true;
+    }
+    arena_close(&arena);
+    return is_new;
+}
+
+/* Writes the grant, if any, on the place and prefix that are in `rest`. */
+static void write_grant(struct jsonw *w, struct permissions *all, const struct place *place,
+                        struct span rest, struct arena *arena)
+{
+    struct span name, prefix = directory_split_name(KIND(CONFIG), rest, &name);
+    struct buf b;
+    struct jsonw head = { &b, false };
+    size_t n = 0;
+    buf_open(&b, &cli_heap);
+    jsonw_object(&head);
+    jsonw_put_text(&head, place->field, name);
+    jsonw_put_text(&head, "prefix", prefix);
+    jsonw_put_array(&head, "verbs");
+    struct span start = arena_copy(arena, buf_all(&b));
+    for (const char *const *verb = place->verbs; *verb; verb++) {
+        if (!use_grant(all, ARENA_JOIN(arena, start, SPAN("\""), span_text(*verb), SPAN("\"]}"))))
+            continue;
+        jsonw_text(&head, span_text(*verb));
+        n++;
+    }
+    buf_text(&b, "]}");
+    if (n)
+        jsonw_raw(w, buf_all(&b));
+    buf_close(&b);
+}
+
+static void write_key(struct jsonw *w, const char *field, struct span key)
+{
+    if (utf8_valid(key)) {
+        jsonw_put_text(w, field, key);
+        return;
+    }
+    jsonw_put_object(w, field);
+    buf_text(w->out, "\"base64\":\"");
+    base64_encode(key, false, w->out);
+    buf_u8(w->out, '"');
+    jsonw_object_end(w);
+}
+
+static void write_permission(struct jsonw *w, const struct auth_permission *p, struct arena *arena)
+{
+    static const char *const rights[] = {
+        [AUTH_READ] = "read", [AUTH_WRITE] = "write", [AUTH_READ_WRITE] = "readwrite"
+    };
+    jsonw_object(w);
+    jsonw_put_string(w, "right", rights[p->right]);
+    if (span_equal(p->key, SPAN("\0")) && span_equal(p->range_end, SPAN("\0"))) {
+        write_key(w, "prefix", SPAN(""));
+    } else if (p->range_end.len && span_equal(p->range_end, kv_prefix_end(p->key, arena))) {
+        write_key(w, "prefix", p->key);
+    } else {
+        write_key(w, "key", p->key);
+        if (p->range_end.len)
+            write_key(w, "range_end", p->range_end);
+    }
+    jsonw_object_end(w);
+}
+
+static void put_list_if_set(struct jsonw *w, const char *field, struct buf *items)
+{
+    if (items->len) {
+        jsonw_put_array(w, field);
+        jsonw_raw(w, buf_all(items));
+        jsonw_array_end(w);
+    }
+    buf_close(items);
+}
+
+static struct span write_role(struct permissions *all, struct arena *arena)
+{
+    struct buf role, grants, others;
+    struct jsonw w = { &role, false }, grant = { &grants, false }, other = { &others, false };
+    buf_open(&role, &cli_heap);
+    buf_open(&grants, &cli_heap);
+    buf_open(&others, &cli_heap);
+    for (size_t i = 0; i < all->n; i++)
+        for (const struct place *p = places; p < places + sizeof(places) / sizeof(*places); p++)
+            if (span_starts(all->items[i].key, span_text(p->keys)))
+                write_grant(&grant, all, p, span_from(all->items[i].key, strlen(p->keys)), arena);
+    for (size_t i = 0; i < all->n; i++)
+        if (!all->granted[i])
+            write_permission(&other, &all->items[i], arena);
+    jsonw_object(&w);
+    put_list_if_set(&w, "grants", &grants);
+    put_list_if_set(&w, "permissions", &others);
+    jsonw_object_end(&w);
+    return arena_take(arena, &role);
+}
+
+/* The server's message does not say which grant or permission is invalid, so each is tried. */
+static void locate_defect(const struct jdoc *role, struct arena *arena, struct defect *defect)
+{
+    for (uint32_t i = 0; role->type == JDOC_OBJECT && i < role->n; i++) {
+        const struct jdoc *list = &role->items[i];
+        if (!span_is(list->name, "grants") && !span_is(list->name, "permissions")) {
+            *defect = (struct defect){ "unknown field; a role has grants and permissions",
+                                       ARENA_JOIN(arena, SPAN("/"), list->name) };
+            return;
+        }
+        for (uint32_t k = 0; list->type == JDOC_ARRAY && k < list->n; k++) {
+            struct span one = ARENA_JOIN(arena, SPAN("{\""), list->name, SPAN("\":["),
+                                         jdoc_serialize(&list->items[k], arena), SPAN("]}"));
+            if (expand(one, arena, defect))
+                continue;
+            defect->pointer = arena_format_span(arena, "/%.*s/%u", SPAN_ARG(list->name), k);
+            return;
+        }
+    }
+}
+
+struct span directory_normalize_role(const struct jdoc *value, struct arena *arena,
+                                     struct defect *defect)
+{
+    if (value->type == JDOC_NULL)
+        return SPAN("{}");
+    const struct auth_goal *goal = expand(jdoc_serialize(value, arena), arena, defect);
+    if (!goal || jdoc_get(value, "name")) {
+        locate_defect(value, arena, defect);
+        return SPAN_NONE;
+    }
+    struct permissions *all = ARENA_NEW(arena, struct permissions);
+    for (; all->n < goal->n_permissions; all->n++)
+        all->items[all->n] = goal->permissions[all->n];
+    qsort(all->items, all->n, sizeof(*all->items), compare_ranges);
+    return write_role(all, arena);
+}

@@ -1,0 +1,45 @@
+/* Fuzzes the YAML writer and locator: what the reader accepts is written so that it reads the same
+ * again. Fuzz targets link nothing from cli/, so the source is included. */
+#include "cli/directory/yaml_text.c"
+#include "base/check.h"
+#include "wire/docfile/docfile.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+static void check_round_trip(const struct jdoc *value, struct arena *arena)
+{
+    struct docfile again;
+    struct buf b;
+    size_t line, column;
+    buf_open(&b, arena->alloc);
+    yaml_text_write_field(SPAN("v"), value, 0, &b);
+    struct span text = arena_take(arena, &b);
+    yaml_text_locate(text, SPAN("/v/0/a~1b"), &line, &column);
+    /* The reader refuses deep nesting and long keys; the export then writes JSON. */
+    if (docfile_read(text, (struct docfile_options){ .format = DOCFILE_YAML }, arena, &again) ==
+        ERR_OK)
+        CHECK(span_equal(jdoc_serialize(value, arena),
+                         jdoc_serialize(jdoc_get(again.root, "v"), arena)));
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    static struct alloc heap;
+    struct span text = span_of(data, size);
+    struct docfile file;
+    struct arena arena;
+    size_t line, column;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    if (utf8_valid(text))
+        check_round_trip(&(struct jdoc){ .type = JDOC_STRING, .text = text }, &arena);
+    if (docfile_read(text, (struct docfile_options){ .format = DOCFILE_YAML }, &arena, &file) ==
+        ERR_OK) {
+        yaml_text_locate(text, SPAN("/a/1/~0"), &line, &column);
+        CHECK(line >= 1 && column >= 1);
+        check_round_trip(file.root, &arena);
+    }
+    arena_close(&arena);
+    CHECK(!heap.used);
+    return 0;
+}

@@ -1,0 +1,495 @@
+"""`confman export --dir`, `validate`, `plan` and `apply` for a directory."""
+import base64
+import json
+import os
+import pathlib
+import pty
+import select
+import signal
+import socket
+import subprocess
+import threading
+import unittest
+import urllib.parse
+from unittest import mock
+
+import yaml
+
+from lib.command import CommandTest
+from lib.node import Node, confman_bin
+from lib.web import curl
+
+DRIFT, PARTLY_APPLIED = 4, 5
+FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+POLICY = 'path "secret/data/app/*" {\n  capabilities = ["read"]\n}\n'
+TEXTS = ["", " ", "true", "yes", "No", "null", "~", "0755", "1e3", "1_000", "12:30", "2026-01-01",
+         "a: b", "a #b", "- a", "*a", "&a", "!a", "<<", "=", "'\"\\", "a\nb", "a\nb\n", "a\n\n",
+         "\na", " a\nb", "a \nb", "a\r\nb", "a\n\tb", "a\n  b\n\n# c\n---\n", "\0\x1b\x7f\x85",
+         "\u2028\ufeff\ufffd\uffff", "caf\u00e9 \U0001f600", "$${a}", "```\n```"]
+# Each is the body of a PUT, since Python would change the spelling of the numbers.
+BODIES = ['{"value":%s}' % value for value in (
+    "1.10", "1E+5", "-0", "123456789012345678901234567890", "true", "null", "[]", "{}",
+    '[[1,[]],{"a":[{"b":{},"":"x\\ny"}]}]', '{"z":1,"a":2,"<<":{"b":1}}', '{"$bytes":"/w=="}',
+    '{"$json":1}', '{"$json":1,"b":2}', '"text","type":"json"', '1,"type":"json"',
+    '"/wA=","type":"bytes"')] + [json.dumps({"value": text}) for text in TEXTS]
+KEYS = ["Case", "case", "a/../b", "a//b/", "/", "..", "con", "a b?c#d%2F", "x" * 256, "123", "<<",
+        "true", "\u00e9\u2028", "a: b"]
+
+
+def quote(name):
+    return urllib.parse.quote(name, safe="")
+
+
+def files(folder):
+    return {str(path.relative_to(folder)): path.read_bytes()
+            for path in sorted(folder.rglob("*")) if path.is_file()}
+
+
+def numbered(n, value=1):
+    return {"app/k%03d" % i: value for i in range(n)}
+
+
+class Tripwire:
+    """Relays connections to a server. A client sends each change twice, in a dry run and for real.
+    At the second `marker`, this calls `action` before it relays the request."""
+
+    def __init__(self, port, marker, action, loses_response=False):
+        self.port, self.marker, self.action = port, marker, action
+        self.loses_response = loses_response
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.endpoint = "127.0.0.1:%d" % self.listener.getsockname()[1]
+        self.stop, self.stopped = socket.socketpair()
+        self.thread = threading.Thread(target=self.relay)
+
+    def __enter__(self):
+        self.thread.start()
+        return self
+
+    def __exit__(self, *unused):
+        self.stop.close()
+        self.thread.join()
+        self.stopped.close()
+        self.listener.close()
+
+    def relay(self):
+        peers, clients, sent, tripped, doomed = {}, set(), b"", False, None
+        while (ready := select.select([self.stopped, self.listener, *peers], [], [])[0][0]) \
+                is not self.stopped:
+            if ready is self.listener:
+                client = self.listener.accept()[0]
+                server = socket.create_connection(("127.0.0.1", self.port))
+                for end in (client, server):
+                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                peers.update({client: server, server: client})
+                clients.add(client)
+                continue
+            try:
+                data = ready.recv(1 << 20)
+                sent += data if ready in clients else b""
+                if not tripped and sent.count(self.marker) >= 2:
+                    tripped, doomed = True, self.loses_response and peers[ready]
+                    self.action()
+                if ready is doomed and b'{"' in data:
+                    data = b""
+                peers[ready].sendall(data)
+            except ConnectionError:
+                data = b""
+            if not data:
+                for end in (ready, peers[ready]):
+                    del peers[end]
+                    end.close()
+        for end in peers:
+            end.close()
+
+
+class DirectoryTest(CommandTest):
+    def setUp(self):
+        super().setUp()
+        self.enterContext(mock.patch.dict(os.environ))
+        for name in ("GITHUB_SHA", "CI_COMMIT_SHA", "NO_COLOR"):
+            os.environ.pop(name, None)
+        self.root = pathlib.Path(self.node.folder)
+        self.dir = self.root / "tree"
+        self.dir.mkdir()
+
+    def write(self, name="confman.yaml", text=None, **fields):
+        if "configs" in fields or "flags" in fields:
+            fields.setdefault("environment", "prod")
+        (self.dir / name).parent.mkdir(exist_ok=True)
+        (self.dir / name).write_text(yaml.safe_dump(fields) if text is None else text)
+
+    def put(self, path, body):
+        answer = self.http("PUT", path, body)
+        self.assertLess(answer.status, 300, answer.body)
+
+    def set(self, key, value, environment="prod"):
+        self.put("/v1/config/%s?environment=%s" % (quote(key), environment), {"value": value})
+
+    def configs(self, environment="prod"):
+        answer = self.http("GET", "/v1/config?own=true&limit=1000&environment=" + environment)
+        return {item["key"]: item["value"] for item in answer.json["items"]}
+
+    def plan(self, *words, status=DRIFT):
+        return json.loads(self.attempt("plan", "tree", "--json", *words, status=status).stdout)
+
+    def refused(self, *words, status=1):
+        """Returns the errors of a command that must leave the cluster as it is."""
+        before = self.state()
+        done = self.attempt(*words, status=status)
+        self.assertEqual(self.state(), before)
+        return done.stderr
+
+    def export(self, name, *words, node=None):
+        self.cli("export", "--dir", str(self.root / name), *words, node=node)
+        return files(self.root / name)
+
+
+class RoundTrip(DirectoryTest):
+    def populate(self):
+        for name, parent in (("base", None), ("prod", "base"), ("Prod", "base"), ("..", None)):
+            self.assertEqual(self.http("POST", "/v1/txn", [
+                {"kind": "environment", "key": name, "value": {"parent": parent}}]).status, 200)
+        for i, body in enumerate(BODIES):
+            answer = curl(self.node.url + "/v1/config/v%d?environment=prod" % i, "-X", "PUT",
+                          body=body.encode())
+            self.assertEqual(answer.status, 201, answer.body)
+        changes = [{"environment": environment, "key": key, "value": environment + key}
+                   for environment in ("prod", "Prod", "..", "nul") for key in KEYS]
+        changes += [
+            {"environment": "base", "key": "z/host", "value": "db"},
+            {"environment": "prod", "key": "a/url", "value": "${z/host}:${secret:secret/db#word}"},
+            {"environment": "deep", "key": "d", "value": json.loads("[" * 70 + "]" * 70)},
+            {"environment": "mesh", "key": "mesh/callers/*", "value": {"allow": []}},
+            {"environment": "only-flags", "kind": "flag", "key": "f", "value": FLAG},
+            {"environment": "prod", "kind": "flagset", "value": {"$evaluators": {"r": True}}}]
+        self.assertEqual(self.http("POST", "/v1/txn", changes).status, 200)
+        self.cli("secret", "put", "db", "word=hunter2")
+        self.put("/v1/schemas/z/", {"type": "string"})
+        self.put("/v1/schemas/", {})
+        self.put("/v1/guards/z/", {"approvals": 1})
+        self.put("/v1/roles/a%20b", {"permissions": [{"right": "read", "prefix": ""}]})
+        self.put("/v1/roles/dev", {
+            "grants": [{"environment": "prod", "prefix": "app/", "verbs": ["write", "admin"]},
+                       {"namespace": "secret", "verbs": ["reveal"]}],
+            "permissions": [{"right": "write", "key": {"base64": "/w=="}}]})
+        self.put("/v1/vault/sys/policies/acl/team/app", {"policy": POLICY})
+        self.put("/v1/quotas/prefix/team/", {"max_keys": 10})
+        self.put("/v1/quotas/user/ann", {"rate": 5, "burst": 9})
+
+    def stored(self, node):
+        everything = json.dumps({"key": "AA==", "range_end": "AA=="}).encode()
+        pairs = curl(node.url + "/v3/kv/range", "-X", "POST", body=everything).json["kvs"]
+        kinds = (b"config", b"flag", b"flagset", b"env", b"policy")
+        items = curl(node.url + "/v1/config?limit=1000&environment=prod").json["items"]
+        return ({kv["key"]: kv.get("value") for kv in pairs
+                 if base64.b64decode(kv["key"]).split(b"/")[1] in kinds},
+                [item["type"] for item in items], curl(node.url + "/v1/roles").json["roles"])
+
+    def test_every_kind_reaches_an_empty_cluster_unchanged(self):
+        self.populate()
+        first = self.export("tree")
+        self.assertEqual(len({name.lower() for name in first}), len(first))
+        self.assertEqual([name for name in first if name.endswith(".json")], ["configs/deep.json"])
+        self.assertNotIn(b"hunter2", b"".join(first.values()))
+        self.assertEqual(yaml.safe_load(first["roles.yaml"])["roles"]["dev"]["grants"][0],
+                         {"environment": "prod", "prefix": "app/", "verbs": ["write", "admin"]})
+        values = yaml.safe_load(first["configs/prod.yaml"])["configs"]
+        self.assertEqual([values["v%d" % i] for i in range(len(BODIES))][-len(TEXTS):], TEXTS)
+        done = self.attempt("plan", "tree", status=0)
+        self.assertEqual((done.stdout, done.stderr),
+                         ("No changes: the cluster matches the directory.\n", ""))
+        self.cli("validate", "tree")
+        with Node() as other:
+            self.cli("apply", str(self.dir), node=other)
+            self.assertEqual(self.export("again", node=other), first)
+            self.assertEqual(self.stored(other), self.stored(self.node))
+            for name in first.keys() - {"confman.yaml"}:
+                (self.dir / name).unlink()
+            self.cli("guard", "delete", "z/", node=other)
+            self.cli("apply", str(self.dir), node=other)
+            self.assertEqual(list(self.export("empty", node=other)), ["confman.yaml"])
+
+    def test_lists_of_several_pages_and_references_across_steps(self):
+        configs = {"k%04d" % i: "${k%04d}" % (i + 300) if i < 900 else i for i in range(1200)}
+        self.write(owns={"configs": ["*"], "flags": ["*"]}, configs=configs,
+                   flags={"f%d" % i: {"enabled": True} for i in range(250)})
+        self.assertIn("not atomically", self.cli("apply", "tree"))
+        self.assertEqual(self.plan(status=0)["changes"], [])
+        self.write(owns={"configs": ["*"], "flags": ["*"]})
+        self.assertEqual(self.plan()["removed"], 1450)
+        self.cli("apply", "tree")
+        self.assertEqual(self.configs(), {})
+
+    def test_a_partial_export_owns_only_its_part(self):
+        self.set("app/a", 1)
+        self.set("other", 1)
+        exported = self.export("part", "app/", "--environment", "prod", "--kinds", "configs,guards")
+        self.assertEqual({name: yaml.safe_load(text) for name, text in exported.items()}, {
+            "confman.yaml": {"owns": {"configs": ["prod/app/*"], "guards": ["app/*"]}},
+            "configs/prod.yaml": {"environment": "prod", "configs": {"app/a": 1}}})
+        self.assertIn("not empty", self.refused("export", "--dir", "part", status=2))
+
+
+class Files(DirectoryTest):
+    def test_errors_have_positions(self):
+        self.write(owns={"configs": ["prod/*"], "environments": ["prod"]})
+        head = "environment: prod\nconfigs:\n"
+        for text, error in (
+                ("# c\nconfig: {}", "2, column 1: unknown field"),
+                ("configs: {a: 1}", "1, column 1: the file must name its environment"),
+                ("owns: {}", "1, column 1: only confman.yaml"),
+                (head + "  a: 1\n  a: 2", "4, column 3: a name comes twice"),
+                (head + "  mode: 0755", "3, column 9: 0755 would be stored as 755"),
+                (head + "  a: ${b}", "3, column 3: config prod/a"),
+                (head + "  a: ${b}\n  b: ${a}", "3, column 3: config prod/a"),
+                (head + "  a/b:\n    c: x\nschemas:\n  a/: {properties: {c: {type: number}}}",
+                 "4, column 5: config prod/a/b"),
+                ("environment: mesh\nconfigs:\n  mesh/callers/*:\n    alow: []", "4, column 5"),
+                ("environment: prod\nflags:\n  f:\n    enabled: true\n    kil: 1", "5, column 5"),
+                ("environment: prod\nshared_rules: {a: 1}", "2, column 1: shared rules prod"),
+                ("environments:\n  a:\n    parnt: b", "3, column 5: environment a"),
+                ("environments:\n  a: {parent: b}\n  b: {parent: a}", "2, column 3: environment a"),
+                ("schemas:\n  a:\n    type: 1", "3, column 5: schema a"),
+                ("guards:\n  a/:\n    aprovals: 1", "3, column 5: guard a/"),
+                ("roles:\n  r:\n    grants:\n      - {environment: a, verbs: [read]}\n"
+                 "      - {environment: a, prefx: b, verbs: [read]}", "5, column 9: role r"),
+                ("policies:\n  p: path {", "2, column 3: policy p"),
+                ("user_quotas:\n  u:\n    rat: 1", "3, column 5: user quota u")):
+            with self.subTest(text):
+                self.write("x.yml", text)
+                self.assertIn("tree/x.yml: line " + error,
+                              self.attempt("validate", "tree", status=2).stderr)
+        self.refused("apply", "tree", status=2)
+
+    def test_files_that_would_be_ignored_are_refused(self):
+        self.assertIn("confman.yaml", self.refused("apply", "tree", status=2))
+        self.write(configs={"a": 1})
+        self.write("sub/b.yaml.orig", "")
+        self.write("sub/c.yaml", configs={"a": 2})
+        errors = self.refused("apply", "tree", status=2)
+        self.assertIn("tree/sub/b.yaml.orig: is not a .yaml", errors)
+        self.assertIn("config prod/a: is also defined in", errors)
+        self.write(owns={"configs": ["prod*"]})
+        self.assertIn("ENVIRONMENT/PREFIX*", self.refused("plan", "tree", status=2))
+
+    def test_files_as_editors_save_them(self):
+        text = "environment: prod\r\nconfigs:\r\n  %s: |\r\n    a\r\n    b\r\n"
+        (self.dir / "confman.yml").write_bytes((text % "bom").encode("utf-8-sig"))
+        (self.dir / "WIDE.YAML").write_bytes((text % "wide").encode("utf-16"))
+        self.write("c.json", '// c\n{"environment": "prod", "configs": {"json": 1,}}')
+        for name in ("empty.yaml", "README.md", ".git/config"):
+            self.write(name, "")
+        self.cli("apply", "tree")
+        self.assertEqual(self.configs(), {"bom": "a\nb\n", "wide": "a\nb\n", "json": 1})
+
+    def test_options_of_the_other_form_are_refused(self):
+        self.write("list.json", "[]")
+        for words in (("apply", "tree/list.json", "--draft"), ("apply", "tree", "-e", "prod"),
+                      ("export", "--kinds", "flags"), ("export", "--dir", "d", "--inherited")):
+            self.refused(*words, status=2)
+
+
+class Plans(DirectoryTest):
+    def test_drift_with_what_it_reaches(self):
+        self.write(environments={"base": {}, "prod": {"parent": "base"}}, environment="base",
+                   configs={"db": {"host": "a", "port": 1}}, guards={"db": {"max_value_bytes": 99}})
+        self.cli("apply", "tree")
+        self.set("db", {"host": "a", "port": 2}, "base")
+        text = self.attempt("plan", "tree", status=DRIFT).stdout
+        self.assertIn("~ config base/db\n      host: a\n-     port: 2\n+     port: 1\n"
+                      "      reaches environment base, guard db\n"
+                      "      reaches environment prod, guard db\n", text)
+        self.assertIn("applied atomically", text)
+        self.assertEqual(self.plan()["changes"][0]["reaches"][1], {
+            "environment": "prod", "guards": [{"name": "db", "approvals": 0, "rollout": False}]})
+        self.assertRegex(self.attempt("plan", "tree", "--markdown", status=DRIFT).stdout,
+                         r"(?s)```diff\n.*\n\+     port: 1\n.*```\n$")
+        master, terminal = pty.openpty()
+        subprocess.run([confman_bin(), "plan", self.dir, "--endpoint", self.node.endpoint],
+                       stdout=terminal, env=dict(os.environ, TERM="xterm"), timeout=60, check=False)
+        shown = b""
+        while b"atomically" not in shown and select.select([master], [], [], 30)[0]:
+            shown += os.read(master, 65536)
+        os.close(terminal)
+        os.close(master)
+        self.assertIn(b"\x1b[32m+     port: 1", shown)
+
+    def test_only_owned_objects_are_deleted(self):
+        for key in ("app/old", "apple", "exact", "exactly", "kept"):
+            self.set(key, 0)
+        self.set("app/old", 0, "production")
+        self.write(owns={"configs": ["prod/app/*", "prod/app/o*", "prod/exact"]},
+                   configs={"kept": 1, "app/new": 1})
+        self.refused("apply", "tree", "--dry-run", status=0)
+        self.cli("apply", "tree", "--commit", "abc123", "--change-log", "why")
+        self.assertEqual(self.configs(), {"app/new": 1, "apple": 0, "exactly": 0, "kept": 1})
+        self.assertEqual(self.configs("production"), {"app/old": 0})
+        items = [self.http("GET", "/v1/config/%s?environment=prod" % key).json
+                 for key in ("kept", "app/new")]
+        self.assertEqual(items[0]["revision"], items[1]["revision"])
+        self.assertEqual(items[0]["change_log"], "why (commit abc123)")
+
+    def test_objects_that_were_deleted_and_created_again(self):
+        owns = {kind: ["*"] for kind in ("environments", "flags", "shared_rules", "schemas")}
+        for value in (1, None, 2, 3):
+            self.write(owns=owns, **{} if value is None else dict(
+                environments={"prod": {"parent": "p%d" % value}}, schemas={"s": {"const": value}},
+                flags={"f": {"percentage": value}}, shared_rules={"$evaluators": {"r": value}}))
+            self.cli("apply", "tree")
+            self.plan(status=0)
+
+    def test_a_saved_plan_must_be_current(self):
+        self.set("app/a", 1)
+        self.write(owns={"configs": ["prod/app/*"]}, configs={"app/a": 2})
+        self.plan("--out", "plan.json")
+        self.set("app/a", 3)
+        self.set("app/a", 1)
+        self.assertIn("cluster has changed", self.refused("apply", "tree", "--plan", "plan.json"))
+        self.plan("--out", "plan.json")
+        self.write("more.yaml", configs={"app/b": 1})
+        self.assertIn("directory has changed", self.refused("apply", "tree", "--plan", "plan.json"))
+        self.plan("--out", "plan.json")
+        self.set("unrelated", 1)
+        self.cli("apply", "tree", "--plan", "plan.json")
+        self.plan(status=0)
+
+    def test_a_filtered_list_is_an_error(self):
+        self.set("app/a", 1)
+        self.set("hidden", 1)
+        for line in ("user add root:p", "user grant-role root root", "user add ann:p", "role add r",
+                     "role grant r app/ -e prod --verbs read", "user grant-role ann r",
+                     "auth enable"):
+            self.cli(*line.split())
+        for owns in ({"configs": ["prod/*"]}, {"configs": ["*"]}, {"flags": ["*"]},
+                     {"guards": ["*"]}, {"roles": ["*"]}, {"policies": ["*"]}):
+            self.write(owns=owns, configs={"app/a": 1})
+            done = self.attempt("plan", "tree", "--user", "ann:p", status=1)
+            self.assertIn("cannot be read", done.stderr)
+        self.attempt("export", "--dir", "all", "--user", "ann:p", status=1)
+        self.assertFalse((self.root / "all").exists())
+        self.write(owns={"configs": ["prod/app/*"]}, configs={"app/a": 2})
+        self.assertEqual(self.plan("--user", "ann:p")["unchecked"], 1)
+        self.assertIn("permission", self.attempt("apply", "tree", "--user", "ann:p",
+                                                 status=1).stderr)
+
+    def test_a_role_in_use_is_not_deleted(self):
+        for line in ("user add ann:p", "role add r", "user grant-role ann r"):
+            self.cli(*line.split())
+        self.write(owns={"roles": ["*"]})
+        self.assertIn("while user ann has it", self.refused("apply", "tree"))
+
+
+class Guards(DirectoryTest):
+    def test_a_guard_holds_for_the_apply_that_removes_it(self):
+        self.put("/v1/guards/app/k150", {"approvals": 1})
+        self.write(owns={"guards": ["*"]}, configs=numbered(200))
+        self.assertIn("apply with --draft", self.attempt("plan", "tree", status=DRIFT).stdout)
+        self.assertIn("approvals", self.refused("apply", "tree"))
+        self.assertIn("cannot change guards", self.refused("apply", "tree", "--draft"))
+
+    def test_steps_do_not_evade_a_deletion_limit(self):
+        self.write(owns={"configs": ["prod/*"]}, configs=numbered(500),
+                   guards={"app/": {"max_deleted_percent": 35}})
+        self.cli("apply", "tree")
+        self.write(owns={"configs": ["prod/*"]}, configs=numbered(260))
+        self.assertIn("--confirm", self.refused("apply", "tree"))
+        self.cli("apply", "tree", "--confirm")
+        self.assertEqual(self.configs(), numbered(260))
+
+    def test_drafts_and_rollouts(self):
+        self.cli("flag", "set", "f", json.dumps(FLAG), "-e", "prod")
+        self.put("/v1/guards/app/", {"approvals": 1, "author_may_approve": True})
+        self.write(configs=numbered(121))
+        self.assertIn("do not fit into one draft", self.refused("apply", "tree", "--draft"))
+        self.write(configs={"app/a": 1}, roles={"r": {}})
+        self.assertIn("cannot change roles", self.refused("apply", "tree", "--draft"))
+        self.write(configs={"app/a": 1})
+        self.refused("apply", "tree", "--draft", "--dry-run", status=0)
+        os.environ["GITHUB_SHA"] = "abc"
+        draft = str(json.loads(self.cli("apply", "tree", "--draft", "--json"))["draft"])
+        self.assertEqual(self.configs(), {})
+        self.assertEqual(self.http("GET", "/v1/drafts/" + draft).json["change_log"], "commit abc")
+        self.cli("draft", "approve", draft)
+        self.cli("draft", "publish", draft)
+        self.plan(status=0)
+        self.write(environments={"prod": {}})
+        self.assertIn("cannot change environments", self.refused("apply", "tree", "--rollout"))
+        self.write(flags={"f": dict(FLAG, defaultVariant="on")})
+        rollout = json.loads(self.cli("apply", "tree", "--rollout", "--json"))["rollout"]
+        self.assertEqual(self.http("GET", "/v1/rollouts/%d" % rollout).json["change_log"],
+                         "commit abc")
+        self.assertEqual(self.plan()["changed"], 1)
+
+
+class Undo(DirectoryTest):
+    """The apply changes a schema, 300 configs in three transactions, and four other objects."""
+
+    def setUp(self):
+        super().setUp()
+        owns = {kind: ["*"] for kind in ("configs", "guards", "roles", "policies", "user_quotas")}
+        self.write(owns=owns, schemas={"app/": {"type": "number"}},
+                   configs={**numbered(200), "gone": 1}, roles={"old": {}})
+        self.cli("apply", "tree")
+        self.before = self.export("before")
+        self.write(owns=owns, schemas={"app/": {"type": "string"}}, configs=numbered(300, "new"),
+                   guards={"app/": {"approvals": 1}}, policies={"p": POLICY},
+                   user_quotas={"u": {"rate": 77777}})
+
+    def apply(self, marker, action, status, **more):
+        started = threading.Event()
+
+        def act():
+            started.wait()
+            action(process)
+
+        with Tripwire(self.node.port, marker, act, **more) as wire:
+            with subprocess.Popen([confman_bin(), "apply", self.dir, "--endpoint", wire.endpoint],
+                                  stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
+                                  text=True) as process:
+                started.set()
+                errors = process.communicate(timeout=120)[1]
+        self.assertEqual(process.returncode, status, errors)
+        return errors
+
+    def test_a_concurrent_write_fails_its_step(self):
+        errors = self.apply(b'"app/k280"', lambda _: self.set("app/k290", "theirs"), 1)
+        self.assertIn("config prod/app/k290 was changed by someone else", errors)
+        self.assertIn("all 241 applied changes were undone", errors)
+        self.assertEqual(self.configs()["app/k290"], "theirs")
+        self.cli("config", "delete", "app/k290", "-e", "prod")
+        self.assertEqual(self.export("after"), self.before)
+
+    def test_a_lost_response_of_the_last_step(self):
+        errors = self.apply(b"77777", lambda _: None, 1, loses_response=True)
+        self.assertIn("all 306 applied changes were undone", errors)
+        self.assertEqual(self.export("after"), self.before)
+
+    def test_a_lost_response_of_a_transaction(self):
+        self.apply(b'"app/k280"', lambda _: None, 1, loses_response=True)
+        self.assertEqual(self.export("after"), self.before)
+
+    def test_signals(self):
+        for number in (signal.SIGINT, signal.SIGTERM):
+            errors = self.apply(b'"app/k280"', lambda process: process.send_signal(number), 1)
+            self.assertIn("interrupted before step 5 of 8", errors)
+            self.assertEqual(self.export(number.name), self.before)
+
+    def test_the_undo_keeps_the_changes_of_others(self):
+        def interfere(process):
+            self.set("app/k007", "theirs")
+            process.terminate()
+
+        errors = self.apply(b'"app/k280"', interfere, PARTLY_APPLIED)
+        self.assertIn("not undone: config prod/app/k007\n", errors)
+        self.assertEqual(self.configs(), {**numbered(200), "gone": 1, "app/k007": "theirs"})
+
+    def test_a_role_that_has_changed_is_not_overwritten(self):
+        theirs = {"permissions": [{"right": "read", "key": "k"}]}
+        errors = self.apply(b'"app/k280"', lambda _: self.put("/v1/roles/old", theirs), 1)
+        self.assertIn("role old was changed by someone else", errors)
+        self.put("/v1/roles/old", {})
+        self.assertEqual(self.export("after"), self.before)
+
+
+if __name__ == "__main__":
+    unittest.main()
