@@ -16,7 +16,8 @@ from unittest import mock
 import yaml
 
 from lib.command import CommandTest
-from lib.node import Node, confman_bin
+from lib.issuer import Issuer
+from lib.node import Node, confman_bin, wait_until
 from lib.web import curl
 
 DRIFT, PARTLY_APPLIED = 4, 5
@@ -361,7 +362,8 @@ class Plans(DirectoryTest):
                      "auth enable"):
             self.cli(*line.split())
         for owns in ({"configs": ["prod/*"]}, {"configs": ["*"]}, {"flags": ["*"]},
-                     {"guards": ["*"]}, {"roles": ["*"]}, {"policies": ["*"]}):
+                     {"guards": ["*"]}, {"roles": ["*"]}, {"policies": ["*"]},
+                     {"user_quotas": ["*"]}):
             self.write(owns=owns, configs={"app/a": 1})
             done = self.attempt("plan", "tree", "--user", "ann:p", status=1)
             self.assertIn("cannot be read", done.stderr)
@@ -371,6 +373,12 @@ class Plans(DirectoryTest):
         self.assertEqual(self.plan("--user", "ann:p")["unchecked"], 1)
         self.assertIn("permission", self.attempt("apply", "tree", "--user", "ann:p",
                                                  status=1).stderr)
+
+    def test_a_rate_limit_only_delays(self):
+        self.write(flags={"f%d" % i: {"enabled": True} for i in range(8)})
+        self.put("/v1/quotas/user/", {"rate": 20, "burst": 5})
+        self.cli("apply", "tree")
+        self.plan(status=0)
 
     def test_a_role_in_use_is_not_deleted(self):
         for line in ("user add ann:p", "role add r", "user grant-role ann r"):
@@ -419,6 +427,38 @@ class Guards(DirectoryTest):
         self.assertEqual(self.http("GET", "/v1/rollouts/%d" % rollout).json["change_log"],
                          "commit abc")
         self.assertEqual(self.plan()["changed"], 1)
+
+
+class Pipeline(DirectoryTest):
+    def test_the_recipe_of_the_manual(self):
+        issuer = Issuer()
+        self.addCleanup(issuer.close)
+        subjects = {"review": "repo:shop/config:pull_request",
+                    "deploy": "repo:shop/config:ref:refs/heads/main"}
+        (self.root / "issuers").write_text(json.dumps({"ci": {
+            "issuer": issuer.url, "audience": "confman", "user-claim": "sub",
+            "map": ",".join("sub=%s:%s" % (sub, role) for role, sub in subjects.items())}}))
+        node = self.enterContext(Node(args=["--oidc-issuers-file", str(self.root / "issuers")]))
+        for line in ("role grant review app -e prod --verbs propose",
+                     'flag set app {"enabled":true} -e prod',
+                     "role grant deploy app -e prod --verbs write", "user add root:p",
+                     "user grant-role root root", "auth enable"):
+            self.cli(*line.split(), node=node)
+        self.write(owns={"configs": ["prod/app/*"], "flags": ["prod/app*"]}, configs={"app/a": 1},
+                   flags={"app": {"enabled": False}})
+
+        def run(role, *words, status):
+            token = issuer.token(sub=subjects[role], aud="confman")
+            wait_until(lambda: curl(node.url + "/v1/me", "-H",
+                                    "Authorization: Bearer " + token).status == 200, 30, "a login")
+            return self.attempt(*words, str(self.dir), "--token", token, node=node, status=status)
+
+        self.assertEqual(json.loads(run("review", "plan", "--json", status=DRIFT).stdout)
+                         ["unchecked"], 0)
+        self.assertIn("permission", run("review", "apply", status=1).stderr)
+        run("review", "apply", "--draft", status=0)
+        run("deploy", "apply", status=0)
+        run("review", "plan", status=0)
 
 
 class Undo(DirectoryTest):

@@ -4,6 +4,8 @@
 #include "cli/directory/directory_int.h"
 #include "cli/door.h"
 
+enum { ATTEMPTS_MAX = 8 }; /* of each request of an undo, so that it outlasts an election */
+
 static volatile sig_atomic_t interrupted;
 
 static void on_signal(int number)
@@ -55,7 +57,7 @@ static enum outcome_of_write write_object(struct run *r, struct planned *c, bool
     const struct jdoc *answer;
     struct object now = { .value = from };
     if (!c->kind->versioned && directory_read_one(r, c->kind, c->name, &now) != EXIT_DONE)
-        return WRITE_REFUSED;
+        return undo ? WRITE_UNKNOWN : WRITE_REFUSED;
     if (!span_equal(now.value, from)) {
         cli_complain(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
         return WRITE_REFUSED;
@@ -131,6 +133,18 @@ static enum outcome_of_write write_step(struct run *r, struct step step, bool un
 
 /* ---- undoing ---- */
 
+/* Reads an object with its version, and tries again while the cluster does not answer. */
+static bool read_again(struct run *r, const struct planned *c, struct object *now)
+{
+    for (int i = 0; i < ATTEMPTS_MAX; i++) {
+        if (directory_read_one(r, c->kind, c->name, now) == EXIT_DONE &&
+            directory_print_refusal(r, directory_load_version(r, now)) == EXIT_DONE)
+            return true;
+        directory_pause();
+    }
+    return false;
+}
+
 /* Finds out what a request without a definite response has written. Returns false unless it has
  * certainly been applied, since it could otherwise still take effect later. */
 static bool recover_step(struct run *r, struct step step)
@@ -139,14 +153,26 @@ static bool recover_step(struct run *r, struct step step)
     for (size_t i = 0; i < step.n; i++) {
         struct planned *c = step.changes[i];
         struct object now;
-        if (directory_read_one(r, c->kind, c->name, &now) != EXIT_DONE ||
-            directory_print_refusal(r, directory_load_version(r, &now)) != EXIT_DONE)
+        if (!read_again(r, c, &now))
             return false;
         c->written = span_equal(now.value, value_of(c->after));
         c->written_version = now.version;
         applied = applied && c->written;
     }
     return applied;
+}
+
+/* The same for an undo. Returns false if the objects cannot be read. */
+static bool recover_undo(struct run *r, struct step step)
+{
+    for (size_t i = 0; i < step.n; i++) {
+        struct planned *c = step.changes[i];
+        struct object now;
+        if (c->written && !read_again(r, c, &now))
+            return false;
+        c->written = c->written && !span_equal(now.value, value_of(c->before));
+    }
+    return true;
 }
 
 static size_t count_written(struct step step)
@@ -160,7 +186,12 @@ static size_t count_written(struct step step)
 /* Returns false if the server does not answer, so that further attempts would be futile. */
 static bool undo_step(struct run *r, struct step step)
 {
-    enum outcome_of_write outcome = count_written(step) ? write_step(r, step, true) : WRITE_DONE;
+    enum outcome_of_write outcome = WRITE_UNKNOWN;
+    for (int i = 0; outcome == WRITE_UNKNOWN && i < ATTEMPTS_MAX; i++) {
+        if (i && !recover_undo(r, step))
+            return false;
+        outcome = count_written(step) ? write_step(r, step, true) : WRITE_DONE;
+    }
     if (outcome != WRITE_REFUSED || step.n == 1)
         return outcome != WRITE_UNKNOWN;
     for (size_t i = step.n; i-- > 0;)

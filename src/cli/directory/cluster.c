@@ -3,14 +3,13 @@
 #include "base/text.h"
 #include "cli/directory/directory_int.h"
 #include "cli/door.h"
-#include "cli/refusal.h"
 #include "core/config/config.h"
 
 enum {
     CONFIG_PAGE_ITEMS = 1000,
     STORED_PAGE_ITEMS = 200,
     RATE_RETRIES = 240,
-    RATE_PAUSE_MS = 250,
+    PAUSE_MS = 250,
 };
 
 /* ---- requests ---- */
@@ -29,6 +28,11 @@ void directory_disconnect(struct run *r)
     r->client = NULL;
 }
 
+void directory_pause(void)
+{
+    nanosleep(&(struct timespec){ .tv_nsec = PAUSE_MS * 1000000L }, NULL);
+}
+
 int directory_request(struct run *r, const char *method, const char *path, struct span body,
                       const struct jdoc **out)
 {
@@ -43,7 +47,7 @@ int directory_request(struct run *r, const char *method, const char *path, struc
         if (r->http_status != 429 || i == RATE_RETRIES || !answer.len ||
             !memmem(answer.data, answer.len, "rate_limited", strlen("rate_limited")))
             break;
-        nanosleep(&(struct timespec){ .tv_nsec = RATE_PAUSE_MS * 1000000L }, NULL);
+        directory_pause();
     }
     arena_reset(&r->scratch);
     *out = directory_parse(arena_copy(&r->scratch, answer), &r->scratch);
@@ -122,14 +126,19 @@ static void add_stored(struct run *r, const struct kind *kind, const struct pb_k
 static int call_range(struct run *r, const struct pb_range_request *m,
                       struct pb_range_response *out)
 {
-    struct span response;
+    struct span response = SPAN_NONE;
     struct buf request;
     buf_open(&request, &cli_heap);
     pb_range_request_encode(m, &request);
     r->http_status = 0;
-    int status = connect_once(r)
-                     ? client_call(r->client, "/etcdserverpb.KV/Range", &request, &response)
-                     : EXIT_UNREACHABLE;
+    int status = EXIT_UNREACHABLE;
+    for (int i = 0; connect_once(r); i++) {
+        (void)client_expect(r->client, i < RATE_RETRIES ? ERR_RATE_LIMITED : ERR_OK);
+        status = client_call(r->client, "/etcdserverpb.KV/Range", &request, &response);
+        if (!client_expect(r->client, ERR_OK))
+            break;
+        directory_pause();
+    }
     buf_close(&request);
     arena_reset(&r->scratch);
     if (status == EXIT_DONE && (pb_range_response_decode(response, &r->scratch, out) != ERR_OK ||
@@ -387,7 +396,7 @@ static int request_version(struct run *r, const struct object *x, int64_t *versi
     directory_write_txn_item(&w, x->kind, x->name, SPAN_NONE, 0);
     jsonw_array_end(&w);
     status =
-        directory_request(r, "POST", "/v1/txn?dry_run=true", arena_take(&r->scratch, &b), &answer);
+        directory_request(r, "POST", "/v1/txn?dry_run=draft", arena_take(&r->scratch, &b), &answer);
     const struct jdoc *errors = jdoc_get_typed(answer, "errors", JDOC_ARRAY);
     *version = errors && errors->n ? jdoc_get_count(errors->items, "version", 0) : 0;
     return r->http_status == 412 ? EXIT_DONE : status;

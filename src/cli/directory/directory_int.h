@@ -218,6 +218,7 @@ int directory_request(struct run *r, const char *method, const char *path, struc
                       const struct jdoc **out);
 int directory_print_refusal(struct run *r, int status); /* returns status */
 void directory_disconnect(struct run *r);
+void directory_pause(void); /* before a request is repeated */
 int directory_read_stored(struct run *r, struct selection s, struct objects *out);
 int directory_read_configs(struct run *r, struct selection s, struct objects *out);
 int directory_read_roles(struct run *r, struct selection s, struct objects *out);

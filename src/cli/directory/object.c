@@ -135,5 +135,5 @@ const struct jdoc *directory_parse(struct span json, struct arena *arena)
 {
     struct jdoc_fault fault;
     struct jdoc *tree;
-    return jdoc_read_large(json, arena, &tree, &fault) == ERR_OK ? tree : NULL;
+    return json.len && jdoc_read_large(json, arena, &tree, &fault) == ERR_OK ? tree : NULL;
 }

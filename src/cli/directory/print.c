@@ -150,6 +150,8 @@ static void write_summary(const struct run *r, const char *start, struct buf *ou
     else if (r->unchecked)
         buf_format(out, "%sThe server can check %zu of the changes only when they are applied.\n",
                    start, r->unchecked);
+    if (r->options.verb->effect != VERB_READS) /* The apply has already passed the guards. */
+        return;
     if (t.needs_draft)
         buf_format(out, "%sA guard asks for approvals: apply with --draft.\n", start);
     else if (t.needs_rollout)
