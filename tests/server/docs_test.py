@@ -173,7 +173,7 @@ class Names(unittest.TestCase):
     def test_paths(self):
         rest = generated("rest")
         routes = []
-        for path in re.findall(r"^\| [A-Z, ]+ \| `([^`]+)`", rest, re.M):
+        for path in re.findall(r"^### `[A-Z]+ ([^`]+)`", rest, re.M):
             path = re.sub(r"\\\{(key|path|prefix)\\\}", ".+", re.escape(path))
             routes.append(re.compile(re.sub(r"\\\{[a-z]+\\\}", "[^/]+", path)))
         bad = []
