@@ -78,6 +78,9 @@ void process_signal_tree(int command, int number);
 enum { PROCESS_WHY_MAX = 200 };
 enum err process_ask(const char *path, char *const environment[], int *id, int *output, int *ended,
                      char *why) MUST_CHECK;
+/* The same with arguments (ended by NULL), of which the first is the file's path. */
+enum err process_ask_with(const char *const argv[], char *const environment[], int *id, int *output,
+                          int *ended, char *why) MUST_CHECK;
 /* Bytes; 0: there will be no more; -1: none now. */
 long process_ask_read(int output, void *data, size_t len);
 /* Ends what is left of the group, and waits for it. Its exit status as of process_wait. */

@@ -44,13 +44,20 @@ int process_spawn_with(const char *path, const char *const argv[], char *const e
 enum err process_ask(const char *path, char *const environment[], int *id, int *output, int *ended,
                      char *why)
 {
+    return process_ask_with((const char *[]){ path, NULL }, environment, id, output, ended, why);
+}
+
+enum err process_ask_with(const char *const argv[], char *const environment[], int *id, int *output,
+                          int *ended, char *why)
+{
     int ends[2];
     if (pipe2(ends, O_CLOEXEC | O_NONBLOCK) != 0) {
         snprintf(why, PROCESS_WHY_MAX, "%s", strerror(errno));
         return ERR_IO;
     }
-    int error = process_spawn_with(path, (const char *[]){ path, NULL }, environment,
-                                   (int[]){ -1, ends[1], ends[1] }, NULL, id);
+    (void)fcntl(ends[1], F_SETFL, 0); /* Programs expect their output to block when it is full. */
+    int error =
+        process_spawn_with(argv[0], argv, environment, (int[]){ -1, ends[1], ends[1] }, NULL, id);
     close(ends[1]);
     *output = ends[0];
     if (!error) {

@@ -8,6 +8,7 @@
 #include "node/health/probe_int.h"
 
 enum { SCRIPT_ENV_VARS = 6, SCRIPT_ENV_BYTES = 1200 };
+enum { SCRIPT_READS_MAX = 32 }; /* at once, so that endless output does not hold the event loop */
 
 struct script {
     int id, output, ended;
@@ -30,9 +31,11 @@ static const char *path_of(const struct probe *p, char *out, size_t size)
 static void read_output(struct probe *p)
 {
     uint8_t bytes[4096];
-    long got;
+    long got = -1;
     struct script *s = p->script;
-    while ((got = process_ask_read(s->output, bytes, sizeof(bytes))) > 0) {
+    for (int i = 0; i < SCRIPT_READS_MAX; i++) {
+        if ((got = process_ask_read(s->output, bytes, sizeof(bytes))) <= 0)
+            break;
         size_t room = PROBE_ANSWER_MAX - s->says.len;
         buf_put(&s->says, bytes, (size_t)got < room ? (size_t)got : room);
     }
