@@ -6,7 +6,10 @@ struct reader {
     struct span text;
     size_t at;
     const char *why;
+    json_t *places; /* may be NULL */
 };
+
+enum { PLACE_KEY_BYTES = 300 };
 
 static json_t *read_value(struct reader *r, int depth);
 static json_t *read_body(struct reader *r, int depth);
@@ -152,8 +155,29 @@ static json_t *read_block(struct reader *r, int depth)
     return block;
 }
 
+static const char *place_key(const json_t *object, const char *name, char key[PLACE_KEY_BYTES])
+{
+    snprintf(key, PLACE_KEY_BYTES, "%p %s", (const void *)object, name);
+    return key;
+}
+
+static void note_place(struct reader *r, const json_t *object, const char *name)
+{
+    char key[PLACE_KEY_BYTES];
+    if (r->places)
+        json_object_set_new_nocheck(r->places, place_key(object, name, key),
+                                    json_integer((json_int_t)r->at));
+}
+
+size_t hcl_find_place(const json_t *places, const json_t *object, const char *name)
+{
+    char key[PLACE_KEY_BYTES];
+    return (size_t)json_integer_value(json_object_get(places, place_key(object, name, key)));
+}
+
 static void read_item(struct reader *r, json_t *body, const char *name, int depth)
 {
+    note_place(r, body, name);
     bool attribute = consume(r, '=');
     json_t *value = attribute ? read_value(r, depth) : read_block(r, depth);
     json_t *before = json_object_get(body, name);
@@ -168,6 +192,7 @@ static void read_item(struct reader *r, json_t *body, const char *name, int dept
 static json_t *read_body(struct reader *r, int depth)
 {
     json_t *body = json_object();
+    note_place(r, body, "");
     while (!r->why && !(depth ? consume(r, '}') : peek(r) < 0)) {
         json_t *name = peek(r) < 0 ? fail(r, NULL, "expected '}'") : read_name(r);
         if (name)
@@ -181,7 +206,13 @@ static json_t *read_body(struct reader *r, int depth)
 
 json_t *hcl_parse_to_json(struct span text, char *why)
 {
-    struct reader r = { .text = span_from(text, span_starts(text, SPAN("\xef\xbb\xbf")) ? 3 : 0) };
+    return hcl_parse_with_places(text, NULL, why);
+}
+
+json_t *hcl_parse_with_places(struct span text, json_t *places, char *why)
+{
+    struct reader r = { .text = span_from(text, span_starts(text, SPAN("\xef\xbb\xbf")) ? 3 : 0),
+                        .places = places };
     json_t *root;
     size_t line = 1;
     snprintf(why, HCL_WHY_MAX, "too large");

@@ -12,3 +12,9 @@ enum { HCL_DEPTH_MAX = 32, HCL_WHY_MAX = JSONR_WHY_MAX };
 /* Returns an object that the caller frees with json_decref. On error, returns NULL and writes the
  * line and reason to why (HCL_WHY_MAX bytes). */
 json_t *hcl_parse_to_json(struct span text, char *why);
+
+/* The same, and records in the object `places` where the names and objects stand in the text. */
+json_t *hcl_parse_with_places(struct span text, json_t *places, char *why);
+/* Returns an offset in the line of an object's member, or of its opening brace if name is "". The
+ * offset does not count a byte order mark, and is 0 if it is unknown. */
+size_t hcl_find_place(const json_t *places, const json_t *object, const char *name);

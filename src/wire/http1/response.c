@@ -1,0 +1,131 @@
+/* Parses a buffered HTTP/1.1 response. */
+#include "wire/http1/response.h"
+#include "base/number.h"
+#include "base/text.h"
+
+static bool take_line(struct span *rest, struct span *line)
+{
+    const uint8_t *end = rest->len ? memmem(rest->data, rest->len, "\r\n", 2) : NULL;
+    if (!end)
+        return false;
+    *line = span_of(rest->data, (size_t)(end - rest->data));
+    *rest = span_from(*rest, line->len + 2);
+    return true;
+}
+
+static uint8_t *writable(struct buf *in, struct span part)
+{
+    return in->data + (part.data - in->data);
+}
+
+static bool read_header(struct buf *in, struct span line, struct http_header *out)
+{
+    uint8_t *name = writable(in, line);
+    size_t len = 0;
+    for (; len < line.len && name[len] != ':'; len++) {
+        name[len] = http_lower(name[len]);
+        if (name[len] <= ' ' || name[len] >= 127 || strchr("()<>@,;\\\"/[]?={}", name[len]))
+            return false;
+    }
+    if (!len || len == line.len)
+        return false;
+    *out = (struct http_header){ span_of(name, len), http_trim(span_from(line, len + 1)) };
+    for (size_t i = 0; i < out->value.len; i++)
+        if ((out->value.data[i] < ' ' && out->value.data[i] != '\t') || out->value.data[i] == 127)
+            return false;
+    return true;
+}
+
+static enum http1_progress read_head(struct buf *in, struct span *rest, struct http1_response *out)
+{
+    struct span line;
+    int64_t status;
+    if (!take_line(rest, &line))
+        return HTTP1_INCOMPLETE;
+    if (line.len < 12 || !span_starts(line, SPAN("HTTP/1.")) || line.data[8] != ' ' ||
+        !number_read(span_of(line.data + 9, 3), &status) || status < 100 || status > 599)
+        return HTTP1_MALFORMED;
+    out->status = (int)status;
+    out->reusable = line.data[7] == '1';
+    for (out->n_headers = 0; take_line(rest, &line); out->n_headers++) {
+        if (!line.len)
+            return HTTP1_COMPLETE;
+        if (out->n_headers == HTTP1_RESPONSE_HEADERS_MAX ||
+            !read_header(in, line, &out->headers[out->n_headers]))
+            return HTTP1_MALFORMED;
+    }
+    return HTTP1_INCOMPLETE;
+}
+
+/* Passes over the chunks and trailers. If `to` is set, moves the chunks' data there. */
+static enum http1_progress read_chunks(struct span *rest, uint8_t *to, size_t *len)
+{
+    struct span line, data;
+    uint64_t size;
+    for (*len = 0; take_line(rest, &line); *len += data.len) {
+        size_t digits = 0;
+        while (digits < line.len && hex_digit_value(line.data[digits]) >= 0)
+            digits++;
+        if (!hex_parse_u64(span_of(line.data, digits), &size) || size > UINT32_MAX)
+            return HTTP1_MALFORMED;
+        while (!size && take_line(rest, &line))
+            if (!line.len)
+                return HTTP1_COMPLETE;
+        if (!size || !span_take(rest, size, &data) || !take_line(rest, &line))
+            return HTTP1_INCOMPLETE;
+        if (line.len)
+            return HTTP1_MALFORMED;
+        if (to)
+            memmove(to + *len, data.data, data.len);
+    }
+    return HTTP1_INCOMPLETE;
+}
+
+static enum http1_progress read_body(struct buf *in, struct span *rest, bool ended,
+                                     struct http1_response *out)
+{
+    struct span coding = http1_response_header(out, "transfer-encoding");
+    struct span length = http1_response_header(out, "content-length");
+    int64_t n;
+    out->body = *rest;
+    if (coding.len) {
+        struct span chunks = *rest;
+        if (!http_is_word(coding, "chunked"))
+            return HTTP1_MALFORMED;
+        enum http1_progress p = read_chunks(rest, NULL, &out->body.len);
+        return p != HTTP1_COMPLETE ? p : read_chunks(&chunks, writable(in, chunks), &out->body.len);
+    }
+    if (!length.len)
+        return ended ? HTTP1_COMPLETE : HTTP1_INCOMPLETE;
+    if (!number_read(length, &n))
+        return HTTP1_MALFORMED;
+    return span_take(rest, (size_t)n, &out->body) ? HTTP1_COMPLETE : HTTP1_INCOMPLETE;
+}
+
+enum http1_progress http1_read_response(struct buf *in, bool ended, bool head,
+                                        struct http1_response *out)
+{
+    struct span rest = buf_all(in);
+    enum http1_progress p;
+    do
+        p = read_head(in, &rest, out);
+    while (p == HTTP1_COMPLETE && out->status < 200);
+    if (p == HTTP1_INCOMPLETE && in->len > HTTP1_RESPONSE_HEAD_MAX)
+        return HTTP1_MALFORMED;
+    out->body = SPAN_NONE;
+    if (p == HTTP1_COMPLETE && !head && out->status != 204 && out->status != 304)
+        p = read_body(in, &rest, ended, out);
+    if (p != HTTP1_COMPLETE)
+        return ended ? HTTP1_MALFORMED : p;
+    out->reusable = out->reusable && !ended && !rest.len &&
+                    !http_lists(http1_response_header(out, "connection"), "close");
+    return p;
+}
+
+struct span http1_response_header(const struct http1_response *r, const char *name)
+{
+    for (size_t i = 0; i < r->n_headers; i++)
+        if (span_is(r->headers[i].name, name))
+            return r->headers[i].value;
+    return SPAN_NONE;
+}

@@ -1,0 +1,24 @@
+/* response: reads an HTTP/1.1 response (RFC 9112) for a client that buffers it whole. Pure. */
+#pragma once
+#include "base/buf.h"
+#include "wire/http/http.h"
+
+enum { HTTP1_RESPONSE_HEADERS_MAX = 64, HTTP1_RESPONSE_HEAD_MAX = 64 << 10 };
+
+struct http1_response {
+    int status;                                             /* 200 to 599 */
+    struct http_header headers[HTTP1_RESPONSE_HEADERS_MAX]; /* free of control characters */
+    size_t n_headers;
+    struct span body;
+    bool reusable; /* the connection may carry another request */
+};
+
+enum http1_progress { HTTP1_INCOMPLETE, HTTP1_COMPLETE, HTTP1_MALFORMED };
+
+/* Looks at all bytes received so far; `ended` says that no more will come, and `head` that the
+ * request was HEAD. Interim responses are skipped. *out points into the buffer, in which names are
+ * turned to lower case and a complete body is joined from its chunks. */
+enum http1_progress http1_read_response(struct buf *in, bool ended, bool head,
+                                        struct http1_response *out);
+/* Returns the value of the first header with that (lower case) name, or an empty span. */
+struct span http1_response_header(const struct http1_response *r, const char *name);
