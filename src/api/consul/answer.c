@@ -520,7 +520,9 @@ static void answer_datacenters(struct telling *t)
     jsonw_array_end(&t->w);
 }
 
-static void write_member(struct telling *t, const struct consul_member *m, bool server)
+/* `agent` is the node's key in the catalog, from which its ID is derived. */
+static void write_member(struct telling *t, const struct consul_member *m, struct span agent,
+                         bool server)
 {
     jsonw_object(&t->w);
     jsonw_put_text(&t->w, "Name", m->place.name);
@@ -530,7 +532,7 @@ static void write_member(struct telling *t, const struct consul_member *m, bool 
     jsonw_put_text(&t->w, "role", server ? SPAN("consul") : SPAN("node"));
     jsonw_put_text(&t->w, "dc", t->view->datacenter);
     jsonw_put_text(&t->w, "build", SPAN(CONSUL_VERSION ":"));
-    element_write_node_id(t, "id", m->place.address);
+    element_write_node_id(t, "id", agent);
     jsonw_object_end(&t->w);
     jsonw_put_number(&t->w, "Status", m->alive ? 1 : 4); /* Serf status: alive or failed */
     for (int i = 0; i < 6; i++) {
@@ -546,7 +548,7 @@ static void answer_members(struct telling *t)
 {
     jsonw_array(&t->w);
     for (size_t i = 0; i < t->view->n_members; i++)
-        write_member(t, &t->view->members[i], true);
+        write_member(t, &t->view->members[i], t->view->members[i].place.address, true);
     jsonw_array_end(&t->w);
 }
 
@@ -570,16 +572,25 @@ static void answer_self(struct telling *t)
         server = span_equal(v->members[i].place.address, v->agent);
         host.place = server ? v->members[i].place : host.place;
     }
+    struct span agent = server ? host.place.address : v->agent;
+    const struct catalog_agent *a = catalog_agent(v->catalog, SPAN(CATALOG_NS), agent);
+    struct catalog_record node = { .address = agent };
+    if (a && can_read_node(t, a))
+        catalog_agent_read(a, t->arena, &node);
     if (!server) {
-        host.place.name = consul_node_name(v->catalog, v->agent, t->arena);
-        host.place.address = v->agent;
+        const struct catalog_check *heartbeat = element_find_host_check(&node);
+        struct catalog_address ip;
+        host.place.name = consul_node_name(v->catalog, agent, t->arena);
+        host.place.address = node.address;
+        host.alive =
+            heartbeat ? heartbeat->status != CATALOG_CRITICAL : catalog_address_read(agent, &ip);
     }
     jsonw_object(&t->w);
     jsonw_put_object(&t->w, "Config");
     jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     jsonw_put_text(&t->w, "PrimaryDatacenter", t->view->datacenter);
     jsonw_put_text(&t->w, "NodeName", m->place.name);
-    element_write_node_id(t, "NodeID", m->place.address);
+    element_write_node_id(t, "NodeID", agent);
     jsonw_put_text(&t->w, "Revision", SPAN("confman"));
     jsonw_put_bool(&t->w, "Server", server);
     jsonw_put_text(&t->w, "Version", SPAN(CONSUL_VERSION));
@@ -589,9 +600,9 @@ static void answer_self(struct telling *t)
     jsonw_put_text(&t->w, "SerfAdvertiseAddrLAN", member_address(t, m));
     jsonw_object_end(&t->w);
     jsonw_name(&t->w, "Member");
-    write_member(t, m, server);
+    write_member(t, m, agent, server);
     element_write_empty_object(t, "Stats");
-    element_write_empty_object(t, "Meta");
+    element_write_meta(t, "Meta", &node);
     jsonw_object_end(&t->w);
 }
 

@@ -88,9 +88,12 @@ static bool save_check(struct reading *r, const struct jdoc *v, void *into)
 /* {"SidecarService": {}} requests a sidecar even though it is empty. */
 static bool reject_connect(struct reading *r, const struct jdoc *v, void *into)
 {
-    const struct jdoc *sidecar = jdoc_get(v, "SidecarService");
+    bool sidecar = false;
     (void)into;
-    return (is_empty(v) && (!sidecar || sidecar->type == JDOC_NULL)) ||
+    for (uint32_t i = 0; i < v->n; i++)
+        sidecar = sidecar || (consul_name_matches(v->items[i].name, "SidecarService") &&
+                              v->items[i].type != JDOC_NULL);
+    return (is_empty(v) && !sidecar) ||
            refuse(r, 400, "Invalid Connect: the service mesh is not offered here");
 }
 

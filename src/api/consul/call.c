@@ -414,6 +414,14 @@ bool consul_call(const struct http_request *http, struct arena *arena, struct co
     return read_path(&r) && read_query(&r) && check_dry_run(&r) && rows[out->op].read(&r);
 }
 
+bool consul_read_target(const struct http_request *http, struct arena *arena,
+                        struct consul_call *out, struct http_answer *refusal)
+{
+    struct reading r = { .http = http, .arena = arena, .call = out, .refusal = refusal };
+    *out = (struct consul_call){ .op = 0 };
+    return read_path(&r) && read_query(&r) && check_dry_run(&r);
+}
+
 /* ---- plain text responses ---- */
 
 void consul_text_response(int status, struct span text, struct http_answer *out)

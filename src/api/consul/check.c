@@ -76,6 +76,7 @@ static const struct member members[] = {
     { "FailuresBeforeCritical", SHAPE_INTEGER, AT(failures), NULL },
     { "DisableRedirects", SHAPE_BOOLEAN, AT(no_redirects), NULL },
     { "OutputMaxSize", SHAPE_INTEGER, AT(output_max), NULL },
+    { "AgentCheckType", SHAPE_TEXT, AT(agent_type), NULL },
     { "Shell", SHAPE_EMPTY, 0, NULL },
     { "ProxyHTTP", SHAPE_EMPTY, 0, NULL },
     { "ProxyGRPC", SHAPE_EMPTY, 0, NULL },
@@ -91,7 +92,7 @@ bool consul_read_check_fields(struct reading *r, const struct jdoc *v, struct pa
     *c = (struct parsed_check){ .ttl_ms = 0 };
     if (!consul_decode_object(r, v, "Check", members, c))
         return false;
-    if (c->args.n == 1 && !c->script.len)
+    if (c->args.n && !c->script.len)
         c->script = c->args.items[0];
     if (c->no_redirects && c->http.len)
         c->http = ARENA_JOIN(r->arena, c->http, SPAN(CATALOG_NO_REDIRECTS));
@@ -128,6 +129,9 @@ static struct span target_of(const struct parsed_check *c, const char **type)
         }
     }
     *type = "ttl";
+    for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++)
+        if (span_is(c->agent_type, kinds[i].type))
+            *type = kinds[i].type;
     return SPAN_NONE;
 }
 
@@ -144,15 +148,19 @@ static bool is_count(int64_t n)
     return n >= 0 && n <= UINT16_MAX;
 }
 
-static const char *unsupported_error(const struct parsed_check *c)
+static const char *unsupported_error(const struct reading *r, const struct parsed_check *c)
 {
+    const char *type;
+    if (c->agent_type.len &&
+        (r->for_agent || target_of(c, &type).len || !span_is(c->agent_type, type)))
+        return "AgentCheckType is for confman agent to send to the members: leave it out";
     if (c->alias_node.len)
         return "AliasNode is not offered here: AliasService names another service of the same host";
     if (count_targets(c) > 1)
         return "a check has one target: register a check for each";
     if (c->output_max && c->output_max != CATALOG_OUTPUT_MAX)
         return "OutputMaxSize is always 4096 here: leave it out";
-    if (c->args.n > 1)
+    if (c->args.n > 1 && !r->for_agent)
         return "a script gets no arguments here: Args is the name of a file in check-scripts";
     return is_count(c->successes) && is_count(c->warnings) && is_count(c->failures)
                ? NULL
@@ -174,7 +182,7 @@ bool consul_validate_check(struct reading *r, const struct parsed_check *c)
     else if (!asks && !alias && c->ttl_ms <= 0)
         why = "TTL must be > 0 for TTL checks";
     else
-        why = unsupported_error(c);
+        why = unsupported_error(r, c);
     if (why)
         return refuse(r, 400, "Invalid check: %s", why);
     return !c->foreign ||

@@ -15,6 +15,7 @@ struct parsed_check {
     struct span http, tcp, udp, grpc, h2ping, script, alias,
         alias_node; /* what to probe; only one of these fields is used */
     struct span method, body, server_name;
+    struct span agent_type; /* of a TTL check that stands for one that `confman agent` runs */
     struct texts args, headers;
     bool grpc_tls, tcp_tls, skip_verify, no_redirects;
     enum optional_bool h2ping_tls;

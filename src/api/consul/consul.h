@@ -63,6 +63,15 @@ struct consul_entry {
 };
 #define CONSUL_NODE_ID "node-id"
 
+/* `confman agent` names its node in this request header. A member that has understood it tells in
+ * the response header whether it reaches a quorum: "true" or "false". */
+#define CONSUL_NODE_HEADER "x-confman-node"
+#define CONSUL_QUORUM_HEADER "x-confman-quorum"
+/* The node check that an agent's heartbeats keep passing. On other hosts it cannot fail. */
+#define CONSUL_HOST_CHECK "serfHealth"
+/* True if the name can be stored in keys without escaping. */
+bool consul_is_node_name(struct span name);
+
 /* A parsed request. The spans point into the arena. */
 struct consul_call {
     enum consul_op op;
@@ -109,6 +118,11 @@ struct consul_call {
  * send. */
 bool consul_call(const struct http_request *http, struct arena *arena, struct consul_call *out,
                  struct http_answer *refusal) MUST_CHECK;
+
+/* The same for the method, path and common parameters alone. Even on error, out->op is set if the
+ * path is that of a route. */
+bool consul_read_target(const struct http_request *http, struct arena *arena,
+                        struct consul_call *out, struct http_answer *refusal) MUST_CHECK;
 
 /* ---- responses ---- */
 

@@ -22,6 +22,8 @@ struct reading {
     const char *unsupported;
     bool stale, consistent, has_wait, has_index, has_passing, has_enable;
     bool has_cas, has_flags, has_acquire, has_release;
+    bool for_agent;           /* `confman agent` reads a definition, and runs its checks itself */
+    const struct jdoc *field; /* the field that could not be decoded, or NULL */
 };
 
 __attribute__((format(printf, 3, 4))) bool refuse(struct reading *r, int status, const char *format,

@@ -136,8 +136,7 @@ static bool read_field(struct reading *r, const struct member *m, const struct j
     return m->take(r, v, into);
 }
 
-/* Compares a field name, ignoring case and underscores. */
-static bool name_matches(struct span given, const char *name)
+bool consul_name_matches(struct span given, const char *name)
 {
     size_t i = 0;
     for (; *name; name++, i++) {
@@ -157,7 +156,8 @@ bool consul_decode_object(struct reading *r, const struct jdoc *v, const char *n
     for (uint32_t i = 0; i < v->n; i++) {
         const struct jdoc *item = &v->items[i];
         const struct member *m = members;
-        while (m->name && !name_matches(item->name, m->name))
+        r->field = item;
+        while (m->name && !consul_name_matches(item->name, m->name))
             m++;
         if (!m->name)
             return refuse(r, 400, "Request decode failed: json: unknown field \"%.*s\"",
@@ -165,6 +165,7 @@ bool consul_decode_object(struct reading *r, const struct jdoc *v, const char *n
         if (!read_field(r, m, item, into))
             return false;
     }
+    r->field = NULL;
     return true;
 }
 

@@ -39,6 +39,8 @@ struct member {
  * NULL name. On error, stores the error response in r and returns false. */
 bool consul_decode_object(struct reading *r, const struct jdoc *v, const char *name,
                           const struct member *members, void *into) MUST_CHECK;
+/* Compares a field name, ignoring case and underscores. */
+bool consul_name_matches(struct span given, const char *name);
 /* Reads a signed integer. */
 bool take_whole(struct reading *r, const struct jdoc *v, const char *name, int64_t *out) MUST_CHECK;
 /* Reads an object whose values are strings. */

@@ -360,7 +360,8 @@ static void write_maintenance_check(struct telling *t, const struct shown *s)
     write_check(t, s, &c);
 }
 
-void element_write_instance_checks(struct telling *t, const struct shown *s)
+static void write_checks(struct telling *t, const struct shown *s,
+                         const struct catalog_check *except)
 {
     const struct kv_version *health = s->instance->health;
     write_maintenance_check(t, s);
@@ -374,24 +375,38 @@ void element_write_instance_checks(struct telling *t, const struct shown *s)
                                   .status = from->status,
                                   .definition = from,
                                   .modified = health ? health->mod_revision : s->modified };
-        write_check(t, s, &c);
+        if (from != except)
+            write_check(t, s, &c);
     }
+}
+
+void element_write_instance_checks(struct telling *t, const struct shown *s)
+{
+    write_checks(t, s, NULL);
+}
+
+const struct catalog_check *element_find_host_check(const struct catalog_record *node)
+{
+    for (size_t i = 0; i < node->n_checks; i++)
+        if (span_is(node->checks[i].id, CONSUL_HOST_CHECK))
+            return &node->checks[i];
+    return NULL;
 }
 
 void element_write_agent_checks(struct telling *t, const struct catalog_agent *a, bool serf)
 {
     struct shown s = { .agent = a, .created = 1 };
-    struct check_fields alive = { .id = SPAN("serfHealth"),
+    struct check_fields alive = { .id = SPAN(CONSUL_HOST_CHECK),
                                   .name = SPAN("Serf Health Status"),
                                   .output = SPAN("Agent alive and reachable"),
                                   .modified = 1 };
-    if (serf && !a->named)
+    if (serf && !a->named && !(a->itself && element_find_host_check(node_record(t, a))))
         write_check(t, &s, &alive);
     if (!a->itself)
         return;
     describe(a->itself, &s);
     s.record = *node_record(t, a);
-    element_write_instance_checks(t, &s);
+    write_checks(t, &s, serf ? NULL : element_find_host_check(&s.record));
 }
 
 void element_write_all_checks(struct telling *t, const struct shown *s, bool serf)

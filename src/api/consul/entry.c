@@ -151,16 +151,21 @@ static const struct member entry_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-/* Validates a node name, which is stored in keys without escaping. */
+bool consul_is_node_name(struct span name)
+{
+    for (size_t i = 0; i < name.len; i++)
+        if (name.data[i] <= ' ' || name.data[i] == '/')
+            return false;
+    return name.len > 0 && name.len <= CATALOG_NAME_MAX;
+}
+
 static bool check_node_name(struct reading *r, struct span node)
 {
-    bool good = node.len <= CATALOG_NAME_MAX;
     if (!node.len)
         return refuse(r, 500, "Must provide node");
-    for (size_t i = 0; i < node.len; i++)
-        good = good && node.data[i] > ' ' && node.data[i] != '/';
-    return good || refuse(r, 400, "Invalid node name: 1 to %d bytes without blanks and slashes",
-                          CATALOG_NAME_MAX);
+    return consul_is_node_name(node) ||
+           refuse(r, 400, "Invalid node name: 1 to %d bytes without blanks and slashes",
+                  CATALOG_NAME_MAX);
 }
 
 static bool read_entry(struct reading *r, struct given_entry *g, struct consul_entry **out)

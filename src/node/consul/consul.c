@@ -11,6 +11,11 @@ void consul_respond(struct call *call, const struct http_answer *a)
     struct http_answer pretty = *a;
     struct buf b;
     call->node->metrics.requests_refused += a->status >= 400;
+    if (consul_of(call)->agent_node.len)
+        http_answer_add_header(&pretty, CONSUL_QUORUM_HEADER,
+                               replica_leader_id(call->node) && !registry_is_cut_off(call->node)
+                                   ? SPAN("true")
+                                   : SPAN("false"));
     buf_open(&b, &call->node->alloc);
     if (consul_of(call)->call.pretty && a->body.len &&
         span_is(a->headers[0].value, "application/json")) {
@@ -284,6 +289,10 @@ static void refused(struct call_request *request, enum err e)
 {
     struct consul_query *q = request->context;
     struct http_answer a;
+    if (q->call.op == CONSUL_CATALOG_DEREGISTER && e == ERR_LEASE_NOT_FOUND) {
+        q->step(q, NULL);
+        return;
+    }
     if (q->call.op != CONSUL_SESSION_DESTROY || e != ERR_LEASE_NOT_FOUND) {
         call_end(q->owner, e);
         return;
@@ -409,6 +418,40 @@ static void forward_to_datacenter(struct consul_query *q)
                                                       on_remote_response);
 }
 
+/* Makes the node that a `confman agent` names the caller's host. That allows no more than
+ * catalog/register does, except for nodes that stand for an address: members probe those, so only
+ * the host at that address may speak for one. Returns false if it has answered with an error. */
+static bool adopt_agent_node(struct consul_query *q)
+{
+    enum { AGENTS_LEVEL = 14 }; /* an older leader does not end sessions with their host */
+    struct call *call = q->owner;
+    const struct catalog *c = registry_catalog(call->node);
+    struct catalog_address ip;
+    struct http_answer a;
+    if (!http_header_find(&call->http, CONSUL_NODE_HEADER, &q->agent_node))
+        return true;
+    if (!c) {
+        consul_error_response(ERR_UNHEALTHY, NULL, &call->arena, &a);
+    } else if (call->node->machine.level < AGENTS_LEVEL) {
+        consul_text_response(500, SPAN("agents need cluster version 14: upgrade all members"), &a);
+    } else if (!consul_is_node_name(q->agent_node) || !utf8_valid(q->agent_node)) {
+        consul_text_response(400, SPAN("Invalid node name in X-Confman-Node"), &a);
+    } else {
+        struct span key =
+            catalog_agent_key_for_node(c, SPAN(CATALOG_NS), q->agent_node, &call->arena);
+        if (!catalog_address_read(key, &ip) || span_equal(key, q->agent)) {
+            q->agent = key;
+            return true;
+        }
+        consul_format_response(&call->arena, 400, &a,
+                               "Invalid node name: it stands for the host %.*s, but the request "
+                               "comes from %.*s; give the agent another --node-name",
+                               SPAN_ARG(key), SPAN_ARG(q->agent));
+    }
+    consul_respond(call, &a);
+    return false;
+}
+
 static void decode(struct call *call)
 {
     struct consul_query *q = consul_of(call);
@@ -426,6 +469,8 @@ static void decode(struct call *call)
     }
     if (q->call.kind != CONSUL_STATE && !call->from->relayed)
         q->agent = registry_caller_host(call, &call->http);
+    if (q->agent.len && !adopt_agent_node(q))
+        return;
     if (passes_origin_check(call))
         submit(q);
     else

@@ -31,6 +31,8 @@ struct consul_query {
     struct consul_call call;
     struct call *owner;
     struct span agent; /* the caller's host */
+    /* The node that a `confman agent` speaks for; empty for other callers. */
+    struct span agent_node;
     struct call_request request;
     /* The resource to authorize, for requests that access only one. */
     struct call_resource resource;
@@ -213,3 +215,5 @@ void consul_session_checks_rebuild(struct node *n);
 void consul_session_checks_on_applied(struct node *n, const struct machine_done *d);
 bool consul_session_checks_evaluate(struct node *n);
 void consul_session_checks_tick(struct node *n);
+/* Returns the lease of some session of the node, or 0 if it has none. */
+int64_t consul_find_session_of_node(struct node *n, struct span agent);

@@ -13,6 +13,7 @@ struct consul_registration {
     enum stage stage;
     size_t next;       /* index of the next check to write */
     uint32_t follower; /* Where to resume the search for instances that use their node's address. */
+    int64_t revoked;   /* the lease of the last session that a deregistration has ended */
     struct span agent;
     struct catalog_record record;
     struct catalog_check checks[CATALOG_CHECKS_MAX];
@@ -128,18 +129,21 @@ static size_t checks_of(struct consul_query *q, struct span id)
     return n;
 }
 
+static bool may_write_node(struct call *call)
+{
+    const struct consul_query *q = consul_of(call);
+    struct arena *turn = &call->node->turn;
+    struct span key =
+        catalog_build_key(CATALOG_SERVICES, catalog_escape_name(q->call.name_space, turn),
+                          SPAN_NONE, q->entering->agent, SPAN_NONE, turn);
+    return call_allows(&q->request, call_key(CALL_PUT, key));
+}
+
 /* SkipNodeUpdate leaves an existing node alone. A new one is still created if the caller is allowed
  * to write it. */
 static bool skips_node(struct call *call)
 {
-    const struct consul_query *q = consul_of(call);
-    struct arena *turn = &call->node->turn;
-    if (!q->call.entry->skips_node)
-        return false;
-    struct span key =
-        catalog_build_key(CATALOG_SERVICES, catalog_escape_name(q->call.name_space, turn),
-                          SPAN_NONE, q->entering->agent, SPAN_NONE, turn);
-    return agent_of(call) || !call_allows(&q->request, call_key(CALL_PUT, key));
+    return consul_of(call)->call.entry->skips_node && (agent_of(call) || !may_write_node(call));
 }
 
 static bool put_node(struct call *call)
@@ -309,6 +313,25 @@ static void remove_next(struct call *call, enum err e)
     registry_write(call, &ask, id.len ? remove_next : on_removed);
 }
 
+/* A host that is known by its address can have sessions without being in the catalog, so its
+ * removal alone would not end them. */
+static void end_next_session(struct consul_query *q, const struct reply *reply)
+{
+    struct request r = { .type = REQUEST_LEASE_REVOKE };
+    struct catalog_address ip;
+    (void)reply;
+    if (catalog_address_read(q->entering->agent, &ip))
+        r.lease.id = consul_find_session_of_node(q->owner->node, q->entering->agent);
+    if (!r.lease.id || r.lease.id == q->entering->revoked) {
+        remove_next(q->owner, ERR_OK);
+    } else if (!may_write_node(q->owner)) {
+        call_refuse(&q->request, ERR_PERMISSION_DENIED);
+    } else {
+        q->entering->revoked = r.lease.id;
+        consul_propose(q, &r, end_next_session);
+    }
+}
+
 static void deregister(struct call *call)
 {
     const struct consul_entry *entry = consul_of(call)->call.entry;
@@ -319,7 +342,7 @@ static void deregister(struct call *call)
     if (check || entry->service_id.len)
         registry_write(call, &ask, on_removed);
     else if (may_remove_node(call))
-        remove_next(call, ERR_OK);
+        end_next_session(consul_of(call), NULL);
     else
         call_refuse(&consul_of(call)->request, ERR_PERMISSION_DENIED);
 }

@@ -329,9 +329,11 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
     size_t at;
     const struct catalog *c = registry_catalog(n);
     const struct catalog_agent *a = c ? catalog_agent(c, SPAN(CATALOG_NS), q->session.agent) : NULL;
-    if (span_is(id, "serfHealth"))
-        return CHECK_GOOD;
     const struct catalog_instance *i = a ? catalog_find_check(c, a, id, &at, &n->turn) : NULL;
+    /* An agent's session must not outlive its host, so it needs the heartbeat. */
+    if (!i && span_is(id, CONSUL_HOST_CHECK) &&
+        !(q->agent_node.len && span_equal(q->session.agent, q->agent)))
+        return CHECK_GOOD;
     return !i                                                    ? CHECK_MISSING
            : catalog_get_check_status(i, at) == CATALOG_CRITICAL ? CHECK_CRITICAL
                                                                  : CHECK_GOOD;

@@ -83,24 +83,21 @@ static void unlink_session(struct node *n, const struct coordinate_session *s, s
         check_free(n, map_remove(checks, key));
 }
 
-/* Visits the checks of a session record, except for "serfHealth", which cannot fail. An external
- * node counts as a check with an empty ID. Other hosts need not be in the catalog. */
+/* Visits the checks of a session record. Its node counts as a check with an empty ID. */
 static void each_check(struct node *n, const struct kv_version *v,
                        void (*visit)(struct node *n, const struct coordinate_session *s,
                                      struct span id))
 {
     struct coordinate_session s;
-    struct catalog_address address;
     arena_reset(&index_of(n)->scratch);
     if (!v || v->tombstone || !coordinate_session_read(v, &index_of(n)->scratch, &s) || !s.lease)
         return;
-    if (s.agent.len && !catalog_address_read(s.agent, &address))
+    if (s.agent.len)
         visit(n, &s, SPAN_NONE);
     for (size_t i = 0; i < s.n_node_checks + s.n_service_checks; i++) {
         struct span id =
             i < s.n_node_checks ? s.node_checks[i] : s.service_checks[i - s.n_node_checks];
-        if (!span_is(id, "serfHealth"))
-            visit(n, &s, id);
+        visit(n, &s, id);
     }
 }
 
@@ -187,14 +184,28 @@ void consul_session_checks_on_applied(struct node *n, const struct machine_done 
 static bool has_failed(struct node *n, const struct session_check *c)
 {
     size_t at;
+    struct catalog_address address;
     const struct catalog *catalog = registry_catalog(n);
     const struct catalog_agent *a = catalog_agent(catalog, SPAN(CATALOG_NS), c->agent);
-    if (!c->id.len)
-        return !a;
+    if (!c->id.len) /* A host that is known by its address need not be in the catalog. */
+        return !a && !catalog_address_read(c->agent, &address);
     arena_reset(&index_of(n)->scratch);
     const struct catalog_instance *i =
         a ? catalog_find_check(catalog, a, c->id, &at, &index_of(n)->scratch) : NULL;
-    return !i || catalog_get_check_status(i, at) == CATALOG_CRITICAL;
+    if (!i) /* Only a host with an agent has a heartbeat. */
+        return !span_is(c->id, CONSUL_HOST_CHECK);
+    return catalog_get_check_status(i, at) == CATALOG_CRITICAL;
+}
+
+int64_t consul_find_session_of_node(struct node *n, struct span agent)
+{
+    while (index_of(n)->cursor.len)
+        rebuild_step(n);
+    const struct session_check *c = map_get(&index_of(n)->checks, key_of(agent, SPAN_NONE));
+    for (size_t i = 0; c && i < c->leases.cap; i++)
+        if (c->leases.slots[i].value)
+            return (int64_t)(uintptr_t)c->leases.slots[i].value;
+    return 0;
 }
 
 static void revoke_leases(struct node *n, const struct session_check *c)

@@ -1,0 +1,501 @@
+/* Reads and writes an agent's definitions. The fields are decoded as those of the HTTP API are.
+ * While a text is read, the `mark` of each value is its offset in the text, or 0 if unknown. */
+#include "api/consul/definition.h"
+#include <stdio.h>
+#include "api/consul/check.h"
+#include "base/check.h"
+#include "base/format.h"
+#include "base/number.h"
+#include "wire/hcl/hcl.h"
+
+struct source {
+    struct reading r;
+    struct consul_call call;
+    struct http_answer refusal;
+    struct span text, token;
+    enum consul_source kind;
+    struct consul_definitions *out;
+    size_t place; /* of the definition that is being read */
+};
+
+/* A string field that the reader adds to a definition. */
+struct extra {
+    const char *name;
+    struct span value;
+};
+
+static void open_source(struct source *s, struct arena *arena)
+{
+    *s = (struct source){ .call = { .op = CONSUL_SERVICE_REGISTER } };
+    s->r = (struct reading){
+        .arena = arena, .call = &s->call, .refusal = &s->refusal, .for_agent = true
+    };
+}
+
+static bool is_named(const struct jdoc *v, const char *one, const char *other)
+{
+    return consul_name_matches(v->name, one) || (other && consul_name_matches(v->name, other));
+}
+
+/* Returns the value of a string field with either name. As in Go's decoder, the last one counts. */
+static struct span text_of(const struct jdoc *object, const char *one, const char *other)
+{
+    struct span text = SPAN_NONE;
+    for (uint32_t i = 0; i < object->n; i++)
+        if (is_named(&object->items[i], one, other) && object->items[i].type == JDOC_STRING)
+            text = object->items[i].text;
+    return text;
+}
+
+bool consul_is_token(struct span text)
+{
+    for (size_t i = 0; i < text.len; i++)
+        if (text.data[i] <= ' ' || text.data[i] >= 127)
+            return false;
+    return true;
+}
+
+/* ---- one definition ---- */
+
+static bool decode_check(struct reading *r, const struct jdoc *v, struct consul_definition *out)
+{
+    struct parsed_check c;
+    if (!consul_read_check_fields(r, v, &c))
+        return false;
+    if (!c.name.len)
+        return refuse(r, 400, "Missing check name");
+    if (!good_status(c.status))
+        return refuse(r, 400, "Bad check status");
+    if (c.id.len > CATALOG_ID_MAX)
+        return refuse(r, 400, "Invalid check: an ID has at most %d bytes", CATALOG_ID_MAX);
+    if (span_is(c.id, CONSUL_HOST_CHECK) || span_is(c.id, "_node_maintenance") ||
+        span_starts(c.id, SPAN("_service_maintenance:")))
+        return refuse(r, 400, "Invalid check: the ID \"%.*s\" is reserved", SPAN_ARG(c.id));
+    if (c.ttl_ms < 0 || c.interval_ms < 0 || c.timeout_ms < 0 || c.hide_after_ms < 0)
+        return refuse(r, 400, "Invalid check: a time of a check is negative");
+    if (c.args.n && (!c.script.len || !span_equal(c.script, c.args.items[0])))
+        return refuse(r, 400, "Invalid check: Args must name a program, and excludes Script");
+    if (!consul_validate_check(r, &c))
+        return false;
+    out->check = check_taken(&c);
+    out->id = c.id;
+    out->service_id = c.service_id;
+    out->args = c.args.items;
+    out->n_args = c.args.n;
+    return true;
+}
+
+static bool decode(struct reading *r, const struct jdoc *v, struct consul_definition *out)
+{
+    out->token = text_of(v, "Token", NULL);
+    if (!consul_is_token(out->token))
+        return refuse(r, 400, "Invalid Token: it must be printable ASCII without spaces");
+    if (out->kind == CONSUL_IS_CHECK)
+        return decode_check(r, v, out);
+    if (out->kind == CONSUL_IS_MAINTENANCE) {
+        out->service_id = text_of(v, "ServiceID", NULL);
+        out->check.notes = text_of(v, "Reason", NULL);
+        out->id = out->service_id.len
+                      ? ARENA_JOIN(r->arena, SPAN("_service_maintenance:"), out->service_id)
+                      : SPAN("_node_maintenance");
+        return true;
+    }
+    if (!consul_decode_service(r, v))
+        return false;
+    out->id = r->call->id;
+    out->service = r->call->record;
+    return true;
+}
+
+void consul_copy_definition(const struct consul_definition *d, struct arena *arena,
+                            struct consul_definition *out)
+{
+    struct source s;
+    struct jdoc *v;
+    struct jdoc_fault fault;
+    open_source(&s, arena);
+    *out = (struct consul_definition){ .kind = d->kind, .json = arena_copy(arena, d->json) };
+    CHECK(jdoc_read_large(out->json, arena, &v, &fault) == ERR_OK);
+    CHECK(decode(&s.r, v, out));
+}
+
+void consul_define_maintenance(struct span service_id, struct span reason, struct span token,
+                               struct arena *arena, struct consul_definition *out)
+{
+    struct buf b;
+    struct jsonw w;
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_text(&w, "ServiceID", service_id);
+    jsonw_put_text(&w, "Reason", reason);
+    jsonw_put_text(&w, "Token", token);
+    jsonw_object_end(&w);
+    consul_copy_definition(
+        &(struct consul_definition){ .kind = CONSUL_IS_MAINTENANCE, .json = buf_all(&b) }, arena,
+        out);
+    buf_close(&b);
+}
+
+/* ---- splitting a text into definitions ---- */
+
+static size_t line_at(struct span text, size_t place)
+{
+    size_t line = 1;
+    for (size_t i = 0; i < place && i < text.len; i++)
+        line += text.data[i] == '\n';
+    return line;
+}
+
+static bool is_replaced(const struct jdoc *field, const struct extra *extras, size_t n)
+{
+    if (is_named(field, "Token", NULL)) /* of any type, since the decoders ignore it */
+        return true;
+    for (size_t i = 0; i < n; i++)
+        if ((field->type == JDOC_STRING || field->type == JDOC_NULL) &&
+            is_named(field, extras[i].name, NULL))
+            return true;
+    return false;
+}
+
+/* Appends the object as a definition, with the extra fields and without a service's checks. The
+ * copy is only iterated, so it needs no index of names. */
+static bool add(struct source *s, enum consul_definition_kind kind, const struct jdoc *v,
+                const struct extra *extras, size_t n)
+{
+    struct consul_definitions *out = s->out;
+    struct jdoc copy = { .type = JDOC_OBJECT };
+    copy.items = ARENA_ARRAY(s->r.arena, struct jdoc, v->n + n);
+    for (uint32_t i = 0; i < v->n; i++)
+        if (!is_replaced(&v->items[i], extras, n) &&
+            !(kind == CONSUL_IS_SERVICE && is_named(&v->items[i], "Check", "Checks")))
+            copy.items[copy.n++] = v->items[i];
+    for (size_t i = 0; i < n; i++) {
+        copy.items[copy.n++] = (struct jdoc){ .type = JDOC_STRING,
+                                              .name = span_text(extras[i].name),
+                                              .text = extras[i].value };
+    }
+    if (out->n == CONSUL_DEFINITIONS_MAX)
+        return refuse(&s->r, 400, "a host has at most %d services and checks",
+                      CONSUL_DEFINITIONS_MAX);
+    if (out->n == out->cap) {
+        const struct consul_definition *old = out->items;
+        out->cap = 2 * out->cap + 4;
+        out->items = ARENA_ARRAY(s->r.arena, struct consul_definition, out->cap);
+        if (old)
+            memcpy(out->items, old, out->n * sizeof(*old));
+    }
+    struct consul_definition *d = &out->items[out->n];
+    *d = (struct consul_definition){ .kind = kind, .line = line_at(s->text, s->place) };
+    if (!decode(&s->r, &copy, d))
+        return false;
+    d->json = jdoc_serialize(&copy, s->r.arena);
+    out->n++;
+    return true;
+}
+
+static bool begin_definition(struct source *s, const struct jdoc *v, const char *name)
+{
+    s->place = v->mark ? v->mark : s->place;
+    return v->type == JDOC_OBJECT || consul_type_error(&s->r, v, name, "object");
+}
+
+static struct span first_set(struct span one, struct span other)
+{
+    return one.len ? one : other;
+}
+
+static struct span token_of(const struct source *s, const struct jdoc *v)
+{
+    return s->kind >= CONSUL_SERVICE_BODY ? s->token : text_of(v, "Token", NULL);
+}
+
+/* Adds a check of a service, or one that stands alone if `service` is NULL. */
+static bool add_check(struct source *s, const struct jdoc *v,
+                      const struct consul_definition *service, struct span default_id)
+{
+    if (!begin_definition(s, v, "Check"))
+        return false;
+    struct span id = text_of(v, "CheckID", "ID"), name = text_of(v, "Name", NULL);
+    struct span of = text_of(v, "ServiceID", NULL), token = token_of(s, v);
+    if (service) {
+        name = first_set(name, ARENA_JOIN(s->r.arena, SPAN("Service '"), service->service.name,
+                                          SPAN("' check")));
+        of = service->id;
+        token = first_set(token, service->token);
+    } else if (s->kind != CONSUL_CHECK_BODY) {
+        name = first_set(name, id); /* as Consul does for files */
+    }
+    const struct extra extras[] = { { "CheckID", first_set(id, first_set(default_id, name)) },
+                                    { "Name", name },
+                                    { "ServiceID", of },
+                                    { "Token", token } };
+    return add(s, CONSUL_IS_CHECK, v, extras, sizeof(extras) / sizeof(extras[0]));
+}
+
+/* Where a list of objects is expected, a single one will do. */
+static uint32_t count_of(const struct jdoc *v)
+{
+    return v->type == JDOC_ARRAY ? v->n : v->type != JDOC_NULL;
+}
+
+static const struct jdoc *item_of(const struct jdoc *v, uint32_t i)
+{
+    return v->type == JDOC_ARRAY ? &v->items[i] : v;
+}
+
+/* Collects the checks in "Checks", and then those in "Check". Clients send empty ones for none. */
+static size_t collect_checks(const struct jdoc *service, const struct jdoc **out, size_t max)
+{
+    size_t n = 0;
+    for (int single = 0; single < 2; single++)
+        for (uint32_t i = 0; i < service->n; i++) {
+            const struct jdoc *field = &service->items[i];
+            if (!is_named(field, single ? "Check" : "Checks", NULL))
+                continue;
+            for (uint32_t k = 0; k < count_of(field) && n < max; k++)
+                if (!is_empty(item_of(field, k)))
+                    out[n++] = item_of(field, k);
+        }
+    return n;
+}
+
+static bool add_service(struct source *s, const struct jdoc *v)
+{
+    const struct jdoc *checks[CATALOG_CHECKS_MAX + 1];
+    if (!begin_definition(s, v, "service") ||
+        !add(s, CONSUL_IS_SERVICE, v, &(struct extra){ "Token", token_of(s, v) }, 1))
+        return false;
+    struct consul_definition service = s->out->items[s->out->n - 1];
+    size_t n = collect_checks(v, checks, CATALOG_CHECKS_MAX + 1);
+    if (n > CATALOG_CHECKS_MAX)
+        return refuse(&s->r, 400, "Invalid check: a service has at most %d checks",
+                      CATALOG_CHECKS_MAX);
+    for (size_t i = 0; i < n; i++)
+        if (!add_check(
+                s, checks[i], &service,
+                ARENA_JOIN(s->r.arena, SPAN("service:"), service.id,
+                           n > 1 ? arena_format_span(s->r.arena, ":%zu", i + 1) : SPAN_NONE)))
+            return false;
+    return true;
+}
+
+static bool add_setting(struct source *s, const struct jdoc *field)
+{
+    bool services = is_named(field, "service", "services");
+    bool checks = is_named(field, "check", "checks");
+    bool ok = true;
+    s->place = field->mark;
+    if (!services && !checks &&
+        !(s->kind == CONSUL_SAVED_FILE && is_named(field, "maintenance", NULL)))
+        return refuse(&s->r, 400,
+                      "\"%.*s\" is not supported: the files may have only service, services, "
+                      "check and checks, and the agent's settings are options",
+                      SPAN_ARG(field->name));
+    for (uint32_t i = 0; ok && i < count_of(field); i++) {
+        const struct jdoc *v = item_of(field, i);
+        ok = services ? add_service(s, v)
+             : checks ? add_check(s, v, NULL, SPAN_NONE)
+                      : begin_definition(s, v, "maintenance") &&
+                            add(s, CONSUL_IS_MAINTENANCE, v,
+                                &(struct extra){ "Token", token_of(s, v) }, 1);
+    }
+    return ok;
+}
+
+/* ---- files ---- */
+
+/* A name without escapes points into the text. */
+static void mark_json(struct jdoc *v, struct span text)
+{
+    uintptr_t place = (uintptr_t)v->name.data - (uintptr_t)text.data;
+    v->mark = place < text.len ? (uint32_t)place : 0;
+    for (uint32_t i = 0; i < v->n; i++)
+        mark_json(&v->items[i], text);
+    if (!v->mark && v->n)
+        v->mark = v->items[0].mark;
+}
+
+static void mark_hcl(struct jdoc *v, const json_t *same, const json_t *places, struct arena *arena)
+{
+    if (!v->mark)
+        v->mark = (uint32_t)hcl_find_place(places, same, "");
+    for (uint32_t i = 0; i < v->n; i++) {
+        const char *name = arena_text(arena, v->items[i].name);
+        bool named = v->type == JDOC_OBJECT;
+        v->items[i].mark = named ? (uint32_t)hcl_find_place(places, same, name) : 0;
+        mark_hcl(&v->items[i], named ? json_object_get(same, name) : json_array_get(same, i),
+                 places, arena);
+    }
+}
+
+/* An HCL block, such as `meta { ... }`, is a list of one object. Consul accepts that in JSON
+ * too. */
+static void unwrap_blocks(struct jdoc *v)
+{
+    if (v->type == JDOC_ARRAY && v->n == 1 && v->items[0].type == JDOC_OBJECT) {
+        struct span name = v->name;
+        *v = v->items[0];
+        v->name = name;
+    }
+    for (uint32_t i = 0; i < v->n; i++)
+        unwrap_blocks(&v->items[i]);
+}
+
+static bool parse_json(struct source *s, struct span text, struct jdoc **out)
+{
+    struct jdoc_fault fault = { .why = "the text is too large" };
+    if (jdoc_read(text, s->r.arena, out, &fault) == ERR_OK)
+        return true;
+    s->place = text.data == s->text.data ? fault.place : 0;
+    return refuse(&s->r, 400, "Request decode failed: %s", fault.why);
+}
+
+static bool parse_hcl(struct source *s, struct jdoc **out)
+{
+    char why[HCL_WHY_MAX];
+    json_t *places = json_object(), *root = hcl_parse_with_places(s->text, places, why);
+    struct buf b;
+    int skip = 0;
+    bool ok = root != NULL;
+    if (ok) {
+        buf_open(&b, s->r.arena->alloc);
+        jsonr_write(root, &b);
+        ok = parse_json(s, arena_take(s->r.arena, &b), out);
+    } else {
+        uint64_t line = 0;
+        if (span_starts(span_text(why), SPAN("line ")))
+            skip = 5 + (int)number_digits(span_text(why + 5), &line);
+        skip = skip && strncmp(why + skip, ": ", 2) == 0 ? skip + 2 : 0;
+        s->out->line = (size_t)line;
+        refuse(&s->r, 400, "%s", why + skip);
+    }
+    if (ok)
+        mark_hcl(*out, root, places, s->r.arena);
+    json_decref(root);
+    json_decref(places);
+    return ok;
+}
+
+static bool read_source(struct source *s)
+{
+    struct jdoc *root = NULL;
+    if (s->kind == CONSUL_HCL_FILE ? !parse_hcl(s, &root) : !parse_json(s, s->text, &root))
+        return false;
+    if (s->kind == CONSUL_SERVICE_BODY)
+        return add_service(s, root);
+    if (s->kind == CONSUL_CHECK_BODY)
+        return add_check(s, root, NULL, SPAN_NONE);
+    if (s->kind != CONSUL_HCL_FILE)
+        mark_json(root, s->text);
+    if (root->type != JDOC_OBJECT)
+        return refuse(&s->r, 400, "the file must be an object such as {\"service\": {...}}");
+    unwrap_blocks(root);
+    for (uint32_t i = 0; i < root->n; i++)
+        if (!add_setting(s, &root->items[i]))
+            return false;
+    return true;
+}
+
+static struct span without_prefix(struct span text, struct span prefix)
+{
+    return span_from(text, span_starts(text, prefix) ? prefix.len : 0);
+}
+
+bool consul_read_definitions(struct span text, enum consul_source source, struct span token,
+                             struct arena *arena, struct consul_definitions *out)
+{
+    struct source s;
+    open_source(&s, arena);
+    s.text = without_prefix(text, SPAN("\xef\xbb\xbf"));
+    s.token = token;
+    s.kind = source;
+    s.out = out;
+    *out = (struct consul_definitions){ .n = 0 };
+    if (read_source(&s))
+        return true;
+    out->why = s.refusal.body;
+    if (source < CONSUL_SERVICE_BODY)
+        out->why = without_prefix(without_prefix(out->why, SPAN("Request decode failed: ")),
+                                  SPAN("json: "));
+    if (!out->line)
+        out->line = line_at(s.text, s.r.field && s.r.field->mark ? s.r.field->mark : s.place);
+    return false;
+}
+
+void consul_write_definitions(const struct consul_definition *const *list, size_t n,
+                              struct buf *out)
+{
+    static const char *const names[] = { "services", "checks", "maintenance" };
+    struct jsonw w;
+    jsonw_open(&w, out);
+    jsonw_object(&w);
+    for (unsigned kind = 0; kind <= CONSUL_IS_MAINTENANCE; kind++) {
+        jsonw_put_array(&w, names[kind]);
+        for (size_t i = 0; i < n; i++)
+            if (list[i]->kind == kind)
+                jsonw_raw(&w, list[i]->json);
+        jsonw_array_end(&w);
+    }
+    jsonw_object_end(&w);
+}
+
+/* ---- registering at a member ---- */
+
+void consul_write_service_fields(struct jsonw *w, const struct consul_definition *d,
+                                 struct span node_address)
+{
+    const struct catalog_record *r = &d->service;
+    jsonw_put_text(w, "ID", d->id);
+    jsonw_put_text(w, "Name", r->name);
+    jsonw_put_text(w, "Kind", r->kind);
+    jsonw_put_text(w, "Address", first_set(r->address, node_address));
+    jsonw_put_number(w, "Port", r->port);
+    jsonw_put_texts(w, "Tags", r->tags, r->n_tags);
+    jsonw_put_bool(w, "EnableTagOverride", r->tag_override);
+    jsonw_put_object(w, "Weights");
+    jsonw_put_number(w, "Passing", r->passing);
+    jsonw_put_number(w, "Warning", r->warning);
+    jsonw_object_end(w);
+    jsonw_put_object(w, "Meta");
+    for (size_t i = 0; i < r->n_meta; i++) {
+        jsonw_key(w, r->meta[i].name);
+        jsonw_text(w, r->meta[i].value);
+    }
+    jsonw_object_end(w);
+    jsonw_put_object(w, "TaggedAddresses");
+    for (size_t i = 0; i < r->n_tagged; i++) {
+        jsonw_key(w, r->tagged[i].name);
+        jsonw_object(w);
+        jsonw_put_text(w, "Address", r->tagged[i].address);
+        jsonw_put_number(w, "Port", r->tagged[i].port);
+        jsonw_object_end(w);
+    }
+    jsonw_object_end(w);
+}
+
+static void put_duration(struct jsonw *w, const char *name, int64_t ms)
+{
+    char text[32];
+    snprintf(text, sizeof(text), "%lldms", (long long)ms);
+    jsonw_put_string(w, name, text);
+}
+
+void consul_write_agent_check(struct jsonw *w, const struct consul_definition *d,
+                              enum catalog_status status)
+{
+    const struct catalog_check *c = &d->check;
+    jsonw_object(w);
+    jsonw_put_text(w, "CheckID", d->id);
+    jsonw_put_text(w, "Name", c->name);
+    jsonw_put_text(w, "Notes", c->notes);
+    jsonw_put_text(w, "ServiceID", d->service_id);
+    jsonw_put_string(w, "Status", catalog_status_text(status));
+    jsonw_put_text(w, "AgentCheckType", c->type);
+    put_duration(w, "TTL", CONSUL_AGENT_CHECK_TTL_S * INT64_C(1000));
+    /* The members must not hide a failing instance, or the agent would take it for lost. */
+    put_duration(w, "DeregisterCriticalServiceAfter",
+                 c->hide_after_ms && c->hide_after_ms < NEVER_HIDE_MS ? c->hide_after_ms
+                                                                      : NEVER_HIDE_MS);
+    jsonw_object_end(w);
+}
