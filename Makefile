@@ -313,6 +313,7 @@ INSTALLED = "$(ROOT)/bin/confman" "$(ROOT)/include/confman.h" "$(ROOT)/share/man
             "$(DESTDIR)$(LIBDIR)/libconfman.so.$(SOVERSION)" "$(DESTDIR)$(LIBDIR)/libconfman.so" \
             "$(DESTDIR)$(LIBDIR)/libconfman.a" "$(DESTDIR)$(LIBDIR)/pkgconfig/libconfman.pc" \
             "$(DESTDIR)$(UNITDIR)/confman.service" "$(ROOT)/$(BASHDIR)/confman" \
+            "$(DESTDIR)$(UNITDIR)/confman-agent.service" \
             "$(ROOT)/$(ZSHDIR)/_confman" "$(ROOT)/$(FISHDIR)/confman.fish"
 install: binary libconfman
 	install -D -m 755 $(BINARY) "$(ROOT)/bin/confman"
@@ -325,6 +326,8 @@ install: binary libconfman
 		install -D -m 644 /dev/stdin "$(DESTDIR)$(LIBDIR)/pkgconfig/libconfman.pc"
 	sed 's:/usr/bin/:$(PREFIX)/bin/:' contrib/confman.service | \
 		install -D -m 644 /dev/stdin "$(DESTDIR)$(UNITDIR)/confman.service"
+	sed 's:/usr/bin/:$(PREFIX)/bin/:' contrib/confman-agent.service | \
+		install -D -m 644 /dev/stdin "$(DESTDIR)$(UNITDIR)/confman-agent.service"
 	install -D -m 644 docs/confman.1 "$(ROOT)/share/man/man1/confman.1"
 	$(BINARY) completion bash | install -D -m 644 /dev/stdin "$(ROOT)/$(BASHDIR)/confman"
 	$(BINARY) completion zsh | install -D -m 644 /dev/stdin "$(ROOT)/$(ZSHDIR)/_confman"

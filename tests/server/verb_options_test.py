@@ -117,7 +117,7 @@ CASES = {
 }
 # These run until they are stopped, or need another system or a server's files. Their options must
 # appear in another test.
-ELSEWHERE = {"run", "watch", "lock", "elect", "lease keep-alive", "service watch",
+ELSEWHERE = {"run", "agent", "watch", "lock", "elect", "lease keep-alive", "service watch",
              "service sidecar", "service certificate", "sink run", "mirror", "cluster up",
              "init", "join", "reset-root", "sink verify",
              "snapshot status", "snapshot verify", "snapshot restore", "secret import",

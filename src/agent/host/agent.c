@@ -1,0 +1,361 @@
+/* The agent's settings, signals, metrics, start and end. */
+#include "agent/host/host.h"
+#include <errno.h>
+#include <signal.h>
+#include <unistd.h>
+#include "agent/host/host_int.h"
+#include "base/format.h"
+#include "cli/endpoints.h"
+#include "io/file/file.h"
+#include "io/process/process.h"
+
+enum {
+    TTL_MS = 10000,
+    TTL_MS_MIN = 1000,
+    COMPARE_MS = 30000,
+    TIME_MS_MAX = 3600 * 1000,
+    CACHE_BYTES = 2 << 20,
+    LEAVE_MS = 10000,
+    TICK_MS = 1000,
+    LOOKUP_THREADS = 4,
+};
+
+void agent_set_timer(struct agent *a, struct loop_timer *t, int64_t in_ms,
+                     void (*callback)(void *context), void *context)
+{
+    t->callback = callback;
+    t->context = context;
+    loop_timer_set(a->loop, t, loop_now_ms(a->loop) + in_ms);
+}
+
+void agent_write_metrics(const struct agent *a, struct buf *out)
+{
+    const struct agent_metrics *m = &a->metrics;
+    int64_t services = 0, checks = 0, unsent = 0;
+    for (size_t i = 0; i < a->entries.n; i++) {
+        const struct agent_entry *e = a->entries.items[i];
+        services += !e->gone && e->is.kind == CONSUL_IS_SERVICE;
+        checks += !e->gone && e->is.kind == CONSUL_IS_CHECK;
+        unsent += e->gone || e->unsent || e->status_unsent;
+    }
+    const struct {
+        const char *name, *help;
+        int64_t value;
+    } rows[] = {
+        { "connected", "1 if the node is registered and a member answers.",
+          a->joined && a->reachable },
+        { "services", "Services of this host.", services },
+        { "checks", "Checks of this host.", checks },
+        { "unsent", "Services and checks with changes that the cluster lacks.", unsent },
+        { "clients", "Open connections of local clients.", (int64_t)a->n_clients },
+        { "cache_bytes", "Size of the cached answers.", (int64_t)a->cache.bytes },
+        { "requests_total", "HTTP requests.", m->requests },
+        { "dns_queries_total", "DNS queries.", m->dns_queries },
+        { "dns_failures_total", "DNS queries that no member or cache answered.", m->dns_failures },
+        { "cached_answers_total", "Answers from the cache.", m->cached_answers },
+        { "check_runs_total", "Runs of checks.", m->check_runs },
+        { "heartbeats_total", "Heartbeats that a member accepted.", m->heartbeats },
+        { "refusals_total", "Services, checks and results that a member refused.", m->refusals },
+        { "reload_failures_total", "Reloads that kept the old definitions.", m->reload_failures },
+        { "overloads_total", "Times that a limit on clients or queries was reached.",
+          m->overloads },
+    };
+    for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
+        buf_format(
+            out, "# HELP confman_agent_%s %s\n# TYPE confman_agent_%s %s\nconfman_agent_%s %lld\n",
+            rows[i].name, rows[i].help, rows[i].name,
+            strstr(rows[i].name, "_total") ? "counter" : "gauge", rows[i].name,
+            (long long)rows[i].value);
+}
+
+/* ---- settings; each function prints its error and returns false ---- */
+
+#define USAGE_ERROR(...) (cli_complain(EXIT_USAGE, __VA_ARGS__), false)
+
+static bool read_servers(struct agent *a, const char *name, struct agent_servers *out)
+{
+    const char *list = option_text_or(a->options, name, "");
+    char one[TCP_ADDRESS_MAX];
+    while (endpoints_next(&list, one)) {
+        if (out->n == AGENT_SERVERS_MAX)
+            return USAGE_ERROR("--%s has more than %d addresses", name, AGENT_SERVERS_MAX);
+        struct agent_server *s = &out->items[out->n++];
+        if (tcp_parse(one, &s->address, &s->tls) != ERR_OK || !s->address.host[0] ||
+            !s->address.port[0] || (s->tls && out == &a->dns_servers))
+            return USAGE_ERROR("--%s: \"%s\" is not HOST:PORT", name, one);
+    }
+    out->current = out->n ? loop_random() % out->n : 0;
+    return true;
+}
+
+static bool open_tls(struct agent *a)
+{
+    struct tls_options o = { .client = true,
+                             .any_protocol = true,
+                             .ca_file = option_text(a->options, "cacert"),
+                             .cert_file = option_text(a->options, "cert"),
+                             .key_file = option_text(a->options, "key") };
+    char why[TLS_WHY_MAX];
+    bool any = false;
+    if (!o.cert_file != !o.key_file)
+        return USAGE_ERROR("--cert and --key must be given together");
+    for (size_t i = 0; i < a->servers.n; i++) {
+        a->servers.items[i].tls = a->servers.items[i].tls || o.ca_file || o.cert_file;
+        any = any || a->servers.items[i].tls;
+    }
+    return !any || tls_context_open(&o, &a->tls, why) == ERR_OK || USAGE_ERROR("%s", why);
+}
+
+/* Returns an error message, or NULL after setting *out. */
+static const char *read_token(struct agent *a, const char *name, struct arena *arena,
+                              struct span *out)
+{
+    const char *path = option_text(a->options, name);
+    *out = SPAN_NONE;
+    if (!path)
+        return NULL;
+    if (!agent_read_file(path, arena, out))
+        return arena_format(arena, "--%s %s: %s", name, path, strerror(errno));
+    while (out->len && out->data[out->len - 1] <= ' ')
+        out->len--;
+    return out->len && consul_is_token(*out)
+               ? NULL
+               : arena_format(arena, "--%s %s: the file must hold one token", name, path);
+}
+
+static void keep_token(struct agent *a, struct span *kept, struct span token)
+{
+    if (!span_equal(*kept, token))
+        *kept = arena_copy(a->arena, token);
+}
+
+/* Reads the tokens and the definitions, and changes nothing unless all are good. */
+static bool load(struct agent *a, struct span *why, struct arena *arena)
+{
+    struct span token, default_token = SPAN_NONE;
+    const char *wrong = read_token(a, "token-file", arena, &token);
+    if (wrong || (wrong = read_token(a, "default-token-file", arena, &default_token))) {
+        *why = span_text(wrong);
+        return false;
+    }
+    if (!entries_load_files(a, why, arena))
+        return false;
+    keep_token(a, &a->token, token);
+    keep_token(a, &a->default_token, default_token);
+    return true;
+}
+
+static bool read_node_meta(struct agent *a)
+{
+    const struct option_list *list = option_list(a->options, "node-meta");
+    struct catalog_pair pairs[OPTIONS_LIST_MAX];
+    for (int i = 0; i < list->n; i++) {
+        const char *item = list->items[i], *sign = strchr(item, '=');
+        if (!sign)
+            return USAGE_ERROR("--node-meta must be NAME=VALUE, not \"%s\"", item);
+        pairs[i] =
+            (struct catalog_pair){ span_of(item, (size_t)(sign - item)), span_text(sign + 1) };
+        for (int k = 0; k < i; k++)
+            if (span_equal(pairs[k].name, pairs[i].name))
+                return USAGE_ERROR("--node-meta sets \"%.*s\" twice", SPAN_ARG(pairs[i].name));
+    }
+    const char *why = catalog_validate_record(
+        &(struct catalog_record){ .meta = pairs, .n_meta = (size_t)list->n }, SPAN_NONE);
+    return !why || USAGE_ERROR("--node-meta: %s", why);
+}
+
+static bool read_node(struct agent *a)
+{
+    const char *address = option_text(a->options, "advertise");
+    char host[CATALOG_NODE_NAME] = "";
+    struct catalog_address ip;
+    (void)!gethostname(host, sizeof(host) - 1);
+    a->node = arena_copy(a->arena, span_text(option_text_or(a->options, "node-name", host)));
+    if (!consul_is_node_name(a->node) || !consul_is_token(a->node))
+        return USAGE_ERROR(
+            "--node-name must be 1 to 256 ASCII characters without spaces or slashes");
+    if (!address)
+        return read_node_meta(a);
+    if (!catalog_address_read(span_text(address), &ip) || word_is_listed("0.0.0.0 ::", address))
+        return USAGE_ERROR("--advertise must be an IP address of this host, not \"%s\"", address);
+    a->address[catalog_address_text(&ip, a->address)] = '\0';
+    return read_node_meta(a);
+}
+
+static bool read_settings(struct agent *a)
+{
+    const struct options *o = a->options;
+    const char *folder = option_text(o, "data-dir");
+    a->ttl_ms = option_given(o, "heartbeat-ttl") ? option_number(o, "heartbeat-ttl") : TTL_MS;
+    a->compare_ms =
+        option_given(o, "sync-interval") ? option_number(o, "sync-interval") : COMPARE_MS;
+    a->cache.bytes_max =
+        option_given(o, "cache-size") ? (size_t)option_number(o, "cache-size") : CACHE_BYTES;
+    if (a->ttl_ms < TTL_MS_MIN || a->ttl_ms > TIME_MS_MAX || a->compare_ms < TTL_MS_MIN ||
+        a->compare_ms > TIME_MS_MAX)
+        return USAGE_ERROR("--heartbeat-ttl and --sync-interval must be from 1s to 1h");
+    if (!read_servers(a, "servers", &a->servers) ||
+        !read_servers(a, "dns-servers", &a->dns_servers))
+        return false;
+    if (!a->servers.n)
+        return USAGE_ERROR("give --servers: the members' --listen-consul addresses, with commas");
+    if (!a->dns_servers.n && option_given(o, "listen-dns"))
+        return USAGE_ERROR("--listen-dns needs --dns-servers: the members' --listen-dns addresses");
+    if (folder && file_make_dir(folder) != ERR_OK)
+        return USAGE_ERROR("--data-dir: %s", file_why());
+    a->saved_path = folder ? arena_format(a->arena, "%s/registrations.json", folder) : NULL;
+    return read_node(a) && open_tls(a);
+}
+
+/* Whoever reaches the agent acts for this host, and so only this host may. */
+static bool open_listener(struct agent *a, const char *name, const char *otherwise, int *fd)
+{
+    const char *text = option_text_or(a->options, name, otherwise);
+    struct tcp_address address;
+    char why[TCP_WHY_MAX];
+    bool tls, dns = fd == &a->dns_fd;
+    if (tcp_parse(text, &address, &tls) != ERR_OK || tls || !tcp_is_loopback(&address) ||
+        (dns && !address.port[0]))
+        return USAGE_ERROR("--%s must be a loopback address such as %s, not \"%s\"", name,
+                           otherwise, text);
+    if (tcp_listen(&address, fd, why) != ERR_OK)
+        *fd = -1;
+    else if (!dns || udp_open(&cli_heap, &address, &a->udp, why) == ERR_OK)
+        return true;
+    a->udp = NULL;
+    return USAGE_ERROR("--%s %s: %s", name, text, why);
+}
+
+/* ---- running ---- */
+
+void agent_begin_serving(struct agent *a)
+{
+    a->serving = true;
+    clients_start(a);
+    process_return_memory();
+    process_notify("READY=1");
+    AGENT_LOG("the agent is ready");
+}
+
+bool agent_reload(struct agent *a, struct span *why, struct arena *arena)
+{
+    if (!load(a, why, arena)) {
+        a->metrics.reload_failures++;
+        AGENT_LOG("%.*s; the old definitions stay in use", SPAN_ARG(*why));
+        return false;
+    }
+    AGENT_LOG("the definitions are reloaded");
+    (void)entries_save(a);
+    sync_compare_in(a, 0);
+    return true;
+}
+
+static void on_held_signal(void *context, int fd, int events)
+{
+    struct agent *a = context;
+    struct arena arena;
+    struct span why;
+    (void)events;
+    if (process_held_signal(fd) != SIGHUP || a->stopping)
+        return;
+    arena_open(&arena, &cli_heap);
+    (void)agent_reload(a, &why, &arena);
+    arena_close(&arena);
+}
+
+static void stop_now(void *context)
+{
+    loop_stop(((struct agent *)context)->loop);
+}
+
+static void on_stop_signal(void *context, int signal)
+{
+    struct agent *a = context;
+    (void)signal;
+    agent_set_timer(a, &a->stop, a->stopping ? 0 : LEAVE_MS, stop_now, a);
+    a->stopping = true;
+    process_notify("STOPPING=1");
+    clients_close_all(a);
+    sync_wake(a);
+}
+
+static void tick(void *context)
+{
+    struct agent *a = context;
+    if (!a->stopping)
+        checks_reap_services(a);
+    agent_set_timer(a, &a->tick, TICK_MS, tick, a);
+}
+
+static bool end_turn(void *context)
+{
+    (void)context;
+    return false;
+}
+
+static bool start(struct agent *a)
+{
+    struct arena arena;
+    struct span why;
+    if (!read_settings(a))
+        return false;
+    arena_open(&arena, &cli_heap);
+    bool ok = load(a, &why, &arena) || USAGE_ERROR("%.*s", SPAN_ARG(why));
+    arena_close(&arena);
+    return ok && entries_load_saved(a) &&
+           open_listener(a, "listen", "127.0.0.1:8500", &a->http_fd) &&
+           (!a->dns_servers.n || open_listener(a, "listen-dns", "127.0.0.1:8600", &a->dns_fd)) &&
+           entries_save(a);
+}
+
+static void close_agent(struct agent *a)
+{
+    clients_close_all(a);
+    sync_close(a);
+    write_close_all(a);
+    while (a->entries.n)
+        entry_free(a->entries.items[a->entries.n - 1]);
+    VEC_CLOSE(&a->entries, &cli_heap);
+    exchange_close_all(a);
+    for (int i = 0; i < 2; i++) {
+        thread_drain(a->lookups[i]);
+        thread_close(a->lookups[i]);
+    }
+    for (int i = 0; i < 4; i++)
+        if (a->check_tls[i / 2][i % 2])
+            tls_context_close(a->check_tls[i / 2][i % 2]);
+    if (a->tls)
+        tls_context_close(a->tls);
+    agent_cache_close(a);
+    loop_unwatch(a->loop, a->signals_fd);
+    tcp_close(a->signals_fd);
+    loop_close(a->loop);
+}
+
+int agent_run(const struct options *o, struct arena *arena)
+{
+    struct agent *a = ARENA_NEW(arena, struct agent);
+    a->options = o;
+    a->arena = arena;
+    a->http_fd = a->dns_fd = -1;
+    a->reachable = true;
+    (void)tcp_descriptors_max();
+    process_hold_signals();
+    a->loop = loop_open(&cli_heap);
+    a->signals_fd = process_held_signals_open();
+    loop_on_signal(a->loop, on_stop_signal, a);
+    loop_watch(a->loop, a->signals_fd, LOOP_READ, on_held_signal, a);
+    for (int i = 0; i < 2; i++)
+        a->lookups[i] =
+            thread_pool_open(&cli_heap, a->loop, "lookup", THREAD_NORMAL, LOOKUP_THREADS);
+    map_open(&a->cache.items, &cli_heap);
+    arena_open_small(&a->sync.arena, &cli_heap);
+    bool ok = start(a);
+    if (ok) {
+        sync_start(a);
+        tick(a);
+        loop_run(a->loop, end_turn, a, 0);
+    }
+    close_agent(a);
+    return ok ? EXIT_DONE : EXIT_USAGE;
+}

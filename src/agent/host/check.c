@@ -1,0 +1,408 @@
+/* Runs the node's health checks, as Consul's agent/checks does. */
+#include <stdio.h>
+#include <unistd.h>
+#include "agent/host/host_int.h"
+#include "base/check.h"
+#include "base/format.h"
+#include "base/redact.h"
+#include "cli/options.h"
+#include "io/process/process.h"
+#include "link/probe/probe.h"
+
+enum {
+    CHECK_TIMEOUT_MS = 10000,
+    SCRIPT_TIMEOUT_MS = 30000,
+    FIRST_RUN_MS = 1000, /* The first runs are spread over this time. */
+    REDIRECTS_MAX = 9,
+    SCRIPT_READS_MAX = 32, /* of the output that is left when a script has ended */
+};
+
+struct check_run {
+    struct agent_entry *entry;
+    struct arena arena;
+    struct probe_target target;
+    struct probe_options options;
+    int redirects;
+    struct agent_link *link;
+    struct probe_exchange *exchange;
+    int process, output_fd, ended_fd; /* of a script, unless `process` is 0 */
+    bool output_watched;
+    struct buf output;
+};
+
+static bool read_target(const struct catalog_check *c, struct probe_target *target,
+                        struct probe_options *options)
+{
+    enum probe_kind kind;
+    *options = (struct probe_options){
+        .method = c->method, .body = c->body, .headers = c->headers, .n_headers = c->n_headers
+    };
+    return probe_kind_read(c->type, &kind) && probe_target_read(kind, c->target, c->tls, target);
+}
+
+const char *check_error(const struct agent *a, const struct consul_definition *d, bool from_file)
+{
+    struct probe_target target;
+    struct probe_options options;
+    if (!d->check.target.len)
+        return NULL;
+    if (span_is(d->check.type, "script") && !from_file)
+        return "Scripts are disabled on this agent from remote calls; define the check in a file "
+               "of --config-dir";
+    if (span_is(d->check.type, "script"))
+        return option_flag(a->options, "enable-local-script-checks")
+                   ? NULL
+                   : "scripts are disabled; start the agent with --enable-local-script-checks";
+    if (!read_target(&d->check, &target, &options))
+        return span_is(d->check.type, "http")
+                   ? "http must be a URL such as http://localhost:8080/health"
+                   : "the target of a check must be HOST:PORT";
+    return probe_options_error(&options);
+}
+
+/* ---- results ---- */
+
+static void set_status(struct agent_entry *e, enum catalog_status status, struct span output)
+{
+    output = utf8_truncate(output, CATALOG_OUTPUT_MAX);
+    if (status == e->status && span_equal(output, buf_all(&e->output)))
+        return;
+    if (status != e->status) {
+        AGENT_LOG("check \"%.*s\" is %s", SPAN_ARG(e->is.id), catalog_status_text(status));
+        e->critical_ms = loop_now_ms(e->agent->loop);
+    }
+    e->status = status;
+    e->status_unsent = true;
+    buf_reset(&e->output);
+    buf_span(&e->output, output);
+    sync_wake(e->agent);
+}
+
+/* Applies success_before_passing, failures_before_warning and failures_before_critical. */
+static void count_result(struct agent_entry *e, enum catalog_status status, struct span output)
+{
+    const struct catalog_check *c = &e->is.check;
+    bool fails = status == CATALOG_CRITICAL;
+    e->successes = fails ? 0 : e->successes + (e->successes < UINT16_MAX);
+    e->failures = fails ? e->failures + (e->failures < UINT16_MAX) : 0;
+    if (fails ? e->failures >= c->failures : e->successes >= c->successes)
+        set_status(e, status, output);
+    else if (fails && c->warnings && e->failures >= c->warnings && e->status != CATALOG_CRITICAL)
+        set_status(e, CATALOG_WARNING, output);
+}
+
+static void disconnect(struct check_run *r)
+{
+    if (r->exchange)
+        probe_exchange_close(r->exchange);
+    if (r->link)
+        agent_link_close(r->link);
+    r->exchange = NULL;
+    r->link = NULL;
+}
+
+/* Returns the script's exit status. What it has started is killed. */
+static int end_script(struct check_run *r)
+{
+    if (r->output_watched)
+        loop_unwatch(r->entry->agent->loop, r->output_fd);
+    loop_unwatch(r->entry->agent->loop, r->ended_fd);
+    tcp_close(r->output_fd);
+    tcp_close(r->ended_fd);
+    int status = process_ask_over(r->process);
+    r->process = 0;
+    return status;
+}
+
+void check_stop(struct agent_entry *e)
+{
+    struct check_run *r = e->run;
+    loop_timer_clear(e->agent->loop, &e->timer);
+    if (!r)
+        return;
+    disconnect(r);
+    if (r->process)
+        (void)end_script(r);
+    buf_close(&r->output);
+    arena_close(&r->arena);
+    mem_free(&cli_heap, r, sizeof(*r));
+    e->run = NULL;
+}
+
+static void run(void *context);
+
+/* The check's output is what the run has collected, followed by `text`. */
+static void finish(struct check_run *r, enum catalog_status status, struct span text)
+{
+    struct agent_entry *e = r->entry;
+    int64_t ms = e->is.check.interval_ms;
+    buf_span(&r->output, text);
+    count_result(e, status, buf_all(&r->output));
+    check_stop(e);
+    agent_set_timer(e->agent, &e->timer,
+                    ms < CATALOG_PROBE_INTERVAL_MS_MIN ? CATALOG_PROBE_INTERVAL_MS_MIN : ms, run,
+                    e);
+}
+
+static void fail(struct check_run *r, const char *why)
+{
+    finish(r, CATALOG_CRITICAL, span_text(why));
+}
+
+/* ---- scripts ---- */
+
+static bool read_output(struct check_run *r)
+{
+    uint8_t bytes[4096];
+    long got = process_ask_read(r->output_fd, bytes, sizeof(bytes));
+    if (got > 0 && r->output.len < CATALOG_OUTPUT_MAX)
+        buf_put(&r->output, bytes, (size_t)got);
+    return got != 0;
+}
+
+static void on_output(void *context, int fd, int events)
+{
+    struct check_run *r = context;
+    (void)events;
+    if (read_output(r))
+        return;
+    loop_unwatch(r->entry->agent->loop, fd); /* A pipe without writers is always ready. */
+    r->output_watched = false;
+}
+
+static void on_ended(void *context, int fd, int events)
+{
+    struct check_run *r = context;
+    (void)fd, (void)events;
+    for (int i = 0; i < SCRIPT_READS_MAX && read_output(r); i++)
+        continue;
+    int status = end_script(r);
+    finish(r,
+           status == 0   ? CATALOG_PASSING
+           : status == 1 ? CATALOG_WARNING
+                         : CATALOG_CRITICAL,
+           SPAN_NONE);
+}
+
+/* The shell only searches PATH for the program; it does not interpret the arguments. */
+static void start_script(struct check_run *r)
+{
+    const struct consul_definition *d = &r->entry->is;
+    const char **argv = ARENA_ARRAY(&r->arena, const char *, d->n_args + 5);
+    char why[PROCESS_WHY_MAX];
+    argv[0] = "/bin/sh";
+    argv[1] = "-c";
+    argv[2] = d->n_args ? "exec \"$@\"" : arena_text(&r->arena, d->check.target);
+    argv[3] = "sh";
+    for (size_t i = 0; i < d->n_args; i++)
+        argv[4 + i] = arena_text(&r->arena, d->args[i]);
+    if (process_ask_with(argv, environ, &r->process, &r->output_fd, &r->ended_fd, why) != ERR_OK) {
+        r->process = 0;
+        fail(r, why);
+        return;
+    }
+    r->output_watched = true;
+    loop_watch(r->entry->agent->loop, r->output_fd, LOOP_READ, on_output, r);
+    loop_watch(r->entry->agent->loop, r->ended_fd, LOOP_READ, on_ended, r);
+}
+
+/* ---- network checks ---- */
+
+static void connect_to_target(struct check_run *r);
+
+static void evaluate(struct check_run *r)
+{
+    static const enum catalog_status statuses[] = { CATALOG_PASSING, CATALOG_WARNING,
+                                                    CATALOG_CRITICAL };
+    struct probe_redirect redirect;
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    enum probe_verdict verdict = probe_exchange_get_result(r->exchange, &b, &redirect);
+    struct span text = arena_take(&r->arena, &b);
+    if (!redirect.location.len || !catalog_check_follows_redirects(&r->entry->is.check)) {
+        finish(r, statuses[verdict], text);
+    } else if (r->redirects++ == REDIRECTS_MAX) {
+        fail(r, "stopped after 10 redirects");
+    } else if (!probe_follow_redirect(&redirect, &r->arena, &r->target, &r->options)) {
+        fail(r, "the location of the redirect is not an HTTP URL");
+    } else {
+        disconnect(r);
+        connect_to_target(r);
+    }
+}
+
+static void on_event(void *context, const struct dial_event *event)
+{
+    struct check_run *r = context;
+    bool ended = event->state == DIAL_ENDED;
+    struct buf out;
+    if (event->state > DIAL_ENDED || (ended && !r->exchange)) {
+        fail(r, event->why ? event->why : "the other side hung up");
+        return;
+    }
+    buf_open(&out, &cli_heap);
+    if (event->state == DIAL_OPEN) {
+        r->exchange = probe_exchange_open(&cli_heap, &r->target, &r->options, &out);
+        agent_link_send(r->link, buf_all(&out));
+        buf_reset(&out);
+    }
+    bool heard = event->in.len || event->state != DIAL_OPEN || r->target.kind == PROBE_TCP;
+    bool known =
+        heard && r->exchange && probe_exchange_receive(r->exchange, event->in, ended, &out);
+    if (out.len && !ended)
+        agent_link_send(r->link, buf_all(&out));
+    buf_close(&out);
+    if (known)
+        evaluate(r);
+}
+
+static struct tls_context *tls_of(struct check_run *r, char why[TLS_WHY_MAX])
+{
+    struct agent *a = r->entry->agent;
+    struct tls_options o = { .client = true,
+                             .ca_file = option_text(a->options, "check-cacert"),
+                             .any_protocol =
+                                 r->target.kind == PROBE_HTTP || r->target.kind == PROBE_TCP,
+                             .skip_verify = r->entry->is.check.skip_verify };
+    struct tls_context **c = &a->check_tls[o.any_protocol][o.skip_verify];
+    bool again;
+    if (*c)
+        return tls_context_refresh(*c, &again, why) == ERR_OK ? *c : NULL;
+    if (tls_context_open(&o, c, why) != ERR_OK)
+        *c = NULL;
+    return *c;
+}
+
+static void connect_to_target(struct check_run *r)
+{
+    struct span host = r->target.host.len ? r->target.host : SPAN("localhost");
+    struct link_options o = { .tls_name = r->entry->is.check.server_name,
+                              .datagram = r->target.kind == PROBE_UDP };
+    char why[TLS_WHY_MAX];
+    snprintf(o.address.host, sizeof(o.address.host), "%.*s", SPAN_ARG(host));
+    snprintf(o.address.port, sizeof(o.address.port), "%u", r->target.port);
+    if (host.len >= sizeof(o.address.host))
+        fail(r, "the host name is too long");
+    else if (r->target.tls && !(o.tls = tls_of(r, why)))
+        fail(r, why);
+    else
+        r->link = agent_link_open(r->entry->agent, &o, on_event, r);
+}
+
+static void start_probe(struct check_run *r)
+{
+    static const char *const names[PROBE_KINDS] = { "HTTP", "TCP connect", "UDP", "gRPC",
+                                                    "HTTP/2 ping" };
+    const struct catalog_check *c = &r->entry->is.check;
+    CHECK(read_target(c, &r->target, &r->options) && r->target.kind < PROBE_SCRIPT);
+    buf_text(&r->output, names[r->target.kind]);
+    if (r->target.kind == PROBE_HTTP)
+        buf_format(&r->output, " %s", c->method.len ? arena_text(&r->arena, c->method) : "GET");
+    buf_format(&r->output, " %s: ", redact_url_if_sensitive(catalog_check_url(c), &r->arena));
+    connect_to_target(r);
+}
+
+/* ---- starting a run ---- */
+
+static void evaluate_alias(struct check_run *r)
+{
+    const struct agent *a = r->entry->agent;
+    struct span service = r->entry->is.check.target;
+    enum catalog_status worst = CATALOG_PASSING;
+    if (!entry_get(a, CONSUL_IS_SERVICE, service)) {
+        fail(r, "this host has registered no service with the aliased ID");
+        return;
+    }
+    for (size_t i = 0; i < a->entries.n; i++) {
+        const struct agent_entry *e = a->entries.items[i];
+        enum catalog_status status = e->is.kind == CONSUL_IS_CHECK ? e->status : CATALOG_CRITICAL;
+        if (e != r->entry && entry_belongs_to(e, service) && status > worst)
+            worst = status;
+    }
+    finish(r, worst,
+           arena_format_span(&r->arena, "Aliased service %.*s is %s", SPAN_ARG(service),
+                             catalog_status_text(worst)));
+}
+
+static void on_timeout(void *context)
+{
+    struct check_run *r = ((struct agent_entry *)context)->run;
+    if (r->process) {
+        struct span output = arena_copy(&r->arena, buf_all(&r->output));
+        buf_reset(&r->output);
+        buf_text(&r->output,
+                 output.len ? "Timed out running check\n\n" : "Timed out running check");
+        finish(r, CATALOG_CRITICAL, output);
+    } else {
+        fail(r, "no answer in time");
+    }
+}
+
+static void run(void *context)
+{
+    struct agent_entry *e = context;
+    const struct catalog_check *c = &e->is.check;
+    bool script = span_is(c->type, "script");
+    struct check_run *r = mem_zero(&cli_heap, sizeof(*r));
+    r->entry = e;
+    arena_open_small(&r->arena, &cli_heap);
+    buf_open(&r->output, &cli_heap);
+    e->run = r;
+    e->agent->metrics.check_runs++;
+    int64_t default_ms = script ? SCRIPT_TIMEOUT_MS : CHECK_TIMEOUT_MS;
+    agent_set_timer(e->agent, &e->timer, c->timeout_ms ? c->timeout_ms : default_ms, on_timeout, e);
+    if (script)
+        start_script(r);
+    else if (span_is(c->type, "alias"))
+        evaluate_alias(r);
+    else
+        start_probe(r);
+}
+
+static void on_ttl_expired(void *context)
+{
+    struct agent_entry *e = context;
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, "TTL expired");
+    if (e->output.len && !span_starts(buf_all(&e->output), SPAN("TTL expired"))) {
+        buf_text(&b, " (last output before timeout follows): ");
+        buf_span(&b, buf_all(&e->output));
+    }
+    set_status(e, CATALOG_CRITICAL, buf_all(&b));
+    buf_close(&b);
+}
+
+void check_start(struct agent_entry *e)
+{
+    if (e->is.check.target.len)
+        agent_set_timer(e->agent, &e->timer, (int64_t)(loop_random() % FIRST_RUN_MS), run, e);
+    else
+        agent_set_timer(e->agent, &e->timer, e->is.check.ttl_ms, on_ttl_expired, e);
+}
+
+void check_report_ttl(struct agent_entry *e, enum catalog_status status, struct span output)
+{
+    set_status(e, status, output);
+    check_start(e);
+}
+
+void checks_reap_services(struct agent *a)
+{
+    for (size_t i = 0; i < a->entries.n; i++) {
+        const struct agent_entry *e = a->entries.items[i];
+        int64_t ms = e->is.check.hide_after_ms;
+        if (e->gone || !ms || e->status != CATALOG_CRITICAL ||
+            loop_now_ms(a->loop) - e->critical_ms <
+                (ms < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : ms))
+            continue;
+        struct agent_entry *service = entry_get(a, CONSUL_IS_SERVICE, e->is.service_id);
+        if (!service)
+            continue;
+        AGENT_LOG("service \"%.*s\" is deregistered: check \"%.*s\" was critical for too long",
+                  SPAN_ARG(service->is.id), SPAN_ARG(e->is.id));
+        entry_remove(service);
+        (void)entries_save(a);
+        i = SIZE_MAX; /* The list has changed, so start over. */
+    }
+}

@@ -1,0 +1,159 @@
+/* The TCP connections of local clients, for HTTP and DNS. */
+#include "agent/host/host_int.h"
+
+enum {
+    READ_BYTES = 16384,
+    AHEAD_BYTES_MAX = 256 << 10, /* read beyond the request that is being answered */
+    CLIENT_IDLE_MS = 120000,
+    ACCEPT_PAUSE_MS = 100,
+};
+
+static void close_client(void *context)
+{
+    struct agent_client *c = context;
+    struct agent *a = c->agent;
+    if (c->pending)
+        c->cancel(c->pending);
+    loop_timer_clear(a->loop, &c->resume);
+    loop_timer_clear(a->loop, &c->idle);
+    loop_unwatch(a->loop, c->fd);
+    tcp_close(c->fd);
+    if (c->http)
+        http1_close(c->http);
+    buf_close(&c->in);
+    buf_close(&c->out);
+    *c->place = c->next;
+    if (c->next)
+        c->next->place = c->place;
+    a->n_clients--;
+    mem_free(&cli_heap, c, sizeof(*c));
+}
+
+/* Returns false if the connection is broken. */
+static bool flush(struct agent_client *c)
+{
+    while (c->sent < c->out.len) {
+        long n = tcp_write(c->fd, span_from(buf_all(&c->out), c->sent));
+        if (n < 0)
+            return n == TCP_AGAIN;
+        c->sent += (size_t)n;
+    }
+    buf_shrink(&c->out, 0);
+    c->sent = 0;
+    return true;
+}
+
+static void advance(void *context)
+{
+    struct agent_client *c = context;
+    bool ok = flush(c), more = true;
+    while (ok && more && c->in.len && !c->pending && !c->out.len && !c->closing) {
+        more = c->http ? agent_http_take(c) : agent_dns_take(c);
+        ok = flush(c);
+    }
+    if (!ok || (c->closing && !c->out.len)) {
+        close_client(c);
+        return;
+    }
+    if (!c->in.len)
+        buf_shrink(&c->in, 0);
+    loop_change(c->agent->loop, c->fd,
+                (c->in.len < AHEAD_BYTES_MAX ? LOOP_READ : 0) | (c->out.len ? LOOP_WRITE : 0));
+    if (c->pending)
+        loop_timer_clear(c->agent->loop, &c->idle);
+    else
+        agent_set_timer(c->agent, &c->idle, CLIENT_IDLE_MS, close_client, c);
+}
+
+void agent_client_answered(struct agent_client *c)
+{
+    c->pending = NULL;
+    agent_set_timer(c->agent, &c->resume, 0, advance, c);
+}
+
+static void on_ready(void *context, int fd, int events)
+{
+    struct agent_client *c = context;
+    long n =
+        events & LOOP_READ ? tcp_read(fd, buf_room(&c->in, READ_BYTES), READ_BYTES) : TCP_AGAIN;
+    if (n == 0 || n == TCP_GONE || (events & LOOP_BROKEN)) {
+        close_client(c);
+        return;
+    }
+    c->in.len += n > 0 ? (size_t)n : 0;
+    advance(c);
+}
+
+static void set_accepting(struct agent *a, int events)
+{
+    loop_change(a->loop, a->http_fd, events);
+    if (a->dns_fd >= 0)
+        loop_change(a->loop, a->dns_fd, events);
+}
+
+static void accept_again(void *context)
+{
+    set_accepting(context, LOOP_READ);
+}
+
+static void on_connection(void *context, int listener, int events)
+{
+    static const struct http1_limits limits = { .head_bytes_max = 64 << 10,
+                                                .headers_max = 100,
+                                                .body_bytes_max = AGENT_REQUEST_BYTES_MAX };
+    struct agent *a = context;
+    int fd = a->n_clients < AGENT_CLIENTS_MAX ? tcp_accept(listener) : -2;
+    (void)events;
+    if (fd == -2) { /* Further clients wait in the listener's queue. */
+        a->metrics.overloads++;
+        set_accepting(a, 0);
+        agent_set_timer(a, &a->accept_again, ACCEPT_PAUSE_MS, accept_again, a);
+    }
+    if (fd < 0)
+        return;
+    struct agent_client *c = mem_zero(&cli_heap, sizeof(*c));
+    *c = (struct agent_client){ .agent = a, .next = a->clients, .place = &a->clients, .fd = fd };
+    if (c->next)
+        c->next->place = &c->next;
+    a->clients = c;
+    a->n_clients++;
+    c->http = listener == a->http_fd ? http1_open(&cli_heap, &limits) : NULL;
+    buf_open(&c->in, &cli_heap);
+    buf_open(&c->out, &cli_heap);
+    loop_watch(a->loop, fd, LOOP_READ, on_ready, c);
+    advance(c);
+}
+
+void clients_start(struct agent *a)
+{
+    loop_watch(a->loop, a->http_fd, LOOP_READ, on_connection, a);
+    if (!a->udp)
+        return;
+    loop_watch(a->loop, a->dns_fd, LOOP_READ, on_connection, a);
+    loop_watch(a->loop, udp_fd(a->udp), LOOP_READ, agent_dns_receive, a);
+}
+
+static void close_listener(struct agent *a, int *fd)
+{
+    if (*fd < 0)
+        return;
+    if (a->serving)
+        loop_unwatch(a->loop, *fd);
+    tcp_unlisten(*fd);
+    *fd = -1;
+}
+
+void clients_close_all(struct agent *a)
+{
+    while (a->clients)
+        close_client(a->clients);
+    agent_dns_close(a);
+    loop_timer_clear(a->loop, &a->accept_again);
+    close_listener(a, &a->http_fd);
+    close_listener(a, &a->dns_fd);
+    if (a->udp && a->serving)
+        loop_unwatch(a->loop, udp_fd(a->udp));
+    if (a->udp)
+        udp_close(a->udp);
+    a->udp = NULL;
+}

@@ -1,0 +1,265 @@
+/* Passes DNS queries to the members, over the transport that the client chose. If none answers, the
+ * last answer to the same question is used. */
+#include "agent/host/host_int.h"
+#include "wire/dns/dns.h"
+
+enum {
+    DNS_ATTEMPT_MS = 1000,
+    /* The last member gets longer, because a member may be waiting for its recursors. */
+    DNS_LAST_ATTEMPT_MS = 4000,
+    DNS_FLAG_RESPONSE = 0x80,
+    DNS_CODE_MASK = 15,
+};
+
+struct dns_query {
+    struct agent *agent;
+    struct dns_query *next, **place;
+    struct agent_client *client; /* NULL for UDP */
+    struct udp_sender sender;
+    struct arena arena;
+    struct span message, key;
+    struct dns_question question;
+    uint16_t id; /* that the member sees */
+    size_t server, tried;
+    struct agent_link *link;
+    struct buf in;
+    struct loop_timer timer;
+};
+
+static void free_query(void *context)
+{
+    struct dns_query *q = context;
+    if (q->link)
+        agent_link_close(q->link);
+    loop_timer_clear(q->agent->loop, &q->timer);
+    *q->place = q->next;
+    if (q->next)
+        q->next->place = q->place;
+    q->agent->n_queries--;
+    buf_close(&q->in);
+    arena_close(&q->arena);
+    mem_free(&cli_heap, q, sizeof(*q));
+}
+
+void agent_dns_close(struct agent *a)
+{
+    while (a->queries)
+        free_query(a->queries);
+}
+
+/* Appends the message with another ID, and with its length in front for TCP (RFC 1035 4.2.2). */
+static void write_message(struct span message, uint16_t id, bool tcp, struct buf *out)
+{
+    const uint8_t front[] = { (uint8_t)(message.len >> 8), (uint8_t)message.len, (uint8_t)(id >> 8),
+                              (uint8_t)id };
+    buf_span(out, span_from(span_of(front, sizeof(front)), tcp ? 0 : 2));
+    buf_span(out, span_from(message, 2));
+}
+
+static bool take_message(struct span in, struct span *out)
+{
+    struct span length;
+    return span_take(&in, 2, &length) &&
+           span_take(&in, (size_t)(length.data[0] << 8 | length.data[1]), out);
+}
+
+static bool has_question(const struct dns_query *q, struct span reply)
+{
+    struct span name = q->question.name;
+    if (reply.len < DNS_QUESTION_AT + name.len)
+        return false;
+    for (size_t i = 0; i < name.len; i++)
+        if (http_lower(reply.data[DNS_QUESTION_AT + i]) != http_lower(name.data[i]))
+            return false;
+    return true;
+}
+
+/* A cached reply gets the name as this client spelled it, which resolvers compare. */
+static void respond(struct dns_query *q, struct span reply)
+{
+    struct buf datagram, *out = q->client ? &q->client->out : &datagram;
+    buf_open(&datagram, &cli_heap);
+    write_message(reply, q->question.id, q->client != NULL, out);
+    if (q->question.name.len && has_question(q, reply))
+        memcpy(out->data + out->len - reply.len + DNS_QUESTION_AT, q->question.name.data,
+               q->question.name.len);
+    if (q->client)
+        agent_client_answered(q->client);
+    else
+        (void)udp_send_to(q->agent->udp, &q->sender, buf_all(out));
+    buf_close(&datagram);
+    free_query(q);
+}
+
+static void respond_with_code(struct dns_query *q, enum dns_code code)
+{
+    uint8_t bytes[DNS_UDP_BYTES];
+    struct dns_answer answer;
+    dns_begin_response(&answer, &q->question, bytes, sizeof(bytes));
+    respond(q, span_of(bytes, dns_finish_response(&answer, code)));
+}
+
+static bool respond_from_cache(struct dns_query *q)
+{
+    struct span reply;
+    int64_t age_ms;
+    if (!agent_cache_get(q->agent, q->key, &reply, &age_ms))
+        return false;
+    q->agent->metrics.cached_answers++;
+    respond(q, reply);
+    return true;
+}
+
+/* ---- asking the members ---- */
+
+static void attempt(struct dns_query *q);
+
+static void fail(void *context)
+{
+    struct dns_query *q = context;
+    struct agent *a = q->agent;
+    agent_link_close(q->link);
+    q->link = NULL;
+    servers_pass_over(&a->dns_servers, q->server);
+    q->server = (q->server + 1) % a->dns_servers.n;
+    if (++q->tried < a->dns_servers.n) {
+        attempt(q);
+    } else if (!respond_from_cache(q)) {
+        a->metrics.dns_failures++;
+        respond_with_code(q, DNS_SERVFAIL);
+    }
+}
+
+static void on_reply(struct dns_query *q, struct span reply)
+{
+    if (reply.len < DNS_HEADER_BYTES || (reply.data[0] << 8 | reply.data[1]) != q->id ||
+        !(reply.data[2] & DNS_FLAG_RESPONSE)) {
+        fail(q);
+        return;
+    }
+    int code = reply.data[3] & DNS_CODE_MASK;
+    if (code == DNS_SERVFAIL) {
+        fail(q);
+        return;
+    }
+    bool keeps = (code == DNS_OK || code == DNS_NXDOMAIN) && has_question(q, reply);
+    agent_cache_put(q->agent, q->key, keeps ? reply : SPAN_NONE);
+    respond(q, reply);
+}
+
+static void on_event(void *context, const struct dial_event *event)
+{
+    struct dns_query *q = context;
+    struct span reply = event->in;
+    if (event->state == DIAL_OPEN) {
+        write_message(q->message, q->id, q->client != NULL, &q->in);
+        agent_link_send(q->link, buf_all(&q->in));
+        buf_reset(&q->in);
+        return;
+    }
+    if (q->client)
+        buf_span(&q->in, event->in);
+    if (q->client ? take_message(buf_all(&q->in), &reply) : event->state == DIAL_DATA)
+        on_reply(q, reply);
+    else if (event->state != DIAL_DATA)
+        fail(q);
+}
+
+static void attempt(struct dns_query *q)
+{
+    struct agent *a = q->agent;
+    struct link_options o = { a->dns_servers.items[q->server].address, .datagram = !q->client,
+                              .to_member = true };
+    struct span cached;
+    int64_t age_ms;
+    bool last = q->tried + 1 == a->dns_servers.n && !agent_cache_get(a, q->key, &cached, &age_ms);
+    buf_reset(&q->in);
+    q->id = (uint16_t)loop_random();
+    q->link = agent_link_open(a, &o, on_event, q);
+    agent_set_timer(a, &q->timer, last ? DNS_LAST_ATTEMPT_MS : DNS_ATTEMPT_MS, fail, q);
+}
+
+/* Holds everything that a member's reply depends on. */
+static struct span key_of(struct dns_query *q)
+{
+    const struct dns_question *d = &q->question;
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_format(&b, "dns %d %u %u %u %d %d %zu ", q->client != NULL, d->flags, d->type, d->class,
+               d->edns, d->dnssec, d->offered);
+    buf_sized(&b, d->subnet);
+    for (size_t i = 0; i < d->name.len; i++)
+        buf_u8(&b, http_lower(d->name.data[i]));
+    return arena_take(&q->arena, &b);
+}
+
+/* Returns NULL if the message is to be dropped. */
+static struct dns_query *open_query(struct agent *a, struct span message)
+{
+    struct dns_query *q = mem_zero(&cli_heap, sizeof(*q));
+    *q = (struct dns_query){
+        .agent = a, .next = a->queries, .place = &a->queries, .server = a->dns_servers.current
+    };
+    if (q->next)
+        q->next->place = &q->next;
+    a->queries = q;
+    a->n_queries++;
+    a->metrics.dns_queries++;
+    arena_open_small(&q->arena, &cli_heap);
+    buf_open(&q->in, &cli_heap);
+    q->message = arena_copy(&q->arena, message);
+    if (dns_parse_query(q->message, &q->question))
+        return q;
+    free_query(q);
+    return NULL;
+}
+
+static void start(struct dns_query *q)
+{
+    struct agent *a = q->agent;
+    if (q->question.code != DNS_OK) {
+        respond_with_code(q, q->question.code);
+        return;
+    }
+    q->key = key_of(q);
+    if (!a->reachable && respond_from_cache(q))
+        return;
+    if (a->n_queries <= AGENT_CLIENTS_MAX) {
+        attempt(q);
+        return;
+    }
+    a->metrics.overloads++;
+    respond_with_code(q, DNS_SERVFAIL);
+}
+
+void agent_dns_receive(void *agent, int fd, int events)
+{
+    struct agent *a = agent;
+    struct udp_datagram *batch;
+    size_t n = udp_receive(a->udp, &batch);
+    (void)fd, (void)events;
+    for (size_t i = 0; i < n; i++) {
+        struct dns_query *q = open_query(a, batch[i].in);
+        if (!q)
+            continue;
+        udp_get_sender(a->udp, i, &q->sender);
+        start(q);
+    }
+}
+
+bool agent_dns_take(struct agent_client *c)
+{
+    struct span message;
+    if (!take_message(buf_all(&c->in), &message))
+        return false;
+    struct dns_query *q = open_query(c->agent, message);
+    buf_consume(&c->in, 2 + message.len);
+    c->closing = !q;
+    if (!q)
+        return false;
+    q->client = c;
+    c->pending = q;
+    c->cancel = free_query;
+    start(q);
+    return true;
+}

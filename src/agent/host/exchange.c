@@ -1,0 +1,260 @@
+/* Sends HTTP requests to the preferred member, and to the others if it fails. Connections are kept
+ * for a while after a response. */
+#include <stdio.h>
+#include "agent/host/host_int.h"
+#include "base/format.h"
+
+enum {
+    IDLE_MS = 20000, /* well below the time after which members and proxies close a connection */
+    IDLE_MAX = 8,
+};
+
+struct member_connection {
+    struct agent *agent;
+    struct member_connection *next, **place;
+    size_t server;
+    struct agent_link *link;
+    struct buf in;
+    struct exchange *exchange; /* NULL while it is idle */
+    bool reused;
+    struct loop_timer idle;
+};
+
+void servers_pass_over(struct agent_servers *s, size_t server)
+{
+    if (s->current == server)
+        s->current = (server + 1) % s->n;
+}
+
+static void close_connection(void *context)
+{
+    struct member_connection *c = context;
+    if (c->exchange)
+        c->exchange->connection = NULL;
+    *c->place = c->next;
+    if (c->next)
+        c->next->place = c->place;
+    loop_timer_clear(c->agent->loop, &c->idle);
+    agent_link_close(c->link);
+    buf_close(&c->in);
+    mem_free(&cli_heap, c, sizeof(*c));
+}
+
+void exchange_close_all(struct agent *a)
+{
+    while (a->connections)
+        close_connection(a->connections);
+}
+
+void exchange_cancel(struct exchange *x)
+{
+    if (!x->agent)
+        return;
+    if (x->connection)
+        close_connection(x->connection);
+    loop_timer_clear(x->agent->loop, &x->timer);
+    buf_close(&x->request);
+    x->agent = NULL;
+}
+
+static void format_server(const struct agent_server *s, char out[TCP_ADDRESS_MAX])
+{
+    snprintf(out, TCP_ADDRESS_MAX, strchr(s->address.host, ':') ? "[%s]:%s" : "%s:%s",
+             s->address.host, s->address.port);
+}
+
+/* ---- failures ---- */
+
+static void attempt(struct exchange *x);
+static void on_timeout(void *context);
+
+/* Closes the idle connections to a member that has failed. A failed heartbeat is also the only sign
+ * that blocking queries wait in vain, so it moves them to another member. */
+static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
+{
+    servers_pass_over(&a->servers, server);
+    for (struct member_connection *c = a->connections, *next; c; c = next) {
+        next = c->next;
+        if (c->server == server && !c->exchange)
+            close_connection(c);
+        else if (c->server == server && by_heartbeat && c->exchange->repeatable)
+            agent_set_timer(a, &c->exchange->timer, 0, on_timeout, c->exchange);
+    }
+}
+
+/* `stale` says that the member may just have closed an idle connection. */
+static void fail(struct exchange *x, const char *why, bool stale)
+{
+    struct agent *a = x->agent;
+    char server[TCP_ADDRESS_MAX];
+    format_server(&a->servers.items[x->server], server);
+    snprintf(x->why, sizeof(x->why), "%s: %.390s", server, why);
+    close_connection(x->connection);
+    if (!stale) {
+        abandon_server(a, x->server, x == &a->sync.heartbeat);
+        x->server = (x->server + 1) % a->servers.n;
+        x->tried++;
+    }
+    if (x->tried < a->servers.n && (x->repeatable || !x->sent)) {
+        attempt(x);
+        return;
+    }
+    if (a->reachable && (x == &a->sync.heartbeat || x == &a->sync.exchange)) {
+        AGENT_LOG("no member can be reached (%s); lookups are answered from the cache", x->why);
+        a->reachable = false;
+    }
+    exchange_cancel(x);
+    x->done(x, NULL);
+}
+
+static void on_timeout(void *context)
+{
+    fail(context, "no answer in time", false);
+}
+
+/* ---- one attempt ---- */
+
+static void send_request(struct exchange *x)
+{
+    struct span request = buf_all(&x->request);
+    const uint8_t *end = memchr(request.data, '\n', request.len);
+    size_t line = (size_t)(end + 1 - request.data);
+    char server[TCP_ADDRESS_MAX];
+    struct buf b;
+    format_server(&x->agent->servers.items[x->server], server);
+    buf_open(&b, &cli_heap);
+    buf_put(&b, request.data, line);
+    buf_format(&b, "host: %s\r\n", server);
+    buf_span(&b, span_from(request, line));
+    agent_link_send(x->connection->link, buf_all(&b));
+    buf_close(&b);
+    x->sent = true;
+    agent_set_timer(x->agent, &x->timer, x->timeout_ms, on_timeout, x);
+}
+
+static size_t count_idle(const struct agent *a)
+{
+    size_t n = 0;
+    for (const struct member_connection *c = a->connections; c; c = c->next)
+        n += !c->exchange;
+    return n;
+}
+
+static void deliver(struct member_connection *c, const struct http1_response *r)
+{
+    struct exchange *x = c->exchange;
+    struct agent *a = c->agent;
+    struct buf in = c->in; /* The callback may use the connection for another request. */
+    buf_open(&c->in, &cli_heap);
+    if (r->reusable && count_idle(a) < IDLE_MAX) {
+        x->connection = NULL;
+        c->exchange = NULL;
+        c->reused = true;
+        agent_set_timer(a, &c->idle, IDLE_MS, close_connection, c);
+    }
+    if (!a->reachable) {
+        AGENT_LOG("a member answers again");
+        sync_compare_in(a, 0);
+    }
+    a->reachable = true;
+    exchange_cancel(x);
+    x->done(x, r);
+    buf_close(&in);
+}
+
+/* A member's own 503, for a failing instance, has a reason. */
+static bool is_from_proxy(const struct http1_response *r)
+{
+    return r->status >= 502 && r->status <= 504 && !http1_response_header(r, "x-consul-reason").len;
+}
+
+static void on_event(void *context, const struct dial_event *event)
+{
+    struct member_connection *c = context;
+    struct exchange *x = c->exchange;
+    struct http1_response r;
+    if (!x) {
+        close_connection(c);
+        return;
+    }
+    buf_span(&c->in, event->in);
+    if (event->state > DIAL_ENDED || (event->state == DIAL_ENDED && !c->in.len)) {
+        fail(x, event->why ? event->why : "the other side hung up", c->reused && !c->in.len);
+        return;
+    }
+    if (event->state == DIAL_OPEN)
+        send_request(x);
+    enum http1_progress p = http1_read_response(
+        &c->in, event->state == DIAL_ENDED, span_starts(buf_all(&x->request), SPAN("HEAD ")), &r);
+    if (p == HTTP1_MALFORMED)
+        fail(x, "the answer is incomplete or not HTTP; is https:// missing?", false);
+    else if (c->in.len > AGENT_RESPONSE_BYTES_MAX)
+        fail(x, "the answer is too large", false);
+    else if (p == HTTP1_COMPLETE && is_from_proxy(&r))
+        fail(x, http_status_text(r.status), false);
+    else if (p == HTTP1_COMPLETE)
+        deliver(c, &r);
+}
+
+static struct member_connection *open_connection(struct agent *a, size_t server)
+{
+    const struct agent_server *s = &a->servers.items[server];
+    struct member_connection *c = mem_zero(&cli_heap, sizeof(*c));
+    char why[TLS_WHY_MAX];
+    bool again;
+    if (s->tls && tls_context_refresh(a->tls, &again, why) != ERR_OK)
+        AGENT_LOG("the changed certificates cannot be used: %s", why);
+    *c = (struct member_connection){
+        .agent = a, .next = a->connections, .place = &a->connections, .server = server
+    };
+    if (c->next)
+        c->next->place = &c->next;
+    a->connections = c;
+    buf_open(&c->in, &cli_heap);
+    struct link_options o = { s->address, .tls = s->tls ? a->tls : NULL, .to_member = true };
+    c->link = agent_link_open(a, &o, on_event, c);
+    return c;
+}
+
+int64_t exchange_connect_ms(const struct agent *a)
+{
+    return a->ttl_ms / 5 > AGENT_CONNECT_MS ? a->ttl_ms / 5 : AGENT_CONNECT_MS;
+}
+
+static void attempt(struct exchange *x)
+{
+    struct agent *a = x->agent;
+    struct member_connection *c = a->connections;
+    while (c && (c->exchange || c->server != x->server))
+        c = c->next;
+    x->connection = c ? c : open_connection(a, x->server);
+    x->connection->exchange = x;
+    if (c) {
+        loop_timer_clear(a->loop, &c->idle);
+        send_request(x);
+    } else {
+        int64_t ms = exchange_connect_ms(a);
+        agent_set_timer(a, &x->timer, ms < x->timeout_ms ? ms : x->timeout_ms, on_timeout, x);
+    }
+}
+
+void exchange_start(struct agent *a, struct exchange *x, struct span method, struct span target,
+                    struct span headers, struct span body)
+{
+    x->agent = a;
+    x->server = a->servers.current;
+    x->tried = 0;
+    x->sent = false;
+    buf_open(&x->request, &cli_heap);
+    buf_format(&x->request, "%.*s %.*s HTTP/1.1\r\n%.*scontent-length: %zu\r\n\r\n",
+               SPAN_ARG(method), SPAN_ARG(target), SPAN_ARG(headers), body.len);
+    buf_span(&x->request, body);
+    attempt(x);
+}
+
+struct span exchange_node_headers(const struct agent *a, struct span token, struct arena *arena)
+{
+    return arena_format_span(arena, CONSUL_NODE_HEADER ": %.*s\r\n%s%.*s%s", SPAN_ARG(a->node),
+                             token.len ? "x-consul-token: " : "", SPAN_ARG(token),
+                             token.len ? "\r\n" : "");
+}

@@ -1,0 +1,278 @@
+/* host_int: declarations shared by the files of the agent. */
+#pragma once
+#include "api/consul/definition.h"
+#include "base/map.h"
+#include "base/vec.h"
+#include "cli/message.h"
+#include "cli/output.h"
+#include "io/dial/dial.h"
+#include "io/thread/thread.h"
+#include "io/udp/udp.h"
+#include "wire/http1/http1.h"
+#include "wire/http1/response.h"
+
+enum {
+    AGENT_SERVERS_MAX = 32,
+    AGENT_CLIENTS_MAX = 4096, /* connections of local clients; also waiting writes or DNS queries */
+    AGENT_REQUEST_BYTES_MAX = 4 << 20,
+    AGENT_RESPONSE_BYTES_MAX = 256 << 20,
+    AGENT_FILE_BYTES_MAX = 8 << 20,
+    AGENT_CONNECT_MS = 2000,
+    AGENT_REQUEST_MS = 15000, /* longer than a member takes to report that it has no quorum */
+    AGENT_RETRY_MS = 2000,
+};
+
+struct agent;
+
+#define AGENT_LOG(...) ((void)cli_complain(EXIT_DONE, __VA_ARGS__))
+
+/* ---- link.c: a connection to a host name or an address ---- */
+
+struct agent_link;
+struct link_options {
+    struct tcp_address address;
+    struct tls_context *tls; /* NULL for plaintext */
+    struct span tls_name;    /* empty for the address's host */
+    bool datagram;
+    bool to_member; /* Lookups of members do not wait behind those of checks. */
+};
+
+/* Tries the host's addresses in turn. The events are those of io/dial. */
+struct agent_link *agent_link_open(struct agent *a, const struct link_options *o,
+                                   dial_callback *callback, void *context);
+void agent_link_send(struct agent_link *l, struct span bytes);
+void agent_link_close(struct agent_link *l);
+
+/* ---- exchange.c: an HTTP request to any member ---- */
+
+struct agent_server {
+    struct tcp_address address;
+    bool tls;
+};
+struct agent_servers {
+    struct agent_server items[AGENT_SERVERS_MAX];
+    size_t n, current;
+};
+/* Stops preferring this server. */
+void servers_pass_over(struct agent_servers *s, size_t server);
+
+/* Its owner zeroes it, and sets the first four fields. */
+struct exchange {
+    /* r is NULL if no member has answered, and `why` has the last reason. The response is valid
+     * during the call, which may start the exchange again or free it. */
+    void (*done)(struct exchange *x, const struct http1_response *r);
+    void *context;
+    int64_t timeout_ms; /* for each member */
+    bool repeatable;    /* It may go to another member after it was sent to one. */
+    char why[TCP_WHY_MAX + TCP_ADDRESS_MAX];
+    bool sent;
+    size_t server;
+
+    struct agent *agent; /* NULL unless it is running */
+    struct buf request;
+    size_t tried;
+    struct member_connection *connection;
+    struct loop_timer timer;
+};
+
+/* `headers` are complete lines. */
+void exchange_start(struct agent *a, struct exchange *x, struct span method, struct span target,
+                    struct span headers, struct span body);
+void exchange_cancel(struct exchange *x); /* does nothing unless it is running */
+void exchange_close_all(struct agent *a);
+int64_t exchange_connect_ms(const struct agent *a); /* after which the next member is tried */
+/* Returns the header lines that name this node and carry the token, which may be empty. */
+struct span exchange_node_headers(const struct agent *a, struct span token, struct arena *arena);
+
+/* ---- cache.c: the last good answers, of which the least recently used are dropped ---- */
+
+struct agent_cache {
+    struct map items;
+    struct cached *newest, *oldest;
+    size_t bytes, bytes_max;
+};
+
+/* An empty value removes the key. */
+void agent_cache_put(struct agent *a, struct span key, struct span value);
+/* The value is valid until the next put. */
+bool agent_cache_get(struct agent *a, struct span key, struct span *value, int64_t *age_ms);
+void agent_cache_close(struct agent *a);
+
+/* ---- client.c: the TCP connection of a local client, with one request at a time ---- */
+
+struct agent_client {
+    struct agent *agent;
+    struct agent_client *next, **place;
+    int fd;
+    struct buf in, out;
+    size_t sent;
+    struct http1 *http; /* NULL for DNS */
+    bool closing;       /* once the output is sent */
+    /* While a request waits for its answer: what to call if the client goes away. */
+    void (*cancel)(void *pending);
+    void *pending;
+    struct loop_timer resume, idle;
+};
+
+void clients_start(struct agent *a);
+void clients_close_all(struct agent *a); /* and the listeners */
+/* Call after appending an answer to c->out. */
+void agent_client_answered(struct agent_client *c);
+
+/* ---- http.c, dns.c ---- */
+
+/* Each starts on the next request in c->in, and returns false if that is not complete. */
+bool agent_http_take(struct agent_client *c);
+bool agent_dns_take(struct agent_client *c);
+void agent_respond_text(struct agent_client *c, int status, struct span text);
+void agent_respond_with(struct agent_client *c, const struct http1_response *r);
+void agent_respond_unreachable(struct agent_client *c, const struct exchange *x);
+void agent_dns_receive(void *agent, int fd, int events);
+void agent_dns_close(struct agent *a);
+
+/* ---- entry.c: the node's services, checks and maintenance marks ---- */
+
+struct agent_entry {
+    struct agent *agent;
+    struct arena arena;
+    struct consul_definition is;
+    bool from_file;
+    /* What the cluster has yet to be told. A gone entry is kept only for that. */
+    bool gone, unsent, status_unsent;
+    bool refused;    /* A member has refused it since the last comparison. */
+    bool complained; /* The refusal is logged. */
+    int64_t sent_ms;
+    uint64_t listed; /* of a service: the hash of how the cluster listed it; 0 if not yet */
+
+    enum catalog_status status;
+    struct buf output;
+    struct buf reporter; /* the token of the last update that a member accepted */
+    bool has_reporter;
+    int64_t critical_ms; /* since when */
+    unsigned successes, failures;
+    struct loop_timer timer;
+    struct check_run *run;
+};
+
+/* Also finds an entry that is gone. */
+struct agent_entry *entry_get_any(const struct agent *a, enum consul_definition_kind kind,
+                                  struct span id);
+struct agent_entry *entry_get(const struct agent *a, enum consul_definition_kind kind,
+                              struct span id);
+/* Adds or replaces an entry, which is then unsent. A check keeps its status. */
+struct agent_entry *entry_put(struct agent *a, const struct consul_definition *d, bool from_file);
+/* Marks it as gone. For a service, frees the checks and the mark that belong to it. */
+void entry_remove(struct agent_entry *e);
+/* Has something that only the cluster knows deregistered. */
+void entry_remove_foreign(struct agent *a, enum consul_definition_kind kind, struct span id);
+void entry_free(struct agent_entry *e);
+bool entry_belongs_to(const struct agent_entry *e, struct span service_id);
+struct span entry_token(const struct agent_entry *e); /* its own, or else the agent's */
+/* On failure, changes nothing and sets *why. */
+bool entries_load_files(struct agent *a, struct span *why, struct arena *arena);
+/* These two log their errors. */
+bool entries_load_saved(struct agent *a);
+bool entries_save(struct agent *a);
+bool agent_read_file(const char *path, struct arena *arena, struct span *out); /* sets errno */
+
+/* ---- check.c ---- */
+
+/* Returns why the agent cannot run the check, or NULL. */
+const char *check_error(const struct agent *a, const struct consul_definition *d, bool from_file);
+void check_start(struct agent_entry *e);
+void check_stop(struct agent_entry *e);
+void check_report_ttl(struct agent_entry *e, enum catalog_status status, struct span output);
+void checks_reap_services(struct agent *a); /* for DeregisterCriticalServiceAfter */
+
+/* ---- sync.c: all writes about the node, one at a time, so that they keep their order ---- */
+
+enum sync_step {
+    STEP_ADDRESS,
+    STEP_SELF,
+    STEP_NODE,
+    STEP_HOST_CHECK,
+    STEP_ALIVE,
+    STEP_SERVICES,
+    STEP_CHECKS,
+    STEP_NONE,
+};
+
+struct agent_sync {
+    struct exchange exchange, heartbeat;
+    struct arena arena; /* of the request in flight */
+    struct loop_timer wake, compare, beat;
+    enum sync_step step; /* of the comparison with the cluster that is under way */
+    bool node_unsent;
+    bool paused;                      /* until the next comparison */
+    bool clients_turn;                /* Clients' writes and the agent's own alternate. */
+    enum consul_definition_kind kind; /* of the entry in flight */
+    struct span id;
+    bool removes, left;
+    char why[1024]; /* of the last failure */
+};
+
+void sync_start(struct agent *a);
+void sync_close(struct agent *a);
+void sync_wake(struct agent *a); /* there may be something to send */
+void sync_compare_in(struct agent *a, int64_t ms);
+/* Sends a request below /v1/ as this node. The arguments may be in a->sync.arena. */
+void sync_send(struct agent *a, const char *method, struct span path, struct span token,
+               struct span body, void (*done)(struct exchange *x, const struct http1_response *r));
+/* Returns `prefix` followed by the escaped ID. */
+struct span sync_path(struct agent *a, const char *prefix, struct span id);
+struct span sync_maintenance_path(struct agent *a, struct span service_id, bool on,
+                                  struct span reason);
+struct span sync_status_body(struct agent *a, enum catalog_status status, struct span output);
+
+/* ---- write.c: clients' writes to /v1/agent/, which count once a member has allowed them ---- */
+
+bool write_is_for_agent(const struct consul_call *call);
+void write_submit(struct agent_client *c, const struct http_request *http, struct span token);
+void write_start_next(struct agent *a);
+bool write_is_unknown(const struct http1_response *r); /* The member lacks the service or check. */
+void write_close_all(struct agent *a);
+
+/* ---- agent.c ---- */
+
+struct agent_metrics {
+    int64_t requests, cached_answers, dns_queries, dns_failures, check_runs, heartbeats;
+    int64_t refusals, reload_failures, overloads;
+};
+
+struct agent {
+    const struct options *options;
+    struct arena *arena;
+    struct loop *loop;
+    struct span node, token, default_token;
+    char address[CATALOG_ADDRESS_TEXT]; /* "" until it is known */
+    int64_t ttl_ms, compare_ms;
+    const char *saved_path; /* NULL without --data-dir */
+    uint64_t saved_hash;
+
+    struct agent_servers servers, dns_servers;
+    struct tls_context *tls, *check_tls[2][2];
+    struct worker *lookups[2];
+    struct member_connection *connections;
+    bool reachable; /* false after no member has answered, until one does */
+    bool joined;    /* the cluster has accepted this host as the node */
+    bool serving, stopping;
+
+    int http_fd, dns_fd, signals_fd;
+    struct udp *udp;
+    struct loop_timer accept_again, tick, stop;
+    struct agent_client *clients;
+    struct dns_query *queries;
+    struct client_write *writes;
+    size_t n_clients, n_queries, n_writes;
+
+    VEC(struct agent_entry *) entries;
+    struct agent_sync sync;
+    struct agent_cache cache;
+    struct agent_metrics metrics;
+};
+
+void agent_set_timer(struct agent *a, struct loop_timer *t, int64_t in_ms,
+                     void (*callback)(void *context), void *context);
+void agent_begin_serving(struct agent *a); /* after the first attempt to register */
+bool agent_reload(struct agent *a, struct span *why, struct arena *arena);
+void agent_write_metrics(const struct agent *a, struct buf *out);

@@ -1,0 +1,354 @@
+/* Serves Consul's HTTP API by passing requests to a member. While none can be reached, lookups get
+ * the last answer that the same credentials were given. */
+#include "agent/host/host_int.h"
+#include "api/gateway/gateway.h"
+#include "base/format.h"
+#include "base/number.h"
+
+enum { HOLD_STEP_MS = 250 };
+
+struct api_request {
+    struct agent_client *client;
+    struct arena arena;
+    struct http_request http; /* points into the client's parser until the response */
+    struct consul_call call;
+    struct span token, headers;
+    struct span key;     /* in the cache; empty if the answer is never cached */
+    int64_t deadline_ms; /* of a blocking query */
+    struct exchange exchange;
+    struct loop_timer hold;
+};
+
+/* ---- responses ---- */
+
+static void respond(struct agent_client *c, int status, const struct http_header *headers, size_t n,
+                    struct span body)
+{
+    c->closing = c->closing || !http1_keep_alive(c->http);
+    http1_respond(c->http, status, headers, n, body, !c->closing, &c->out);
+    if (!c->closing)
+        http1_next(c->http);
+    agent_client_answered(c);
+}
+
+void agent_respond_text(struct agent_client *c, int status, struct span text)
+{
+    struct http_answer a;
+    consul_text_response(status, text, &a);
+    respond(c, status, a.headers, a.header_count, text);
+}
+
+void agent_respond_with(struct agent_client *c, const struct http1_response *r)
+{
+    struct http_header headers[HTTP1_RESPONSE_HEADERS_MAX];
+    size_t n = 0;
+    for (size_t i = 0; i < r->n_headers; i++) {
+        struct span name = r->headers[i].name;
+        if (!span_is(name, "connection") && !span_is(name, "keep-alive") &&
+            !span_is(name, "content-length") && !span_is(name, "transfer-encoding") &&
+            !span_is(name, CONSUL_QUORUM_HEADER))
+            headers[n++] = r->headers[i];
+    }
+    respond(c, r->status, headers, n, r->body);
+}
+
+/* Clients of Consul look for its words, "No known Consul servers". */
+void agent_respond_unreachable(struct agent_client *c, const struct exchange *x)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_format(&b,
+               x->sent && !x->repeatable
+                   ? "The member did not answer, and the write may have been applied: %s"
+                   : "No known Consul servers: no member can be reached (%s)",
+               x->why);
+    agent_respond_text(c, 500, buf_all(&b));
+    buf_close(&b);
+}
+
+/* ---- the cache ---- */
+
+static const char *const kept_headers[] = { "content-type", "x-consul-index",
+                                            "x-consul-contenthash" };
+enum { KEPT_INDEX = 1, KEPT_HASH, KEPT_HEADERS };
+
+static bool is_cacheable(const struct api_request *q)
+{
+    const struct consul_call *c = &q->call;
+    struct span path = q->http.path;
+    if (!span_is(q->http.method, "GET") || c->consistency == CONSUL_CONSISTENT)
+        return false;
+    if (span_starts(path, SPAN("/v1/query/")))
+        return span_is(span_from(path, path.len - strlen("/execute")), "/execute");
+    return c->kind == CONSUL_STATE || (c->op == CONSUL_KV && c->consistency == CONSUL_STALE) ||
+           c->op == CONSUL_AGENT_SELF || c->op == CONSUL_AGENT_SERVICES ||
+           c->op == CONSUL_AGENT_SERVICE || c->op == CONSUL_AGENT_CHECKS ||
+           c->op == CONSUL_CATALOG_DATACENTERS;
+}
+
+static enum err add_to_key(void *key, struct span name, struct span value)
+{
+    if (!span_is(name, "index") && !span_is(name, "wait") && !span_is(name, "hash") &&
+        !span_is(name, "stale") && !span_is(name, "cached")) {
+        buf_sized(key, name);
+        buf_sized(key, value);
+    }
+    return ERR_OK;
+}
+
+/* The key has every header and parameter that a member sees, and so all credentials. */
+static struct span key_of(struct api_request *q)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, "http ");
+    buf_sized(&b, q->headers);
+    buf_sized(&b, q->http.path);
+    if (http_query_each(q->http.query, &q->arena, add_to_key, &b) != ERR_OK)
+        buf_reset(&b);
+    return arena_take(&q->arena, &b);
+}
+
+/* Any answer but a failure replaces the old one, so a refused token loses what it had. */
+static void remember(struct api_request *q, const struct http1_response *r)
+{
+    struct agent *a = q->client->agent;
+    struct buf b;
+    if (!q->key.len || r->status >= 500 || r->status == 429)
+        return;
+    buf_open(&b, &cli_heap);
+    if (r->status == 200 && r->body.len < a->cache.bytes_max) {
+        for (size_t i = 0; i < KEPT_HEADERS; i++)
+            buf_sized(&b, http1_response_header(r, kept_headers[i]));
+        buf_span(&b, r->body);
+    }
+    agent_cache_put(a, q->key, buf_all(&b));
+    buf_close(&b);
+}
+
+/* True if "Cache-Control: stale-if-error=SECONDS" excludes an answer of this age (RFC 5861 4). */
+static bool is_too_old(const struct api_request *q, int64_t age_ms)
+{
+    struct span value, word = SPAN("stale-if-error=");
+    uint64_t seconds;
+    if (!http_header_find(&q->http, "cache-control", &value) || !value.len)
+        return false;
+    const uint8_t *at = memmem(value.data, value.len, word.data, word.len);
+    return at && number_digits(span_from(value, (size_t)(at - value.data) + word.len), &seconds) &&
+           (uint64_t)age_ms / 1000 >= seconds;
+}
+
+static void free_request(void *context)
+{
+    struct api_request *q = context;
+    exchange_cancel(&q->exchange);
+    loop_timer_clear(q->client->agent->loop, &q->hold);
+    arena_close(&q->arena);
+    mem_free(&cli_heap, q, sizeof(*q));
+}
+
+static void send_to_member(struct api_request *q, struct span more);
+
+static bool respond_from_cache(struct api_request *q);
+
+static void end_hold(void *context)
+{
+    struct api_request *q = context;
+    struct agent *a = q->client->agent;
+    int64_t left_ms = q->deadline_ms - loop_now_ms(a->loop);
+    if (a->reachable || !respond_from_cache(q)) /* Of two values, a member takes the last. */
+        send_to_member(q, arena_format_span(&q->arena, "&wait=%lldms",
+                                            (long long)(left_ms > 0 ? left_ms : 1)));
+}
+
+/* Returns true if the request is answered, or is a blocking query that now waits for a member. */
+static bool respond_from_cache(struct api_request *q)
+{
+    struct agent *a = q->client->agent;
+    struct span body, kept[KEPT_HEADERS];
+    struct http_answer out = { .status = 200 };
+    uint64_t index = 0;
+    int64_t age_ms;
+    if (!q->key.len || !agent_cache_get(a, q->key, &body, &age_ms) || is_too_old(q, age_ms))
+        return false;
+    for (size_t i = 0; i < KEPT_HEADERS; i++)
+        if (span_sized(&body, SIZE_MAX, &kept[i]) && kept[i].len)
+            http_answer_add_header(&out, kept_headers[i], kept[i]);
+    (void)number_digits(kept[KEPT_INDEX], &index);
+    if (index && index < q->call.index)
+        return false; /* The client has seen a newer answer. */
+    bool unchanged = (index && index == q->call.index) ||
+                     (q->call.hash.len && span_equal(q->call.hash, kept[KEPT_HASH]));
+    if (unchanged && loop_now_ms(a->loop) < q->deadline_ms) {
+        agent_set_timer(a, &q->hold, HOLD_STEP_MS, end_hold, q);
+        return true;
+    }
+    http_answer_add_header(&out, "x-cache", SPAN("HIT"));
+    http_answer_add_header(&out, "age",
+                           arena_format_span(&q->arena, "%lld", (long long)age_ms / 1000));
+    http_answer_add_header(&out, "x-consul-knownleader", SPAN("false"));
+    http_answer_add_header(&out, "x-consul-lastcontact",
+                           arena_format_span(&q->arena, "%lld", (long long)age_ms));
+    http_answer_add_header(&out, "x-consul-effective-consistency", SPAN("stale"));
+    a->metrics.cached_answers++;
+    respond(q->client, out.status, out.headers, out.header_count, body);
+    free_request(q);
+    return true;
+}
+
+/* ---- passing a request on ---- */
+
+static void on_response(struct exchange *x, const struct http1_response *r)
+{
+    struct api_request *q = x->context;
+    if (r) {
+        remember(q, r);
+        agent_respond_with(q->client, r);
+    } else if (respond_from_cache(q)) {
+        return;
+    } else {
+        agent_respond_unreachable(q->client, x);
+    }
+    free_request(q);
+}
+
+static void send_to_member(struct api_request *q, struct span more)
+{
+    const struct http_request *http = &q->http;
+    exchange_start(q->client->agent, &q->exchange, http->method,
+                   ARENA_JOIN(&q->arena, http->path, http->query.len ? SPAN("?") : SPAN_NONE,
+                              http->query, more),
+                   q->headers, http->body);
+}
+
+static struct span headers_for_member(struct api_request *q)
+{
+    static const char *const names[] = { "authorization", "content-type", "x-consul-namespace",
+                                         "x-consul-partition" };
+    struct span value;
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_span(&b, exchange_node_headers(q->client->agent, q->token, &q->arena));
+    for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++)
+        if (http_header_find(&q->http, names[i], &value))
+            buf_format(&b, "%s: %.*s\r\n", names[i], SPAN_ARG(value));
+    return arena_take(&q->arena, &b);
+}
+
+static void pass_on(struct api_request *q, bool understood)
+{
+    struct agent *a = q->client->agent;
+    const struct consul_call *c = &q->call;
+    bool reads = span_is(q->http.method, "GET");
+    int64_t wait_ms = !understood ? CONSUL_WAIT_MAX_MS : c->blocks || c->hash.len ? c->wait_ms : 0;
+    q->headers = headers_for_member(q);
+    q->key = understood && is_cacheable(q) ? key_of(q) : SPAN_NONE;
+    q->deadline_ms = loop_now_ms(a->loop) + wait_ms;
+    q->exchange = (struct exchange){ .done = on_response,
+                                     .context = q,
+                                     .timeout_ms = AGENT_REQUEST_MS + wait_ms + wait_ms / 16,
+                                     .repeatable = reads || c->op == CONSUL_SESSION_RENEW };
+    q->client->pending = q;
+    q->client->cancel = free_request;
+    if (a->reachable || !respond_from_cache(q))
+        send_to_member(q, SPAN_NONE);
+}
+
+/* ---- requests ---- */
+
+/* Finds the token where a member looks for it, in the same order. */
+static struct span token_of(struct api_request *q)
+{
+    struct span token;
+    bool found;
+    if (http_header_find(&q->http, "x-consul-token", &token) && token.len)
+        return token;
+    if (http_query(q->http.query, "token", &q->arena, &token, &found) == ERR_OK && found &&
+        token.len)
+        return token;
+    if (!http_header_find(&q->http, "authorization", &token))
+        return q->client->agent->default_token;
+    bool bearer = token.len > 7 && http_is_word(span_of(token.data, 7), "bearer ");
+    return bearer ? http_trim(span_from(token, 7)) : SPAN_NONE;
+}
+
+static void reload(struct api_request *q)
+{
+    struct agent *a = q->client->agent;
+    struct span why;
+    if (a->token.len && !span_equal(q->token, a->token))
+        agent_respond_text(q->client, 403, SPAN("Permission denied: use the agent's token"));
+    else if (agent_reload(a, &why, &q->arena))
+        agent_respond_text(q->client, 200, SPAN_NONE);
+    else
+        agent_respond_text(q->client, 500, why);
+}
+
+static void respond_with_metrics(struct api_request *q)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    agent_write_metrics(q->client->agent, &b);
+    agent_respond_text(q->client, 200, buf_all(&b));
+    buf_close(&b);
+}
+
+static bool is_route(const struct api_request *q, const char *method, const char *path)
+{
+    return span_is(q->http.method, method) && span_is(q->http.path, path);
+}
+
+static void handle(struct api_request *q)
+{
+    struct agent_client *c = q->client;
+    struct http_answer refusal;
+    bool understood = consul_read_target(&q->http, &q->arena, &q->call, &refusal);
+    bool writes = write_is_for_agent(&q->call);
+    q->token = token_of(q);
+    if (!consul_is_token(q->token)) {
+        agent_respond_text(c, 403, SPAN("ACL not found"));
+    } else if (is_route(q, "GET", "/metrics")) {
+        respond_with_metrics(q);
+    } else if (is_route(q, "PUT", "/v1/agent/reload")) {
+        reload(q);
+    } else if (writes && !understood) {
+        respond(c, refusal.status, refusal.headers, refusal.header_count, refusal.body);
+    } else if (writes && span_is(q->http.method, "GET") && !gateway_same_place(&q->http, false)) {
+        agent_respond_text(c, 403, span_text(err_text(ERR_ORIGIN)));
+    } else if ((writes || q->call.op == CONSUL_SESSION_CREATE) && !c->agent->joined) {
+        agent_respond_text(c, 500,
+                           arena_format_span(&q->arena, "The agent has not registered its node: %s",
+                                             c->agent->sync.why));
+    } else if (writes) {
+        write_submit(c, &q->http, q->token);
+    } else {
+        pass_on(q, understood);
+        return;
+    }
+    free_request(q);
+}
+
+bool agent_http_take(struct agent_client *c)
+{
+    struct http_request http;
+    size_t used = 0;
+    enum err e = http1_feed(c->http, buf_all(&c->in), &used);
+    if (e != ERR_OK) {
+        c->closing = true;
+        agent_respond_text(c, err_http(e), span_text(err_text(e)));
+        return false;
+    }
+    buf_consume(&c->in, used);
+    if (!http1_request(c->http, &http)) {
+        if (http1_wants_continue(c->http))
+            buf_text(&c->out, "HTTP/1.1 100 Continue\r\n\r\n");
+        return false;
+    }
+    struct api_request *q = mem_zero(&cli_heap, sizeof(*q));
+    q->client = c;
+    q->http = http;
+    arena_open_small(&q->arena, &cli_heap);
+    c->agent->metrics.requests++;
+    handle(q);
+    return true;
+}

@@ -1,0 +1,461 @@
+/* Keeps the cluster's catalog equal to the agent's entries, and sends the host's heartbeat.
+ *
+ * A comparison registers the node if necessary, lists what the cluster has of it, and marks the
+ * entries that differ. Those are then sent, one at a time. Heartbeats do not wait for that. */
+#include <stdio.h>
+#include "agent/host/host_int.h"
+#include "base/format.h"
+#include "base/hash.h"
+#include "cli/options.h"
+#include "wire/jdoc/jdoc.h"
+
+enum {
+    HEARTBEAT_MS = 2000, /* or a fifth of the TTL, if that is less */
+    REFUSED_RETRY_MS = 10000,
+    /* A status is repeated long before the TTL that the members know of runs out. */
+    STATUS_REPEAT_MS = CONSUL_AGENT_CHECK_TTL_S * 1000 / 24,
+    REASON_MAX = 300,
+};
+
+#define ALIVE_PATH "agent/check/update/" CONSUL_HOST_CHECK
+#define ALIVE_BODY "{\"Status\":\"passing\",\"Output\":\"Agent alive and reachable\"}"
+
+static void proceed(void *context);
+
+void sync_wake(struct agent *a)
+{
+    agent_set_timer(a, &a->sync.wake, 0, proceed, a);
+}
+
+/* ---- requests ---- */
+
+void sync_send(struct agent *a, const char *method, struct span path, struct span token,
+               struct span body, void (*done)(struct exchange *x, const struct http1_response *r))
+{
+    struct agent_sync *s = &a->sync;
+    s->exchange = (struct exchange){
+        .done = done, .context = a, .timeout_ms = AGENT_REQUEST_MS, .repeatable = true
+    };
+    /* Before the first heartbeat, nothing else notices a member that hangs. */
+    if (!a->joined && s->step <= STEP_SELF)
+        s->exchange.timeout_ms = exchange_connect_ms(a);
+    struct span headers = exchange_node_headers(a, token, &s->arena);
+    /* To learn its address, the agent asks as a host that has no agent. */
+    if (!a->address[0])
+        headers = span_from(headers, exchange_node_headers(a, SPAN_NONE, &s->arena).len);
+    exchange_start(a, &s->exchange, span_text(method), ARENA_JOIN(&s->arena, SPAN("/v1/"), path),
+                   headers, body);
+}
+
+struct span sync_path(struct agent *a, const char *prefix, struct span id)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, prefix);
+    percent_encode(id, "", &b);
+    return arena_take(&a->sync.arena, &b);
+}
+
+struct span sync_maintenance_path(struct agent *a, struct span service_id, bool on,
+                                  struct span reason)
+{
+    return ARENA_JOIN(&a->sync.arena,
+                      sync_path(a,
+                                service_id.len ? "agent/service/maintenance/" : "agent/maintenance",
+                                service_id),
+                      sync_path(a, on ? "?enable=true&reason=" : "?enable=false&reason=", reason));
+}
+
+static struct jsonw *begin_body(struct agent *a)
+{
+    return http_json_begin(&a->sync.arena);
+}
+
+static struct span end_body(struct agent *a, struct jsonw *w)
+{
+    struct http_answer holder;
+    http_json_end(w, 200, &a->sync.arena, &holder);
+    return holder.body;
+}
+
+struct span sync_status_body(struct agent *a, enum catalog_status status, struct span output)
+{
+    struct jsonw *w = begin_body(a);
+    jsonw_put_string(w, "Status", catalog_status_text(status));
+    jsonw_put_text(w, "Output", output);
+    return end_body(a, w);
+}
+
+static const char *reason_of(struct agent *a, const struct exchange *x,
+                             const struct http1_response *r)
+{
+    if (!r)
+        return x->why;
+    return arena_format(&a->sync.arena, "%d %.*s", r->status,
+                        SPAN_ARG(utf8_truncate(r->body, REASON_MAX)));
+}
+
+/* ---- heartbeats ---- */
+
+static void on_heartbeat(struct exchange *x, const struct http1_response *r)
+{
+    struct agent *a = x->context;
+    if (!r)
+        return;
+    a->metrics.heartbeats += r->status == 200;
+    /* The leader does not hear what a member without a quorum is told. */
+    if (r->status != 200 || !span_is(http1_response_header(r, CONSUL_QUORUM_HEADER), "true"))
+        servers_pass_over(&a->servers, x->server);
+    a->sync.node_unsent = a->sync.node_unsent || write_is_unknown(r);
+    if (r->status != 200)
+        sync_compare_in(a, 0);
+}
+
+static void beat(void *context)
+{
+    struct agent *a = context;
+    struct agent_sync *s = &a->sync;
+    int64_t ms = a->ttl_ms / 5;
+    struct arena arena;
+    agent_set_timer(a, &s->beat, ms < HEARTBEAT_MS ? ms : HEARTBEAT_MS, beat, a);
+    if (!a->joined || a->stopping || s->heartbeat.agent)
+        return;
+    s->heartbeat = (struct exchange){
+        .done = on_heartbeat, .context = a, .timeout_ms = ms, .repeatable = true
+    };
+    arena_open_small(&arena, &cli_heap);
+    exchange_start(a, &s->heartbeat, SPAN("PUT"), SPAN("/v1/" ALIVE_PATH),
+                   exchange_node_headers(a, a->token, &arena), SPAN(ALIVE_BODY));
+    arena_close(&arena);
+}
+
+/* ---- comparing ---- */
+
+static void begin_comparison(void *context)
+{
+    struct agent *a = context;
+    if (a->sync.step != STEP_NONE) {
+        sync_compare_in(a, AGENT_RETRY_MS);
+        return;
+    }
+    a->sync.step = a->address[0] ? STEP_SELF : STEP_ADDRESS;
+    sync_wake(a);
+}
+
+void sync_compare_in(struct agent *a, int64_t ms)
+{
+    struct loop_timer *t = &a->sync.compare;
+    if (!t->place || t->at_ms > loop_now_ms(a->loop) + ms)
+        agent_set_timer(a, t, ms, begin_comparison, a);
+}
+
+static const char *read_address(struct agent *a, const struct jdoc *self)
+{
+    struct catalog_address ip;
+    if (!catalog_address_read(jdoc_get_text(jdoc_get(self, "Member"), "Addr"), &ip))
+        return "the member does not tell this host's address; give --advertise";
+    a->address[catalog_address_text(&ip, a->address)] = '\0';
+    return NULL;
+}
+
+static const char *read_self(struct agent *a, const struct jdoc *self)
+{
+    const struct jdoc *member = jdoc_get(self, "Member");
+    struct span address = jdoc_get_text(member, "Addr");
+    bool alive = jdoc_get_count(member, "Status", 0) == 1, same = span_is(address, a->address);
+    a->sync.node_unsent = a->sync.node_unsent || !alive;
+    if (same || !alive)
+        return NULL;
+    a->joined = false;
+    a->sync.node_unsent = true;
+    return arena_format(&a->sync.arena,
+                        "the name is in use by the host at %.*s, and this one is at %s; give "
+                        "another --node-name",
+                        SPAN_ARG(address), a->address);
+}
+
+static void compare_service(struct agent_entry *e, const struct jdoc *listed)
+{
+    uint64_t hash = listed ? hash_bytes(jdoc_serialize(listed, &e->agent->sync.arena), 0) | 1 : 0;
+    e->unsent =
+        e->unsent || !listed || (e->listed && e->listed != hash && !e->is.service.tag_override);
+    e->listed = hash;
+}
+
+static void compare_check(struct agent_entry *e, const struct jdoc *listed)
+{
+    e->unsent =
+        e->unsent || !listed || !span_equal(jdoc_get_text(listed, "ServiceID"), e->is.service_id);
+    if (e->is.kind == CONSUL_IS_CHECK)
+        e->status_unsent =
+            e->status_unsent || loop_now_ms(e->agent->loop) - e->sent_ms > STATUS_REPEAT_MS ||
+            !span_is(jdoc_get_text(listed, "Status"), catalog_status_text(e->status)) ||
+            !span_equal(jdoc_get_text(listed, "Output"), buf_all(&e->output));
+}
+
+/* Maintenance that the agent does not know of is an operator's, and stays. */
+static void compare_list(struct agent *a, const struct jdoc *list, bool services)
+{
+    for (size_t i = 0; i < a->entries.n; i++) {
+        struct agent_entry *e = a->entries.items[i];
+        if (!e->gone && (e->is.kind == CONSUL_IS_SERVICE) == services)
+            (services ? compare_service : compare_check)(e, jdoc_member(list, e->is.id));
+        e->refused = false;
+    }
+    for (uint32_t i = 0; i < list->n; i++)
+        if (services || !span_is(jdoc_get_text(&list->items[i], "Type"), "maintenance"))
+            entry_remove_foreign(a, services ? CONSUL_IS_SERVICE : CONSUL_IS_CHECK,
+                                 list->items[i].name);
+}
+
+/* Returns the reason why the comparison cannot go on, or NULL. */
+static const char *take_step_response(struct agent *a, const struct http1_response *r)
+{
+    struct agent_sync *s = &a->sync;
+    struct jdoc_fault fault;
+    struct jdoc *doc;
+    if (s->step != STEP_ADDRESS && !http1_response_header(r, CONSUL_QUORUM_HEADER).len)
+        return "the server is not a confman member of cluster version 14 or later";
+    if (s->step == STEP_ALIVE) {
+        AGENT_LOG("node \"%.*s\" is registered at %s", SPAN_ARG(a->node), a->address);
+        s->node_unsent = false;
+        a->joined = true;
+    }
+    if (s->step >= STEP_NODE && s->step <= STEP_ALIVE)
+        return NULL;
+    if (jdoc_read_large(r->body, &s->arena, &doc, &fault) != ERR_OK || doc->type != JDOC_OBJECT)
+        return "the member's answer is not a JSON object";
+    if (s->step <= STEP_SELF)
+        return s->step == STEP_SELF ? read_self(a, doc) : read_address(a, doc);
+    compare_list(a, doc, s->step == STEP_SERVICES);
+    return NULL;
+}
+
+static void on_step(struct exchange *x, const struct http1_response *r)
+{
+    struct agent *a = x->context;
+    struct agent_sync *s = &a->sync;
+    const char *why = r && r->status == 200 ? take_step_response(a, r) : reason_of(a, x, r);
+    if (why && r && strncmp(why, s->why, sizeof(s->why) - 1) != 0)
+        AGENT_LOG("cannot register node \"%.*s\": %s", SPAN_ARG(a->node), why);
+    if (why && r)
+        servers_pass_over(&a->servers, x->server);
+    s->step = why                                       ? STEP_NONE
+              : s->step == STEP_SELF && !s->node_unsent ? STEP_SERVICES
+                                                        : s->step + 1;
+    if (s->step == STEP_NONE) {
+        snprintf(s->why, sizeof(s->why), "%s", why ? why : "");
+        s->paused = why != NULL;
+        sync_compare_in(a, why ? AGENT_RETRY_MS
+                               : a->compare_ms +
+                                     (int64_t)(loop_random() % 256) * a->compare_ms / 1024);
+    }
+    sync_wake(a);
+}
+
+static struct span node_body(struct agent *a, bool whole)
+{
+    const struct option_list *meta = option_list(a->options, "node-meta");
+    struct jsonw *w = begin_body(a);
+    jsonw_put_text(w, "Node", a->node);
+    if (!whole)
+        return end_body(a, w);
+    jsonw_put_string(w, "Address", a->address);
+    jsonw_put_object(w, "NodeMeta");
+    for (int i = 0; i < meta->n; i++) {
+        size_t len = strcspn(meta->items[i], "=");
+        jsonw_key(w, span_of(meta->items[i], len));
+        jsonw_text(w, span_text(meta->items[i] + len + 1));
+    }
+    jsonw_object_end(w);
+    return end_body(a, w);
+}
+
+static void send_step(struct agent *a)
+{
+    static const char *const paths[STEP_NONE] = { "agent/self",       "agent/self",
+                                                  "catalog/register", "agent/check/register",
+                                                  ALIVE_PATH,         "agent/services",
+                                                  "agent/checks" };
+    enum sync_step step = a->sync.step;
+    struct span body = step == STEP_NODE    ? node_body(a, true)
+                       : step == STEP_ALIVE ? SPAN(ALIVE_BODY)
+                                            : SPAN_NONE;
+    if (step == STEP_HOST_CHECK)
+        body = arena_format_span(&a->sync.arena,
+                                 "{\"ID\":\"" CONSUL_HOST_CHECK "\",\"Name\":\"Serf Health "
+                                 "Status\",\"TTL\":\"%lldms\"}",
+                                 (long long)a->ttl_ms);
+    sync_send(a, body.len ? "PUT" : "GET", span_text(paths[step]), a->token, body, on_step);
+}
+
+/* ---- sending entries ---- */
+
+static void on_entry_sent(struct exchange *x, const struct http1_response *r)
+{
+    static const char *const kinds[] = { "service", "check", "maintenance mark" };
+    struct agent *a = x->context;
+    struct agent_entry *e = entry_get_any(a, a->sync.kind, a->sync.id);
+    bool done = r && (r->status == 200 || (r->status == 404 && a->sync.removes));
+    sync_wake(a);
+    if (!done) {
+        a->sync.paused = !r;
+        a->metrics.refusals += r != NULL;
+        sync_compare_in(a, r && e && e->complained ? REFUSED_RETRY_MS : AGENT_RETRY_MS);
+    }
+    if (!e)
+        return;
+    if (done && a->sync.removes && e->gone) {
+        entry_free(e);
+        return;
+    }
+    if (!done && r && !e->complained)
+        AGENT_LOG("the cluster refuses %s \"%.*s\": %s", kinds[e->is.kind], SPAN_ARG(e->is.id),
+                  reason_of(a, x, r));
+    e->refused = e->complained = !done && r;
+    e->unsent = e->unsent || !done;
+}
+
+/* A service goes with its checks, so that it never counts as healthy without them. */
+static struct span definition_body(struct agent_entry *e)
+{
+    struct agent *a = e->agent;
+    struct jsonw w;
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    if (e->is.kind == CONSUL_IS_CHECK) {
+        consul_write_agent_check(&w, &e->is, e->status);
+        e->status_unsent = true;
+        return arena_take(&a->sync.arena, &b);
+    }
+    e->listed = 0;
+    jsonw_object(&w);
+    consul_write_service_fields(&w, &e->is, span_text(a->address));
+    jsonw_put_array(&w, "Checks");
+    for (size_t i = 0; i < a->entries.n; i++) {
+        struct agent_entry *check = a->entries.items[i];
+        if (check->is.kind == CONSUL_IS_CHECK && entry_belongs_to(check, e->is.id))
+            consul_write_agent_check(&w, &check->is, check->status);
+    }
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    return arena_take(&a->sync.arena, &b);
+}
+
+static void send_entry(struct agent_entry *e)
+{
+    struct agent *a = e->agent;
+    bool service = e->is.kind == CONSUL_IS_SERVICE;
+    struct span path, body = SPAN_NONE;
+    a->sync.kind = e->is.kind;
+    a->sync.id = arena_copy(&a->sync.arena, e->is.id);
+    a->sync.removes = e->gone;
+    if (e->is.kind == CONSUL_IS_MAINTENANCE) {
+        path = sync_maintenance_path(a, e->is.service_id, !e->gone, e->is.check.notes);
+    } else if (e->gone) {
+        path = sync_path(a, service ? "agent/service/deregister/" : "agent/check/deregister/",
+                         e->is.id);
+    } else if (e->unsent) {
+        path = service ? SPAN("agent/service/register") : SPAN("agent/check/register");
+        body = definition_body(e);
+    } else {
+        path = sync_path(a, "agent/check/update/", e->is.id);
+        body = sync_status_body(a, e->status, buf_all(&e->output));
+        e->status_unsent = false;
+    }
+    e->unsent = false;
+    e->sent_ms = loop_now_ms(a->loop);
+    sync_send(a, "PUT", path, entry_token(e), body, on_entry_sent);
+}
+
+/* Marks go before the checks that could make a service pass, and those before removals. Among
+ * equals, the one that has waited longest goes first. */
+static struct agent_entry *next_entry(const struct agent *a)
+{
+    static const int ranks[] = {
+        [CONSUL_IS_SERVICE] = 0, [CONSUL_IS_MAINTENANCE] = 1, [CONSUL_IS_CHECK] = 2
+    };
+    struct agent_entry *best = NULL;
+    int best_rank = 0;
+    for (size_t i = 0; i < a->entries.n; i++) {
+        struct agent_entry *e = a->entries.items[i];
+        int rank = e->gone ? 3 : e->unsent ? ranks[e->is.kind] : 3;
+        if (e->refused || !(e->gone || e->unsent || e->status_unsent))
+            continue;
+        if (!best || rank < best_rank || (rank == best_rank && e->sent_ms < best->sent_ms)) {
+            best = e;
+            best_rank = rank;
+        }
+    }
+    return best;
+}
+
+/* ---- the order of things ---- */
+
+static void on_left(struct exchange *x, const struct http1_response *r)
+{
+    struct agent *a = x->context;
+    if (!r || r->status != 200)
+        AGENT_LOG("cannot deregister the node, which will turn critical: %s", reason_of(a, x, r));
+    loop_stop(a->loop);
+}
+
+/* Services with a token of their own go first, because the agent's may not be allowed to remove
+ * them. The entries are not saved after this. */
+static void leave(struct agent *a)
+{
+    for (size_t i = 0; a->joined && a->reachable && i < a->entries.n; i++) {
+        struct agent_entry *e = a->entries.items[i];
+        if (e->is.kind == CONSUL_IS_SERVICE && e->is.token.len && !(e->gone && e->refused)) {
+            entry_remove(e);
+            send_entry(e);
+            return;
+        }
+    }
+    a->sync.left = true;
+    if (a->joined)
+        sync_send(a, "PUT", SPAN("catalog/deregister"), a->token, node_body(a, false), on_left);
+    else
+        loop_stop(a->loop);
+}
+
+static void proceed(void *context)
+{
+    struct agent *a = context;
+    struct agent_sync *s = &a->sync;
+    if (s->exchange.agent || s->left)
+        return;
+    arena_close(&s->arena);
+    arena_open_small(&s->arena, &cli_heap);
+    if (a->stopping) {
+        leave(a);
+        return;
+    }
+    struct agent_entry *e = a->joined && !s->paused && s->step == STEP_NONE ? next_entry(a) : NULL;
+    bool own = e || s->step != STEP_NONE;
+    s->clients_turn = !s->clients_turn;
+    if (a->writes && (s->clients_turn || !own))
+        write_start_next(a);
+    else if (e)
+        send_entry(e);
+    else if (own)
+        send_step(a);
+    if (!a->serving && s->step == STEP_NONE && !(e && e->is.kind == CONSUL_IS_SERVICE))
+        agent_begin_serving(a);
+}
+
+void sync_start(struct agent *a)
+{
+    a->sync.step = STEP_NONE;
+    a->sync.node_unsent = true;
+    begin_comparison(a);
+    beat(a);
+}
+
+void sync_close(struct agent *a)
+{
+    exchange_cancel(&a->sync.exchange);
+    exchange_cancel(&a->sync.heartbeat);
+    arena_close(&a->sync.arena);
+}

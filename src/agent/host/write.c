@@ -1,0 +1,349 @@
+/* Clients' writes to /v1/agent/. Each goes to a member with the client's token, and changes the
+ * agent's entries only if the member allows it. */
+#include "agent/host/host_int.h"
+#include "base/check.h"
+#include "base/format.h"
+
+struct client_write {
+    struct agent *agent;
+    struct client_write *next;
+    struct agent_client *client; /* NULL if it has gone away */
+    struct arena arena;
+    struct span token;
+    struct consul_call call;
+    struct consul_definitions defined; /* by a registration */
+    enum catalog_status status;        /* that an update reports */
+};
+
+static bool is_registration(enum consul_op op)
+{
+    return op == CONSUL_SERVICE_REGISTER || op == CONSUL_CHECK_REGISTER;
+}
+
+static bool is_update(enum consul_op op)
+{
+    return op == CONSUL_CHECK_PASS || op == CONSUL_CHECK_WARN || op == CONSUL_CHECK_FAIL ||
+           op == CONSUL_CHECK_UPDATE;
+}
+
+static bool is_maintenance(enum consul_op op)
+{
+    return op == CONSUL_AGENT_MAINTENANCE || op == CONSUL_SERVICE_MAINTENANCE;
+}
+
+bool write_is_for_agent(const struct consul_call *call)
+{
+    return is_registration(call->op) || is_update(call->op) || is_maintenance(call->op) ||
+           call->op == CONSUL_SERVICE_DEREGISTER || call->op == CONSUL_CHECK_DEREGISTER;
+}
+
+static void free_write(struct client_write *w)
+{
+    arena_close(&w->arena);
+    mem_free(&cli_heap, w, sizeof(*w));
+}
+
+static void drop_first(struct agent *a)
+{
+    struct client_write *w = a->writes;
+    a->writes = w->next;
+    a->n_writes--;
+    free_write(w);
+    sync_wake(a);
+}
+
+void write_close_all(struct agent *a)
+{
+    while (a->writes)
+        drop_first(a);
+}
+
+/* Returns the entry that the path names, or NULL. */
+static struct agent_entry *target_of(const struct client_write *w)
+{
+    enum consul_op op = w->call.op;
+    bool service = op == CONSUL_SERVICE_DEREGISTER || op == CONSUL_SERVICE_MAINTENANCE;
+    return entry_get(w->agent, service ? CONSUL_IS_SERVICE : CONSUL_IS_CHECK, w->call.name);
+}
+
+/* ---- changing the entries ---- */
+
+/* `sent` says that a member has the change already. */
+static void remove_entry(struct agent_entry *e, bool sent)
+{
+    if (!e)
+        return;
+    entry_remove(e);
+    if (sent)
+        entry_free(e);
+}
+
+static void apply_registration(struct client_write *w)
+{
+    struct agent *a = w->agent;
+    const struct consul_definitions *all = &w->defined;
+    size_t old = a->entries.n;
+    bool replaces = w->call.op == CONSUL_SERVICE_REGISTER && w->call.replaces_checks;
+    while (replaces && old-- > 0) {
+        struct agent_entry *e = a->entries.items[old];
+        bool stays = !entry_belongs_to(e, all->items[0].id);
+        for (size_t i = 1; i < all->n; i++)
+            stays = stays || span_equal(all->items[i].id, e->is.id);
+        if (!stays)
+            entry_free(e);
+    }
+    for (size_t i = 0; i < all->n; i++) {
+        const struct consul_definition *d = &all->items[i];
+        if (!d->service_id.len || entry_get(a, CONSUL_IS_SERVICE, d->service_id))
+            entry_put(a, d, false)->unsent = false;
+    }
+}
+
+static void apply_maintenance(struct client_write *w)
+{
+    struct consul_definition d;
+    consul_define_maintenance(w->call.name, w->call.reason, w->token, &w->arena, &d);
+    if (!w->call.enable)
+        remove_entry(entry_get_any(w->agent, CONSUL_IS_MAINTENANCE, d.id), true);
+    else if (!d.service_id.len || target_of(w))
+        entry_put(w->agent, &d, false)->unsent = false;
+}
+
+static void apply_update(struct client_write *w, struct agent_entry *e, bool sent)
+{
+    if (!e || e->is.check.target.len)
+        return; /* A reload has changed it meanwhile. */
+    check_report_ttl(e, w->status, w->call.output);
+    if (!sent)
+        return;
+    e->status_unsent = false;
+    e->sent_ms = loop_now_ms(w->agent->loop);
+    e->has_reporter = true;
+    buf_reset(&e->reporter);
+    buf_span(&e->reporter, w->token);
+}
+
+static void apply(struct client_write *w, bool sent)
+{
+    enum consul_op op = w->call.op;
+    if (is_update(op))
+        apply_update(w, target_of(w), sent);
+    else if (is_registration(op))
+        apply_registration(w);
+    else if (is_maintenance(op))
+        apply_maintenance(w);
+    else
+        remove_entry(target_of(w), sent);
+    bool saved = is_update(op) || entries_save(w->agent);
+    if (w->client)
+        agent_respond_text(w->client, saved ? 200 : 500,
+                           saved ? SPAN_NONE
+                                 : SPAN("The change is made, but the agent cannot write it to its "
+                                        "--data-dir, so a restart would undo it"));
+}
+
+/* True if the write needs no member's consent, because it updates or removes an entry with a token
+ * that has been allowed to before. */
+static bool is_by_owner(const struct client_write *w)
+{
+    const struct agent_entry *e = target_of(w);
+    if (!e || is_registration(w->call.op) || is_maintenance(w->call.op))
+        return false;
+    return span_equal(w->token, entry_token(e)) ||
+           (e->has_reporter && span_equal(w->token, buf_all(&e->reporter)));
+}
+
+/* ---- asking a member ---- */
+
+bool write_is_unknown(const struct http1_response *r)
+{
+    struct span text = SPAN("does not have associated TTL");
+    return r->status == 404 || (r->status == 500 && r->body.len &&
+                                memmem(r->body.data, r->body.len, text.data, text.len));
+}
+
+static void on_response(struct exchange *x, const struct http1_response *r)
+{
+    struct agent *a = x->context;
+    struct client_write *w = a->writes;
+    bool accepted = r && r->status == 200;
+    /* The cluster may have lost the entry, or applied the write without saying so. */
+    if (!r || r->status >= 500 || r->status == 404)
+        sync_compare_in(a, AGENT_RETRY_MS);
+    if (accepted || ((!r || write_is_unknown(r)) && is_by_owner(w)))
+        apply(w, accepted);
+    else if (w->client && r)
+        agent_respond_with(w->client, r);
+    else if (w->client)
+        agent_respond_unreachable(w->client, x);
+    drop_first(a);
+}
+
+static struct span registration_body(struct client_write *w)
+{
+    const struct consul_definitions *all = &w->defined;
+    bool service = w->call.op == CONSUL_SERVICE_REGISTER;
+    struct jsonw json;
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&json, &b);
+    if (service) {
+        jsonw_object(&json);
+        consul_write_service_fields(&json, &all->items[0], span_text(w->agent->address));
+        jsonw_put_array(&json, "Checks");
+    }
+    for (size_t i = service; i < all->n; i++) {
+        const struct agent_entry *old = entry_get(w->agent, CONSUL_IS_CHECK, all->items[i].id);
+        consul_write_agent_check(&json, &all->items[i],
+                                 old ? old->status : all->items[i].check.initial);
+    }
+    if (service) {
+        jsonw_array_end(&json);
+        jsonw_object_end(&json);
+    }
+    return arena_take(&w->arena, &b);
+}
+
+static void send_write(struct client_write *w)
+{
+    struct agent *a = w->agent;
+    const struct consul_call *c = &w->call;
+    struct span path, body = is_registration(c->op) ? registration_body(w) : SPAN_NONE;
+    if (c->op == CONSUL_SERVICE_REGISTER) {
+        path = c->replaces_checks ? SPAN("agent/service/register?replace-existing-checks=true")
+                                  : SPAN("agent/service/register");
+    } else if (c->op == CONSUL_CHECK_REGISTER) {
+        path = SPAN("agent/check/register");
+    } else if (is_maintenance(c->op)) {
+        path = sync_maintenance_path(a, c->name, c->enable, c->reason);
+    } else if (is_update(c->op)) {
+        path = sync_path(a, "agent/check/update/", c->name);
+        body = sync_status_body(a, w->status, c->output);
+    } else {
+        path = sync_path(a,
+                         c->op == CONSUL_CHECK_DEREGISTER ? "agent/check/deregister/"
+                                                          : "agent/service/deregister/",
+                         c->name);
+    }
+    sync_send(a, "PUT", path, w->token, body, on_response);
+}
+
+/* Returns the refusal, if any, of a write that a member would accept although the agent cannot. */
+static int refusal_of(struct client_write *w, struct span *why)
+{
+    const struct agent_entry *e = target_of(w);
+    struct span id = w->call.name, service = SPAN_NONE;
+    if (w->call.op == CONSUL_CHECK_REGISTER)
+        service = w->defined.items[0].service_id;
+    else if (w->call.op == CONSUL_SERVICE_MAINTENANCE)
+        service = id;
+    if (service.len && !entry_get(w->agent, CONSUL_IS_SERVICE, service)) {
+        *why = arena_format_span(&w->arena, "Unknown service ID \"%.*s\"", SPAN_ARG(service));
+        return 404;
+    }
+    if (is_update(w->call.op) && (!e || e->is.check.target.len)) {
+        *why = arena_format_span(&w->arena, "CheckID \"%.*s\" does not have associated TTL",
+                                 SPAN_ARG(id));
+        return 500;
+    }
+    if (w->call.op == CONSUL_CHECK_DEREGISTER && span_is(id, CONSUL_HOST_CHECK)) {
+        *why = SPAN("Unknown check ID \"" CONSUL_HOST_CHECK "\": it is the agent's heartbeat");
+        return 404;
+    }
+    size_t n = w->agent->entries.n + w->defined.n;
+    for (size_t i = 0; i < w->defined.n; i++)
+        n -= entry_get_any(w->agent, w->defined.items[i].kind, w->defined.items[i].id) != NULL;
+    *why = SPAN("This host has too many services and checks");
+    return (w->defined.n || w->call.enable) && n >= CONSUL_DEFINITIONS_MAX ? 400 : 0;
+}
+
+void write_start_next(struct agent *a)
+{
+    struct client_write *w = a->writes;
+    struct span why;
+    int status = refusal_of(w, &why);
+    if (!status && (a->reachable || !is_by_owner(w))) {
+        send_write(w);
+        return;
+    }
+    if (!status)
+        apply(w, false);
+    else if (w->client)
+        agent_respond_text(w->client, status, why);
+    drop_first(a);
+}
+
+/* ---- requests ---- */
+
+static bool read_registration(struct client_write *w, struct span body, struct http_answer *refusal)
+{
+    bool service = w->call.op == CONSUL_SERVICE_REGISTER;
+    struct consul_definitions *all = &w->defined;
+    if (!consul_read_definitions(body, service ? CONSUL_SERVICE_BODY : CONSUL_CHECK_BODY, w->token,
+                                 &w->arena, all)) {
+        consul_text_response(400, all->why, refusal);
+        return false;
+    }
+    for (size_t i = service; i < all->n; i++) {
+        const char *why = check_error(w->agent, &all->items[i], false);
+        if (why) {
+            consul_format_response(&w->arena, 400, refusal, "Invalid check: %s", why);
+            return false;
+        }
+    }
+    return true;
+}
+
+static bool read_write(struct client_write *w, const struct http_request *http,
+                       struct http_answer *refusal)
+{
+    if (!consul_read_target(http, &w->arena, &w->call, refusal))
+        return false;
+    if (!span_is(w->call.name_space, CATALOG_NS)) {
+        consul_text_response(400, SPAN("Invalid namespace: an agent registers only in \"default\""),
+                             refusal);
+        return false;
+    }
+    if (is_registration(w->call.op))
+        return read_registration(w, http->body, refusal);
+    if (!consul_call(http, &w->arena, &w->call, refusal))
+        return false;
+    CHECK(!is_update(w->call.op) || catalog_status_read(w->call.status, &w->status));
+    return true;
+}
+
+static void forget_client(void *pending)
+{
+    ((struct client_write *)pending)->client = NULL;
+}
+
+void write_submit(struct agent_client *c, const struct http_request *http, struct span token)
+{
+    struct agent *a = c->agent;
+    struct client_write **end = &a->writes;
+    struct http_answer refusal;
+    size_t bytes = 0;
+    if (a->n_writes >= AGENT_CLIENTS_MAX) {
+        a->metrics.overloads++;
+        agent_respond_text(c, 429, SPAN("Too many writes are waiting at the agent"));
+        return;
+    }
+    struct client_write *w = mem_zero(&cli_heap, sizeof(*w));
+    w->agent = a;
+    w->client = c;
+    arena_open_small(&w->arena, &cli_heap);
+    w->token = arena_copy(&w->arena, token);
+    struct http_request copy = http_request_copy(http, &w->arena, &bytes);
+    if (!read_write(w, &copy, &refusal)) {
+        agent_respond_text(c, refusal.status, refusal.body);
+        free_write(w);
+        return;
+    }
+    while (*end)
+        end = &(*end)->next;
+    *end = w;
+    a->n_writes++;
+    c->pending = w;
+    c->cancel = forget_client;
+    sync_wake(a);
+}

@@ -1,0 +1,61 @@
+/* `confman agent`: its table. The agent is in agent/host. */
+#include "agent/host/host.h"
+#include "cli/cmd/cmd.h"
+
+static const struct cli_option options[] = {
+    { "servers", OPTION_TEXT, "ADDRESS,...",
+      .text = "the members' --listen-consul addresses; https:// in front means TLS" },
+    { "config-dir", OPTION_LIST, "DIR",
+      .text = "a folder of Consul's service and check definitions (*.json, *.hcl)" },
+    { "enable-local-script-checks", OPTION_FLAG,
+      .text = "run the script checks of those files; the HTTP API never accepts scripts" },
+    { "data-dir", OPTION_TEXT, "DIR",
+      .text = "keep what clients register here, so that it survives a restart" },
+    { "node-name", OPTION_TEXT, "NAME", .text = "the name of this node (the host name)" },
+    { "advertise", OPTION_TEXT, "IP",
+      .text = "the address of this node (this machine's, as a member sees it)" },
+    { "node-meta", OPTION_LIST, "NAME=VALUE", .text = "metadata of this node" },
+    { "listen", OPTION_TEXT, "ADDRESS",
+      .text = "the loopback address or unix socket for Consul's HTTP API (127.0.0.1:8500)" },
+    { "dns-servers", OPTION_TEXT, "ADDRESS,...",
+      .text = "the members' --listen-dns addresses; without them the agent serves no DNS" },
+    { "listen-dns", OPTION_TEXT, "ADDRESS",
+      .text = "the loopback address for DNS (127.0.0.1:8600)" },
+    { "token-file", OPTION_TEXT, "FILE",
+      .text = "the token for the node, and for definitions that have none" },
+    { "default-token-file", OPTION_TEXT, "FILE",
+      .text = "the token for clients' requests that have none" },
+    { "cacert", OPTION_TEXT, "FILE",
+      .text = "use TLS to the members, and trust these CA certificates (PEM)" },
+    { "cert", OPTION_TEXT, "FILE", .text = "the client certificate for the members (PEM)" },
+    { "key", OPTION_TEXT, "FILE", .text = "its private key (PEM)" },
+    { "check-cacert", OPTION_TEXT, "FILE",
+      .text = "the CA certificates that checks trust (the system's)" },
+    { "heartbeat-ttl", OPTION_MS, "DURATION",
+      .text = "the silence after which this host counts as dead (10s)" },
+    { "sync-interval", OPTION_MS, "DURATION",
+      .text = "how often the cluster's catalog is compared with this host's (30s)" },
+    { "cache-size", OPTION_SIZE, "SIZE",
+      .text = "memory for answers to give while no member can be reached; 0 for none (2MiB)" },
+};
+
+static const struct cli_verb agent_verbs[] = {
+    { "", VERB_READS, agent_run,
+      .options = { &options[0], &options[1], &options[2], &options[3], &options[4], &options[5],
+                   &options[6], &options[7], &options[8], &options[9], &options[10], &options[11],
+                   &options[12], &options[13], &options[14], &options[15], &options[16],
+                   &options[17], &options[18] } },
+    { 0 },
+};
+
+const struct cli_command agent_command = {
+    .name = "agent",
+    .group = GROUP_FEATURES,
+    .summary = "run this host's agent, in place of Consul's",
+    .text = "register this host with the services and checks in Consul's definition files, run the "
+            "checks, send the host's heartbeat, and serve Consul's HTTP API and DNS on loopback. "
+            "SIGHUP reads the files again; SIGTERM deregisters the host",
+    .example = "confman agent --servers 10.0.0.1:8500,10.0.0.2:8500 --config-dir /etc/consul.d",
+    .verbs = agent_verbs,
+    .offline = true,
+};

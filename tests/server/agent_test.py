@@ -1,0 +1,427 @@
+"""`confman agent`: definitions, local checks, the heartbeat, and the APIs on loopback."""
+import http.client
+import http.server
+import os
+import shutil
+import signal
+import socket
+import threading
+import unittest
+
+import consul
+import dns.rcode
+
+from lib.agent import Agent
+from lib.consul import consul_node
+from lib.discovery import SECONDS, DiscoveryTest
+from lib.dns_client import addresses, ask, free_both
+from lib.node import confman_only, free_port, wait_until
+
+WEB = {"web.json": {"service": {"name": "web", "port": 80}}}
+TTL_SERVICE = {"Name": "shop", "Port": 81, "Check": {"TTL": "1h", "Status": "passing"}}
+
+
+class Health(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        moved = self.path == "/moved"
+        self.send_response(302 if moved else self.server.status if self.headers["X-Key"] else 401)
+        self.send_header("Location", "/health")
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+    def log_message(self, *unused):
+        pass
+
+
+class AgentTest(DiscoveryTest):
+    def agent(self, name="host-a", args=(), files=None, start=True):
+        agent = Agent("127.0.0.1:%d" % self.node.consul_port, name, args, files)
+        self.addCleanup(agent.close)
+        return agent.start() if start else agent
+
+    def checks(self, node="host-a"):
+        return {c["CheckID"]: c for c in self.must("GET", "health/node/" + node)}
+
+    def wait_for_checks(self, wanted):
+        def statuses():
+            return {id: c["Status"] for id, c in self.checks().items() if id != "serfHealth"}
+        try:
+            wait_until(lambda: statuses() == wanted, SECONDS, "the checks")
+        except AssertionError:
+            self.assertEqual(statuses(), wanted)
+
+    def services(self, node="host-a"):
+        return (self.must("GET", "catalog/node/" + node) or {}).get("Services", {})
+
+    def wait_for_services(self, *ids):
+        wait_until(lambda: sorted(self.services()) == sorted(ids), SECONDS, "services %s" % (ids,))
+
+
+class DefinitionsTest(AgentTest):
+    def test_json_and_hcl_with_checks_of_loopback_ports(self):
+        server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Health)
+        server.status = 200
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        self.agent(args=["--advertise", "192.0.2.7", "--node-meta", "rack=r1"], files={
+            "README": "not a definition",
+            "db.json": {"services": [{"name": "db", "checks": [
+                {"tcp": "localhost:%d" % server.server_port, "interval": "100ms"},
+                {"tcp": ":%d" % free_port(), "interval": "100ms", "status": "passing"}]}],
+                "check": {"id": "follows", "service_id": "db", "alias_service": "web-1"}},
+            "web.hcl": '''service {
+                id = "web-1"
+                name = "web"
+                port = 80
+                tags = ["v1"]
+                meta { version = "7" }
+                weights { passing = 3, warning = 2 }
+                check {
+                    http = "http://localhost:%d/moved"
+                    header { X-Key = ["k"] }
+                    interval = "100ms"
+                }
+            }''' % server.server_port})
+        states = {"service:db:1": "passing", "service:db:2": "critical"}
+        for server.status, status in ((200, "passing"), (429, "warning"), (500, "critical")):
+            self.wait_for_checks({**states, "service:web-1": status, "follows": status})
+        self.assertEqual(self.checks()["service:web-1"]["Type"], "http")
+        self.assertIn("500", self.checks()["service:web-1"]["Output"])
+        found, = self.must("GET", "health/service/web?node-meta=rack:r1")
+        self.assertEqual([found["Service"][k] for k in ("Address", "Tags", "Meta", "Weights")],
+                         ["192.0.2.7", ["v1"], {"version": "7"}, {"Passing": 3, "Warning": 2}])
+
+    def test_scripts_need_the_option_and_a_file(self):
+        def script(name, *args, **more):
+            return {"name": name, "args": args, "interval": "100ms", "timeout": "5m", **more}
+        agent = self.agent(start=False, files={"scripts.json": {"checks": [
+            script("ok", "echo", "$HOME; a b"), script("warns", "sh", "-c", "exit 1"),
+            script("missing", "/no/such/program", status="passing"),
+            script("hangs", "sleep", "600", timeout="100ms", status="passing"),
+            script("chatty", "yes", timeout="100ms", status="passing"),
+            script("patient", "false", status="passing", success_before_passing=60000),
+            {"name": "line", "script": "true && true", "interval": "1s"}]}})
+        self.assertRegex(agent.refusal(), r"scripts.json:4: .*--enable-local-script-checks")
+        agent.args.append("--enable-local-script-checks")
+        agent.start()
+        self.wait_for_checks({"ok": "passing", "warns": "warning", "missing": "critical",
+                              "hangs": "critical", "chatty": "critical", "patient": "passing",
+                              "line": "passing"})
+        self.assertEqual(self.checks()["ok"]["Output"], "$HOME; a b\n")
+        for check in ({"Args": ["true"]}, {"Script": "true"}, {"script_args": ["true", "x"]}):
+            check = {"Name": "remote", "Interval": "1s", **check}
+            for path, body in (("check", check), ("service", {"Name": "s", "Checks": [check]})):
+                status, text = agent.call("PUT", "agent/%s/register" % path, body)
+                self.assertEqual((status, "Scripts are disabled" in text), (400, True), text)
+
+    def test_what_is_not_supported_is_refused_with_its_place(self):
+        agent = self.agent(start=False)
+        for name, text, wanted in (
+                ("a.json", '{"service": {\n"name": "a",\n"prot": 1}}', ':3: unknown field "prot"'),
+                ("a.json", '{\n"service": {"name": "a"},\n}', ":3: "),
+                ("a.json", '{\n\n"retry_join": []}', ':3: "retry_join" is not supported'),
+                ("a.json", '{"services": [{"name": "a"},\n{"name": "a"}]}', ':2: the ID "a"'),
+                ("a.hcl", 'service {\n name = "a"\n}\nservice {\n name = "b"\n connect {\n'
+                 '  sidecar_service {}\n }\n}', ":6: Invalid Connect"),
+                ("a.hcl", 'service {\n name = "a"\n check {\n  ttl = 1\n  tll = 2\n }\n}',
+                 ':5: unknown field "tll"'),
+                ("a.hcl", '\ncheck {\n name = "a"\n docker_container_id = "c"\n interval = "1s" }',
+                 ":2: Invalid check: DockerContainerID"),
+                ("a.hcl", 'check {\n name = "a"\n service_id = "b"\n ttl = "1s" }',
+                 ':1: no file defines the service_id "b"'),
+                ("a.hcl", 'check { id = "serfHealth", ttl = "1s" }', ":1: Invalid check: the ID"),
+                ("a.hcl", 'service {\n name = "a\n}', ":2: a string is not closed")):
+            agent.define(name, text)
+            self.assertIn(name + wanted, agent.refusal())
+            os.remove(os.path.join(agent.definitions, name))
+        agent.define("many.json", {"services": [{"name": "s%d" % i} for i in range(4097)]})
+        self.assertIn("at most 4096", agent.refusal())
+
+    def test_bad_options(self):
+        for args, wanted in ((["--listen", "192.0.2.1:8500"], "loopback"),
+                             (["--servers", "https://"], "HOST:PORT"),
+                             (["--listen-dns", "127.0.0.1:8600"], "--dns-servers"),
+                             (["--node-name", "a/b"], "--node-name"),
+                             (["--advertise", "a.test"], "IP address"),
+                             (["--node-meta", "a"], "NAME=VALUE"),
+                             (["--heartbeat-ttl", "0"], "from 1s"),
+                             (["--cert", "c.pem"], "--key"),
+                             (["--token-file", "/no/such/file"], "/no/such/file"),
+                             (["--config-dir", "/no/such/folder"], "/no/such/folder")):
+            self.assertIn(wanted, self.agent(args=args, start=False).refusal())
+
+    def test_a_reload_applies_all_files_or_none(self):
+        agent = self.agent(files={**WEB, "db.json": {"service": {"name": "db"}}})
+        agent.must("PUT", "agent/service/register", TTL_SERVICE)
+        os.remove(os.path.join(agent.definitions, "db.json"))
+        agent.define("web.json", {"service": {"name": "web", "port": 8080}})
+        agent.define("z.hcl", 'service {\n nmae = "z" }')
+        agent.process.send_signal(signal.SIGHUP)
+        agent.wait_for_log('z.hcl:2: unknown field "nmae"; the old definitions stay in use')
+        self.assertEqual(agent.call("PUT", "agent/reload")[0], 500)
+        self.assertEqual([agent.metric(m) for m in ("services", "reload_failures_total")], [3, 2])
+        self.assertEqual(self.services()["web"]["Port"], 80)
+        agent.define("z.hcl", 'service { name = "z" }')
+        agent.process.send_signal(signal.SIGHUP)
+        self.wait_for_services("web", "shop", "z")
+        wait_until(lambda: self.services()["web"]["Port"] == 8080, SECONDS, "the new port")
+
+
+class HostTest(AgentTest):
+    def test_python_consul_speaks_of_its_own_host(self):
+        a, b = (consul.Consul(port=self.agent(name, ["--advertise", address]).port)
+                for name, address in (("host-a", "192.0.2.1"), ("host-b", "192.0.2.2")))
+        self.assertTrue(a.agent.service.register("web", port=80, check=consul.Check.ttl("1h")))
+        self.assertTrue(b.agent.service.register("web", port=81))
+        self.assertTrue(b.agent.check.register("disk", consul.Check.ttl("100ms")))
+        self.assertEqual([(c.agent.self()["Config"]["NodeName"], c.agent.self()["Member"]["Addr"],
+                           c.agent.services()["web"]["Port"], list(c.agent.checks()))
+                          for c in (a, b)], [("host-a", "192.0.2.1", 80, ["service:web"]),
+                                             ("host-b", "192.0.2.2", 81, ["disk"])])
+        self.assertTrue(b.agent.check.ttl_pass("disk", "fine"))
+        wait_until(lambda: b.agent.checks()["disk"]["Status"] == "critical", SECONDS, "expiry")
+        self.assertTrue(a.agent.check.ttl_warn("service:web", "slow"))
+        self.assertEqual(self.checks()["service:web"]["Output"], "slow")
+        self.assertTrue(a.agent.check.ttl_pass("service:web"))
+
+        def passing():
+            return [e["Node"]["Node"] for e in b.health.service("web", passing=True)[1]]
+        self.assertEqual(passing(), ["host-a"])
+        for maintain in (a.agent.maintenance, lambda on: a.agent.service.maintenance("web", on)):
+            maintain("true")
+            self.assertEqual(passing(), [])
+            maintain("false")
+            self.assertEqual(passing(), ["host-a"])
+        self.assertTrue(b.agent.check.deregister("disk"))
+        self.assertTrue(a.agent.service.deregister("web"))
+        self.assertEqual(passing(), ["host-b"])
+        session = a.session.create()
+        self.assertTrue(a.kv.put("leader", "a", acquire=session))
+        self.assertEqual(b.session.info(session)[1]["Node"], "host-a")
+
+    def lock(self, agent):
+        """Tries again, because a short heartbeat can be late on a busy machine."""
+        def attempt():
+            status, session = agent.call("PUT", "session/create", {"LockDelay": "0s"})
+            return status == 200 and agent.call("PUT", "kv/leader?acquire=" + session["ID"]) == (
+                200, True)
+        wait_until(attempt, SECONDS, "the lock")
+
+    def wait_for_no_sessions(self):
+        wait_until(lambda: not self.must("GET", "session/list"), SECONDS, "the sessions end")
+
+    def test_a_dead_host_loses_its_locks_and_services(self):
+        agent = self.agent(args=["--heartbeat-ttl", "2s"], files=WEB)
+        self.lock(agent)
+        agent.stop(signal.SIGKILL)
+        self.wait_for_no_sessions()
+        self.assertEqual(self.checks()["serfHealth"]["Status"], "critical")
+        self.assertEqual(self.must("GET", "health/service/web?passing"), [])
+        self.lock(self.agent("host-b"))
+        agent.start()
+        wait_until(lambda: self.must("GET", "health/service/web?passing"), SECONDS, "it is back")
+
+    def test_a_stopped_agent_leaves(self):
+        members_host = self.must("GET", "agent/self")["Config"]["NodeName"]
+        for name in ("host-a", members_host):
+            agent = self.agent(name, files=WEB)
+            self.lock(agent)
+            self.assertEqual(list(self.checks(name)), ["serfHealth"])
+            agent.stop()
+            self.wait_for_no_sessions()
+            self.assertEqual(self.must("GET", "health/service/web"), [])
+
+    def test_deregistering_a_host_without_an_agent_ends_its_sessions(self):
+        ids = [self.must("PUT", "session/create")["ID"] for _ in range(3)]
+        node = self.must("GET", "session/info/" + ids[0])[0]["Node"]
+        self.enable_auth()
+        reader = self.add_reader("reader", "confman/")
+        self.assertEqual(self.call("PUT", "catalog/deregister", {"Node": node}, reader)[0], 403)
+        self.assertEqual(len(self.must("GET", "session/list")), 3)
+        self.must("PUT", "catalog/deregister", {"Node": node})
+        self.assertEqual(self.must("GET", "session/list"), [])
+
+    def test_the_name_of_another_host_is_refused(self):
+        self.agent(args=["--advertise", "192.0.2.1"], files=WEB)
+        for name, wanted in (("host-a", "in use by the host at 192.0.2.1"),
+                             ("ip-192-0-2-9", "stands for the host 192.0.2.9")):
+            twin = self.agent(name, ["--advertise", "192.0.2.2"])
+            for path in ("session/create", "agent/service/register"):
+                status, text = twin.call("PUT", path, {"Name": "x"})
+                self.assertEqual((status, wanted in text), (500, True), text)
+            twin.stop()
+        self.assertEqual(list(self.services()), ["web"])
+
+    def test_everything_returns_after_the_cluster_has_lost_it(self):
+        agent = self.agent(files=WEB)
+        agent.must("PUT", "agent/service/register", TTL_SERVICE)
+        agent.must("PUT", "agent/check/warn/service:shop?note=slow")
+        agent.must("PUT", "agent/service/maintenance/web?enable=true&reason=a%26b")
+        self.node.stop()
+        shutil.rmtree(self.node.data)
+        self.node.start()
+        self.wait_for_checks({"service:shop": "warning", "_service_maintenance:web": "critical"})
+        self.assertEqual(self.checks()["_service_maintenance:web"]["Notes"], "a&b")
+        wait_until(lambda: self.checks()["service:shop"]["Output"] == "slow", SECONDS, "output")
+
+    def test_differences_in_the_catalog_are_repaired(self):
+        self.agent(args=["--sync-interval", "1s"], files=WEB)
+        self.must("PUT", "catalog/register", {"Node": "host-a", "Address": "127.0.0.1",
+                                              "Service": {"Service": "stray"}})
+        self.must("PUT", "catalog/deregister", {"Node": "host-a", "ServiceID": "web"})
+        self.wait_for_services("web")
+
+    def test_registrations_survive_a_restart_with_a_data_directory(self):
+        agent = self.agent(start=False)
+        agent.args += ["--data-dir", os.path.join(agent.folder, "data")]
+        agent.start()
+        for name in ("shop", "old"):
+            agent.must("PUT", "agent/service/register", {**TTL_SERVICE, "Name": name})
+        agent.must("PUT", "agent/service/deregister/old")
+        agent.must("PUT", "agent/maintenance?enable=true")
+        agent.stop()
+        self.assertEqual(self.services(), {})
+        agent.start()
+        self.wait_for_checks({"service:shop": "passing", "_node_maintenance": "critical"})
+
+
+class ProxyTest(AgentTest):
+    def lose_the_member(self, agent):
+        self.node.kill()
+        wait_until(lambda: not agent.metric("connected"), SECONDS, "the agent notices")
+
+    def test_lookups_come_from_the_cache_while_no_member_answers(self):
+        port = free_both()
+        agent = self.agent(files=WEB, args=["--dns-servers", "127.0.0.1:%d" % self.dns_port,
+                                            "--listen-dns", "127.0.0.1:%d" % port])
+        agent.must("PUT", "agent/service/register", TTL_SERVICE)
+        agent.must("PUT", "kv/a", b"1")
+        paths = ("health/service/web", "kv/a?stale", "kv/a", "health/service/web?consistent")
+        before = [agent.send("GET", path) for path in paths]
+        answers = [request.result() for request in before]
+        self.assertIsNone(before[0].headers["x-cache"])
+        for tcp in (False, True):
+            self.assertEqual(addresses(ask(port, "web.service.consul", tcp=tcp)), ["127.0.0.1"])
+        self.lose_the_member(agent)
+        index = before[0].headers["x-consul-index"]
+        waits = agent.send("GET", "health/service/web?index=" + index)
+        for path, answer in (*zip(paths[:2], answers),
+                             ("health/service/web?wait=100ms&index=" + index, answers[0])):
+            request = agent.send("GET", path)
+            self.assertEqual(request.result(), answer)
+            self.assertEqual([request.headers[h] for h in ("x-cache", "x-consul-knownleader")],
+                             ["HIT", "false"])
+            self.assertTrue(request.headers["age"].isdigit())
+        for path in (*paths[2:], "health/service/shop", "health/service/web?index=%s0" % index):
+            status, text = agent.call("GET", path)
+            self.assertEqual((status, "No known Consul servers" in text), (500, True), path)
+        for tcp in (False, True):
+            self.assertEqual(addresses(ask(port, "WEB.service.consul", tcp=tcp)), ["127.0.0.1"])
+        self.assertEqual(ask(port, "shop.service.consul").rcode(), dns.rcode.SERVFAIL)
+        agent.must("PUT", "agent/check/fail/service:shop")
+        self.assertEqual(agent.call("PUT", "agent/service/register", {"Name": "new"})[0], 500)
+        agent.must("PUT", "agent/service/deregister/web")
+        self.node.start()
+        self.assertEqual(waits.result(), (200, []))
+        self.wait_for_checks({"service:shop": "critical"})
+
+    def test_the_cache_drops_the_least_recently_used(self):
+        agent = self.agent(args=["--cache-size", "1000"])
+        for i in range(20):
+            agent.must("GET", "health/service/s%d" % i)
+        self.assertLessEqual(agent.metric("cache_bytes"), 1000)
+        self.lose_the_member(agent)
+        self.assertEqual([agent.call("GET", "health/service/" + s)[0] for s in ("s0", "s19")],
+                         [500, 200])
+
+    def test_tokens_pass_through_and_keep_their_cached_answers(self):
+        self.enable_auth()
+        reader, nobody = self.add_reader("reader", "confman/"), self.add_reader("nobody", "x")
+        agent = self.agent(start=False, files={
+            **WEB, "own.json": {"service": {"name": "own", "token": reader}}})
+        agent.args += ["--token-file", agent.write("token", self.root + "\n")]
+        agent.start().wait_for_log('the cluster refuses service "own": 403')
+        agent.must("PUT", "agent/service/register", TTL_SERVICE, self.root)
+        writes = ("agent/service/deregister/web", "agent/check/fail/service:shop", "kv/a",
+                  "agent/maintenance?enable=true", "agent/reload", "session/create")
+        for token in (None, reader):
+            self.assertEqual(agent.call("PUT", "agent/service/register", {"Name": "x"}, token)[0],
+                             403)
+            for path in writes:
+                self.assertNotEqual(agent.call("PUT", path, None, token)[0], 200, path)
+        self.assertEqual(len(agent.must("GET", "health/service/web", token=reader)), 1)
+        self.assertEqual(len(agent.must("GET", "catalog/service/web?token=" + reader)), 1)
+        self.assertEqual(sorted(self.services()), ["shop", "web"])
+        with_default = self.agent("host-b", ["--token-file", agent.write("t", self.root),
+                                             "--default-token-file", agent.write("d", reader)])
+        self.assertEqual(len(with_default.must("GET", "health/service/web")), 1)
+        self.lose_the_member(agent)
+        self.assertEqual(len(agent.must("GET", "health/service/web", token=reader)), 1)
+        for token in (None, nobody):
+            for path in ("health/service/web", "catalog/service/web"):
+                self.assertEqual(agent.call("GET", path, token=token)[0], 500)
+            for path in writes[:2]:
+                self.assertEqual(agent.call("PUT", path, None, token)[0], 500)
+
+    def test_the_agents_token_needs_no_write_on_services_that_have_their_own(self):
+        self.enable_auth()
+        token = self.add_reader("agent", "confman/service/")
+        self.must("PUT", "/v1/roles/agent", {"permissions": [
+            {"right": "read", "prefix": "confman/service/"},
+            *({"right": "readwrite", "prefix": "confman/%s/default//" % kind}
+              for kind in ("service", "health", "maintenance"))]})
+        agent = self.agent(start=False, files={"a.json": {"service": {
+            "name": "web", "token": self.root, "check": {"ttl": "100ms", "status": "passing"}}}})
+        agent.args += ["--token-file", agent.write("token", token)]
+        agent.start()
+        self.wait_for_checks({"service:web": "critical"})
+        agent.stop()
+        self.assertIsNone(self.must("GET", "catalog/node/host-a"))
+
+    def test_requests_go_to_a_member_that_answers(self):
+        silent = socket.create_server(("127.0.0.1", 0))
+        self.addCleanup(silent.close)
+        servers = "127.0.0.1:%d,127.0.0.1:%d,localhost:%d" % (
+            silent.getsockname()[1], free_port(), self.node.consul_port)
+        agent = self.agent(args=["--servers", servers, "--heartbeat-ttl", "10s"], files=WEB)
+        self.wait_for_services("web")
+        wait_until(lambda: agent.call("PUT", "kv/a", b"1")[0] == 200, SECONDS, "a write")
+
+    def test_http_on_one_connection(self):
+        agent = self.agent(files=WEB)
+        connection = http.client.HTTPConnection("127.0.0.1", agent.port, timeout=SECONDS)
+        self.addCleanup(connection.close)
+        large = os.urandom(400000)
+        for method, path, body, headers, wanted in (
+                ("PUT", "/v1/kv/large", large, {"Expect": "100-continue"}, (200, b"true")),
+                ("GET", "/v1/kv/large?raw", None, {}, (200, large)),
+                ("HEAD", "/v1/kv/large", None, {}, (405, b"")),
+                ("GET", "/v1/agent/service/deregister/web", None, {"Origin": "http://a.test"}, 403),
+                ("PUT", "/v1/agent/service/deregister/web?ns=other", None, {}, 400),
+                ("GET", "/v1/kv/a?token=a%0d%0ab", None, {}, 403),
+                ("GET", "/v1/agent/service/web", None, {"X-Confman-Node": "host-b"}, 200),
+                ("PUT", "/v1/kv/a", None, {"Content-Length": str(5 << 20)}, 413)):
+            connection.request(method, path, body, headers)
+            response = connection.getresponse()
+            got = (response.status, response.read())
+            self.assertEqual(got if isinstance(wanted, tuple) else got[0], wanted, path)
+
+
+@confman_only
+class TlsTest(unittest.TestCase):
+    def test_members_and_checks_are_verified(self):
+        node = consul_node(tls=True)
+        self.addCleanup(node.close)
+        node.start()
+        servers = "https://localhost:%d" % node.consul_port
+        files = {"a.json": {"check": {"name": "a", "http": node.url + "/health", "interval": "1s"}}}
+        trusting = Agent(servers, "a", ["--cacert", node.cert, "--check-cacert", node.cert], files)
+        doubting = Agent(servers, "b", files=files)
+        for agent in (trusting, doubting):
+            self.addCleanup(agent.close)
+            agent.start()
+        wait_until(lambda: trusting.must(
+            "GET", "agent/checks").get("a", {}).get("Status") == "passing", SECONDS, "it passes")
+        status, text = doubting.call("GET", "catalog/nodes")
+        self.assertEqual((status, "certificate" in text), (500, True), text)
