@@ -91,11 +91,16 @@ enum err tls_start(struct tls *t, struct buf *wire)
     return SSL_is_server(t->ssl) ? ERR_OK : handshake(t, wire);
 }
 
+enum { RECORD_BYTES = 16384, READ_BYTES_MIN = 1024 };
+
 static enum err read_plain(struct tls *t, struct buf *plain, struct buf *wire, bool *ended)
 {
     for (;;) {
-        uint8_t *room = buf_room(plain, 16384);
-        int n = SSL_read(t->ssl, room, 16384);
+        /* The last read finds nothing, so it should not make the buffer grow and move. */
+        size_t left = plain->cap - plain->len;
+        size_t most = left >= READ_BYTES_MIN && left < RECORD_BYTES ? left : RECORD_BYTES;
+        uint8_t *room = buf_room(plain, most);
+        int n = SSL_read(t->ssl, room, (int)most);
         if (n > 0) {
             plain->len += (size_t)n;
             continue;

@@ -62,8 +62,8 @@ static enum err bad(struct http1 *h)
 
 static bool is_token_char(uint8_t c)
 {
-    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') ||
-           (c != 0 && memchr("!#$%&'*+-.^_`|~", c, 15));
+    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '-' ||
+           (c != 0 && memchr("!#$%&'*+.^_`|~", c, 14));
 }
 
 static bool is_token(struct span s)
@@ -500,10 +500,25 @@ bool http1_can_stream(const struct http1 *h)
 
 /* ---- answers ---- */
 
+/* buf_format would take a twentieth of a small request's time. */
+static void put_decimal(struct buf *out, size_t v)
+{
+    char digits[20];
+    size_t at = sizeof(digits);
+    do
+        digits[--at] = (char)('0' + v % 10);
+    while ((v /= 10) > 0);
+    buf_put(out, digits + at, sizeof(digits) - at);
+}
+
 static void head_begin(int status, const struct http_header *headers, size_t n, struct buf *out)
 {
     CHECK(status >= 200 && status <= 599);
-    buf_format(out, "HTTP/1.1 %d %s\r\n", status, http_status_text(status));
+    buf_text(out, "HTTP/1.1 ");
+    put_decimal(out, (size_t)status);
+    buf_u8(out, ' ');
+    buf_text(out, http_status_text(status));
+    buf_text(out, "\r\n");
     for (size_t i = 0; i < n; i++) {
         CHECK(is_token(headers[i].name) && is_value(headers[i].value));
         buf_span(out, headers[i].name);
@@ -522,8 +537,11 @@ void http1_respond(const struct http1 *h, int status, const struct http_header *
     else if (h->minor_zero)
         buf_text(out, "connection: keep-alive\r\n");
     bool no_body = status == 304 || status == 204;
-    if (!no_body)
-        buf_format(out, "content-length: %zu\r\n", body.len);
+    if (!no_body) {
+        buf_text(out, "content-length: ");
+        put_decimal(out, body.len);
+        buf_text(out, "\r\n");
+    }
     buf_text(out, "\r\n");
     if (!no_body && !span_is(h->request.method, "HEAD"))
         buf_span(out, body);
