@@ -300,6 +300,7 @@ ifndef AGAINST
 	@tests/py tests/perf/counters.py
 	@tests/py tests/perf/large.py
 	@tests/py tests/perf/growth.py
+	@tests/py tests/perf/delivery.py
 	@tests/py tests/perf/eureka.py
 endif
 cover:

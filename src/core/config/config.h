@@ -105,10 +105,14 @@ enum err environment_build_delete_txn(const struct kv *kv, struct span name, boo
 /* ---- callbacks and options supplied by the caller ---- */
 
 struct schemas;
+struct config_list_tags;
 struct links;
 struct rollout_index;
 struct rollout_view;
 struct config_callbacks {
+    struct config_list_tags *list_tags; /* NULL if lists of configs get no ETag */
+    /* Returns a number that changes whenever a list of configs, or who may read it, may have. */
+    uint64_t (*list_state)(void *context);
     struct schemas *schemas;
     const struct links *links; /* index of references; NULL is treated as empty */
     /* NULL if the cluster version does not support rollouts yet. */

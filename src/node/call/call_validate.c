@@ -78,6 +78,12 @@ static bool is_registered(void *context, const struct mesh_name *name, struct sp
     return call->node->subsystems.hooks->registered(call->node, name, tag);
 }
 
+static uint64_t list_state(void *context)
+{
+    const struct call *call = context;
+    return config_list_state(call->node);
+}
+
 void call_prepare_rest(struct call *call)
 {
     struct config_callbacks *world = ARENA_NEW(&call->arena, struct config_callbacks);
@@ -89,6 +95,7 @@ void call_prepare_rest(struct call *call)
                                         .provides = has_provider,
                                         .provided = read_from_provider,
                                         .watchers = count_watchers,
+                                        .list_state = list_state,
                                         .context = call };
     config_fill_callbacks(call->node, world);
     call->rest->world = world;

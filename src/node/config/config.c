@@ -1,5 +1,6 @@
 /* The subsystem callbacks of the config module. */
 #include "base/check.h"
+#include "base/hash.h"
 #include "core/region/table.h"
 #include "core/rollout/rollout.h"
 #include "node/config/config_int.h"
@@ -16,6 +17,7 @@ static bool open(struct node *n)
     struct config *c = n->state.config = mem_zero(&n->alloc, sizeof(*c));
     struct flagset_counts counts = { &n->metrics.flags_compiled, &n->metrics.flags_evaluated,
                                      &n->metrics.flag_sets_evicted };
+    c->list_tags.key = (struct siphash_key){ loop_random(), loop_random() };
     alloc_heap(&c->flag_alloc);
     c->flags = flagsets_open(&c->flag_alloc, (size_t)n->params.flag_cache_bytes, counts,
                              environment_load_current_chain);
@@ -46,6 +48,13 @@ static void close(struct node *n)
     mem_free(&n->alloc, c, sizeof(*c));
 }
 
+/* The registry's keys change all the time, and no config depends on them. */
+static bool is_registry_key(struct span key)
+{
+    return span_starts(key, keys_prefix(KEYS_SERVICE)) ||
+           span_starts(key, keys_prefix(KEYS_HEALTH));
+}
+
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     struct rollout_index *rollouts = n->state.config->rollouts;
@@ -59,6 +68,8 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
     for (size_t i = 0; i < d->n_own; i++)
         if (rollout_overridden_key(kv_key(d->own[i].now), &buffer).len)
             flagsets_flag_changed(n->state.config->flags, buffer.key);
+    for (size_t i = 0; i < d->n_own; i++)
+        n->state.config->changes += !is_registry_key(kv_key(d->own[i].now));
     links_apply_changes(n->state.config->links, d->own, d->n_own);
 }
 
@@ -69,6 +80,7 @@ static void on_state_dropped(struct node *n)
 
 static void on_state_installed(struct node *n)
 {
+    n->state.config->changes++;
     flagsets_forget(n->state.config->flags);
     links_rebuild(n->state.config->links, n->machine.kv);
     rollout_index_reset(n->state.config->rollouts, n->machine.kv,
@@ -126,8 +138,16 @@ struct rollout_index *config_get_rollout_index(const struct node *n)
     return n->state.config->rollouts;
 }
 
+uint64_t config_list_state(const struct node *n)
+{
+    const uint64_t state[] = { n->state.config->changes, auth_revision(n->machine.auth),
+                               auth_enabled(n->machine.auth), n->machine.level };
+    return hash_bytes(span_of(state, sizeof(state)), 0);
+}
+
 void config_fill_callbacks(const struct node *n, struct config_callbacks *world)
 {
+    world->list_tags = &n->state.config->list_tags;
     world->schemas = n->state.config->schemas;
     world->links = n->state.config->links;
     world->rollouts =

@@ -4,6 +4,7 @@
 #include "node/config/config.h"
 #include "api/etcd/etcd.h"
 #include "api/flagd/flagd.h"
+#include "api/rest/config/list_tag.h"
 #include "api/rest/rest.h"
 #include "base/vec.h"
 #include "node/host/host.h"
@@ -57,6 +58,8 @@ struct pace {
 };
 
 struct config {
+    struct config_list_tags list_tags;
+    uint64_t changes; /* counts the changes of the store that can affect a list of configs */
     struct batches *batches;
     struct pace pace;
     struct audit *audit; /* NULL if the audit log is off */

@@ -3,6 +3,7 @@
 #include "api/rest/config/item.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/time.h"
 
 enum {
     ITEM_BYTES = 320,  /* maximum size of an encoded item, excluding its strings and value */
@@ -10,21 +11,33 @@ enum {
     ESCAPED_BYTES = 6, /* maximum size of one byte after JSON escaping */
 };
 
-void config_item_load(const struct kv *kv, const struct rollout_view *view,
-                      const struct kv_version *v, struct span environment, struct config_item *out)
+void config_item_load_value(const struct rollout_view *view, const struct kv_version *v,
+                            struct span environment, struct config_item *out)
 {
     CHECK(v->type < KV_TYPE_COUNT && !v->tombstone);
-    *out = (struct config_item){ .mark = rollout_mark(view, v),
+    *out = (struct config_item){ .version = v,
+                                 .mark = rollout_mark(view, v),
                                  .environment = environment,
                                  .value = kv_value(v),
                                  .type = v->type,
                                  .revision = v->mod_revision,
-                                 .updated_ms = kv_updated_ms(v),
-                                 .updated_by = kv_author(kv, v) };
-    if (out->mark.staged)
+                                 .updated_ms = kv_updated_ms(v) };
+}
+
+void config_item_load_history(const struct kv *kv, struct config_item *item)
+{
+    item->updated_by = kv_author(kv, item->version);
+    if (item->mark.staged)
         return;
-    out->why = change_log_of_version(kv, v);
-    out->has_birth = kv_born(kv, v, &out->created_ms, &out->created_by);
+    item->why = change_log_of_version(kv, item->version);
+    item->has_birth = kv_born(kv, item->version, &item->created_ms, &item->created_by);
+}
+
+void config_item_load(const struct kv *kv, const struct rollout_view *view,
+                      const struct kv_version *v, struct span environment, struct config_item *out)
+{
+    config_item_load_value(view, v, environment, out);
+    config_item_load_history(kv, out);
 }
 
 enum err config_item_resolve(struct resolving *r, struct config_item *item)
@@ -58,29 +71,44 @@ void mark_write(struct jsonw *w, struct rollout_mark mark)
     }
 }
 
+/* Writes a field that follows another. `name` is a literal that needs no escapes, which spares a
+ * long list the scan of each name. */
+#define PUT(w, name, write, value)                                                                 \
+    (buf_span((w)->out, SPAN(",\"" name "\":")), (w)->comma = false, write(w, value))
+
+static void write_history(struct jsonw *w, const struct config_item *i)
+{
+    char time[RFC3339_BYTES + 2];
+    time[0] = time[RFC3339_BYTES + 1] = '"';
+    rfc3339_write(i->updated_ms, time + 1);
+    PUT(w, "updated_at", jsonw_raw, span_of(time, sizeof(time)));
+    PUT(w, "updated_by", jsonw_text, i->updated_by.len ? i->updated_by : SPAN("anonymous"));
+    if (i->has_birth) {
+        if (i->created_ms != i->updated_ms)
+            rfc3339_write(i->created_ms, time + 1);
+        PUT(w, "created_at", jsonw_raw, span_of(time, sizeof(time)));
+        PUT(w, "created_by", jsonw_text, i->created_by.len ? i->created_by : SPAN("anonymous"));
+    }
+    jsonw_put_text_if_set(w, "change_log", i->why);
+}
+
 void config_item_encode(struct jsonw *w, const struct config_item *i)
 {
     struct span own, key;
     config_split_key(i->mark.key, &own, &key);
     jsonw_object(w);
     jsonw_put_text(w, "key", key);
-    jsonw_put_text(w, "environment", i->environment.len ? i->environment : own);
+    PUT(w, "environment", jsonw_text, i->environment.len ? i->environment : own);
     if (i->environment.len && !span_equal(i->environment, own))
-        jsonw_put_text(w, "from", own);
+        PUT(w, "from", jsonw_text, own);
     config_write_value_and_type(w, i->value, i->type);
     jsonw_put_string_if_set(w, "unresolved", i->unresolved);
     if (i->secret)
         jsonw_put_bool(w, "secret", true);
     jsonw_put_string_if_set(w, "template_hash", i->template_hash);
     mark_write(w, i->mark);
-    jsonw_put_number(w, "revision", i->revision);
-    jsonw_put_time(w, "updated_at", i->updated_ms);
-    jsonw_put_text(w, "updated_by", i->updated_by.len ? i->updated_by : SPAN("anonymous"));
-    if (i->has_birth) {
-        jsonw_put_time(w, "created_at", i->created_ms);
-        jsonw_put_text(w, "created_by", i->created_by.len ? i->created_by : SPAN("anonymous"));
-    }
-    jsonw_put_text_if_set(w, "change_log", i->why);
+    PUT(w, "revision", jsonw_number, i->revision);
+    write_history(w, i);
     jsonw_object_end(w);
 }
 
@@ -107,6 +135,7 @@ static void write_items(const struct deferred *d, struct arena *scratch, struct 
         config_item_encode(&w, &x->items[0]);
         return;
     }
+    buf_room(out, PAGE_BYTES + x->n * ITEM_BYTES); /* saves most of the copying as it grows */
     jsonw_object(&w);
     jsonw_put_array(&w, "items");
     for (size_t i = 0; i < x->n && out->len - start <= x->bytes_max; i++)

@@ -3,6 +3,7 @@
 #include "api/rest/rest_int.h"
 
 struct config_item {
+    const struct kv_version *version;
     struct rollout_mark mark;
     struct span environment; /* the requested environment, or empty */
     struct span value;
@@ -19,6 +20,10 @@ struct config_item {
  * was selected, or NULL. */
 void config_item_load(const struct kv *kv, const struct rollout_view *view,
                       const struct kv_version *v, struct span environment, struct config_item *out);
+/* The two steps of config_item_load. The second adds the author, birth and change log. */
+void config_item_load_value(const struct rollout_view *view, const struct kv_version *v,
+                            struct span environment, struct config_item *out);
+void config_item_load_history(const struct kv *kv, struct config_item *item);
 /* Resolves the references of a loaded item. After an error it keeps the value as written, and
  * `unresolved` has the reason. */
 enum err config_item_resolve(struct resolving *r, struct config_item *item) MUST_CHECK;
@@ -49,3 +54,16 @@ void config_items_respond(const struct rest_call *call, struct config_items *x, 
  * body. */
 void rest_respond_page_if_fits(const struct rest_call *call, struct buf *body, struct arena *arena,
                                struct http_answer *out);
+
+/* ---- list_tag.c: these need a call whose `world` has list_tags ---- */
+
+uint64_t config_list_tag(const struct rest_call *call, const struct config_items *page);
+struct span config_list_tag_text(uint64_t tag, struct arena *arena);
+/* Responds with 304 and returns true if the client has this tag. */
+bool config_list_is_unchanged(const struct rest_call *call, uint64_t tag, struct arena *arena,
+                              struct http_answer *out);
+/* Returns a hash of the request, its caller and the current state; 0 if it is not cached. */
+uint64_t config_list_cache_key(const struct rest_call *call);
+void config_list_cache_put(const struct rest_call *call, uint64_t key,
+                           const struct config_items *page, uint64_t tag);
+bool config_list_cache_get(const struct rest_call *call, uint64_t key, uint64_t *tag);

@@ -16,6 +16,8 @@ enum err rest_read_configs(const struct http_request *http, struct arena *arena,
     /* Resolved lists are how applications load their configuration, so they must be complete. */
     if (c->route == ROUTE_CONFIG_LIST && !c->resolve)
         c->filterable = !filter_is_application(http);
+    if (c->route == ROUTE_CONFIG_LIST)
+        c->has_tag = http_header_find(http, "if-none-match", &c->tag);
     c->prefix = q.prefix;
     c->limit = q.limit ? q.limit : REST_PAGE_DEFAULT;
     c->revision = q.revision;
@@ -178,8 +180,8 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
     for (page->n = 0; page->n < range->n && work < RESOLVED_PAGE_BYTES; page->n++) {
         const struct kv_version *v = range->items[page->n];
         struct config_item *item = &page->items[page->n];
-        config_item_load(kv, view, v, call->environment, item);
-        if (!call->resolve)
+        config_item_load_value(view, v, call->environment, item);
+        if (!call->resolve || !resolve_has_references(item->value))
             continue;
         enum err e = config_item_resolve(&r, item);
         revealed |= item->secret;
@@ -209,9 +211,36 @@ static void drop_overridden(const struct rest_call *call, const struct kv *kv,
     page->n = n;
 }
 
+static bool has_tags(const struct rest_call *call)
+{
+    return call->world && call->world->list_tags && call->world->list_state;
+}
+
+/* `cache_key` is from config_list_cache_key, or 0. */
+static void respond_page(const struct rest_call *call, const struct kv *kv, struct config_items *x,
+                         uint64_t cache_key, struct arena *arena, struct http_answer *out)
+{
+    uint64_t tag = has_tags(call) ? config_list_tag(call, x) : 0;
+    if (has_tags(call)) {
+        config_list_cache_put(call, cache_key, x, tag);
+        if (config_list_is_unchanged(call, tag, arena, out))
+            return;
+    }
+    for (size_t i = 0; i < x->n; i++)
+        config_item_load_history(kv, &x->items[i]);
+    config_items_respond(call, x, 200, arena, out);
+    if (has_tags(call) && out->status == 200)
+        http_answer_add_header(out, "etag", config_list_tag_text(tag, arena));
+}
+
 void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
                          const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
+    bool polls = has_tags(call) && call->has_tag && reply->revision == kv_revision(kv);
+    uint64_t tag, cache_key = polls ? config_list_cache_key(call) : 0;
+    if (polls && config_list_cache_get(call, cache_key, &tag) &&
+        config_list_is_unchanged(call, tag, arena, out))
+        return;
     int64_t revision = call->revision > 0 ? call->revision : reply->revision;
     const struct rollout_view *view = view_of_call(call, kv, arena);
     struct reply served = *reply;
@@ -228,8 +257,9 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
     x->filtered = call->filter != NULL;
     if (x->filtered)
         drop_overridden(call, kv, view, arena->alloc, x);
-    config_items_respond(call, x, 200, arena, out);
-    if (failure.err != ERR_OK)
+    if (failure.err == ERR_OK)
+        respond_page(call, kv, x, cache_key, arena, out);
+    else
         http_build_error(failure.err, failure.detail, arena, out);
     if (revealed)
         http_answer_add_header(out, "cache-control", SPAN("no-store"));

@@ -1,0 +1,93 @@
+/* The ETag of a list of configs, and a cache of recent ones that spares unchanged polls the work of
+ * merging and resolving.
+ *
+ * The tag is a hash of the page as this caller gets it, so it covers inheritance, references,
+ * permissions and rollouts without knowing about them. It is weak because it leaves out the page's
+ * `revision`, which every write to the store changes. */
+#include "api/rest/config/list_tag.h"
+#include "api/rest/config/item.h"
+#include "base/format.h"
+#include "base/hash.h"
+
+static uint64_t hash_text(const char *text, uint64_t seed)
+{
+    return text ? hash_bytes(span_text(text), seed) : seed;
+}
+
+/* A version's revision and time stand for its author, birth and change log. */
+static uint64_t hash_item(const struct config_item *i, const struct config_list_tags *tags,
+                          uint64_t seed)
+{
+    const int64_t numbers[] = { i->revision,   i->updated_ms,  i->mark.number, (int64_t)i->mark.id,
+                                i->mark.local, i->mark.staged, i->type,        i->secret };
+    uint64_t hash = hash_bytes(span_of(numbers, sizeof(numbers)), seed);
+    hash = hash_text(i->template_hash, hash_text(i->unresolved, hash_bytes(i->mark.key, hash)));
+    /* With a plain hash, anybody who sees the tag could test guesses of a secret. */
+    return i->secret ? siphash(tags->key, span_of(&hash, sizeof(hash)), i->value)
+                     : hash_bytes(i->value, hash);
+}
+
+uint64_t config_list_tag(const struct rest_call *call, const struct config_items *page)
+{
+    uint64_t hash =
+        hash_bytes(page->next_page_token, hash_bytes(call->environment, page->filtered));
+    for (size_t i = 0; i < page->n; i++)
+        hash = hash_item(&page->items[i], call->world->list_tags, hash);
+    return hash;
+}
+
+uint64_t config_list_cache_key(const struct rest_call *call)
+{
+    const struct config_callbacks *world = call->world;
+    if (call->revision || call->after.len || call->filter)
+        return 0;
+    const int64_t numbers[] = { call->limit, call->own, call->resolve, call->stable };
+    const struct span texts[] = { span_of(numbers, sizeof(numbers)), call->environment,
+                                  call->prefix, call->labels, call->request.author };
+    uint64_t hash = world->list_state(world->context);
+    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
+        hash = siphash(world->list_tags->key, span_of(&hash, sizeof(hash)), texts[i]);
+    return hash;
+}
+
+static struct config_list_tag *slot_of(const struct rest_call *call, uint64_t key)
+{
+    return &call->world->list_tags->slots[key % CONFIG_LIST_TAGS];
+}
+
+void config_list_cache_put(const struct rest_call *call, uint64_t key,
+                           const struct config_items *page, uint64_t tag)
+{
+    /* Secrets and external values change without a change of the state in the key, and so does the
+     * revision in a page token. */
+    bool cacheable = key && !page->next_page_token.len;
+    for (size_t i = 0; i < page->n && cacheable; i++)
+        cacheable = !page->items[i].secret && !page->items[i].unresolved;
+    if (cacheable)
+        *slot_of(call, key) = (struct config_list_tag){ key, tag };
+}
+
+bool config_list_cache_get(const struct rest_call *call, uint64_t key, uint64_t *tag)
+{
+    *tag = slot_of(call, key)->tag;
+    return key && slot_of(call, key)->key == key;
+}
+
+struct span config_list_tag_text(uint64_t tag, struct arena *arena)
+{
+    return span_text(arena_format(arena, "W/\"%016llx\"", (unsigned long long)tag));
+}
+
+/* If-None-Match may be a list, and its comparison ignores the "W/" (RFC 9110 13.1.2). */
+bool config_list_is_unchanged(const struct rest_call *call, uint64_t tag, struct arena *arena,
+                              struct http_answer *out)
+{
+    if (!call->has_tag || !call->tag.len)
+        return false;
+    struct span text = config_list_tag_text(tag, arena), quoted = span_from(text, 2);
+    if (!span_is(call->tag, "*") && !memmem(call->tag.data, call->tag.len, quoted.data, quoted.len))
+        return false;
+    *out = (struct http_answer){ .status = 304 };
+    http_answer_add_header(out, "etag", text);
+    return true;
+}
