@@ -142,7 +142,7 @@ stage_conformance() {
     for script in server/packaged server/openfeature server/node_vault server/mcp_clients \
         server/node_issuer server/patroni_consul server/failover_postgres server/vault_hvac \
         server/nomad server/flag_suite cluster/kubernetes cluster/containers cluster/rollouts \
-        cluster/geo_learn server/dns_resolvers server/consul_differ; do
+        cluster/geo_learn server/dns_resolvers server/consul_differ server/consul_acl_differ; do
         step "${script#*/}" tests/py "tests/$script.py"
     done
     for suite in sink/real_peers cluster/geodns server/consul_clients server/vault_clients \

@@ -319,6 +319,8 @@ class Routes(unittest.TestCase):
 
     def begin_wait(self, one):
         """Returns a call that waits for a change, or None if the route never waits."""
+        if one in routes.NEVER_BLOCKS:
+            return None
         if one in routes.STREAMS:
             call = self.client.send(one, "waiter", self.prepare(one))
             self.assertEqual(call.read().verdict, SERVED, one)

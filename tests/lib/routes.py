@@ -495,6 +495,7 @@ OTHER = ("PUT", "/v1/catalog/register",
          dict(Node="far", Address="10.0.0.9", SkipNodeUpdate=True,
               Service=dict(Service="{t}", ID="{t}", Port="{n}")))
 SESSION = ("PUT", "/v1/session/create", {})
+QUERY = ("POST", "/v1/query", dict(Name="q{n}", Service=dict(Service="web")))
 CONSUL_KEY = ("PUT", "/v1/kv/{t}", "v{n}")
 # Lists leave out what who asks may not see, so that everybody is answered.
 CONSUL = [
@@ -548,6 +549,12 @@ CONSUL = [
     *of_consul("SESSION_INFO", "GET", "session/info/{id}", None, ROOT_ONLY, SESSION),
     *of_consul("SESSION_NODE", "GET", "session/node/confman", None, ANY),
     *of_consul("SESSION_LIST", "GET", "session/list", None, ANY),
+    *of_consul("QUERIES", "GET", "query", None, ANY),
+    *of_consul("QUERIES", "POST", QUERY[1][4:], QUERY[2], ROOT_ONLY),
+    *of_consul("QUERY", "GET DELETE", "query/{id}", None, ROOT_ONLY, QUERY),
+    *of_consul("QUERY", "PUT", "query/{id}", QUERY[2], ROOT_ONLY, QUERY),
+    *of_consul("QUERY_EXECUTE", "GET", "query/{id}/execute", None, ANY, QUERY),
+    *of_consul("QUERY_EXPLAIN", "GET", "query/{id}/explain", None, ROOT_ONLY, QUERY),
     *of_consul("EVENT_FIRE", "PUT", "event/fire/{t}", None, WRITE),
     *of_consul("EVENT_LIST", "GET", "event/list?name={t}", None, SHOW),
 ]
@@ -709,6 +716,8 @@ IDEMPOTENT = Selection(consul="CATALOG_DEREGISTER")
 STREAMS = Selection(rest="WATCH SUBSCRIBE OFREP_EVENTS", etcd="/watch /election/observe",
                     grpc="Configs/Watch", flagd=".*/(EventStream|SyncFlags)", xds=".*")
 DOWNLOADS = Selection(rest="SNAPSHOT", etcd="/maintenance/snapshot")
+# As in Consul, the answer has an X-Consul-Index, but the request never waits for a change.
+NEVER_BLOCKS = Selection(consul="QUERY_(EXECUTE|EXPLAIN)")
 # The request waits while another caller holds the lock.
 LOCKS = Selection(etcd="/lock/lock /election/campaign")
 
@@ -743,7 +752,7 @@ WITHOUT_QUORUM = Selection(
          "/cluster/member/list",
     vault="HEALTH SEAL_STATUS LEADER UNSEAL",
     consul="AGENT_.* SERVICE_.* CHECK_.* CATALOG_(DATACENTERS|NODE.*|SERVICE.*) HEALTH_.* "
-           "STATUS_.* EVENT_LIST",
+           "STATUS_.* EVENT_LIST QUER.*:GET",
     eureka=".*", flagd=".*", xds=".*", health=".*", grpc="Configs/(Get|List|Watch)",
     mcp="(?!list_secrets|propose_change|publish_draft).*")
 

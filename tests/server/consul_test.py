@@ -145,7 +145,7 @@ class ConsulTest(unittest.TestCase):
         self.assertEqual(gzip.decompress(zipped.body), plain.body)
 
     def test_what_is_not_offered_says_so(self):
-        for path in ("connect/ca/roots", "acl/tokens", "operator/raft/configuration", "query"):
+        for path in ("connect/ca/roots", "acl/tokens", "operator/raft/configuration"):
             answer = self.get(path)
             self.assertEqual(answer.status, 501)
             self.assertIn(path, answer.body.decode())

@@ -4,6 +4,8 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "base/prng.h"
+#include "core/prepared/prepared.h"
 
 enum { INDEX_SHIFT = 8 };
 
@@ -214,6 +216,17 @@ static bool next_instance(struct telling *t, struct instance_iterator *e, struct
     return false;
 }
 
+static void write_health_entry(struct telling *t, const struct shown *s)
+{
+    jsonw_object(&t->w);
+    jsonw_name(&t->w, "Node");
+    element_write_node(t, s->agent);
+    jsonw_name(&t->w, "Service");
+    element_write_service(t, s, false);
+    element_write_all_checks(t, s, true);
+    jsonw_object_end(&t->w);
+}
+
 static void answer_health_service(struct telling *t)
 {
     struct shown s;
@@ -221,16 +234,50 @@ static void answer_health_service(struct telling *t)
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s)) {
         struct mark mark = element_begin(t);
-        jsonw_object(&t->w);
-        jsonw_name(&t->w, "Node");
-        element_write_node(t, s.agent);
-        jsonw_name(&t->w, "Service");
-        element_write_service(t, &s, false);
-        element_write_all_checks(t, &s, true);
-        jsonw_object_end(&t->w);
+        write_health_entry(t, &s);
         (void)element_end(t, mark, false);
     }
     jsonw_array_end(&t->w);
+}
+
+/* Writes the instances that the query selects, in random order. */
+static void write_query_instances(struct telling *t, const struct catalog_service *service)
+{
+    struct prng prng = { t->call->seed };
+    uint32_t left = service->instances.n, *order = ARENA_ARRAY(t->arena, uint32_t, left + 1);
+    uint64_t wanted = t->call->limit ? t->call->limit : UINT64_MAX;
+    struct shown s;
+    for (uint32_t i = 0; i < left; i++)
+        order[i] = i;
+    while (left && wanted && element_within_budget(t)) {
+        uint32_t *pick = &order[prng_below(&prng, left)];
+        const struct catalog_instance *i = service->instances.items[*pick];
+        *pick = order[--left];
+        if (!prepared_selects(t->call->query, i, &t->parse))
+            continue;
+        show(t, i, &s);
+        write_health_entry(t, &s);
+        wanted--;
+    }
+}
+
+static void answer_query_execute(struct telling *t)
+{
+    const struct prepared_query *q = t->call->query;
+    const struct catalog_service *s =
+        catalog_service(t->view->catalog, SPAN(CATALOG_NS), q->service);
+    jsonw_object(&t->w);
+    jsonw_put_text(&t->w, "Service", q->service);
+    jsonw_put_array(&t->w, "Nodes");
+    if (s && element_may_read_service(t, s->key))
+        write_query_instances(t, s);
+    jsonw_array_end(&t->w);
+    jsonw_put_object(&t->w, "DNS");
+    jsonw_put_text(&t->w, "TTL", q->ttl);
+    jsonw_object_end(&t->w);
+    jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
+    jsonw_put_number(&t->w, "Failovers", t->call->failovers);
+    jsonw_object_end(&t->w);
 }
 
 static void write_catalog_service(struct telling *t, const struct shown *s)
@@ -660,7 +707,7 @@ void consul_write_read_response(const struct consul_call *c, const struct consul
                                 struct buf *body, struct arena *arena, struct http_answer *out)
 {
     struct telling t = { .call = c, .view = view, .arena = arena, .out = out };
-    CHECK(c->kind == CONSUL_LOCAL || c->kind == CONSUL_STATE);
+    CHECK(c->kind == CONSUL_LOCAL || c->kind == CONSUL_STATE || c->query);
     arena_open(&t.record, arena->alloc);
     arena_open(&t.own, arena->alloc);
     arena_open(&t.parse, arena->alloc);

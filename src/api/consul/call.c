@@ -74,6 +74,8 @@ static void read_plain_parameter(struct reading *r, struct span name, struct spa
         { "raw", &c->raw, NULL },
         { "separator", NULL, &c->separator },
         { "name", NULL, &c->event },
+        { "limit", NULL, &r->limit },
+        { "connect", NULL, &r->connect },
     };
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
         if (!span_is(name, rows[i].name))
@@ -112,6 +114,8 @@ static void note_unsupported(struct reading *r, struct span name, struct span va
         { "consistency", CONSUL_OPS },    { "node", CONSUL_EVENT_FIRE },
         { "service", CONSUL_EVENT_FIRE }, { "tag", CONSUL_EVENT_FIRE },
         { "filter", CONSUL_EVENT_LIST },  { "filter", CONSUL_AGENT_MEMBERS },
+        { "near", CONSUL_QUERY_EXECUTE }, { "filter", CONSUL_QUERY_EXECUTE },
+        { "filter", CONSUL_QUERIES },
     };
     bool partition = span_is(name, "partition") || span_is(name, "ap");
     if (!value.len || (partition && is_default(value)))
@@ -187,6 +191,8 @@ static bool read_scope(struct reading *r)
         return refuse(r, 400,
                       "Invalid namespace: keys, sessions and events have only the namespace "
                       "\"default\"; remove ?ns= and X-Consul-Namespace, and use a key prefix");
+    if (c->kind == CONSUL_PREPARED && !is_default(c->name_space))
+        return refuse(r, 400, "Invalid namespace: prepared queries have only \"default\"");
     return !span_is(c->name_space, "*") ||
            refuse(r, 400, "Invalid namespace: \"*\" is not offered here; name one namespace");
 }
@@ -318,19 +324,20 @@ static const struct {
 #undef CONSUL
 };
 
-/* Matches a path against a route. "{*}" matches the rest of the path, which is returned in
- * *name. */
+/* Matches a path against a route. What "{*}" matches is returned in *name. */
 static bool route_matches(const char *row, struct span path, struct span *name)
 {
     struct span pattern = span_text(row);
-    bool open = pattern.len >= 3 && span_is(span_from(pattern, pattern.len - 3), "{*}");
+    const uint8_t *open = memchr(pattern.data, '{', pattern.len);
     *name = SPAN_NONE;
     if (!open)
         return span_equal(pattern, path);
-    pattern.len -= 3;
-    if (!span_starts(path, pattern))
+    struct span front = span_of(pattern.data, (size_t)(open - pattern.data));
+    struct span back = span_from(pattern, front.len + 3);
+    if (path.len < front.len + back.len || !span_starts(path, front) ||
+        !span_equal(span_from(path, path.len - back.len), back))
         return false;
-    *name = span_from(path, pattern.len);
+    *name = span_of(path.data + front.len, path.len - front.len - back.len);
     return true;
 }
 

@@ -38,13 +38,15 @@ enum consul_kind {
     CONSUL_LOCAL, /* a read that is answered immediately, without X-Consul-Index or blocking */
     CONSUL_STATE, /* a catalog read; has an index and supports blocking queries */
     CONSUL_WRITE,
-    CONSUL_KEYS, /* keys and sessions (core/coordinate) */
+    CONSUL_KEYS,     /* keys and sessions (core/coordinate) */
+    CONSUL_PREPARED, /* prepared queries (core/prepared) */
     CONSUL_ABSENT,
 };
 
 enum consul_consistency { CONSUL_DEFAULT, CONSUL_STALE, CONSUL_CONSISTENT };
 
 struct filter;
+struct prepared_query;
 
 /* A check that a client registers on behalf of another host, through the catalog API. */
 struct consul_external_check {
@@ -112,6 +114,14 @@ struct consul_call {
     struct coordinate_session session;
     struct span node;  /* the session's node; empty for the caller's host */
     struct span event; /* for GET event/list, the event name; empty for all */
+    /* Fields for prepared queries. `id` is the ID in the body, if it has one. */
+    struct span query_name;
+    struct span definition; /* the stored JSON without "ID"; empty unless the request writes one */
+    uint64_t limit;         /* the most instances to return; 0 for all */
+    /* The server sets these before it encodes the result of an execution. */
+    const struct prepared_query *query;
+    unsigned failovers;
+    uint64_t seed;
 };
 
 /* Parses a request. On error, returns false and sets *refusal to the response that Consul would
@@ -177,6 +187,12 @@ void consul_encode_event(struct span id, struct span name, struct span payload, 
 bool consul_event_is_valid(struct span event, struct span name, struct alloc *alloc);
 /* Returns the X-Consul-Index of an event list whose newest event is the given event. */
 uint64_t consul_event_list_index(struct span event);
+
+/* ---- prepared queries ---- */
+
+struct span consul_encode_stored_query(struct span id, struct span definition, struct arena *arena);
+/* Appends a query as clients see it, with the indexes of its record. */
+void consul_write_query(const struct prepared_query *q, struct buf *out);
 
 /* Parses a Go duration, such as "1h30m", "1.5s" or "-2ms". Returns false if it is invalid. */
 bool consul_duration_read(struct span s, int64_t *ns) MUST_CHECK;

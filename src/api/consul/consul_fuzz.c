@@ -38,6 +38,8 @@ static void check_call(const struct consul_call *c, struct arena *arena)
     CHECK(c->n_ops <= COORDINATE_OPS_MAX);
     for (size_t i = 0; i < c->n_ops; i++)
         CHECK(c->ops[i].verb < COORDINATE_VERBS && c->ops[i].value.len <= CONSUL_VALUE_MAX);
+    if (c->definition.len)
+        CHECK(jdoc_read(c->definition, arena, &doc, &fault) == ERR_OK);
     if (!c->filter)
         return;
     CHECK(jdoc_read(span_text(element), arena, &doc, &fault) == ERR_OK);

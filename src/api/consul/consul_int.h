@@ -15,7 +15,7 @@ struct reading {
     struct consul_call *call;
     struct http_answer *refusal;
     struct span path, filter, wait, index, passing, enable;
-    struct span cas, flags, acquire, release;
+    struct span cas, flags, acquire, release, limit, connect;
     struct span tags[CONSUL_TAGS_MAX];
     struct catalog_pair node_meta[CONSUL_TAGS_MAX];
     /* The name of an unsupported query parameter in the request, or NULL. */
@@ -48,6 +48,11 @@ bool read_session(struct reading *r) MUST_CHECK;
 bool read_session_id(struct reading *r) MUST_CHECK;
 bool read_session_node(struct reading *r) MUST_CHECK;
 bool read_event(struct reading *r) MUST_CHECK;
+
+/* ---- query.c ---- */
+
+bool read_query_definition(struct reading *r) MUST_CHECK;
+bool read_query_execute(struct reading *r) MUST_CHECK;
 
 /* ---- entry.c ---- */
 

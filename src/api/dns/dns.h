@@ -3,6 +3,7 @@
  *  [TAG.]NAME.service[.DC].DOMAIN    A, AAAA: addresses; SRV: ports, weights; TXT: metadata
  *  _NAME._tcp[.service][.DC].DOMAIN  the same (RFC 2782); _NAME._TAG selects a tag
  *  [TAG.]NAME.geo.DOMAIN             the same, in the best region for the client's address
+ *  NAME.query[.DC].DOMAIN            the same, for a prepared query; also _NAME._tcp.query
  *  NODE.node[.DC].DOMAIN             A, AAAA: a node's addresses; TXT: its metadata
  *  0a000005.addr[.DC].DOMAIN         the address that the label spells in hexadecimal
  *  DOMAIN                            SOA, NS
@@ -62,6 +63,7 @@ struct zone_view {
     struct zone_settings settings;
     const struct catalog *catalog;         /* NULL if no state is loaded; gives SERVFAIL */
     const struct catalog_regions *regions; /* NULL if regions are not in use */
+    const struct kv *kv;                   /* holds the prepared queries; may be NULL */
     const struct geo *geo;                 /* NULL if GeoDNS is off */
     const uint8_t *from; /* the sender's IP address in 16 bytes; needed only for GeoDNS */
     int64_t revision;    /* the SOA's serial */
@@ -85,6 +87,7 @@ struct zone_forward {
 struct zone_outcome { /* the outcome of a query, for metrics */
     enum dns_code code;
     bool cut;
+    bool query, failed_over; /* a prepared query was executed; another region's instances answer */
     struct zone_forward forward;
 };
 

@@ -33,6 +33,7 @@ struct zone {
     /* The state of the current response. */
     uint32_t scanned, parsed; /* counted against ZONE_SCAN_MAX and ZONE_TAGGED_MAX */
     struct zone_forward forward;
+    bool query, failed_over;
 };
 
 /* The lookup of one name. Following a CNAME starts another lookup. */
@@ -62,6 +63,9 @@ struct span zone_join_labels(const struct lookup *l, size_t n, char out[DNS_NAME
 enum dns_code zone_lookup_service(struct lookup *l, size_t n);
 /* Looks up a service in the region that is best for the client's address (GeoDNS). */
 enum dns_code zone_lookup_geo(struct lookup *l, size_t n);
+
+/* Executes the prepared query that the first n labels name. */
+enum dns_code zone_lookup_query(struct lookup *l, size_t n);
 
 /* record.c */
 bool zone_put_address(const struct lookup *l, struct dns_ref owner,

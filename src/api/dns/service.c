@@ -2,6 +2,7 @@
 #include "api/dns/dns_int.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "core/prepared/prepared.h"
 
 enum { ADDRESS_RECORD = 12 }; /* size of an additional record without its address */
 
@@ -13,6 +14,9 @@ struct walk {
     struct span tag; /* only instances with this tag are visited; empty for all */
     uint32_t at, step, left;
     enum catalog_status worst; /* the worst status to include */
+    const struct prepared_query
+        *query;            /* only instances that it selects are visited; may be NULL */
+    struct arena *scratch; /* for the query */
 };
 
 static void walk_open(struct lookup *l, const struct catalog_service *s, struct span tag,
@@ -29,7 +33,9 @@ static void walk_open(struct lookup *l, const struct catalog_service *s, struct 
                           (uint32_t)((random >> 32) * n >> 32),
                           step,
                           n < ZONE_SCAN_MAX ? n : ZONE_SCAN_MAX,
-                          CATALOG_WARNING };
+                          CATALOG_WARNING,
+                          NULL,
+                          NULL };
     l->zone->scanned += out->left;
 }
 
@@ -40,7 +46,8 @@ static const struct catalog_instance *walk_next(struct walk *w)
         w->left--;
         w->at += w->step;
         w->at -= w->at >= w->list->n ? w->list->n : 0;
-        if (catalog_instance_status(i) <= w->worst && (!w->tag.len || catalog_has_tag(i, w->tag)))
+        if (catalog_instance_status(i) <= w->worst && (!w->tag.len || catalog_has_tag(i, w->tag)) &&
+            (!w->query || prepared_selects(w->query, i, w->scratch)))
             return i;
     }
     return NULL;
@@ -274,22 +281,27 @@ static void split(const struct lookup *l, size_t n, struct span *name, struct sp
     *tag = zone_join_labels(l, n - 1, out);
 }
 
-static void put_records(struct lookup *l, const struct catalog_service *s, struct span tag,
-                        enum catalog_status worst)
+static void put_walked_records(struct lookup *l, struct walk *w)
 {
     const struct catalog_instance *other = NULL;
-    struct walk w;
-    walk_open(l, s, tag, &w);
-    w.worst = worst;
     if (l->type == DNS_SRV) {
-        put_srv_records(l, &w);
+        put_srv_records(l, w);
     } else if (l->type == DNS_TXT) {
-        put_txt_records(l, &w);
+        put_txt_records(l, w);
     } else if (zone_query_wants_type(l, DNS_A) || l->type == DNS_AAAA || l->type == DNS_CNAME) {
-        put_addresses(l, &w, &other);
+        put_addresses(l, w, &other);
         if (other)
             zone_put_cname(l, other);
     }
+}
+
+static void put_records(struct lookup *l, const struct catalog_service *s, struct span tag,
+                        enum catalog_status worst)
+{
+    struct walk w;
+    walk_open(l, s, tag, &w);
+    w.worst = worst;
+    put_walked_records(l, &w);
 }
 
 static bool has_instance(const struct catalog_service *s, struct span tag,
@@ -345,6 +357,55 @@ enum dns_code zone_lookup_service(struct lookup *l, size_t n)
         return DNS_OK;
     return DNS_NXDOMAIN;
 }
+
+/* ---- prepared queries ---- */
+
+/* As in Consul, a query without instances is a name that does not exist. */
+static enum dns_code execute_query(struct lookup *l, const struct prepared_query *q,
+                                   struct arena *scratch)
+{
+    const struct zone_view *v = l->view;
+    struct prepared_result found = prepared_choose_region(q, v->catalog, v->regions, scratch);
+    struct walk w;
+    l->zone->query = true;
+    l->zone->scanned += found.scanned;
+    if (!found.service || (v->may && !v->may(v->context, found.service)))
+        return DNS_NXDOMAIN;
+    l->zone->failed_over |= found.region != NULL;
+    walk_open(l, found.service, SPAN_NONE, &w);
+    w.query = q;
+    w.scratch = scratch;
+    l->answer->ttl_s = q->ttl.len ? q->ttl_s : v->settings.service_ttl_s;
+    put_walked_records(l, &w);
+    l->answer->ttl_s = 0;
+    return DNS_OK;
+}
+
+enum dns_code zone_lookup_query(struct lookup *l, size_t n)
+{
+    char room[DNS_NAME_MAX];
+    struct span name = zone_join_labels(l, n, room), first = dns_name_label_at(&l->name, 0);
+    struct arena arena, scratch; /* the view's arena is reset while records are written */
+    struct prepared_query q;
+    enum dns_code code;
+    bool here = l->catalog == l->view->catalog;
+    if (n == 2 && first.data[0] == '_' && span_is(dns_name_label_at(&l->name, 1), "_tcp"))
+        name = span_from(first, 1);
+    arena_open(&arena, l->zone->alloc);
+    arena_open(&scratch, l->zone->alloc);
+    if (here && l->view->kv && !span_is(name, "_tcp") &&
+        prepared_resolve(l->view->kv, name, &arena, &q))
+        code = execute_query(l, &q, &scratch);
+    else if (l->domain->brief) /* a tag of a service that is named "query" */
+        code = span_is(name, "_tcp") ? DNS_OK : zone_lookup_service(l, n + 1);
+    else /* Only its own region knows whether a query exists. */
+        code = here ? missing_service(l, n) : DNS_SERVFAIL;
+    arena_close(&scratch);
+    arena_close(&arena);
+    return code;
+}
+
+/* ---- GeoDNS ---- */
 
 /* Finds the regions for the client subnet if the query has one, otherwise for the sender (RFC 7871
  * 7.2.1). */

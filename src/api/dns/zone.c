@@ -148,6 +148,7 @@ static const struct kind {
     const char *label;
     enum dns_code (*look)(struct lookup *l, size_t n);
 } kinds[] = { { "service", zone_lookup_service },
+              { "query", zone_lookup_query },
               { "node", lookup_node },
               { "addr", lookup_address } };
 
@@ -251,6 +252,7 @@ size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct sp
     enum dns_code code = q.code;
     a.recursion = view->recursion && !view->closed;
     z->scanned = z->parsed = 0;
+    z->query = z->failed_over = false;
     z->forward = asked->forward = (struct zone_forward){ 0 };
     if (code == DNS_OK) {
         l.zone = z;
@@ -265,6 +267,8 @@ size_t zone_answer_query(struct zone *z, const struct zone_view *view, struct sp
         if (a.authoritative && !a.counts[DNS_ANSWERS] && !a.cut && l.domain)
             zone_put_soa(&l);
     }
+    asked->query = z->query;
+    asked->failed_over = z->failed_over;
     if (z->forward.name_len && a.recursion && q.recursive)
         asked->forward = (struct zone_forward){ z->forward.name_at, z->forward.name_len, a.len,
                                                 a.counts[DNS_ANSWERS], a.scope };

@@ -142,6 +142,12 @@ static const struct cli_option opt_source_profiles = {
     "source-profiles", OPTION_TEXT, "NAME,...",
     .text = "the profiles in the names of files (guessed)"
 };
+static const struct cli_option opt_consul_to = {
+    "to", OPTION_TEXT, "ADDRESS", .text = "where a member serves Consul's API (its --listen-consul)"
+};
+static const struct cli_option opt_consul_only = {
+    "only", OPTION_TEXT, "PART,...", .text = "with --to: acls, keys, services, queries (all)"
+};
 static const struct cli_option opt_from_endpoint = { "from-endpoint", OPTION_TEXT, "HOST:PORT,...",
                                                      .text = "the endpoints of a running etcd" };
 static const struct cli_option opt_from_snapshot = {
@@ -170,11 +176,14 @@ static const struct cli_verb import_verbs[] = {
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_redis_format,
                    &opt_source_cacert, &opt_source_password_file } },
-    { "consul URL", VERB_WRITES, import_system, .text = "read Consul's KV store",
+    { "consul URL", VERB_WRITES, import_system,
+      .text = "read Consul's keys as configs; with --to, copy its ACLs, keys, services and "
+              "prepared queries for Consul's clients",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
-                   &opt_source_token, &opt_source_password_file } },
+                   &opt_source_token, &opt_source_password_file, &opt_consul_to,
+                   &opt_consul_only } },
     { "apollo URL", VERB_WRITES, import_system,
       .text = "read the released configs of Apollo's portal",
       .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_change_log,

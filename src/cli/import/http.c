@@ -118,6 +118,16 @@ static bool was_missing(struct http_source *s)
 
 /* ---- Consul ---- */
 
+const struct jdoc *import_get_from_consul(struct import_collector *h, const char *path,
+                                          enum jdoc_type type)
+{
+    struct http_source s = { .h = h,
+                             .header = arena_format(&h->arena, "X-Consul-Token: %s", h->password) };
+    const struct jdoc *answer = request(&s, path, NULL);
+    bool no_keys = span_starts(span_text(path), SPAN("/v1/kv/")) && was_missing(&s);
+    return !no_keys && expect(&s, answer, type) ? answer : &null_value;
+}
+
 void import_read_consul(struct import_collector *h)
 {
     struct http_source s = { .h = h,

@@ -1,6 +1,7 @@
 /* import_int: the interface between `confman import KIND SOURCE` and its per-system readers. */
 #pragma once
 #include "agent/sink/sink.h"
+#include "wire/jdoc/jdoc.h"
 #include "wire/json/json.h"
 
 enum { IMPORT_TIMEOUT_S = 60, IMPORT_BYTES_MAX = 256 << 20 };
@@ -54,3 +55,8 @@ void import_read_consul(struct import_collector *h);
 void import_read_apollo(struct import_collector *h);
 void import_read_nacos(struct import_collector *h);
 void import_read_spring(struct import_collector *h);
+
+/* Returns a value of that type, or JSON null after an error or for a prefix without keys. */
+const struct jdoc *import_get_from_consul(struct import_collector *h, const char *path,
+                                          enum jdoc_type type);
+int import_move_consul(struct import_collector *source); /* import consul URL --to ADDRESS */

@@ -409,8 +409,11 @@ int import_system(const struct options *o, struct arena *arena)
         return status;
     arena_open(&m.h.arena, &cli_heap);
     arena_open(&m.h.scratch, &cli_heap);
-    status = m.mirrors ? read_marker(&m) : EXIT_DONE;
-    if (status == EXIT_DONE)
+    if (option_text_if_declared(o, "to"))
+        status = import_move_consul(&m.h);
+    else if (option_text_if_declared(o, "only"))
+        status = cli_complain(EXIT_USAGE, "import consul: --only needs --to");
+    else if (!m.mirrors || (status = read_marker(&m)) == EXIT_DONE)
         status = run(&m);
     json_decref(m.owned);
     json_decref(m.written);

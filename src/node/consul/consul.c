@@ -4,7 +4,9 @@
 #include <stdio.h>
 #include "api/gateway/gateway.h"
 #include "base/check.h"
+#include "core/account/consul_token.h"
 #include "core/region/table.h"
+#include "io/cipher/cipher.h"
 
 void consul_respond(struct call *call, const struct http_answer *a)
 {
@@ -258,6 +260,8 @@ static void look_at_catalog(struct consul_query *q)
         wait_for_catalog(q);
     else if (q->call.kind == CONSUL_STATE)
         read_catalog(q, c);
+    else if (q->call.kind == CONSUL_PREPARED)
+        consul_queries_execute(q, c);
     else
         read_agent(q, c);
 }
@@ -274,6 +278,8 @@ static void run(struct call_request *request)
         consul_write(q->owner);
     else if (q->call.kind == CONSUL_KEYS)
         consul_keys_handle_request(q);
+    else if (q->call.kind == CONSUL_PREPARED && q->call.op != CONSUL_QUERY_EXECUTE)
+        consul_queries_handle_request(q);
     else
         look_at_catalog(q);
 }
@@ -368,6 +374,8 @@ static void submit(struct consul_query *q)
         consul_keys_set_resources(q);
     else if (q->call.kind == CONSUL_WRITE)
         describe_registration(q);
+    else if (q->call.kind == CONSUL_PREPARED)
+        consul_queries_set_resources(q);
     else
         describe_lookup(q);
     call_submit(q->owner, &q->request);
@@ -481,16 +489,31 @@ static const struct work_ops protocol = { .protocol = "consul",
                                           .decode = decode,
                                           .problem = consul_error_response };
 
-/* Consul clients send their token in X-Consul-Token or in the query. Rewrites it as "Authorization:
- * Bearer", which the rest of the server expects. */
-static void adopt_consul_token(struct call *call, struct http_request *r)
+static struct span find_token(struct call *call, const struct http_request *r)
 {
+    const struct span scheme = SPAN("bearer ");
     struct span token;
     bool found = http_header_find(r, "x-consul-token", &token) && token.len;
     if (!found && http_query(r->query, "token", &call->arena, &token, &found) != ERR_OK)
+        return SPAN_NONE;
+    if (found && token.len)
+        return token;
+    found = http_header_find(r, "authorization", &token) && token.len > scheme.len &&
+            http_is_word(span_of(token.data, scheme.len), "bearer ");
+    return found ? http_trim(span_from(token, scheme.len)) : SPAN_NONE;
+}
+
+/* Consul clients also send their token in X-Consul-Token or in the query. Rewrites it as
+ * "Authorization: Bearer", which the rest of the server expects. The secret of an imported token
+ * becomes the key of its service account. */
+static void adopt_consul_token(struct call *call, struct http_request *r)
+{
+    struct span token = find_token(call, r);
+    struct consul_token imported;
+    if (!token.len)
         return;
-    if (!found || !token.len)
-        return;
+    if (consul_token_derive(token, cipher_hash, &call->arena, &imported))
+        token = imported.key;
     struct http_header *headers =
         ARENA_ARRAY(&call->arena, struct http_header, r->header_count + 1);
     struct buf b;

@@ -4,6 +4,7 @@
 #include "base/map.h"
 #include "base/vec.h"
 #include "core/coordinate/coordinate.h"
+#include "core/prepared/prepared.h"
 #include "node/consul/consul.h"
 #include "node/call/call.h"
 #include "node/host/host.h"
@@ -200,6 +201,12 @@ bool consul_configs_in_ops(const struct consul_query *q);
 void consul_events_set_resources(struct consul_query *q);
 void consul_fire_event(struct consul_query *q);
 void consul_list_events(struct consul_query *q);
+
+/* ---- queries.c: prepared queries ---- */
+
+void consul_queries_set_resources(struct consul_query *q);
+void consul_queries_handle_request(struct consul_query *q); /* all but an execution */
+void consul_queries_execute(struct consul_query *q, const struct catalog *here);
 
 /* ---- sessions.c: the leader's cleanup after a session ends ---- */
 

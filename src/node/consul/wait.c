@@ -182,7 +182,7 @@ static void wake_key_topics(struct node *n, const struct kv_version *now)
 static bool is_coordinate(struct span key)
 {
     return span_starts(key, SPAN(COORDINATE_KEYS)) || span_starts(key, SPAN(COORDINATE_SESSIONS)) ||
-           span_starts(key, SPAN(CONSUL_EVENTS));
+           span_starts(key, SPAN(CONSUL_EVENTS)) || span_starts(key, SPAN(PREPARED_KEYS));
 }
 
 void consul_wake_affected_queries(struct node *n, const struct catalog *c)

@@ -48,6 +48,7 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
     struct zone_view view = { .settings = d->settings,
                               .catalog = has_state ? registry_catalog(n) : NULL,
                               .regions = registry_remote_catalogs(n),
+                              .kv = has_state ? n->machine.kv : NULL,
                               .geo = dns_geo_map(n),
                               .from = client->from,
                               .revision = has_state ? kv_revision(n->machine.kv) : 0,
@@ -60,6 +61,8 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
     size_t len = zone_answer_query(d->zone, &view, message, udp, room, most, &asked);
     if (!len)
         return 0;
+    n->metrics.consul_queries += asked.query;
+    n->metrics.consul_query_failovers += asked.failed_over;
     if (asked.forward.name_len) {
         n->metrics.dns_forwarded++;
         if (dns_forward_start(d, client, message, room, &asked.forward))

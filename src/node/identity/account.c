@@ -1,7 +1,7 @@
 /* Authenticates callers by the API keys of service accounts (core/account). */
 #include "node/identity/account.h"
 #include <string.h>
-#include "core/account/account.h"
+#include "core/account/consul_token.h"
 #include "node/identity/login_int.h"
 
 enum err account_load(struct node *n, struct span name, struct account *out, int64_t *revision)
@@ -40,6 +40,15 @@ bool account_key_is_valid(struct node *n, struct span token)
     return key_of(n, token, &a, &name) != NULL;
 }
 
+/* The holder of an imported Consul token can derive its key, but gets no other API with it. */
+static bool fits_listener(const struct call *call, struct span name, const struct account_key *key)
+{
+    bool imported = span_starts(name, SPAN(CONSUL_TOKEN_ACCOUNTS)) &&
+                    span_is(span_of(key->id, ACCOUNT_ID), CONSUL_TOKEN_KEY_ID);
+    const struct work_ops *api = call->handler.ops;
+    return !imported || (api && api->protocol && strcmp(api->protocol, "consul") == 0);
+}
+
 enum err account_authenticate(struct call *call, struct span token)
 {
     struct node *n = call->node;
@@ -47,7 +56,7 @@ enum err account_authenticate(struct call *call, struct span token)
     struct span name;
     int64_t wall_ms = loop_wall_ms(n->loop);
     const struct account_key *key = key_of(n, token, &a, &name);
-    if (!key) {
+    if (!key || !fits_listener(call, name, key)) {
         n->metrics.accounts_refused++;
         return ERR_AUTH_TOKEN;
     }

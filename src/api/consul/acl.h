@@ -1,0 +1,54 @@
+/* acl: translates the rules of Consul's ACL policies into permissions on key ranges.
+ *
+ * In Consul, an exact rule beats every prefix rule, a longer prefix beats a shorter one, and among
+ * equal rules deny beats write, list and read, in this order. A role can only add permissions, so
+ * all the rules of a token are merged first, and the result has a gap for each denial. What cannot
+ * be expressed is not granted, and is reported. Source: Consul's documentation of ACL rules.
+ *
+ * Uses jansson. Everything is allocated in the arena. */
+#pragma once
+#include "base/arena.h"
+#include "base/vec.h"
+#include "core/auth/auth.h"
+
+enum { ACL_RULES_MAX = 4096 }; /* of one token */
+
+enum acl_kind { ACL_KEY, ACL_SERVICE, ACL_NODE, ACL_SESSION, ACL_EVENT, ACL_QUERY, ACL_KINDS };
+enum acl_policy { ACL_READ, ACL_LIST, ACL_WRITE, ACL_DENY, ACL_POLICIES }; /* by precedence */
+
+struct acl_rule {
+    enum acl_kind kind;
+    bool prefix;
+    struct span name;
+    enum acl_policy policy;
+    const char *origin; /* for reports, such as "policy web" */
+};
+
+struct acl_omission {
+    const char *rule; /* with its origin */
+    const char *why;
+};
+
+/* The rules of one token. Set the fields of the first group, and zero the rest. */
+struct acl {
+    struct arena *arena;
+    bool allows_by_default; /* Consul's default_policy */
+    bool key_list_policy;   /* Consul's enable_key_list_policy */
+    /* The services that exist, in Consul's spelling. Here, letter case does not tell them apart. */
+    const struct span *services;
+    size_t n_services;
+
+    VEC(struct acl_rule) rules;
+    VEC(struct acl_omission) omissions;
+    VEC(struct auth_permission) permissions; /* disjoint, and sorted by key */
+};
+
+/* Adds the rules of a policy in HCL or JSON. In a legacy token's rules, every name is a prefix.
+ * Returns NULL, or why the text was not understood. The token must then get no permissions, because
+ * the text may contain a denial. */
+const char *acl_add_policy(struct acl *a, struct span text, bool legacy, const char *origin);
+void acl_add_service_identity(struct acl *a, struct span service);
+void acl_add_node_identity(struct acl *a, struct span node);
+/* Fills in a->permissions, and completes a->omissions. */
+void acl_translate(struct acl *a);
+void acl_close(struct acl *a);

@@ -1,0 +1,392 @@
+/* `confman import consul URL --to ADDRESS`: copies Consul's ACLs, keys, services and prepared
+ * queries, so that Consul's clients find them at the cluster's Consul API. */
+#include "cli/import/consul_int.h"
+#include "api/consul/consul.h"
+#include "cli/message.h"
+#include "cli/output.h"
+#include "io/loop/loop.h"
+
+enum { IDLE_MAX_MS = 5000 };
+
+static const struct jdoc null_value = { .type = JDOC_NULL };
+
+/* ---- connections to the cluster ---- */
+
+static void disconnect(struct move *m)
+{
+    if (m->rest.client)
+        client_close(m->rest.client);
+    if (m->consul.client)
+        client_close(m->consul.client);
+    m->rest.client = m->consul.client = NULL;
+}
+
+/* The Consul API has no login, so its connection uses the token of the other one. Only the role
+ * root may list roles, and with that role no planned write lacks a permission. */
+static int connect_both(struct move *m)
+{
+    struct span answer;
+    disconnect(m);
+    m->rest.client = client_open(&m->rest.options);
+    if (!m->rest.client)
+        return EXIT_UNREACHABLE;
+    int status = client_http(m->rest.client, "GET", "/v1/roles", SPAN_NONE, &answer);
+    if (status == EXIT_REFUSED && client_http_status(m->rest.client)) {
+        (void)client_report_refusal(m->rest.client);
+        return cli_complain(status, "import consul: --to needs the role root");
+    }
+    if (status != EXIT_DONE)
+        return status;
+    struct span token = client_token(m->rest.client);
+    m->consul.options.token = token.len ? arena_text(m->arena, token) : NULL;
+    m->consul.client = client_open(&m->consul.options);
+    m->rest.used_ms = m->consul.used_ms = loop_lasting_ms();
+    return m->consul.client ? EXIT_DONE : EXIT_UNREACHABLE;
+}
+
+/* Returns NULL after an error. The server may have closed a connection that was idle. */
+static struct client *client_for(struct move *m, enum move_api api)
+{
+    struct move_connection *c = api == MOVE_CONSUL ? &m->consul : &m->rest;
+    if (!move_has_failed(m) && (!c->client || loop_lasting_ms() - c->used_ms > IDLE_MAX_MS))
+        m->status = connect_both(m);
+    c->used_ms = loop_lasting_ms();
+    return move_has_failed(m) ? NULL : c->client;
+}
+
+/* ---- reading ---- */
+
+bool move_has_failed(const struct move *m)
+{
+    return m->status != EXIT_DONE || m->source->fault.why[0];
+}
+
+const struct jdoc *move_read_source(struct move *m, enum jdoc_type type, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    const char *path = arena_text(m->arena, arena_vformat(m->arena, format, args));
+    va_end(args);
+    return move_has_failed(m) ? &null_value : import_get_from_consul(m->source, path, type);
+}
+
+const struct jdoc *move_read_target(struct move *m, enum move_api api, const char *format, ...)
+{
+    struct client *c = client_for(m, api);
+    struct jdoc_fault fault;
+    struct jdoc *doc;
+    struct span answer = SPAN_NONE;
+    va_list args;
+    va_start(args, format);
+    const char *path = arena_text(m->arena, arena_vformat(m->arena, format, args));
+    va_end(args);
+    if (!c)
+        return &null_value;
+    int status = client_http(c, "GET", path, SPAN_NONE, &answer);
+    if (status == EXIT_REFUSED && client_http_status(c) == 404)
+        return &null_value;
+    if (status == EXIT_DONE &&
+        jdoc_read_large(arena_copy(m->arena, answer), m->arena, &doc, &fault) == ERR_OK)
+        return doc;
+    m->status = cli_complain(status == EXIT_DONE ? EXIT_UNREACHABLE : status,
+                             "import consul: nothing was changed, because %s cannot be read: %s",
+                             path, terminal_escape(arena_text(m->arena, answer)));
+    return &null_value;
+}
+
+const struct jdoc *move_list(const struct jdoc *object, const char *name)
+{
+    const struct jdoc *list = jdoc_get_typed(object, name, JDOC_ARRAY);
+    return list ? list : &null_value;
+}
+
+const char *move_text(struct move *m, const struct jdoc *object, const char *name)
+{
+    return arena_text(m->arena, jdoc_get_text(object, name));
+}
+
+const char *move_escape(struct move *m, struct span text)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    percent_encode(text, "", &b);
+    return arena_take_text(m->arena, &b);
+}
+
+bool move_is_same(const struct jdoc *a, const struct jdoc *b)
+{
+    uint64_t steps = 0;
+    return jdoc_compare(a ? a : &null_value, b ? b : &null_value, &steps, UINT64_MAX) == 0;
+}
+
+/* ---- planning ---- */
+
+void move_leave_out(struct move *m, const char *kind, const char *name, const char *why)
+{
+    json_object_set_new_nocheck(m->left_out, arena_format(m->arena, "%s %s", kind, name),
+                                json_string_nocheck(why));
+}
+
+/* Parses a request as the server would. If that fails, leaves the item out. */
+static bool parse_write(struct move *m, const struct move_write *w, struct consul_call *out)
+{
+    struct http_request r = { .method = span_text(w->method), .body = w->body };
+    struct http_answer refusal;
+    http_target(span_text(w->path), &r.path, &r.query);
+    if (consul_call(&r, m->arena, out, &refusal))
+        return true;
+    move_leave_out(m, w->kind, w->name, arena_text(m->arena, refusal.body));
+    return false;
+}
+
+void move_plan(struct move *m, struct move_write w)
+{
+    struct consul_call call;
+    if (w.api != MOVE_CONSUL || parse_write(m, &w, &call))
+        VEC_PUSH(&m->writes, &cli_heap, w);
+}
+
+static void plan_key(struct move *m, const struct jdoc *entry)
+{
+    const char *name = move_text(m, entry, "Key"), *path = move_escape(m, span_text(name));
+    const struct jdoc *flags = jdoc_get_typed(entry, "Flags", JDOC_NUMBER);
+    struct span value = jdoc_get_text(entry, "Value");
+    const struct jdoc *found = move_read_target(m, MOVE_CONSUL, "/v1/kv/%s", path);
+    const struct jdoc *old = found->n ? &found->items[0] : NULL;
+    struct buf b;
+    if (jdoc_get_text(entry, "Session").len || jdoc_get_text(old, "Session").len) {
+        move_leave_out(m, "key", name, "it is a lock that a session holds");
+        return;
+    }
+    if (old && span_equal(value, jdoc_get_text(old, "Value")) &&
+        move_is_same(flags, jdoc_get(old, "Flags")))
+        return;
+    buf_open(&b, &cli_heap);
+    if (!flags || !base64_decode_any(value, &b))
+        collector_set_error(m->source, span_text(name), "its entry has an unexpected form");
+    else
+        move_plan(m,
+                  (struct move_write){
+                      old ? "update" : "create", "key", name, MOVE_CONSUL, "PUT",
+                      arena_format(m->arena, "/v1/kv/%s?flags=%.*s", path, SPAN_ARG(flags->text)),
+                      arena_copy(m->arena, buf_all(&b)) });
+    buf_close(&b);
+}
+
+static void plan_keys(struct move *m)
+{
+    const char *prefix = option_text_or(m->source->o, "source-prefix", "");
+    const struct jdoc *all = move_read_source(m, JDOC_ARRAY, "/v1/kv/%s?recurse&consistent",
+                                              move_escape(m, span_text(prefix)));
+    for (uint32_t i = 0; i < all->n; i++)
+        plan_key(m, &all->items[i]);
+}
+
+/* A query keeps its ID, because clients can execute it by that. */
+static void plan_query(struct move *m, const struct jdoc *query, const struct jdoc *existing)
+{
+    struct move_write w = { "create", "query",     move_text(m, query, "Name"),    MOVE_CONSUL,
+                            "POST",   "/v1/query", jdoc_serialize(query, m->arena) };
+    const char *id = move_text(m, query, "ID");
+    struct consul_call wanted, held;
+    w.name = w.name[0] ? w.name : id;
+    if (!parse_write(m, &w, &wanted))
+        return;
+    for (uint32_t i = 0; i < existing->n; i++) {
+        struct move_write old = w;
+        old.body = jdoc_serialize(&existing->items[i], m->arena);
+        if (!parse_write(m, &old, &held))
+            return;
+        if (span_equal(held.id, wanted.id)) {
+            if (span_equal(held.definition, wanted.definition))
+                return;
+            w.action = "update";
+            w.method = "PUT";
+            w.path = arena_format(m->arena, "/v1/query/%s", id);
+        } else if (span_equal(catalog_escape_name(held.query_name, m->arena),
+                              catalog_escape_name(wanted.query_name, m->arena))) {
+            move_leave_out(m, w.kind, w.name, "another query has this name here");
+            return;
+        }
+    }
+    move_plan(m, w);
+}
+
+static void plan_queries(struct move *m)
+{
+    const struct jdoc *all = move_read_source(m, JDOC_ARRAY, "/v1/query?consistent");
+    const struct jdoc *existing = all->n ? move_read_target(m, MOVE_CONSUL, "/v1/query") : all;
+    for (uint32_t i = 0; i < all->n; i++)
+        plan_query(m, &all->items[i], existing);
+}
+
+static const struct part {
+    const char *name;
+    void (*plan)(struct move *m);
+} parts[] = { { "acls", move_plan_acls },
+              { "keys", plan_keys },
+              { "services", move_plan_services },
+              { "queries", plan_queries } };
+enum { PARTS = sizeof(parts) / sizeof(*parts) };
+
+/* ---- writing ---- */
+
+/* No REST route takes the hash of a key, so a new account's record goes through etcd's API. */
+static int put_raw(struct move *m, const struct move_write *w)
+{
+    struct options before = m->rest.options;
+    struct span answer;
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    pb_put_request_encode(&(struct pb_put_request){ .key = span_text(w->path), .value = w->body },
+                          &b);
+    m->rest.options.quiet = false;
+    m->rest.options.consistency = "home"; /* forwards the write to the home region of accounts */
+    int status = client_call(m->rest.client, "/etcdserverpb.KV/Put", &b, &answer);
+    m->rest.options = before;
+    buf_close(&b);
+    return status;
+}
+
+static int send_write(struct move *m, const struct move_write *w)
+{
+    struct span answer = SPAN_NONE;
+    struct client *c = client_for(m, w->api);
+    int status = !c                   ? m->status
+                 : w->api == MOVE_RAW ? put_raw(m, w)
+                                      : client_http(c, w->method, w->path, w->body, &answer);
+    if (status == EXIT_DONE)
+        return status;
+    return cli_complain(
+        status, "import consul: stopped at the %s; a second run continues there",
+        terminal_escape(arena_format(m->arena, "%s %s: %.*s", w->kind, w->name, SPAN_ARG(answer))));
+}
+
+static void print_report_as_json(const struct move *m, bool dry_run)
+{
+    const char *name;
+    json_t *why;
+    struct jsonw w;
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_bool(&w, "dry_run", dry_run);
+    jsonw_put_array(&w, "changes");
+    for (size_t i = 0; i < m->writes.n; i++) {
+        if (!m->writes.items[i].action)
+            continue;
+        jsonw_object(&w);
+        jsonw_put_string(&w, "action", m->writes.items[i].action);
+        jsonw_put_string(&w, "kind", m->writes.items[i].kind);
+        jsonw_put_string(&w, "name", m->writes.items[i].name);
+        jsonw_object_end(&w);
+    }
+    jsonw_array_end(&w);
+    jsonw_put_object(&w, "left_out");
+    json_object_foreach(m->left_out, name, why)
+    {
+        jsonw_key(&w, span_text(name));
+        jsonw_text(&w, jsonr_span(why));
+    }
+    jsonw_object_end(&w);
+    jsonw_object_end(&w);
+    printf("%.*s\n", SPAN_ARG(buf_all(&b)));
+    buf_close(&b);
+}
+
+static int carry_out(struct move *m)
+{
+    const struct options *o = m->source->o;
+    bool dry_run = option_flag(o, "dry-run");
+    size_t changes = 0;
+    const char *name;
+    json_t *why;
+    for (size_t i = 0; i < m->writes.n; i++) {
+        const struct move_write *w = &m->writes.items[i];
+        int status = dry_run ? EXIT_DONE : send_write(m, w);
+        if (status != EXIT_DONE)
+            return status;
+        changes += w->action != NULL;
+        if (w->action && !o->json)
+            printf("%s %s %s\n", w->action, w->kind, terminal_escape(w->name));
+    }
+    if (o->json) {
+        print_report_as_json(m, dry_run);
+        return EXIT_DONE;
+    }
+    json_object_foreach(m->left_out, name, why)
+    {
+        printf("left out: %s\n",
+               terminal_escape(arena_format(m->arena, "%s: %s", name, json_string_value(why))));
+    }
+    printf("%s%zu changed, %zu left out\n", dry_run ? "dry run: " : "", changes,
+           json_object_size(m->left_out));
+    return EXIT_DONE;
+}
+
+/* ---- the command ---- */
+
+static int read_options(const struct options *o, struct arena *arena, bool chosen[PARTS])
+{
+    static const char *const flags[] = { "replace", "partial", "confirm",         "force",
+                                         "now",     "follow",  "until-caught-up", "overwrite" };
+    static const char *const texts[] = { "environment", "below", "change-log" };
+    const char *other = NULL;
+    for (size_t i = 0; i < sizeof(flags) / sizeof(*flags); i++)
+        other = option_flag(o, flags[i]) ? flags[i] : other;
+    for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++)
+        other = option_text(o, texts[i]) ? texts[i] : other;
+    if (other)
+        return cli_complain(EXIT_USAGE,
+                            "import consul: --%s is for an import of configs; remove it or --to",
+                            other);
+    char *rest =
+        arena_text(arena, span_text(option_text_or(o, "only", "acls,keys,services,queries")));
+    for (const char *word; (word = strsep(&rest, ",")) != NULL;) {
+        size_t i = 0;
+        while (i < PARTS && strcmp(word, parts[i].name) != 0)
+            i++;
+        if (i == PARTS)
+            return cli_complain(EXIT_USAGE,
+                                "import consul: --only takes acls, keys, services and queries");
+        chosen[i] = true;
+    }
+    return EXIT_DONE;
+}
+
+static int plan_and_write(struct move *m, const bool chosen[PARTS])
+{
+    if (move_read_target(m, MOVE_CONSUL, "/v1/catalog/datacenters")->type != JDOC_ARRAY &&
+        !move_has_failed(m))
+        return cli_complain(EXIT_USAGE,
+                            "import consul: --to must be an address of --listen-consul");
+    for (size_t i = 0; i < PARTS; i++)
+        if (chosen[i])
+            parts[i].plan(m);
+    const struct sink_fault *fault = &m->source->fault;
+    if (m->status == EXIT_DONE && fault->why[0])
+        return cli_complain(fault->refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import consul: %s",
+                            terminal_escape(fault->why));
+    return m->status == EXIT_DONE ? carry_out(m) : m->status;
+}
+
+int import_move_consul(struct import_collector *source)
+{
+    struct move m = { .source = source, .arena = &source->arena, .rest.options = *source->o };
+    struct options *consul = &m.consul.options;
+    bool chosen[PARTS] = { false };
+    int status = read_options(source->o, m.arena, chosen);
+    if (status != EXIT_DONE)
+        return status;
+    m.rest.options.quiet = true;
+    *consul = m.rest.options;
+    consul->endpoint = option_text(source->o, "to");
+    consul->user = consul->password_file = consul->consistency = consul->failover = NULL;
+    m.left_out = json_object();
+    status = plan_and_write(&m, chosen);
+    disconnect(&m);
+    json_decref(m.left_out);
+    VEC_CLOSE(&m.writes, &cli_heap);
+    return status;
+}

@@ -1,0 +1,414 @@
+/* Plans a service account for each of Consul's tokens, and a role for each set of policies.
+ *
+ * A role's name ends with a hash of its permissions. So a changed policy, or one of the same name
+ * in another Consul, never changes the role of a token that is not part of this import. */
+#include "cli/import/consul_int.h"
+#include <time.h>
+#include "api/consul/acl.h"
+#include "base/time.h"
+#include "cli/message.h"
+#include "cli/output.h"
+#include "core/account/consul_token.h"
+#include "core/kv/kv.h"
+#include "io/cipher/cipher.h"
+
+#define ROLE_PREFIX "consul:"
+#define ANONYMOUS "00000000-0000-0000-0000-000000000002"
+
+enum {
+    ROLE_PERMISSIONS_MAX = 256, /* in one PUT of a role */
+    TOKEN_ROLES_MAX = 32,
+    LABEL_MAX = 100,
+    ROLE_HASH_BYTES = 8,
+};
+
+struct acls {
+    struct move *m;
+    struct acl settings;
+    struct span datacenter;
+    bool has_regions;  /* roles and accounts hold in all regions */
+    json_t *documents; /* Consul's policies and roles as JSON texts, by path */
+    json_t *planned;   /* the names of the roles and accounts that were looked at */
+};
+
+/* One token that is being translated. */
+struct token {
+    struct acl acl;
+    struct buf label;  /* the names of its policies and identities */
+    const char *fault; /* why it gets no permissions, or NULL */
+    struct span roles[TOKEN_ROLES_MAX];
+    size_t n_roles;
+};
+
+/* ---- collecting a token's rules ---- */
+
+static const struct jdoc *read_linked(struct acls *x, const char *kind, const struct jdoc *link)
+{
+    struct move *m = x->m;
+    const char *path = arena_format(m->arena, "/v1/acl/%s/%s?consistent", kind,
+                                    move_escape(m, jdoc_get_text(link, "ID")));
+    const json_t *known = json_object_get(x->documents, path);
+    struct jdoc_fault fault;
+    struct jdoc *copy;
+    if (known && jdoc_read(jsonr_span(known), m->arena, &copy, &fault) == ERR_OK)
+        return copy;
+    const struct jdoc *doc = move_read_source(m, JDOC_OBJECT, "%s", path);
+    json_object_set_new(x->documents, path, jsonr_string(jdoc_serialize(doc, m->arena)));
+    return doc;
+}
+
+/* True if a policy or an identity holds in this datacenter. If so, adds it to the label. */
+static bool applies(struct acls *x, struct token *t, const struct jdoc *item, const char *field)
+{
+    const struct jdoc *list = move_list(item, "Datacenters");
+    struct span only = jdoc_get_text(item, "Datacenter"), name = jdoc_get_text(item, field);
+    bool scoped = list->n || only.len, here = !scoped || span_equal(only, x->datacenter);
+    for (uint32_t i = 0; i < list->n; i++)
+        here = here || span_equal(list->items[i].text, x->datacenter);
+    if (scoped && x->has_regions)
+        t->fault = arena_format(x->m->arena,
+                                "%.*s is limited to some datacenters, but a role holds in all "
+                                "regions",
+                                SPAN_ARG(name));
+    if (here)
+        buf_format(&t->label, "%s%.*s", t->label.len ? "+" : "", SPAN_ARG(name));
+    return here;
+}
+
+static void add_policy(struct token *t, const struct jdoc *holder, bool legacy, const char *origin)
+{
+    const char *fault = acl_add_policy(&t->acl, jdoc_get_text(holder, "Rules"), legacy, origin);
+    t->fault = fault ? fault : t->fault;
+}
+
+/* Adds what a token or a role links to. Returns the number of links. */
+static size_t add_links(struct acls *x, struct token *t, const struct jdoc *holder)
+{
+    struct move *m = x->m;
+    const struct jdoc *policies = move_list(holder, "Policies");
+    const struct jdoc *services = move_list(holder, "ServiceIdentities");
+    const struct jdoc *nodes = move_list(holder, "NodeIdentities");
+    for (uint32_t i = 0; i < policies->n; i++) {
+        const struct jdoc *policy = read_linked(x, "policy", &policies->items[i]);
+        if (applies(x, t, policy, "Name"))
+            add_policy(t, policy, false,
+                       arena_format(m->arena, "policy %s", move_text(m, policy, "Name")));
+    }
+    for (uint32_t i = 0; i < services->n; i++)
+        if (applies(x, t, &services->items[i], "ServiceName"))
+            acl_add_service_identity(&t->acl,
+                                     span_text(move_text(m, &services->items[i], "ServiceName")));
+    for (uint32_t i = 0; i < nodes->n; i++)
+        if (applies(x, t, &nodes->items[i], "NodeName"))
+            acl_add_node_identity(&t->acl, span_text(move_text(m, &nodes->items[i], "NodeName")));
+    if (move_list(holder, "TemplatedPolicies")->n)
+        t->fault = "it has a templated policy; link an ordinary policy or an identity instead";
+    return (size_t)policies->n + services->n + nodes->n;
+}
+
+static void collect_rules(struct acls *x, struct token *t, const struct jdoc *token)
+{
+    const struct jdoc *roles = move_list(token, "Roles");
+    size_t links = add_links(x, t, token) + roles->n;
+    for (uint32_t i = 0; i < roles->n; i++)
+        (void)add_links(x, t, read_linked(x, "role", &roles->items[i]));
+    if (!links && jdoc_get_text(token, "Rules").len) {
+        buf_text(&t->label, "legacy");
+        add_policy(t, token, true,
+                   arena_format(x->m->arena, "token %s", move_text(x->m, token, "AccessorID")));
+    }
+    if (jdoc_get_bool(token, "Local") && x->has_regions)
+        t->fault = "it is local to one datacenter, but a service account holds in all regions";
+}
+
+/* ---- roles ---- */
+
+static void write_key(struct jsonw *w, const char *name, struct span key)
+{
+    struct buf b;
+    if (utf8_valid(key)) {
+        jsonw_put_text(w, name, key);
+        return;
+    }
+    buf_open(&b, &cli_heap);
+    base64_encode(key, false, &b);
+    jsonw_put_object(w, name);
+    jsonw_put_text(w, "base64", buf_all(&b));
+    jsonw_object_end(w);
+    buf_close(&b);
+}
+
+/* Writes the permissions as the server returns them, so that the two can be compared. */
+static struct span encode_permissions(const struct auth_permission *list, size_t n,
+                                      struct arena *arena)
+{
+    struct jsonw w;
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_array(&w);
+    for (const struct auth_permission *p = list; p < list + n; p++) {
+        bool prefix = span_equal(p->range_end, kv_prefix_end(p->key, arena));
+        jsonw_object(&w);
+        jsonw_put_string(&w, "right", p->right == AUTH_READ ? "read" : "readwrite");
+        write_key(&w, prefix ? "prefix" : "key", p->key);
+        if (!prefix && p->range_end.len)
+            write_key(&w, "range_end", p->range_end);
+        jsonw_object_end(&w);
+    }
+    jsonw_array_end(&w);
+    return arena_take(arena, &b);
+}
+
+static bool is_first_time(struct acls *x, const char *name)
+{
+    bool first = !json_object_get(x->planned, name);
+    json_object_set_new(x->planned, name, json_true());
+    return first;
+}
+
+static struct span plan_role(struct acls *x, struct span label, struct span permissions)
+{
+    struct move *m = x->m;
+    uint8_t hash[CIPHER_HASH];
+    char hex[2 * ROLE_HASH_BYTES + 1] = "";
+    struct jdoc_fault fault;
+    struct jdoc *wanted;
+    cipher_hash(permissions, hash);
+    hex_encode(span_of(hash, ROLE_HASH_BYTES), hex);
+    label = label.len ? utf8_truncate(label, LABEL_MAX) : SPAN("default");
+    const char *name = arena_format(m->arena, ROLE_PREFIX "%.*s:%s", SPAN_ARG(label), hex);
+    const char *path = arena_format(m->arena, "/v1/roles/%s", move_escape(m, span_text(name)));
+    if (!is_first_time(x, name))
+        return span_text(name);
+    const struct jdoc *old = jdoc_get(move_read_target(m, MOVE_REST, "%s", path), "permissions");
+    if (jdoc_read(permissions, m->arena, &wanted, &fault) != ERR_OK || !move_is_same(old, wanted))
+        move_plan(m, (struct move_write){
+                         old ? "update" : "create", "role", name, MOVE_REST, "PUT", path,
+                         ARENA_JOIN(m->arena, SPAN("{\"permissions\":"), permissions, SPAN("}")) });
+    return span_text(name);
+}
+
+static void plan_roles(struct acls *x, struct token *t)
+{
+    acl_translate(&t->acl);
+    size_t n = t->acl.permissions.n;
+    if (n > (size_t)TOKEN_ROLES_MAX * ROLE_PERMISSIONS_MAX) {
+        t->fault = "its rules need too many ranges of keys";
+        return;
+    }
+    for (size_t i = 0; i < t->acl.omissions.n; i++)
+        move_leave_out(x->m, "rule", t->acl.omissions.items[i].rule, t->acl.omissions.items[i].why);
+    for (size_t at = 0; at < n; at += ROLE_PERMISSIONS_MAX)
+        t->roles[t->n_roles++] = plan_role(
+            x, buf_all(&t->label),
+            encode_permissions(t->acl.permissions.items + at,
+                               n - at < ROLE_PERMISSIONS_MAX ? n - at : ROLE_PERMISSIONS_MAX,
+                               x->m->arena));
+}
+
+/* ---- accounts ---- */
+
+static bool has_role(const struct jdoc *roles, struct span name)
+{
+    for (uint32_t i = 0; i < roles->n; i++)
+        if (span_equal(roles->items[i].text, name))
+            return true;
+    return false;
+}
+
+/* Keeps what an operator has decided: other roles, and whether the account is disabled. Returns an
+ * empty span if the account has its roles already. */
+static struct span encode_account(struct move *m, const struct token *t, const struct jdoc *old)
+{
+    const struct jdoc *held = move_list(old, "roles");
+    size_t imported = 0;
+    bool same = old->type == JDOC_OBJECT;
+    struct jsonw w;
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_bool(&w, "disabled", jdoc_get_bool(old, "disabled"));
+    jsonw_put_array(&w, "roles");
+    for (uint32_t i = 0; i < held->n; i++) {
+        if (span_starts(held->items[i].text, SPAN(ROLE_PREFIX)))
+            imported++;
+        else
+            jsonw_text(&w, held->items[i].text);
+    }
+    for (size_t i = 0; i < t->n_roles; i++) {
+        jsonw_text(&w, t->roles[i]);
+        same = same && has_role(held, t->roles[i]);
+    }
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    struct span body = arena_take(m->arena, &b);
+    return same && imported == t->n_roles ? SPAN_NONE : body;
+}
+
+/* Only a new account gets the key, so a key that was revoked here stays revoked. */
+static void plan_account(struct move *m, const struct token *t, const struct consul_token *key,
+                         const char *token_name, int64_t expires_ms)
+{
+    const char *path = arena_format(m->arena, "/v1/service-accounts/%.*s", SPAN_ARG(key->account));
+    const char *name =
+        arena_format(m->arena, "%.*s for token %s", SPAN_ARG(key->account), token_name);
+    const struct jdoc *old = move_read_target(m, MOVE_REST, "%s", path);
+    bool exists = old->type == JDOC_OBJECT;
+    if (!exists && t->fault)
+        return;
+    if (!exists) {
+        struct account a = { .keys = { { .created_ms = (int64_t)time(NULL) * 1000,
+                                         .expires_ms = expires_ms } },
+                             .n = 1 };
+        struct buf b;
+        memcpy(a.keys[0].id, CONSUL_TOKEN_KEY_ID, ACCOUNT_ID);
+        memcpy(a.keys[0].hash, key->hash, ACCOUNT_HASH);
+        buf_open(&b, &cli_heap);
+        account_write(&a, &b);
+        const char *record = arena_text(m->arena, account_place(key->account, m->arena));
+        move_plan(m, (struct move_write){ NULL, "account", name, MOVE_RAW, NULL, record,
+                                          arena_take(m->arena, &b) });
+    }
+    struct span body = encode_account(m, t, old);
+    if (body.len)
+        move_plan(m, (struct move_write){ exists ? "update" : "create", "account", name, MOVE_REST,
+                                          "PUT", path, body });
+}
+
+static const char *name_token(struct move *m, const struct jdoc *token)
+{
+    return arena_format(m->arena, "%s (%s)", move_text(m, token, "AccessorID"),
+                        move_text(m, token, "Description"));
+}
+
+/* Sets *expires_ms to 0 for a token that never expires. */
+static bool has_expired(const struct jdoc *token, int64_t *expires_ms)
+{
+    struct span end = jdoc_get_text(token, "ExpirationTime");
+    *expires_ms = 0;
+    return end.len && (!rfc3339_read(end, expires_ms) || *expires_ms <= (int64_t)time(NULL) * 1000);
+}
+
+static void plan_token(struct acls *x, struct token *t, const struct jdoc *token)
+{
+    struct move *m = x->m;
+    struct span secret = jdoc_get_text(token, "SecretID");
+    const char *name = name_token(m, token);
+    bool anonymous = span_is(jdoc_get_text(token, "AccessorID"), ANONYMOUS);
+    struct consul_token key;
+    int64_t expires_ms = 0;
+    if (!secret.len || span_is(secret, "<hidden>")) {
+        collector_set_error(m->source, SPAN("the token"),
+                            "it cannot read the secrets of tokens; it needs acl = \"write\"");
+        return;
+    }
+    bool derived = consul_token_derive(secret, cipher_hash, m->arena, &key);
+    collect_rules(x, t, token);
+    if (has_expired(token, &expires_ms))
+        t->fault = "it has expired";
+    if (!derived && !anonymous)
+        t->fault = arena_format(m->arena,
+                                "its secret has fewer than %d characters, or could be one of "
+                                "confman's own; give its clients a new token",
+                                CONSUL_TOKEN_SECRET_MIN);
+    if (!t->fault)
+        plan_roles(x, t);
+    if (anonymous && t->n_roles)
+        t->fault = arena_format(m->arena,
+                                "requests without a token get no permissions here; grant the role "
+                                "%.*s to a token for them, and to --dns-user",
+                                SPAN_ARG(t->roles[0]));
+    if (t->fault)
+        move_leave_out(m, "token", name, t->fault);
+    if (derived && is_first_time(x, arena_text(m->arena, key.account)))
+        plan_account(m, t, &key, name, expires_ms);
+}
+
+static void warn_of_other_accounts(struct acls *x)
+{
+    struct move *m = x->m;
+    const struct jdoc *users = move_list(move_read_target(m, MOVE_REST, "/v1/users"), "users");
+    const struct span prefix = SPAN(ACCOUNT_USER_PREFIX CONSUL_TOKEN_ACCOUNTS);
+    for (uint32_t i = 0; i < users->n && !move_has_failed(m); i++) {
+        const struct jdoc *roles = move_list(&users->items[i], "roles");
+        const char *name = move_text(m, &users->items[i], "name");
+        bool imported = false;
+        for (uint32_t k = 0; k < roles->n; k++)
+            imported = imported || span_starts(roles->items[k].text, SPAN(ROLE_PREFIX));
+        if (!imported || !span_starts(span_text(name), prefix))
+            continue;
+        name += strlen(ACCOUNT_USER_PREFIX);
+        if (!json_object_get(x->planned, name))
+            cli_complain(EXIT_DONE,
+                         "warning: this Consul has no token for an imported account; "
+                         "to revoke it: confman service-account delete %s",
+                         terminal_escape(name));
+    }
+}
+
+/* ---- Consul's settings ---- */
+
+/* Returns false if Consul has no ACLs. Version 1.11 moved the default policy. */
+static bool read_settings(struct acls *x)
+{
+    struct move *m = x->m;
+    const struct jdoc *self = move_read_source(m, JDOC_OBJECT, "/v1/agent/self");
+    const struct jdoc *config = jdoc_get(self, "DebugConfig");
+    const struct jdoc *resolver = jdoc_get(config, "ACLResolverSettings");
+    struct span policy = jdoc_get_text(resolver ? resolver : config, "ACLDefaultPolicy");
+    if (!jdoc_get_bool(config, "ACLsEnabled"))
+        return false;
+    const struct jdoc *names = move_read_source(m, JDOC_OBJECT, "/v1/catalog/services?consistent");
+    struct span *services = ARENA_ARRAY(m->arena, struct span, names->n + 1);
+    for (uint32_t i = 0; i < names->n; i++)
+        services[i] = names->items[i].name;
+    x->settings = (struct acl){ .arena = m->arena,
+                                .allows_by_default = span_is(policy, "allow"),
+                                .key_list_policy = jdoc_get_bool(config, "ACLEnableKeyListPolicy"),
+                                .services = services,
+                                .n_services = names->n };
+    x->datacenter = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
+    x->has_regions = move_list(move_read_target(m, MOVE_REST, "/v1/regions"), "regions")->n > 1;
+    return true;
+}
+
+void move_plan_acls(struct move *m)
+{
+    struct acls x = { .m = m };
+    if (!read_settings(&x))
+        return;
+    const struct jdoc *all = move_read_source(m, JDOC_ARRAY, "/v1/acl/tokens?consistent");
+    x.documents = json_object();
+    x.planned = json_object();
+    for (uint32_t i = 0; i < all->n && !move_has_failed(m); i++) {
+        struct span accessor = jdoc_get_text(&all->items[i], "AccessorID");
+        struct token t = { .acl = x.settings };
+        int64_t expires_ms;
+        if (has_expired(&all->items[i], &expires_ms)) { /* Consul refuses to read it. */
+            move_leave_out(m, "token", name_token(m, &all->items[i]), "it has expired");
+            continue;
+        }
+        if (!accessor.len) {
+            collector_set_error(m->source, SPAN("a legacy token"),
+                                "it has no accessor yet; let Consul finish upgrading its ACLs");
+            break;
+        }
+        const struct jdoc *token = move_read_source(m, JDOC_OBJECT, "/v1/acl/token/%s?consistent",
+                                                    move_escape(m, accessor));
+        buf_open(&t.label, &cli_heap);
+        if (!move_has_failed(m))
+            plan_token(&x, &t, token);
+        buf_close(&t.label);
+        acl_close(&t.acl);
+    }
+    warn_of_other_accounts(&x);
+    if (!jdoc_get_bool(move_read_target(m, MOVE_REST, "/v1/login"), "required") &&
+        !move_has_failed(m))
+        cli_complain(EXIT_DONE,
+                     "warning: authentication is off, so every client may do "
+                     "everything; enable it before the import, with confman auth enable");
+    json_decref(x.documents);
+    json_decref(x.planned);
+}

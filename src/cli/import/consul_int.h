@@ -1,0 +1,51 @@
+/* consul_int: what the parts of `confman import consul --to` share. Each part compares Consul with
+ * the cluster and plans writes. Nothing is written until all parts have been planned. */
+#pragma once
+#include "base/format.h"
+#include "base/vec.h"
+#include "cli/client.h"
+#include "cli/import/import_int.h"
+#include "wire/jdoc/jdoc.h"
+
+enum move_api { MOVE_CONSUL, MOVE_REST, MOVE_RAW };
+
+struct move_write {
+    const char *action, *kind, *name; /* for the report; an action of NULL is not reported */
+    enum move_api api;
+    const char *method, *path; /* for MOVE_RAW, the path is the key to put */
+    struct span body;
+};
+
+struct move_connection {
+    struct options options;
+    struct client *client;
+    int64_t used_ms;
+};
+
+struct move {
+    struct import_collector *source; /* after an error, every read returns JSON null */
+    struct arena *arena;
+    struct move_connection rest, consul;
+    int status; /* of the first request to the cluster that failed */
+    VEC(struct move_write) writes;
+    json_t *left_out; /* the reason, by "KIND NAME" */
+};
+
+bool move_has_failed(const struct move *m);
+/* Reads from Consul. The result has the given type, unless it is JSON null. */
+__attribute__((format(printf, 3, 4))) const struct jdoc *
+move_read_source(struct move *m, enum jdoc_type type, const char *format, ...);
+/* Reads from the cluster. Returns JSON null if the path is not found, or after an error. */
+__attribute__((format(printf, 3, 4))) const struct jdoc *
+move_read_target(struct move *m, enum move_api api, const char *format, ...);
+/* Returns the array in that field, or an empty one. */
+const struct jdoc *move_list(const struct jdoc *object, const char *name);
+const char *move_text(struct move *m, const struct jdoc *object, const char *name);
+const char *move_escape(struct move *m, struct span text); /* for one segment of a path */
+bool move_is_same(const struct jdoc *a, const struct jdoc *b);
+/* Plans a write. One that the Consul API would not accept is left out, with the API's reason. */
+void move_plan(struct move *m, struct move_write w);
+void move_leave_out(struct move *m, const char *kind, const char *name, const char *why);
+
+void move_plan_acls(struct move *m);
+void move_plan_services(struct move *m);

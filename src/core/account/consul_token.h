@@ -1,0 +1,22 @@
+/* consul_token: maps the secret of an imported Consul token to a key of a service account.
+ *
+ * The account's name and the key are derived from the secret by hashing, so the server needs no
+ * index and stores only what it stores of any other key. The derivation is permanent. Pure. */
+#pragma once
+#include "core/account/account.h"
+
+#define CONSUL_TOKEN_ACCOUNTS "consul-" /* the prefix of the accounts' names */
+#define CONSUL_TOKEN_KEY_ID "00000000"
+
+/* An account's name is not secret, and would allow guessing a shorter secret offline. */
+enum { CONSUL_TOKEN_SECRET_MIN = 22 };
+
+struct consul_token {
+    struct span account;
+    struct span key;            /* "cmk_..." */
+    uint8_t hash[ACCOUNT_HASH]; /* of the key's secret, as the account stores it */
+};
+
+/* Returns false if the secret is too short, or has the form of one of confman's own tokens. */
+bool consul_token_derive(struct span secret, void (*sha256)(struct span data, uint8_t *out),
+                         struct arena *arena, struct consul_token *out) MUST_CHECK;

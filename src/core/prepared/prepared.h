@@ -1,0 +1,77 @@
+/* prepared: Consul's prepared queries, which are named lookups of a service with failover to other
+ * regions.
+ *
+ * A query is the key "confman/query/NAME/" of one region, where NAME is escaped as a service's name
+ * is. The value is the JSON of Consul's API, and starts with the field "ID". A record that does not
+ * fit its key is ignored. Source: Consul's API documentation. This module does no I/O. */
+#pragma once
+#include "core/catalog/regions.h"
+
+#define PREPARED_KEYS "confman/query/"
+#define PREPARED_VALUE_FRONT "{\"ID\":\""
+#define PREPARED_TEMPLATE_TYPE "name_prefix_match"
+
+enum {
+    PREPARED_LEVEL = 14,         /* the cluster version from which queries can be written */
+    PREPARED_QUERIES_MAX = 4096, /* in one region */
+    PREPARED_BYTES_MAX = 8192,   /* of a definition */
+    PREPARED_NAME_MAX = 253,
+    PREPARED_ITEMS_MAX = 32, /* tags, datacenters, and pairs of each kind of metadata */
+};
+
+struct prepared_texts {
+    const struct span *items;
+    size_t n;
+};
+struct prepared_pairs {
+    const struct catalog_pair *items;
+    size_t n;
+};
+
+struct prepared_query {
+    struct span id, name;
+    bool is_template; /* the name is a prefix, and the texts below may contain ${name.*} */
+    bool removes_empty_tags;
+    struct span service;
+    bool only_passing;
+    struct prepared_texts tags; /* required, or forbidden if they start with "!" */
+    struct prepared_pairs node_meta, service_meta;
+    int64_t nearest;
+    struct prepared_texts datacenters;
+    struct span ttl; /* of DNS records, as a duration; may be empty */
+    uint32_t ttl_s;
+    int64_t created, modified; /* revisions */
+};
+
+struct span prepared_key(struct span name, struct arena *arena);
+bool prepared_is_id(struct span text); /* true for a UUID */
+/* Lists the records of all queries, in the order of their names. */
+void prepared_list(const struct kv *kv, struct arena *arena, struct kv_range_result *out);
+/* The spans of *out point into the record or the arena. */
+bool prepared_read(const struct kv_version *record, struct arena *arena,
+                   struct prepared_query *out) MUST_CHECK;
+bool prepared_find_by_id(const struct kv *kv, struct span id, struct arena *arena,
+                         struct prepared_query *out) MUST_CHECK;
+/* Finds a query by its ID or name, or else the template with the longest matching prefix, and fills
+ * in the template's variables. */
+bool prepared_resolve(const struct kv *kv, struct span name, struct arena *arena,
+                      struct prepared_query *out) MUST_CHECK;
+/* True if the only variables in the text are ${name.full}, ${name.prefix} and ${name.suffix}. */
+bool prepared_has_known_variables(struct span text);
+
+/* True if the instance is healthy enough, and has the query's tags and metadata. Resets scratch. */
+bool prepared_selects(const struct prepared_query *q, const struct catalog_instance *i,
+                      struct arena *scratch);
+
+struct prepared_result {
+    const struct catalog_region *region;   /* the last region that was tried; NULL for this one */
+    const struct catalog_service *service; /* NULL unless the query selects an instance there */
+    unsigned failovers;                    /* the number of other regions that were tried */
+    uint32_t scanned;                      /* instances */
+};
+/* Tries this region, the nearest ones, and then the named ones. Of those, regions that are silent
+ * or should receive no traffic come last. regions may be NULL. */
+struct prepared_result prepared_choose_region(const struct prepared_query *q,
+                                              const struct catalog *here,
+                                              const struct catalog_regions *regions,
+                                              struct arena *scratch);

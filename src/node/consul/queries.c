@@ -1,0 +1,241 @@
+/* Consul's prepared queries (core/prepared): their definitions, and their execution by HTTP. */
+#include "base/format.h"
+#include "core/txn/txn.h"
+#include "node/consul/consul_int.h"
+
+void consul_queries_set_resources(struct consul_query *q)
+{
+    /* The key of a query is known only once it has been found, so each handler authorizes it. */
+    q->request.writes = !span_is(q->owner->http.method, "GET");
+    q->resource = call_key(q->request.writes ? CALL_USER : CALL_ANYONE, SPAN(PREPARED_KEYS));
+    if (q->request.writes)
+        q->request.consistency = CALL_STRICT;
+}
+
+static enum err authorize(struct consul_query *q, enum call_verb verb, struct span name)
+{
+    return call_authorize_item(&q->request,
+                               call_key(verb, prepared_key(name, &q->owner->node->turn)));
+}
+
+static void respond_with_text(struct consul_query *q, int status, struct span text)
+{
+    struct http_answer a;
+    consul_text_response(status, text, &a);
+    consul_respond(q->owner, &a);
+}
+
+/* ---- executing ---- */
+
+void consul_queries_execute(struct consul_query *q, const struct catalog *here)
+{
+    struct node *n = q->owner->node;
+    struct http_answer a;
+    struct arena scratch;
+    struct prepared_query found;
+    struct buf body;
+    if (!prepared_resolve(n->machine.kv, q->call.name, &n->turn, &found)) {
+        respond_with_text(q, 404, SPAN("Query not found"));
+        return;
+    }
+    /* Who may not read the service must not learn which region has it. */
+    bool readable = registry_authorize_read(&q->request, SPAN(CATALOG_NS),
+                                            catalog_escape_name(found.service, &n->turn));
+    arena_open(&scratch, &n->alloc);
+    struct prepared_result r = prepared_choose_region(
+        &found, here, readable ? registry_remote_catalogs(n) : NULL, &scratch);
+    arena_close(&scratch);
+    n->metrics.consul_queries++;
+    n->metrics.consul_query_failovers += r.region && r.service;
+    q->call.query = &found;
+    q->call.failovers = r.failovers;
+    q->call.seed = prng_next(&n->state.consul->prng);
+    if (r.region)
+        q->call.datacenter = arena_copy(&q->owner->arena, r.region->name);
+    buf_open(&body, &n->alloc);
+    consul_encode_catalog(q, r.region ? r.region->catalog : here, &body, &a);
+    q->call.query = NULL;
+    consul_add_meta_headers(q, (uint64_t)kv_revision(n->machine.kv), &a);
+    consul_respond(q->owner, &a);
+    buf_close(&body);
+}
+
+/* ---- reading definitions ---- */
+
+/* Responds with the JSON in `body`, and closes that. */
+static void respond_with_json(struct consul_query *q, struct buf *body)
+{
+    struct http_answer a;
+    enum err e = consul_reserve_memory(q, body->len);
+    consul_json_response(buf_all(body), &a);
+    consul_add_meta_headers(q, (uint64_t)kv_revision(q->owner->node->machine.kv), &a);
+    if (e == ERR_OK)
+        consul_respond(q->owner, &a);
+    else
+        consul_refuse(q->owner, e);
+    buf_close(body);
+}
+
+static void read_one(struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    bool explains = q->call.op == CONSUL_QUERY_EXPLAIN;
+    struct prepared_query found;
+    struct buf b;
+    if (!(explains ? prepared_resolve : prepared_find_by_id)(n->machine.kv, q->call.name, &n->turn,
+                                                             &found)) {
+        respond_with_text(q, 404, SPAN("Query not found"));
+        return;
+    }
+    enum err e = authorize(q, CALL_READ, found.name);
+    if (e != ERR_OK) {
+        consul_refuse(q->owner, e);
+        return;
+    }
+    buf_open(&b, &n->alloc);
+    buf_text(&b, explains ? "{\"Query\":" : "[");
+    consul_write_query(&found, &b);
+    buf_text(&b, explains ? "}" : "]");
+    respond_with_json(q, &b);
+}
+
+static void read_all(struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    struct kv_range_result all;
+    struct arena scratch;
+    struct prepared_query one;
+    struct buf b;
+    prepared_list(n->machine.kv, &n->turn, &all);
+    consul_filter_readable(q, &all, PREPARED_QUERIES_MAX);
+    arena_open(&scratch, &n->alloc);
+    buf_open(&b, &n->alloc);
+    buf_u8(&b, '[');
+    for (size_t i = 0; i < all.n; i++) {
+        arena_reset(&scratch);
+        if (!prepared_read(all.items[i], &scratch, &one))
+            continue;
+        buf_text(&b, b.len > 1 ? "," : "");
+        consul_write_query(&one, &b);
+    }
+    buf_u8(&b, ']');
+    arena_close(&scratch);
+    respond_with_json(q, &b);
+}
+
+/* True if no query has changed since the index of a blocking request. */
+static bool must_wait(struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    struct kv_range_result all;
+    if (!q->call.blocks || q->request.timed_out || q->call.op == CONSUL_QUERY_EXPLAIN ||
+        q->call.index > (uint64_t)kv_revision(n->machine.kv))
+        return false;
+    prepared_list(n->machine.kv, &n->turn, &all);
+    for (size_t i = 0; i < all.n; i++)
+        if (all.items[i]->mod_revision > (int64_t)q->call.index)
+            return false;
+    return !consul_was_deleted(n, CONSUL_OF_TREE, SPAN(PREPARED_KEYS), (int64_t)q->call.index);
+}
+
+/* ---- writing definitions ---- */
+
+static void on_written(struct consul_query *q, const struct reply *reply)
+{
+    struct http_answer a;
+    (void)reply;
+    if (q->call.op == CONSUL_QUERIES)
+        consul_json_response(
+            ARENA_JOIN(&q->owner->arena, SPAN("{\"ID\":\""), q->call.id, SPAN("\"}")), &a);
+    else
+        consul_empty_response(&a);
+    consul_respond(q->owner, &a);
+}
+
+/* Replaces `old`, which may be NULL, by the request's definition, which may be empty. */
+static void commit(struct consul_query *q, const struct prepared_query *old)
+{
+    struct node *n = q->owner->node;
+    struct txn t = { .arena = &n->turn };
+    struct span key = prepared_key(q->call.query_name, &n->turn);
+    struct span old_key = old ? prepared_key(old->name, &n->turn) : SPAN_NONE;
+    /* The name, the ID and the number of queries were checked against all other queries. */
+    t.compares[t.n_compares++] =
+        (struct kv_compare){ .key = SPAN(PREPARED_KEYS),
+                             .range_end = kv_prefix_end(SPAN(PREPARED_KEYS), &n->turn),
+                             .target = KV_IF_MOD,
+                             .result = KV_IF_LESS,
+                             .number = kv_revision(n->machine.kv) + 1 };
+    if (old)
+        txn_if_revision(&t, old_key, old->modified);
+    if (old && (!q->call.definition.len || !span_equal(key, old_key)))
+        txn_delete(&t, old_key, SPAN_NONE);
+    if (q->call.definition.len) {
+        struct span value =
+            consul_encode_stored_query(old ? old->id : q->call.id, q->call.definition, &n->turn);
+        t.ops[t.n_ops++] =
+            (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key, .value = value } };
+    }
+    struct request r = txn_to_request(&t, false);
+    consul_propose(q, &r, on_written);
+}
+
+/* Returns why the definition cannot be stored, or NULL. */
+static const char *find_conflict(struct consul_query *q, const struct prepared_query *old)
+{
+    struct node *n = q->owner->node;
+    const struct kv *kv = n->machine.kv;
+    const struct kv_version *v = kv_get(kv, prepared_key(q->call.query_name, &n->turn), 0);
+    struct prepared_query other;
+    if (n->machine.level < PREPARED_LEVEL)
+        return "Prepared queries need cluster version 14: upgrade all members";
+    if (v && prepared_read(v, &n->turn, &other) && (!old || !span_equal(other.id, old->id)))
+        return arena_format(&n->turn, "name '%.*s' aliases an existing query name",
+                            SPAN_ARG(q->call.query_name));
+    if (old)
+        return NULL;
+    if (prepared_find_by_id(kv, q->call.id, &n->turn, &other))
+        return "A prepared query with this ID exists";
+    if (kv_count(kv, SPAN(PREPARED_KEYS), kv_prefix_end(SPAN(PREPARED_KEYS), &n->turn)) <
+        PREPARED_QUERIES_MAX)
+        return NULL;
+    n->metrics.consul_queries_full++;
+    return "There are too many prepared queries: delete some, or use a template";
+}
+
+static void write_definition(struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    struct prepared_query found, *old = q->call.op == CONSUL_QUERY ? &found : NULL;
+    if (old && !prepared_find_by_id(n->machine.kv, q->call.name, &n->turn, old)) {
+        respond_with_text(q, 500,
+                          arena_format_span(&n->turn,
+                                            "Cannot modify non-existent prepared query: '%.*s'",
+                                            SPAN_ARG(q->call.name)));
+        return;
+    }
+    if (!old && !q->call.id.len)
+        q->call.id = consul_generate_uuid(&q->owner->arena);
+    enum err e = old ? authorize(q, CALL_DELETE, old->name) : ERR_OK;
+    if (e == ERR_OK && q->call.definition.len)
+        e = authorize(q, CALL_PUT, q->call.query_name);
+    const char *conflict = e == ERR_OK && q->call.definition.len ? find_conflict(q, old) : NULL;
+    if (e != ERR_OK)
+        consul_refuse(q->owner, e);
+    else if (conflict)
+        respond_with_text(q, 500, span_text(conflict));
+    else
+        commit(q, old);
+}
+
+void consul_queries_handle_request(struct consul_query *q)
+{
+    if (q->request.writes)
+        write_definition(q);
+    else if (must_wait(q))
+        consul_wait(q, CONSUL_OF_TREE, SPAN_NONE, SPAN(PREPARED_KEYS), consul_remaining_wait_ms(q));
+    else if (q->call.op == CONSUL_QUERIES)
+        read_all(q);
+    else
+        read_one(q);
+}

@@ -1,0 +1,246 @@
+"""confman import consul --to, from a mock of Consul. consul_acl_differ.py uses a real one."""
+import base64
+import hashlib
+import json
+import uuid
+
+from lib.discovery import DiscoveryTest, Request, b64
+from lib.regions import Federation, request
+from lib.sink_targets import Web, cli
+
+NODES = 'node_prefix "" { policy = "read" }\n'
+ANONYMOUS = "00000000-0000-0000-0000-000000000002"
+
+
+class Consul(Web):
+    def __init__(self):
+        super().__init__()
+        self.config = dict(ACLsEnabled=True, ACLDefaultPolicy="deny")
+        self.paths = {"agent/self": dict(Config=dict(Datacenter="dc1"), DebugConfig=self.config),
+                      "catalog/services": {}, "acl/tokens": [], "query": []}
+
+    def answer(self, request, body):
+        found = self.paths.get(request.path.partition("?")[0][len("/v1/"):])
+        return 404 if found is None else 200, found
+
+    def policy(self, name, rules, **more):
+        self.paths["acl/policy/" + name] = dict(ID=name, Name=name, Rules=rules, **more)
+        return dict(ID=name)
+
+    def token(self, name, *policies, **more):
+        token = {"AccessorID": name, "SecretID": str(uuid.uuid4()), "Policies": policies, **more}
+        self.paths["acl/tokens"].append(dict(AccessorID=name))
+        self.paths["acl/token/" + name] = token
+        return token["SecretID"]
+
+    def instance(self, node, address, name, *checks, **more):
+        self.paths["catalog/services"][name] = []
+        self.paths.setdefault("health/service/" + name, []).append(dict(
+            Node=dict(Node=node, Address=address, Meta=dict(rack="r1")),
+            Service={"ID": name, "Service": name, "Port": 80, **more},
+            Checks=[dict(CheckID=id, Name=id, Status=status, ServiceID=name * (id != "serfHealth"))
+                    for id, status in checks]))
+
+
+class ImportTest(DiscoveryTest):
+    args = ("--trusted-proxies", "127.0.0.1")
+
+    def setUp(self):
+        super().setUp()
+        self.enable_auth()
+        self.source = self.enterContext(Consul())
+
+    def bring(self, *more, status=0):
+        return cli(self.node, "import", "consul", self.source.url, "--token", self.root,
+                   "--to", "127.0.0.1:%d" % self.node.consul_port, *more, status=status)
+
+    def rights(self, token, key):
+        reads = self.call("GET", "kv/" + key, token=token)[0] != 403
+        return "r" * reads + "w" * (self.call("PUT", "kv/" + key, b"v", token)[0] == 200)
+
+    def finds(self, token, service):
+        return len(self.must("GET", "health/service/" + service, token=token))
+
+    def registers(self, token, service):
+        return self.call("PUT", "agent/service/register", dict(Name=service), token)[0] == 200
+
+    def test_the_most_specific_rule_of_all_policies_decides(self):
+        s = self.source
+        wide = s.policy("wide", '''key_prefix "a/" { policy = "write" }
+            key "a/ro" { policy = "read" }  key_prefix "a/no/" { policy = "write" }
+            key "a/no/but" { policy = "write" }  operator = "read"''')
+        narrow = s.policy("narrow", json.dumps({"key_prefix": {"a/no/": {"policy": "deny"}}}))
+        far = s.policy("far", 'key_prefix "" { policy = "write" }', Datacenters=["dc2"])
+        s.paths["acl/role/r"] = dict(Policies=[narrow])
+        token = s.token("t", wide, far, Roles=[dict(ID="r")])
+        legacy = s.token("old", Rules='key "a/r" { policy = "read" }')
+        said = self.bring()
+        self.assertIn("left out: rule operator of policy wide", said)
+        self.assertEqual({key: self.rights(token, key) for key in (
+            "a", "a/x", "a/ro", "a/rox", "a/no/x", "a/no/but", "a/no/butx", "a/no0")}, {
+            "a": "", "a/x": "rw", "a/ro": "r", "a/rox": "rw", "a/no/x": "", "a/no/but": "rw",
+            "a/no/butx": "", "a/no0": "rw"})
+        self.assertEqual(self.call("DELETE", "kv/a/?recurse", token=token)[0], 403)
+        self.assertEqual(self.rights(legacy, "a/rox"), "r")
+        for path, headers in (("?token=" + token, {}), ("", {"X-Consul-Token": token})):
+            self.assertEqual(request(self.node.consul_port, "GET", "/v1/kv/a/x" + path, None,
+                                     headers).status, 200)
+        self.assertEqual(self.call("GET", "kv/a/x", token=str(uuid.uuid4())),
+                         (403, "ACL not found"))
+
+    def test_a_secret_is_not_kept_and_opens_no_other_api(self):
+        token = self.source.token("t", self.source.policy("p", 'key "a" { policy = "write" }'))
+        said = self.bring()
+        stored = self.must("POST", "/v3/kv/range", dict(key=b64("\0"), range_end=b64("\0")))["kvs"]
+        self.assertNotIn(token, said + str([base64.b64decode(kv[part]) for kv in stored
+                                            for part in ("key", "value") if part in kv]))
+        secret = base64.urlsafe_b64encode(
+            hashlib.sha256(b"confman consul token:" + token.encode()).digest())[:43]
+        key = "cmk_consul-%s_00000000_%s" % (hashlib.sha256(secret).hexdigest()[:20],
+                                             secret.decode())
+        self.assertEqual(self.rights(key, "a"), "rw")
+        self.assertEqual([self.call("GET", "/v1/me", token=t)[0] for t in (token, key)], [401, 401])
+
+    def test_services_nodes_and_sessions(self):
+        s = self.source
+        web = s.policy("web", '''service "web" { policy = "write" }
+            service_prefix "" { policy = "read" }  session "n1" { policy = "write" }''')
+        blind = s.token("blind", web)
+        seeing = s.token("seeing", web, s.policy("more", NODES + '''
+            service "DB" { policy = "deny" }  session_prefix "" { policy = "write" }'''))
+        identity = s.token("id", ServiceIdentities=[dict(ServiceName="db")])
+        upper = s.token("upper", s.policy("upper", NODES + 'service "WEB" { policy = "write" }'))
+        s.paths["catalog/services"]["web"] = []
+        said = self.bring("--only", "acls")
+        self.assertIn('left out: rule session "n1" write of policy web', said)
+        self.assertIn('left out: rule service_prefix "" read of policy web', said)
+        self.assertEqual([[self.registers(token, name) for name in ("web", "web2", "db")]
+                          for token in (blind, identity, upper)],
+                         [[True, False, False], [False, False, True], [False] * 3])
+        self.assertEqual([[self.finds(token, name) for name in ("web", "db")]
+                          for token in (blind, seeing, identity)], [[0, 0], [1, 0], [1, 1]])
+        self.assertEqual([self.call("PUT", "session/create", {}, token)[0]
+                          for token in (blind, seeing)], [403, 200])
+
+    def test_consuls_settings_count(self):
+        s = self.source
+        s.config.update(ACLResolverSettings=dict(ACLDefaultPolicy="allow"),
+                        ACLEnableKeyListPolicy=True)
+        token = s.token("t", s.policy("p", '''key_prefix "r/" { policy = "read" }
+            key_prefix "l/" { policy = "list" }'''))
+        self.assertIn('rule key_prefix "r/" read of policy p', self.bring())
+        self.assertEqual([self.rights(token, key) for key in ("x", "r/x", "l/x")], ["rw", "", "r"])
+
+    def test_many_rules_take_several_roles(self):
+        token = self.source.token("t", self.source.policy("p", "\n".join(
+            'key "k%d" { policy = "write" }' % i for i in range(300))))
+        self.assertEqual(self.bring().count("create role"), 2)
+        self.assertEqual([self.rights(token, k) for k in ("k0", "k99", "k300")], ["rw", "rw", ""])
+
+    def test_tokens_that_are_left_out(self):
+        s = self.source
+        everything = s.policy("all", 'key_prefix "" { policy = "write" }')
+        tokens = dict(
+            expired=s.token("expired", everything, ExpirationTime="2020-01-01T00:00:00.5+01:00"),
+            short=s.token("short", everything, SecretID="root"),
+            template=s.token("template", everything, TemplatedPolicies=[{}]),
+            unknown=s.token("unknown", everything, s.policy("ns", 'namespace "a" {}')),
+            broken=s.token("broken", everything, s.policy("cut", 'key "a" {')),
+            nul=s.token("nul", s.policy("nul", r'key "a\u0000" { policy = "write" }')),
+            huge=s.token("huge", everything, s.policy("huge", 'key "a" {policy="deny"}\n' * 4097)))
+        tokens[ANONYMOUS] = s.token(ANONYMOUS, everything, SecretID="anonymous")
+        s.token("later", everything, ExpirationTime="2200-01-01T00:00:00Z")
+        said = self.bring()
+        for name, secret in tokens.items():
+            self.assertIn("left out: token " + name, said)
+            self.assertEqual(self.rights(secret, "a"), "", name)
+        self.assertEqual(Request(self.node.consul_port, "GET", "/v1/kv/a").result()[0], 403)
+        [account] = self.must("GET", "/v1/service-accounts")["service_accounts"]
+        self.assertEqual(account["keys"][0]["expires_at_ms"], 7258118400000)
+        s.token("hidden", SecretID="<hidden>")
+        self.assertIn('acl = "write"', self.bring(status=1))
+
+    def test_a_second_run_follows_consul_but_undoes_no_revocation(self):
+        s = self.source
+        token = s.token("t", s.policy("p", 'key "a" { policy = "write" }'))
+        self.bring()
+        [account] = self.must("GET", "/v1/service-accounts")["service_accounts"]
+        s.policy("p", 'key "a" { policy = "read" }')
+        self.bring()
+        self.assertEqual(self.rights(token, "a"), "r")
+        s.policy("p", "not understood")
+        self.bring()
+        self.assertEqual(self.rights(token, "a"), "")
+        self.must("DELETE", "/v1/service-accounts/%s?key=00000000" % account["name"])
+        s.policy("p", 'key "a" { policy = "write" }')
+        self.bring()
+        self.assertEqual(self.rights(token, "a"), "")
+        s.paths["acl/tokens"].clear()
+        self.assertIn("service-account delete " + account["name"], self.bring())
+
+    def test_everything_with_a_dry_run_and_twice(self):
+        s = self.source
+        s.token("t", s.policy("p", 'key_prefix "\u00ff" { policy = "write" }'))
+        s.paths["kv/"] = [dict(Key="a//b ?", Flags=2 ** 64 - 1, Value=b64(b"\xff")),
+                          dict(Key="folder/", Flags=0, Value=None),
+                          dict(Key="lock", Flags=0, Value=None, Session="s")]
+        s.instance("db-7", "192.0.2.7", "db", ("disk", "warning"))
+        s.instance("host", "192.0.2.5", "web", ("serfHealth", "passing"), Address="127.0.0.1",
+                   Port=s.port)
+        s.instance("dead", "192.0.2.6", "web", ("serfHealth", "critical"))
+        s.instance("db-7", "192.0.2.7", "proxy", Kind="connect-proxy")
+        query = dict(ID=str(uuid.uuid4()), Name="q", Service=dict(Service="db"))
+        s.paths["query"] = [query, dict(query, Name="own", Token="hidden-secret")]
+        dry = json.loads(self.bring("--dry-run", "--output", "json"))
+        self.assertEqual([c["kind"] for c in dry["changes"]],
+                         "role account key key instance instance query".split())
+        self.assertEqual(list(dry["left_out"]), ["key lock", "instance web on dead",
+                                                 "instance proxy on db-7", "query own"])
+        self.assertEqual(json.loads(self.bring("--output", "json")), dict(dry, dry_run=False))
+        keys = self.must("GET", "kv/?recurse")
+        self.assertEqual([(e["Key"], e["Flags"], e["Value"]) for e in keys],
+                         [(e["Key"], e["Flags"], e["Value"]) for e in s.paths["kv/"][:2]])
+        [db] = self.must("GET", "query/%s/execute" % query["ID"])["Nodes"]
+        self.assertEqual((db["Node"]["Node"], db["Node"]["Meta"], db["Checks"][-1]["Status"]),
+                         ("db-7", dict(rack="r1"), "warning"))
+        # The host takes over its instance, and a second run leaves that alone.
+        self.assertEqual(request(
+            self.node.consul_port, "PUT", "/v1/agent/service/register",
+            dict(Name="web", Port=81, Check=dict(TTL="1h")),
+            {"X-Consul-Token": self.root, "X-Forwarded-For": "192.0.2.5"}).status, 200)
+        self.assertIn("0 changed, 4 left out", self.bring())
+        [web] = self.must("GET", "health/service/web")
+        self.assertEqual((web["Service"]["Port"], [c["Type"] for c in web["Checks"]
+                                                   if c["ServiceID"]]), (81, ["ttl"]))
+        query["DNS"] = dict(TTL="5s")
+        s.paths["kv/"][1]["Flags"] = 1
+        self.assertIn("update key folder/\nupdate query q\n", self.bring())
+
+    def test_refusals(self):
+        self.source.paths["kv/"] = [dict(Key="a", Flags=0, Value=None)]
+        self.assertIn("--follow", self.bring("--follow", status=2))
+        self.assertIn("--only takes", self.bring("--only", "locks", status=2))
+        self.assertIn("needs --to", cli(self.node, "import", "consul", self.source.url,
+                                        "--only", "keys", status=2))
+        self.assertIn("--listen-consul", cli(
+            self.node, "import", "consul", self.source.url, "--token", self.root,
+            "--to", self.node.endpoint, status=2))
+        del self.source.paths["query"]
+        self.assertIn("/v1/query", self.bring(status=1))
+        self.assertEqual(self.call("GET", "kv/a")[0], 404)
+        self.root = self.add_reader("ann", "confman/")
+        self.assertIn("the role root", self.bring("--dry-run", status=1))
+
+    def test_what_holds_in_one_datacenter_is_not_given_to_all_regions(self):
+        s = self.source
+        everything = s.policy("all", 'key_prefix "" { policy = "write" }')
+        s.token("global", everything)
+        s.token("local", everything, Local=True)
+        s.token("scoped", everything, s.policy("far", "", Datacenters=["dc2"]))
+        eu, us = self.enterContext(Federation(eu=1, us=1)).join()
+        said = us.cli("import", "consul", s.url, "--to", "127.0.0.1:%d" % us.consul)
+        for words in ("for token global", "left out: token local", "left out: token scoped",
+                      "authentication is off"):
+            self.assertIn(words, said)
+        [account] = eu.get("service-accounts")["service_accounts"]
+        self.assertEqual((len(account["keys"]), len(account["roles"])), (1, 1))
