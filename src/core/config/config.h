@@ -111,7 +111,7 @@ struct rollout_index;
 struct rollout_view;
 struct config_callbacks {
     struct config_list_tags *list_tags; /* NULL if lists of configs get no ETag */
-    /* Returns a number that changes whenever a list of configs, or who may read it, may have. */
+    /* Returns a hash of the caller and of the state of configs and permissions; 0 if unknown. */
     uint64_t (*list_state)(void *context);
     struct schemas *schemas;
     const struct links *links; /* index of references; NULL is treated as empty */

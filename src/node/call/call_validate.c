@@ -78,10 +78,13 @@ static bool is_registered(void *context, const struct mesh_name *name, struct sp
     return call->node->subsystems.hooks->registered(call->node, name, tag);
 }
 
+/* Names the caller as `permits` does, so that the two cannot disagree. */
 static uint64_t list_state(void *context)
 {
-    const struct call *call = context;
-    return config_list_state(call->node);
+    struct call *call = context;
+    struct request r = { .type = REQUEST_RANGE };
+    bool known = login_set_request_author(call, &r) == ERR_OK;
+    return known ? config_list_state(call->node, r.author) : 0;
 }
 
 void call_prepare_rest(struct call *call)

@@ -1,6 +1,5 @@
 /* The subsystem callbacks of the config module. */
 #include "base/check.h"
-#include "base/hash.h"
 #include "core/region/table.h"
 #include "core/rollout/rollout.h"
 #include "node/config/config_int.h"
@@ -138,11 +137,11 @@ struct rollout_index *config_get_rollout_index(const struct node *n)
     return n->state.config->rollouts;
 }
 
-uint64_t config_list_state(const struct node *n)
+uint64_t config_list_state(const struct node *n, struct span user)
 {
     const uint64_t state[] = { n->state.config->changes, auth_revision(n->machine.auth),
                                auth_enabled(n->machine.auth), n->machine.level };
-    return hash_bytes(span_of(state, sizeof(state)), 0);
+    return siphash(n->state.config->list_tags.key, span_of(state, sizeof(state)), user);
 }
 
 void config_fill_callbacks(const struct node *n, struct config_callbacks *world)

@@ -25,7 +25,7 @@ struct rollout_index *config_get_rollout_index(const struct node *n);
 struct config_callbacks;
 void config_fill_callbacks(const struct node *n, struct config_callbacks *callbacks);
 /* For config_callbacks.list_state. */
-uint64_t config_list_state(const struct node *n);
+uint64_t config_list_state(const struct node *n, struct span user);
 /* Returns the context for validating a config write that the leader makes on a user's behalf. It
  * has the node's schemas, references and rollouts, and checks the user's current permissions. */
 const struct config_callbacks *config_make_user_callbacks(struct node *n, struct span user,

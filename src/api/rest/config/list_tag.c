@@ -43,9 +43,9 @@ uint64_t config_list_cache_key(const struct rest_call *call)
         return 0;
     const int64_t numbers[] = { call->limit, call->own, call->resolve, call->stable };
     const struct span texts[] = { span_of(numbers, sizeof(numbers)), call->environment,
-                                  call->prefix, call->labels, call->request.author };
+                                  call->prefix, call->labels };
     uint64_t hash = world->list_state(world->context);
-    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
+    for (size_t i = 0; hash && i < sizeof(texts) / sizeof(texts[0]); i++)
         hash = siphash(world->list_tags->key, span_of(&hash, sizeof(hash)), texts[i]);
     return hash;
 }
