@@ -43,8 +43,6 @@ class Consul(Web):
 
 
 class ImportTest(DiscoveryTest):
-    args = ("--trusted-proxies", "127.0.0.1")
-
     def setUp(self):
         super().setUp()
         self.enable_auth()
@@ -203,11 +201,11 @@ class ImportTest(DiscoveryTest):
         [db] = self.must("GET", "query/%s/execute" % query["ID"])["Nodes"]
         self.assertEqual((db["Node"]["Node"], db["Node"]["Meta"], db["Checks"][-1]["Status"]),
                          ("db-7", dict(rack="r1"), "warning"))
-        # The host takes over its instance, and a second run leaves that alone.
+        # An agent takes over its instance, and a second run leaves that alone.
         self.assertEqual(request(
             self.node.consul_port, "PUT", "/v1/agent/service/register",
             dict(Name="web", Port=81, Check=dict(TTL="1h")),
-            {"X-Consul-Token": self.root, "X-Forwarded-For": "192.0.2.5"}).status, 200)
+            {"X-Consul-Token": self.root, "X-Confman-Node": "host"}).status, 200)
         self.assertIn("0 changed, 4 left out", self.bring())
         [web] = self.must("GET", "health/service/web")
         self.assertEqual((web["Service"]["Port"], [c["Type"] for c in web["Checks"]

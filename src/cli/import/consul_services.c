@@ -8,7 +8,7 @@ struct instance {
     const struct jdoc *node, *service, *checks;
     struct span id, address; /* the address is the node's */
     bool has_agent;
-    struct span node_name; /* the name to register */
+    struct span node_name;
 };
 
 static bool has_check(const struct instance *i, const char *field, const char *value)
@@ -38,8 +38,8 @@ static const char *find_obstacle(struct move *m, const struct instance *i)
     bool by_address = catalog_address_read(i->node_name, &ip);
     if (jdoc_get_text(i->service, "Kind").len)
         return "it is a proxy or gateway of Consul's mesh";
-    if (i->has_agent && (!by_address || !jdoc_get_count(i->service, "Port", 0)))
-        return "it has no port, or its agent no IP address; register it from its host";
+    if (i->has_agent && !jdoc_get_count(i->service, "Port", 0))
+        return "it has no port to check; register it from its host";
     if (i->has_agent && has_check(i, "Status", "critical"))
         return "it is critical; register it from its host";
     if (by_address && catalog_address_is_special(&ip))
@@ -54,7 +54,7 @@ static const char *find_obstacle(struct move *m, const struct instance *i)
 }
 
 /* Only an agent knows the definitions of its checks, and a copied status would never change. Until
- * the host registers the instance itself, the members check its port. */
+ * `confman agent` takes over the node, the members check its port. */
 static void write_port_check(struct move *m, struct jsonw *w, const struct instance *i)
 {
     struct span host = jdoc_get_text(i->service, "Address");
@@ -113,8 +113,7 @@ static void plan_instance(struct move *m, const struct jdoc *entry, const struct
     i.id = jdoc_get_text(i.service, "ID");
     i.address = jdoc_get_text(i.node, "Address");
     i.has_agent = has_check(&i, "CheckID", "serfHealth");
-    /* A host that registers for itself is known by its address, and then replaces this instance. */
-    i.node_name = i.has_agent ? i.address : jdoc_get_text(i.node, "Node");
+    i.node_name = jdoc_get_text(i.node, "Node");
     const char *name =
         arena_format(m->arena, "%.*s on %s", SPAN_ARG(i.id), move_text(m, i.node, "Node"));
     if (is_registered(&i, existing))
