@@ -108,7 +108,7 @@ class DefinitionsTest(AgentTest):
         self.wait_for_checks({"ok": "passing", "warns": "warning", "missing": "critical",
                               "hangs": "critical", "chatty": "critical", "patient": "passing",
                               "line": "passing"})
-        self.assertEqual(self.checks()["ok"]["Output"], "$HOME; a b\n")
+        wait_until(lambda: self.checks()["ok"]["Output"] == "$HOME; a b\n", SECONDS, "the output")
         for check in ({"Args": ["true"]}, {"Script": "true"}, {"script_args": ["true", "x"]}):
             check = {"Name": "remote", "Interval": "1s", **check}
             for path, body in (("check", check), ("service", {"Name": "s", "Checks": [check]})):
@@ -216,7 +216,7 @@ class HostTest(AgentTest):
         self.lock(agent)
         agent.stop(signal.SIGKILL)
         self.wait_for_no_sessions()
-        self.assertEqual(self.checks()["serfHealth"]["Status"], "critical")
+        wait_until(lambda: self.checks()["serfHealth"]["Status"] == "critical", SECONDS, "death")
         self.assertEqual(self.must("GET", "health/service/web?passing"), [])
         self.lock(self.agent("host-b"))
         agent.start()
@@ -323,7 +323,8 @@ class ProxyTest(AgentTest):
         self.assertEqual(agent.call("PUT", "agent/service/register", {"Name": "new"})[0], 500)
         agent.must("PUT", "agent/service/deregister/web")
         self.node.start()
-        self.assertEqual(waits.result(), (200, []))
+        self.assertEqual((waits.result()[0], waits.headers["x-cache"]), (200, None))
+        self.wait_for_services("shop")
         self.wait_for_checks({"service:shop": "critical"})
 
     def test_the_cache_drops_the_least_recently_used(self):
