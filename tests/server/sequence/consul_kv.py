@@ -99,8 +99,10 @@ class ConsulKv(Family):
     def create_or_destroy_session(self):
         if len(self.sessions) < self.random.randint(1, 3):
             behavior = self.pick(("release", "delete"))
+            # Its host is one that no step deregisters, which would end the session.
             answer = self.client.consul("PUT", "session/create", dict(
-                Name="é\"", TTL="24h", LockDelay="0s", Behavior=behavior))
+                Name="é\"", TTL="24h", LockDelay="0s", Behavior=behavior),
+                headers={"X-Forwarded-For": "192.0.2.99"})
             self.sessions[answer.json["ID"]] = behavior
         else:
             self.destroy_session(self.pick(list(self.sessions)))
