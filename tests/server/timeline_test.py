@@ -50,6 +50,15 @@ class TimelineTest(ServerTest):
         (event,) = self.ask(prefix=self.name())["items"]
         self.assertEqual((len(event["changes"]), event["more"]), (20, 10))
 
+    def test_kinds(self):
+        self.run_cli("config", "set", self.name("a"), "x")
+        self.run_cli("role", "add", self.name("role"))
+        self.run_cli("user", "add", self.name("user"), "--no-password")
+        for kind in "config", "role", "config,user":
+            found = self.ask(kind=kind, limit=500)["items"]
+            self.assertEqual({c["kind"] for e in found for c in e["changes"]}, set(kind.split(",")))
+        self.assertEqual(curl(self.node.url + "/v1/timeline?kind=config,configs").status, 400)
+
     def test_pages_have_each_event_once(self):
         for i in range(7):
             self.run_cli("config", "set", self.name("p%d" % i), "x")

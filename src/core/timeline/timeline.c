@@ -66,6 +66,39 @@ void timeline_close(struct timeline *t)
     mem_free(t->alloc, t, sizeof(*t));
 }
 
+/* ---- kinds ---- */
+
+/* Removes the first name from a comma-separated list and returns it. */
+static struct span next_kind(struct span *list)
+{
+    const uint8_t *comma = memchr(list->data, ',', list->len);
+    struct span name = span_of(list->data, comma ? (size_t)(comma - list->data) : list->len);
+    *list = span_from(*list, comma ? name.len + 1 : name.len);
+    return name;
+}
+
+bool timeline_kinds_valid(struct span kinds)
+{
+    bool known = true;
+    while (known && kinds.len) {
+        struct span name = next_kind(&kinds);
+        known = false;
+        for (size_t i = 0; i < SOURCES; i++)
+            known = known || span_is(name, sources[i].kind);
+        for (int what = 1; what < JOURNAL_WHAT_END; what++)
+            known = known || span_is(name, journal_kind_name((uint8_t)what));
+    }
+    return known;
+}
+
+static bool wants_kind(const struct timeline_query *ask, const char *kind)
+{
+    for (struct span rest = ask->kinds; rest.len;)
+        if (span_is(next_kind(&rest), kind))
+            return true;
+    return !ask->kinds.len;
+}
+
 /* ---- keeping the newest changes ---- */
 
 static int compare_places(struct timeline_position a, struct timeline_position b)
@@ -303,6 +336,8 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
     const struct source *s = &sources[t->source];
     const struct timeline_query *ask = t->ask;
     struct kv_written page;
+    if (!wants_kind(ask, s->kind))
+        return ++t->source < SOURCES;
     if (s->row == KEYS_ROLLOUT_STATE) {
         step_rollouts(t, kv, sight, arena);
         return t->source < SOURCES;
@@ -342,7 +377,8 @@ void timeline_add_journal(struct timeline *t, const struct journal *j)
                                      .name = l.name,
                                      .more = l.more,
                                      .by = l.who };
-        if (in_time_range(t->ask, c.place) && (!t->ask->has_by || span_equal(l.who, t->ask->by)))
+        if (in_time_range(t->ask, c.place) && (!t->ask->has_by || span_equal(l.who, t->ask->by)) &&
+            wants_kind(t->ask, journal_kind_name(l.what)))
             add_change(t, c);
     }
 }

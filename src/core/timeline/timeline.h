@@ -43,8 +43,12 @@ struct timeline_query {
     struct span prefix; /* name prefix; setting a prefix or scope excludes journal entries */
     bool has_scope, has_by;
     struct span scope, by;
-    int64_t limit; /* the most events to return; used by api/rest */
+    struct span kinds; /* names of kinds, separated by commas; empty for all */
+    int64_t limit;     /* the most events to return; used by api/rest */
 };
+
+/* True if each name in the comma-separated list is a kind of change. */
+bool timeline_kinds_valid(struct span kinds);
 
 struct timeline;
 struct timeline *timeline_open(struct alloc *alloc, const struct timeline_query *query);

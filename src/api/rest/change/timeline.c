@@ -8,6 +8,7 @@ enum {
     EVENTS_DEFAULT = 50,
     EVENTS_MAX = 500,
     CHANGES_LISTED = 20, /* changes listed per event */
+    KINDS_BYTES_MAX = 256,
     MINUTE_MS = 60 * 1000,
     AROUND_MINUTES = 30,
     AROUND_MINUTES_MAX = 7 * 24 * 60,
@@ -74,8 +75,18 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         return parse_count(a, value, EVENTS_MAX, &q->limit, "limit must be a number from 1 to 500");
     if (span_is(name, "before"))
         return parse_before(a, value);
+    if (span_is(name, "kind")) {
+        *a->detail =
+            "kind must be one or more of these, with commas between: config, flag, "
+            "flagset, rollout, environment, schema, guard, secret, namespace, transit key, "
+            "service account, maintenance, authentication, user, role, alarm, quota, "
+            "member, cluster";
+        q->kinds = value;
+        return value.len <= KINDS_BYTES_MAX && timeline_kinds_valid(value) ? ERR_OK
+                                                                           : ERR_BAD_REQUEST;
+    }
     *a->detail = "unknown query parameter; known are: around minutes since until prefix "
-                 "environment by limit before";
+                 "environment by kind limit before";
     if (span_is(name, "prefix")) {
         q->prefix = value;
     } else if (span_is(name, "environment")) {
