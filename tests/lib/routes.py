@@ -156,6 +156,7 @@ REST = [
     *of_rest("MESH_ROTATE", "POST", "/v1/mesh/rotate", {}, ROOT_ONLY),
     *of_rest("MESH_RENEW", "POST", "/v1/mesh/renew", {}, ROOT_ONLY),
     *of_rest("TIMELINE", "GET HEAD", "/v1/timeline", None, KNOWN),
+    *of_rest("SEARCH", "GET HEAD", "/v1/search", None, KNOWN),
     *of_rest("WATCH", "GET", "/v1/watch?key={t}&" + E, None, READ),
     *of_rest("SUBSCRIBE", "GET", "/v1/subscribe?key={t}&" + E, None, READ),
     *of_rest("SAY", "POST", "/v1/subscribe/none", dict(type="ping"), KNOWN),

@@ -12,6 +12,7 @@ LISTS = dict(
     HISTORY=("history/shop/timeout?", "items"), BATCHES=("batches?", "items"),
     DRAFTS=("drafts?", "items"), ROLLOUTS=("rollouts?", "items"),
     TIMELINE=("timeline?prefix=shop/", "items"), AUDIT=("audit?prefix=jobs/", "items"),
+    SEARCH=("search?q=shop/", "items"),
     FLAGS=("flags?", "flags"), SECRETS=("secrets?", "names"),
     ENVIRONMENTS=("environments?", "items"), SCHEMAS=("schemas?", "items"),
     GUARDS=("guards?", "items"), QUOTAS=("quotas?", "quotas"),

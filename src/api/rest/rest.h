@@ -64,6 +64,7 @@ struct rest_call {
         struct document_request *document;
         struct enroll_request *enroll;
         struct region_rest_request *regions;
+        struct search_query *search;
         struct sink_query *changes;
         struct spring_ask *spring;
         struct timeline_query *timeline;

@@ -1,5 +1,6 @@
 /* Timers for TTL checks and probes, the encoding of heartbeats between members, and incremental
  * iteration over all instances. */
+#include "core/catalog/browse.h"
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 #include "base/hash.h"
@@ -389,6 +390,22 @@ static struct tree_node *upper_bound(const struct tree *t, struct span name)
         n = n->child[order >= 0];
     }
     return found;
+}
+
+const struct catalog_service *catalog_seek_service(const struct catalog *c, struct span ns,
+                                                   struct span key, bool after,
+                                                   struct span *found_ns)
+{
+    const struct catalog_ns *in = (struct catalog_ns *)lower_bound(&c->namespaces, ns);
+    for (; in; in = (struct catalog_ns *)upper_bound(&c->namespaces, in->name)) {
+        const struct tree_node *found = !span_equal(in->name, ns) ? tree_first(&in->services)
+                                        : after                   ? upper_bound(&in->services, key)
+                                                                  : lower_bound(&in->services, key);
+        *found_ns = in->name;
+        if (found)
+            return (const struct catalog_service *)found;
+    }
+    return NULL;
 }
 
 struct visit {

@@ -13,6 +13,7 @@
 #include "node/rest/rest.h"
 #include "node/rollout/rollout.h"
 #include "node/routing/routing.h"
+#include "node/search/search.h"
 #include "node/secrets/secrets.h"
 #include "node/streams/streams.h"
 #include "node/vault/vault.h"
@@ -43,6 +44,7 @@ static const struct rest_handler
     on_enroll      = { .start = enroll_handle_rest },
     on_explain     = { .start = explain_handle_rest },
     on_timeline    = { .start = timeline_handle_rest },
+    on_search      = { .start = search_handle_rest },
     on_rollouts    = { .start = rollout_handle_rest },
     on_regions     = { .start = regions_handle_rest },
     on_services    = { .start = services_handle_rest },

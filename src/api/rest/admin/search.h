@@ -1,0 +1,43 @@
+/* search: the request and response of GET /v1/search. */
+#pragma once
+#include "api/rest/rest.h"
+#include "core/catalog/catalog.h"
+
+enum {
+    SEARCH_TEXT_MAX = 200, /* bytes in ?q= */
+    SEARCH_ITEMS_DEFAULT = 100,
+    SEARCH_ITEMS_MAX = 1000,
+    SEARCH_TAGS_MAX = 16,   /* tags reported for one service */
+    SEARCH_FIELD_MAX = 256, /* bytes reported of a description, an owner or a tag */
+};
+
+/* Results are sorted by kind, in this order, and then by position. */
+enum search_kind { SEARCH_CONFIG, SEARCH_FLAG, SEARCH_SECRET, SEARCH_SERVICE, SEARCH_KINDS };
+
+struct search_query {
+    struct span text;  /* empty matches everything */
+    struct span scope; /* the environment or namespace; empty for all */
+    enum search_kind first, last;
+    struct span after; /* a position within the first kind; empty for its beginning */
+    bool unhealthy;    /* only services with an instance that is critical or has a warning */
+    int64_t limit;
+};
+
+struct search_item {
+    enum search_kind kind;
+    struct span scope, name;
+    int64_t version, updated_ms; /* 0 if there is none */
+    struct span by;
+    struct span description, owner; /* of a flag */
+    struct span tags[SEARCH_TAGS_MAX];
+    size_t n_tags;
+    bool more_tags;
+    bool deleted;                       /* the newest version of a secret cannot be read */
+    struct span address;                /* of the service's instance that matched by address */
+    size_t instances[CATALOG_STATUSES]; /* of a service, by status */
+};
+
+struct span search_encode_item(const struct search_item *item, struct arena *arena);
+/* `items` are encoded items. If `position` is not empty, the next page begins after it. */
+void search_encode_page(const struct span *items, size_t n, enum search_kind kind,
+                        struct span position, struct arena *arena, struct http_answer *out);

@@ -1,0 +1,428 @@
+/* Executes GET /v1/search; see search.h. */
+#include "node/search/search.h"
+#include "api/rest/admin/search.h"
+#include "base/check.h"
+#include "base/format.h"
+#include "base/text.h"
+#include "core/catalog/browse.h"
+#include "core/keys/keys.h"
+#include "core/secret/secret.h"
+#include "node/call/pipeline.h"
+#include "node/host/host.h"
+#include "node/registry/registry.h"
+#include "wire/jdoc/jdoc.h"
+
+enum {
+    /* The budget of one step. A key, service or instance costs 1, and so do COST_BYTES of text. */
+    STEP_COST = 2000,
+    COST_BYTES = 64,
+    RESULT_COST = 4,
+    KEYS_PER_PAGE = 256,
+    PAUSE_MS = 1,             /* between two steps */
+    PAGE_BYTES_MAX = 1 << 20, /* a page ends early once its results are this large */
+    WRITES_MAX = 16,          /* writes of a secret that are searched for a version's author */
+    COMMIT_MS_MAX = 5000,     /* from creating a secret's version to storing it */
+};
+
+struct search {
+    struct call_request request;
+    const struct search_query *query;
+    struct span text; /* the query's text in lower case */
+    struct arena *turn;
+    int64_t budget;
+
+    /* The scan continues after `position`: "SCOPE/NAME" as in keys, or empty at a kind's start. */
+    enum search_kind kind;
+    struct buf position;
+    bool inclusive; /* the key at `position` has not been visited yet */
+
+    /* If next_instance is not 0, the service at `position` has been scanned up to that index. */
+    uint32_t next_instance;
+    struct search_item service;
+    bool service_matches;
+    uint8_t tag_bytes[SEARCH_TAGS_MAX][SEARCH_FIELD_MAX], address_bytes[SEARCH_FIELD_MAX];
+
+    struct span *results; /* as JSON */
+    size_t n_results, result_bytes;
+    enum search_kind last_kind; /* of the last result */
+    struct span last_position;
+    bool full; /* a match was found that does not fit the page */
+};
+
+/* ---- matching ---- */
+
+static uint8_t lower(uint8_t c)
+{
+    return c >= 'A' && c <= 'Z' ? (uint8_t)(c + 'a' - 'A') : c;
+}
+
+static void spend_bytes(struct search *s, size_t bytes)
+{
+    s->budget -= (int64_t)(bytes / COST_BYTES);
+}
+
+static bool contains(struct search *s, struct span text)
+{
+    if (!s->text.len || text.len < s->text.len)
+        return !s->text.len;
+    uint8_t *copy = arena_alloc(s->turn, text.len);
+    for (size_t i = 0; i < text.len; i++)
+        copy[i] = lower(text.data[i]);
+    spend_bytes(s, text.len);
+    return memmem(copy, text.len, s->text.data, s->text.len) != NULL;
+}
+
+/* Removes the text up to the first separator, and the separator, from *rest. Returns that text. */
+static struct span split_off(struct span *rest, char separator)
+{
+    const uint8_t *at = rest->len ? memchr(rest->data, separator, rest->len) : NULL;
+    struct span first = span_of(rest->data, at ? (size_t)(at - rest->data) : rest->len);
+    *rest = span_from(*rest, at ? first.len + 1 : first.len);
+    return first;
+}
+
+static void set_position(struct search *s, struct span position)
+{
+    buf_reset(&s->position);
+    buf_span(&s->position, position);
+    s->inclusive = false;
+}
+
+static void begin_next_kind(struct search *s)
+{
+    s->kind++;
+    s->next_instance = 0;
+    set_position(s, SPAN_NONE);
+}
+
+static void add_result(struct search *s, const struct search_item *item, struct span position)
+{
+    struct arena *arena = &s->request.call->arena;
+    s->full = s->n_results == (size_t)s->query->limit || s->result_bytes >= PAGE_BYTES_MAX;
+    if (s->full)
+        return;
+    struct span json = search_encode_item(item, arena);
+    s->results[s->n_results++] = json;
+    s->result_bytes += json.len;
+    s->last_kind = item->kind;
+    s->last_position = arena_copy(arena, position);
+    s->budget -= RESULT_COST;
+    spend_bytes(s, json.len);
+}
+
+/* ---- configs, flags and secrets ---- */
+
+static void read_flag_tags(struct span list, struct search_item *item)
+{
+    while (list.len && !item->more_tags) {
+        struct span tag = split_off(&list, ',');
+        while (tag.len && tag.data[0] == ' ')
+            tag = span_from(tag, 1);
+        while (tag.len && tag.data[tag.len - 1] == ' ')
+            tag.len--;
+        item->more_tags = tag.len && item->n_tags == SEARCH_TAGS_MAX;
+        if (tag.len && !item->more_tags)
+            item->tags[item->n_tags++] = utf8_truncate(tag, SEARCH_FIELD_MAX);
+    }
+}
+
+/* Reads the flag's description, owner and tags. Returns true if one of them matches. */
+static bool read_flag(struct search *s, struct span json, struct search_item *item)
+{
+    struct jdoc *flag;
+    struct jdoc_fault fault;
+    spend_bytes(s, json.len);
+    if (jdoc_read(json, s->turn, &flag, &fault) != ERR_OK || !jdoc_is(flag, JDOC_OBJECT))
+        return false;
+    const struct jdoc *metadata = jdoc_get_typed(flag, "metadata", JDOC_OBJECT);
+    struct span tags = jdoc_get_text(metadata, "tags");
+    item->description = jdoc_get_text(flag, "description");
+    if (!item->description.len)
+        item->description = jdoc_get_text(metadata, "description");
+    item->owner = jdoc_get_text(metadata, "owner");
+    read_flag_tags(tags, item);
+    return contains(s, item->description) || contains(s, item->owner) || contains(s, tags);
+}
+
+/* Returns who created the secret's newest version. Its record is also written when a version is
+ * deleted or encrypted again, so this looks for the first write that has the version. If the writes
+ * before that one were compacted, its time shows whether it is the first. */
+static struct span find_author(struct search *s, struct span key, struct secret_version newest,
+                               struct secret *scratch)
+{
+    const struct kv *kv = s->request.call->node->machine.kv;
+    const struct kv_version *writes[WRITES_MAX];
+    size_t n = kv_versions(kv, key, 0, writes, WRITES_MAX), i = 1;
+    CHECK(n > 0);
+    for (; i < n; i++) {
+        spend_bytes(s, writes[i]->value_size);
+        if (writes[i]->tombstone || secret_read(kv_value(writes[i]), scratch) != ERR_OK ||
+            scratch->current != newest.number)
+            break;
+    }
+    const struct kv_version *first = writes[i - 1];
+    bool known =
+        i < n || kv_is_creation(first) || kv_updated_ms(first) - COMMIT_MS_MAX <= newest.created_ms;
+    return known ? kv_author(kv, first) : SPAN_NONE;
+}
+
+static void read_secret(struct search *s, const struct kv_version *v, struct secret *record,
+                        struct search_item *item)
+{
+    spend_bytes(s, v->value_size);
+    const struct secret_version *newest =
+        secret_read(kv_value(v), record) == ERR_OK ? secret_find(record, 0) : NULL;
+    if (!newest)
+        return;
+    item->version = newest->number;
+    item->updated_ms = newest->created_ms;
+    item->deleted =
+        newest->destroyed || secret_deleted(newest, loop_wall_ms(s->request.call->node->loop));
+    item->by = find_author(s, kv_key(v), *newest, record);
+}
+
+static void visit_key(struct search *s, const struct kv_version *v, struct span position,
+                      struct secret *scratch)
+{
+    struct search_item item = { .kind = s->kind, .name = position };
+    item.scope = split_off(&item.name, '/');
+    bool matches = contains(s, item.name);
+    if (!item.name.len || (!matches && s->kind != SEARCH_FLAG) ||
+        !call_allows(&s->request, call_key(CALL_READ, kv_key(v))))
+        return;
+    if (s->kind == SEARCH_FLAG)
+        matches = read_flag(s, kv_value(v), &item) || matches;
+    if (s->kind == SEARCH_SECRET) {
+        read_secret(s, v, scratch, &item);
+    } else {
+        item.version = kv_number(v);
+        item.updated_ms = kv_updated_ms(v);
+        item.by = kv_author(s->request.call->node->machine.kv, v);
+    }
+    if (matches)
+        add_result(s, &item, position);
+}
+
+static void scan_keys(struct search *s)
+{
+    static const enum keys_name roots[] = {
+        [SEARCH_CONFIG] = KEYS_CONFIG, [SEARCH_FLAG] = KEYS_FLAG, [SEARCH_SECRET] = KEYS_SECRET
+    };
+    const struct kv *kv = s->request.call->node->machine.kv;
+    struct span root = keys_prefix(roots[s->kind]), scope = s->query->scope;
+    struct span prefix = ARENA_JOIN(s->turn, root, scope, scope.len ? SPAN("/") : SPAN_NONE);
+    struct span end = kv_prefix_end(prefix, s->turn);
+    struct span from =
+        ARENA_JOIN(s->turn, root, buf_all(&s->position), s->inclusive ? SPAN_NONE : SPAN("\0"));
+    struct secret *scratch = s->kind == SEARCH_SECRET ? ARENA_NEW(s->turn, struct secret) : NULL;
+    struct kv_page page = { .next = span_compare(from, prefix) < 0 ? prefix : from };
+    while (!page.over && span_compare(page.next, end) < 0) {
+        enum err e = kv_page(kv, page.next, end, kv_revision(kv), KEYS_PER_PAGE, s->turn, &page);
+        CHECK(e == ERR_OK);
+        for (size_t i = 0; i < page.n; i++) {
+            struct span position = span_from(kv_key(page.items[i]), root.len);
+            visit_key(s, page.items[i], position, scratch);
+            if (--s->budget <= 0 || s->full) {
+                set_position(s, position);
+                return;
+            }
+        }
+        if (page.n < KEYS_PER_PAGE && !page.over) { /* it has skipped many deleted keys */
+            s->budget = 0;
+            set_position(s, span_from(page.next, root.len));
+            s->inclusive = true;
+            return;
+        }
+    }
+    begin_next_kind(s);
+}
+
+/* ---- services ---- */
+
+static struct span keep(uint8_t to[SEARCH_FIELD_MAX], struct span text)
+{
+    text = utf8_truncate(text, SEARCH_FIELD_MAX);
+    if (text.len)
+        memcpy(to, text.data, text.len);
+    return span_of(to, text.len);
+}
+
+static void add_service_tag(struct search *s, struct span tag)
+{
+    struct search_item *item = &s->service;
+    struct span shown = utf8_truncate(tag, SEARCH_FIELD_MAX);
+    s->service_matches = s->service_matches || contains(s, tag);
+    s->budget--;
+    for (size_t i = 0; i < item->n_tags; i++)
+        if (span_equal(item->tags[i], shown))
+            return;
+    item->more_tags = item->n_tags == SEARCH_TAGS_MAX;
+    if (!item->more_tags) {
+        item->tags[item->n_tags] = keep(s->tag_bytes[item->n_tags], tag);
+        item->n_tags++;
+    }
+}
+
+/* Returns "HOST:PORT", or the host alone if the instance has no port. */
+static struct span address_of(struct search *s, const struct catalog_instance *i)
+{
+    char text[CATALOG_ADDRESS_TEXT];
+    struct span host;
+    if (i->address.host == CATALOG_HOST_NAME) {
+        struct catalog_record r;
+        catalog_read_instance(i, s->turn, &r);
+        spend_bytes(s, i->record->value_size + (i->health ? i->health->value_size : 0));
+        host = r.address.len ? r.address : i->agent->text;
+    } else {
+        host = span_of(text, catalog_address_text(&i->address, text));
+    }
+    if (!i->port)
+        return arena_copy(s->turn, host);
+    if (i->address.host == CATALOG_IPV6)
+        return arena_format_span(s->turn, "[%.*s]:%u", SPAN_ARG(host), i->port);
+    return arena_format_span(s->turn, "%.*s:%u", SPAN_ARG(host), i->port);
+}
+
+/* Scans instances from s->next_instance on. Returns false if some are left. A service gets a full
+ * budget of its own, so that only a very large one is counted across changes to the catalog. */
+static bool scan_instances(struct search *s, const struct catalog_service *service)
+{
+    const struct catalog_tags *tags = NULL;
+    int64_t stop = s->budget - STEP_COST;
+    for (; s->next_instance < service->instances.n; s->next_instance++) {
+        const struct catalog_instance *i = service->instances.items[s->next_instance];
+        if (s->budget-- < stop)
+            return false;
+        if (!i->record) /* a cluster member, which only Consul's API lists */
+            continue;
+        s->service.instances[catalog_instance_status(i)]++;
+        for (uint32_t k = 0; i->tags != tags && k < i->tags->n; k++)
+            add_service_tag(s, i->tags->items[k]);
+        tags = i->tags;
+        if (s->service_matches)
+            continue;
+        struct span address = address_of(s, i);
+        s->service_matches = contains(s, address);
+        if (s->service_matches)
+            s->service.address = keep(s->address_bytes, address);
+    }
+    s->next_instance = 0;
+    return true;
+}
+
+static void visit_service(struct search *s, struct span ns, const struct catalog_service *service)
+{
+    struct search_item *item = &s->service;
+    struct span name = catalog_service_name(service, s->turn);
+    if (service->instances.items[0]->record) /* the name was parsed from it */
+        spend_bytes(s, service->instances.items[0]->record->value_size);
+    if (!s->next_instance) {
+        *item = (struct search_item){ .kind = SEARCH_SERVICE };
+        s->service_matches = contains(s, name);
+    }
+    if (!scan_instances(s, service) || !s->service_matches)
+        return;
+    size_t wanted = item->instances[CATALOG_WARNING] + item->instances[CATALOG_CRITICAL];
+    if (!s->query->unhealthy)
+        wanted += item->instances[CATALOG_PASSING] + item->instances[CATALOG_MAINTENANCE];
+    if (!wanted)
+        return;
+    uint8_t *plain = arena_alloc(s->turn, ns.len + 1);
+    item->scope = span_of(plain, percent_decode(ns, plain));
+    item->name = name;
+    add_result(s, item, buf_all(&s->position));
+}
+
+static void scan_services(struct search *s, const struct catalog *c)
+{
+    struct span only = catalog_escape_name(s->query->scope, s->turn);
+    while (s->budget-- > 0 && !s->full) {
+        struct span key = buf_all(&s->position), from = split_off(&key, '/'), ns;
+        if (span_compare(from, only) < 0) {
+            from = only;
+            key = SPAN_NONE;
+        }
+        const struct catalog_service *service =
+            catalog_seek_service(c, from, key, !s->next_instance, &ns);
+        if (!service || (only.len && !span_equal(ns, only))) {
+            begin_next_kind(s);
+            return;
+        }
+        bool visible =
+            service->instances.n && registry_authorize_read(&s->request, ns, service->key);
+        if (!visible || !span_equal(ns, from) || !span_equal(service->key, key))
+            s->next_instance = 0;
+        set_position(s, ARENA_JOIN(s->turn, ns, SPAN("/"), service->key));
+        if (visible)
+            visit_service(s, ns, service);
+    }
+}
+
+/* ---- the request ---- */
+
+/* Runs one step, and responds if the page is complete. */
+static void run(struct call_request *request)
+{
+    struct search *s = request->context;
+    struct call *call = request->call;
+    const struct catalog *catalog = registry_catalog(call->node);
+    request->consistency = CALL_LOCAL; /* only the first step waits for a read index */
+    s->budget = STEP_COST;
+    while (s->budget > 0 && !s->full && s->kind <= s->query->last) {
+        if (s->kind != SEARCH_SERVICE) {
+            scan_keys(s);
+        } else if (catalog) {
+            scan_services(s, catalog);
+        } else {
+            call_refuse_http(call, ERR_UNHEALTHY, "the list of services is being read");
+            return;
+        }
+    }
+    enum err e = call_charge(call, 3 * s->result_bytes); /* results, positions and the body */
+    if (e != ERR_OK) {
+        call_refuse(request, e);
+    } else if (!s->full && s->kind <= s->query->last) {
+        call_wait(request, PAUSE_MS);
+    } else {
+        struct http_answer a;
+        search_encode_page(s->results, s->n_results, s->last_kind,
+                           s->full ? s->last_position : SPAN_NONE, &call->arena, &a);
+        call->tells_age = true;
+        call_answer_http(call, &a);
+    }
+}
+
+static void refused(struct call_request *request, enum err e)
+{
+    call_refuse_http(request->call, e, NULL);
+}
+
+static void gone(struct call_request *request)
+{
+    struct search *s = request->context;
+    buf_close(&s->position);
+}
+
+void search_handle_rest(struct call *call)
+{
+    static const struct call_ops ops = { .run = run, .refused = refused, .gone = gone };
+    static const struct call_resource any_user = { .verb = CALL_USER };
+    const struct search_query *q = call->rest->search;
+    struct search *s = ARENA_NEW(&call->arena, struct search);
+    uint8_t *text = arena_alloc(&call->arena, q->text.len + 1);
+    for (size_t i = 0; i < q->text.len; i++)
+        text[i] = lower(q->text.data[i]);
+    s->query = q;
+    s->text = span_of(text, q->text.len);
+    s->turn = &call->node->turn;
+    s->kind = q->first;
+    s->results = ARENA_ARRAY(&call->arena, struct span, (size_t)q->limit);
+    buf_open(&s->position, &call->node->alloc);
+    buf_span(&s->position, q->after);
+    s->request = (struct call_request){ .ops = &ops,
+                                        .context = s,
+                                        .resources = &any_user,
+                                        .n_resources = 1,
+                                        .consistency = CALL_AVAILABLE };
+    call_submit(call, &s->request);
+}
