@@ -187,8 +187,10 @@ $O/gen/cli/commit.h: always
 	@mkdir -p $(@D) && line="#define CONFMAN_COMMIT \"$$(tools/commit.sh)\"" && \
 		{ echo "$$line" | cmp -s - $@ || echo "$$line" >$@; }
 $O/src/cli/version.o: $O/gen/cli/commit.h
-# The web page stands in the binary.
-$O/gen/node/call/page_files.h: tools/embed.py $(wildcard web/*) ; @python3 tools/embed.py web $@
+# The web UI and the manual are embedded in the binary. The reference pages are embedded as they are
+# committed: no rule here makes them, so the binary does not depend on its own output.
+$O/gen/node/call/page_files.h: tools/embed.py $(wildcard web/* docs/* docs/*/*)
+	@python3 tools/embed.py web docs $@
 $O/src/node/call/page.o: $O/gen/node/call/page_files.h
 # So does the description of the REST API.
 $O/gen/node/rest/openapi_text.h: tools/openapi.py src/base/err.def src/base/version.h \

@@ -1,8 +1,11 @@
 #!/usr/bin/env python3
-"""The files of the page as a C table, each as it is and compressed: embed.py FOLDER OUT.h"""
+"""Writes the web UI and the manual as a C table of files: embed.py WEB DOCS OUT.h"""
 import gzip
 import hashlib
+import json
 import os
+import pathlib
+import re
 import sys
 
 TYPES = {
@@ -10,13 +13,17 @@ TYPES = {
     ".css": "text/css; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
     ".svg": "image/svg+xml",
+    ".png": "image/png",
+    ".json": "application/json",
+    ".md": "text/plain; charset=utf-8",
 }
-# From Debian's libjs-codemirror and libjs-chart.js. JAVASCRIPT_DIR names another place.
+# From Debian's libjs-* packages. JAVASCRIPT_DIR names another place.
 LIBRARIES = {
     "lib-codemirror.js": ["codemirror/lib/codemirror.js",
                           "codemirror/mode/javascript/javascript.js"],
     "lib-codemirror.css": ["codemirror/lib/codemirror.css"],
     "lib-chart.js": ["chart.js/chart.min.js"],
+    "lib-markdown.js": ["markdown-it/markdown-it.js"],
 }
 
 
@@ -37,29 +44,53 @@ def read_library(part: str) -> bytes:
         return f.read()
 
 
-def read_all(folder):
-    """(names and contents, their version): index.html names the others below the version."""
+def read_manual(folder):
+    """Returns the user pages, the images that they show, and contents.json with their titles."""
+    root = pathlib.Path(folder).resolve()
+    files, contents = {}, []
+    for page in sorted(root.rglob("*.md")):
+        name = page.relative_to(root).as_posix()
+        if name.startswith("internals/"):
+            continue
+        text = page.read_text(encoding="utf-8")
+        title = re.search(r"^# (.+)", text, re.M)
+        contents.append({"path": name, "title": title[1].replace("`", "") if title else name})
+        files[name] = text.encode()
+        for target in re.findall(r"!\[[^]]*\]\(([^):]+)\)", text):
+            image = (page.parent / target).resolve()
+            if image.is_file() and root in image.parents:
+                files[image.relative_to(root).as_posix()] = image.read_bytes()
+    files["contents.json"] = json.dumps(contents).encode()
+    return {"docs/" + name: data for name, data in files.items()}
+
+
+def read_all(folder, docs):
+    """Returns the files and their version. HTML files name the others below the version."""
     files = {name: b"\n".join(map(read_library, parts)) for name, parts in LIBRARIES.items()}
     for name in sorted(os.listdir(folder)):
         with open(os.path.join(folder, name), "rb") as f:
             files[name] = f.read()
-    version = hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()[:16]
-    for name in files:
-        files["index.html"] = files["index.html"].replace(
-            b'="%s"' % name.encode(), b'="%s/%s"' % (version.encode(), name.encode()))
+    files.update(read_manual(docs))
+    digests = sorted((name, hashlib.sha256(data).digest()) for name, data in files.items())
+    version = hashlib.sha256(repr(digests).encode()).hexdigest()[:16]
+    for html in [name for name in files if name.endswith(".html")]:
+        for name in files:
+            files[html] = files[html].replace(
+                b'="%s"' % name.encode(), b'="%s/%s"' % (version.encode(), name.encode()))
     return files, version
 
 
 def main():
-    folder, out = sys.argv[1:]
-    files, version = read_all(folder)
-    lines = ["/* page_files: made from web/ by tools/embed.py. */", "#pragma once",
+    folder, docs, out = sys.argv[1:]
+    files, version = read_all(folder, docs)
+    lines = ["/* page_files: made from web/ and docs/ by tools/embed.py. */", "#pragma once",
              '#define PAGE_VERSION "%s"' % version]
     rows = []
     for i, (name, plain) in enumerate(files.items()):
         kind = TYPES[os.path.splitext(name)[1]]    # another kind of file has no business there
         lines += array("plain_%d" % i, plain)
-        lines += array("gzip_%d" % i, gzip.compress(plain, 9, mtime=0))
+        packed = b"" if kind == "image/png" else gzip.compress(plain, 9, mtime=0)
+        lines += array("gzip_%d" % i, packed)
         tag = hashlib.sha256(plain).hexdigest()[:16]
         rows.append('    { "%s", "%s", "W/\\"%s\\"", plain_%d, gzip_%d, sizeof(plain_%d) - 1, '
                     "sizeof(gzip_%d) - 1 }," % (name, kind, tag, i, i, i, i))

@@ -1,6 +1,7 @@
 """The page's files as a browser gets them: the page itself is driven by tests/web."""
 import gzip
 import http.client
+import json
 import os
 import re
 
@@ -25,7 +26,7 @@ class Files(ServerTest):
             with open(os.path.join(WEB, name), "rb") as f:
                 want = f.read()
             status, headers, body = self.ask("/ui/" + name)
-            if name == "index.html":    # it names the others where they are kept for ever
+            if name.endswith(".html"):    # it names the others where they are kept for ever
                 want = body
             self.assertEqual((status, body), (200, want))
             self.assertNotIn("content-encoding", headers)
@@ -48,6 +49,24 @@ class Files(ServerTest):
         self.assertNotIn("unsafe", policy)
         status, headers, _ = self.ask("/ui")
         self.assertEqual((status, headers["location"]), (308, "/ui/"))
+
+    def test_the_root_leads_to_the_web_ui(self):
+        status, headers, _ = self.ask("/")
+        self.assertEqual((status, headers["location"]), (302, "/ui/"))
+        self.assertEqual(self.ask("/", "POST")[0], 404)
+
+    def test_the_manual(self):
+        paths = [x["path"] for x in json.loads(self.ask("/ui/docs/contents.json")[2])]
+        self.assertIn("reference/cli.md", paths)
+        for path in paths:
+            status, headers, body = self.ask("/ui/docs/" + path)
+            self.assertEqual((status, headers["content-type"]), (200, "text/plain; charset=utf-8"))
+            for image in re.findall(r"!\[[^]]*\]\(([^):]+)\)", body.decode()):
+                image = os.path.normpath(os.path.join("/ui/docs", os.path.dirname(path), image))
+                self.assertEqual(self.ask(image, accept_encoding="gzip")[0], 200, image)
+        linked = re.findall(r'"([\w/-]+\.md)[#"]', self.ask("/ui/views.js")[2].decode())
+        self.assertTrue(linked)
+        self.assertEqual([x for x in linked if x not in paths], [])
 
     def test_what_is_kept(self):
         """The index is asked for anew; what it names never changes."""

@@ -6,7 +6,7 @@
 struct page_file {
     const char *name, *type, *tag;
     const uint8_t *plain, *gzip;
-    size_t plain_len, gzip_len;
+    size_t plain_len, gzip_len; /* gzip_len is 0 if the file is already compressed */
 };
 #include "node/call/page_files.h"
 
@@ -39,7 +39,7 @@ static void serve_file(const struct page_file *f, bool fixed, const struct http_
 {
     struct span have;
     bool same = http_header_find(r, "if-none-match", &have) && span_is(have, f->tag);
-    bool gzip = http_header_lists(r, "accept-encoding", "gzip");
+    bool gzip = f->gzip_len && http_header_lists(r, "accept-encoding", "gzip");
     *out = (struct http_answer){ .status = same ? 304 : 200 };
     if (!same)
         out->body = gzip ? span_of(f->gzip, f->gzip_len) : span_of(f->plain, f->plain_len);
@@ -60,10 +60,16 @@ bool web_ui_respond(struct node *n, const struct http_request *r, struct arena *
                     struct http_answer *out)
 {
     struct span root = SPAN(ROOT);
+    bool reads = span_is(r->method, "GET") || span_is(r->method, "HEAD");
+    if (reads && span_is(r->path, "/")) {
+        *out = (struct http_answer){ .status = 302 };
+        add_header(out, "location", ROOT);
+        return true;
+    }
     bool bare = span_is(r->path, "/ui");
     if (!bare && !span_starts(r->path, root))
         return false;
-    if (!span_is(r->method, "GET") && !span_is(r->method, "HEAD")) {
+    if (!reads) {
         http_build_error(ERR_METHOD_NOT_ALLOWED, "GET, HEAD", arena, out);
         return true;
     }
