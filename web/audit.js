@@ -34,7 +34,9 @@ function about(line) {
       ? h("span", { class: "chip" }, `secret/${textOf(line.namespace)}/${textOf(line.path)}`)
       : null,
     ["about_user", "about_role", "key", "prefix"].map((n) =>
-      line[n] === undefined ? null : h("span", { class: "chip" }, short(line[n])),
+      line[n] === undefined || put.some((k) => textOf(k) === textOf(line[n]))
+        ? null
+        : h("span", { class: "chip" }, short(line[n])),
     ),
     line.reason ? h("span", {}, `“${textOf(line.reason)}”`) : null,
   ];

@@ -15,6 +15,7 @@ import { flatText } from "./value.js";
  * @property {() => import("./list.js").Column[]} columns
  * @property {(key: string, environment: string) => any} open
  * @property {[string, string, (key: string) => any][]} filters value, label, test
+ * @property {(key: string) => boolean} [accepts] applies the filters "owner" and "tag"
  * @property {() => any} none the content to show if there are no items at all
  * @property {(text: string) => any} [unfound] an extra action for a search without results
  * @property {(keys: string[]) => any} drawn receives the matching keys, ignoring the prefix filter
@@ -58,8 +59,9 @@ export class Comparison {
     );
   }
   start() {
-    this.view.watch(["find", "filter", "prefix", "show", "environment", "everywhere"], () =>
-      this.draw(),
+    this.view.watch(
+      ["find", "filter", "prefix", "show", "environment", "everywhere", "owner", "tag"],
+      () => this.draw(),
     );
     this.view.listen({ topic: "drafts" }, async () => {
       this.drafts = await openDrafts(this.options.kind);
@@ -107,7 +109,8 @@ export class Comparison {
         this.store.loadAll(),
       );
     const elsewhere = this.names.some((name) => !sources.some((x) => x.name === name));
-    const narrowed = view.get("prefix") || view.get("filter");
+    const filtered = view.get("filter") || view.get("owner") || view.get("tag"),
+      narrowed = view.get("prefix") || filtered;
     if (!text && !narrowed && !elsewhere) return options.none();
     const partly = sources.some((x) => x.more || x.error || x.prefixes);
     const where = [
@@ -117,7 +120,7 @@ export class Comparison {
         : this.unlisted
           ? `in the first ${this.names.length} environments`
           : "in all environments that you can read",
-      view.get("filter") && "with the chosen filter",
+      filtered && "with the chosen filter",
     ]
       .filter(Boolean)
       .join(" ");
@@ -128,7 +131,9 @@ export class Comparison {
       `Looked ${where}.`,
       text && button("Clear the search", () => view.set({ find: "" })),
       (elsewhere || narrowed) &&
-        button("Look everywhere", () => view.set({ everywhere: "1", prefix: "", filter: "" })),
+        button("Look everywhere", () =>
+          view.set({ everywhere: "1", prefix: "", filter: "", owner: "", tag: "" }),
+        ),
       text && options.unfound && options.unfound(text),
     );
   }
@@ -189,7 +194,7 @@ export class Comparison {
         searched.some((x) => contains(store.at(key, x))),
     );
     const prefix = view.get("prefix"),
-      below = found.filter((key) => key.startsWith(prefix));
+      below = found.filter((key) => key.startsWith(prefix) && (options.accepts?.(key) ?? true));
     /** @type {Options["filters"]} */
     const filters = [
       ["", "All", () => true],

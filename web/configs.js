@@ -3,7 +3,7 @@ import { Comparison } from "./compare.js";
 import { configDrawer, createConfig } from "./config_editor.js";
 import { h, button, complain, count, icon, menu } from "./dom.js";
 import { currentEnvironment, environments, manageEntry } from "./environments.js";
-import { marked } from "./list.js";
+import { marked, wrapped } from "./list.js";
 import { addButton, cut, empty, head, hint, phone, toggle, update } from "./parts.js";
 import { publishNow } from "./publish.js";
 import { canConfig, canConfigs } from "./rights.js";
@@ -97,7 +97,7 @@ export async function configs(view) {
     const item = store.at(key, grid.environmentFor(key, grid.shown[0]));
     return [
       h("span", { class: "hint with" }, icon(item?.type)),
-      marked(key.slice(view.get("prefix").length) || key, grid.find()),
+      (phone.matches ? wrapped : marked)(key.slice(view.get("prefix").length) || key, grid.find()),
     ];
   }
   function value(key, environment) {
@@ -129,6 +129,7 @@ export async function configs(view) {
   const back = () => rollback("config", writable, current(), view.get("prefix"));
   const writes = writable.length > 0;
   list.grid.classList.toggle("ruled", !phone.matches);
+  list.node.classList.add("tall");
   view.root.append(
     head(
       "Configs",

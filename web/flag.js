@@ -3,9 +3,10 @@ import { overtaken } from "./config_editor.js";
 import { h, button, complain, debounced, menu, plural, refill, sentence, since } from "./dom.js";
 import { draftBanners, openDrafts } from "./drafts.js";
 import { currentEnvironment, environmentSwitch, environments, readable } from "./environments.js";
+import { aboutOf } from "./flag_about.js";
 import { validate } from "./flag_conditions.js";
 import { FlagForm } from "./flag_form.js";
-import { defaultOf, describeChange, isFlag, isOn, switched } from "./flag_model.js";
+import { blockerIn, defaultOf, describeChange, isFlag, isOn, switched } from "./flag_model.js";
 import { missingSegments } from "./flag_segments.js";
 import { trial } from "./flag_trial.js";
 import { switchFlag } from "./flags.js";
@@ -29,6 +30,7 @@ import { canFlag } from "./rights.js";
 import { Store } from "./store.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 import { codeEditor, parse, pretty, same, syntaxFaults } from "./value.js";
+import { address } from "./view.js";
 
 const CHECK_MS = 300;
 const RECENT = 4;
@@ -150,7 +152,8 @@ export async function flag(view) {
   }
   function drawHead() {
     const d = definition(),
-      inherited = now() && now().environment !== environment;
+      inherited = now() && now().environment !== environment,
+      blocker = isFlag(d) && blockerIn(d, store, environment);
     update(
       top,
       link("Flags /", "#/flags", "crumb"),
@@ -172,6 +175,7 @@ export async function flag(view) {
     );
     update(
       notices,
+      aboutOf(d).description && h("p", { class: "description" }, aboutOf(d).description),
       stale() && overtaken(base, now(), discard),
       !writes &&
         banner(
@@ -189,6 +193,13 @@ export async function flag(view) {
           `Rollout ${rollout} is changing this flag, so some users get another definition` +
             (isFlag(d) && !isOn(d) ? ". To keep the flag off, roll that back." : "."),
           link("See the rollout", `#/rollouts?id=${rollout}`),
+        ),
+      blocker &&
+        banner(
+          "warn",
+          `Nobody meets the prerequisite ${blocker} in ${environment}, so everyone gets ` +
+            `${defaultOf(d) || "the default in their code"}.`,
+          link(`Open ${blocker}`, address("flag", { name: blocker, environment })),
         ),
       isFlag(d) &&
         !isOn(d) &&

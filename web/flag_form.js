@@ -1,5 +1,6 @@
 // The "Who gets it" form, which edits a flag's variants, schedule, prerequisites and steps.
 import { h, button, dialog, field, icon, localTime } from "./dom.js";
+import { aboutFields } from "./flag_about.js";
 import { conditions, jsonInput, newCondition, valuesInput } from "./flag_conditions.js";
 import {
   defaultOf,
@@ -400,6 +401,13 @@ export class FlagForm {
           !this.scheduled &&
             addButton("Schedule", () => ((this.scheduled = true), this.draw()), ""),
           otherFlag && addButton("Prerequisite", () => this.require(needs.length, otherFlag), ""),
+        ),
+      ),
+      section(
+        icon("audit"),
+        aboutFields(
+          () => this.d,
+          (fields) => this.set(fields),
         ),
       ),
     );

@@ -8,10 +8,14 @@ import { same } from "./value.js";
  * @typedef {{steps: Step[], rest: any}} Plan rest: the result if no step matches; null means the
  *   default variant
  * @typedef {{attribute: string, operator: string, value: any}} Row
+ * @typedef {(name: string) => any} Finder a flag's definition; null if there is no such flag, and
+ *   undefined if that is unknown
  * @typedef {{by: any[], parts: [string, number][], total: number}} Split
  */
 
 export const USER = "targetingKey";
+const CHAIN_MAX = 8, // as on the server
+  STEPS_MAX = 200; // flags that are looked at for one flag's prerequisites
 const WHOLE = 10000; // number of buckets behind the "percentage" shorthand
 
 /**
@@ -306,6 +310,55 @@ export const audienceOf = (d) => {
   ]
     .filter(Boolean)
     .join(", ");
+};
+
+/**
+ * Returns the variant that every user gets: null if that is none, undefined if it may differ
+ * between users or cannot be known.
+ * @type {(d: any, find: Finder, depth: number) => string | null | undefined}
+ */
+const fixedVariantOf = (d, find, depth) => {
+  if (!isFlag(d)) return undefined;
+  if (d.state === "DISABLED") return null;
+  const { from, until } = d.schedule || {};
+  const outside = Date.parse(from) > Date.now() || Date.parse(until) <= Date.now();
+  if (!isOn(d) || outside || blockerOf(d, find, depth)) return defaultOf(d);
+  const { steps, rest } = planOf(d),
+    split = splitOf(rest);
+  const results = new Set([
+    ...steps.map((x) => x.then ?? defaultOf(d)),
+    ...(split ? split.parts.filter((x) => x[1]).map((x) => x[0]) : [rest ?? defaultOf(d)]),
+    ...(d.prerequisites?.length ? [defaultOf(d)] : []),
+  ]);
+  const [only] = results;
+  return results.size === 1 && (only === null || typeof only === "string") ? only : undefined;
+};
+/**
+ * Returns the name of a prerequisite that no user meets, so that all get the default variant.
+ * @type {(d: any, find: Finder, depth?: number) => string | undefined}
+ */
+const blockerOf = (d, find, depth = 0) => {
+  const needs = depth < CHAIN_MAX && Array.isArray(d.prerequisites) ? d.prerequisites : [];
+  return needs.filter(isFlag).find((/** @type {any} */ need) => {
+    const other = find(need.flag),
+      variant = other === null ? null : fixedVariantOf(other, find, depth + 1);
+    return variant !== undefined && variant !== need.variant;
+  })?.flag;
+};
+/**
+ * Returns the blocker of a flag that is switched on, among the flags of a store. A flag that the
+ * user may not read, or that is not loaded, is not assumed to be missing.
+ * @type {(d: any, store: any, environment: string) => string | undefined}
+ */
+export const blockerIn = (d, store, environment) => {
+  if (!isOn(d) || !d.prerequisites) return undefined;
+  /** @type {any[]} */
+  const sources = store.follow([environment]);
+  const complete = sources.every((x) => !x.loading && !x.more && !x.error && !x.prefixes);
+  let steps = STEPS_MAX;
+  return blockerOf(d, (name) =>
+    steps-- > 0 ? (store.at(name, environment)?.value ?? (complete ? null : undefined)) : undefined,
+  );
 };
 
 /**

@@ -15,11 +15,34 @@ import {
   since,
 } from "./dom.js";
 import { currentEnvironment, environments, manageEntry } from "./environments.js";
-import { audienceOf, isFlag, isOn, planOf, splitOf, switched, toneOf } from "./flag_model.js";
+import { aboutFields, aboutOf } from "./flag_about.js";
+import {
+  audienceOf,
+  blockerIn,
+  isFlag,
+  isOn,
+  planOf,
+  splitOf,
+  switched,
+  toneOf,
+} from "./flag_model.js";
 import { manageSegments } from "./flag_segments.js";
 import { find, peek, queryOf } from "./http.js";
-import { marked } from "./list.js";
-import { addButton, chip, cut, empty, head, hint, input, meter, select, toggle } from "./parts.js";
+import { wrapped } from "./list.js";
+import {
+  addButton,
+  chip,
+  cut,
+  empty,
+  head,
+  hint,
+  input,
+  meter,
+  phone,
+  select,
+  toggle,
+  update,
+} from "./parts.js";
 import { publishNow, publishOrReview } from "./publish.js";
 import { canFlag, canFlags } from "./rights.js";
 import { rollback } from "./rollback.js";
@@ -58,12 +81,17 @@ async function create(store, names) {
     nameField = field("Name", name, "As your code asks for it, such as new-checkout");
   const where = select("", names, names[0]),
     kind = select("", Object.keys(KINDS), "");
+  let about = {};
   const done = await dialog({
     title: "New flag",
     action: "Create",
     body: [
       nameField,
       h("div", { class: "fields" }, field("Environment", where), field("Variants", kind)),
+      aboutFields(
+        () => about,
+        (fields) => (about = JSON.parse(JSON.stringify({ ...about, ...fields }))),
+      ),
       hint("At first nobody gets it. You choose who does in the next step."),
     ],
     async submit() {
@@ -74,7 +102,7 @@ async function create(store, names) {
       );
       if (exists) nameField.refuse(`${name.value} exists in ${where.value} already.`);
       const variants = KINDS[kind.value],
-        value = { state: "ENABLED", variants, defaultVariant: Object.keys(variants)[1] };
+        value = { state: "ENABLED", variants, defaultVariant: Object.keys(variants)[1], ...about };
       return orStay(
         publishNow(
           [store.item(name.value, where.value, { type: "json", value })],
@@ -117,6 +145,12 @@ export async function flags(view) {
   const across = (name) => grid.shown.map((x) => store.at(name, x)).filter(Boolean);
   const anywhere = (test) => (name) => across(name).some((x) => isFlag(x.value) && test(x.value));
   const unused = (name) => Date.now() - Date.parse(usage.get(name)?.quiet) > UNUSED_MS;
+  const abouts = (name) => across(name).map((x) => (x.about ||= aboutOf(x.value)));
+  const valuesOf = {
+    owner: (name) => abouts(name).flatMap((x) => x.owner || []),
+    tag: (name) => abouts(name).flatMap((x) => x.tags),
+  };
+  const pickers = h("div", { class: "contents" });
   const footnote = h(
     "p",
     { class: "hint wide-only" },
@@ -134,8 +168,10 @@ export async function flags(view) {
       ["scheduled", "Scheduled", anywhere((d) => d.schedule)],
       ["unused", "Unused", unused],
     ],
+    accepts: (name) =>
+      Object.entries(valuesOf).every(([x, of]) => !view.get(x) || of(name).includes(view.get(x))),
     columns: () => [
-      { title: "Flag", width: "1.1fr", cell: (name) => marked(name, grid.find()) },
+      { title: "Flag", width: phone.matches ? "1.6fr" : "1.8fr", cell: named },
       ...grid.shown.map((x) => ({
         title: cut(x),
         name: x,
@@ -169,22 +205,41 @@ export async function flags(view) {
         "A flag turns a feature on for some users or for all.",
         writes && [addButton("Create a flag", make, ""), button("Import a file…", bring)],
       ),
-    drawn: (found) => (footnote.hidden = !found.length),
+    drawn(found) {
+      footnote.hidden = !found.length;
+      update(pickers, picker(found, "owner", "Owner"), picker(found, "tag", "Tag"));
+    },
   });
   const { store, list, names } = grid;
   const writable = names.filter((x) => canFlags("propose", x)),
     writes = writable.length > 0;
 
+  function named(name) {
+    const about = abouts(name).find((x) => x.description || x.owner);
+    const title = [name, about?.description, about?.owner && `Owner: ${about.owner}`];
+    return wrapped(name, grid.find(), title.filter(Boolean).join("\n"));
+  }
+  function picker(found, parameter, label) {
+    const chosen = view.get(parameter),
+      values = [...new Set([chosen, ...found.flatMap(valuesOf[parameter])])].filter(Boolean);
+    return (
+      values.length > 0 &&
+      select(label, [["", `Any ${parameter}`], ...values.sort()], chosen, (to) =>
+        view.set({ [parameter]: to }),
+      )
+    );
+  }
   function standing(name, environment) {
     const item = store.at(name, environment),
       d = item?.value;
     if (!isFlag(d)) return item ? chip("invalid", "bad") : hint("–");
-    const split = isOn(d) && splitOf(planOf(d).rest),
+    const blocker = blockerIn(d, store, environment),
+      split = isOn(d) && !blocker && splitOf(planOf(d).rest),
       words = audienceOf(d);
     return [
       h(
         "span",
-        { class: words === "Nobody" ? "with dormant" : "with" },
+        { class: blocker || words === "Nobody" ? "with dormant" : "with" },
         toggle(
           `${name} in ${environment}`,
           isOn(d),
@@ -201,7 +256,13 @@ export async function flags(view) {
               .map(([v, weight]) => [weight / split.total, toneOf(d, v)])
               .filter((x) => x[1] !== "v0"),
           ),
-      cut(words, /^(Off|Everyone|Nobody)$/.test(words) ? "hint" : ""),
+      blocker
+        ? h(
+            "span",
+            { class: "wrap warn toned", title: `Nobody meets the prerequisite ${blocker}` },
+            `Blocked by ${blocker}`,
+          )
+        : cut(words, /^(Off|Everyone|Nobody)$/.test(words) ? "hint" : ""),
       item.local_override ? chip("this region only", "bad") : null,
       grid.marks(name, environment),
     ];
@@ -218,6 +279,8 @@ export async function flags(view) {
   }
   const make = () => create(store, writable),
     bring = () => importFile("flag", writable, current());
+  grid.filters.after(pickers);
+  list.node.classList.add("tall");
   view.root.append(
     head(
       "Flags",

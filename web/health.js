@@ -16,6 +16,7 @@ const EVERY_MS = 4000;
  * @property {string} [action] the text of the link
  * @property {string} [since] when the problem began
  * @property {any} [cause] the timeline event just before the problem began
+ * @property {number} [count] how many problems this entry stands for; 1 by default
  * @property {string} [view] the view whose badge counts the problem
  */
 
@@ -33,6 +34,9 @@ export const health = {
   notes: [],
   waiting: {},
 };
+
+/** @type {(problems: Problem[]) => number} */
+export const countProblems = (problems) => problems.reduce((n, p) => n + (p.count || 1), 0);
 
 /** @type {Set<() => any>} */
 const listeners = new Set();

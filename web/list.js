@@ -33,6 +33,20 @@ export function marked(text, find = "") {
   );
 }
 
+/**
+ * A name that wraps instead of being cut, with the search text marked in it.
+ * @param {string} text
+ */
+export function wrapped(text, find = "", title = text) {
+  const at = find ? text.toLowerCase().indexOf(find) : -1,
+    end = at + find.length;
+  return h(
+    "span",
+    { class: "name wrap", title },
+    at < 0 ? text : [text.slice(0, at), h("mark", {}, text.slice(at, end)), text.slice(end)],
+  );
+}
+
 export class List {
   /**
    * @param {import("./view.js").View} view

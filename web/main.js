@@ -104,6 +104,7 @@ onHealth(() => {
 
 const HELP = [
   ["g, then a letter", "Go to a view; the side bar shows the letters"],
+  ["Ctrl+K", "Search configs, flags, secrets and services"],
   ["/", "Search in this view"],
   ["n", "New config, flag, secret, schema or quota"],
   ["j k or ↓ ↑", "Next and previous row"],
@@ -130,7 +131,12 @@ function afterG(e) {
   e.preventDefault();
   location.hash = `#/${name}`;
 }
+function searchEverything() {
+  if (view.name === "search") view.keys["/"]();
+  else location.hash = "#/search";
+}
 function shortcut(e) {
+  if ((e.ctrlKey || e.metaKey) && e.key === "k") return searchEverything;
   if (e.ctrlKey || e.metaKey) return view.keys[`Ctrl+${e.key}`];
   if (e.target.matches("input, textarea, select, [contenteditable]") && e.key !== "Escape")
     return null;

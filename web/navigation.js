@@ -1,9 +1,9 @@
 // The side bar, and the bottom tab bar on phones.
 import { h, button, count, icon } from "./dom.js";
-import { health, recheck } from "./health.js";
+import { countProblems, health, recheck } from "./health.js";
 import { who } from "./http.js";
 import { chip, cut, segments, update } from "./parts.js";
-import { VIEWS } from "./views.js";
+import { MANUAL, VIEWS } from "./views.js";
 
 const THEME = "confman.theme";
 const ON_PHONE = ["overview", "configs", "flags", "services"];
@@ -22,7 +22,7 @@ setTheme(localStorage.getItem(THEME) || "system");
 /** @param {string} name */
 function badge(name) {
   const found = health.problems.filter((p) => name === "overview" || p.view === name);
-  const n = found.length || health.waiting[name];
+  const n = countProblems(found) || health.waiting[name];
   return n > 0 && chip(count(n), found.length ? found[0].tone : "accent");
 }
 
@@ -73,6 +73,15 @@ export function drawNavigation(current, actions) {
         ],
         localStorage.getItem(THEME) || "",
         setTheme,
+      ),
+      h(
+        "a",
+        {
+          href: `manual.html?page=${MANUAL[current]}`,
+          target: "_blank",
+          title: `The manual for ${VIEWS[current].title}, in a new tab`,
+        },
+        "Manual",
       ),
       h(
         "div",

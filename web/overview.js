@@ -2,7 +2,7 @@
 import { chart } from "./chart.js";
 import { h, button, bytes, clock, complain, count, plural, rate, seconds, since } from "./dom.js";
 import { firstSteps } from "./first_steps.js";
-import { health, onHealth, recheck } from "./health.js";
+import { countProblems, health, onHealth, recheck } from "./health.js";
 import { peek } from "./http.js";
 import { showJoining } from "./joining.js";
 import * as m from "./metrics.js";
@@ -191,7 +191,7 @@ export function overview(view) {
   }
   function draw() {
     if (!health.known || view.closed) return;
-    const n = health.problems.length,
+    const n = countProblems(health.problems),
       c = health.cluster,
       leader = c?.members.find((x) => x.id === c.leader);
     update(

@@ -29,6 +29,13 @@ export const mayBelow = (right, prefix) =>
   all() ||
   ranges(right).some(([from, to]) => from < `${prefix}\uffff` && (to === undefined || prefix < to));
 
+// Whether that holds for every key below the prefix.
+export const mayAllBelow = (right, prefix) =>
+  all() ||
+  ranges(right).some(
+    ([from, to]) => from <= prefix && (to === undefined || `${prefix}\uffff` <= to),
+  );
+
 export const mayAll = all;
 
 // The verbs of an environment (docs/operate/login.md), and which others lend each.

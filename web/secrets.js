@@ -4,9 +4,10 @@ import {
   button,
   complain,
   copyButton,
+  count,
+  debounced,
   dialog,
   field,
-  icon,
   menu,
   note,
   plural,
@@ -14,12 +15,13 @@ import {
   since,
 } from "./dom.js";
 import { call, get, queryOf, who } from "./http.js";
-import { List, marked } from "./list.js";
+import { List, wrapped } from "./list.js";
 import {
   addButton,
   bar,
   card,
   chip,
+  cut,
   empty,
   facts,
   failure,
@@ -30,17 +32,20 @@ import {
   input,
   link,
   padded,
+  phone,
   rowButton,
   search,
   update,
 } from "./parts.js";
-import { may, mayBelow, secretKey } from "./rights.js";
+import { may, mayAllBelow, mayBelow, secretKey } from "./rights.js";
 import { sealBanner, sealStatus } from "./seal.js";
+import { TYPING_MS, searchServer } from "./search.js";
 import { secretUsers } from "./secret_users.js";
 import { escapePath } from "./store.js";
+import { address } from "./view.js";
 
 const SHOWN_MS = 30000;
-const FOLDERS_MAX = 100; // that are opened by themselves; the others stay rows
+const LIST_MAX = 10000;
 const RANDOM_BYTES = 24;
 
 const urlOf = (path, query) => `/v1/secrets/${escapePath(path)}?${queryOf(query)}`;
@@ -284,27 +289,6 @@ function drawSecret(view, namespace, path, secret, usersOf, changed) {
   });
 }
 
-// The paths below a prefix. Folders beyond the bound are returned as they are.
-async function pathsBelow(namespace, prefix) {
-  let paths = [],
-    folders = [prefix],
-    left = FOLDERS_MAX,
-    partial = false,
-    filtered = false;
-  while (folders.length && folders.length <= left) {
-    left -= folders.length;
-    const pages = await Promise.all(
-      folders.map((x) => get(`/v1/secrets?${queryOf({ namespace, prefix: x })}`)),
-    );
-    const found = pages.flatMap((page, i) => page.names.map((name) => folders[i] + name));
-    partial ||= pages.some((page) => page.more);
-    filtered ||= pages.some((page) => page.filtered);
-    paths = paths.concat(found.filter((x) => !x.endsWith("/")));
-    folders = found.filter((x) => x.endsWith("/"));
-  }
-  return { paths: paths.concat(folders).sort(), partial: partial || folders.length > 0, filtered };
-}
-
 /** @param {import("./view.js").View} view */
 export function secrets(view) {
   const granted = who()
@@ -319,21 +303,28 @@ export function secrets(view) {
     maker = addButton("New secret", create);
   const space = input("", {
     size: 12,
-    onchange: () => view.set({ namespace: space.value, prefix: "", path: "" }),
+    onchange: () => view.set({ namespace: space.value, path: "" }),
   });
   const list = new List(
     view,
     "Secrets",
     () => [
+      { title: "Path", width: "3fr", cell: (x) => wrapped(x, find()) },
+      { title: "Version", width: phone.matches ? "4.25rem" : "6rem", right: true, cell: version },
       {
-        title: "Path",
-        cell: (x) => [icon(x.endsWith("/") ? "right" : "secrets"), marked(x, find())],
+        title: "Age",
+        width: phone.matches ? "4.75rem" : "6rem",
+        right: true,
+        cell: (x) => byPath.get(x).updated_at && hint(since(byPath.get(x).updated_at, "")),
       },
+      { title: "Author", minor: true, cell: (x) => cut(byPath.get(x).updated_by || "–", "hint") },
     ],
-    (x) => view.go(x.endsWith("/") ? { prefix: x } : { path: x }),
+    (path) => view.go({ path }),
   );
   const usersOf = secretUsers(view);
-  let found = null;
+  let byPath = new Map(),
+    asked = 0;
+  list.node.classList.add("tall");
   view.root.append(
     head(
       "Secrets",
@@ -354,8 +345,12 @@ export function secrets(view) {
     list.node,
   );
 
+  function version(path) {
+    const x = byPath.get(path);
+    return x.deleted ? chip("deleted") : x.version || "–";
+  }
   async function create() {
-    const done = !maker.hidden && (await write(namespace(), view.get("prefix"), 0));
+    const done = !maker.hidden && (await write(namespace(), "", 0));
     if (done) (view.go({ path: done.path }), read());
   }
   async function rekey() {
@@ -372,29 +367,31 @@ export function secrets(view) {
     });
     if (done) note(`Key ${done.key_version} is in use.`);
   }
-  function draw() {
-    if (!found) return;
-    const prefix = view.get("prefix");
-    notice.hidden = !found.filtered;
-    notice.textContent = `This list is partial: you may read only a part of ${namespace()}.`;
+  function draw({ items, more }) {
+    const root = secretKey(namespace(), "");
+    byPath = new Map(items.map((x) => [x.name, x]));
     update(
-      summary,
-      found.partial ? "Not all are listed" : plural(found.paths.length, "secret"),
-      prefix && [
-        ` below ${prefix} `,
-        link("Show all", view.address({ prefix: "" }), "button small"),
-      ],
+      notice,
+      more && `Only the first ${count(LIST_MAX)} are listed. A search finds the others. `,
+      items.length > 0 &&
+        !mayAllBelow("read", root) &&
+        `This list is partial: you may read only a part of ${namespace()}.`,
     );
-    list.show(
-      found.paths.filter((x) => x.toLowerCase().includes(find())),
-      () =>
-        find()
+    notice.hidden = !notice.firstChild;
+    update(summary, `${more ? "More than " : ""}${plural(items.length, "secret")}`);
+    list.show([...byPath.keys()], () =>
+      !mayBelow("read", root)
+        ? failure({ status: 403 }, `the secrets of ${namespace()}`)
+        : find()
           ? empty(
-              `No ${found.partial ? "listed " : ""}path contains “${find()}”`,
-              found.partial
-                ? "There are too many to list at once. Open a folder and search there."
-                : `Looked in ${namespace()}/${prefix}.`,
+              `No path contains “${find()}”`,
+              `Looked in the namespace ${namespace()}.`,
               button("Clear the search", () => view.set({ find: "" })),
+              link(
+                "Look everywhere",
+                address("search", { find: view.get("find"), kind: "secret" }),
+                "button",
+              ),
             )
           : empty(
               "No secrets here yet",
@@ -404,18 +401,17 @@ export function secrets(view) {
     );
   }
   async function read() {
-    space.value = namespace();
+    const mine = ++asked;
     try {
       await seal.read();
-      maker.hidden = !seal.hidden || !mayBelow("write", secretKey(namespace(), view.get("prefix")));
-      found = await pathsBelow(namespace(), view.get("prefix"));
-      draw();
+      maker.hidden = !seal.hidden || !mayBelow("write", secretKey(namespace(), ""));
+      const query = { kind: "secret", namespace: namespace(), q: view.get("find").trim() };
+      const found = await searchServer(query, LIST_MAX);
+      if (mine === asked) draw(found);
     } catch (e) {
-      found = null;
+      if (mine !== asked) return;
       notice.hidden = true;
-      list.show([], () =>
-        failure(e, `the secrets below ${namespace()}/${view.get("prefix")}`, read),
-      );
+      list.show([], () => failure(e, `the secrets of ${namespace()}`, read));
     }
   }
   async function open() {
@@ -435,7 +431,8 @@ export function secrets(view) {
     }
   }
   view.keys.n = create;
-  view.watch(["namespace", "prefix"], read);
-  view.watch(["find"], draw);
+  const soon = debounced(TYPING_MS, read);
+  view.watch(["namespace"], () => (space.value = namespace()));
+  view.watch(["namespace", "find"], () => (asked ? soon() : read()));
   view.watch(["path"], open);
 }

@@ -1,5 +1,5 @@
-// The services view: unhealthy services with the reason, all services by name, and the instances of
-// one service.
+// The services view: a table of the services of all namespaces, the unhealthy ones first, and the
+// instances of one service.
 import {
   h,
   ago,
@@ -7,6 +7,7 @@ import {
   clock,
   complain,
   count,
+  debounced,
   dialog,
   field,
   note,
@@ -16,11 +17,11 @@ import {
 } from "./dom.js";
 import { health, onHealth, recheck } from "./health.js";
 import { call, get, peek, queryOf } from "./http.js";
+import { List, wrapped } from "./list.js";
 import {
   addButton,
   banner,
   bar,
-  card,
   chip,
   cut,
   empty,
@@ -32,22 +33,26 @@ import {
   line,
   link,
   meter,
+  phone,
   rowButton,
   search,
   segments,
+  select,
   state,
   stated,
-  table,
   update,
 } from "./parts.js";
 import { may, mayBelow } from "./rights.js";
 import { undo } from "./rollback.js";
+import { TYPING_MS, searchServer } from "./search.js";
 import { addValues, eventAddress, eventLine, subjectOf } from "./timeline.js";
 import { address } from "./view.js";
 
 /**
  * @typedef {"passing" | "warning" | "critical" | "maintenance"} Health
- * @typedef {{name: string, instances: number} & Record<Health, number>} Service
+ * @typedef {{name: string, namespace: string}} Named
+ * @typedef {Named & Record<Health, number> & {instances: number, tags?: string[],
+ *   more_tags?: boolean, address?: string}} Service
  * @typedef {{id: string, name: string, status: Health, output?: string, since?: string,
  *   of_host?: boolean}} Check
  * @typedef {{id: string, host: string, port: number, health: Health, zone: string, tags: string[],
@@ -63,9 +68,15 @@ const TONES = { passing: "good", warning: "warn", critical: "bad", maintenance: 
  * @type {Record<string, string>}
  */
 const WORDS = { bad: "Down", warn: "Degraded", hold: "Maintenance", good: "Up" };
+/** @type {Health[]} */
+const FAILING = ["critical", "warning", "maintenance"];
+const DEFAULT_NS = "default";
+// Changes are pushed for this many namespaces. Polling finds the others, and new ones.
+const FOLLOWED_MAX = 16,
+  EVERY_MS = 10000;
 const PROBLEMS_MAX = 4,
   EXPLAINED_MAX = 20,
-  NAMES_MAX = 400,
+  TAGS_MAX = 3,
   INSTANCES_MAX = 200;
 const SUSPECTS_MS = 30e3,
   suspected = new Map();
@@ -79,10 +90,12 @@ const toneOf = (s) =>
 /** @type {(tone: string) => number} */
 const rank = (tone) => Object.keys(WORDS).indexOf(tone);
 /** @type {(all: Service[]) => Service[]} */
-const troubled = (all) =>
-  all.filter((s) => toneOf(s) !== "good").sort((a, b) => rank(toneOf(a)) - rank(toneOf(b)));
-/** @type {(name: string) => string} */
-const explainPath = (name) => `/v1/services/${encodeURIComponent(name)}:explain`;
+const worstServicesFirst = (all) => all.sort((a, b) => rank(toneOf(a)) - rank(toneOf(b)));
+/** @type {(s: Named) => string} */
+const idOf = (s) => `${s.namespace}\n${s.name}`;
+/** @type {(s: Named) => string} */
+const explainPath = (s) =>
+  `/v1/services/${encodeURIComponent(s.name)}:explain?${queryOf({ ns: s.namespace })}`;
 /** @type {(all: Instance[]) => Instance[]} */
 const worstFirst = (all) => all.sort((a, b) => rank(TONES[a.health]) - rank(TONES[b.health]));
 
@@ -120,22 +133,22 @@ const suspects = async (name, time) => {
 
 /** @returns {Promise<import("./health.js").Problem[]>} */
 export async function serviceProblems() {
-  const all = troubled((await peek("/v1/services?counts=true")) || []).filter(
-    (s) => toneOf(s) !== "hold",
-  );
+  // Like every read in the background, this does not ask the user to sign in.
+  const read = async (/** @type {string} */ path) => (await peek(path)) || { items: [] };
+  const all = worstServicesFirst((await searchServer({ unhealthy: true }, Infinity, read)).items);
   const named = await Promise.all(
     all.slice(0, PROBLEMS_MAX).map(async (s) => {
-      const found = diagnose(await peek(explainPath(s.name))),
+      const found = diagnose(await peek(explainPath(s))),
         [cause] = await suspects(s.name, found.since);
       const gap = cause && ago(cause.time, Date.parse(found.since || ""));
       return {
         tone: toneOf(s),
         since: found.since,
         cause,
-        href: address("services", { service: s.name }),
+        href: address("services", { service: s.name, ns: s.namespace }),
         action: "See instances",
         title:
-          `${s.name} ` +
+          `${s.name} ${s.namespace === DEFAULT_NS ? "" : `in ${s.namespace} `}` +
           (!up(s)
             ? "is down"
             : s.critical
@@ -158,6 +171,7 @@ export async function serviceProblems() {
           tone: toneOf(rest[0]),
           title: `${plural(rest.length, "more service is", "more services are")} down or degraded`,
           more: "",
+          count: rest.length,
           href: "#/services",
           action: "See services",
         },
@@ -300,130 +314,49 @@ function partition() {
   );
 }
 
-/** @param {import("./view.js").View} view */
-export function services(view) {
-  const summary = h("span"),
-    filters = h("div", { class: "contents" });
-  const [notice, body, details] = [0, 1, 2].map(() => h("div", { class: "stack" }));
-  const writes = mayBelow("write", "confman/service/"),
-    reasons = new Map();
-  /** @type {Service[] | undefined} */
-  let all;
-  view.root.append(
-    head("Services", summary, writes && addButton("Register", register)),
-    notice,
-    bar(search(view, "Search services"), filters),
-    body,
+/** @type {(instance: Instance, find: string) => boolean} */
+const instanceMatches = (x, find) =>
+  [`${x.host}:${x.port}`, x.zone, WORDS[TONES[x.health]], x.health, ...x.tags].some((text) =>
+    text.toLowerCase().includes(find),
   );
-  /** @type {(s: Service) => HTMLElement} */
-  const named = (s) =>
-    link(
-      [state(toneOf(s), WORDS[toneOf(s)]), cut(s.name)],
-      view.address({ service: s.name }),
-      `with plain ${toneOf(s)}`,
-    );
-  /** @param {Service} s */
-  function row(s) {
-    const found = reasons.get(s.name) || {};
-    const parts = /** @type {Health[]} */ (Object.keys(TONES)).filter((x) => s[x]);
-    return [
-      named(s),
-      h(
-        "span",
-        { class: "with share" },
-        meter(parts.map((x) => [s[x] / s.instances, TONES[x]])),
-        `${count(up(s))} of ${count(s.instances)}`,
-      ),
-      found.why,
-      found.since && hint(since(found.since, "")),
-    ];
-  }
+
+/**
+ * Shows the open service in the drawer. Returns the function that reads it again.
+ * @param {import("./view.js").View} view
+ */
+function serviceDrawer(view) {
+  const [changes, details] = [0, 1].map(() => h("div", { class: "stack" }));
+  const label = "Filter by address, tag, zone or state",
+    filter = input("", { type: "search", placeholder: label, "aria-label": label });
+  const opened = () => ({ name: view.get("service"), namespace: view.get("ns") || DEFAULT_NS });
+  /** @type {Instance[] | null} */
+  let instances = null;
   function draw() {
-    if (!all) return;
-    const find = view.get("find").trim().toLowerCase(),
-      wanted = view.get("state");
-    const found = all.filter((s) => s.name.toLowerCase().includes(find)),
-      shown = found.filter((s) => !wanted || toneOf(s) === wanted);
-    /** @type {import("./parts.js").Choice[]} */
-    const choices = ["bad", "warn", "hold"].map((x) => [
-      x,
-      stated(x, WORDS[x]),
-      found.filter((s) => toneOf(s) === x).length,
-    ]);
-    const sick = troubled(shown).slice(0, NAMES_MAX);
-    summary.textContent = all.length
-      ? `${count(all.reduce((n, s) => n + up(s), 0))} of ` +
-        `${count(all.reduce((n, s) => n + s.instances, 0))} instances are up`
-      : "";
+    if (!instances) return;
+    const find = view.get("instance").trim().toLowerCase(),
+      found = instances.filter((x) => instanceMatches(x, find));
+    filter.hidden = instances.length < 2 && !find;
     update(
-      filters,
-      segments(
-        "State",
-        [["", "All", found.length], ...choices.filter((x) => x[2] || x[0] === wanted)],
-        wanted,
-        (to) => view.set({ state: to }),
+      details,
+      group(
+        `${find && `${count(found.length)} of `}${plural(instances.length, "instance")}`,
+        found.length > 0 &&
+          h("ul", { class: "card rows" }, found.slice(0, INSTANCES_MAX).map(instanceRow)),
       ),
-    );
-    if (!shown.length)
-      return update(
-        body,
-        card(
-          "",
-          all.length
-            ? empty(
-                "No service matches",
-                "",
-                button("Show all", () => view.set({ find: "", state: "" })),
-              )
-            : empty(
-                "No services yet",
-                "A program registers its address, and others find its healthy instances.",
-                writes && addButton("Register a service", register, ""),
-              ),
-        ),
-      );
-    update(
-      body,
-      sick.length > 0 &&
-        card(
-          "",
-          table(
-            "Services that are not up",
-            ["Service", "Instances up", "Why", ">For"],
-            sick.map(row),
-          ),
-        ),
-      h(
-        "ul",
-        { class: "card names", "aria-label": "All services" },
-        shown.slice(0, NAMES_MAX).map((s) => h("li", {}, named(s))),
-      ),
-      shown.length > NAMES_MAX && hint(`${count(shown.length - NAMES_MAX)} more: use the search.`),
+      found.length > INSTANCES_MAX &&
+        hint(`The ${INSTANCES_MAX} least healthy are shown. The filter finds the others.`),
     );
   }
   async function read() {
+    const s = opened();
+    if (!s.name) return;
     try {
-      const found = await get("/v1/services?counts=true");
-      await Promise.all(
-        troubled(found)
-          .slice(0, EXPLAINED_MAX)
-          .map(async (s) => reasons.set(s.name, diagnose(await peek(explainPath(s.name))))),
-      );
-      all = found;
-      draw();
-    } catch (e) {
-      update(body, card("", failure(e, "the services", read)));
-    }
-  }
-  async function readOne() {
-    const name = view.get("service");
-    if (!name) return;
-    try {
-      const instances = worstFirst(await get(explainPath(name))),
-        before = await suspects(name, diagnose(instances).since);
-      if (name !== view.get("service")) return;
+      const found = worstFirst(await get(explainPath(s))),
+        before = await suspects(s.name, diagnose(found).since);
+      if (idOf(s) !== idOf(opened())) return;
+      instances = found;
       update(
-        details,
+        changes,
         before.length > 0 &&
           group(
             "Changed shortly before",
@@ -440,30 +373,219 @@ export function services(view) {
               ),
             ),
           ),
-        group(
-          plural(instances.length, "instance"),
-          instances.length > 0 &&
-            h("ul", { class: "card rows" }, instances.slice(0, INSTANCES_MAX).map(instanceRow)),
-        ),
-        instances.length > INSTANCES_MAX && hint(`The ${INSTANCES_MAX} least healthy are shown.`),
       );
+      draw();
     } catch (e) {
-      update(details, failure(e, `the service ${name}`, readOne));
+      update(details, failure(e, `the service ${s.name}`, read));
     }
+  }
+  filter.oninput = () => view.set({ instance: filter.value });
+  view.watch(["service", "ns"], () => {
+    instances = null;
+    filter.hidden = true;
+    update(changes);
+    update(details);
+    if (!opened().name) return view.closeDrawer();
+    view.drawer({
+      title: opened().name,
+      summary: `in namespace ${opened().namespace}`,
+      body: [changes, filter, details],
+      close: () => view.set({ service: "", ns: "", instance: "" }),
+    });
+    read();
+  });
+  view.watch(["instance"], () => ((filter.value = view.get("instance")), draw()));
+  return read;
+}
+
+/** @param {import("./view.js").View} view */
+export function services(view) {
+  const summary = h("span"),
+    filters = h("div", { class: "contents" }),
+    notice = h("div", { class: "stack" });
+  const writes = mayBelow("write", "confman/service/"),
+    followed = new Set();
+  /** @type {Map<string, Service> | undefined} */
+  let all;
+  let reasons = new Map(),
+    reading = false,
+    outdated = false;
+  const find = () => view.get("find").trim();
+  /** @type {(id: string) => any} */
+  const at = (id) => all?.get(id);
+  /** @type {(s: Service) => object} */
+  const opening = (s) => ({ service: s.name, ns: s.namespace, instance: s.address ? find() : "" });
+  /** @type {(s: Service) => string} */
+  const why = (s) =>
+    reasons.get(idOf(s))?.why ||
+    FAILING.flatMap((x) => (s[x] ? `${count(s[x])} ${WORDS[TONES[x]].toLowerCase()}` : [])).join(
+      ", ",
+    );
+  /** @param {Service} s */
+  function named(s) {
+    const more = [s.namespace !== DEFAULT_NS && s.namespace, why(s) || s.address];
+    return link(
+      [
+        state(toneOf(s), WORDS[toneOf(s)]),
+        h(
+          "span",
+          { class: "service" },
+          wrapped(s.name, find().toLowerCase()),
+          list.isNarrow() && cut(more.filter(Boolean).join(": "), "hint"),
+        ),
+      ],
+      view.address(opening(s)),
+      "with plain",
+    );
+  }
+  /** @param {Service} s */
+  function share(s) {
+    const parts = /** @type {Health[]} */ (Object.keys(TONES)).filter((x) => s[x]);
+    return h(
+      "span",
+      { class: "with share" },
+      !phone.matches && meter(parts.map((x) => [s[x] / s.instances, TONES[x]])),
+      `${count(up(s))} of ${count(s.instances)}`,
+    );
+  }
+  /** @param {Service} s */
+  function tags(s) {
+    const matches = (/** @type {string} */ x) =>
+      Number(Boolean(find()) && x.toLowerCase().includes(find().toLowerCase()));
+    const sorted = [...(s.tags || [])].sort((a, b) => matches(b) - matches(a));
+    const rest = sorted.slice(TAGS_MAX);
+    return [
+      [s.address || [], sorted.slice(0, TAGS_MAX)].flat().map((x) => cut(x, "chip idle tag")),
+      rest.length > 0 &&
+        h(
+          "span",
+          { class: "hint", title: rest.join(", ") },
+          s.more_tags ? "…" : `+${rest.length}`,
+        ),
+    ];
+  }
+  /** @type {List} */
+  const list = new List(
+    view,
+    "Services",
+    () => [
+      { title: "Service", width: "2.8fr", cell: (id) => named(at(id)) },
+      {
+        title: "Namespace",
+        width: "7.5rem",
+        minor: true,
+        cell: (id) => cut(at(id).namespace, "hint"),
+      },
+      {
+        title: phone.matches ? "Up" : "Instances up",
+        width: phone.matches ? "6.5rem" : "9.5rem",
+        cell: (id) => share(at(id)),
+      },
+      { title: "Tags", width: "1.5fr", minor: true, cell: (id) => tags(at(id)) },
+      { title: "Problem", width: "2fr", minor: true, cell: (id) => cut(why(at(id))) },
+      {
+        title: "For",
+        width: "4.5rem",
+        right: true,
+        minor: true,
+        cell: (id) => reasons.get(id)?.since && hint(since(reasons.get(id).since, "")),
+      },
+    ],
+    (id) => view.go(opening(at(id))),
+  );
+  list.node.classList.add("tall");
+  view.root.append(
+    head("Services", summary, writes && addButton("Register", register)),
+    notice,
+    bar(search(view, "Search names, tags, addresses"), filters),
+    list.node,
+  );
+  function nothing() {
+    return find() || view.get("state") || view.get("namespace")
+      ? empty(
+          "No service matches",
+          "",
+          button("Show all", () => view.set({ find: "", state: "", namespace: "" })),
+        )
+      : empty(
+          "No services yet",
+          "A program registers its address, and others find its healthy instances.",
+          writes && addButton("Register a service", register, ""),
+        );
+  }
+  function draw() {
+    if (!all) return;
+    const wanted = view.get("state"),
+      namespace = view.get("namespace");
+    const namespaces = [...new Set([namespace, ...[...all.values()].map((s) => s.namespace)])];
+    const found = [...all.values()].filter((s) => !namespace || s.namespace === namespace);
+    /** @type {import("./parts.js").Choice[]} */
+    const choices = ["bad", "warn", "hold"].map((x) => [
+      x,
+      stated(x, WORDS[x]),
+      found.filter((s) => toneOf(s) === x).length,
+    ]);
+    summary.textContent = found.length
+      ? `${count(found.reduce((n, s) => n + up(s), 0))} of ` +
+        `${count(found.reduce((n, s) => n + s.instances, 0))} instances are up`
+      : "";
+    update(
+      filters,
+      segments(
+        "State",
+        [["", "All", found.length], ...choices.filter((x) => x[2] || x[0] === wanted)],
+        wanted,
+        (to) => view.set({ state: to }),
+      ),
+      (namespace || namespaces.length > 2) &&
+        select(
+          "Namespace",
+          [["", "All namespaces"], ...namespaces.filter(Boolean).sort()],
+          namespace,
+          (to) => view.set({ namespace: to }),
+        ),
+    );
+    list.show(found.filter((s) => !wanted || toneOf(s) === wanted).map(idOf), nothing);
+  }
+  async function readAll() {
+    const { items } = await searchServer({ kind: "service", q: find() }),
+      found = worstServicesFirst(items);
+    const explained = found.filter((s) => toneOf(s) !== "good").slice(0, EXPLAINED_MAX);
+    const answers = await Promise.all(explained.map((s) => peek(explainPath(s))));
+    reasons = new Map(explained.map((s, i) => [idOf(s), diagnose(answers[i])]));
+    all = new Map(found.map((s) => [idOf(s), s]));
+    draw();
+    for (const s of found) follow(s.namespace);
+  }
+  // Changes that arrive during a read cause one more read.
+  async function read() {
+    outdated = true;
+    if (reading) return;
+    reading = true;
+    while (outdated && !view.closed) {
+      outdated = false;
+      await readAll().catch((e) => list.show([], () => failure(e, "the services", read)));
+    }
+    reading = false;
+  }
+  const readOne = serviceDrawer(view);
+  /** @param {string} ns */
+  function follow(ns) {
+    if (followed.has(ns) || followed.size === FOLLOWED_MAX || view.closed) return;
+    followed.add(ns);
+    view.listen({ topic: "services", ns }, () => {
+      if (ns === (view.get("ns") || DEFAULT_NS)) readOne();
+      return read();
+    });
   }
   if (writes) view.keys.n = register;
   view.onClose(onHealth(() => update(notice, partition())));
-  view.watch(["find", "state"], draw);
-  view.watch(["service"], () => {
-    update(details);
-    if (!view.get("service")) return view.closeDrawer();
-    view.drawer({
-      title: view.get("service"),
-      body: details,
-      close: () => view.set({ service: "" }),
-    });
-    readOne();
-  });
-  view.listen({ topic: "services" }, () => (read(), readOne()));
+  view.watch(["state", "namespace"], draw);
+  view.watch(["find"], debounced(TYPING_MS, read));
+  view.watch(["service", "ns"], () =>
+    list.choose(view.get("service") && `${view.get("ns") || DEFAULT_NS}\n${view.get("service")}`),
+  );
+  follow(DEFAULT_NS);
+  view.every(EVERY_MS, () => (readOne(), read()));
   if (view.get("do")) (view.set({ do: "" }), register());
 }

@@ -59,6 +59,20 @@ const WINDOWS = [
   ["1440", "± 1 day"],
 ];
 
+/** @type {import("./parts.js").Choice[]} */
+const KINDS = [
+  ["", "All kinds"],
+  ["config,environment", "Configs"],
+  ["flag,flagset", "Flags"],
+  ["secret,namespace,transit key", "Secrets"],
+  ["rollout", "Rollouts"],
+  ["schema,guard", "Schemas and guards"],
+  ["maintenance", "Maintenance"],
+  ["user,role,authentication,service account", "Users and roles"],
+  ["quota", "Quotas"],
+  ["member,alarm,cluster", "Cluster"],
+];
+
 /** @type {(change: any) => boolean} */
 const hasValue = (c) => c.kind === "config" || c.kind === "flag";
 /** @type {(event: any) => string} */
@@ -219,8 +233,9 @@ export async function timeline(view) {
   const where = select("Environment", [["", "All environments"], ...names], "", (environment) =>
     view.set({ environment }),
   );
+  const kinds = select("Kind", KINDS, "", (kind) => view.set({ kind }));
   const older = button("Older changes", () => ((limit += PAGE), read()), { hidden: true });
-  const clear = () => view.set({ find: "", around: "", by: "", environment: "" });
+  const clear = () => view.set({ find: "", around: "", by: "", environment: "", kind: "" });
   const latest = button("Latest", () => view.set({ around: "" }), { class: "quiet" });
   around.onfocus = () => around.value || (around.value = localTime(Date.now()));
   around.onblur = () => (around.value = localTime(view.get("around")));
@@ -231,6 +246,7 @@ export async function timeline(view) {
     head("Timeline", "Every change, newest first"),
     bar(
       search(view, "Name starts with"),
+      kinds,
       where,
       by,
       h("label", { class: "with" }, hint("Around"), around),
@@ -249,7 +265,7 @@ export async function timeline(view) {
     const query = {
       prefix: view.get("find"),
       ...Object.fromEntries(
-        ["around", "minutes", "by", "environment"].map((x) => [x, view.get(x)]),
+        ["around", "minutes", "by", "environment", "kind"].map((x) => [x, view.get(x)]),
       ),
     };
     const nothing = () =>
@@ -341,9 +357,10 @@ export async function timeline(view) {
     });
   }
   const soon = debounced(PAUSE_MS, read);
-  view.watch(["find", "around", "minutes", "by", "environment"], () => {
+  view.watch(["find", "around", "minutes", "by", "environment", "kind"], () => {
     if (document.activeElement !== around) around.value = localTime(view.get("around"));
     [by.value, span.value, where.value] = ["by", "minutes", "environment"].map((x) => view.get(x));
+    kinds.value = view.get("kind");
     span.hidden = latest.hidden = !view.get("around");
     limit = PAGE;
     if (asked) soon();

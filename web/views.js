@@ -2,6 +2,7 @@
 import { mayAll, mayBelow } from "./rights.js";
 import { overview } from "./overview.js";
 import { timeline } from "./timeline.js";
+import { searchView } from "./search.js";
 import { configs } from "./configs.js";
 import { flags } from "./flags.js";
 import { flag } from "./flag.js";
@@ -38,6 +39,7 @@ import { access } from "./access.js";
  */
 export const VIEWS = {
   overview: { title: "Overview", letter: "o", open: overview },
+  search: { title: "Search", letter: "/", open: searchView },
   timeline: { title: "Timeline", letter: "t", open: timeline },
   configs: { title: "Configs", group: "Configure", letter: "c", open: configs },
   flags: { title: "Flags", group: "Configure", letter: "f", open: flags },
@@ -98,4 +100,29 @@ export const VIEWS = {
     open: access,
     may: () => mayBelow("read", "confman/account/"),
   },
+};
+
+/**
+ * The page of the manual for each view, as a path below docs/.
+ * @type {Record<string, string>}
+ */
+export const MANUAL = {
+  overview: "start/ui.md#overview",
+  timeline: "start/ui.md#timeline",
+  configs: "start/ui.md#configs",
+  flags: "flags/flags.md",
+  secrets: "secrets/secrets.md",
+  drafts: "start/ui.md#drafts",
+  rollouts: "configs/rollouts.md",
+  services: "services/discovery.md",
+  regions: "concepts/regions.md",
+  mesh: "services/mesh.md",
+  deliveries: "configs/push.md",
+  keys: "start/ui.md#keys",
+  sinks: "configs/sinks.md",
+  rules: "configs/schemas.md",
+  quotas: "operate/quotas.md",
+  audit: "operate/audit.md",
+  access: "operate/login.md",
+  search: "start/ui.md#search",
 };

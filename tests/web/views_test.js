@@ -30,6 +30,7 @@ const VIEWS = {
       page.enter("app_version", "4.3.0")
     ),
   ],
+  search: ["search?find=pay", "payment/provider"],
   timeline: ["timeline", "20 → 5"],
   secrets: ["secrets?path=db/main", "refers to it"],
   vault: ["vault", "shop-read"],
