@@ -380,6 +380,15 @@ class Plans(DirectoryTest):
         self.cli("apply", "tree")
         self.plan(status=0)
 
+    def test_a_plan_that_the_server_refuses(self):
+        self.write(configs={"a": "${missing}"})
+        done = self.attempt("plan", "tree", "--out", "plan.json", status=1)
+        self.assertIn("CANNOT BE APPLIED", done.stdout)
+        self.assertIn("${missing}", done.stderr)
+        self.assertFalse((self.root / "plan.json").exists())
+        self.write(text='roles:\n  "": {}')
+        self.assertIn("line 2, column 3", self.refused("plan", "tree", status=2))
+
     def test_a_role_in_use_is_not_deleted(self):
         for line in ("user add ann:p", "role add r", "user grant-role ann r"):
             self.cli(*line.split())
@@ -392,7 +401,7 @@ class Guards(DirectoryTest):
         self.put("/v1/guards/app/k150", {"approvals": 1})
         self.write(owns={"guards": ["*"]}, configs=numbered(200))
         self.assertIn("apply with --draft", self.attempt("plan", "tree", status=DRIFT).stdout)
-        self.assertIn("approvals", self.refused("apply", "tree"))
+        self.assertIn("add --draft", self.refused("apply", "tree"))
         self.assertIn("cannot change guards", self.refused("apply", "tree", "--draft"))
 
     def test_steps_do_not_evade_a_deletion_limit(self):

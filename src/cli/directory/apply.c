@@ -354,10 +354,14 @@ static int apply(struct run *r)
         status = check_proposal(r, proposal);
     if (status == EXIT_DONE)
         status = directory_print_refusal(r, directory_check_steps(r, proposal != NULL));
+    if (status == EXIT_REFUSED && span_is(r->error_code, "guard_approvals"))
+        cli_complain(status, "for a directory, add --draft");
+    else if (status == EXIT_REFUSED && span_is(r->error_code, "guard_rollout"))
+        cli_complain(status, "for a directory, add --rollout");
     if (status != EXIT_DONE)
         return status;
     if (!o->json)
-        directory_print_text(r);
+        directory_print_text(r, true);
     if (fflush(stdout) != 0)
         return cli_complain(EXIT_REFUSED, "standard output cannot be written");
     if (!o->dry_run && r->changes.n)

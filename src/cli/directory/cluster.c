@@ -51,7 +51,8 @@ int directory_request(struct run *r, const char *method, const char *path, struc
     }
     arena_reset(&r->scratch);
     *out = directory_parse(arena_copy(&r->scratch, answer), &r->scratch);
-    r->error_code = status == EXIT_DONE ? SPAN_NONE : jdoc_get_text(*out, "code");
+    r->error_code =
+        status == EXIT_DONE ? SPAN_NONE : arena_copy(r->arena, jdoc_get_text(*out, "code"));
     if (status == EXIT_DONE && !*out && r->http_status != 204)
         status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check "
                                                 "that --endpoint names a confman server");
@@ -346,6 +347,13 @@ int directory_read_quotas(struct run *r, struct selection s, struct objects *out
 static int read_selected(struct run *r, const struct object *x, bool is_prefix)
 {
     int status = x->kind->read(r, (struct selection){ x->kind, x->name, is_prefix }, &r->current);
+    struct defect defect = { 0 };
+    if (status == EXIT_REFUSED && x->file) /* The cause may be an invalid name. */
+        x->kind->check(x, &r->scratch, &defect);
+    if (defect.message) {
+        directory_report(r, x, defect);
+        return EXIT_USAGE;
+    }
     if (status == EXIT_REFUSED)
         cli_complain(status, "the %s \"%.*s%s\" cannot be read; get the permission, or %s",
                      x->kind->section, SPAN_ARG(x->name), is_prefix ? "*" : "",

@@ -151,7 +151,7 @@ struct run {
 
     struct client *client;
     int http_status;
-    struct span error_code; /* of the last refusal; in the scratch arena */
+    struct span error_code; /* of the last REST request, if it was refused */
 
     struct span change_log;
     VEC(struct planned *) changes;
@@ -253,6 +253,6 @@ struct span directory_digest(const struct objects *list, struct arena *arena);
 
 /* ---- print.c ---- */
 
-void directory_print_text(struct run *r);
+void directory_print_text(struct run *r, bool valid);
 void directory_print_markdown(struct run *r, bool valid);
 void directory_write_json(struct run *r, bool valid, struct jsonw *w); /* the plan's fields */

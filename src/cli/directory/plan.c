@@ -453,7 +453,7 @@ static int plan(struct run *r)
     else if (option_flag(o, "markdown"))
         directory_print_markdown(r, valid);
     else
-        directory_print_text(r);
+        directory_print_text(r, valid);
     if (valid && option_text(o, "out"))
         status = write_plan(r, valid, option_text(o, "out"));
     return status == EXIT_DONE && r->changes.n ? EXIT_DRIFT : status;

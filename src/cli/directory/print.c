@@ -126,7 +126,7 @@ static struct totals count(const struct run *r)
 }
 
 /* Each sentence is a line with the given start. */
-static void write_summary(const struct run *r, const char *start, struct buf *out)
+static void write_summary(const struct run *r, bool valid, const char *start, struct buf *out)
 {
     struct totals t = count(r);
     if (!r->changes.n) {
@@ -135,7 +135,10 @@ static void write_summary(const struct run *r, const char *start, struct buf *ou
     }
     buf_format(out, "%sPlan: %zu to add, %zu to change, %zu to delete.\n", start, t.added,
                t.changed, t.deleted);
-    if (r->steps.n == 1)
+    if (!valid)
+        buf_format(out, "%sTHE CHANGES CANNOT BE APPLIED; see the errors of confman plan.\n",
+                   start);
+    else if (r->steps.n == 1)
         buf_format(out, "%sThe changes are applied atomically.\n", start);
     else
         buf_format(out,
@@ -172,7 +175,7 @@ static void print_colored(struct span text)
     }
 }
 
-void directory_print_text(struct run *r)
+void directory_print_text(struct run *r, bool valid)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -183,7 +186,7 @@ void directory_print_text(struct run *r)
     }
     buf_text(&b, r->changes.n ? "\n" : "");
     write_reaches(&r->reaches, "Reaches", &b);
-    write_summary(r, "", &b);
+    write_summary(r, valid, "", &b);
     write_bytes(buf_all(&b));
     buf_close(&b);
 }
@@ -196,8 +199,7 @@ void directory_print_markdown(struct run *r, bool valid)
     size_t omitted = 0;
     buf_open(&b, &cli_heap);
     buf_text(&b, "### confman plan\n\n");
-    buf_text(&b, valid ? "" : "- **The changes were refused; see the output of the job.**\n");
-    write_summary(r, "- ", &b);
+    write_summary(r, valid, "- ", &b);
     if (r->changes.n) {
         buf_text(&b, "\n```diff\n");
         write_reaches(&r->reaches, "Reaches", &b);
