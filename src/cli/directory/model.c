@@ -113,7 +113,8 @@ static void open_store(struct model *m)
     for (size_t i = 0; i < m->objects->n; i++)
         store_object(m, &m->objects->items[i], &arena);
     for (size_t i = 0; i < others->n; i++)
-        if (find_environment(m, others->items[i].name) == &others->items[i])
+        if (!objects_find(m->objects, KIND(ENVIRONMENT), others->items[i].name) &&
+            !directory_owns(m->run, KIND(ENVIRONMENT), others->items[i].name))
             store_object(m, &others->items[i], &arena);
     kv_end(m->kv, &changes, &n);
     arena_close(&arena);
