@@ -333,7 +333,7 @@ int directory_read_quotas(struct run *r, struct selection s, struct objects *out
         const struct jdoc *name = jdoc_get(quota, s.kind == KIND(USER_QUOTA) ? "user" : "prefix");
         if (name && name->type != JDOC_STRING && s.is_prefix)
             status = cli_complain(EXIT_REFUSED, "the name of a quota is not UTF-8");
-        else if (jdoc_is(name, JDOC_STRING) && selects(s, name->text))
+        else if (name && name->type == JDOC_STRING && selects(s, name->text))
             add(r, out,
                 (struct object){ .kind = s.kind,
                                  .name = name->text,
