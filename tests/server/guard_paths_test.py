@@ -189,6 +189,45 @@ class PathsTest(Base):
                                   dict(FLAG, kill=True, defaultVariant="off"))):
             self.call("PUT", "/v1/flags/new-%d" % i, flag)
 
+    def test_a_kill_switch_stops_a_scheduled_draft(self):
+        off = dict(FLAG, state="DISABLED")
+
+        def changes(value):
+            return {"changes": [{"kind": "flag", "key": "launch", "value": value}]}
+
+        def version_after(path, body):
+            self.call("POST", path, body)
+            return self.call("GET", "/v1/flags/launch")["version"]
+        self.call("POST", "/v1/txn", changes(off))
+        path = "/v1/drafts/%d" % self.call("POST", "/v1/drafts", changes(FLAG))["id"]
+        self.assertEqual(version_after("/v1/txn", changes(off)), 1)
+        self.call("POST", path + ":schedule", {"at": "2099-01-01T00:00:00Z"})
+        self.assertEqual(version_after("/v1/import?format=flags", {"flags": {"launch": off}}), 1)
+        self.call("PUT", "/v1/guards/launch", {"flags": True, "approvals": 1})
+        for _ in range(2):
+            self.assertEqual(version_after("/v1/txn", changes(off)), 2)
+        self.call("DELETE", "/v1/guards/launch")
+        self.assertIn("changed since", str(self.call("POST", path + ":publish", {}, "conflict")))
+
+    def test_every_way_to_switch_a_flag_off_ends_its_rollout(self):
+        off = dict(FLAG, state="DISABLED")
+        many = {"many-%d" % i: off for i in range(200)}
+        where = "environment=ending"
+        disable = ("/v1/txn?" + where, {"changes": [dict(kind="flag", key="ending", value=off)]})
+        before = self.call("POST", *disable)["revision"]
+        back = ("/v1/rollback", dict(kind="flag", environment="ending", prefix="", revision=before))
+        for path, body in (
+                disable, ("/v1/import?format=flags&" + where, {"flags": {"ending": off}}), back,
+                ("/v1/import?format=flags&" + where, {"flags": dict(many, ending=off)}), back):
+            rollout = self.call("POST", "/v1/rollouts?" + where, {
+                "changes": [dict(kind="flag", key="ending", value=FLAG)],
+                "waves": [{"percent": 50}, {"percent": 100}], "bake_s": 3600})
+            self.call("PUT", "/v1/guards/ending", {"flags": True, "approvals": 1})
+            self.call("POST", path, body)
+            self.until("/v1/rollouts/%d" % rollout["id"], lambda r: r["state"] == "undone")
+            self.until("/v1/batches", lambda r: all(b["state"] == "done" for b in r["items"]))
+            self.call("DELETE", "/v1/guards/ending")
+
     def test_a_kill_switch_cannot_fall_back_to_on(self):
         ruled = dict(FLAG, targeting={"if": [{"var": "beta"}, "on", "off"]})
         flags = {"fall-on": ruled, "fall-off": dict(ruled, defaultVariant="off"),

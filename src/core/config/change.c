@@ -148,15 +148,47 @@ bool change_ends_rollout(const struct change_set *c, struct span key, struct spa
            (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_kills(value, arena));
 }
 
-static bool ends_rollout(const struct change_set *c, const struct change *x, struct arena *arena)
+/* When a value is written although the key already has it. Each case includes those before it. */
+enum rewrite {
+    REWRITE_NEVER,
+    REWRITE_FOR_ROLLOUTS, /* if that ends a rollout */
+    /* If it is a flag that a scheduled draft would switch on; the draft then fails. Imports do not
+     * count, because a periodic import would make every such draft fail. */
+    REWRITE_FOR_DRAFTS,
+};
+
+struct rewriter {
+    enum rewrite when;
+    struct change_set *scheduled; /* see draft_find_scheduled_flags; loaded on first use */
+};
+
+static bool is_scheduled(struct rewriter *r, const struct kv *kv, struct span key,
+                         struct arena *arena)
 {
-    return !x->deletes && change_ends_rollout(c, x->key, x->value, arena);
+    if (!r->scheduled)
+        r->scheduled = draft_find_scheduled_flags(kv, arena);
+    for (size_t i = 0; i < r->scheduled->n; i++)
+        if (span_equal(r->scheduled->items[i].key, key))
+            return true;
+    return false;
 }
 
-/* `direct` is true if the caller names each key, and the changes are written at once. */
-static void drop_unchanged(struct change_set *c, const struct kv *kv, bool direct,
+static bool must_rewrite(struct rewriter *r, const struct change_set *c, const struct kv *kv,
+                         const struct change *x, struct arena *arena)
+{
+    if (c->consent && c->consent->keeps_unchanged)
+        return true;
+    if (x->deletes || r->when == REWRITE_NEVER)
+        return false;
+    return change_ends_rollout(c, x->key, x->value, arena) ||
+           (r->when == REWRITE_FOR_DRAFTS && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
+            flagset_kills(x->value, arena) && is_scheduled(r, kv, x->key, arena));
+}
+
+static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewrite when,
                            struct arena *arena)
 {
+    struct rewriter rewriter = { .when = when };
     size_t kept = 0;
     c->unchanged = c->so_before;
     if (c->n_faults)
@@ -171,8 +203,7 @@ static void drop_unchanged(struct change_set *c, const struct kv *kv, bool direc
         check_version(c, x);
     }
     for (size_t i = 0; i < c->n && !c->n_faults; i++)
-        if (is_unchanged(&c->items[i]) && !(c->consent && c->consent->keeps_unchanged) &&
-            !(direct && ends_rollout(c, &c->items[i], arena)))
+        if (is_unchanged(&c->items[i]) && !must_rewrite(&rewriter, c, kv, &c->items[i], arena))
             c->unchanged++;
         else
             c->items[kept++] = c->items[i];
@@ -181,13 +212,13 @@ static void drop_unchanged(struct change_set *c, const struct kv *kv, bool direc
 
 void change_drop_unchanged(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
-    drop_unchanged(c, kv, false, arena);
+    drop_unchanged(c, kv, REWRITE_NEVER, arena);
 }
 
 void change_drop_unchanged_to_publish(struct change_set *c, const struct kv *kv,
                                       struct arena *arena)
 {
-    drop_unchanged(c, kv, true, arena);
+    drop_unchanged(c, kv, REWRITE_FOR_ROLLOUTS, arena);
 }
 
 /* ---- the transaction ---- */
@@ -305,6 +336,7 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
         outcome_refuse(out, e, NULL);
         return;
     }
-    drop_unchanged(c, kv, c->plan == change_set_plan_from_list || c->n_keys, arena);
+    bool names_keys = c->plan == change_set_plan_from_list || c->n_keys;
+    drop_unchanged(c, kv, names_keys ? REWRITE_FOR_DRAFTS : REWRITE_FOR_ROLLOUTS, arena);
     change_build_txn(c, arena, out);
 }

@@ -30,6 +30,9 @@ struct rule_walk {
     bool begun, over;
 };
 bool config_rule_walk_next_name(struct rule_walk *w);
+/* True if the caller may not change the schema at this store key; *out then says why. */
+bool schema_find_admin_error(const struct config_callbacks *world, const struct kv *kv,
+                             struct span key, struct arena *arena, struct config_fault *out);
 /* Returns the rule with this name, or NULL. kind is KEYS_SCHEMA or KEYS_GUARD. */
 const struct kv_version *config_rule_find(const struct kv *kv, enum keys_name kind,
                                           struct span name, struct arena *arena);
@@ -225,6 +228,9 @@ void change_set_sort_by_key(struct change_set *c,
  * ends a rollout even if it is the stored value: it is a kill switch, or it has now=true. */
 bool change_ends_rollout(const struct change_set *c, struct span key, struct span value,
                          struct arena *arena);
+/* Returns the keys of the flags that scheduled drafts will delete or leave switched on. Defined in
+ * draft.c. */
+struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);
 /* Like change_drop_unchanged, but keeps the changes that end a rollout. */
 void change_drop_unchanged_to_publish(struct change_set *c, const struct kv *kv,
                                       struct arena *arena);

@@ -5,6 +5,7 @@
 #include "core/config/impact.h"
 #include "core/config/share.h"
 #include "core/rollout/rollout.h"
+#include "core/flagset/flagset.h"
 
 /* ---- keys ---- */
 
@@ -681,6 +682,43 @@ int64_t draft_scheduled_time_ms(const struct kv_version *due)
 {
     int64_t at_ms, id;
     return due_read(kv_key(due), &at_ms, &id) ? at_ms : 0;
+}
+
+static void add_scheduled_flags(const struct kv *kv, const struct draft *d, struct arena *scratch,
+                                struct arena *arena, struct change_set *out)
+{
+    struct change_set *c = ARENA_NEW(scratch, struct change_set);
+    draft_parse_changes(c, d, scratch);
+    for (size_t i = 0; i < c->n && i < d->base->n; i++) {
+        const struct change *x = &c->items[i];
+        if (span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
+            (x->deletes || !flagset_kills(x->value, scratch)) &&
+            !draft_base_key_was_modified(d, i, kv, x))
+            *change_set_add_item(out, arena) = (struct change){ .key = arena_copy(arena, x->key) };
+    }
+}
+
+struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena)
+{
+    struct change_set *out = ARENA_NEW(arena, struct change_set);
+    struct kv_range all = { .key = keys_prefix(KEYS_DRAFT_DUE),
+                            .range_end = keys_prefix_end(KEYS_DRAFT_DUE),
+                            .limit = DRAFT_KEYS_MAX };
+    struct kv_range_result found;
+    struct arena scratch;
+    enum err e = kv_range(kv, &all, arena, &found);
+    CHECK(e == ERR_OK);
+    arena_open(&scratch, arena->alloc);
+    for (size_t i = 0; i < found.n; i++) {
+        struct draft d;
+        int64_t at_ms, id;
+        if (due_read(kv_key(found.items[i]), &at_ms, &id) && draft_find(kv, id, &scratch, &d) &&
+            d.state == DRAFT_SCHEDULED)
+            add_scheduled_flags(kv, &d, &scratch, arena, out);
+        arena_reset(&scratch);
+    }
+    arena_close(&scratch);
+    return out;
 }
 
 const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *kv,

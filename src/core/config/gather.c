@@ -80,6 +80,10 @@ static bool compare_file_step(struct gather *g, size_t budget)
         const struct kv_version *now = kv_get(g->kv, x->key, 0);
         x->there = now != NULL;
         x->same = now && now->type == x->type && span_equal(kv_value(now), x->value);
+        if (x->same && change_ends_rollout(c, x->key, x->value, &g->scratch)) {
+            x->same = false;
+            x->value = arena_copy(g->arena, x->value); /* it may be in the scratch arena */
+        }
         x->value = x->same ? SPAN_NONE : x->value;
         c->unchanged += x->same;
         g->bytes += x->key.len + x->value.len;
@@ -144,7 +148,8 @@ static void diff_pages(struct gather *g, const struct kv_page *then, const struc
         struct span key = kv_key(order <= 0 ? x : y);
         if (span_compare(key, until) >= 0)
             break;
-        if (!equal(order <= 0 ? x : NULL, order >= 0 ? y : NULL))
+        if (!equal(order <= 0 ? x : NULL, order >= 0 ? y : NULL) ||
+            change_ends_rollout(g->c, key, kv_value(x), &g->scratch))
             add_change(g, key, order <= 0 ? x : NULL, order >= 0);
         i += order <= 0;
         k += order >= 0;

@@ -242,11 +242,20 @@ bool guard_covers(const struct guard *g, struct span name, const struct impact_v
            guard_applies_to(g, v->environment->name);
 }
 
+/* Such a write is a kill switch too: it ends a rollout, or makes a scheduled draft fail. */
+static bool rewrites_switched_off_flag(const struct impact_value *v, struct arena *arena)
+{
+    return v->kind == LINK_FLAG && !v->change && v->source[IMPACT_AFTER].len &&
+           span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) &&
+           flagset_kills(v->stored[IMPACT_AFTER].value, arena);
+}
+
 bool guard_walk_next(struct guard_walk *w)
 {
     struct impact *m = w->impact;
     const struct impact_value *v = w->value;
-    if (v->kind == LINK_RULE || v->change == IMPACT_KILL || (!v->change && !v->direct))
+    if (v->kind == LINK_RULE || v->change == IMPACT_KILL || (!v->change && !v->direct) ||
+        (!w->at && rewrites_switched_off_flag(v, w->arena)))
         return false;
     struct parsed_guard *p = w->at ? w->at->outer : guards_of(m, v, w->arena);
     for (; p && !m->over; p = p->outer) {

@@ -110,8 +110,7 @@ static void undo(struct rollback_context *u, struct span key, const struct kv_ve
 {
     bool same = was == is ||
                 (was && is && was->type == is->type && span_equal(kv_value(was), kv_value(is)));
-    bool named = u->c->n_keys > 0;
-    if (same && !(named && was && change_ends_rollout(u->c, key, kv_value(was), u->arena)))
+    if (same && !(was && change_ends_rollout(u->c, key, kv_value(was), u->arena)))
         return;
     struct change *x = change_set_add_item(u->c, u->arena);
     x->key = arena_copy(u->arena, key);
