@@ -178,6 +178,25 @@ class Routes(unittest.TestCase):
             self.client.root("POST", "/v1/seal/unseal")
         return answer
 
+    def test_an_unknown_field_is_refused(self):
+        """Except where the body is the user's own document, or another standard defines it."""
+        open_bodies = Selection(rest="KEY:PUT SCHEMA:PUT IMPORT OFREP_.* LOGOUT_OIDC")
+        actions = [routes.row("rest", "SEAL_ACTION", "POST", "/v1/" + path, body, ())
+                   for path, body in (
+                       ("seal/init", dict(shares=1, threshold=1)), ("seal/unseal", {}),
+                       ("seal/seal", {}), ("seal/rotate", {}), ("seal/export", {}),
+                       ("seal/migrate", dict(type="static")), ("seal/import", dict(config="x")),
+                       ("secrets?namespace=team&action=rotate", {}),
+                       ("secrets/{t}?namespace=team&action=destroy&versions=1", {}))]
+        for one in routes.REST + actions:
+            if one.method in ("GET", "HEAD") or one in open_bodies:
+                continue
+            body = dict(one.body or {}, no_such_field=1)
+            answer = self.client.http("root", one.method, *substitute(
+                [one.path, body], self.prepare(one))).read()
+            self.expect(one, answer.status in (400, 422), str(answer))
+        self.report("unknown field")
+
     def revisions(self):
         status = self.client.root("POST", "/v3/auth/status", {})
         return int(status["header"]["revision"]), status["authRevision"]

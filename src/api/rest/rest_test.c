@@ -506,7 +506,8 @@ TEST(rest_conditional_writes)
         buf_format(&target, "/v1/config/k%s", table[i].query);
         int64_t before = kv_revision(d.m.kv);
         int status = ask_if(&d, table[i].name, table[i].value, table[i].method,
-                            arena_text(&d.arena, buf_all(&target)), "{\"value\":1}");
+                            arena_text(&d.arena, buf_all(&target)),
+                            strcmp(table[i].method, "PUT") == 0 ? "{\"value\":1}" : "");
         buf_close(&target);
         EXPECT(status == table[i].status);
         EXPECT((kv_revision(d.m.kv) > before) == (status < 300));

@@ -107,6 +107,29 @@ static enum err check_body_dry_run(const struct http_request *http, const struct
                              "?dry_run=true");
 }
 
+/* Rejects JSON fields in a request that takes no body. Ignoring {"environment": "dev"} or
+ * {"if_version": 3} would delete something that the caller did not mean. */
+static enum err check_unused_body(const struct http_request *http, const struct rest_call *c,
+                                  struct arena *arena, const char **detail)
+{
+    struct jdoc *body;
+    struct jdoc_fault fault;
+    if (!http->body.len || !(c->deletes || c->route == ROUTE_LOGOUT || c->route == ROUTE_BATCH) ||
+        jdoc_read(http->body, arena, &body, &fault) != ERR_OK || body->type != JDOC_OBJECT ||
+        body->n == (jdoc_get(body, "dry_run") ? 1 : 0))
+        return ERR_OK;
+    return http_refuse(
+        detail, ERR_BAD_REQUEST,
+        "this request takes no fields in its body; its options are query parameters");
+}
+
+static enum err check_body(const struct http_request *http, const struct rest_call *c,
+                           struct arena *arena, const char **detail)
+{
+    enum err e = check_body_dry_run(http, c, arena, detail);
+    return e == ERR_OK ? check_unused_body(http, c, arena, detail) : e;
+}
+
 bool query_remove_param(struct span *query, const char *name, struct arena *arena,
                         struct span *value)
 {
@@ -197,7 +220,7 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
     bool reads = out->head || span_is(http->method, "GET");
     enum err e = reads || r->options & IF_MATCH ? ERR_OK : reject_preconditions(http, detail);
     if (e == ERR_OK && !reads)
-        e = check_body_dry_run(http, out, arena, detail);
+        e = check_body(http, out, arena, detail);
     if (e != ERR_OK)
         return e;
     struct http_request asked = *http;

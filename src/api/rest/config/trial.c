@@ -17,10 +17,10 @@ static enum err read_members(const struct jdoc *body, struct arena *arena, struc
     const struct jdoc *schema = object ? jdoc_get(body, "schema") : NULL;
     const struct jdoc *value = object ? jdoc_get(body, "value") : NULL;
     *detail = "the body is {\"schema\": ..., \"value\": ...}, with \"type\" or without";
-    if (!schema || !value)
+    const struct jdoc *type = object ? jdoc_get(body, "type") : NULL;
+    if (!schema || !value || body->n > (type ? 3 : 2))
         return ERR_BAD_REQUEST;
     t->schema = jdoc_serialize(schema, arena);
-    const struct jdoc *type = jdoc_get(body, "type");
     if (config_value_from_json(value, type, arena, &t->value, &t->type, &member, &why))
         return ERR_OK;
     return member_fault(&call->faults, member, why, arena, detail);

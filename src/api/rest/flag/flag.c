@@ -149,9 +149,14 @@ static enum err read_context(struct asking *a)
         return http_refuse(a->detail, ERR_BAD_REQUEST, "/context: must be an object");
     if (context && context->type == FVAL_OBJECT)
         a->flag->context = *context;
-    for (uint32_t i = 0; i < body->n && a->flag->ask == FLAG_EXPLAIN; i++)
-        if (span_is(body->members[i].name, "definition"))
+    bool explains = a->flag->ask == FLAG_EXPLAIN; /* OFREP allows other fields */
+    for (uint32_t i = 0; i < body->n && (explains || a->flag->ask == FLAG_EVALUATE); i++)
+        if (explains && span_is(body->members[i].name, "definition"))
             a->flag->definition = body->members[i].raw;
+        else if (!span_is(body->members[i].name, "context"))
+            return http_refuse(a->detail, ERR_BAD_REQUEST,
+                               "unknown field; describe the user like {\"context\": "
+                               "{\"targetingKey\": \"ann\"}}");
     return ERR_OK;
 }
 

@@ -213,6 +213,39 @@ static enum err take_seal(struct reading *r, const json_t *body)
                              "N, N at most 64; or 1 and 1");
 }
 
+/* The command line sends type with init, and the fields of init with every migration. */
+static enum err check_seal_fields(struct reading *r, const json_t *body)
+{
+    static const struct {
+        enum secret_verb verb;
+        const char *name;
+        bool boolean;
+    } fields[] = { { SECRET_INIT, "shares", false },    { SECRET_INIT, "threshold", false },
+                   { SECRET_INIT, "renew", true },      { SECRET_INIT, "type", false },
+                   { SECRET_MIGRATE, "shares", false }, { SECRET_MIGRATE, "threshold", false },
+                   { SECRET_MIGRATE, "renew", true },   { SECRET_MIGRATE, "type", false },
+                   { SECRET_UNSEAL, "share", false },   { SECRET_UNSEAL, "reset", true },
+                   { SECRET_IMPORT, "config", false } };
+    size_t known = 0;
+    for (size_t i = 0; i < sizeof(fields) / sizeof(fields[0]); i++) {
+        const json_t *value = json_object_get(body, fields[i].name);
+        if (!value || fields[i].verb != r->ask->verb)
+            continue;
+        if (fields[i].boolean && !json_is_boolean(value))
+            return http_refuse(r->detail, ERR_BAD_REQUEST, "renew and reset are true or false");
+        known++;
+    }
+    if (known != json_object_size(body))
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "unknown field; init takes shares, threshold and renew, migrate also "
+                           "type, unseal share and reset, import config, and the others none");
+    if (r->ask->verb == SECRET_INIT && json_object_get(body, "type") &&
+        !span_is(jsonr_get_text(body, "type"), "shamir"))
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "init creates a seal of type shamir; use migrate for other types");
+    return ERR_OK;
+}
+
 static enum err read_body(struct reading *r)
 {
     char why[JSONR_WHY_MAX];
@@ -222,7 +255,9 @@ static enum err read_body(struct reading *r)
         data ? jsonr_read_exact(r->http->body, &body, why) : jsonr_read(r->http->body, &body, why);
     if (e != ERR_OK)
         return e; /* why would quote what is secret */
-    if (data)
+    if (r->call->route == ROUTE_SEAL_ACTION && check_seal_fields(r, body) != ERR_OK)
+        e = ERR_BAD_REQUEST;
+    else if (data)
         e = take_data(r, body);
     else if (r->ask->verb == SECRET_INIT || r->ask->verb == SECRET_UNSEAL ||
              r->ask->verb == SECRET_MIGRATE)
@@ -231,6 +266,10 @@ static enum err read_body(struct reading *r)
         r->ask->data = arena_copy(r->arena, jsonr_get_text(body, "config"));
     else if (r->ask->verb == SECRET_CONFIGURE || r->ask->verb == SECRET_SETTINGS_PUT)
         e = take_settings(r, body);
+    else if (json_object_size(body))
+        e = http_refuse(
+            r->detail, ERR_BAD_REQUEST,
+            "this action takes no fields in its body; its options are query parameters");
     json_decref(body);
     return e;
 }
@@ -267,8 +306,7 @@ static enum err read_of_seal(struct reading *r)
     r->ask->verb = of_seal[i].verb;
     bool wants_body = r->ask->verb == SECRET_INIT || r->ask->verb == SECRET_IMPORT ||
                       r->ask->verb == SECRET_MIGRATE;
-    return (r->http->body.len && r->ask->verb != SECRET_REWRAP) || wants_body ? read_body(r)
-                                                                              : ERR_OK;
+    return r->http->body.len || wants_body ? read_body(r) : ERR_OK;
 }
 
 /* A write that ignored version or versions would hit other versions than the caller meant. */
@@ -319,7 +357,7 @@ static enum err read_verb(struct reading *r, bool of_one)
     a->check = a->version;
     bool has_body = a->verb == SECRET_PUT || a->verb == SECRET_PATCH ||
                     a->verb == SECRET_CONFIGURE || a->verb == SECRET_SETTINGS_PUT;
-    return has_body ? read_body(r) : ERR_OK;
+    return has_body || (span_is(method, "POST") && r->http->body.len) ? read_body(r) : ERR_OK;
 }
 
 void rest_build_secret_request(const struct secret_ask *a, struct arena *arena, struct request *out)
