@@ -3,10 +3,13 @@ import json
 import re
 import unittest
 
+import pytest
+
 from lib.command import run
 from lib.consul import consul_node
 from lib.fleet import ask
 from lib.node import confman_only
+from lib.protocols import b64
 from lib.web import curl
 
 
@@ -21,13 +24,14 @@ class GrantScopeTest(unittest.TestCase):
     def setUpClass(cls):
         cls.node = cls.enterClassContext(consul_node(args=["--bcrypt-cost", "4"]))
         for line in ("environment set staging", "environment set prod", "role add admin",
+                     "role add many", "role add few",
                      "role grant admin --environment staging --verbs admin", "role add web",
                      "role grant web web --services default --verbs write", "role add narrow",
                      "role grant narrow --environment staging --verbs read",
                      "role grant-permission narrow readwrite confman/env/staging",
                      "role grant-permission narrow readwrite confman/flagset/staging"):
             cls.cli(line)
-        for user in ("root", "admin", "narrow", "web"):
+        for user in ("root", "admin", "narrow", "web", "many", "few"):
             answer = ask(cls.node.endpoint, "POST", "/v3/auth/user/add",
                          {"name": user, "password": "pw"})
             assert answer[0] == 200, answer
@@ -53,6 +57,65 @@ class GrantScopeTest(unittest.TestCase):
                 self.assertIn(status, (200, 201) if user in users else (403,), (path, user, answer))
         self.assertIn("the schema, which all environments share",
                       self.cli("auth can-i admin admin pay/a --environment prod --user admin:pw"))
+
+    def test_a_schema_needs_admin_wherever_it_has_configs(self):
+        def status(method, name):
+            body = {} if method == "PUT" else None
+            return ask(self.node.endpoint, method, "/v1/schemas/" + name, body, user="admin")[0]
+
+        def can_i():
+            return ask(self.node.endpoint, "GET", "/v1/can-i?verb=admin&resource=shop/a",
+                       user="admin")[1]["allowed"]
+        self.cli("config set shop/a 1 --environment staging --user root:pw")
+        self.assertEqual((status("PUT", "shop/"), can_i()), (201, True))
+        self.cli("config set shop/a 1 --environment live --user root:pw")
+        self.assertEqual([status("PUT", "shop/"), status("DELETE", "shop/"),
+                          status("PUT", "shop/a"), can_i(), status("PUT", "shop/b")],
+                         [403, 403, 403, False, 201])
+        self.cli("role grant admin shop/ --environment live --verbs admin --user root:pw")
+        self.assertEqual((status("DELETE", "shop/"), can_i()), (200, True))
+
+    def test_a_revocation_says_that_a_wider_grant_remains(self):
+        def change(action, prefix, verb):
+            grant = dict(environment="prod", prefix=prefix, verbs=[verb])
+            status, answer, _ = ask(self.node.endpoint, "POST", "/v1/roles/nested?action=" + action,
+                                    grant, user="root")
+            self.assertEqual(status, 200, answer)
+            return "wider permission" in answer.get("warning", "")
+        for wide, narrow, remains in (("read", "write", False), ("write", "write", True),
+                                      ("write", "put", True), ("put", "read", True)):
+            change("grant", "app/", wide)
+            change("grant", "app/db/", narrow)
+            self.assertEqual(change("revoke", "app/db/", narrow), remains, (wide, narrow))
+            self.assertFalse(change("revoke", "app/", wide))
+
+    def raw_puts(self, user, pairs):
+        """Writes the server's records in the name of a user who is not root."""
+        self.cli(f"role grant-permission {user} readwrite confman/ --prefix --user root:pw")
+        for at in range(0, len(pairs), 125):
+            puts = [{"request_put": {"key": b64(key), "value": b64(value)}}
+                    for key, value in pairs[at:at + 125]]
+            answer = ask(self.node.endpoint, "POST", "/v3/kv/txn", {"success": puts}, user=user)
+            self.assertEqual(answer[0], 200, answer)
+
+    @pytest.mark.check
+    def test_one_user_gets_half_of_the_sessions(self):
+        def create(user):
+            return curl(self.node.consul + "session/create", "-X", "PUT", "-u", user + ":pw").status
+        self.raw_puts("many", [("confman/session/%d" % i, "") for i in range(49999)])
+        self.raw_puts("few", [])
+        self.assertEqual([create(user) for user in ("many", "many", "few", "root")],
+                         [200, 429, 200, 200])
+
+    def test_one_user_gets_half_of_the_batches(self):
+        def start(user):
+            return ask(self.node.endpoint, "POST", "/v1/import?format=json&environment=" + user,
+                       {"k%d" % i: 1 for i in range(200)}, user=user)[0]
+        self.raw_puts("few", [])
+        self.raw_puts("many", [("confman/batch/head/%010d" % i, '{"state":"storing"}')
+                               for i in range(1, 33)])
+        self.assertEqual(start("many"), 429)
+        self.assertIn(start("few"), (200, 202))
 
     def test_a_new_consul_node_needs_its_own_permission(self):
         entry = {"Node": "db-7", "Address": "127.0.0.1", "Service": {"Service": "web"}}

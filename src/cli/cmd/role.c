@@ -141,7 +141,7 @@ static const struct cli_option opt_grant_services = {
 static const struct cli_option opt_verbs = {
     "verbs", OPTION_TEXT, "VERB,...",
     .text = "for configs and flags: read, propose, approve, put, delete, publish, write, admin "
-            "(includes the schemas of all environments), override; for secrets: reveal, write, "
+            "(includes schemas, which span environments), override; for secrets: reveal, write, "
             "admin; for services: read, write"
 };
 

@@ -524,6 +524,7 @@ enum {
     BATCH_FILE_MAX = 64 << 20,     /* size of an import file in bytes */
     BATCH_BYTES_MAX = 256 << 20,   /* total size of all keys and values */
     BATCH_STEP_BYTES = 128 << 10,  /* size limit of a step; a larger value gets a step of its own */
+    BATCHES_RUNNING_MAX = 64,      /* batches served round-robin; the others wait */
     BATCHES_KEPT = 100,            /* finished batches that are retained */
     BATCH_INLINE_BYTES = 64 << 10, /* files up to this size are parsed immediately */
     BATCH_INLINE_KEYS = 1000,      /* changes of up to this many keys are planned immediately */
@@ -652,6 +653,10 @@ bool guard_raw_write_is_guardable(const struct kv *kv, const struct request *r);
  * "refuse_raw" set.
  */
 bool guard_raw_write_needs_check(const struct kv *kv, const struct request *r, struct arena *arena);
+/* Finds an environment that has a config which the schema of this name covers, and in which the
+ * caller lacks the verb admin. The caller may then not change the schema. */
+bool schema_find_foreign_environment(const struct config_callbacks *world, const struct kv *kv,
+                                     struct span name, struct arena *arena, struct span *out);
 /* Returns the names of the guards that lack "refuse_raw", which point into the store. */
 const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *arena, size_t *n);
 enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFUSED };

@@ -12,7 +12,6 @@
 
 enum {
     IN_FLIGHT_MAX = 3, /* most transactions of batches that are proposed but not yet applied */
-    RUNNING_MAX = 64,  /* batches served round-robin; the others wait */
     RETRY_MS = 300,    /* retry delay after a step could not be written */
     /* A batch whose steps have not all been stored after this long is abandoned. */
     STORING_MS = 600000,
@@ -77,7 +76,7 @@ static void refresh_running(struct node *n, struct batches *b)
             buf_close(&b->running.items[i].from);
     }
     b->running.n = kept;
-    for (size_t k = count; k-- > 0 && b->running.n < RUNNING_MAX;) {
+    for (size_t k = count; k-- > 0 && b->running.n < BATCHES_RUNNING_MAX;) {
         if (all[k].state != BATCH_RUNNING || running_of(b, all[k].id))
             continue;
         struct running r = { .id = all[k].id };

@@ -361,6 +361,37 @@ static bool validate_session_checks(struct consul_query *q)
     return true;
 }
 
+struct session_count {
+    const struct kv *kv;
+    struct span user;
+    size_t own;
+};
+
+static bool count_session(void *context, struct span key, const struct kv_version *v)
+{
+    struct session_count *c = context;
+    if (!span_starts(key, SPAN(COORDINATE_SESSIONS)))
+        return false;
+    c->own += span_equal(kv_author(c->kv, v), c->user);
+    return true;
+}
+
+/* More than ENTRIES_MAX sessions could not be listed. A user gets another one only while more are
+ * free than that user holds, so nothing needs counting while half of them are free. */
+static bool session_share_is_used_up(struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    struct session_count c = { n->machine.kv, q->request.user, 0 };
+    struct span all = SPAN(COORDINATE_SESSIONS);
+    size_t total = (size_t)kv_count(c.kv, all, kv_prefix_end(all, &n->turn));
+    if (2 * total < ENTRIES_MAX || !auth_enabled(n->machine.auth) ||
+        auth_has_role(n->machine.auth, c.user, AUTH_ROOT))
+        return false;
+    if (total < ENTRIES_MAX)
+        kv_scan(c.kv, all, 0, count_session, &c);
+    return c.own + total >= ENTRIES_MAX;
+}
+
 /* Consul's rule: a session lives up to twice its TTL. */
 static void create_session(struct consul_query *q)
 {
@@ -385,6 +416,14 @@ static void create_session(struct consul_query *q)
     }
     if (!validate_session_checks(q))
         return;
+    if (session_share_is_used_up(q)) {
+        consul_text_response(429,
+                             SPAN("Too many sessions: the remaining ones are kept for other users. "
+                                  "Destroy unused sessions, or give them a TTL"),
+                             &a);
+        consul_respond(q->owner, &a);
+        return;
+    }
     q->session.id = consul_generate_uuid(&q->owner->arena);
     if (q->session.ttl.len)
         CHECK(consul_duration_read(q->session.ttl, &ns));

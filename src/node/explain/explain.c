@@ -55,7 +55,8 @@ static enum err explain(struct explanation *x, const char **detail)
     if (x->result.allowed && q->kind == CAN_I_CONFIG && span_is(q->verb, "admin"))
         x->result.reason = arena_format(x->arena,
                                         "%s; this is about the schema, which all environments "
-                                        "share: admin in any one of them allows changing it",
+                                        "share: changing it needs admin in each one that has a "
+                                        "config under it",
                                         x->result.reason);
     return ERR_OK;
 }

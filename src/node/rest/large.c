@@ -421,6 +421,19 @@ static size_t count_of_user(const struct larges *all, struct span user)
     return own;
 }
 
+static bool share_of_batches_is_used_up(struct node *n, struct span user)
+{
+    struct batch *all = ARENA_ARRAY(&n->turn, struct batch, 2 * BATCHES_KEPT);
+    size_t count = batch_list(n->machine.kv, 0, 2 * BATCHES_KEPT, &n->turn, all);
+    size_t own = 0, total = 0;
+    for (size_t i = 0; i < count; i++) {
+        bool unfinished = all[i].state < BATCH_DONE;
+        total += unfinished;
+        own += unfinished && span_equal(kv_author(n->machine.kv, all[i].head), user);
+    }
+    return share_is_used_up(own, total, BATCHES_RUNNING_MAX);
+}
+
 void large_change_begin(struct call *call)
 {
     struct node *n = call->node;
@@ -438,6 +451,12 @@ void large_change_begin(struct call *call)
         call_refuse_http(call, ERR_TOO_MANY_REQUESTS,
                          "too many large imports and rollbacks are in progress on this member, or "
                          "the remaining slots are kept for other users: try again later");
+        return;
+    }
+    if (user.len && !c->dry_run && share_of_batches_is_used_up(n, user)) {
+        call_refuse_http(call, ERR_TOO_MANY_REQUESTS,
+                         "you have too many unfinished batches, and the remaining slots are kept "
+                         "for other users: see confman batch list, and try again later");
         return;
     }
     struct large *x = mem_zero(&n->alloc, sizeof(*x));

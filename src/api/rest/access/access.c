@@ -243,9 +243,26 @@ static enum err read_device(struct reading *r, const json_t *code)
     return ERR_OK;
 }
 
+/* The body must have the fields of one way to log in. */
+static bool is_login(const json_t *body)
+{
+    static const char *const ways[][5] = { { "user", "password", "cookie" },
+                                           { "code", "code_verifier", "redirect_uri", "nonce" },
+                                           { "device", "device_code" } };
+    const json_t *cookie = json_object_get(body, "cookie");
+    bool known = false;
+    for (size_t i = 0; i < sizeof(ways) / sizeof(ways[0]); i++)
+        known = known || access_has_only_fields(body, ways[i]);
+    return known && (!cookie || json_is_boolean(cookie));
+}
+
 static enum err read_login(struct reading *r, const json_t *body)
 {
     const json_t *device = json_object_get(body, "device_code");
+    if (!is_login(body))
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "a login has only user, password and cookie (true or false); or code, "
+                           "code_verifier, redirect_uri and nonce; or device and device_code");
     if (json_object_get(body, "code"))
         return read_code(r, body);
     if (device || jsonr_get_bool(body, "device"))
@@ -522,6 +539,10 @@ static void requested_role_write(struct jsonw *w, const struct auth *auth,
     jsonw_put_text(w, "name", a->name);
     if (a->creates_role)
         jsonw_put_bool(w, "created", true);
+    if (a->revoked && access_revoked_right_remains(a, auth, arena))
+        jsonw_put_string(w, "warning",
+                         "the role keeps this right through a wider permission; revoke that one "
+                         "too, and grant narrower prefixes instead");
     permissions_write(w, auth, a->name, arena);
     jsonw_object_end(w);
 }

@@ -262,6 +262,16 @@ bool access_revocation_is_ineffective(const struct access_request *a, const stru
     for (size_t i = 0; i < ranges->n; i++)
         if (ranges->items[i].range_end.len && find_range(held.items, held.n, &ranges->items[i]))
             return false;
+    return access_revoked_right_remains(a, auth, arena);
+}
+
+bool access_revoked_right_remains(const struct access_request *a, const struct auth *auth,
+                                  struct arena *arena)
+{
+    const struct grant *g = a->revoked;
+    struct auth_permissions held;
+    if (auth_role_permissions(auth, a->name, arena, &held) != ERR_OK)
+        return false;
     /* Schemas span environments, so a wider admin permission can be that of another one. */
     unsigned verbs = g->verbs & ~(unsigned)VERB_ADMIN;
     if (verbs & (VERBS_ALONE | VERBS_DRAFT))
