@@ -225,7 +225,8 @@ class PathsTest(Base):
             self.call("PUT", "/v1/guards/ending", {"flags": True, "approvals": 1})
             self.call("POST", path, body)
             self.until("/v1/rollouts/%d" % rollout["id"], lambda r: r["state"] == "undone")
-            self.until("/v1/batches", lambda r: all(b["state"] == "done" for b in r["items"]))
+            self.until("/v1/batches", lambda r: all(
+                b["state"] == "done" for b in r["items"] if b.get("environment") == "ending"))
             self.call("DELETE", "/v1/guards/ending")
 
     def test_a_kill_switch_cannot_fall_back_to_on(self):
