@@ -58,23 +58,6 @@ class GrantScopeTest(unittest.TestCase):
         self.assertIn("the schema, which all environments share",
                       self.cli("auth can-i admin admin pay/a --environment prod --user admin:pw"))
 
-    def test_a_schema_needs_admin_wherever_it_has_configs(self):
-        def status(method, name):
-            body = {} if method == "PUT" else None
-            return ask(self.node.endpoint, method, "/v1/schemas/" + name, body, user="admin")[0]
-
-        def can_i():
-            return ask(self.node.endpoint, "GET", "/v1/can-i?verb=admin&resource=shop/a",
-                       user="admin")[1]["allowed"]
-        self.cli("config set shop/a 1 --environment staging --user root:pw")
-        self.assertEqual((status("PUT", "shop/"), can_i()), (201, True))
-        self.cli("config set shop/a 1 --environment live --user root:pw")
-        self.assertEqual([status("PUT", "shop/"), status("DELETE", "shop/"),
-                          status("PUT", "shop/a"), can_i(), status("PUT", "shop/b")],
-                         [403, 403, 403, False, 201])
-        self.cli("role grant admin shop/ --environment live --verbs admin --user root:pw")
-        self.assertEqual((status("DELETE", "shop/"), can_i()), (200, True))
-
     def test_a_revocation_says_that_a_wider_grant_remains(self):
         def change(action, prefix, verb):
             grant = dict(environment="prod", prefix=prefix, verbs=[verb])

@@ -454,9 +454,6 @@ class RightsTest(Door):
                 path = way + ("&" if "?" in way else "?") + "dry_run=" + dry
                 self.ask("POST", path, body, 403, user=as_["nobody"])
         self.ask("GET", "schemas/app/", status=403, user=as_["writer"])
-        self.schema("app/", {"const": 5}, 403, user=as_["lawyer"])
-        self.etcdctl("--user", "root:r", "role", "grant-permission", "lawyer", "readwrite",
-                     "confman/env/default")
         values = self.schema("app/", {"const": 5}, user=as_["lawyer"])["values"]
         self.assertEqual((values["checked"], values["complete"]), (0, False))
 

@@ -248,13 +248,6 @@ static void check_schema(struct validator *c, const struct kv_put *put)
     c->err = c->err == ERR_OK ? e : c->err;
 }
 
-static void check_schema_admin(struct validator *c, struct span key)
-{
-    struct config_fault f;
-    if (schema_find_admin_error(c->world, c->kv, key, c->arena, &f))
-        add_error(c, ERR_PERMISSION_DENIED, &f);
-}
-
 static void on_guard_error(void *context, struct span pointer, const char *why)
 {
     struct config_fault f = { .pointer = pointer, .message = span_text(why) };
@@ -738,8 +731,6 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     }
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))
         check_still_referenced(c, key, deletes ? SPAN_NONE : op->put.value);
-    if (span_starts(key, keys_prefix(KEYS_SCHEMA)))
-        check_schema_admin(c, key);
     if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !deletes)
         check_schema(c, &op->put);
     if (span_starts(key, keys_prefix(KEYS_GUARD)) && !deletes)

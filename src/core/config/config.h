@@ -653,10 +653,6 @@ bool guard_raw_write_is_guardable(const struct kv *kv, const struct request *r);
  * "refuse_raw" set.
  */
 bool guard_raw_write_needs_check(const struct kv *kv, const struct request *r, struct arena *arena);
-/* Finds an environment that has a config which the schema of this name covers, and in which the
- * caller lacks the verb admin. The caller may then not change the schema. */
-bool schema_find_foreign_environment(const struct config_callbacks *world, const struct kv *kv,
-                                     struct span name, struct arena *arena, struct span *out);
 /* Returns the names of the guards that lack "refuse_raw", which point into the store. */
 const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *arena, size_t *n);
 enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFUSED };

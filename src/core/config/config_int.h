@@ -30,9 +30,6 @@ struct rule_walk {
     bool begun, over;
 };
 bool config_rule_walk_next_name(struct rule_walk *w);
-/* True if the caller may not change the schema at this store key; *out then says why. */
-bool schema_find_admin_error(const struct config_callbacks *world, const struct kv *kv,
-                             struct span key, struct arena *arena, struct config_fault *out);
 /* Returns the rule with this name, or NULL. kind is KEYS_SCHEMA or KEYS_GUARD. */
 const struct kv_version *config_rule_find(const struct kv *kv, enum keys_name kind,
                                           struct span name, struct arena *arena);

@@ -74,26 +74,13 @@ static void add_override(struct explanation *x)
     add_resource(x, call_key(CALL_PUT, x->action.key))->plain = true;
 }
 
-static enum err add_schema(struct explanation *x, const char **detail)
-{
-    const struct config_callbacks *user =
-        config_make_user_callbacks(x->node, x->query->user, x->arena);
-    struct span environment;
-    enum err e = add_rest(x, "admin", detail);
-    if (e == ERR_OK && auth_enabled(x->node->machine.auth) &&
-        schema_find_foreign_environment(user, x->node->machine.kv, x->query->resource, x->arena,
-                                        &environment))
-        add_resource(x, call_key(CALL_PUT, environment_key(x->arena, environment)));
-    return e;
-}
-
 static enum err build_config(struct explanation *x, const char **detail)
 {
     const struct can_i_query *q = x->query;
     struct explain_action *a = &x->action;
     struct request read;
     if (span_is(q->verb, "admin") && q->kind == CAN_I_CONFIG)
-        return add_schema(x, detail);
+        return add_rest(x, "admin", detail);
     enum err e = plan_rest(x, "read", &read, detail); /* also validates the names */
     if (e != ERR_OK)
         return e;

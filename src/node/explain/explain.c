@@ -55,8 +55,7 @@ static enum err explain(struct explanation *x, const char **detail)
     if (x->result.allowed && q->kind == CAN_I_CONFIG && span_is(q->verb, "admin"))
         x->result.reason = arena_format(x->arena,
                                         "%s; this is about the schema, which all environments "
-                                        "share: changing it needs admin in each one that has a "
-                                        "config under it",
+                                        "share: admin in any one of them allows changing it",
                                         x->result.reason);
     return ERR_OK;
 }
