@@ -101,17 +101,13 @@ static void disconnect(struct check_run *r)
     r->link = NULL;
 }
 
-/* Returns the script's exit status. What it has started is killed. */
-static int end_script(struct check_run *r)
+static void close_script(struct check_run *r)
 {
     if (r->output_watched)
         loop_unwatch(r->entry->agent->loop, r->output_fd);
     loop_unwatch(r->entry->agent->loop, r->ended_fd);
     tcp_close(r->output_fd);
     tcp_close(r->ended_fd);
-    int status = process_ask_over(r->process);
-    r->process = 0;
-    return status;
 }
 
 void check_stop(struct agent_entry *e)
@@ -121,8 +117,10 @@ void check_stop(struct agent_entry *e)
     if (!r)
         return;
     disconnect(r);
-    if (r->process)
-        (void)end_script(r);
+    if (r->process) {
+        close_script(r);
+        process_ask_abandon(r->process);
+    }
     buf_close(&r->output);
     arena_close(&r->arena);
     mem_free(&cli_heap, r, sizeof(*r));
@@ -176,7 +174,9 @@ static void on_ended(void *context, int fd, int events)
     (void)fd, (void)events;
     for (int i = 0; i < SCRIPT_READS_MAX && read_output(r); i++)
         continue;
-    int status = end_script(r);
+    close_script(r);
+    int status = process_ask_over(r->process); /* kills what the script has started */
+    r->process = 0;
     finish(r,
            status == 0   ? CATALOG_PASSING
            : status == 1 ? CATALOG_WARNING

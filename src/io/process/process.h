@@ -85,6 +85,9 @@ enum err process_ask_with(const char *const argv[], char *const environment[], i
 long process_ask_read(int output, void *data, size_t len);
 /* Ends what is left of the group, and waits for it. Its exit status as of process_wait. */
 int process_ask_over(int id);
+/* The same for an event loop, which must not wait for a program that cannot be killed, such as one
+ * under sudo. That is reaped by a later process_ask, which must come from the same thread. */
+void process_ask_abandon(int id);
 
 #define PROCESS_SELF "/proc/self/exe"
 

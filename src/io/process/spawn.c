@@ -2,6 +2,7 @@
  * process may be large. */
 #include <errno.h>
 #include <fcntl.h>
+#include <poll.h>
 #include <signal.h>
 #include <spawn.h>
 #include <stdio.h>
@@ -11,6 +12,18 @@
 #include <unistd.h>
 #include "base/check.h"
 #include "io/process/process_int.h"
+
+enum { ABANDONED_MAX = 256, ABANDON_WAIT_MS = 50 };
+
+static int abandoned[ABANDONED_MAX];
+static size_t n_abandoned;
+
+static void reap_abandoned(void)
+{
+    for (size_t i = n_abandoned; i-- > 0;)
+        if (waitpid(abandoned[i], NULL, WNOHANG) != 0)
+            abandoned[i] = abandoned[--n_abandoned];
+}
 
 /* Spawns a process in its own process group, with default signal handling. It inherits no file
  * descriptors except the three given. */
@@ -51,6 +64,11 @@ enum err process_ask_with(const char *const argv[], char *const environment[], i
                           int *ended, char *why)
 {
     int ends[2];
+    reap_abandoned();
+    if (n_abandoned == ABANDONED_MAX) {
+        snprintf(why, PROCESS_WHY_MAX, "%d earlier scripts cannot be killed", ABANDONED_MAX);
+        return ERR_IO;
+    }
     if (pipe2(ends, O_CLOEXEC | O_NONBLOCK) != 0) {
         snprintf(why, PROCESS_WHY_MAX, "%s", strerror(errno));
         return ERR_IO;
@@ -87,4 +105,15 @@ int process_ask_over(int id)
     while (waitpid(id, &how, 0) < 0 && errno == EINTR)
         ;
     return WIFEXITED(how) ? WEXITSTATUS(how) : 128 + WTERMSIG(how);
+}
+
+void process_ask_abandon(int id)
+{
+    struct pollfd ended = { .fd = (int)syscall(SYS_pidfd_open, id, 0), .events = POLLIN };
+    kill(-id, SIGKILL);
+    (void)poll(&ended, 1, ABANDON_WAIT_MS);
+    if (ended.fd >= 0)
+        close(ended.fd);
+    if (waitpid(id, NULL, WNOHANG) == 0 && n_abandoned < ABANDONED_MAX)
+        abandoned[n_abandoned++] = id;
 }

@@ -57,7 +57,7 @@ void probe_kill_script(struct probe *p)
     tcp_close(s->output);
     tcp_close(s->ended);
     if (s->id)
-        (void)process_ask_over(s->id);
+        process_ask_abandon(s->id);
     buf_close(&s->says);
     mem_free(&p->node->alloc, s, sizeof(*s));
     p->script = NULL;
