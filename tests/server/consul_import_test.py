@@ -120,6 +120,17 @@ class ImportTest(DiscoveryTest):
         self.assertEqual([self.call("PUT", "session/create", {}, token)[0]
                           for token in (blind, seeing)], [403, 200])
 
+    def test_a_node_identity_writes_only_its_node(self):
+        token = self.source.token("t", NodeIdentities=[dict(NodeName="n1", Datacenter="dc1")])
+        far = self.source.token("far", NodeIdentities=[dict(NodeName="n1", Datacenter="dc2")])
+        self.assertIn('left out: rule service_prefix "" read of node identity n1', self.bring())
+        self.assertEqual([self.call("PUT", "catalog/register",
+                                    dict(Node=node, Address="192.0.2.1"), secret)[0]
+                          for node, secret in (("n1", far), ("n10", token), ("n1", token))],
+                         [403, 403, 200])
+        self.assertFalse(self.registers(token, "web"))
+        self.assertEqual(self.call("PUT", "catalog/deregister", dict(Node="n1"), token)[0], 200)
+
     def test_consuls_settings_count(self):
         s = self.source
         s.config.update(ACLResolverSettings=dict(ACLDefaultPolicy="allow"),
