@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import socket
+import sys
 import threading
 import unittest
 
@@ -16,6 +17,7 @@ from lib.consul import consul_node
 from lib.discovery import SECONDS, DiscoveryTest
 from lib.dns_client import addresses, ask, free_both
 from lib.node import confman_only, free_port, wait_until
+from lib.regions import request
 
 WEB = {"web.json": {"service": {"name": "web", "port": 80}}}
 TTL_SERVICE = {"Name": "shop", "Port": 81, "Check": {"TTL": "1h", "Status": "passing"}}
@@ -114,6 +116,26 @@ class DefinitionsTest(AgentTest):
             for path, body in (("check", check), ("service", {"Name": "s", "Checks": [check]})):
                 status, text = agent.call("PUT", "agent/%s/register" % path, body)
                 self.assertEqual((status, "Scripts are disabled" in text), (400, True), text)
+
+    def test_a_script_that_cannot_be_killed_does_not_stop_the_agent(self):
+        """The first run leaves its process group, and stays until the test lets it go."""
+        agent = self.agent(args=["--enable-local-script-checks"], start=False)
+        hold, held = agent.write("hold", ""), os.path.join(agent.folder, "held")
+        program = agent.write("stay.py", """import os, sys, time
+os.setpgid(0, os.getpgid(os.getppid()))
+os.mkdir(sys.argv[2])
+while os.path.exists(sys.argv[1]):
+    time.sleep(0.1)""")
+        agent.define("a.json", {"check": {"name": "a", "interval": "1h", "timeout": "1h",
+                                          "args": [sys.executable, program, hold, held]}})
+        agent.start()
+        try:
+            wait_until(lambda: os.path.exists(held), SECONDS, "the script runs")
+            agent.define("a.json", {"check": {"name": "a", "interval": "1h", "args": ["true"]}})
+            agent.must("PUT", "agent/reload")
+            self.wait_for_checks({"a": "passing"})
+        finally:
+            os.remove(hold)
 
     def test_what_is_not_supported_is_refused_with_its_place(self):
         agent = self.agent(start=False)
@@ -379,6 +401,35 @@ class ProxyTest(AgentTest):
         self.wait_for_checks({"service:web": "critical"})
         agent.stop()
         self.assertIsNone(self.must("GET", "catalog/node/host-a"))
+
+    def test_a_token_that_loses_its_permission_cannot_write_through_the_agent(self):
+        self.enable_auth()
+        token = self.add_reader("app")
+        self.must("PUT", "/v1/roles/app", {"permissions": [
+            {"right": "readwrite", "prefix": "confman/%s/default/shop/" % kind}
+            for kind in ("service", "health", "maintenance")]})
+        agent = self.agent(start=False, files={"a.json": {"service": TTL_SERVICE}})
+        agent.args += ["--token-file", agent.write("token", self.root)]
+        agent.start()
+        self.wait_for_checks({"service:shop": "passing"})
+        agent.must("PUT", "agent/check/warn/service:shop", token=token)
+        self.must("PUT", "/v1/roles/app", {"permissions": []})
+        self.assertEqual([agent.call("PUT", "agent/check/%s/service:shop" % verb, None, token)[0]
+                          for verb in ("fail", "deregister")], [500, 404])
+        self.wait_for_checks({"service:shop": "warning"})
+
+    def test_web_pages_are_kept_out(self):
+        agent = self.agent(args=["--host-whitelist", "ours.test"])
+        for method, path, headers, wanted in (
+                ("GET", "catalog/nodes", {"Host": "ours.test:8500"}, 200),
+                ("GET", "catalog/nodes", {"Host": "localhost:8500"}, 200),
+                ("GET", "catalog/nodes", {"Host": "theirs.test:8500"}, 421),
+                ("GET", "catalog/nodes", {"Sec-Fetch-Site": "cross-site"}, 403),
+                ("POST", "query", {"Origin": "http://theirs.test"}, 403),
+                ("GET", "agent/service/deregister/web",
+                 {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}, 403)):
+            self.assertEqual(request(agent.port, method, "/v1/" + path, None, headers).status,
+                             wanted, headers)
 
     def test_requests_go_to_a_member_that_answers(self):
         silent = socket.create_server(("127.0.0.1", 0))

@@ -298,14 +298,29 @@ static bool is_route(const struct api_request *q, const char *method, const char
     return span_is(q->http.method, method) && span_is(q->http.path, path);
 }
 
+/* A member sees neither the client's Host nor its Origin, so the agent keeps web pages out. */
+static enum err check_access(const struct api_request *q)
+{
+    const struct options *o = q->client->agent->options;
+    struct gateway_access access = { .cors = "", .hosts = option_text_or(o, "host-whitelist", "") };
+    struct http_header cors[GATEWAY_CORS_HEADERS];
+    size_t n;
+    if (write_is_for_agent(&q->call) && !gateway_same_place(&q->http, false))
+        return ERR_ORIGIN; /* Some of these writes are GETs, which a link can make. */
+    return gateway_access(&access, &q->http, false, cors, &n);
+}
+
 static void handle(struct api_request *q)
 {
     struct agent_client *c = q->client;
     struct http_answer refusal;
     bool understood = consul_read_target(&q->http, &q->arena, &q->call, &refusal);
     bool writes = write_is_for_agent(&q->call);
+    enum err access = check_access(q);
     q->token = token_of(q);
-    if (!consul_is_token(q->token)) {
+    if (access != ERR_OK) {
+        agent_respond_text(c, err_http(access), span_text(err_text(access)));
+    } else if (!consul_is_token(q->token)) {
         agent_respond_text(c, 403, SPAN("ACL not found"));
     } else if (is_route(q, "GET", "/metrics")) {
         respond_with_metrics(q);
@@ -313,8 +328,6 @@ static void handle(struct api_request *q)
         reload(q);
     } else if (writes && !understood) {
         respond(c, refusal.status, refusal.headers, refusal.header_count, refusal.body);
-    } else if (writes && span_is(q->http.method, "GET") && !gateway_same_place(&q->http, false)) {
-        agent_respond_text(c, 403, span_text(err_text(ERR_ORIGIN)));
     } else if ((writes || q->call.op == CONSUL_SESSION_CREATE) && !c->agent->joined) {
         agent_respond_text(c, 500,
                            arena_format_span(&q->arena, "The agent has not registered its node: %s",

@@ -118,6 +118,7 @@ static void apply_update(struct client_write *w, struct agent_entry *e, bool sen
         return;
     e->status_unsent = false;
     e->sent_ms = loop_now_ms(w->agent->loop);
+    e->complained = false;
     e->has_reporter = true;
     buf_reset(&e->reporter);
     buf_span(&e->reporter, w->token);
@@ -149,6 +150,8 @@ static bool is_by_owner(const struct client_write *w)
     const struct agent_entry *e = target_of(w);
     if (!e || is_registration(w->call.op) || is_maintenance(w->call.op))
         return false;
+    if (is_update(w->call.op) && e->complained)
+        return false; /* The cluster has refused the last result, and would not get this one. */
     return span_equal(w->token, entry_token(e)) ||
            (e->has_reporter && span_equal(w->token, buf_all(&e->reporter)));
 }
@@ -162,6 +165,15 @@ bool write_is_unknown(const struct http1_response *r)
                                 memmem(r->body.data, r->body.len, text.data, text.len));
 }
 
+/* A member answers a token that has lost its permission as if the check were unknown. The agent
+ * must not go on sending that token's writes with another. */
+static void forget_reporter(const struct client_write *w)
+{
+    struct agent_entry *e = target_of(w);
+    if (e && span_equal(w->token, buf_all(&e->reporter)))
+        e->has_reporter = false;
+}
+
 static void on_response(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
@@ -170,6 +182,8 @@ static void on_response(struct exchange *x, const struct http1_response *r)
     /* The cluster may have lost the entry, or applied the write without saying so. */
     if (!r || r->status >= 500 || r->status == 404)
         sync_compare_in(a, AGENT_RETRY_MS);
+    if (r && (r->status == 403 || write_is_unknown(r)))
+        forget_reporter(w);
     if (accepted || ((!r || write_is_unknown(r)) && is_by_owner(w)))
         apply(w, accepted);
     else if (w->client && r)

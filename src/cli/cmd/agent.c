@@ -37,14 +37,16 @@ static const struct cli_option options[] = {
       .text = "how often the cluster's catalog is compared with this host's (30s)" },
     { "cache-size", OPTION_SIZE, "SIZE",
       .text = "memory for answers to give while no member can be reached; 0 for none (2MiB)" },
+    { "host-whitelist", OPTION_TEXT, "NAME,...",
+      .text = "host names with a dot that clients may use for the HTTP API; * for any" },
 };
 
 static const struct cli_verb agent_verbs[] = {
     { "", VERB_READS, agent_run,
-      .options = { &options[0], &options[1], &options[2], &options[3], &options[4], &options[5],
-                   &options[6], &options[7], &options[8], &options[9], &options[10], &options[11],
-                   &options[12], &options[13], &options[14], &options[15], &options[16],
-                   &options[17], &options[18] } },
+      .options = { &options[0],  &options[1],  &options[2],  &options[3],  &options[4],
+                   &options[5],  &options[6],  &options[7],  &options[8],  &options[9],
+                   &options[10], &options[11], &options[12], &options[13], &options[14],
+                   &options[15], &options[16], &options[17], &options[18], &options[19] } },
     { 0 },
 };
 
