@@ -294,6 +294,13 @@ class HostTest(AgentTest):
         self.must("PUT", "catalog/deregister", {"Node": "host-a", "ServiceID": "web"})
         self.wait_for_services("web")
 
+    def test_a_renamed_service_keeps_its_checks_and_maintenance(self):
+        agent = self.agent(args=["--sync-interval", "1h"])
+        agent.must("PUT", "agent/service/register", TTL_SERVICE)
+        agent.must("PUT", "agent/service/maintenance/shop?enable=true")
+        agent.must("PUT", "agent/service/register", {"ID": "shop", "Name": "store"})
+        self.wait_for_checks({"service:shop": "passing", "_service_maintenance:shop": "critical"})
+
     def test_registrations_survive_a_restart_with_a_data_directory(self):
         agent = self.agent(start=False)
         agent.args += ["--data-dir", os.path.join(agent.folder, "data")]
