@@ -205,7 +205,7 @@ class RoundTrip(DirectoryTest):
             self.assertEqual(self.export("again", node=other), first)
             self.assertEqual(self.stored(other), self.stored(self.node))
             for name in first.keys() - {"confman.yaml"}:
-                (self.dir / name).unlink()
+                (self.dir / name).write_text("{}")
             self.cli("guard", "delete", "z/", node=other)
             self.cli("apply", str(self.dir), node=other)
             self.assertEqual(list(self.export("empty", node=other)), ["confman.yaml"])
@@ -272,6 +272,20 @@ class Files(DirectoryTest):
         self.assertIn("config prod/a: is also defined in", errors)
         self.write(owns={"configs": ["prod*"]})
         self.assertIn("ENVIRONMENT/PREFIX*", self.refused("plan", "tree", status=2))
+        self.write(owns={"configs": ["prod/*/timeout"]})
+        self.assertIn("a * only at its end", self.refused("plan", "tree", status=2))
+        self.assertIn("no pattern", self.refused("export", "app/*", "--dir", "d", status=2))
+
+    def test_an_empty_file_or_folder_deletes_nothing(self):
+        self.set("a", 1)
+        self.write(owns={"configs": ["prod/*"]})
+        (self.dir / "submodule").mkdir()
+        self.assertIn("tree/submodule is empty", self.refused("apply", "tree", status=2))
+        self.write("submodule/made.yaml", "")
+        self.assertIn("made.yaml is empty", self.refused("apply", "tree", status=2))
+        self.write("submodule/made.yaml", "# nothing\n")
+        self.cli("apply", "tree")
+        self.assertEqual(self.configs(), {})
 
     def test_files_as_editors_save_them(self):
         text = "environment: prod\r\nconfigs:\r\n  %s: |\r\n    a\r\n    b\r\n"
@@ -437,6 +451,32 @@ class Guards(DirectoryTest):
                          "commit abc")
         self.assertEqual(self.plan()["changed"], 1)
 
+    def test_a_revert_does_not_leave_its_rollout_running(self):
+        self.write(flags={"f": FLAG})
+        self.cli("apply", "tree")
+        self.write(flags={"f": dict(FLAG, defaultVariant="on")})
+        self.refused("apply", "tree", "--rollout", "--dry-run", status=0)
+        rollout = json.loads(self.cli("apply", "tree", "--rollout", "--json"))["rollout"]
+        self.assertIn("Rollout %d is changing flag prod/f.\n" % rollout,
+                      self.attempt("plan", "tree", status=DRIFT).stdout)
+        self.write(flags={"other": FLAG})
+        self.cli("apply", "tree")
+        self.plan(status=0)
+        self.write(flags={"f": FLAG})
+        self.assertEqual(self.plan()["rollouts"],
+                         [{"id": rollout, "kind": "flags", "name": "prod/f"}])
+        self.assertNotIn("matches", self.attempt("plan", "tree", status=DRIFT).stdout)
+        self.assertIn("rollout abort %d" % rollout, self.attempt("apply", "tree", status=1).stderr)
+        self.cli("rollout", "abort", str(rollout))
+        self.plan(status=0)
+
+    def test_a_rollout_that_cannot_start(self):
+        self.set("a", 1)
+        self.write(configs={"a": 2})
+        self.assertIn("without --rollout", self.refused("apply", "tree", "--rollout", "--dry-run"))
+        self.put("/v1/guards/a", {"approvals": 1})
+        self.assertIn("with --draft", self.refused("apply", "tree", "--rollout"))
+
 
 class Pipeline(DirectoryTest):
     def test_the_recipe_of_the_manual(self):
@@ -516,6 +556,21 @@ class Undo(DirectoryTest):
     def test_a_lost_response_of_a_transaction(self):
         self.apply(b'"app/k280"', lambda _: None, 1, loses_response=True)
         self.assertEqual(self.export("after"), self.before)
+
+    def test_an_equal_value_of_someone_else_is_not_undone(self):
+        self.apply(b'"app/k280"', lambda _: self.set("app/k240", "new"), PARTLY_APPLIED,
+                   loses_response=True)
+        self.assertEqual(self.configs(), {**numbered(200), "gone": 1, "app/k240": "new"})
+
+    def test_a_change_behind_the_apply_is_reported(self):
+        def interfere(_):
+            self.set("app/k007", "theirs")
+            self.set("added", 1)
+
+        errors = self.apply(b'"app/k280"', interfere, DRIFT)
+        self.assertIn("config prod/app/k007 was changed by someone else", errors)
+        self.assertIn("(objects: 2)", errors)
+        self.assertEqual(self.configs(), {**numbered(300, "new"), "app/k007": "theirs", "added": 1})
 
     def test_signals(self):
         for number in (signal.SIGINT, signal.SIGTERM):

@@ -155,6 +155,12 @@ static bool recover_step(struct run *r, struct step step)
         struct object now;
         if (!read_again(r, c, &now))
             return false;
+        if (span_equal(now.value, value_of(c->before))) {
+            /* A step is atomic, so any new values among its objects are someone else's. */
+            while (i-- > 0)
+                step.changes[i]->written = false;
+            return false;
+        }
         c->written = span_equal(now.value, value_of(c->after));
         c->written_version = now.version;
         applied = applied && c->written;
@@ -237,6 +243,44 @@ static int undo(struct run *r, size_t failed, enum outcome_of_write outcome)
                    : cli_complain(EXIT_REFUSED, "nothing was changed");
 }
 
+static size_t report_differences(struct run *r, const struct objects *stored)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < r->desired.n + stored->n; i++) {
+        bool in_file = i < r->desired.n;
+        const struct object *x = in_file ? &r->desired.items[i] : &stored->items[i - r->desired.n];
+        const struct object *other = objects_find(in_file ? stored : &r->desired, x->kind, x->name);
+        bool differs =
+            in_file ? directory_differs(r, other, x) : !other && directory_differs(r, x, NULL);
+        if (differs && ++n <= DIRECTORY_ERRORS_MAX)
+            cli_complain(EXIT_DRIFT, "%s was changed by someone else",
+                         directory_label(x->kind, x->name, &r->scratch));
+    }
+    return n;
+}
+
+/* The conditions cover only the objects that a step writes. Others can change meanwhile, such as by
+ * the undo of another apply, whose values this one has read and found correct. */
+static int compare_again(struct run *r)
+{
+    const struct objects first = r->current; /* The changes point into this list. */
+    r->current = (struct objects){ 0 };
+    bool hushed = cli_hush(true);
+    int status = directory_read_cluster(r);
+    cli_hush(hushed);
+    size_t n = status == EXIT_DONE ? report_differences(r, &r->current) : 0;
+    VEC_CLOSE(&r->current, &cli_heap);
+    r->current = first;
+    if (status != EXIT_DONE) /* The apply may have taken away the caller's own permission. */
+        cli_complain(EXIT_DONE, "warning: all changes were written, but the cluster could not be "
+                                "read again; check it with confman plan");
+    return n ? cli_complain(EXIT_DRIFT,
+                            "all changes were written, but the cluster differs from the directory "
+                            "again (objects: %zu); see confman plan",
+                            n)
+             : EXIT_DONE;
+}
+
 static int write_all(struct run *r)
 {
     catch_signals();
@@ -247,7 +291,7 @@ static int write_all(struct run *r)
         if (outcome != WRITE_DONE)
             return undo(r, i, outcome);
     }
-    return EXIT_DONE;
+    return compare_again(r);
 }
 
 /* ---- drafts and rollouts ---- */
@@ -276,13 +320,25 @@ static int check_proposal(struct run *r, const char *proposal)
     return EXIT_DONE;
 }
 
+/* The server refuses a write to an object that a rollout is changing. But after a revert of the
+ * commit that has started the rollout, there is nothing to write, and the rollout would go on. */
+static int check_rollouts(struct run *r)
+{
+    for (size_t i = 0; i < r->rolling.n; i++)
+        if (r->rolling.items[i].unplanned)
+            return cli_complain(EXIT_REFUSED, "rollout %s",
+                                directory_describe_rolling(&r->rolling.items[i], &r->scratch));
+    return EXIT_DONE;
+}
+
 static int propose(struct run *r, const char *proposal, int64_t *id)
 {
     const struct jdoc *answer;
-    const char *path = arena_format(&r->scratch, "/v1/%ss", proposal);
+    const char *path =
+        arena_format(&r->scratch, "/v1/%ss%s", proposal, r->options.dry_run ? "?dry_run=true" : "");
     int status = directory_request(r, "POST", directory_change_path(r, path),
                                    directory_txn_body(r, r->steps.items[0], false), &answer);
-    *id = jdoc_get_count(answer, "id", 0);
+    *id = r->options.dry_run ? 0 : jdoc_get_count(answer, "id", 0);
     return directory_print_refusal(r, status);
 }
 
@@ -350,21 +406,19 @@ static int apply(struct run *r)
     int status = directory_prepare(r);
     if (status == EXIT_DONE && option_text(o, "plan"))
         status = check_saved_plan(r, option_text(o, "plan"));
+    if (status == EXIT_DONE)
+        status = check_rollouts(r);
     if (status == EXIT_DONE && proposal)
         status = check_proposal(r, proposal);
     if (status == EXIT_DONE)
         status = directory_print_refusal(r, directory_check_steps(r, proposal != NULL));
-    if (status == EXIT_REFUSED && span_is(r->error_code, "guard_approvals"))
-        cli_complain(status, "for a directory, add --draft");
-    else if (status == EXIT_REFUSED && span_is(r->error_code, "guard_rollout"))
-        cli_complain(status, "for a directory, add --rollout");
     if (status != EXIT_DONE)
         return status;
     if (!o->json)
         directory_print_text(r, true);
     if (fflush(stdout) != 0)
         return cli_complain(EXIT_REFUSED, "standard output cannot be written");
-    if (!o->dry_run && r->changes.n)
+    if (r->changes.n && (!o->dry_run || option_flag(o, "rollout"))) /* Rollouts have a dry run. */
         status = proposal ? propose(r, proposal, &id) : write_all(r);
     if (status == EXIT_DONE)
         print_result(r, proposal, id);
@@ -376,6 +430,13 @@ int directory_apply(const struct options *o, struct arena *arena)
     struct run r;
     directory_open(&r, o, arena);
     int status = apply(&r);
+    if (status == EXIT_REFUSED && span_is(r.error_code, "guard_approvals"))
+        cli_complain(status, "for a directory, %s",
+                     option_flag(o, "rollout") ? "replace --rollout with --draft" : "add --draft");
+    else if (status == EXIT_REFUSED && span_is(r.error_code, "guard_rollout"))
+        cli_complain(status, "for a directory, add --rollout");
+    else if (status == EXIT_REFUSED && span_is(r.error_code, "rollout_reaches_nobody"))
+        cli_complain(status, "apply it without --rollout; if a guard requires one, add --now");
     directory_close(&r);
     return status;
 }

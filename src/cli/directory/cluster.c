@@ -342,6 +342,39 @@ int directory_read_quotas(struct run *r, struct selection s, struct objects *out
     return status;
 }
 
+/* ---- rollouts ---- */
+
+static void add_rolling(struct run *r, const struct jdoc *rollout)
+{
+    const struct jdoc *changes = jdoc_get_typed(rollout, "changes", JDOC_ARRAY);
+    for (uint32_t i = 0; changes && i < changes->n; i++) {
+        const struct jdoc *c = &changes->items[i];
+        struct rolling x = { .kind = span_is(jdoc_get_text(c, "kind"), "flag") ? KIND(FLAG)
+                                                                               : KIND(CONFIG),
+                             .name = ARENA_JOIN(r->arena, jdoc_get_text(c, "environment"),
+                                                SPAN("/"), jdoc_get_text(c, "key")),
+                             .rollout = jdoc_get_count(rollout, "id", 0) };
+        if (directory_owns(r, x.kind, x.name) || objects_find(&r->desired, x.kind, x.name))
+            VEC_PUSH(&r->rolling, &cli_heap, x);
+    }
+}
+
+int directory_read_rollouts(struct run *r)
+{
+    for (const char *path = "/v1/rollouts?state=active";;) {
+        const struct jdoc *page, *items = NULL;
+        int status = directory_request(r, "GET", path, SPAN_NONE, &page);
+        status = status == EXIT_DONE ? complete_list(page, "items", &items)
+                                     : directory_print_refusal(r, status);
+        for (uint32_t i = 0; status == EXIT_DONE && items && i < items->n; i++)
+            add_rolling(r, &items->items[i]);
+        int64_t before = jdoc_get_count(page, "next_before", 0);
+        if (status != EXIT_DONE || !before)
+            return status;
+        path = arena_format(r->arena, "/v1/rollouts?state=active&before=%lld", (long long)before);
+    }
+}
+
 /* ---- all kinds ---- */
 
 static int read_selected(struct run *r, const struct object *x, bool is_prefix)

@@ -137,6 +137,14 @@ struct step {
     size_t n;
 };
 
+/* An object that an active rollout is changing. Its stored value is still the old one. */
+struct rolling {
+    const struct kind *kind;
+    struct span name;
+    int64_t rollout;
+    bool unplanned; /* the stored value is the one that the directory wants */
+};
+
 struct run {
     struct options options; /* with `quiet` set */
     struct arena *arena;
@@ -148,6 +156,8 @@ struct run {
     /* The cluster's environments, if references need them and the caller can list them all. */
     struct objects environments;
     bool knows_environments;
+    VEC(struct rolling) rolling; /* of what the directory owns or defines */
+    const char *empty_path;      /* an empty file or folder of the directory, if any */
 
     struct client *client;
     int http_status;
@@ -226,6 +236,7 @@ int directory_read_quotas(struct run *r, struct selection s, struct objects *out
 /* Fills r->current with what the directory owns or defines. */
 int directory_read_cluster(struct run *r);
 void directory_read_environments(struct run *r);
+int directory_read_rollouts(struct run *r); /* fills r->rolling */
 /* Reads one object as it is now. Its value is empty if it does not exist. */
 int directory_read_one(struct run *r, const struct kind *kind, struct span name,
                        struct object *out);
@@ -240,6 +251,9 @@ void directory_check(struct run *r);
 
 /* ---- plan.c ---- */
 
+/* Either object can be NULL. */
+bool directory_differs(const struct run *r, const struct object *stored,
+                       const struct object *desired);
 void directory_compare(struct run *r);
 /* Loads the directory, reads the cluster, validates, and divides the changes into steps. */
 int directory_prepare(struct run *r);
@@ -253,6 +267,7 @@ struct span directory_digest(const struct objects *list, struct arena *arena);
 
 /* ---- print.c ---- */
 
+const char *directory_describe_rolling(const struct rolling *x, struct arena *arena);
 void directory_print_text(struct run *r, bool valid);
 void directory_print_markdown(struct run *r, bool valid);
 void directory_write_json(struct run *r, bool valid, struct jsonw *w); /* the plan's fields */

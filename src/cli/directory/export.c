@@ -36,6 +36,8 @@ static int select_objects(struct run *r)
                                                      : NULL);
     if (environment && !environment_name_is_valid(span_text(environment)))
         return cli_complain(EXIT_USAGE, ENVIRONMENT_RULE);
+    if (prefix && strchr(prefix, '*'))
+        return cli_complain(EXIT_USAGE, "with --dir, PREFIX cannot contain *; it is no pattern");
     for (size_t i = 0; !kinds && i < KIND_COUNT; i++)
         own_kind(r, &directory_kinds[i], NULL, NULL);
     for (char *rest = kinds ? arena_text(r->arena, span_text(kinds)) : NULL; rest;) {

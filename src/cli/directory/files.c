@@ -88,6 +88,8 @@ static void read_owned(struct loader *l, const struct kind *kind, const struct j
                             : names_environment && key.len && key.data[key.len - 1] != '/';
     if (kind->scope == SCOPE_IN_ENVIRONMENT && !good)
         refuse(l, entry, "must be ENVIRONMENT/PREFIX*, ENVIRONMENT/KEY, or \"*\" for all");
+    else if (s.name.len && memchr(s.name.data, '*', s.name.len))
+        refuse(l, entry, "can have a * only at its end; list each prefix");
     else
         directory_own(l->run, s);
 }
@@ -240,6 +242,8 @@ static void read_file(struct loader *l, const char *path, bool is_manifest)
     buf_open(&text, &cli_heap);
     int status = door_file(path, &text);
     *file = (struct source_file){ path, arena_take(l->run->arena, &text) };
+    if (!file->text.len && !is_manifest)
+        l->run->empty_path = path;
     if (status == EXIT_DONE)
         read_document(l, file, is_json ? DOCFILE_JSON : DOCFILE_YAML, is_manifest);
     else
@@ -273,6 +277,8 @@ static void read_folder(struct loader *l, const char *folder, int depth)
         refuse_path(l->run, folder, strerror(errno));
         return;
     }
+    if (n <= 2) /* It has only "." and "..". */
+        l->run->empty_path = folder;
     for (int i = 0; i < n; i++) {
         if (!directory_ignores(entries[i]->d_name))
             read_entry(l, folder, entries[i]->d_name, depth);

@@ -20,6 +20,7 @@ void directory_close(struct run *r)
     for (size_t i = 0; i < r->changes.n; i++)
         VEC_CLOSE(&r->changes.items[i]->reaches, &cli_heap);
     VEC_CLOSE(&r->changes, &cli_heap);
+    VEC_CLOSE(&r->rolling, &cli_heap);
     VEC_CLOSE(&r->steps, &cli_heap);
     VEC_CLOSE(&r->reaches, &cli_heap);
     directory_disconnect(r);

@@ -17,14 +17,20 @@ enum {
 
 /* ---- changes ---- */
 
+bool directory_differs(const struct run *r, const struct object *stored,
+                       const struct object *desired)
+{
+    if (desired)
+        return !stored || !span_equal(stored->value, desired->value);
+    return stored && directory_owns(r, stored->kind, stored->name) &&
+           !(stored->kind->permanent && span_is(stored->name, stored->kind->permanent));
+}
+
 static void add_change(struct run *r, struct object *before, struct object *after)
 {
     const struct object *x = after ? after : before;
-    if (before && after && span_equal(before->value, after->value))
+    if (!directory_differs(r, before, after))
         return;
-    if (!after && x->kind->permanent && span_is(x->name, x->kind->permanent))
-        return;
-    CHECK(after || directory_owns(r, x->kind, x->name));
     struct planned *c = ARENA_NEW(r->arena, struct planned);
     *c = (struct planned){
         .kind = x->kind, .name = x->name, .before = before, .after = after, .depth = -1
@@ -44,9 +50,29 @@ void directory_compare(struct run *r)
     }
     for (size_t i = 0; i < r->current.n; i++) {
         struct object *x = &r->current.items[i];
-        if (!objects_find(&r->desired, x->kind, x->name) && directory_owns(r, x->kind, x->name))
+        if (!objects_find(&r->desired, x->kind, x->name))
             add_change(r, x, NULL);
     }
+    for (size_t i = 0; i < r->rolling.n; i++) {
+        struct rolling *x = &r->rolling.items[i];
+        x->unplanned = !directory_differs(r, objects_find(&r->current, x->kind, x->name),
+                                          objects_find(&r->desired, x->kind, x->name));
+    }
+}
+
+/* A submodule that was not checked out is an empty folder, and a generator that has failed leaves
+ * an empty file. Neither must delete what it should have contained. */
+static int check_empty_path(struct run *r)
+{
+    for (size_t i = 0; r->empty_path && i < r->changes.n; i++) {
+        const struct planned *c = r->changes.items[i];
+        if (!c->after)
+            return cli_complain(EXIT_USAGE,
+                                "%s is empty, and objects such as %s would be deleted; restore its "
+                                "contents, or remove it",
+                                r->empty_path, directory_label(c->kind, c->name, &r->scratch));
+    }
+    return EXIT_DONE;
 }
 
 static int phase_of(const struct planned *c)
@@ -127,11 +153,16 @@ int directory_prepare(struct run *r)
     int status = read_change_log(r);
     if (status == EXIT_DONE)
         status = directory_load(r, r->options.args[0]);
+    if (status == EXIT_DONE) /* First, so that one that ends meanwhile is not missed. */
+        status = directory_read_rollouts(r);
     if (status == EXIT_DONE)
         status = directory_read_cluster(r);
     if (status != EXIT_DONE)
         return status;
     directory_compare(r);
+    status = check_empty_path(r);
+    if (status != EXIT_DONE)
+        return status;
     if (r->changes.n)
         directory_read_environments(r);
     directory_check(r);
@@ -456,7 +487,7 @@ static int plan(struct run *r)
         directory_print_text(r, valid);
     if (valid && option_text(o, "out"))
         status = write_plan(r, valid, option_text(o, "out"));
-    return status == EXIT_DONE && r->changes.n ? EXIT_DRIFT : status;
+    return status == EXIT_DONE && (r->changes.n || r->rolling.n) ? EXIT_DRIFT : status;
 }
 
 int directory_plan(const struct options *o, struct arena *arena)

@@ -125,12 +125,27 @@ static struct totals count(const struct run *r)
     return t;
 }
 
+const char *directory_describe_rolling(const struct rolling *x, struct arena *arena)
+{
+    const char *text = arena_format(arena, "%lld is changing %s", (long long)x->rollout,
+                                    directory_label(x->kind, x->name, arena));
+    return x->unplanned ? arena_format(arena,
+                                       "%s, but the directory does not; make the same change "
+                                       "there, or run confman rollout abort %lld",
+                                       text, (long long)x->rollout)
+                        : text;
+}
+
 /* Each sentence is a line with the given start. */
-static void write_summary(const struct run *r, bool valid, const char *start, struct buf *out)
+static void write_summary(struct run *r, bool valid, const char *start, struct buf *out)
 {
     struct totals t = count(r);
+    for (size_t i = 0; i < r->rolling.n && i < DIRECTORY_ERRORS_MAX; i++)
+        buf_format(out, "%sRollout %s.\n", start,
+                   directory_describe_rolling(&r->rolling.items[i], &r->scratch));
     if (!r->changes.n) {
-        buf_format(out, "%sNo changes: the cluster matches the directory.\n", start);
+        if (!r->rolling.n)
+            buf_format(out, "%sNo changes: the cluster matches the directory.\n", start);
         return;
     }
     buf_format(out, "%sPlan: %zu to add, %zu to change, %zu to delete.\n", start, t.added,
@@ -270,6 +285,15 @@ void directory_write_json(struct run *r, bool valid, struct jsonw *w)
     jsonw_put_text(w, "directory_digest", directory_digest(&r->desired, r->arena));
     jsonw_put_text(w, "cluster_digest", directory_digest(&r->current, r->arena));
     put_reaches(w, &r->reaches);
+    jsonw_put_array(w, "rollouts");
+    for (size_t i = 0; i < r->rolling.n; i++) {
+        jsonw_object(w);
+        jsonw_put_number(w, "id", r->rolling.items[i].rollout);
+        jsonw_put_string(w, "kind", r->rolling.items[i].kind->section);
+        jsonw_put_text(w, "name", r->rolling.items[i].name);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
     jsonw_put_array(w, "changes");
     for (size_t i = 0; i < r->steps.n; i++)
         for (size_t k = 0; k < r->steps.items[i].n; k++)
