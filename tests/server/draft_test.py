@@ -138,7 +138,7 @@ class DraftTest(Drafts):
         late = self.propose(self.change("late", 1))
         moved = self.propose(self.change("moved", 1))
         at = soon(4000)
-        for draft in (due, moved):
+        for draft in (due, due, moved):    # A repeated request gets the same response.
             told = self.done(self.act(draft, "schedule", at=at))
             self.assertEqual((told["state"], told["publish_at"]), ("scheduled", at))
         self.done(self.act(late, "schedule", at=soon(3600000)))

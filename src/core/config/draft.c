@@ -233,7 +233,8 @@ static void put_state(struct change_set *c, const struct draft *d, enum draft_st
     jsonw_put_number_if_set(&w, "at_ms", at_ms);
     jsonw_put_text_if_set(&w, "why", why);
     jsonw_object_end(&w);
-    if (d->state == DRAFT_SCHEDULED)
+    /* A transaction cannot both delete and put the entry of an unchanged schedule. */
+    if (d->state == DRAFT_SCHEDULED && (state != DRAFT_SCHEDULED || at_ms != d->at_ms))
         add_delete(c, due_key(arena, d->at_ms, d->id));
     add_put(c, draft_key(arena, d->id, "/state"), &b, arena);
 }
@@ -537,11 +538,6 @@ static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
     put_state(c, d, DRAFT_SCHEDULED, c->draft->at_ms, SPAN_NONE, arena);
     buf_open(&b, arena->alloc);
     buf_text(&b, "{}");
-    if (d->state == DRAFT_SCHEDULED && d->at_ms == c->draft->at_ms) {
-        c->n_ops = 0; /* already scheduled for this time */
-        buf_close(&b);
-        return;
-    }
     add_put(c, due_key(arena, c->draft->at_ms, d->id), &b, arena);
 }
 
