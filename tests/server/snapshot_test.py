@@ -241,6 +241,14 @@ class SnapshotTest(unittest.TestCase):
                 self.assertIn("damaged", done.stderr)
             self.assertEqual(os.listdir(folder), ["snapshot"])
 
+    def test_options_before_the_file(self):
+        data = os.path.join(self.node().folder, "restored")
+        for words in (["--copy", self.file, "--data-dir", data],
+                      ["--data-dir", data, "--copy", "--name=one", self.file]):
+            done = run("snapshot", "restore", "--dry-run", *words)
+            self.assertIn("would create", done.stdout, done.stderr)
+        self.assertEqual(run("snapshot", "restore", "--data-dir", self.file).returncode, 2)
+
     def test_wrong_usage(self):
         self.assertEqual(run("snapshot", "restore").returncode, 2)
         self.assertEqual(run("snapshot", "status").returncode, 2)

@@ -59,6 +59,23 @@ static int check_global(int length, char **words, bool live_source, bool *json)
                         "warning: --%s has no effect: this command asks no confman server", name);
 }
 
+/* Moves the file of `snapshot VERB` in front of the options, where the node expects it. An option
+ * that the verb does not declare as a flag is taken to have a value. */
+static void put_file_first(int argc, char **argv)
+{
+    for (int i = 2; i < argc; i++) {
+        char *word = argv[i];
+        if (strncmp(word, "--", 2) != 0) {
+            memmove(argv + 3, argv + 2, (size_t)(i - 2) * sizeof(*argv));
+            argv[2] = word;
+            return;
+        }
+        const struct cli_option *option = command_find_option(&snapshot_command, word + 2);
+        if (!strchr(word, '=') && !(option && option->type == OPTION_FLAG))
+            i++;
+    }
+}
+
 int cli_take_globals(int *argc, char **argv)
 {
     static char json_option[] = "--json";
@@ -76,6 +93,8 @@ int cli_take_globals(int *argc, char **argv)
     if (json && strcmp(argv[1], "status") != 0)
         return cli_complain(EXIT_USAGE, "%s %s has no JSON output; nothing was done", argv[0],
                             argv[1]);
+    if (strcmp(argv[0], "snapshot") == 0)
+        put_file_first(n, argv);
     if (json)
         argv[n++] = json_option;
     argv[n] = NULL;
