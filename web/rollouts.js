@@ -224,7 +224,10 @@ function changes(r) {
     padded(
       r.change_log && h("p", {}, `“${r.change_log}”`),
       r.changes.map((c) =>
-        group(`${c.key} in ${c.environment}`, diffView(text(c.from), text(c.to))),
+        group(
+          `${c.key} in ${c.environment}`,
+          diffView(text(c.inherited_from ? c.inherited : c.from), text(c.to)),
+        ),
       ),
     ),
     r.draft && link(`Draft ${r.draft}`, address("drafts", { id: r.draft })),

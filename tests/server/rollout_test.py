@@ -488,6 +488,13 @@ class RightsTest(Base):
 
     def test_guard_approval_and_lost_rights(self):
         self.fleet(2)
+        self.call("PUT", "/v1/environments/" + self.env, dict(parent="closed"))
+        self.put("app/b", "hidden", "environment=closed")
+        new = dict(changes=[dict(key="app/b", value="new")])
+        for user, seen in ("root", "hidden"), ("ann", None):
+            planned = self.call("POST", "/v1/rollouts?$E&dry_run=true", new, user=user)
+            self.assertEqual(planned["changes"][0].get("inherited"), seen)
+        self.call("DELETE", "/v1/environments/" + self.env)
         self.call("PUT", "/v1/guards/app/", dict(rollout=dict(wavs=[])), "guard_invalid")
         self.call("PUT", "/v1/guards/app/",
                   dict(rollout=dict(waves=[dict(count=1)], bake_s=0, gates=PERSON)))
@@ -672,6 +679,19 @@ class CommandTest(Base):
              "--waves", "all", "--bake", "0", "--timeout", "60",
              "--endpoint", "%s:%d" % relay.server_address], check=False)
         self.assertEqual((done.returncode, len(dropped)), (0, 4))
+
+    def test_the_old_value_can_be_inherited(self):
+        self.fleet(1)
+        self.call("PUT", "/v1/environments/" + self.env, dict(parent="shared"))
+        self.put("app/limit", "high", "environment=shared")
+        start = ("rollout", "start", "app/limit", "low", "--environment", self.env)
+        change = 'app/limit "high" (from shared) -> "low"'
+        self.assertIn(change, self.cli(*start, "--dry-run"))
+        out = self.cli(*start, "--approvals", 1)
+        self.assertIn(change, out)
+        self.cli("rollout", "abort", out.split(":")[0])
+        self.put("app/limit", "later", "environment=shared")
+        self.assertIn(change, self.cli("rollout", "status", out.split(":")[0]))
 
     def test_verbs(self):
         self.fleet(3)

@@ -57,7 +57,13 @@ static void print_changed_values(const json_t *r)
         else
             printf("%lld: ", jsonr_get_integer(r, "id"));
         printf("%s ", cell(c, "key"));
-        print_value(json_object_get(c, "from"), jsonr_get_integer(c, "version") ? "..." : "(none)");
+        if (*cell(c, "inherited_from")) {
+            print_value(json_object_get(c, "inherited"), "...");
+            printf(" (from %s)", cell(c, "inherited_from"));
+        } else {
+            print_value(json_object_get(c, "from"),
+                        jsonr_get_integer(c, "version") ? "..." : "(none)");
+        }
         fputs(" -> ", stdout);
         print_value(json_object_get(c, "to"), strcmp(cell(c, "op"), "set") == 0 ? "..." : "(none)");
         printf(", in %s\n", cell(c, "environment"));

@@ -50,10 +50,38 @@ static void values_write(struct jsonw *w, const struct rollout *r, const struct 
         value_write(w, "to", kv_value(v), v->type);
 }
 
-/* If kv is NULL, the values are omitted. */
-static void changes_write(struct jsonw *w, const struct rollout *r, const struct change *unstored,
-                          const struct kv *kv)
+/* Writes the value that a new config overrides, if the caller may read it. For a rollout that has
+ * ended, this is the value at its start. */
+static void inherited_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
+                            const struct rollout_change *c, const struct kv *kv,
+                            struct arena *arena)
 {
+    bool ended = r->state.phase == ROLLOUT_DONE || r->state.phase == ROLLOUT_UNDONE;
+    int64_t revision = ended ? r->plan_revision : 0;
+    if (ended && revision < kv_compact_revision(kv))
+        return;
+    struct span own, key, chain[ENVIRONMENT_LEVELS_MAX];
+    config_split_key(c->key, &own, &key);
+    size_t n = environment_load_chain(kv, own, revision, arena, chain);
+    for (size_t i = 1; i < n; i++) {
+        struct request read = { .type = REQUEST_RANGE };
+        read.range.key = config_key(arena, chain[i], key);
+        const struct kv_version *v = kv_get(kv, read.range.key, revision);
+        if (!v)
+            continue;
+        if (!call->world->permits || call->world->permits(call->world->context, &read) == ERR_OK) {
+            jsonw_put_text(w, "inherited_from", chain[i]);
+            value_write(w, "inherited", kv_value(v), v->type);
+        }
+        return;
+    }
+}
+
+/* If kv is NULL, the values are omitted. */
+static void changes_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
+                          const struct kv *kv, struct arena *arena)
+{
+    const struct change *unstored = kv && call->dry_run ? call->rollout->start.set->items : NULL;
     jsonw_put_array(w, "changes");
     for (size_t i = 0; i < r->plan.n_changes; i++) {
         const struct rollout_change *c = &r->plan.changes[i];
@@ -63,6 +91,8 @@ static void changes_write(struct jsonw *w, const struct rollout *r, const struct
         jsonw_put_number(w, "version", c->version);
         if (kv)
             values_write(w, r, c, unstored ? &unstored[i] : NULL, kv);
+        if (kv && !c->version && !c->flag)
+            inherited_write(w, call, r, c, kv, arena);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -221,7 +251,7 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
         jsonw_put_bool(w, "dry_run", true);
         change_set_write_reach(w, call->rollout->start.set, kv, arena);
     }
-    changes_write(w, r, call->dry_run ? call->rollout->start.set->items : NULL, kv);
+    changes_write(w, call, r, kv, arena);
     waves_write(w, r, told->census, arena);
     if (told->census)
         clients_write(w, r, told->census);
@@ -260,7 +290,7 @@ void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv
             continue;
         jsonw_object(w);
         head_write(w, r, call->now_ms);
-        changes_write(w, r, NULL, NULL);
+        changes_write(w, call, r, NULL, arena);
         jsonw_object_end(w);
         told++;
     }
