@@ -10,7 +10,7 @@
 #include "wire/json/json.h"
 
 /* The functions that the rows name. Errors of reading: as rest_call, of planning: as rest_plan. */
-#define ROUTE(NAME, methods, path, options, handler, read, plan, answer, text)                     \
+#define ROUTE(NAME, methods, path, options, handler, read, plan, answer)                           \
     enum err rest_read_##read(const struct http_request *http, struct arena *arena,                \
                               struct rest_call *call, const char **detail) MUST_CHECK;             \
     enum err rest_plan_##plan(struct rest_call *call, const struct kv *kv, struct arena *arena,    \

@@ -17,7 +17,7 @@ static const struct route {
     void (*answer)(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
                    struct arena *arena, struct http_answer *out);
 } routes[] = {
-#define ROUTE(NAME, methods, path, options, handler, read, plan, answer, text)                     \
+#define ROUTE(NAME, methods, path, options, handler, read, plan, answer)                           \
     { methods, path, options, rest_read_##read, rest_plan_##plan, rest_answer_##answer },
 #include "api/rest/route.def"
 #undef ROUTE
