@@ -174,6 +174,7 @@ class RetentionTest(Drafts):
         self.done(self.act(drafts[1], "comment", text="no"))
         for i, verb in ((0, "publish"), (1, "reject"), (3, "publish"), (4, "publish")):
             self.done(self.act(drafts[i], verb))
+
         def stay():
             return [d["id"] for d in self.call("GET", "/v1/drafts").json["items"]]
         left = [drafts[i]["id"] for i in (4, 3, 2)]
