@@ -404,10 +404,28 @@ class ProxyTest(AgentTest):
         agent = self.agent(start=False, files={"a.json": {"service": {
             "name": "web", "token": self.root, "check": {"ttl": "100ms", "status": "passing"}}}})
         agent.args += ["--token-file", agent.write("token", token)]
-        agent.start()
+        for name in ("web", "stray"):
+            self.must("PUT", "catalog/register", {
+                "Node": "host-a", "Address": "127.0.0.1", "Service": {"Service": name},
+                "Checks": [{"Name": "left over", "ServiceID": "web"}]})
+        agent.start().wait_for_log('the cluster refuses to remove service "stray": 403')
         self.wait_for_checks({"service:web": "critical"})
+        self.must("PUT", "catalog/deregister", {"Node": "host-a", "ServiceID": "stray"})
         agent.stop()
         self.assertIsNone(self.must("GET", "catalog/node/host-a"))
+
+    def test_a_service_whose_token_is_revoked_can_be_removed(self):
+        self.enable_auth()
+        self.must("PUT", "/v1/service-accounts/app", {"roles": ["root"]})
+        key = self.must("POST", "/v1/service-accounts/app?action=key", {})["key"]
+        agent = self.agent(start=False, files={"a.json": {"service": {"name": "a", "token": key}}})
+        agent.args += ["--token-file", agent.write("token", self.root)]
+        agent.start()
+        self.wait_for_services("a")
+        self.must("DELETE", "/v1/service-accounts/app")
+        agent.define("a.json", {})
+        agent.must("PUT", "agent/reload", token=self.root)
+        self.wait_for_services()
 
     def test_a_token_that_loses_its_permission_cannot_write_through_the_agent(self):
         self.enable_auth()

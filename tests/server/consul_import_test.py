@@ -4,7 +4,9 @@ import hashlib
 import json
 import uuid
 
-from lib.discovery import DiscoveryTest, Request, b64
+from lib.agent import Agent
+from lib.discovery import SECONDS, DiscoveryTest, Request, b64
+from lib.node import wait_until
 from lib.regions import Federation, request
 from lib.sink_targets import Web, cli
 
@@ -130,6 +132,30 @@ class ImportTest(DiscoveryTest):
                          [403, 403, 200])
         self.assertFalse(self.registers(token, "web"))
         self.assertEqual(self.call("PUT", "catalog/deregister", dict(Node="n1"), token)[0], 200)
+
+    def test_an_agent_takes_over_with_a_node_identity_and_the_tokens_of_its_services(self):
+        s = self.source
+        node = s.token("node", NodeIdentities=[dict(NodeName="host", Datacenter="dc1")])
+        web = s.token("web", s.policy("web", 'service "web" { policy = "write" }'))
+        for name in ("web", "db"):
+            s.instance("host", "127.0.0.1", name, ("serfHealth", "passing"))
+            s.paths["health/service/" + name][0]["Service"]["Port"] = self.node.consul_port
+        self.bring()
+        agent = Agent("127.0.0.1:%d" % self.node.consul_port, "host", files={"web.json": {
+            "service": {"name": "web", "token": web, "check": {"id": "own", "ttl": "1h"}}}})
+        self.addCleanup(agent.close)
+        agent.args += ["--token-file", agent.write("token", node)]
+        agent.start().wait_for_log("the agent's token cannot read service")
+        wait_until(lambda: [c["CheckID"] for c in self.must("GET", "health/checks/web")] == ["own"],
+                   SECONDS, "the imported check is removed")
+        # A token that may register a service sees its instances at the agent, and nothing else.
+        self.assertEqual([list(agent.must("GET", "agent/" + what, token=web))
+                          for what in ("services", "checks")], [["web"], ["own"]])
+        agent.must("PUT", "agent/check/register", dict(Name="of the node", TTL="1h"), node)
+        status, health = agent.call("GET", "agent/health/service/id/web", token=web)
+        self.assertEqual((status, [c["CheckID"] for c in health["Checks"]]), (503, ["own"]))
+        self.assertEqual(agent.must("GET", "agent/services", token=node), {})
+        self.assertEqual(self.finds(web, "web"), 0)
 
     def test_consuls_settings_count(self):
         s = self.source

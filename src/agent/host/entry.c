@@ -100,13 +100,15 @@ void entry_remove(struct agent_entry *e)
     sync_wake(a);
 }
 
-void entry_remove_foreign(struct agent *a, enum consul_definition_kind kind, struct span id)
+void entry_remove_foreign(struct agent *a, enum consul_definition_kind kind, struct span id,
+                          struct span token)
 {
     if (!id.len || entry_get_any(a, kind, id) || a->entries.n >= 2 * (size_t)CONSUL_DEFINITIONS_MAX)
         return;
     struct agent_entry *e = new_entry(a);
     e->is = (struct consul_definition){ .kind = kind, .id = arena_copy(&e->arena, id) };
-    e->gone = true;
+    e->is.token = arena_copy(&e->arena, token);
+    e->gone = e->foreign = true;
 }
 
 /* ---- the folders of definitions ---- */

@@ -143,6 +143,10 @@ struct agent_entry {
     bool complained; /* The refusal is logged. */
     int64_t sent_ms;
     uint64_t listed; /* of a service: the hash of how the cluster listed it; 0 if not yet */
+    /* Of a service that the agent's token may be unable to see: its checks are to be listed once
+     * with its own token. */
+    bool list_due, checks_listed;
+    bool foreign; /* It is gone, and its removal needs an answer that tells refusal from absence. */
 
     enum catalog_status status;
     struct buf output;
@@ -163,8 +167,9 @@ struct agent_entry *entry_get(const struct agent *a, enum consul_definition_kind
 struct agent_entry *entry_put(struct agent *a, const struct consul_definition *d, bool from_file);
 /* Marks it as gone. For a service, frees the checks and the mark that belong to it. */
 void entry_remove(struct agent_entry *e);
-/* Has something that only the cluster knows deregistered. */
-void entry_remove_foreign(struct agent *a, enum consul_definition_kind kind, struct span id);
+/* Has something that only the cluster knows deregistered, with this token or else the agent's. */
+void entry_remove_foreign(struct agent *a, enum consul_definition_kind kind, struct span id,
+                          struct span token);
 void entry_free(struct agent_entry *e);
 bool entry_belongs_to(const struct agent_entry *e, struct span service_id);
 struct span entry_token(const struct agent_entry *e); /* its own, or else the agent's */
@@ -208,6 +213,7 @@ struct agent_sync {
     enum consul_definition_kind kind; /* of the entry in flight */
     struct span id;
     bool removes, left;
+    bool warned;    /* that the agent's token cannot read services */
     char why[1024]; /* of the last failure */
 };
 

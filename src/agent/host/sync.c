@@ -180,6 +180,8 @@ static void compare_service(struct agent_entry *e, const struct jdoc *listed)
     e->unsent =
         e->unsent || !listed || (e->listed && e->listed != hash && !e->is.service.tag_override);
     e->listed = hash;
+    e->checks_listed = e->checks_listed || listed;
+    e->list_due = !e->checks_listed && e->is.token.len;
 }
 
 static void compare_check(struct agent_entry *e, const struct jdoc *listed)
@@ -193,7 +195,17 @@ static void compare_check(struct agent_entry *e, const struct jdoc *listed)
             !span_equal(jdoc_get_text(listed, "Output"), buf_all(&e->output));
 }
 
-/* Maintenance that the agent does not know of is an operator's, and stays. */
+/* Maintenance that the agent does not know of is an operator's, and stays. Another check is removed
+ * with the token of its service, because the agent's may not be allowed to. */
+static void remove_foreign_check(struct agent *a, const struct jdoc *listed)
+{
+    const struct agent_entry *service =
+        entry_get(a, CONSUL_IS_SERVICE, jdoc_get_text(listed, "ServiceID"));
+    if (!span_is(jdoc_get_text(listed, "Type"), "maintenance"))
+        entry_remove_foreign(a, CONSUL_IS_CHECK, listed->name,
+                             service ? service->is.token : SPAN_NONE);
+}
+
 static void compare_list(struct agent *a, const struct jdoc *list, bool services)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
@@ -203,9 +215,10 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
         e->refused = false;
     }
     for (uint32_t i = 0; i < list->n; i++)
-        if (services || !span_is(jdoc_get_text(&list->items[i], "Type"), "maintenance"))
-            entry_remove_foreign(a, services ? CONSUL_IS_SERVICE : CONSUL_IS_CHECK,
-                                 list->items[i].name);
+        if (services)
+            entry_remove_foreign(a, CONSUL_IS_SERVICE, list->items[i].name, SPAN_NONE);
+        else
+            remove_foreign_check(a, &list->items[i]);
 }
 
 /* Returns the reason why the comparison cannot go on, or NULL. */
@@ -291,6 +304,16 @@ static void send_step(struct agent *a)
 
 /* ---- sending entries ---- */
 
+/* A revoked token must not keep its service registered: the agent's own is tried next. */
+static bool retries_removal(struct agent_entry *e, const struct http1_response *r)
+{
+    if (!e || !r || r->status != 403 || !e->agent->sync.removes || !e->gone || !e->is.token.len)
+        return false;
+    e->is.token = SPAN_NONE;
+    e->foreign = true;
+    return true;
+}
+
 static void on_entry_sent(struct exchange *x, const struct http1_response *r)
 {
     static const char *const kinds[] = { "service", "check", "maintenance mark" };
@@ -298,6 +321,8 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
     struct agent_entry *e = entry_get_any(a, a->sync.kind, a->sync.id);
     bool done = r && (r->status == 200 || (r->status == 404 && a->sync.removes));
     sync_wake(a);
+    if (retries_removal(e, r))
+        return;
     if (!done) {
         a->sync.paused = !r;
         a->metrics.refusals += r != NULL;
@@ -310,10 +335,44 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
         return;
     }
     if (!done && r && !e->complained)
-        AGENT_LOG("the cluster refuses %s \"%.*s\": %s", kinds[e->is.kind], SPAN_ARG(e->is.id),
-                  reason_of(a, x, r));
+        AGENT_LOG("the cluster refuses %s%s \"%.*s\": %s", a->sync.removes ? "to remove " : "",
+                  kinds[e->is.kind], SPAN_ARG(e->is.id), reason_of(a, x, r));
     e->refused = e->complained = !done && r;
     e->unsent = e->unsent || !done;
+}
+
+/* Finds the checks that an import or an earlier run has left on a service. */
+static void on_checks_listed(struct exchange *x, const struct http1_response *r)
+{
+    struct agent *a = x->context;
+    struct agent_entry *e = entry_get(a, CONSUL_IS_SERVICE, a->sync.id);
+    struct jdoc_fault fault;
+    struct jdoc *list;
+    sync_wake(a);
+    if (!e || !r || r->status != 200 ||
+        jdoc_read_large(r->body, &a->sync.arena, &list, &fault) != ERR_OK ||
+        list->type != JDOC_OBJECT)
+        return; /* The next comparison tries again. */
+    e->checks_listed = true;
+    for (uint32_t i = 0; i < list->n; i++) {
+        if (!span_equal(jdoc_get_text(&list->items[i], "ServiceID"), e->is.id))
+            continue;
+        remove_foreign_check(a, &list->items[i]);
+        if (!a->sync.warned)
+            AGENT_LOG("the agent's token cannot read service \"%.*s\", so services that are no "
+                      "longer defined may stay registered; grant it read and write on services",
+                      SPAN_ARG(e->is.id));
+        a->sync.warned = true;
+    }
+}
+
+/* Unlike the agent endpoints, catalog/deregister does not answer a refusal with "unknown". */
+static struct span removal_body(const struct agent_entry *e)
+{
+    struct jsonw *w = begin_body(e->agent);
+    jsonw_put_text(w, "Node", e->agent->node);
+    jsonw_put_text(w, e->is.kind == CONSUL_IS_SERVICE ? "ServiceID" : "CheckID", e->is.id);
+    return end_body(e->agent, w);
 }
 
 /* A service goes with its checks, so that it never counts as healthy without them. */
@@ -351,8 +410,16 @@ static void send_entry(struct agent_entry *e)
     a->sync.kind = e->is.kind;
     a->sync.id = arena_copy(&a->sync.arena, e->is.id);
     a->sync.removes = e->gone;
+    if (e->list_due && !e->gone) {
+        e->list_due = false;
+        sync_send(a, "GET", SPAN("agent/checks"), e->is.token, SPAN_NONE, on_checks_listed);
+        return;
+    }
     if (e->is.kind == CONSUL_IS_MAINTENANCE) {
         path = sync_maintenance_path(a, e->is.service_id, !e->gone, e->is.check.notes);
+    } else if (e->foreign) {
+        path = SPAN("catalog/deregister");
+        body = removal_body(e);
     } else if (e->gone) {
         path = sync_path(a, service ? "agent/service/deregister/" : "agent/check/deregister/",
                          e->is.id);

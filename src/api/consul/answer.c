@@ -13,11 +13,14 @@ enum { INDEX_SHIFT = 8 };
 
 /* ---- agent endpoints: the instances that the caller's host registered ---- */
 
-/* Excludes a member's built-in instance, hidden instances, and services that the caller is not
- * allowed to read. */
+/* Excludes a member's built-in instance, hidden instances, and those that the caller is not
+ * allowed to read. A permission on the instance alone is enough, unlike in lookups. */
 static bool is_visible(const struct telling *t, const struct catalog_instance *i)
 {
-    return i->record && !i->hidden && element_may_read_service(t, i->service->key);
+    const struct consul_view *v = t->view;
+    return i->record && !i->hidden &&
+           (element_may_read_service(t, i->service->key) ||
+            (v->may_read_record && v->may_read_record(v->context, kv_key(i->record))));
 }
 
 static const struct catalog_agent *caller_agent(const struct telling *t)
@@ -97,7 +100,11 @@ static void write_instance_health(struct telling *t, const struct catalog_instan
                    span_text(catalog_status_text(catalog_instance_status(i))));
     jsonw_name(&t->w, "Service");
     element_write_service(t, &s, true);
-    element_write_all_checks(t, &s, false);
+    jsonw_put_array(&t->w, "Checks");
+    if (element_may_read_service(t, i->service->key))
+        element_write_agent_checks(t, s.agent, false);
+    element_write_instance_checks(t, &s);
+    jsonw_array_end(&t->w);
     jsonw_object_end(&t->w);
 }
 
@@ -223,7 +230,7 @@ static void write_health_entry(struct telling *t, const struct shown *s)
     element_write_node(t, s->agent);
     jsonw_name(&t->w, "Service");
     element_write_service(t, s, false);
-    element_write_all_checks(t, s, true);
+    element_write_all_checks(t, s);
     jsonw_object_end(&t->w);
 }
 

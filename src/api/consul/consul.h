@@ -152,6 +152,8 @@ struct consul_view {
     /* True if the caller is allowed to read the service. service is in its key form; "" stands for
      * the agents' own checks. If NULL, everything is allowed. */
     bool (*may_read)(void *context, struct span ns, struct span service);
+    /* True if the caller is allowed to read this one record. May be NULL. */
+    bool (*may_read_record)(void *context, struct span key);
     /* Called with the size of the response as it grows. An error aborts the response. If NULL,
      * there is no limit. */
     enum err (*charge)(void *context, size_t bytes);

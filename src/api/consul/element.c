@@ -409,10 +409,10 @@ void element_write_agent_checks(struct telling *t, const struct catalog_agent *a
     write_checks(t, &s, serf ? NULL : element_find_host_check(&s.record));
 }
 
-void element_write_all_checks(struct telling *t, const struct shown *s, bool serf)
+void element_write_all_checks(struct telling *t, const struct shown *s)
 {
     jsonw_put_array(&t->w, "Checks");
-    element_write_agent_checks(t, s->agent, serf);
+    element_write_agent_checks(t, s->agent, true);
     element_write_instance_checks(t, s);
     jsonw_array_end(&t->w);
 }

@@ -82,6 +82,6 @@ void element_write_instance_checks(struct telling *t, const struct shown *s);
 void element_write_agent_checks(struct telling *t, const struct catalog_agent *a,
                                 bool with_serf_health);
 /* Writes the field "Checks" with the host's and the instance's checks. */
-void element_write_all_checks(struct telling *t, const struct shown *s, bool with_serf_health);
+void element_write_all_checks(struct telling *t, const struct shown *s);
 /* Returns the check that an agent's heartbeats keep passing, or NULL if the node has none. */
 const struct catalog_check *element_find_host_check(const struct catalog_record *node);

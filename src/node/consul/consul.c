@@ -42,6 +42,12 @@ static bool may_read(void *context, struct span ns, struct span service)
                                    service);
 }
 
+static bool may_read_record(void *context, struct span key)
+{
+    const struct consul_query *q = context;
+    return call_allows(&q->request, call_key(CALL_READ, key));
+}
+
 enum err consul_reserve_memory(void *query, size_t bytes)
 {
     const struct consul_query *q = query;
@@ -120,6 +126,7 @@ void consul_encode_catalog(struct consul_query *q, const struct catalog *c, stru
                                 .regions = registry_remote_catalogs(n),
                                 .members = members,
                                 .may_read = !q->request.auth_enabled ? NULL : may_read,
+                                .may_read_record = may_read_record,
                                 .charge = consul_reserve_memory,
                                 .context = q };
     view.n_members = members_of(n, members, &view.self);
