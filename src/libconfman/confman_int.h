@@ -45,7 +45,7 @@ enum {
     NAMED_SECRETS_BYTES = 3000, /* so that they fit into a subscribe message */
     SECRETS_POLL_MS = 60000,    /* for follow_secrets, while no server sends notifications */
     SEALED_RETRY_MS = 3000,     /* between reads of a copy through a sealed server */
-    SEALED_AVOID_MS = 30000,    /* before an endpoint is tried again as a way around a sealed one */
+    MEMBER_AVOID_MS = 30000,    /* before fallback_leave_member tries an endpoint again */
     STAGGER_RANGE = 1000,
     PAGE = 1000,
     MERGING_TYPES = CONFMAN_MIN + 1,
@@ -277,7 +277,7 @@ struct confman {
     struct {
         char address[TCP_ADDRESS_MAX];
         int64_t not_before_ms;
-        int64_t avoided_until_ms; /* see fallback_leave_sealed */
+        int64_t avoided_until_ms; /* see fallback_leave_member */
         int failures;
         bool down; /* its last connection failed, or fell silent */
     } endpoints[ENDPOINTS_MAX];
@@ -362,8 +362,8 @@ enum confman_code error_set(struct confman_error *error, enum confman_code code,
 /* ---- fallback.c ---- */
 
 bool fallback_allows(const struct confman *c, int endpoint);
-/* Moves the client from a sealed server to another endpoint. False if it stays. */
-bool fallback_leave_sealed(struct confman *c);
+/* Moves the client from a sealed or leaderless member to another endpoint. False if it stays. */
+bool fallback_leave_member(struct confman *c);
 void fallback_turn(struct confman *c);
 
 /* ---- session.c ---- */

@@ -78,6 +78,7 @@ void view_on_error(struct confman_copy *copy, const struct told *t)
     if (span_is(code, err_code(ERR_NO_LEADER))) {
         copy->phase = COPY_FOLLOW;
         copy->seen[OF_CONFIGS] = copy->shown[OF_CONFIGS];
+        fallback_leave_member(copy->client);
     }
 }
 

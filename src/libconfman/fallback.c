@@ -21,20 +21,20 @@ static bool can_switch_back(const struct confman *c)
     return !c->tenures;
 }
 
-/* Each endpoint is tried once in a while, so that the client does not circle if all are sealed. */
-bool fallback_leave_sealed(struct confman *c)
+/* Each endpoint is tried once in a while, so that the client does not circle if none can serve. */
+bool fallback_leave_member(struct confman *c)
 {
     int64_t now_ms = client_now(c);
     if (!c->home || c->home->broken)
         return true;
     if (c->home->endpoint >= c->n_preferred || !can_switch_back(c))
         return false;
-    c->endpoints[c->home->endpoint].avoided_until_ms = now_ms + SEALED_AVOID_MS;
+    c->endpoints[c->home->endpoint].avoided_until_ms = now_ms + MEMBER_AVOID_MS;
     for (int i = 1; i < c->n_preferred; i++) {
         int at = (c->home->endpoint + i) % c->n_preferred;
         if (c->endpoints[at].avoided_until_ms > now_ms)
             continue;
-        c->endpoints[at].avoided_until_ms = now_ms + SEALED_AVOID_MS;
+        c->endpoints[at].avoided_until_ms = now_ms + MEMBER_AVOID_MS;
         c->next_endpoint = at;
         c->reconnect_ms = 0;
         c->home->broken = true;

@@ -14,6 +14,7 @@ from lib.fleet import ask
 from lib.libconfman import OK, Driver
 from lib.node import Node, confman_only, wait_until
 from lib.regions import Federation
+from lib.sdk import Relay
 from lib.web import curl
 
 SECONDS = 60
@@ -21,7 +22,6 @@ WAIT = "&wait_ms=600000"
 
 
 @confman_only
-@pytest.mark.soak
 class ResolvedMembersTest(unittest.TestCase):
     def setUp(self):
         self.pool = concurrent.futures.ThreadPoolExecutor()
@@ -64,6 +64,25 @@ class ResolvedMembersTest(unittest.TestCase):
         wait_until(lambda: member.metrics()["confman_config_polls_waiting"], SECONDS, "it waits")
         return poll
 
+    def test_clients_leave_a_member_that_is_cut_off(self):
+        cluster = self.enterContext(Cluster(3, proxied=True))
+        leader, (alone, other) = cluster.leader(), cluster.followers()
+        self.put(leader, "before")
+        relay = Relay(leader)   # closed, so that the copy begins at the other endpoint
+        self.addCleanup(relay.close)
+        driver = self.copy(alone, f"{alone.endpoint},127.0.0.1:{relay.port}")
+        self.await_copy(driver, "before")
+        events = self.subscribe(alone)
+        self.assertEqual(self.next_values(events), ["before"])
+        relay.open()
+        cluster.separate([alone.number], [leader.number, other.number])
+        self.put(leader, "after")
+        self.assertEqual(self.next_message(events)["code"], "no_leader")
+        self.await_copy(driver, "after")
+        # A client that finds no other member is still served.
+        self.assertEqual(self.next_values(self.subscribe(alone)), ["before"])
+
+    @pytest.mark.soak
     def test_no_client_goes_back_on_a_member_without_a_quorum(self):
         cluster = self.enterContext(Cluster(3))
         leader, (lagging, other) = cluster.leader(), cluster.followers()
@@ -85,6 +104,7 @@ class ResolvedMembersTest(unittest.TestCase):
         self.put(other, "newest")
         self.await_copy(driver, "newest")
 
+    @pytest.mark.soak
     def test_a_second_region(self):
         federation = self.enterContext(Federation(eu=1, us=1))
         eu, us = federation.join()
@@ -106,6 +126,7 @@ class ResolvedMembersTest(unittest.TestCase):
         self.assertEqual(poll.result().json, {"a": "second@db2"})
         self.await_copy(driver, "second@db2")
 
+    @pytest.mark.soak
     def test_a_restore(self):
         node = self.enterContext(Node())
         self.put(node, "saved")

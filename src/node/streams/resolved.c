@@ -13,6 +13,7 @@ enum {
     CACHED_READS = 8,
     RETRY_MS = 50,         /* between two attempts of a subscriber that waits */
     RETRY_MAX_MS = 10000,  /* total wait for external providers or for memory */
+    STAY_MS = 30000,       /* how long a subscription lasts that began without a leader */
     SMALL_VIEW = 64 << 10, /* bytes that are sent even if the send queues are full */
 };
 
@@ -582,9 +583,29 @@ void resolved_on_permissions_changed(struct node *n)
         snapshot_outdate(x, x->current.next->owner);
 }
 
+/* A member without a leader may be cut off from a majority that goes on changing configs, so its
+ * clients are told to try another. Those that arrive meanwhile may have found none, and stay a
+ * while. */
+static void fail_leaderless(struct resolved_views *x)
+{
+    struct node *n = x->node;
+    int64_t now_ms = loop_now_ms(n->loop), lost_ms = replica_cluster(n)->leaderless_ms;
+    for (struct push_stream *s = n->state.streams->subscriptions->streams; s; s = s->next) {
+        for (struct subscription *u = s->first; u; u = u->sibling) {
+            struct resolved_subscriber *v = u->resolved;
+            if (!v || !v->snapshot || (v->since_ms > lost_ms && now_ms - v->since_ms < STAY_MS))
+                continue;
+            ring_remove(&v->queue);
+            fail(x, v, ERR_NO_LEADER, NULL);
+        }
+    }
+}
+
 void resolved_tick(struct node *n)
 {
     struct resolved_views *x = views_of(n);
+    if (cluster_is_leaderless(n))
+        fail_leaderless(x);
     for (struct ring *r = x->current.next, *next; r != &x->current; r = next) {
         struct snapshot *s = r->owner;
         next = r->next;
