@@ -1,6 +1,6 @@
 """HAProxy in front of three members, as in docs/operate/clusters.md, and stale reads.
 
-Writes through it go to the leader, also after that one was killed. Then two members are dead: the
+Requests through it succeed, also after the leader was killed. Then two members are dead: the
 third answers with an age that grows, and refuses who wants a newer state.
 """
 import json
@@ -33,20 +33,21 @@ def ask(url, method="GET", body=None):
         return e.code, e.headers, e.read()
 
 
-def settings(members, http, tcp):
+def settings(members, http, tcp, interval):
     """The manual's, with our addresses."""
     with open(os.path.join(ROOT, "docs", "operate/clusters.md"), encoding="utf-8") as f:
         text = f.read().split("```haproxy\n")[1].split("```")[0]
     for m in members:
         text = text.replace("10.0.0.%d:2379" % m.number, m.endpoint)
+    text = text.replace("inter 1s", "inter " + interval)
     return text.replace(":8080", ":%d" % http).replace(":8081", ":%d" % tcp)
 
 
 class Front:
-    def __init__(self, members):
+    def __init__(self, members, interval="1s"):
         self.http, self.tcp = free_port(), free_port()
         self.file = tempfile.NamedTemporaryFile("w", suffix=".cfg")
-        self.file.write(settings(members, self.http, self.tcp))
+        self.file.write(settings(members, self.http, self.tcp, interval))
         self.file.flush()
         self.process = subprocess.Popen([HAPROXY, "-db", "-q", "-f", self.file.name],
                                         stdin=subprocess.DEVNULL)
@@ -98,8 +99,9 @@ def check_front(cluster):
     told = ask(cluster.followers()[0].url + "/health/leader")[2].decode()
     assert "%x" % leader.id in told, told
     wait_until(lambda: all(ask(m.url + "/health/ready")[0] == 200 for m in members), 30, "ready")
-    with Front(members) as front:
-        wait_until(lambda: writes(front, 1), 10, "a write through HAProxy")
+    with Front(members) as front, Front(members, "1h") as unaware:
+        for proxy in front, unaware:
+            wait_until(lambda: writes(proxy, 1), 10, "a write through HAProxy")
         before = [m.metrics()["etcd_server_proposals_committed_total"] for m in members]
         assert all(before)
         api = grpc.insecure_channel(front.grpc)
@@ -111,6 +113,8 @@ def check_front(cluster):
         check_acknowledgements(front.tcp)
         assert any(m.metrics()["confman_push_forwarded_total"] for m in members)
         leader.kill()
+        for _ in range(2 * len(members)):   # before a health check has noticed
+            assert ask(unaware.url + "/ofrep/v1/evaluate/flags", "POST", b"{}")[0] == 200
         wait_until(lambda: writes(front, 2), 15, "a write after the leader's death")
         second = cluster.leader()
         assert second is not leader and leads(second)
