@@ -306,6 +306,14 @@ class ConfigTest(Case):
         self.assertEqual(value, {"n": 1})
         self.assertIn("ValueError: MainThread", str(error))
 
+    def test_requests_follow_the_configs_to_another_member(self):
+        endpoints = [self.endpoint, f"localhost:{self.server.server_port}"]
+        with mock.patch("random.sample", lambda given, count: given):
+            client = self.enterContext(confman.Client(endpoints))
+        self.serve([WELCOME, {"type": "error", "detail": "no leader"}], [WELCOME, view(1, n=1)])
+        client.config("app/", dict, on_error=self.errors.put)
+        self.assertEqual(client._transport.post("/ofrep", {}).endpoint.host, "localhost")
+
     def test_flags_skip_an_endpoint_that_is_down(self):
         unused = self.enterContext(socket.socket())
         unused.bind(("127.0.0.1", 0))

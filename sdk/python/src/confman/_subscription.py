@@ -191,6 +191,8 @@ class Subscription(ABC):
                                 + message["detail"])
             elif kind == "error":
                 raise UnavailableError(f"{endpoint} ended the subscription: {message['detail']}")
+            elif kind == "view":    # Flags follow, so that they too leave a member that is cut off.
+                self._transport.prefer(endpoint)
             if not self._closed.is_set():
                 self._handle(message)
         raise UnavailableError(f"{endpoint} closed the subscription")

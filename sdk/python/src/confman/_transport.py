@@ -148,6 +148,9 @@ class Transport:
             errors.append(str(response.error()))
         raise UnavailableError("; ".join(errors))
 
+    def prefer(self, endpoint: Endpoint) -> None:
+        self._preferred = self.endpoints.index(endpoint)
+
     def _release(self, endpoint: Endpoint, connection: http.client.HTTPConnection) -> None:
         with self._lock:
             if endpoint in self._idle and len(self._idle[endpoint]) < _IDLE_CONNECTIONS_MAX:
