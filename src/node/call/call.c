@@ -45,15 +45,6 @@ void call_take_request_id(struct call *call, const struct http_request *r)
         call->request_id = arena_copy(&call->arena, id);
 }
 
-struct span call_request_id(struct call *call)
-{
-    struct prng *halves = call->node->state.serve->request_ids;
-    if (!call->request_id.len)
-        call->request_id = request_id_format(prng_next(&halves[0]), prng_next(&halves[1]),
-                                             arena_alloc(&call->arena, REQUEST_ID_DIGITS));
-    return call->request_id;
-}
-
 static void call_free(struct call *call)
 {
     struct node *n = call->node;

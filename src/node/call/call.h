@@ -4,9 +4,11 @@
  * higher modules add (hooks.h). They respond through the functions here. This module manages the
  * connection, encodes responses and decides when a call ends. */
 #pragma once
+#include "api/http/request_id.h"
 #include "base/arena.h"
 #include "base/buf.h"
 #include "io/loop/loop.h"
+#include "node/host/host.h"
 #include "node/identity/identity.h"
 #include "node/net/net.h"
 #include "node/replica/replica.h"
@@ -155,7 +157,14 @@ static inline const char *call_protocol_name(const struct call *call)
 
 /* Returns the caller's request ID, or generates one at the first use. It needs no escaping between
  * quotes, and is valid as long as the call's arena. */
-struct span call_request_id(struct call *call);
+static inline struct span call_request_id(struct call *call)
+{
+    struct prng *halves = call->node->request_ids;
+    if (!call->request_id.len)
+        call->request_id = request_id_format(prng_next(&halves[0]), prng_next(&halves[1]),
+                                             arena_alloc(&call->arena, REQUEST_ID_DIGITS));
+    return call->request_id;
+}
 
 /* ---- requests ---- */
 

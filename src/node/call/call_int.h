@@ -77,8 +77,7 @@ struct serve {
     bool told_ready;
     int64_t slow_requests; /* since the last tick */
     struct net_date_header date;
-    struct prng request_ids[2]; /* the halves of generated IDs */
-    int64_t age_ms;             /* the value that `age` holds as text */
+    int64_t age_ms; /* the value that `age` holds as text */
     char age[24];
     size_t age_len; /* 0 until `age` is first formatted */
 };

@@ -132,8 +132,8 @@ static bool connections_open(struct node *n)
 {
     struct serve *s = n->state.serve = mem_zero(&n->alloc, sizeof(*s));
     s->access = (struct gateway_access){ n->params.cors, n->params.host_whitelist };
-    s->request_ids[0].state = loop_random();
-    s->request_ids[1].state = loop_random();
+    n->request_ids[0].state = loop_random();
+    n->request_ids[1].state = loop_random();
     map_open(&s->retry_queues, &n->alloc);
     open_limits(n);
     open_net(n);

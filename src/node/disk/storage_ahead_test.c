@@ -49,7 +49,7 @@ static struct storage *open_and_recover(const char *dir, struct alloc *heap, boo
 {
     struct storage *storage;
     struct storage_reader reader = { s, on_piece, on_checkpoint, on_record, NULL, NULL };
-    const struct storage_options o = { dir, 1, 2, 3, 4, SEGMENT_BYTES };
+    const struct storage_options o = { dir, 1, 2, 3, 4, SEGMENT_BYTES, false };
     struct loop *loop = loop_open(heap);
     CHECK(storage_open(heap, &o, &storage, s->why) == ERR_OK);
     if (threads) {

@@ -207,7 +207,8 @@ struct node {
     struct metrics metrics;
     struct loop *loop;
     struct machine machine;
-    struct etcd_header header; /* cluster id, member id and term */
+    struct etcd_header header;  /* cluster id, member id and term */
+    struct prng request_ids[2]; /* generate the two halves of request IDs */
     struct subsystems subsystems;
     struct states state;
 };
