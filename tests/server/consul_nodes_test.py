@@ -41,6 +41,46 @@ class NodesTest(DiscoveryTest):
             self.register("a", Address=address, SkipNodeUpdate=True)
             self.assertEqual(self.must("GET", "catalog/node/a")["Node"]["Address"], "192.0.2.1")
 
+    def test_a_refused_registration_changes_nothing(self):
+        self.register("a", Service={"Service": "db"})
+        self.enable_auth()
+        token = self.add_reader("web")
+        self.must("PUT", "/v1/roles/web", {"permissions": [
+            {"right": "readwrite", "prefix": "confman/%s/default/%s/" % (kind, service)}
+            for kind in ("service", "health", "maintenance") for service in ("", "web")]})
+        web = {"Service": "web"}
+        before = self.must("GET", "catalog/node/a")
+        for node, more in (("new", {"Service": {"Service": "db"}}),
+                           ("a", {"Service": {"Service": "cache"}}),
+                           ("a", {"Service": {**web, "ID": "db"}}),
+                           ("a", {"Service": web, "Check": {"Name": "c", "ServiceID": "db"}})):
+            entry = {"Node": node, "Address": "192.0.2.1", "NodeMeta": {"rack": "r1"}, **more}
+            self.assertEqual(self.call("PUT", "catalog/register", entry, token)[0], 403, more)
+        self.assertEqual(self.must("GET", "catalog/node/a"), before)
+        self.assertIsNone(self.must("GET", "catalog/node/new"))
+        self.must("PUT", "catalog/register", {"Node": "a", "Address": "192.0.2.1", "Service": web},
+                  token)
+
+    def test_a_token_in_the_body_must_be_that_of_the_request(self):
+        def statuses(token):
+            check = {"Name": "c", "TTL": "1h", "Token": token}
+            return [self.call("PUT", "agent/%s/register" % kind, body)[0] for kind, body in (
+                ("check", check), ("service", {"Name": "web", "Check": check}),
+                ("service", {"Name": "web", "Token": token}))]
+        self.assertEqual(statuses("without authentication"), [200] * 3)
+        self.enable_auth()
+        self.assertEqual(statuses(self.root), [200] * 3)
+        self.assertEqual(statuses("other"), [400] * 3)
+
+    def test_a_check_uses_its_first_target_as_in_consul(self):
+        self.must("PUT", "agent/check/register", {
+            "Name": "c", "Interval": "1h", "GRPC": "localhost:%d" % self.node.port,
+            "GRPCUseTLS": True, "TCP": self.node.endpoint, "Shell": "/bin/sh",
+            "OutputMaxSize": 8192})
+        check = self.must("GET", "agent/checks")["c"]
+        self.assertEqual(check["Type"], "tcp")
+        self.assertNotIn("TCPUseTLS", check["Definition"])
+
     def from_another_host(self, method, path, body=None):
         connection = http.client.HTTPConnection("127.0.0.1", self.node.consul_port, timeout=SECONDS)
         self.addCleanup(connection.close)

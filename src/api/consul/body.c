@@ -112,7 +112,7 @@ static const struct member service_members[] = {
     { "Kind", SHAPE_TEXT, SERVICE_AT(kind), NULL },
     { "Check", SHAPE_CUSTOM, 0, save_check },
     { "Checks", SHAPE_ARRAY, SERVICE_AT(checks), NULL },
-    { "Token", SHAPE_IGNORED, 0, NULL },
+    { "Token", SHAPE_CUSTOM, 0, consul_check_body_token },
     { "Connect", SHAPE_CUSTOM, 0, reject_connect },
     { "Proxy", SHAPE_EMPTY, 0, NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },

@@ -77,21 +77,34 @@ static const struct member members[] = {
     { "DisableRedirects", SHAPE_BOOLEAN, AT(no_redirects), NULL },
     { "OutputMaxSize", SHAPE_INTEGER, AT(output_max), NULL },
     { "AgentCheckType", SHAPE_TEXT, AT(agent_type), NULL },
-    { "Shell", SHAPE_EMPTY, 0, NULL },
+    /* Consul uses this only for Docker checks, which are refused. */
+    { "Shell", SHAPE_IGNORED, 0, NULL },
     { "ProxyHTTP", SHAPE_EMPTY, 0, NULL },
     { "ProxyGRPC", SHAPE_EMPTY, 0, NULL },
-    /* Consul uses this only in an agent's files. Over HTTP, the request's token counts. */
-    { "Token", SHAPE_IGNORED, 0, NULL },
+    { "Token", SHAPE_CUSTOM, 0, consul_check_body_token },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
+
+/* Of several network targets, Consul probes only the first in this order. */
+static void keep_first_target(struct parsed_check *c)
+{
+    struct span *targets[] = { &c->http, &c->tcp, &c->udp, &c->grpc, &c->h2ping };
+    bool found = false;
+    for (size_t i = 0; i < sizeof(targets) / sizeof(targets[0]); i++) {
+        if (found)
+            *targets[i] = SPAN_NONE;
+        found = found || targets[i]->len;
+    }
+}
 
 bool consul_read_check_fields(struct reading *r, const struct jdoc *v, struct parsed_check *c)
 {
     *c = (struct parsed_check){ .ttl_ms = 0 };
     if (!consul_decode_object(r, v, "Check", members, c))
         return false;
+    keep_first_target(c);
     if (c->args.n && !c->script.len)
         c->script = c->args.items[0];
     if (c->no_redirects && c->http.len)
@@ -157,9 +170,10 @@ static const char *unsupported_error(const struct reading *r, const struct parse
     if (c->alias_node.len)
         return "AliasNode is not offered here: AliasService names another service of the same host";
     if (count_targets(c) > 1)
-        return "a check has one target: register a check for each";
-    if (c->output_max && c->output_max != CATALOG_OUTPUT_MAX)
-        return "OutputMaxSize is always 4096 here: leave it out";
+        return "a script or alias check has no other target: register a check for each";
+    /* Consul also keeps no more than 4096 bytes, unless its agent is told to. */
+    if (c->output_max && c->output_max < CATALOG_OUTPUT_MAX)
+        return "OutputMaxSize cannot be below 4096 here: leave it out";
     if (c->args.n > 1 && !r->for_agent)
         return "a script gets no arguments here: Args is the name of a file in check-scripts";
     return is_count(c->successes) && is_count(c->warnings) && is_count(c->failures)

@@ -1,5 +1,6 @@
 /* Decodes the fields of JSON objects, driven by tables. */
 #include "api/consul/decode.h"
+#include "base/format.h"
 
 enum { NS_PER_MS = 1000000 };
 
@@ -75,6 +76,34 @@ bool consul_decode_pairs(struct reading *r, const struct jdoc *v, const char *na
     *out = pairs;
     *n = v->n;
     return true;
+}
+
+/* True if the request has this token, or none. */
+static bool is_request_token(const struct reading *r, struct span token)
+{
+    struct span given, bearer = ARENA_JOIN(r->arena, SPAN("Bearer "), token);
+    bool any;
+    if (http_query(r->http->query, "token", r->arena, &given, &any) != ERR_OK)
+        return false;
+    if (any && span_equal(given, token))
+        return true;
+    for (size_t i = 0; i < r->http->header_count; i++) {
+        const struct http_header *h = &r->http->headers[i];
+        if (!http_is_word(h->name, "x-consul-token") && !http_is_word(h->name, "authorization"))
+            continue;
+        if (span_equal(h->value, token) || span_equal(h->value, bearer))
+            return true;
+        any = any || h->value.len;
+    }
+    return !any;
+}
+
+bool consul_check_body_token(struct reading *r, const struct jdoc *v, void *into)
+{
+    (void)into;
+    if (r->for_agent || v->type != JDOC_STRING || !v->text.len || is_request_token(r, v->text))
+        return true;
+    return refuse(r, 400, "Invalid Token: it is not the request's; send it in X-Consul-Token");
 }
 
 bool is_empty(const struct jdoc *v)

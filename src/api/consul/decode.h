@@ -46,6 +46,9 @@ bool take_whole(struct reading *r, const struct jdoc *v, const char *name, int64
 /* Reads an object whose values are strings. */
 bool consul_decode_pairs(struct reading *r, const struct jdoc *v, const char *name,
                          const struct catalog_pair **out, size_t *n) MUST_CHECK;
+/* Decodes "Token", which takes effect only in an agent's files. Over HTTP the request's token
+ * counts, so a different one is refused. */
+bool consul_check_body_token(struct reading *r, const struct jdoc *v, void *into);
 bool consul_type_error(struct reading *r, const struct jdoc *v, const char *name, const char *type);
 /* True for null, false, 0, "" and "default", and for arrays and objects that hold only such
  * values. */

@@ -389,6 +389,39 @@ static bool moves_foreign_instances(struct call *call)
            !span_equal(now, entry->facts.address) && !may_write_instances(call);
 }
 
+/* True if the caller may write this instance, and the stored one that it would replace. */
+static bool may_put(struct call *call, struct span id, const struct catalog_record *record)
+{
+    const struct call_request *request = &consul_of(call)->request;
+    struct arena *turn = &call->node->turn;
+    const struct catalog_agent *a = agent_of(call);
+    const struct catalog_instance *i = a ? catalog_instance(a, id) : NULL;
+    struct catalog_write w = make_write(call, CATALOG_PUT, id);
+    if (i && i->record && !call_allows(request, call_key(CALL_PUT, kv_key(i->record))))
+        return false;
+    if (!record)
+        return true;
+    w.record = record;
+    struct catalog_key_parts p =
+        catalog_key_parts_for_write(registry_catalog(call->node), &w, turn);
+    return call_allows(request,
+                       call_key(CALL_PUT, catalog_build_key(CATALOG_SERVICES, p.ns, p.service,
+                                                            p.agent, p.id, turn)));
+}
+
+/* The node is written first, so the permissions for the later writes are checked in advance.
+ * Otherwise a refused registration would change the node. */
+static bool may_put_instances(struct call *call)
+{
+    const struct consul_call *c = &consul_of(call)->call;
+    for (size_t i = 0; i < c->entry->n_checks; i++) {
+        struct span id = c->entry->checks[i].service_id;
+        if (id.len && !may_put(call, id, NULL))
+            return false;
+    }
+    return !c->entry->has_service || may_put(call, c->id, &c->record);
+}
+
 void consul_handle_catalog_write(struct call *call)
 {
     struct consul_query *q = consul_of(call);
@@ -423,7 +456,7 @@ void consul_handle_catalog_write(struct call *call)
                  "that is not the caller's; choose another name"),
             &a);
         consul_respond(call, &a);
-    } else if (moves_foreign_instances(call)) {
+    } else if (moves_foreign_instances(call) || !may_put_instances(call)) {
         call_refuse(&q->request, ERR_PERMISSION_DENIED);
     } else if (!checks_have_instances(call)) {
         consul_text_response(500, SPAN("Missing service registration"), &a);
