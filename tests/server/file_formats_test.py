@@ -224,3 +224,17 @@ class FileFormatsTest(History):
         self.command("f.yaml", "flags:\n  from-yaml:\n    state: ENABLED\n    defaultVariant: on\n"
                      "    variants: {on: true, off: false}\n", "flag", "import")
         self.assertIn(b'"defaultVariant":"on"', self.call("GET", "/v1/flags/from-yaml").body)
+
+    def test_flag_set_reads_yaml_from_standard_input(self):
+        def set_flag(text):
+            return subprocess.run(
+                [confman_bin(), "flag", "set", "piped", "-", "--endpoint", self.node.endpoint],
+                input=text, capture_output=True, text=True, timeout=120, check=False)
+
+        for text, expected in (("percentage: 10\n", b'"percentage":10'),
+                               ('// more\n{"percentage": 20}', b'"percentage":20')):
+            self.assertEqual(set_flag(text).stderr, "")
+            self.assertIn(expected, self.call("GET", "/v1/flags/piped").body)
+        done = set_flag("a: b: c")
+        self.assertEqual(done.returncode, 2)
+        self.assertIn("standard input is not YAML: line 1, column 5: ", done.stderr)

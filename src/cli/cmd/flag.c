@@ -4,6 +4,7 @@
 #include "base/text.h"
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
+#include "cli/document.h"
 #include "cli/door.h"
 #include "cli/dry_run.h"
 #include "cli/import/import.h"
@@ -237,7 +238,7 @@ static int run_set(const struct options *o, struct arena *arena)
     buf_open(&body, arena->alloc);
     int status = EXIT_DONE;
     if (strcmp(given, "-") == 0)
-        status = door_file("-", &body);
+        status = document_read("-", &body);
     else
         buf_text(&body, given);
     path_of(&path, o, o->args[1], "");
@@ -455,7 +456,7 @@ static const struct cli_verb flag_verbs[] = {
     { "get NAME", VERB_READS, run_get_one, .text = "print a definition",
       .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },
     { "set NAME [DEFINITION|-]", VERB_WRITES, run_set, .would = "set flag $1",
-      .text = "write a definition, in JSON",
+      .text = "write a definition, in JSON or, from standard input, YAML",
       .options = { &opt_environment, &opt_change_log, &opt_now } },
     { "delete NAME", VERB_WRITES, run_delete, .would = "delete flag $1", .text = "delete a flag",
       .options = { &opt_environment, &opt_delete_force, &opt_change_log, &opt_now },
