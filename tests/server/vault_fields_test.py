@@ -32,6 +32,14 @@ class VaultFieldsTest(unittest.TestCase):
         found = self.root.read(path)
         self.assertEqual({name: found.get(name, "absent") for name in fields}, fields)
 
+    def test_display_name_and_mount_type(self):
+        for given, shown in (("", "token"), ("token", "token-token"), ("cron", "token-cron")):
+            made = self.root.login("token/create", display_name=given)
+            self.assertEqual(made.read(SELF)["display_name"], shown)
+        self.assertEqual([self.root.ask("PUT", path, body)[1]["mount_type"] for path, body in (
+            ("auth/userpass/login/root", dict(password="pw")), ("auth/token/create", {}))],
+            ["", "token"])
+
     def test_tune(self):
         tune = "sys/auth/short/tune"
         self.root.write("sys/auth/short", type="approle")

@@ -345,9 +345,7 @@ bool vault_on_token_create(struct vault_work *w)
     if (w->names.name[0] && !role)
         return VAULT_BAD(w, "unknown role %s", w->names.name);
     h.token = (struct bearer_token){
-        .display = name[0] && strcmp(name, "token") != 0
-                       ? span_text(VAULT_TEXT(w, "token-%s", name))
-                       : SPAN("token"),
+        .display = name[0] ? span_text(VAULT_TEXT(w, "token-%s", name)) : SPAN("token"),
         .path = span_text(VAULT_TEXT(w, "%s%s%s", w->request.path, suffix[0] ? "/" : "", suffix)),
         .role = role ? span_text(role_key) : SPAN_NONE,
         .renewable = json_object_get(in, "renewable") != json_false() &&

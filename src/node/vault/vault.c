@@ -221,10 +221,12 @@ static void write_answer(struct vault_work *w)
     uint64_t id[2] = { prng_next(prng), prng_next(prng) };
     w->out.request_id =
         w->out.wrap_info ? "" : vault_make_uuid(w, vault_encode_hex(w, span_of(id, sizeof(id))));
+    bool is_open = !w->route || w->route->access & VAULT_OPEN;
+    bool is_login = is_open && w->out.auth.len;
     if (!w->out.mount_type)
-        w->out.mount_type = w->out.wrap_info ? "" : w->mount.type;
+        w->out.mount_type = w->out.wrap_info || is_login ? "" : w->mount.type;
     /* Unauthenticated callers must not be able to make the server store wrapping tokens. */
-    if (!w->out.auth.len && (!w->route || w->route->access & VAULT_OPEN))
+    if (is_open && !is_login)
         w->request.wrap_ttl_s = 0;
     vault_answer_write(&w->out, w->arena, &w->answer);
 }
