@@ -16,6 +16,14 @@ class NodesTest(DiscoveryTest):
     def session(self, node):
         return self.must("PUT", "session/create", {"Node": node, "NodeChecks": []})["ID"]
 
+    def test_null_checks_replace_the_default_check(self):
+        for body, checks in (({}, ["serfHealth"]), ({"ServiceChecks": None}, ["serfHealth"]),
+                             ({"Checks": None}, []), ({"NodeChecks": None}, []),
+                             ({"Checks": ["serfHealth"], "NodeChecks": None}, ["serfHealth"])):
+            made = self.must("PUT", "session/create", body)["ID"]
+            found = self.must("GET", "session/info/" + made)[0]
+            self.assertEqual(found["NodeChecks"], checks, body)
+
     def test_sessions_end_with_their_node(self):
         self.register("db-1", Service={"Service": "db"})
         self.register("db-2", Service={"Service": "db"})

@@ -82,6 +82,18 @@ static bool check_ttl(struct reading *r, struct span ttl)
                   (long long)ns);
 }
 
+/* In Consul, null replaces the default check as an empty list does. Ansible sends it. */
+static bool has_null_checks(const struct jdoc *doc)
+{
+    for (uint32_t i = 0; doc && i < doc->n; i++) {
+        const struct jdoc *v = &doc->items[i];
+        if (v->type == JDOC_NULL &&
+            (consul_name_matches(v->name, "Checks") || consul_name_matches(v->name, "NodeChecks")))
+            return true;
+    }
+    return false;
+}
+
 bool read_session(struct reading *r)
 {
     const struct jdoc *doc = NULL;
@@ -97,7 +109,7 @@ bool read_session(struct reading *r)
     struct texts checks = g.node_checks.given ? g.node_checks : g.checks;
     struct span *serf = ARENA_NEW(r->arena, struct span);
     *serf = SPAN("serfHealth");
-    if (!checks.given)
+    if (!checks.given && !has_null_checks(doc))
         checks = (struct texts){ serf, 1, true };
     if (checks.n + (g.service_checks ? g.service_checks->n : 0) > COORDINATE_CHECKS_MAX)
         return refuse(r, 400, "a session names at most %d checks", COORDINATE_CHECKS_MAX);
