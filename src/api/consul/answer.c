@@ -302,6 +302,7 @@ static void write_catalog_service(struct telling *t, const struct shown *s)
     element_write_meta(t, "ServiceMeta", r);
     jsonw_put_number(&t->w, "ServicePort", r->port);
     jsonw_put_bool(&t->w, "ServiceEnableTagOverride", r->tag_override);
+    element_write_no_mesh(t, "ServiceProxy", "ServiceConnect");
     element_write_indexes(t, s->created, s->modified);
     jsonw_object_end(&t->w);
 }

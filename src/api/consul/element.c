@@ -261,6 +261,13 @@ void element_write_weights(struct telling *t, const char *name, const struct cat
     jsonw_object_end(&t->w);
 }
 
+/* Writes what Consul has for an instance outside its service mesh. */
+void element_write_no_mesh(struct telling *t, const char *proxy, const char *connect)
+{
+    jsonw_put_raw(&t->w, proxy, SPAN("{\"MeshGateway\":{},\"Expose\":{}}"));
+    element_write_empty_object(t, connect);
+}
+
 /* Writes the fields of AgentService in Consul's api package. */
 void element_write_service_fields(struct telling *t, const struct shown *s, bool registered)
 {
@@ -275,10 +282,12 @@ void element_write_service_fields(struct telling *t, const struct shown *s, bool
     element_write_tagged_addresses(t, "TaggedAddresses", r);
     element_write_weights(t, "Weights", r);
     jsonw_put_bool(&t->w, "EnableTagOverride", r->tag_override);
-    if (registered)
+    if (registered) {
         jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
-    else
+    } else {
+        element_write_no_mesh(t, "Proxy", "Connect");
         element_write_indexes(t, s->created, s->modified);
+    }
 }
 
 void element_write_service(struct telling *t, const struct shown *s, bool registered)

@@ -69,6 +69,7 @@ void show(struct telling *t, const struct catalog_instance *i, struct shown *out
 void element_write_meta(struct telling *t, const char *name, const struct catalog_record *r);
 void element_write_tagged_addresses(struct telling *t, const char *name,
                                     const struct catalog_record *r);
+void element_write_no_mesh(struct telling *t, const char *proxy, const char *connect);
 void element_write_weights(struct telling *t, const char *name, const struct catalog_record *r);
 void element_write_service_fields(struct telling *t, const struct shown *s, bool as_registered);
 /* Writes an instance. If as_registered is set, writes it exactly as it was registered, because
