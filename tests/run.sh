@@ -146,8 +146,8 @@ stage_conformance() {
         step "${script#*/}" tests/py "tests/$script.py"
     done
     for suite in sink/real_peers cluster/geodns server/consul_clients server/vault_clients \
-        server/vault_terraform server/eureka_clients server/spring server/spring_differ \
-        sdk/spring_starter; do
+        server/vault_terraform server/consul_terraform server/ansible_modules \
+        server/eureka_clients server/spring server/spring_differ sdk/spring_starter; do
         step "${suite#*/}" $serial "tests/$suite.py"
     done
     step mesh $serial tests/mesh

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs programs that find services through Consul's or Eureka's API and that Debian does not
+# Installs programs that use Consul's, Vault's or Eureka's API and that Debian does not
 # have, for `make conformance`: into build/clients, from conda-forge, by Go and by pip. Silent and
 # quick when all is there. What cannot be installed here is named, and its tests are left out.
 set -eu
@@ -24,12 +24,22 @@ conda traefik 3.7.1
 conda prometheus 2.34.0
 conda nomad 1.11.3
 conda vault 2.0.1
-if [ ! -x "$to/opentofu/bin/tofu" ]; then
-    echo "clients: installing OpenTofu and Terraform's Vault provider"
+if [ ! -d "$to/opentofu/plugins/registry.terraform.io/hashicorp/consul" ]; then
+    echo "clients: installing OpenTofu and Terraform's providers for Vault and Consul"
+    rm -rf "$to/opentofu"
     if ! command -v micromamba >/dev/null ||
         ! micromamba create -y -q -p "$to/opentofu" -c conda-forge opentofu=1.11.5 \
-            terraform-provider-vault=5.9.0 >"$to/log" 2>&1; then
+            terraform-provider-vault=5.9.0 terraform-provider-consul=2.23.0 >"$to/log" 2>&1; then
         echo "clients: no OpenTofu"
+    fi
+fi
+if [ ! -d "$to/ansible/ansible_collections" ]; then
+    echo "clients: installing Ansible"
+    # For the interpreter of tests/py, since some of the packages are compiled.
+    if ! command -v pip >/dev/null ||
+        ! pip --python /usr/bin/python3 install -q --no-compile --target "$to/ansible" \
+            ansible==12.0.0 hvac==2.4.0 py-consul==1.8.0 >"$to/log" 2>&1; then
+        echo "clients: no Ansible"
     fi
 fi
 if [ ! -x "$to/bin/consul-template" ]; then

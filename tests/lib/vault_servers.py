@@ -7,6 +7,7 @@ import ssl
 import subprocess
 import tempfile
 
+from lib.as_code import ABSENT, differences
 from lib.node import ROOT, free_port, make_certificate, wait_until
 from lib.vault import vault_node
 
@@ -23,6 +24,23 @@ api_addr = "https://127.0.0.1:%(port)d"
 cluster_addr = "https://127.0.0.1:%(cluster)d"
 disable_mlock = true
 """
+# Only the type of these fields is compared.
+VARYING = {"accessor", "uuid", "created_time", "updated_time", "deletion_time", "creation_time",
+           "last_updated_time", "expiration_time", "expire_time", "issue_time", "public_key", "ttl",
+           "secret_id_accessor", "running_plugin_version", "request_id", "client_token",
+           "entity_id", "id"}
+# For the differences that docs/secrets/secrets.md lists: confman's value, given Vault's.
+DOCUMENTED = {
+    **dict.fromkeys(("audit_non_hmac_request_keys", "audit_non_hmac_response_keys",
+                     "passthrough_request_headers", "allowed_response_headers"), lambda _: ABSENT),
+    **dict.fromkeys(("created_by", "deleted_by", "last_updated_by"), lambda _: None),
+    "allowed_entity_aliases": lambda value: value or None,
+    "options": lambda value: value or {},
+}
+
+
+def vault_differences(theirs, ours, where):
+    return differences(theirs, ours, where, VARYING, DOCUMENTED)
 
 
 class Client:
