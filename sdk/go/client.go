@@ -313,6 +313,15 @@ func (c *Client) avoid(index int) {
 	c.preferred.CompareAndSwap(int64(index), int64((index+1)%len(c.endpoints)))
 }
 
+// prefer makes the next request start at this endpoint.
+func (c *Client) prefer(e *endpoint) {
+	for index, candidate := range c.endpoints {
+		if candidate == e {
+			c.preferred.Store(int64(index))
+		}
+	}
+}
+
 // failover tries each endpoint once, for up to limit, until one is able to answer.
 func (c *Client) failover(ctx context.Context, r request, limit time.Duration,
 ) (resp *http.Response, err error) {

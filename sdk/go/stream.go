@@ -177,7 +177,9 @@ func (s *stream) run() {
 		if s.stopped.Load() {
 			return
 		}
-		c.avoid(index % len(c.endpoints))
+		if serverError(err).Code != "no_leader" { // it may be the only member that answers
+			c.avoid(index % len(c.endpoints))
+		}
 		if !sleep(s.ctx, s.failed(e, err, deadline)) {
 			return
 		}
@@ -343,6 +345,9 @@ func (s *stream) receive(e *endpoint, dog *watchdog) error {
 			}
 			s.report(&ServerError{Code: m.Code, Detail: m.Detail}) // the subscription continues
 		case s.kind:
+			if s.kind == "view" {
+				s.client.prefer(e) // so that flags also leave a member that is cut off
+			}
 			if err := s.handle(m); err != nil {
 				return err
 			}

@@ -209,6 +209,28 @@ func TestAbandonedRequestMovesToTheNextMember(t *testing.T) {
 	}
 }
 
+func TestRequestsLeaveALeaderlessMemberOnlyForOneThatDelivers(t *testing.T) {
+	var client *Client
+	var meanwhile atomic.Int64
+	member := func(message string) string {
+		return serve(t, Options{}, func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodGet {
+				meanwhile.Store(client.preferred.Load())
+				fmt.Fprintf(w, "data: %s\n\ndata: %s\n\n", `{"type":"welcome","resolve":true}`, message)
+				w.(http.Flusher).Flush()
+				<-r.Context().Done()
+			}
+		}).endpoints[0].name
+	}
+	client, err := New(Options{Timeout: time.Minute, Endpoints: []string{
+		member(`{"type":"error","id":0,"code":"no_leader"}`), member(view(1, `{"n": 1}`))}})
+	equal(t, err, nil)
+	defer client.Close()
+	client.preferred.Store(0)
+	_, err = Load(background, client, Spec[counter]{Prefix: "app/"})
+	equal(t, []any{err, meanwhile.Load(), client.preferred.Load()}, []any{nil, int64(0), int64(1)})
+}
+
 func TestSilentMemberLeavesTimeForTheOthers(t *testing.T) {
 	client := besideSilent(t, scripted(t, 30000, `{"n": 1}`).client, func() {})
 	s := &stream{client: client, giveUp: time.Now().Add(time.Minute)}

@@ -43,6 +43,7 @@ final class Subscription {
         private long silenceMs;
         private long reconnectMs;
         private boolean delivered;
+        private boolean leaderless;
     }
 
     /** Delivers the messages of type {@code wanted}. Without an identity it is not a client. */
@@ -124,6 +125,8 @@ final class Subscription {
                     current.delivered = true;
                     if (identity == null) {
                         recovered();
+                    } else { // so that flags also leave a member that is cut off
+                        transport.prefer(current.endpoint);
                     }
                     return message;
                 }
@@ -190,6 +193,7 @@ final class Subscription {
                     options.report(error);
                 }
                 if (message.has("id")) { // otherwise the subscription goes on
+                    current.leaderless = message.path("code").asText().equals("no_leader");
                     throw error;
                 }
             }
@@ -211,7 +215,9 @@ final class Subscription {
         if (lost != null) {
             lost.events.close();
         }
-        transport.avoid(endpoint);
+        if (lost == null || !lost.leaderless) { // it may be the only member that answers
+            transport.avoid(endpoint);
+        }
         List<String> all = transport.endpoints();
         endpoint = all.get((all.indexOf(endpoint) + 1) % all.size());
         long ceiling = Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS << Math.min(failures++, 10));

@@ -106,6 +106,11 @@ final class Transport {
         return ordered;
     }
 
+    /** Moves a member to the front of {@link #endpoints()}. */
+    void prefer(String endpoint) {
+        preferred = endpoint;
+    }
+
     /** Moves a member that failed to the end of {@link #endpoints()}. */
     void avoid(String endpoint) {
         if (endpoint.equals(preferred)) {
