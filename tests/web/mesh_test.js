@@ -26,14 +26,9 @@ module.exports = {
   async mesh_split_and_rejection() {
     const page = await open("#/mesh");
     await page.see("No Envoy or gRPC client is connected");
-    for (const port of [1, 2])
-      await api("POST", "register", {
-        ns: "shop",
-        service: "pay",
-        port,
-        ttl_s: 0,
-        tags: [`v${port}`],
-      });
+    const register = (port) =>
+      api("POST", "register", { ns: "shop", service: "pay", port, ttl_s: 0, tags: [`v${port}`] });
+    const instances = [await register(1), await register(2)];
     const subsets = { v1: { tag: "v1" }, v2: { tag: "v2" } };
     await api("PUT", CONFIG, { value: { subsets, routes: [{ to: { v1: 100, v2: 0 } }] } });
     await page.hit("Change split");
@@ -60,5 +55,6 @@ module.exports = {
     }
     await api("DELETE", CONFIG);
     await close(page);
+    for (const { instance_id } of instances) await api("POST", "deregister", { instance_id });
   },
 };

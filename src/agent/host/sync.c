@@ -288,7 +288,7 @@ static void send_step(struct agent *a)
 {
     static const char *const paths[STEP_NONE] = { "agent/self",       "agent/self",
                                                   "catalog/register", "agent/check/register",
-                                                  ALIVE_PATH,         "agent/services",
+                                                  (ALIVE_PATH),       "agent/services",
                                                   "agent/checks" };
     enum sync_step step = a->sync.step;
     struct span body = step == STEP_NODE    ? node_body(a, true)
