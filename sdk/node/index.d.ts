@@ -141,7 +141,8 @@ export interface Client extends EventEmitter {
    * the next member, so a write must be safe to repeat.
    */
   request(method: string, path: string, body?: string): Promise<Reply>;
-  /** Announces an orderly shutdown, ends all subscriptions, and deregisters all instances. */
+  /** Announces an orderly shutdown, ends all subscriptions, and deregisters all instances.
+   * Rejects if an instance cannot be deregistered. */
   close(): Promise<void>;
 }
 
