@@ -106,7 +106,7 @@ class DiskTest(Full):
                     pass
             except OSError as e:
                 self.assertEqual(e.errno, errno.ENOSPC)
-        written = self.put_until_full(4000)
+        written = self.put_until_full(32)   # noticed after 1 MiB of log, however fast it comes
         self.check_backup(max(written, 1))
         self.check_full(written)
         os.remove(filler)

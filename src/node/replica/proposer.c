@@ -572,6 +572,7 @@ static void disk_done(struct job *job)
     }
     n->metrics.batches++;
     n->metrics.log_bytes += d->records.len;
+    space_count_log_bytes(n, d->records.len);
     histogram_add(&n->metrics.sync_seconds, d->took_us);
     histogram_add(&n->metrics.fine_sync_seconds, d->took_us);
     struct raft_event event = { .type = RAFT_PERSISTED, .persisted = d->number };

@@ -23,6 +23,7 @@ enum {
     CHECKPOINT_STEP_BYTES = 256 << 10,
     DISK_RESERVE_BYTES = 16 << 20, /* with less free space, the disk counts as full */
     SPACE_CHECK_MS = 500,          /* interval between checks of disk and memory */
+    SPACE_CHECK_BYTES = 1 << 20,   /* the disk is also checked after this much log */
     /* Proposals allowed beyond pending-max for lease expiries, revocations and TTL checkpoints. */
     PENDING_RESERVE = 10000,
 };
@@ -75,6 +76,7 @@ struct age {
 };
 
 struct space {
+    size_t unchecked_bytes; /* see space_count_log_bytes */
     bool store_full;
     bool disk_low;    /* the log has only the space that was preallocated for it */
     bool log_blocked; /* that is used up too, and a batch waits */
@@ -236,6 +238,8 @@ void replica_check_for_stall(struct node *n);  /* called every second */
 
 /* Measures the disk and the store. lacks_segment: no spare log segment could be allocated. */
 void space_update(struct node *n, bool lacks_segment);
+/* Call this after each append to the log. */
+void space_count_log_bytes(struct node *n, size_t bytes);
 bool space_refuses_writes(const struct node *n); /* for any reason, including the alarm */
 /* Returns the class that the request already has, or else that of reserve_classify. */
 struct request_reserve space_classify(struct node *n, const struct request *r);

@@ -103,6 +103,19 @@ void space_charge(struct node *n, const struct request *r)
 
 /* ---- measuring ---- */
 
+/* A fast writer could use up the preallocated log between two periodic checks. The reserve and
+ * deletes need that space, so the disk is also checked after a fixed amount of log. */
+void space_count_log_bytes(struct node *n, size_t bytes)
+{
+    struct space *s = space_of(n);
+    s->unchecked_bytes += bytes;
+    if (s->unchecked_bytes < SPACE_CHECK_BYTES)
+        return;
+    s->unchecked_bytes = 0;
+    if (storage_available_disk_bytes(n->state.replica->storage) < DISK_RESERVE_BYTES)
+        s->disk_low = true;
+}
+
 /* Both conditions clear only with some margin (hysteresis). */
 void space_update(struct node *n, bool lacks_segment)
 {
