@@ -207,7 +207,7 @@ static bool read_settings(struct agent *a)
     return read_node(a) && open_tls(a);
 }
 
-/* Whoever reaches the agent acts for this host, and so only this host may. */
+/* Any client of the agent acts for this host, so the agent listens only locally. */
 static bool open_listener(struct agent *a, const char *name, const char *otherwise, int *fd)
 {
     const char *text = option_text_or(a->options, name, otherwise);

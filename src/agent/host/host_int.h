@@ -146,7 +146,7 @@ struct agent_entry {
     /* Of a service that the agent's token may be unable to see: its checks are to be listed once
      * with its own token. */
     bool list_due, checks_listed;
-    bool foreign; /* It is gone, and its removal needs an answer that tells refusal from absence. */
+    bool foreign; /* Its removal must distinguish a refusal from an entry that does not exist. */
 
     enum catalog_status status;
     struct buf output;

@@ -103,7 +103,7 @@ static size_t request_bytes(const struct run *r, const struct planned *c)
 }
 
 /* Returns how many changes from this one on go into one transaction. The server limits the keys
- * that a transaction depends on, so unless all changes fit, each lookup takes room too. */
+ * that a transaction depends on, so with_lookups also counts each lookup against that limit. */
 static size_t count_fitting(const struct run *r, size_t first, bool with_lookups)
 {
     size_t n = 0, bytes = 0, keys = 0, max = r->change_log.len ? CHANGES_MAX / 2 : CHANGES_MAX;

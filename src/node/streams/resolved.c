@@ -584,8 +584,8 @@ void resolved_on_permissions_changed(struct node *n)
 }
 
 /* A member without a leader may be cut off from a majority that goes on changing configs, so its
- * clients are told to try another. Those that arrive meanwhile may have found none, and stay a
- * while. */
+ * views end with no_leader. Views that began without a leader end later, because their clients
+ * may have found no better member. */
 static void fail_leaderless(struct resolved_views *x)
 {
     struct node *n = x->node;
