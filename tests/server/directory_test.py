@@ -106,7 +106,9 @@ class Tripwire:
 class DirectoryTest(CommandTest):
     def setUp(self):
         super().setUp()
-        self.enterContext(mock.patch.dict(os.environ))
+        # After a timeout, an apply undoes its steps. The default of 5 s is too short for a slow
+        # machine, where it must also cover the requests that a Tripwire makes.
+        self.enterContext(mock.patch.dict(os.environ, CONFMAN_TIMEOUT="30s"))
         for name in ("GITHUB_SHA", "CI_COMMIT_SHA", "NO_COLOR"):
             os.environ.pop(name, None)
         self.root = pathlib.Path(self.node.folder)

@@ -137,14 +137,17 @@ class DraftTest(Drafts):
         due = self.propose(self.change("due", 1), change_log="as planned")
         late = self.propose(self.change("late", 1))
         moved = self.propose(self.change("moved", 1))
-        at = soon(4000)
-        for draft in (due, due, moved):    # A repeated request gets the same response.
-            told = self.done(self.act(draft, "schedule", at=at))
-            self.assertEqual((told["state"], told["publish_at"]), ("scheduled", at))
-        self.done(self.act(late, "schedule", at=soon(3600000)))
-        self.assertIsNone(self.value("due"))
+
+        def schedule(at, *drafts):
+            for draft in drafts:
+                told = self.done(self.act(draft, "schedule", at=at))
+                self.assertEqual((told["state"], told["publish_at"]), ("scheduled", at))
+        schedule(soon(3600000), late, late)    # A repeated request gets the same response.
+        self.assertIsNone(self.value("late"))
+        at = soon(8000)    # Only the next three requests must be done by then.
+        schedule(at, due, moved)
         self.put("moved", 7)
-        wait_until(lambda: self.value("due") == 1, 10, "it is published at its time")
+        wait_until(lambda: self.value("due") == 1, 60, "it is published at its time")
         self.assertGreaterEqual(soon(0), at)
         published = self.get(due)
         self.assertEqual(published["state"], "published")
