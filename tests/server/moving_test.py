@@ -110,8 +110,11 @@ class MovingTest(unittest.TestCase):
         done = self.confman("snapshot", "save", file, "--etcd", "--endpoint", node.endpoint)
         self.assertEqual(done.returncode, 0, done.stderr)
         ctl(node.endpoint, "snapshot", "save", self.path("same"))
-        with open(file, "rb") as one, open(self.path("same"), "rb") as other:
-            self.assertTrue(one.read() == other.read())
+        # A new cluster logs its ID once, a second after its start, which changes the applied index.
+        self.confman("snapshot", "save", self.path("after"), "--etcd", "--endpoint", node.endpoint)
+        with open(file, "rb") as before, open(self.path("after"), "rb") as after:
+            with open(self.path("same"), "rb") as same:
+                self.assertTrue(same.read() in (before.read(), after.read()))
         said = json.loads(ctl(node.endpoint, "snapshot", "status", file, "-w", "json"))
         self.assertEqual(said["revision"], hash_kv(node.endpoint)[1])
         other = self.restored(file)
