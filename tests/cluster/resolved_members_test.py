@@ -66,7 +66,8 @@ class ResolvedMembersTest(unittest.TestCase):
 
     def test_clients_leave_a_member_that_is_cut_off(self):
         cluster = self.enterContext(Cluster(3, proxied=True))
-        leader, (alone, other) = cluster.leader(), cluster.followers()
+        leader = cluster.leader()   # asked once, so that the three differ even after an election
+        alone, other = (member for member in cluster.running() if member is not leader)
         self.put(leader, "before")
         relay = Relay(leader)   # closed, so that the copy begins at the other endpoint
         self.addCleanup(relay.close)

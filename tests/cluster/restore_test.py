@@ -71,8 +71,9 @@ class Restore(unittest.TestCase):
         confman("config", "set", "shared", "new", "--endpoint", cluster.members[1].endpoint)
         for m in cluster.members.values():
             for key, value in (("saved", "yes"), ("shared", "new")):
-                self.assertEqual(confman("config", "get", key, "--endpoint", m.endpoint).strip(),
-                                 value)
+                # By default a member reads its own state, which may lack the latest write.
+                self.assertEqual(confman("config", "get", key, "--consistency", "linearizable",
+                                         "--endpoint", m.endpoint).strip(), value)
         cluster.close()
 
     def test_documented_restore_makes_one_cluster(self):
