@@ -151,6 +151,10 @@ class FileFormatsTest(History):
         self.bring(".env", "A=${HOST:x}\nB='${secret:n/p}'\nC=$A", "--references-as-text")
         self.assertEqual(self.stored(), dict(A="$${HOST:x}", B="$${secret:n/p}", C="$${HOST:x}"))
 
+    def test_a_variable_in_an_env_default_is_refused(self):
+        self.assertIn("line 3: a default holds a variable",
+                      self.bring(".env", "A=1\nC=c\nB=${A:-${C}}\n", status=1))
+
     def test_configmap(self):
         whole = dict(apiVersion="v1", kind="ConfigMap", metadata=dict(name="web"),
                      data={"port": "80", "app.conf": "a\nb\n"}, binaryData=dict(logo="/wA="))

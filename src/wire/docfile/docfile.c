@@ -166,6 +166,16 @@ static void add_variable(void *context, struct span name, struct span value)
         docfile_set(f->reader, node, NODE_STRING, buf_all(&f->value));
 }
 
+static const char *env_problem(enum err e)
+{
+    if (e == ERR_BODY_TOO_LARGE)
+        return "the variables of this file expand to more than 16 MiB";
+    if (e == ERR_REFERENCE_INVALID)
+        return "a default holds a variable, as in ${A:-${B}}, which shells and dotenv libraries "
+               "read differently; write the value itself";
+    return "is not NAME=value, a comment, or empty";
+}
+
 static enum err read_env(struct docfile_reader *r, struct docfile_node *root)
 {
     struct env_file f = { .reader = r, .root = root };
@@ -179,11 +189,8 @@ static enum err read_env(struct docfile_reader *r, struct docfile_node *root)
     if (r->out->why)
         return ERR_BODY_NOT_JSON;
     if (e != ERR_OK)
-        r->out->why = arena_format(r->arena, "line %zu: %s", line,
-                                   e == ERR_BODY_TOO_LARGE
-                                       ? "the variables of this file expand to more than 16 MiB"
-                                       : "is not NAME=value, a comment, or empty");
-    return e;
+        r->out->why = arena_format(r->arena, "line %zu: %s", line, env_problem(e));
+    return e == ERR_REFERENCE_INVALID ? ERR_BODY_NOT_JSON : e;
 }
 
 /* ---- .properties ---- */

@@ -13,6 +13,7 @@ struct reading {
     struct buf fields; /* uint32_t[FIELDS] each, in a table by hash; a length of 0: free */
     size_t n, slots, grown;
     const uint8_t *unclosed; /* No "}" follows before this line end; NULL: not searched yet. */
+    bool nested;             /* A default holds a variable, so read_lines refuses the line. */
 };
 
 static bool blank(uint8_t c)
@@ -123,6 +124,21 @@ static void put_value(struct reading *r, struct span value)
     }
 }
 
+/* Shells expand a variable in a default, and dotenv libraries do not. An unused default matters
+ * only if it holds "${", because they then disagree on where it ends. */
+static bool has_variable(const struct reading *r, struct span text, bool used)
+{
+    for (size_t i = 0; i < text.len; i++) {
+        struct span after = span_from(text, i + 1), value;
+        if (text.data[i] != '$')
+            continue;
+        if (span_starts(after, SPAN("{")) ||
+            (used && known(r, span_of(after.data, variable_length(after)), &value)))
+            return true;
+    }
+    return false;
+}
+
 /* Behind "${": a name of the file, perhaps with a default (NAME-text, NAME:-text); else it stays a
  * reference. False: it is not closed on its line. */
 static bool take_braces(struct reading *r)
@@ -141,8 +157,10 @@ static bool take_braces(struct reading *r)
     struct span rest = span_from(inner, n);
     bool colon = span_starts(rest, SPAN(":-")), otherwise = colon || span_starts(rest, SPAN("-"));
     bool there = known(r, rest.len && !otherwise ? inner : name, &value);
+    bool set = there && !(colon && !value.len);
     r->s = span_from(r->s, end + 1);
-    if (there && !(colon && !value.len)) {
+    r->nested |= n && otherwise && has_variable(r, rest, !set);
+    if (set) {
         put_value(r, value);
     } else if (n && otherwise) {
         rest = span_from(rest, 1 + (size_t)colon);
@@ -266,7 +284,7 @@ static bool line_ends(struct reading *r)
 /* What begins there and is neither empty nor a comment. */
 static bool take_line(struct reading *r, struct span *name)
 {
-    if (span_starts(r->s, SPAN("export "))) {
+    if (span_starts(r->s, SPAN("export ")) || span_starts(r->s, SPAN("export\t"))) {
         r->s = span_from(r->s, 7);
         skip(r);
     }
@@ -298,6 +316,8 @@ static enum err read_lines(struct reading *r,
             return ERR_BODY_NOT_JSON;
         if (r->grown > DOTENV_GROWN_MAX)
             return ERR_BODY_TOO_LARGE;
+        if (r->nested)
+            return ERR_REFERENCE_INVALID;
         remember(r, name, buf_all(r->out));
         each(context, name, buf_all(r->out));
     }

@@ -15,7 +15,8 @@
 enum { DOTENV_GROWN_MAX = 16 << 20 }; /* bytes of values that stand in others */
 
 /* Calls each for every line; value holds until it returns. *line says where it went wrong (from 1).
- * ERR_BODY_NOT_JSON: it is not as above; ERR_BODY_TOO_LARGE: values in one another are too long. */
+ * ERR_BODY_NOT_JSON: it is not as above; ERR_BODY_TOO_LARGE: values in one another are too long;
+ * ERR_REFERENCE_INVALID: a default holds a variable, as in ${A:-${B}}. */
 enum err dotenv_read(struct span text, struct buf *scratch,
                      void (*each)(void *context, struct span name, struct span value),
                      void *context, size_t *line) MUST_CHECK;

@@ -38,6 +38,7 @@ TEST(dotenv_lines)
     EXPECT(is("A= # why\nB=x #y\nC=\t#\n", "[A|][B|x][C|]", 0));
     EXPECT(is("A=\"x\\n\\t\\\"\\\\\\$y\"", "[A|x\n\t\"\\$y]", 0));
     EXPECT(is("A='x\\n\ny'\nB=2", "[A|x\\n\ny][B|2]", 0));
+    EXPECT(is("export\tA=1", "[A|1]", 0));
     EXPECT(is("A=$B", "[A|$B]", 0));
     EXPECT(is("A='it'\\''s'\nB=\"x\"'y'", "[A|it's][B|xy]", 0));
     EXPECT(is("A=\"C:\\dir \\`x\\` one\\\ntwo\"\nB=C:\\new", "[A|C:\\dir `x` onetwo][B|C:\\new]",
@@ -52,6 +53,14 @@ TEST(dotenv_references)
     EXPECT(is("A=\nB=${A:-y}${A-z}${N-n}", "[A|][B|yn]", 0));
     EXPECT(is("A=\"\\${A}\"\nB=$A\nC=a${", "[A|$${A}][B|$${A}][C|a$${]", 0));
     EXPECT(is("A=1\nA=2\nB=$A", "[A|1][A|2][B|2]", 0));
+}
+
+TEST(dotenv_refuses_a_variable_in_a_default)
+{
+    EXPECT(is("A=1\nC=c\nB=${A:-${C}}", "[A|1][C|c]", 3) && is("B=\"${A-x${db/host}}\"", "", 1));
+    EXPECT(is("C=c\nB=${A:-$C}", "[C|c]", 2));
+    EXPECT(is("A=1\nB=${A:-$A}\nC=${N:-$5 $X$}", "[A|1][B|1][C|$5 $X$]", 0));
+    EXPECT(is("A='${N:-${C}}'\nB=${N:${C}}", "[A|$${N:-$${C}}][B|${N:${C}}]", 0));
 }
 
 static bool written(const char *value, const char *expected)
