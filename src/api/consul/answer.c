@@ -7,8 +7,6 @@
 #include "base/prng.h"
 #include "core/prepared/prepared.h"
 
-enum { INDEX_SHIFT = 8 };
-
 #define CONSUL_VERSION "1.20.0" /* Nomad requires at least 1.8 */
 
 /* ---- agent endpoints: the instances that the caller's host registered ---- */
@@ -706,9 +704,7 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
         r = catalog_service_list_revision(catalog, c->name_space);
     else
         r = catalog_node_list_revision(catalog, c->name_space);
-    uint64_t own =
-        catalog_uncommitted_query_index(catalog, c->name_space, service ? c->name : SPAN_NONE);
-    return own ? own : (uint64_t)r << INDEX_SHIFT;
+    return catalog_query_index(catalog, c->name_space, service ? c->name : SPAN_NONE, r);
 }
 
 void consul_write_read_response(const struct consul_call *c, const struct consul_view *view,

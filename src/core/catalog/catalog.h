@@ -532,6 +532,10 @@ int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
  * empty service means the whole namespace. */
 uint64_t catalog_uncommitted_query_index(const struct catalog *c, struct span ns,
                                          struct span service);
+/* Returns the blocking-query index of a response with this revision. It rises whenever the response
+ * changes, also when a provisional write is dropped. */
+uint64_t catalog_query_index(const struct catalog *c, struct span ns, struct span service,
+                             int64_t revision);
 
 /* ---- keys ---- */
 
@@ -720,3 +724,6 @@ enum err catalog_expire_instance(const struct catalog_scope *x, const struct cat
 void catalog_purge_tombstones(const struct catalog_scope *x, struct txn *out);
 /* Adds a write to the transaction for each namespace whose stored service list hash is outdated. */
 void catalog_put_service_list_hashes(struct catalog *c, struct txn *out);
+/* Adds a write for each namespace whose service list has a higher index at this member than at the
+ * others, as after provisional writes. Committing it makes the indexes equal again. */
+void catalog_realign_service_lists(const struct catalog *c, struct txn *out);

@@ -103,7 +103,7 @@ struct catalog_shadow {
 
 struct catalog_overlay {
     struct tree shadows;
-    struct map marks;
+    struct map marks, floors;
     VEC(struct kv_version *) retired; /* replaced versions that the index may still point at */
     uint64_t index; /* the highest blocking-query index given to an uncommitted change */
     uint8_t place;
@@ -158,6 +158,8 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i);
 /* overlay.c */
 void catalog_overlay_open(struct catalog *c);
 void catalog_overlay_close(struct catalog *c);
+/* True if past provisional writes hold the index of the service list above the committed one. */
+bool catalog_list_floor_is_ahead(const struct catalog *c, const struct catalog_ns *ns);
 const struct kv_version *catalog_get_through_overlay(const struct catalog *c, const struct kv *kv,
                                                      struct span key);
 /* Overrides a key's committed value with an uncommitted value (a shadow), and adds the shadow to

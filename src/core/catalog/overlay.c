@@ -14,6 +14,14 @@ struct mark {
     uint8_t removals; /* Shadows removed since then; stops at 255. */
 };
 
+/* Keeps an index from falling when the last shadow of a mark is removed without a commit that
+ * changes the response. */
+struct index_floor {
+    uint64_t index;
+    int64_t revision; /* The namespace's newest revision when the shadow was removed. */
+};
+
+enum { INDEX_SHIFT = 8 };
 enum { INDEXES_PER_MEMBER = 16 };
 
 static int compare(const void *key, const struct tree_node *node)
@@ -28,12 +36,17 @@ void catalog_overlay_open(struct catalog *c)
 {
     c->overlay.shadows.type = &shadows;
     map_open(&c->overlay.marks, c->alloc);
+    map_open(&c->overlay.floors, c->alloc);
 }
 
 void catalog_overlay_close(struct catalog *c)
 {
     CHECK(!c->overlay.shadows.root && !c->overlay.retired.n);
     map_close(&c->overlay.marks);
+    for (size_t i = 0; i < c->overlay.floors.cap; i++)
+        if (c->overlay.floors.slots[i].value)
+            mem_free(c->alloc, c->overlay.floors.slots[i].value, sizeof(struct index_floor));
+    map_close(&c->overlay.floors);
     VEC_CLOSE(&c->overlay.retired, c->alloc);
 }
 
@@ -60,6 +73,27 @@ static uint64_t mark_key(struct span ns, struct span service)
     return catalog_hash(service, catalog_hash(ns, ns.len));
 }
 
+/* `revision` is that of the response. After a commit the index stays just below the committed one,
+ * and reaches it when the last shadow is removed. */
+static uint64_t mark_index(const struct mark *m, int64_t revision)
+{
+    if (revision <= m->revision)
+        return m->index;
+    uint64_t counted = m->index + (uint64_t)(revision - m->revision);
+    uint64_t below = ((uint64_t)(revision - 1) << INDEX_SHIFT) + m->removals;
+    return counted > below ? counted : below;
+}
+
+static void set_floor(struct catalog *c, uint64_t key, uint64_t index, int64_t newest)
+{
+    struct index_floor *f = map_get(&c->overlay.floors, key);
+    if (!f)
+        map_set(&c->overlay.floors, key, f = mem_zero(c->alloc, sizeof(*f)));
+    *f = (struct index_floor){ index, newest };
+    if (c->overlay.index < index)
+        c->overlay.index = index;
+}
+
 /* Uncommitted changes take the indexes between the newest revision and the next one, so that a
  * later commit has a higher index. Members start at different offsets, since their shadows differ.
  * `more` is the change in the number of shadows. */
@@ -67,14 +101,16 @@ static void mark(struct catalog *c, struct span key, int more)
 {
     struct catalog_key_parts p;
     CHECK(catalog_key_kind(key, &p) != CATALOG_KEY_KINDS);
-    const uint64_t keys[] = { mark_key(p.ns, p.service), mark_key(p.ns, ALL_SERVICES) };
+    const uint64_t keys[] = { mark_key(p.ns, ALL_SERVICES), mark_key(p.ns, p.service) };
     const struct catalog_ns *in = catalog_find_or_add_namespace(c, p.ns);
     int64_t newest = in->newest > in->list ? in->newest : in->list;
     newest = newest ? newest : 1;
-    uint64_t lowest = ((uint64_t)newest << 8) + (uint64_t)c->overlay.place * INDEXES_PER_MEMBER;
+    uint64_t lowest =
+        ((uint64_t)newest << INDEX_SHIFT) + (uint64_t)c->overlay.place * INDEXES_PER_MEMBER;
     if (more >= 0 && c->overlay.index < lowest)
         c->overlay.index = lowest;
     c->overlay.index++;
+    uint64_t highest = 0; /* A service reports the namespace's index while an agent has a mark. */
     for (int i = 0; i < 2; i++) {
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
         if (!m)
@@ -83,33 +119,65 @@ static void mark(struct catalog *c, struct span key, int more)
         m->index = more >= 0 ? c->overlay.index : m->index + 1;
         m->revision = more >= 0 ? newest : m->revision;
         m->removals = more >= 0 ? 0 : (uint8_t)(m->removals + (m->removals < UINT8_MAX));
-        if (!m->shadows)
-            mem_free(c->alloc, map_remove(&c->overlay.marks, keys[i]), sizeof(*m));
+        if (!i)
+            highest = mark_index(m, in->newest);
+        if (m->shadows)
+            continue;
+        set_floor(c, keys[i], i && p.service.len ? m->index : highest, newest);
+        mem_free(c->alloc, map_remove(&c->overlay.marks, keys[i]), sizeof(*m));
     }
+}
+
+/* Returns the mark key of a service, or of the whole namespace if the service is empty. */
+static uint64_t query_key(const struct catalog_ns *in, struct span service)
+{
+    uint8_t bytes[3 * CATALOG_NAME_MAX];
+    CHECK(service.len <= CATALOG_NAME_MAX);
+    return mark_key(in->name, service.len ? span_of(bytes, catalog_escape_name_into(service, bytes))
+                                          : ALL_SERVICES);
 }
 
 uint64_t catalog_uncommitted_query_index(const struct catalog *c, struct span ns,
                                          struct span service)
 {
-    uint8_t bytes[3 * CATALOG_NAME_MAX];
     const struct catalog_ns *in = c->overlay.marks.n ? catalog_find_namespace(c, ns) : NULL;
     if (!in || service.len > CATALOG_NAME_MAX)
         return 0;
     /* An agent's own checks or maintenance can affect any service. */
-    bool whole = !service.len || map_get(&c->overlay.marks, mark_key(in->name, SPAN_NONE));
-    struct span key =
-        whole ? ALL_SERVICES : span_of(bytes, catalog_escape_name_into(service, bytes));
-    const struct mark *m = map_get(&c->overlay.marks, mark_key(in->name, key));
+    bool whole = map_get(&c->overlay.marks, mark_key(in->name, SPAN_NONE));
+    const struct mark *m = map_get(&c->overlay.marks, query_key(in, whole ? SPAN_NONE : service));
     if (!m)
         return 0;
-    int64_t revision = service.len ? catalog_service_revision(c, ns, service) : in->newest;
-    if (revision <= m->revision)
-        return m->index;
-    /* After a commit the index stays just below the committed one, and reaches it when the last
-     * shadow is removed. */
-    uint64_t counted = m->index + (uint64_t)(revision - m->revision);
-    uint64_t below = ((uint64_t)(revision - 1) << 8) + m->removals;
-    return counted > below ? counted : below;
+    return mark_index(m, service.len ? catalog_service_revision(c, ns, service) : in->newest);
+}
+
+uint64_t catalog_query_index(const struct catalog *c, struct span ns, struct span service,
+                             int64_t revision)
+{
+    uint64_t index = catalog_uncommitted_query_index(c, ns, service);
+    if (index)
+        return index;
+    index = (uint64_t)revision << INDEX_SHIFT;
+    const struct catalog_ns *in = c->overlay.floors.n ? catalog_find_namespace(c, ns) : NULL;
+    if (!in || service.len > CATALOG_NAME_MAX)
+        return index;
+    const uint64_t keys[] = { query_key(in, service), mark_key(in->name, SPAN_NONE) };
+    for (int i = 0; i < 2; i++) {
+        const struct index_floor *f = map_get(&c->overlay.floors, keys[i]);
+        if (!f)
+            continue;
+        /* More than 255 uncommitted changes overtake later commits, which must still be noticed. */
+        uint64_t least = f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
+        index = least > index ? least : index;
+    }
+    return index;
+}
+
+bool catalog_list_floor_is_ahead(const struct catalog *c, const struct catalog_ns *ns)
+{
+    uint64_t key = mark_key(ns->name, ALL_SERVICES);
+    const struct index_floor *f = map_get(&c->overlay.floors, key);
+    return f && !map_get(&c->overlay.marks, key) && f->index > (uint64_t)ns->list << INDEX_SHIFT;
 }
 
 /* ---- changing the overlay ---- */

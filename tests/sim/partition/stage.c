@@ -23,9 +23,29 @@ struct host *member(int m)
     return &hosts[(first + m) % MEMBERS];
 }
 
+/* The blocking-query indexes that each member has reported since it started. */
+static struct reported {
+    uint64_t service, list;
+} reported[MEMBERS];
+
+static uint64_t list_index_at(int m)
+{
+    const struct catalog *c = registry_catalog(member(m)->node);
+    return catalog_query_index(c, SPAN("default"), SPAN_NONE,
+                               catalog_service_list_revision(c, SPAN("default")));
+}
+
 void pass(int64_t us)
 {
     world_run(world_us + us);
+    for (int m = 0; m < MEMBERS; m++) {
+        struct reported *last = &reported[member(m) - hosts], now = { 0 };
+        if (member(m)->up && registry_catalog(member(m)->node)) {
+            now = (struct reported){ index_at(m), list_index_at(m) };
+            EXPECT(now.service >= last->service && now.list >= last->list);
+        }
+        *last = now;
+    }
 }
 
 void program(int port, bool listens)
@@ -120,7 +140,7 @@ void settle(void)
     until_all(is_settled, "come to rest");
     for (int m = 0; m < MEMBERS; m++)
         for (int i = 0; i < INSTANCES && member(m)->up && member(m + 1)->up; i++)
-            EXPECT(port_at(m, i) == port_at(m + 1, i) && index_at(m) == index_at(m + 1));
+            EXPECT(port_at(m, i) == port_at(m + 1, i) && list_index_at(m) == list_index_at(m + 1));
 }
 
 /* ---- the client ---- */
@@ -225,8 +245,8 @@ size_t pending_at(int m)
 uint64_t index_at(int m)
 {
     const struct catalog *c = registry_catalog(member(m)->node);
-    uint64_t own = catalog_uncommitted_query_index(c, SPAN("default"), SPAN("web"));
-    return own ? own : (uint64_t)catalog_service_revision(c, SPAN("default"), SPAN("web")) << 8;
+    return catalog_query_index(c, SPAN("default"), SPAN("web"),
+                               catalog_service_revision(c, SPAN("default"), SPAN("web")));
 }
 
 /* ---- a run ---- */
