@@ -288,17 +288,24 @@ class ImportTest(SpringCase):
                          [("maxSize", "max-size")])
 
     def test_refusals(self):
-        for text, why in (("a: 1\na: 2", "line 2: the key a is repeated"), ("a: !x 1", "tags"),
-                          ("a: &a [*a]", "contains itself"), ("- 1", "not a mapping"),
+        for text, why in (("a: 1\na: 2", "line 2, column 1: a name comes twice: a"),
+                          ("a: !x 1", "tags"),
+                          ("a: &a [*a]", "a value around it"), ("- 1", "not a mapping"),
                           ("'@on-profile': 1", "reserved"),
-                          ("a: [", "line 2"), ("a: 1\nb: \x1a", "line 2: control"),
-                          ("a: &x 1\nb: &x 2", "duplicate anchor"),
-                          ("a: [%s]" % ",".join("&a%d x" % i for i in range(1001)), "anchors"),
+                          ("a: [", "line 2"), ("a: 1\nb: \x1a", "line 2, column 4: control"),
                           ("spring.config.activate.onCloudPlatform: x", "on-cloud-platform")):
             self.assertIn(why, self.bring("bad", {"a.yml": text}, status=1))
         for text, why in (("a=1\r\nb=C:\\users", "line 2: a \\u is malformed"),
                           ("a=1".encode("utf-16-le").decode(), "byte order mark")):
             self.assertIn(why, self.bring("bad", {"a.properties": text}, status=1))
+
+    def test_anchors(self):
+        self.bring("anchors", {"shop.yml": "a: &x 010\nb: &x on\nc: *x\n&k d: *k\n*x : 1\n"
+                                           "e: {<<: {f: 1}, <<: {f: 2, g: 2}}\n"
+                                           "l: [%s]" % ",".join("&a%d 0" % i for i in range(1001))})
+        self.assertEqual(self.seen("shop/default/anchors"), {
+            "a": 8, "b": True, "c": True, "d": "d", "[true]": 1, "e.f": 1, "e.g": 2,
+            **{"l[%d]" % i: 0 for i in range(1001)}})
 
     def test_spellings_of_a_condition(self):
         self.bring("relaxed", {"shop.yml": "a: dev\n---\na: prod\n"

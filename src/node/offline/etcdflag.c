@@ -7,10 +7,10 @@
 #include <string.h>
 #include <strings.h>
 #include <unistd.h>
-#include <yaml.h>
 #include "base/check.h"
 #include "base/nearest.h"
 #include "base/time.h"
+#include "node/params/param_file.h"
 #include "node/params/slog.h"
 
 const struct etcd_row etcd_rows[ETCD_FLAGS] = {
@@ -239,38 +239,34 @@ static enum err read_variables(struct etcd_given *g, char *why)
 
 /* ---- the configuration file ---- */
 
-enum { MERGE_DEPTH_MAX = 8, FILE_KEYS_MAX = 10000 }; /* YAML aliases can form cycles. */
-
 struct config_parser {
     struct etcd_given *g;
-    yaml_document_t document;
     char *why;
-    int keys; /* number of keys read so far */
 };
 
 static enum err parse_error(struct config_parser *r, size_t line, const char *key, const char *what)
 {
-    snprintf(r->why, ETCD_WHY_MAX, "%.500s:%zu: %s%s%.300s", r->g->file, line + 1, key,
+    snprintf(r->why, ETCD_WHY_MAX, "%.500s:%zu: %s%s%.300s", r->g->file, line, key,
              key[0] ? " " : "", what);
     return ERR_BAD_REQUEST;
 }
 
-static const char *text_of(const yaml_node_t *node)
+static const char *text_of(const struct yaml_item *node)
 {
-    return node->type == YAML_SCALAR_NODE ? (const char *)node->data.scalar.value : NULL;
+    return node->kind == YAML_ITEM_SCALAR ? (const char *)node->value.text.data : NULL;
 }
 
 /* True if the node is one of the words, without quotes. */
-static bool is_word(const yaml_node_t *node, const char *const *words)
+static bool is_word(const struct yaml_item *node, const char *const *words)
 {
-    bool plain = text_of(node) && node->data.scalar.style == YAML_PLAIN_SCALAR_STYLE;
+    bool plain = text_of(node) && node->value.plain;
     for (; plain && *words; words++)
         if (strcasecmp(text_of(node), *words) == 0)
             return true;
     return false;
 }
 
-static bool is_null(const yaml_node_t *node)
+static bool is_null(const struct yaml_item *node)
 {
     return is_word(node, (const char *const[]){ "", "~", "null", NULL });
 }
@@ -288,12 +284,12 @@ static enum etcd_flag find_key(const char *block, const char *key)
 }
 
 /* Returns the items separated by commas, or NULL if they are not scalars or are too long. */
-static const char *join_items(struct config_parser *r, const yaml_node_t *list)
+static const char *join_items(struct config_parser *r, const struct yaml_item *list)
 {
     char text[VALUE_BYTES] = "";
     size_t used = 0;
-    for (const int *i = list->data.sequence.items.start; i < list->data.sequence.items.top; i++) {
-        const char *item = text_of(yaml_document_get_node(&r->document, *i));
+    for (const struct yaml_item *i = list->first; i; i = i->next) {
+        const char *item = text_of(i);
         if (!item || used + strlen(item) + 2 > sizeof(text))
             return NULL;
         used += (size_t)snprintf(text + used, sizeof(text) - used, "%s%s", used ? "," : "", item);
@@ -302,11 +298,12 @@ static const char *join_items(struct config_parser *r, const yaml_node_t *list)
 }
 
 /* Returns the value as a flag would have it. etcd reads YAML 1.1, and times as nanoseconds. */
-static const char *convert_value(struct config_parser *r, enum etcd_type type, const yaml_node_t *v)
+static const char *convert_value(struct config_parser *r, enum etcd_type type,
+                                 const struct yaml_item *v)
 {
     int64_t number;
     if (!text_of(v))
-        return v->type == YAML_SEQUENCE_NODE ? join_items(r, v) : NULL;
+        return v->kind == YAML_ITEM_LIST ? join_items(r, v) : NULL;
     if (type == ETCD_BOOL && is_word(v, (const char *const[]){ "y", "yes", "on", NULL }))
         return "true";
     if (type == ETCD_BOOL && is_word(v, (const char *const[]){ "n", "no", "off", NULL }))
@@ -317,11 +314,11 @@ static const char *convert_value(struct config_parser *r, enum etcd_type type, c
 }
 
 static enum err read_value(struct config_parser *r, const char *block, const char *key,
-                           const yaml_node_t *v)
+                           const struct yaml_item *v)
 {
     char where[VALUE_BYTES];
     enum etcd_flag f = find_key(block, key);
-    snprintf(where, sizeof(where), "%.3000s:%zu", r->g->file, v->start_mark.line + 1);
+    snprintf(where, sizeof(where), "%.3000s:%zu", r->g->file, v->key.line);
     if (f == ETCD_FLAGS) {
         slog(SLOG_WARN, "unknown key in the configuration file: ignored", "key=%s at=%s",
              slog_quote(key), slog_quote(where));
@@ -329,89 +326,65 @@ static enum err read_value(struct config_parser *r, const char *block, const cha
     }
     const char *value = is_null(v) ? "" : convert_value(r, etcd_rows[f].type, v);
     if (!value)
-        return parse_error(r, v->start_mark.line, key, "must be a value or a short list of values");
+        return parse_error(r, v->key.line, key, "must be a value or a short list of values");
     return set_value(r->g, f, value, where, r->why);
 }
 
-static enum err read_mapping(struct config_parser *r, const yaml_node_t *map, const char *block,
-                             int depth);
+static enum err read_mapping(struct config_parser *r, const struct yaml_item *map, size_t line,
+                             const char *block);
 
 /* Reads the mappings that "<<" names. The first one has precedence, so it is read last. */
-static enum err read_merged(struct config_parser *r, const yaml_node_t *v, const char *block,
-                            int depth)
+static enum err read_merged(struct config_parser *r, const struct yaml_item *v, const char *block)
 {
-    if (v->type != YAML_SEQUENCE_NODE)
-        return read_mapping(r, v, block, depth + 1);
+    size_t n = 0;
+    if (v->kind != YAML_ITEM_LIST)
+        return read_mapping(r, v, v->key.line, block);
+    for (const struct yaml_item *i = v->first; i; i = i->next)
+        n++;
+    struct yaml_item *maps = ARENA_ARRAY(&r->g->arena, struct yaml_item, n + 1);
+    n = 0;
+    for (const struct yaml_item *i = v->first; i; i = i->next)
+        maps[n++] = *i;
     enum err e = ERR_OK;
-    for (const int *i = v->data.sequence.items.top; !e && i > v->data.sequence.items.start; i--)
-        e = read_mapping(r, yaml_document_get_node(&r->document, i[-1]), block, depth + 1);
+    while (e == ERR_OK && n > 0)
+        e = read_mapping(r, &maps[--n], v->key.line, block);
     return e;
 }
 
-static enum err read_pair(struct config_parser *r, const yaml_node_t *k, const yaml_node_t *v,
-                          const char *block, int depth)
+static enum err read_pair(struct config_parser *r, const struct yaml_item *v, const char *block)
 {
     static const char *const blocks[][2] = { { "client-transport-security", "client-" },
                                              { "peer-transport-security", "peer-" },
                                              { "discovery-config", "discovery-" } };
     char key[NAME_BYTES];
-    if (!text_of(k))
-        return parse_error(r, k->start_mark.line, "", "a key must be a name");
-    snprintf(key, sizeof(key), "%s", text_of(k));
+    snprintf(key, sizeof(key), "%s", (const char *)v->key.text.data);
     for (char *c = key; *c; c++) /* Go's decoder ignores the case of keys. */
         *c = (char)tolower((unsigned char)*c);
     if (strcmp(key, "<<") == 0)
-        return read_merged(r, v, block, depth);
+        return read_merged(r, v, block);
     for (size_t i = 0; i < 3 && !block[0]; i++)
         if (strcmp(key, blocks[i][0]) == 0)
-            return read_mapping(r, v, blocks[i][1], depth + 1);
+            return read_mapping(r, v, v->key.line, blocks[i][1]);
     return read_value(r, block, key, v);
 }
 
-static enum err read_mapping(struct config_parser *r, const yaml_node_t *map, const char *block,
-                             int depth)
+static enum err read_mapping(struct config_parser *r, const struct yaml_item *map, size_t line,
+                             const char *block)
 {
-    if (is_null(map))
-        return ERR_OK;
-    if (map->type != YAML_MAPPING_NODE)
-        return parse_error(r, map->start_mark.line, "", "expected \"name: value\" lines");
+    if (map->kind != YAML_ITEM_MAPPING && !is_null(map))
+        return parse_error(r, line, "", "expected \"name: value\" lines");
     enum err e = ERR_OK;
-    for (const yaml_node_pair_t *p = map->data.mapping.pairs.start;
-         e == ERR_OK && p < map->data.mapping.pairs.top; p++) {
-        if (depth > MERGE_DEPTH_MAX || ++r->keys > FILE_KEYS_MAX)
-            return parse_error(r, map->start_mark.line, "", "too many keys or nested aliases");
-        e = read_pair(r, yaml_document_get_node(&r->document, p->key),
-                      yaml_document_get_node(&r->document, p->value), block, depth);
-    }
+    for (const struct yaml_item *v = map->first; v && e == ERR_OK; v = v->next)
+        e = read_pair(r, v, block);
     return e;
 }
 
 static enum err read_file(struct etcd_given *g, char *why)
 {
     struct config_parser r = { .g = g, .why = why };
-    yaml_parser_t parser;
-    FILE *file = fopen(g->file, "rb");
-    if (!file) {
-        snprintf(why, ETCD_WHY_MAX, "config-file %.500s: %s", g->file, strerror(errno));
-        return ERR_BAD_REQUEST;
-    }
-    CHECK(yaml_parser_initialize(&parser));
-    yaml_parser_set_input_file(&parser, file);
-    enum err e = ERR_OK;
-    for (bool more = true; more && e == ERR_OK;) {
-        if (!yaml_parser_load(&parser, &r.document)) {
-            e = parse_error(&r, parser.problem_mark.line, "",
-                            parser.problem ? parser.problem : "not valid YAML");
-            break;
-        }
-        const yaml_node_t *root = yaml_document_get_root_node(&r.document);
-        more = root != NULL;
-        e = more ? read_mapping(&r, root, "", 0) : ERR_OK;
-        yaml_document_delete(&r.document);
-    }
-    yaml_parser_delete(&parser);
-    fclose(file);
-    return e;
+    struct yaml_item root;
+    enum err e = param_file_load(g->file, &g->arena, &root, why, ETCD_WHY_MAX);
+    return e == ERR_OK ? read_mapping(&r, &root, 1, "") : e;
 }
 
 /* ---- entry points ---- */

@@ -1,35 +1,33 @@
 /* Reads the YAML settings file: one mapping from parameter names to scalars or lists. */
+#include "node/params/param_file.h"
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
-#include <yaml.h>
-#include "base/check.h"
 #include "node/params/param_int.h"
 
 struct settings_file {
     struct params *params;
     const char *path;
-    yaml_document_t document;
     char where[544];          /* "path:line" of the entry that is being read */
     size_t line[PARAM_COUNT]; /* where each parameter was last set; 0 if it was not */
     char *why;
 };
 
-static const char *text_of(const yaml_node_t *scalar)
+static const char *text_of(const struct yaml_item *scalar)
 {
-    return (const char *)scalar->data.scalar.value;
+    return (const char *)scalar->value.text.data;
 }
 
-static bool is_text(const yaml_node_t *node)
+static bool is_text(const struct yaml_item *item)
 {
-    return node->type == YAML_SCALAR_NODE && strlen(text_of(node)) == node->data.scalar.length;
+    return item->kind == YAML_ITEM_SCALAR && strlen(text_of(item)) == item->value.text.len;
 }
 
 /* An empty value is null in YAML, but for a text parameter it means the empty text. */
-static bool is_null(const yaml_node_t *scalar, enum param_type type)
+static bool is_null(const struct yaml_item *scalar, enum param_type type)
 {
     const char *text = text_of(scalar);
-    if (scalar->data.scalar.style != YAML_PLAIN_SCALAR_STYLE)
+    if (!scalar->value.plain)
         return false;
     if (!text[0])
         return type != PARAM_TEXT;
@@ -37,13 +35,13 @@ static bool is_null(const yaml_node_t *scalar, enum param_type type)
            strcmp(text, "NULL") == 0;
 }
 
-static enum err read_list(struct settings_file *f, const struct param *row, const yaml_node_t *list)
+static enum err read_list(struct settings_file *f, const struct param *row,
+                          const struct yaml_item *list)
 {
     char joined[PARAM_TEXT_MAX + 1] = ""; /* one byte more, so that the length check refuses it */
     size_t len = 0;
-    for (yaml_node_item_t *at = list->data.sequence.items.start;
-         at < list->data.sequence.items.top && len < PARAM_TEXT_MAX; at++) {
-        const yaml_node_t *item = yaml_document_get_node(&f->document, *at);
+    for (const struct yaml_item *item = list->first; item && len < PARAM_TEXT_MAX;
+         item = item->next) {
         if (!is_text(item) || is_null(item, PARAM_NUMBER) || strchr(text_of(item), ','))
             return param_refuse(f->why,
                                 "%s: each item of %s must be one value without a comma (%s)",
@@ -55,9 +53,9 @@ static enum err read_list(struct settings_file *f, const struct param *row, cons
 }
 
 static enum err read_value(struct settings_file *f, const struct param *row,
-                           const yaml_node_t *value)
+                           const struct yaml_item *value)
 {
-    if (value->type == YAML_SEQUENCE_NODE && param_is_list(row))
+    if (value->kind == YAML_ITEM_LIST && param_is_list(row))
         return read_list(f, row, value);
     if (!is_text(value))
         return param_refuse(f->why, "%s: %s takes %s, as in \"%s: %s\"", f->where, row->name,
@@ -69,20 +67,14 @@ static enum err read_value(struct settings_file *f, const struct param *row,
     return ERR_OK;
 }
 
-static enum err refuse_layout(struct settings_file *f, const yaml_node_t *node)
+static enum err read_entry(struct settings_file *f, const struct yaml_item *entry)
 {
-    return param_refuse(f->why, "%.500s:%zu: the file must consist of \"name: value\" lines",
-                        f->path, node->start_mark.line + 1);
-}
-
-static enum err read_entry(struct settings_file *f, const yaml_node_pair_t *pair)
-{
-    const yaml_node_t *key = yaml_document_get_node(&f->document, pair->key);
-    if (!is_text(key))
-        return refuse_layout(f, key);
-    size_t line = key->start_mark.line + 1;
+    const char *name = (const char *)entry->key.text.data;
+    size_t line = entry->key.line;
     snprintf(f->where, sizeof(f->where), "%.500s:%zu", f->path, line);
-    const struct param *row = param_find(text_of(key), strlen(text_of(key)), f->where, f->why);
+    if (strlen(name) != entry->key.text.len)
+        return param_refuse(f->why, "%s: a name must not contain a zero byte", f->where);
+    const struct param *row = param_find(name, strlen(name), f->where, f->why);
     if (!row)
         return ERR_BAD_REQUEST;
     size_t *earlier = &f->line[row - param_table];
@@ -90,49 +82,45 @@ static enum err read_entry(struct settings_file *f, const yaml_node_pair_t *pair
         param_warn(f->params, "%s: %s is also set in line %zu; the last value is used", f->where,
                    row->name, *earlier);
     *earlier = line;
-    return read_value(f, row, yaml_document_get_node(&f->document, pair->value));
+    return read_value(f, row, entry);
 }
 
-static enum err read_document(struct settings_file *f, const yaml_node_t *root)
+enum err param_file_load(const char *path, struct arena *arena, struct yaml_item *out, char *why,
+                         size_t why_bytes)
 {
-    if (is_text(root) && is_null(root, PARAM_NUMBER)) /* as after a final "---" */
+    /* The file may be a pipe, whose size is unknown. One byte more shows that it is too large. */
+    uint8_t *text = arena_alloc(arena, YAML_SETTINGS_BYTES_MAX + 1);
+    FILE *file = fopen(path, "rb");
+    size_t len = file ? fread(text, 1, YAML_SETTINGS_BYTES_MAX + 1, file) : 0;
+    bool good = file && !ferror(file);
+    struct yaml_error error;
+    if (!good)
+        snprintf(why, why_bytes, "config-file %.500s: %s", path, strerror(errno));
+    if (file)
+        fclose(file);
+    if (!good)
+        return ERR_BAD_REQUEST;
+    if (yaml_read_settings(span_of(text, len), arena, out, &error))
         return ERR_OK;
-    if (root->type != YAML_MAPPING_NODE)
-        return refuse_layout(f, root);
-    enum err e = ERR_OK;
-    for (const yaml_node_pair_t *pair = root->data.mapping.pairs.start;
-         e == ERR_OK && pair < root->data.mapping.pairs.top; pair++)
-        e = read_entry(f, pair);
-    return e;
-}
-
-static enum err read_documents(struct settings_file *f, yaml_parser_t *parser)
-{
-    for (;;) {
-        if (!yaml_parser_load(parser, &f->document))
-            return param_refuse(f->why, "%.500s:%zu: not valid YAML: %.200s", f->path,
-                                parser->problem_mark.line + 1,
-                                parser->problem ? parser->problem : "?");
-        const yaml_node_t *root = yaml_document_get_root_node(&f->document);
-        bool last = !root;
-        enum err e = root ? read_document(f, root) : ERR_OK;
-        yaml_document_delete(&f->document);
-        if (last || e != ERR_OK)
-            return e;
-    }
+    if (error.is_syntax)
+        snprintf(why, why_bytes, "%.500s:%zu: not valid YAML at column %zu: %s", path, error.line,
+                 error.column, error.why);
+    else
+        snprintf(why, why_bytes, "%.500s:%zu: %s", path, error.line, error.why);
+    return ERR_BAD_REQUEST;
 }
 
 enum err param_read_file(struct params *p, const char *path, char *why)
 {
-    FILE *file = fopen(path, "rb");
-    if (!file)
-        return param_refuse(why, "config-file %.500s: %s", path, strerror(errno));
     struct settings_file f = { .params = p, .path = path, .why = why };
-    yaml_parser_t parser;
-    CHECK(yaml_parser_initialize(&parser));
-    yaml_parser_set_input_file(&parser, file);
-    enum err e = read_documents(&f, &parser);
-    yaml_parser_delete(&parser);
-    fclose(file);
+    struct yaml_item root = { 0 };
+    struct alloc heap;
+    struct arena arena;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    enum err e = param_file_load(path, &arena, &root, why, PARAM_WHY_MAX);
+    for (const struct yaml_item *entry = root.first; entry && e == ERR_OK; entry = entry->next)
+        e = read_entry(&f, entry);
+    arena_close(&arena);
     return e;
 }

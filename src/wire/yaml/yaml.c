@@ -17,15 +17,22 @@ struct name {
     struct tree_node link;
     struct span text;
     struct span *value; /* of an anchor: its JSON, empty until the value is complete */
+    const struct yaml_scalar *scalar; /* of an anchor of a scalar, in a dialect */
+};
+
+/* The value of a "<<". */
+struct merge {
+    struct span json;
+    yaml_mark_t at;
+    struct merge *next;
 };
 
 struct level {
     bool mapping, wants_key;
-    bool in_merge;          /* the value that is being read belongs to "<<" */
-    struct jsonw before;    /* the writer's state before that value */
-    size_t merge_start;     /* the output's length before that value */
-    yaml_mark_t merge_mark; /* where "<<" stands */
-    struct span merged;     /* the JSON of that value, once it is complete */
+    bool in_merge;       /* the value that is being read belongs to "<<" */
+    struct jsonw before; /* the writer's state before that value */
+    size_t merge_start;  /* the output's length before that value */
+    struct merge *first_merge, *last_merge;
     struct tree keys;
     size_t start;        /* of this collection in the output */
     struct span *anchor; /* or NULL */
@@ -35,7 +42,9 @@ struct reading {
     struct jsonw w;
     struct arena arena;
     const struct yaml_number_filter *filter;
-    char *why;
+    const struct yaml_dialect *dialect; /* or NULL */
+    struct buf scratch;                 /* for what the dialect writes */
+    struct yaml_error *error;
     int depth;
     struct level levels[YAML_DEPTH_MAX];
     struct tree anchors;
@@ -45,7 +54,9 @@ struct reading {
 
 static enum err refuse(struct reading *r, yaml_mark_t at, const char *why)
 {
-    snprintf(r->why, YAML_WHY_MAX, "line %zu, column %zu: %.150s", at.line + 1, at.column + 1, why);
+    r->error->line = at.line + 1;
+    r->error->column = at.column + 1;
+    snprintf(r->error->why, YAML_WHY_MAX, "%s", why);
     return ERR_BODY_NOT_JSON;
 }
 
@@ -58,6 +69,8 @@ static enum err refuse_name(struct reading *r, yaml_mark_t at, const char *why, 
 }
 
 /* ---- plain scalars: YAML 1.2.2, 10.3.2 ---- */
+
+static const char *const nulls[] = { "", "~", "null", "Null", "NULL", NULL };
 
 static bool is_one_of(struct span s, const char *const *words)
 {
@@ -161,7 +174,6 @@ static void write_number_or_text(struct reading *r, yaml_mark_t at, struct span 
 
 static enum err write_plain(struct reading *r, yaml_mark_t at, struct span s)
 {
-    static const char *const nulls[] = { "", "~", "null", "Null", "NULL", NULL };
     static const char *const trues[] = { "true", "True", "TRUE", NULL };
     static const char *const falses[] = { "false", "False", "FALSE", NULL };
     static const char *const others[] = { ".inf",  ".Inf",  ".INF",  "+.inf", "+.Inf",
@@ -258,9 +270,13 @@ static struct span take_item(struct span *json)
 static enum err charge(struct reading *r, yaml_mark_t at, size_t bytes)
 {
     r->copied_bytes += bytes;
-    return r->copied_bytes <= r->copied_bytes_max
-               ? ERR_OK
-               : refuse(r, at, "aliases expand to more than 1 MiB plus four times the file's size");
+    if (r->copied_bytes <= r->copied_bytes_max)
+        return ERR_OK;
+    if (!r->dialect)
+        return refuse(r, at, "aliases expand to more than 1 MiB plus four times the file's size");
+    char why[YAML_WHY_MAX];
+    snprintf(why, sizeof(why), "aliases expand to more than %zu MiB", r->copied_bytes_max >> 20);
+    return refuse(r, at, why);
 }
 
 static struct level *current_level(struct reading *r)
@@ -269,7 +285,8 @@ static struct level *current_level(struct reading *r)
 }
 
 /* An anchor hides an earlier one of the same name. Returns NULL if there is no anchor. */
-static struct span *anchor_open(struct reading *r, const yaml_char_t *anchor)
+static struct span *anchor_open(struct reading *r, const yaml_char_t *anchor,
+                                const struct yaml_scalar *scalar)
 {
     if (!anchor)
         return NULL;
@@ -278,6 +295,14 @@ static struct span *anchor_open(struct reading *r, const yaml_char_t *anchor)
     if (!name)
         name = name_add(r, &r->anchors, text);
     name->value = ARENA_NEW(&r->arena, struct span);
+    name->scalar = NULL;
+    if (scalar && r->dialect) {
+        struct yaml_scalar *copy = ARENA_NEW(&r->arena, struct yaml_scalar);
+        *copy = *scalar;
+        copy->text.data = (const uint8_t *)arena_text(&r->arena, scalar->text);
+        copy->tag = scalar->tag ? arena_text(&r->arena, span_text(scalar->tag)) : NULL;
+        name->scalar = copy;
+    }
     return name->value;
 }
 
@@ -299,12 +324,15 @@ static enum err finish_value(struct reading *r, yaml_mark_t at, size_t start, st
         *anchor = json;
     if (merges) {
         l->in_merge = false;
-        l->merged = json;
+        l->last_merge->json = json;
         r->w = l->before;
         r->w.out->len = l->merge_start;
     }
     return ERR_OK;
 }
+
+static enum err write_scalar(struct reading *r, yaml_mark_t at, const struct yaml_scalar *s,
+                             struct span *anchor);
 
 static enum err on_alias(struct reading *r, const yaml_event_t *event)
 {
@@ -314,6 +342,12 @@ static enum err on_alias(struct reading *r, const yaml_event_t *event)
     yaml_mark_t at = event->start_mark;
     size_t start = r->w.out->len;
     int depth;
+    if (name && name->scalar) {
+        struct yaml_scalar again = *name->scalar;
+        enum err e = charge(r, at, again.text.len);
+        again.line = at.line + 1;
+        return e == ERR_OK ? write_scalar(r, at, &again, NULL) : e;
+    }
     if (l && l->wants_key)
         return refuse(r, at, "an alias cannot be a key");
     if (!name)
@@ -329,10 +363,10 @@ static enum err on_alias(struct reading *r, const yaml_event_t *event)
     return finish_value(r, at, start, NULL);
 }
 
-static enum err merge_mapping(struct reading *r, struct level *l, struct span json)
+static enum err merge_mapping(struct reading *r, struct level *l, yaml_mark_t at, struct span json)
 {
     if (json.data[0] != '{')
-        return refuse(r, l->merge_mark, "the value of << must be a mapping or a list of mappings");
+        return refuse(r, at, "the value of << must be a mapping or a list of mappings");
     for (json = span_from(json, 1); json.len > 1;) {
         struct span key = take_item(&json), value = take_item(&json);
         if (tree_find(&l->keys, &key))
@@ -346,91 +380,136 @@ static enum err merge_mapping(struct reading *r, struct level *l, struct span js
 }
 
 /* Own keys win, then those of earlier mappings in the list (yaml.org/type/merge.html). */
-static enum err merge(struct reading *r, struct level *l)
+static enum err merge(struct reading *r, struct level *l, const struct merge *m)
 {
     enum err e = ERR_OK;
-    if (l->merged.data[0] != '[')
-        return merge_mapping(r, l, l->merged);
-    for (struct span list = span_from(l->merged, 1); list.len > 1 && e == ERR_OK;)
-        e = merge_mapping(r, l, take_item(&list));
+    if (m->json.data[0] != '[')
+        return merge_mapping(r, l, m->at, m->json);
+    for (struct span list = span_from(m->json, 1); list.len > 1 && e == ERR_OK;)
+        e = merge_mapping(r, l, m->at, take_item(&list));
     return e;
+}
+
+static enum err begin_merge(struct reading *r, struct level *l, yaml_mark_t at)
+{
+    if (l->first_merge && !r->dialect)
+        return refuse(r, at, "<< is repeated; write <<: [*first, *second]");
+    struct merge *m = ARENA_NEW(&r->arena, struct merge);
+    m->at = at;
+    *(l->last_merge ? &l->last_merge->next : &l->first_merge) = m;
+    l->last_merge = m;
+    l->in_merge = true;
+    l->before = r->w;
+    l->merge_start = r->w.out->len;
+    return ERR_OK;
 }
 
 /* ---- events ---- */
 
-static bool is_plain(const yaml_event_t *event)
+static enum err write_key(struct reading *r, struct level *l, yaml_mark_t at,
+                          const struct yaml_scalar *s)
 {
-    return !event->data.scalar.tag && event->data.scalar.style == YAML_PLAIN_SCALAR_STYLE;
-}
-
-static enum err write_key(struct reading *r, struct level *l, const yaml_event_t *event,
-                          struct span s)
-{
+    const struct yaml_dialect *d = r->dialect;
     size_t start = r->w.out->len;
     l->wants_key = false;
-    if (is_plain(event) && span_is(s, "<<")) {
-        if (l->merged.len)
-            return refuse(r, event->start_mark, "<< is repeated; write <<: [*first, *second]");
-        l->in_merge = true;
-        l->before = r->w;
-        l->merge_start = start;
-        l->merge_mark = event->start_mark;
-        return ERR_OK;
-    }
-    jsonw_key(&r->w, s);
+    if (s->plain && span_is(s->text, "<<") && (!d || d->merges))
+        return begin_merge(r, l, at);
+    buf_reset(&r->scratch);
+    const char *why = d ? d->write_key(d->context, s, &r->scratch) : NULL;
+    if (why)
+        return refuse(r, at, why);
+    jsonw_key(&r->w, d ? buf_all(&r->scratch) : s->text);
     struct span key = written_since(r, start);
     key.len--; /* the colon */
     if (tree_find(&l->keys, &key))
-        return refuse_name(r, event->start_mark, "a name comes twice", s);
+        return refuse_name(r, at, "a name comes twice", s->text);
     name_add(r, &l->keys, key);
     return ERR_OK;
 }
 
-static enum err begin_document(struct reading *r, yaml_mark_t at)
+static enum err write_value(struct reading *r, yaml_mark_t at, const struct yaml_scalar *s)
 {
+    if (r->dialect) {
+        buf_reset(&r->scratch);
+        const char *why = r->dialect->write_value(r->dialect->context, s, &r->scratch);
+        if (why)
+            return refuse(r, at, why);
+        jsonw_raw(&r->w, buf_all(&r->scratch));
+    } else if (s->tag) {
+        return write_bytes(r, at, s->text);
+    } else if (s->plain) {
+        return write_plain(r, at, s->text);
+    } else {
+        jsonw_text(&r->w, s->text);
+    }
+    return ERR_OK;
+}
+
+static enum err write_scalar(struct reading *r, yaml_mark_t at, const struct yaml_scalar *s,
+                             struct span *anchor)
+{
+    struct level *l = current_level(r);
+    bool is_key = l && l->wants_key;
+    size_t start = r->w.out->len;
+    if (!r->dialect && s->tag && (is_key || strcmp(s->tag, "tag:yaml.org,2002:binary") != 0))
+        return refuse(r, at, "tags other than !!str and !!binary are not supported");
+    if (is_key)
+        return write_key(r, l, at, s);
+    enum err e = write_value(r, at, s);
+    return e == ERR_OK ? finish_value(r, at, start, anchor) : e;
+}
+
+static enum err begin_document(struct reading *r, yaml_mark_t at, bool mapping)
+{
+    if (r->dialect && !mapping)
+        return refuse(r, at,
+                      "the document is not a mapping; it must consist of \"name: value\" lines");
     if (r->has_document)
         return refuse(r, at, "there is more than one document; put each into its own file");
     r->has_document = true;
     return ERR_OK;
 }
 
+static enum err end_dialect_document(struct reading *r, yaml_mark_t at)
+{
+    struct buf *json = r->w.out;
+    const char *why = r->dialect->take_document(r->dialect->context,
+                                                r->has_document ? buf_all(json) : SPAN("{}"));
+    r->has_document = false;
+    buf_reset(json);
+    jsonw_open(&r->w, json);
+    return why ? refuse(r, at, why) : ERR_OK;
+}
+
 static enum err on_scalar(struct reading *r, const yaml_event_t *event)
 {
     const char *tag = (const char *)event->data.scalar.tag;
-    struct span s = span_of(event->data.scalar.value, event->data.scalar.length);
-    struct level *l = current_level(r);
+    bool is_string = tag && strcmp(tag, YAML_STR_TAG) == 0;
     yaml_mark_t at = event->start_mark;
-    bool is_key = l && l->wants_key, binary = tag && !strcmp(tag, "tag:yaml.org,2002:binary");
-    size_t start = r->w.out->len;
-    if (!l && !s.len && is_plain(event))
+    struct yaml_scalar s = {
+        .text = span_of(event->data.scalar.value, event->data.scalar.length),
+        .tag = is_string ? NULL : tag,
+        .plain = !is_string && event->data.scalar.style == YAML_PLAIN_SCALAR_STYLE,
+        .line = at.line + 1,
+    };
+    if (!r->depth && s.plain && !tag && (r->dialect ? is_one_of(s.text, nulls) : !s.text.len))
         return ERR_OK; /* an empty document */
-    enum err e = l ? ERR_OK : begin_document(r, at);
-    if (e != ERR_OK)
-        return e;
-    if (tag && strcmp(tag, YAML_STR_TAG) != 0 && (is_key || !binary))
-        return refuse(r, at, "tags other than !!str and !!binary are not supported");
-    struct span *anchor = anchor_open(r, event->data.scalar.anchor);
-    if (is_key)
-        return write_key(r, l, event, s);
-    if (binary)
-        e = write_bytes(r, at, s);
-    else if (is_plain(event))
-        e = write_plain(r, at, s);
-    else
-        jsonw_text(&r->w, s);
-    return e == ERR_OK ? finish_value(r, at, start, anchor) : e;
+    enum err e = r->depth ? ERR_OK : begin_document(r, at, false);
+    return e == ERR_OK ? write_scalar(r, at, &s, anchor_open(r, event->data.scalar.anchor, &s)) : e;
 }
 
 static enum err open_level(struct reading *r, const yaml_event_t *event, bool mapping)
 {
     const struct level *l = current_level(r);
     yaml_mark_t at = event->start_mark;
-    enum err e = l ? ERR_OK : begin_document(r, at);
+    const char *tag =
+        (const char *)(mapping ? event->data.mapping_start.tag : event->data.sequence_start.tag);
+    enum err e = l ? ERR_OK : begin_document(r, at, mapping);
     if (e != ERR_OK)
         return e;
     if (l && l->wants_key)
         return refuse(r, at, "a key must be a single value; quote text that starts with { or [");
-    if (mapping ? event->data.mapping_start.tag : event->data.sequence_start.tag)
+    if (tag && (!r->dialect || strcmp(tag, mapping ? YAML_MAP_TAG : YAML_SEQ_TAG) != 0))
         return refuse(r, at, "tags of mappings and sequences are not supported");
     if (r->depth == YAML_DEPTH_MAX)
         return refuse(r, at, "this is nested more than 64 deep");
@@ -439,8 +518,9 @@ static enum err open_level(struct reading *r, const yaml_event_t *event, bool ma
         .wants_key = mapping,
         .keys = { .type = &name_type },
         .start = r->w.out->len,
-        .anchor = anchor_open(r, mapping ? event->data.mapping_start.anchor
-                                         : event->data.sequence_start.anchor),
+        .anchor = anchor_open(
+            r, mapping ? event->data.mapping_start.anchor : event->data.sequence_start.anchor,
+            NULL),
     };
     if (mapping)
         jsonw_object(&r->w);
@@ -453,7 +533,9 @@ static enum err close_level(struct reading *r, const yaml_event_t *event)
 {
     CHECK(r->depth > 0);
     struct level *l = &r->levels[--r->depth];
-    enum err e = l->merged.len ? merge(r, l) : ERR_OK;
+    enum err e = ERR_OK;
+    for (const struct merge *m = l->first_merge; m && e == ERR_OK; m = m->next)
+        e = merge(r, l, m);
     if (l->mapping)
         jsonw_object_end(&r->w);
     else
@@ -470,6 +552,8 @@ static enum err on_event(struct reading *r, const yaml_event_t *event)
         r->version_1_1 = version && version->minor == 1;
         r->anchors.root = NULL;
         return ERR_OK;
+    case YAML_DOCUMENT_END_EVENT:
+        return r->dialect ? end_dialect_document(r, event->start_mark) : ERR_OK;
     case YAML_SCALAR_EVENT:
         return on_scalar(r, event);
     case YAML_MAPPING_START_EVENT:
@@ -503,6 +587,12 @@ static enum err refuse_syntax(struct reading *r, const yaml_parser_t *parser, st
              strstr(problem, "escape")      ? "; in \"\" a backslash is \\\\, in '' it is itself"
              : strstr(problem, "any token") ? "; indent with spaces, not tabs, or quote the value"
                                             : "");
+    size_t len = strlen(why);
+    /* An unclosed quote or bracket shows far below its cause. */
+    if (parser->context && parser->context_mark.line != parser->problem_mark.line)
+        snprintf(why + len, sizeof(why) - len, " (%.50s on line %zu)", parser->context,
+                 parser->context_mark.line + 1);
+    r->error->is_syntax = true;
     /* For a character that is not allowed, libyaml reports only the offset. */
     return refuse(r,
                   parser->error == YAML_READER_ERROR ? mark_at(text, parser->problem_offset)
@@ -537,29 +627,59 @@ static enum err limit_directives(struct reading *r, struct span text)
     return ERR_OK;
 }
 
-enum err yaml_json(struct span text, const struct yaml_number_filter *filter, struct buf *json,
-                   char *why)
+static enum err convert(struct reading *r, struct span text, struct buf *json)
 {
-    struct reading r = { .why = why, .filter = filter, .anchors = { .type = &name_type } };
     yaml_parser_t parser;
+    *r->error = (struct yaml_error){ 0 };
     if (text.len > YAML_BYTES_MAX)
         return ERR_BODY_TOO_LARGE;
     /* libyaml would read UTF-16, in which the directives cannot be counted. */
     if (text.len && text.data[0] >= 0xfe)
-        return refuse(&r, mark_at(text, 0), "this is not UTF-8");
-    enum err e = limit_directives(&r, text);
+        return refuse(r, mark_at(text, 0), "this is not UTF-8");
+    enum err e = limit_directives(r, text);
     if (e != ERR_OK)
         return e;
     if (!yaml_parser_initialize(&parser))
         return ERR_OVERLOADED;
-    r.copied_bytes_max = YAML_COPY_BYTES + YAML_COPY_FACTOR * text.len;
-    jsonw_open(&r.w, json);
-    arena_open(&r.arena, json->alloc);
+    r->anchors.type = &name_type;
+    jsonw_open(&r->w, json);
+    arena_open(&r->arena, json->alloc);
+    buf_open(&r->scratch, json->alloc);
     yaml_parser_set_input_string(&parser, text.data ? text.data : (const uint8_t *)"", text.len);
-    e = read_all(&r, &parser, text);
+    e = read_all(r, &parser, text);
     yaml_parser_delete(&parser);
-    arena_close(&r.arena);
+    buf_close(&r->scratch);
+    arena_close(&r->arena);
+    return e;
+}
+
+enum err yaml_json(struct span text, const struct yaml_number_filter *filter, struct buf *json,
+                   char *why)
+{
+    struct yaml_error error;
+    struct reading r = { .error = &error,
+                         .filter = filter,
+                         .copied_bytes_max = YAML_COPY_BYTES + YAML_COPY_FACTOR * text.len };
+    enum err e = convert(&r, text, json);
+    if (e == ERR_BODY_NOT_JSON)
+        snprintf(why, YAML_WHY_MAX, "line %zu, column %zu: %.150s", error.line, error.column,
+                 error.why);
     if (e == ERR_OK && !r.has_document)
         jsonw_raw(&r.w, SPAN("null"));
     return e;
+}
+
+bool yaml_read_dialect(struct span text, const struct yaml_dialect *dialect, struct alloc *alloc,
+                       struct yaml_error *error)
+{
+    struct reading r = { .error = error,
+                         .dialect = dialect,
+                         .copied_bytes_max = dialect->copied_bytes_max };
+    struct buf json;
+    buf_open(&json, alloc);
+    enum err e = convert(&r, text, &json);
+    buf_close(&json);
+    if (e != ERR_OK && e != ERR_BODY_NOT_JSON)
+        e = refuse(&r, (yaml_mark_t){ 0 }, "the file is too large");
+    return e == ERR_OK;
 }

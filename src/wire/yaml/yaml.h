@@ -1,11 +1,13 @@
-/* yaml: converts a YAML document to JSON text with the same meaning.
+/* yaml: the reader of all YAML files. It converts a document to JSON text with the same meaning.
  *
  * Types follow the core schema of YAML 1.2; quoted scalars and all keys are strings. !!binary
  * becomes {"$bytes": "base64"}. Aliases and merge keys (<<) are expanded. Empty documents are
  * skipped. Refused are: a second document, repeated keys, tags other than !!str and !!binary,
  * infinity and NaN, and, after "%YAML 1.1", plain scalars that mean something else in that version.
+ * A file that is written for another program is read with that program's rules, as a dialect.
  * Parsing uses libyaml, whose heap memory is freed before returning. */
 #pragma once
+#include "base/arena.h"
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/span.h"
@@ -37,3 +39,51 @@ struct yaml_number_filter {
  * On ERR_BODY_TOO_LARGE, why is not set. */
 enum err yaml_json(struct span text, const struct yaml_number_filter *filter, struct buf *json,
                    char *why) MUST_CHECK;
+
+/* ---- dialects ---- */
+
+struct yaml_scalar {
+    struct span text; /* followed by a zero byte */
+    const char *tag;  /* other than !!str; or NULL */
+    bool plain;       /* it has neither quotes nor the tag !!str */
+    size_t line;
+};
+
+/* Each callback returns NULL, or an error message. Its arguments are valid only during the call. */
+struct yaml_dialect {
+    const char *(*write_key)(void *context, const struct yaml_scalar *key, struct buf *name);
+    const char *(*write_value)(void *context, const struct yaml_scalar *value, struct buf *json);
+    const char *(*take_document)(void *context, struct span json); /* always an object */
+    void *context;
+    bool merges;             /* if false, << is an ordinary key */
+    size_t copied_bytes_max; /* by anchors, aliases and merges */
+};
+
+struct yaml_error {
+    size_t line, column;
+    bool is_syntax;
+    char why[YAML_WHY_MAX];
+};
+
+/* Reads any number of documents, each a mapping or null. Unlike yaml_json, it accepts aliases of
+ * and as keys, several << in a mapping, !!map and !!seq. Returns false after filling *error. */
+bool yaml_read_dialect(struct span text, const struct yaml_dialect *dialect, struct alloc *alloc,
+                       struct yaml_error *error) MUST_CHECK;
+
+/* ---- settings files, in which the setting decides the type of its value ---- */
+
+enum yaml_item_kind { YAML_ITEM_SCALAR, YAML_ITEM_LIST, YAML_ITEM_MAPPING };
+
+struct yaml_item {
+    enum yaml_item_kind kind;
+    struct yaml_scalar key;   /* in a mapping, where it may be repeated, or be << */
+    struct yaml_scalar value; /* of a scalar; tags other than !!str are dropped */
+    const struct yaml_item *first, *next;
+};
+
+enum { YAML_SETTINGS_BYTES_MAX = 1 << 20 };
+
+/* Reads a file in an encoding of wire/text. *out is one mapping with the entries of all documents,
+ * in the arena. Returns false after filling *error. */
+bool yaml_read_settings(struct span file, struct arena *arena, struct yaml_item *out,
+                        struct yaml_error *error) MUST_CHECK;

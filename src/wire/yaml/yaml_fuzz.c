@@ -25,6 +25,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
             abort();
     }
     buf_close(&b);
+    struct arena arena;
+    struct yaml_item settings;
+    struct yaml_error error;
+    arena_open(&arena, &heap);
+    if (!yaml_read_settings(span_of(data, size), &arena, &settings, &error) && !error.why[0])
+        abort();
+    arena_close(&arena);
     if (heap.used)
         abort();
     return 0;
