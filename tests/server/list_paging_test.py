@@ -86,6 +86,16 @@ class PagingTest(unittest.TestCase):
         second = self.get("roles?page_token=" + first["next_page_token"])
         self.assertEqual([page["items"][0]["name"] for page in (first, second)], ["0", "a"])
 
+    def test_every_list_refuses_an_invalid_token(self):
+        rollout = self.get("rollouts")["items"][0]
+        for path in [*(path for path, _ in LISTS.values()),
+                     *(path.format(**rollout) + "?" for path in EMPTY.values())]:
+            for token in ("!", "garbage", "0"):
+                with self.subTest(path, token=token):
+                    self.assertIn("page_token",
+                                  self.get(path + "&page_token=" + token, 400)["detail"])
+        self.get("conflicts?page_token={0}-{0}-1f-{0}".format("0" * 16))
+
     def test_refusals(self):
         for query in ("users?page_size=0", "users?page_size=1001", "users?page_size=x",
                       "users?page_token=!", "users?page_token=YQ", "drafts?page_token=Png",

@@ -81,6 +81,20 @@ static enum err parse_number(const struct request_parser *r, struct span value, 
     return query_number(value, 1, max, out);
 }
 
+/* An ID is four hexadecimal numbers with hyphens between them; only the third may be short. */
+static bool is_conflict_id(struct span id)
+{
+    enum { DIGITS = 16 };
+    if (id.len < 3 * (DIGITS + 1) + 1 || id.len > 3 * (DIGITS + 1) + DIGITS)
+        return false;
+    for (size_t i = 0; i < id.len; i++) {
+        bool hyphen = i == DIGITS || i == 2 * DIGITS + 1 || i == id.len - DIGITS - 1;
+        if (!id.data[i] || !strchr(hyphen ? "-" : "0123456789abcdef", id.data[i]))
+            return false;
+    }
+    return true;
+}
+
 static enum err parse_conflicts_param(const struct request_parser *r, struct span name,
                                       struct span value)
 {
@@ -90,6 +104,9 @@ static enum err parse_conflicts_param(const struct request_parser *r, struct spa
     *r->detail = "preview must be first-writer, siblings or home:REGION";
     if (span_is(name, "preview"))
         return read_policy(value, a) ? ERR_OK : ERR_BAD_REQUEST;
+    *r->detail = "page_token must be the next_page_token of the previous page";
+    if (span_is(name, "page_token") && value.len && !is_conflict_id(value))
+        return ERR_BAD_REQUEST;
     *r->detail = "unknown query parameter; known are: prefix limit page_token preview region";
     if (span_is(name, "prefix"))
         a->prefix = value;
