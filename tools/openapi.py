@@ -23,6 +23,9 @@ lines are indented by two spaces, and a line that is indented further continues 
       200: TYPE                A response; "200 text/plain" is not JSON, and the type none is empty.
       list: TYPE, {FIELDS}     The response of a row of list.def: its items and other fields.
       errors: CODE CODE        Its typical errors.
+      failure: TYPE            The body of its errors, if that is not a problem document.
+
+The ROUTE "-" stands for one that is served outside route.def. It needs a path.
 
 A TYPE is string, int, number, bool, time, binary, null, object, any, a NAME, 'word', int(1..9),
 string(..256), an array [TYPE], a map {TYPE}, an object {FIELDS}, or a choice TYPE|TYPE.
@@ -300,6 +303,10 @@ class Api:
                              {"schema": self.list_schema(route, op["operationId"], value)})
         elif word == "errors":
             self.add_errors(op, value.split())
+        elif word == "failure":
+            op["responses"].update({status: {
+                "description": "An error.", "headers": REQUEST_ID,
+                "content": {JSON: self.content(value, "")}} for status in ("4XX", "5XX")})
         elif word != "path":
             require(word.isdigit(), "not understood: " + line)
             self.response(op, word, description)
@@ -309,9 +316,9 @@ class Api:
     def add_operation(self, block: Block) -> None:
         text, _, summary = split(block.head)
         method, route, name = text.split()
-        require(route in self.routes and method in self.routes[route][0],
-                "route.def has no %s %s" % (method, route))
-        _, pattern, options = self.routes[route]
+        methods, pattern, options = (([method], "{path}", "") if route == "-"
+                                     else self.routes.get(route, ([], "", "")))
+        require(method in methods, "route.def has no %s %s" % (method, route))
         path = next((line[6:] for line in block.lines if line.startswith("path: ")), pattern)
         require(re.fullmatch(".+".join(map(re.escape, re.split(r"{\w+}", pattern))), path),
                 "%s does not match %s" % (path, pattern))
@@ -331,7 +338,8 @@ class Api:
                 "each parameter of %s needs a line" % path)
         require(not any(other["operationId"] == name or (m, p) == (method, path)
                         for m, p, other in self.operations), "the operation is there already")
-        op["responses"].update({status: ref("responses", "Error") for status in ("4XX", "5XX")})
+        for status in ("4XX", "5XX"):
+            op["responses"].setdefault(status, ref("responses", "Error"))
         self.operations.append((method, path, op))
         self.missing.discard((route, method))
 

@@ -10,6 +10,7 @@ import unittest
 
 import pytest
 
+from lib import routes
 from lib.node import ROOT, ServerTest, confman_bin, confman_only
 from lib.samples import add_samples, sample_node
 from lib.web import curl
@@ -39,6 +40,14 @@ class DocumentTest(ServerTest):
         self.assertEqual(served.headers["content-type"], "application/json")
         self.assertEqual(served.json["openapi"], "3.1.0")
         self.assertEqual(served.body, subprocess.check_output([confman_bin(), "docs", "openapi"]))
+
+    def test_the_routes_outside_the_table_are_described(self):
+        paths = curl(self.node.url + "/v1/openapi.json").json["paths"]
+        for path in routes.table("src/node/call/status_pages.c", r'{ "(/[a-z/]+)", \w+ }'):
+            answer = curl(self.node.url + path)
+            self.assertIn(answer.headers["content-type"].split(";")[0],
+                          paths[path]["get"]["responses"][str(answer.status)]["content"])
+        self.assertIn("/v1/vault/sys/import/{mount}", paths)
 
     def generator_error(self, table, row):
         """The generator's complaint if a table has one more row."""
