@@ -168,6 +168,14 @@ static enum err find_error(const char *code, const char *text)
     return code ? err_from_code(code) : err_from_text(text);
 }
 
+/* True if the command has the option --references-as-text, and it could avoid this error. */
+static bool may_be_placeholder(const struct options *o, enum err e)
+{
+    return (e == ERR_REFERENCE_INVALID || e == ERR_REFERENCE_UNKNOWN || e == ERR_CYCLE) &&
+           o->verb && verb_find_option(o->verb, "references-as-text") >= 0 &&
+           !option_flag(o, "references-as-text");
+}
+
 void refusal_print_hint(const struct options *o, const char *code, const char *text)
 {
     struct buf b;
@@ -176,6 +184,9 @@ void refusal_print_hint(const struct options *o, const char *code, const char *t
         hint = "add --confirm-deletions with that number to delete them";
     if (strstr(text, "no gRPC at this address"))
         hint = "--endpoint names a port for metrics or probes; give the port for clients";
+    if (may_be_placeholder(o, find_error(code, text)))
+        hint = "if ${...} in this file is not meant as a reference to a config, add "
+               "--references-as-text";
     if (!hint)
         return;
     buf_open(&b, &cli_heap);

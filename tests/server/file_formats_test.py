@@ -151,6 +151,34 @@ class FileFormatsTest(History):
         self.bring(".env", "A=${HOST:x}\nB='${secret:n/p}'\nC=$A", "--references-as-text")
         self.assertEqual(self.stored(), dict(A="$${HOST:x}", B="$${secret:n/p}", C="$${HOST:x}"))
 
+    def test_the_hint_about_placeholders_is_only_for_errors_of_references(self):
+        hint = "add --references-as-text"
+        for name, text in (("a.yaml", "a: ${x}\nb: [\n"), ("a.yaml", "a: ${x}\na: 1\n"),
+                           (".env", "A=${B:-${C}}\n"), ("a.json", '["${x}"]')):
+            self.assertNotIn(hint, self.bring(name, text, status=1))
+        for padding in ("", "# padding\n" * 120000):
+            self.assertIn(hint, self.bring("a.yaml", "a: ${missing}\n" + padding, status=1))
+
+    def test_xml_with_a_bare_doctype_or_in_latin1(self):
+        for head in ('<?xml version="1.0" encoding="ISO-8859-1"?>\r\n',
+                     "<?xml version='1.0' encoding='latin1' ?><!DOCTYPE a>"):
+            text = head + "<a é='ß'>ü</a>"
+            self.assertEqual(self.bring("a.xml", text.encode("latin-1")), "")
+            self.assertEqual(self.stored(), {"a": {"@é": "ß", "$": "ü"}})
+
+    def test_bytes_is_an_ordinary_name_in_toml_and_ini(self):
+        for name, text in (("a.toml", 'a."$bytes" = "aGk="'), ("a.ini", "[a]\n$bytes = aGk=")):
+            self.bring(name, text)
+            self.assertEqual(self.stored(), {"a": {"$bytes": "aGk="}})
+            self.bring(name, text, "--nested")
+            self.assertEqual(self.stored(), {"a/$bytes": "aGk="})
+        self.bring("a.yaml", "a: !!binary aGk=\nb: {$bytes: aGk=}")
+        self.assertEqual(self.stored(), dict(a="hi", b="hi"))
+
+    def test_an_escape_across_continuation_lines(self):
+        self.bring("a.properties", "a=\\u00\\\n  e9\nb=\\u\\\n\\\n00e9\nc=\\ud83d\\\n \\ude00\n")
+        self.assertEqual(self.stored(), dict(a="é", b="é", c="\U0001f600"))
+
     def test_a_variable_in_an_env_default_is_refused(self):
         self.assertIn("line 3: a default holds a variable",
                       self.bring(".env", "A=1\nC=c\nB=${A:-${C}}\n", status=1))
@@ -187,7 +215,11 @@ class FileFormatsTest(History):
                 ("a.xml", "<a>x<b/></a>", "both text and child elements"),
                 ("a.xml", "<a><b/>x</a>", "both text and child elements"),
                 ("a.xml", "<a><b/><c/><b/></a>", "line 1, column 12: elements of one name"),
-                ("a.xml", "<!DOCTYPE a><a/>", "DOCTYPE is not supported"),
+                ("a.xml", '<!DOCTYPE a [<!ENTITY e "x">]><a/>', "DOCTYPE with a DTD"),
+                ("a.xml", '<!DOCTYPE a SYSTEM "a.dtd"><a/>', "DOCTYPE with a DTD"),
+                ("a.xml", "<!DOCTYPE a><a>&e;</a>", "undefined entity"),
+                ("a.xml", b"<a>\xe9</a>", "line 1: "),
+                ("a.xml", b'<?xml version="1.0" encoding="KOI8-R"?><a>\xe9</a>', "line 1: "),
                 ("a.xml", '<?xml version="1.0" encoding="latin1"?><a>é</a>', "another encoding"),
                 ("a.toml", "a =\u00a01", "line 1, column 4 has a no-break space"),
                 ("a.ini", "[s]\na =\u00a01", "whether U+00A0 is a space"),

@@ -94,10 +94,6 @@ static int import_file(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = bring(o, given, &file, arena);
     cli_about(NULL);
-    if (status == EXIT_REFUSED && file.len && !option_flag(o, "references-as-text") &&
-        memmem(file.data, file.len, "${", 2))
-        cli_complain(status, "if ${...} in this file is not meant as a reference to a config, add "
-                             "--references-as-text");
     buf_close(&file);
     return status;
 }

@@ -487,6 +487,7 @@ struct import {
     bool flags;
     bool nested, replace;
     bool texts;                               /* the file format has only string values */
+    bool no_bytes;                            /* the file format has no binary values */
     bool numbers_as_text, references_as_text; /* see struct docfile_options */
     struct span warnings;                     /* about the file, as a JSON array; or empty */
     const struct jdoc *document;              /* NULL until the file is parsed */

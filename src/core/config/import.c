@@ -13,8 +13,10 @@ struct importer {
 
 /* Exports write binary values as {"$bytes": "base64"}. Returns the string, or NULL for other
  * values. */
-static const struct jdoc *bytes_in(const struct jdoc *v)
+static const struct jdoc *bytes_in(const struct import *m, const struct jdoc *v)
 {
+    if (m->no_bytes)
+        return NULL;
     const struct jdoc *inner =
         v->type == JDOC_OBJECT && v->n == 1 ? jdoc_member(v, SPAN("$bytes")) : NULL;
     return jdoc_is(inner, JDOC_STRING) ? inner : NULL;
@@ -74,7 +76,7 @@ static void import_value(struct importer *i, const struct jdoc *v)
     static const struct jdoc of_bytes = { .type = JDOC_STRING,
                                           .text = { (const uint8_t *)"bytes", 5 } };
     struct change_set *c = i->c;
-    const struct jdoc *bytes = bytes_in(v);
+    const struct jdoc *bytes = bytes_in(i->m, v);
     struct change *x = change_set_add_item(c, i->arena);
     const char *at, *detail = config_key_validation_error(buf_all(&i->name));
     /* An overlong name is truncated, because every value nested under it would hold a copy. */
@@ -97,7 +99,7 @@ static void import_object(struct importer *i, const struct jdoc *object)
     for (uint32_t k = 0; k < object->n && i->c->n_faults < CHANGE_FAULTS_MAX; k++) {
         const struct jdoc *v = jdoc_sorted_member(object, k);
         buf_span(&i->name, v->name);
-        if (i->m->nested && v->type == JDOC_OBJECT && v->n && !bytes_in(v)) {
+        if (i->m->nested && v->type == JDOC_OBJECT && v->n && !bytes_in(i->m, v)) {
             buf_u8(&i->name, '/');
             import_object(i, v);
         } else {

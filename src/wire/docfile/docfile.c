@@ -396,15 +396,18 @@ static enum err decode(struct docfile_reader *r, struct span file, struct buf *r
 {
     const char *why;
     size_t line;
-    if (r->options.format == DOCFILE_PROPERTIES && is_latin1(file)) {
+    bool declared = r->options.format == DOCFILE_XML && docfile_xml_declares_latin1(file);
+    r->was_latin1 = (declared || r->options.format == DOCFILE_PROPERTIES) && is_latin1(file);
+    if (r->was_latin1) {
         for (size_t i = 0; i < file.len; i++) {
             uint8_t *to = buf_room(room, UTF8_BYTES_MAX);
             room->len += utf8_encode(file.data[i], to);
         }
         file = arena_take(r->arena, room);
         buf_open(room, r->arena->alloc);
-        r->out->warnings[r->out->n_warnings++] = "the file is not UTF-8, and is read as ISO 8859-1";
     }
+    if (r->was_latin1 && !declared)
+        r->out->warnings[r->out->n_warnings++] = "the file is not UTF-8, and is read as ISO 8859-1";
     if (text_normalize_file(file, room, &r->text, &why, &line) != ERR_OK) {
         r->out->why = arena_format(r->arena, "line %zu: %s", line, why);
         return ERR_BODY_NOT_JSON;

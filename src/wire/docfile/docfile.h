@@ -2,8 +2,8 @@
  *
  * The server and the command line both read files here, so that they agree on every value. A file
  * that two common parsers of its format read differently is refused. The text is UTF-8, or UTF-16
- * with a byte order mark; a .properties file may also be ISO 8859-1. docs/configs/files.md states
- * the rules of each format. */
+ * with a byte order mark; a .properties or XML file may also be ISO 8859-1. docs/configs/files.md
+ * states the rules of each format. */
 #pragma once
 #include "base/arena.h"
 #include "base/err.h"
@@ -56,4 +56,6 @@ bool docfile_format_of_path(const char *path, enum docfile_format *out);
 enum docfile_format docfile_format_of_text(struct span file, struct alloc *alloc);
 
 bool docfile_format_has_only_strings(enum docfile_format format);
+/* True if {"$bytes": "base64"} in the tree stands for a binary value. */
+bool docfile_format_has_bytes(enum docfile_format format);
 bool docfile_is_configmap(const struct jdoc *root);

@@ -11,6 +11,7 @@ struct docfile_reader {
     struct arena *arena;  /* of the result */
     struct arena scratch; /* of the nodes */
     struct span text;     /* UTF-8 */
+    bool was_latin1;      /* the text was converted from ISO 8859-1 */
     size_t n_nodes;
 };
 
@@ -40,6 +41,9 @@ struct docfile_node *docfile_add(struct docfile_reader *r, struct docfile_node *
                                  struct span name, const uint8_t *at);
 void docfile_set(struct docfile_reader *r, struct docfile_node *node, enum docfile_kind kind,
                  struct span text);
+
+/* True if the XML declaration of a file that is not decoded yet names ISO 8859-1. */
+bool docfile_xml_declares_latin1(struct span file);
 
 /* Each reads r->text into root, or fails and returns false. */
 bool docfile_read_toml(struct docfile_reader *r, struct docfile_node *root);

@@ -26,6 +26,11 @@ bool docfile_format_has_only_strings(enum docfile_format format)
     return formats[format].only_strings;
 }
 
+bool docfile_format_has_bytes(enum docfile_format format)
+{
+    return format == DOCFILE_JSON || format == DOCFILE_YAML || format == DOCFILE_CONFIGMAP;
+}
+
 bool docfile_format_parse(struct span name, enum docfile_format *out)
 {
     for (*out = DOCFILE_JSON; *out < DOCFILE_FORMAT_COUNT; (*out)++)

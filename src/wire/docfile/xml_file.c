@@ -120,14 +120,14 @@ static void XMLCALL on_text(void *context, const XML_Char *text, int len)
     buf_put(&f->text, text, (size_t)len);
 }
 
+/* A DTD can define entities and defaults of attributes, which only some parsers would apply. */
 static void XMLCALL on_doctype(void *context, const XML_Char *name, const XML_Char *system,
                                const XML_Char *public, int internal)
 {
     (void)name;
-    (void)system;
-    (void)public;
-    (void)internal;
-    stop(context, "a DOCTYPE is not supported, since it can define values elsewhere; remove it");
+    if (system || public || internal)
+        stop(context, "a DOCTYPE with a DTD is not supported, since it can define values "
+                      "elsewhere; remove it");
 }
 
 /* The text is UTF-8 by now. Another declared encoding matters only beyond ASCII. */
@@ -137,13 +137,39 @@ static void XMLCALL on_declaration(void *context, const XML_Char *version, const
     struct xml_file *f = context;
     (void)version;
     (void)standalone;
-    if (!encoding || strncasecmp(encoding, "UTF", 3) == 0)
+    if (!encoding || strncasecmp(encoding, "UTF", 3) == 0 || f->r->was_latin1)
         return;
     for (size_t i = 0; i < f->r->text.len; i++)
         if (f->r->text.data[i] >= 0x80) {
             stop(f, "the file is in Unicode, but declares another encoding; declare UTF-8");
             return;
         }
+}
+
+static void XMLCALL note_latin1(void *context, const XML_Char *version, const XML_Char *encoding,
+                                int standalone)
+{
+    (void)version;
+    (void)standalone;
+    *(bool *)context =
+        encoding && (!strcasecmp(encoding, "ISO-8859-1") || !strcasecmp(encoding, "latin1"));
+}
+
+bool docfile_xml_declares_latin1(struct span file)
+{
+    const uint8_t *end = span_starts(file, SPAN("<?xml")) && file.len <= DOCFILE_XML_BYTES_MAX
+                             ? memchr(file.data, '>', file.len)
+                             : NULL;
+    XML_Parser parser = end ? XML_ParserCreate("UTF-8") : NULL;
+    bool latin1 = false;
+    if (!parser)
+        return false;
+    XML_SetUserData(parser, &latin1);
+    XML_SetXmlDeclHandler(parser, note_latin1);
+    /* This fails after the declaration, since no element follows. */
+    (void)XML_Parse(parser, (const char *)file.data, (int)(end + 1 - file.data), 1);
+    XML_ParserFree(parser);
+    return latin1;
 }
 
 bool docfile_read_xml(struct docfile_reader *r, struct docfile_node *root)

@@ -25,13 +25,18 @@ static void join_lines(struct span *text)
     }
 }
 
+/* Java joins continuation lines first, so one may begin anywhere in an escape. */
 static bool parse_hex(struct span *text, uint32_t *out)
 {
-    struct span digits;
-    uint64_t code = 0;
-    bool good = span_take(text, 4, &digits) && hex_parse_u64(digits, &code);
-    *out = (uint32_t)code;
-    return good;
+    uint8_t c;
+    *out = 0;
+    for (int i = 0; i < 4; i++) {
+        join_lines(text);
+        if (!span_u8(text, &c) || hex_digit_value(c) < 0)
+            return false;
+        *out = *out << 4 | (uint32_t)hex_digit_value(c);
+    }
+    return true;
 }
 
 static bool parse_unicode_escape(struct span *text, struct buf *out)
@@ -41,6 +46,7 @@ static bool parse_unicode_escape(struct span *text, struct buf *out)
     if (!parse_hex(text, &code))
         return false;
     if (code >= 0xd800 && code < 0xe000) {
+        join_lines(text);
         if (code >= 0xdc00 || !span_take(text, 2, &mark) || !span_is(mark, "\\u") ||
             !parse_hex(text, &low) || low < 0xdc00 || low >= 0xe000)
             return false;

@@ -177,6 +177,7 @@ enum err rest_read_import(const struct http_request *http, struct arena *arena, 
         return ERR_BAD_REQUEST;
     c->format = (int)a.format;
     m->texts = docfile_format_has_only_strings(a.format);
+    m->no_bytes = !docfile_format_has_bytes(a.format);
     x->gathers = true;
     x->large = http->body.len > BATCH_INLINE_BYTES || may_have_aliases(a.format, http->body);
     e = x->large ? ERR_OK : read_document(c, http->body, arena, detail);
