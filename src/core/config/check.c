@@ -561,6 +561,14 @@ static bool must_check_rollouts(const struct validator *c)
            !c->ignores_rollouts && !c->consent->as_draft;
 }
 
+static void check_new_ancestors(struct validator *c)
+{
+    struct config_fault f;
+    if (c->guards && c->err == ERR_OK && !c->consent->as_draft &&
+        guard_forbids_new_ancestors(&c->impact, c->scratch, c->arena, &f))
+        add_error(c, ERR_PERMISSION_DENIED, &f);
+}
+
 /* Checks what the operations from..to-1 reach. */
 static void check_impact(struct validator *c, size_t from, size_t to)
 {
@@ -577,6 +585,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
             enforce_schemas(c, v);
         arena_reset(c->scratch);
     }
+    check_new_ancestors(c);
     if (c->consent->approvals && m->structural && m->seen)
         impact_read_dependencies(m);
     if (c->guards && !m->over && guard_any_refuses_raw(c->kv, c->scratch))

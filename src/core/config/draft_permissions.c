@@ -124,7 +124,12 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
     if (e != ERR_OK || (who.author.len && span_equal(who.author, kv_author(kv, d->record))))
         return e;
     struct change_set items = items_of(c, d, arena);
-    return draft_authorize_review(&items, SPAN_NONE);
+    e = draft_authorize_review(&items, SPAN_NONE);
+    if (e != ERR_OK || c->draft->verb == DRAFT_CANCEL)
+        return e;
+    /* An edit or a deletion discards reviews, so it needs a user whose own approval would count. */
+    struct guard_demands demands = guard_find_demands(&items, kv, GUARD_APPROVALS, arena);
+    return draft_authorize_review(&demands.keys, SPAN_NONE);
 }
 
 /* An approval is valid only for the edit that the reviewer saw. Comparing edit numbers is not

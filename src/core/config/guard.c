@@ -360,6 +360,72 @@ struct guard_demands guard_find_demands(const struct change_set *c, const struct
     return all;
 }
 
+/* ---- inheritance ---- */
+
+static bool gets_other_ancestors(const struct impact_environment *e)
+{
+    bool same = e->levels[IMPACT_BEFORE] == e->levels[IMPACT_AFTER];
+    for (size_t i = 0; i < e->levels[IMPACT_BEFORE] && same; i++)
+        same = e->chain[IMPACT_BEFORE][i] == e->chain[IMPACT_AFTER][i];
+    return !same;
+}
+
+static bool has_review_guard(struct impact *m, struct span environment, struct arena *arena)
+{
+    struct kv_range_result all = read_all_guards(m->kv, arena);
+    if (!m->guard_cache)
+        m->guard_cache = ARENA_NEW(m->arena, struct guard_cache);
+    for (size_t i = 0; i < all.n && !m->over; i++) {
+        struct span name = span_from(kv_key(all.items[i]), keys_prefix(KEYS_GUARD).len);
+        const struct parsed_guard *p = find_parsed(m, name, arena);
+        if (p && (p->guard.approvals || p->guard.rollout) &&
+            guard_applies_to(&p->guard, environment))
+            return true;
+    }
+    return false;
+}
+
+/* True if one of its values needs approvals, or a rollout that the caller may skip. */
+static bool changes_reviewed_value(struct impact *m, const struct impact_environment *e,
+                                   struct arena *arena)
+{
+    impact_charge(m, m->n);
+    for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
+        struct guard_walk w = { .impact = m, .value = v, .arena = arena };
+        while (v->environment == e && guard_walk_next(&w))
+            if (w.guard.approvals ||
+                (w.guard.rollout && draft_may_approve_key(m->world, impact_value_key(v, arena))))
+                return true;
+    }
+    return false;
+}
+
+bool guard_forbids_new_ancestors(struct impact *m, struct arena *scratch, struct arena *arena,
+                                 struct config_fault *out)
+{
+    if (!m->scanned || !m->world->permits)
+        return false;
+    for (const struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
+        if (!gets_other_ancestors(e))
+            continue;
+        struct request r = { .type = REQUEST_PUT,
+                             .put = { .key = environment_key(scratch, e->name) } };
+        bool forbids = m->world->permits(m->world->context, &r) != ERR_OK &&
+                       has_review_guard(m, e->name, scratch) &&
+                       !changes_reviewed_value(m, e, scratch);
+        arena_reset(scratch);
+        if (!forbids || m->over)
+            continue;
+        *out = (struct config_fault){ .message = arena_format_span(
+                                          arena,
+                                          "it changes the ancestors of the guarded environment "
+                                          "%.*s, which needs the verb admin there",
+                                          SPAN_ARG(e->name)) };
+        return true;
+    }
+    return false;
+}
+
 /* ---- deletion limits ---- */
 
 struct guard_count {

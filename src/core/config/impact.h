@@ -154,6 +154,14 @@ bool guard_walk_next(struct guard_walk *w);
 /* True if a guard with this name covers the value. */
 bool guard_covers(const struct guard *g, struct span name, const struct impact_value *v);
 
+/*
+ * True if a guarded environment gets other ancestors, no guarded value changes that would bring
+ * the write before a reviewer, and the caller is no administrator of that environment. Its clients
+ * need permissions on all ancestors, so the write could lock them out. Resets `scratch`.
+ */
+bool guard_forbids_new_ancestors(struct impact *m, struct arena *scratch, struct arena *arena,
+                                 struct config_fault *out);
+
 enum guard_demand { GUARD_APPROVALS, GUARD_ROLLOUT };
 struct guard_demands {
     int64_t approvals;

@@ -7,6 +7,7 @@
 
 _Static_assert((int)ROLLOUT_CHANGES_MAX == (int)CHANGES_MAX, "a rollout ends as one transaction");
 enum { PRUNE_MAX = 32, REFERRERS_SCAN_MAX = 10000 };
+enum { GUARDED_BAKE_MIN_S = 10 /* the time that the health gate needs by default */ };
 
 static struct kv_op put_op(struct span key, struct span value, uint8_t type)
 {
@@ -96,6 +97,16 @@ static bool load_values(const struct rollout *r, struct change_set *c, const str
     return true;
 }
 
+/* Skipping the stages of a required rollout needs the verb approve; write is not enough. */
+static bool may_skip_stages(const struct config_callbacks *world,
+                            const struct guard_demands *demands)
+{
+    for (size_t i = 0; i < demands->keys.n; i++)
+        if (!draft_may_approve_key(world, demands->keys.items[i].key))
+            return false;
+    return true;
+}
+
 enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb verb,
                                    const struct config_callbacks *world, const struct kv *kv,
                                    struct arena *arena)
@@ -113,9 +124,8 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
     if (verb == ROLLOUT_APPROVE)
         return draft_authorize_review(&demands.keys, SPAN_NONE);
     bool guarded = r->plan.guarded || demands.indirect;
-    for (size_t i = 0; verb == ROLLOUT_NEXT && guarded && i < demands.keys.n; i++)
-        if (!draft_may_approve_key(world, demands.keys.items[i].key))
-            return ERR_PERMISSION_DENIED;
+    if (verb == ROLLOUT_NEXT && guarded && !may_skip_stages(world, &demands))
+        return ERR_PERMISSION_DENIED;
     return authorize_write(c, r->plan.draft > 0, arena);
 }
 
@@ -196,6 +206,20 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
     return true;
 }
 
+/* Returns an error message if a requested plan amounts to a direct write, or NULL. */
+static const char *check_staged(const struct rollout_plan *p)
+{
+    const struct rollout_wave *first = p->waves;
+    if (p->n_waves && (rollout_wave_covers_all(first) || (!first->where && !first->each.len &&
+                                                          first->share > ROLLOUT_SHARE_SCALE / 2)))
+        return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
+               "user with the verb approve start it";
+    if (p->bake_s < GUARDED_BAKE_MIN_S && !p->n_gates)
+        return "a guard requires a rollout in stages: bake for at least 10 seconds, add a gate, or "
+               "have a user with the verb approve start it";
+    return NULL;
+}
+
 static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct arena *arena,
                           struct outcome *out)
 {
@@ -217,7 +241,14 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
     }
     if (!why && p->reporters && !s->set->world->reporters)
         return refuse(out, ERR_LEVEL, NULL);
-    return !why || refuse(out, ERR_BAD_REQUEST, why);
+    if (why)
+        return refuse(out, ERR_BAD_REQUEST, why);
+    why = p->guarded && !fixed ? check_staged(p) : NULL;
+    if (!why)
+        return true;
+    struct guard_demands demands = guard_find_demands(s->set, kv, GUARD_ROLLOUT, arena);
+    return (!demands.over && may_skip_stages(s->set->world, &demands)) ||
+           refuse(out, ERR_GUARD_ROLLOUT, why);
 }
 
 static void check_free_slot(const struct config_callbacks *world, struct outcome *out)

@@ -7,21 +7,63 @@
 #include "core/keys/keys.h"
 #include "core/machine/machine.h"
 
-/* The permissions on all of "confman/" that a request needs. */
 struct needs {
-    bool read, write;
+    const struct machine *machine;
+    const struct request *request;
+    bool read, write; /* the permissions on all of "confman/" that the request needs */
 };
+
+static bool holds(const struct needs *needs, enum auth_right right, struct span key,
+                  struct span end)
+{
+    const struct request *r = needs->request;
+    return auth_may(needs->machine->auth, r->author, r->auth_revision, right, key, end) == ERR_OK;
+}
+
+/* Replaces the prefix "confman/log/" with `root`. A result that is too long is truncated. */
+static struct span move_below(struct span root, struct span key, struct keys_buffer *out)
+{
+    if (!key.len)
+        return SPAN_NONE;
+    struct span rest = span_from(key, keys_prefix(KEYS_LOG).len);
+    size_t room = KEYS_BUFFER_BYTES - root.len, len = rest.len < room ? rest.len : room;
+    memcpy(out->bytes, root.data, root.len);
+    memcpy(out->bytes + root.len, rest.data, len);
+    return span_of(out->bytes, root.len + len);
+}
+
+/* Grants of earlier releases have a permission on "confman/log/ENV/PREFIX" beside the one on
+ * "confman/config/ENV/PREFIX". But reasons are stored in "confman/log/KIND/ENV/", so for an
+ * environment named "config" or "flag", it covers the reasons of all environments. Returns true if
+ * the caller has such a pair, and no permission on the changed keys or on all reasons. */
+static bool relies_on_obsolete_grant(const struct needs *needs, enum auth_right right,
+                                     struct span key, struct span end)
+{
+    struct span reasons = keys_prefix(KEYS_LOG);
+    struct keys_buffer from, to;
+    if (!span_starts(key, reasons) || (end.len && !span_starts(end, reasons)))
+        return false;
+    if (holds(needs, right, reasons, keys_prefix_end(KEYS_LOG)) ||
+        !holds(needs, AUTH_READ, move_below(keys_prefix(KEYS_CONFIG), key, &from), SPAN_NONE))
+        return false;
+    return key.len > KEYS_BUFFER_BYTES || end.len > KEYS_BUFFER_BYTES ||
+           !holds(needs, right, move_below(KEYS_RESERVED, key, &from),
+                  move_below(KEYS_RESERVED, end, &to));
+}
 
 static void add_read(struct needs *needs, struct span key, struct span range_end)
 {
+    needs->read |= relies_on_obsolete_grant(needs, AUTH_READ, key, range_end);
     needs->read |= keys_raw_protection(key, range_end) == KEYS_RAW_HIDDEN;
 }
 
 static void add_write(struct needs *needs, struct span key, struct span range_end, bool prev_kv)
 {
     enum keys_raw protection = keys_raw_protection(key, range_end);
-    needs->write |= protection != KEYS_RAW_OPEN;
-    needs->read |= prev_kv && protection == KEYS_RAW_HIDDEN;
+    needs->write |=
+        protection != KEYS_RAW_OPEN || relies_on_obsolete_grant(needs, AUTH_WRITE, key, range_end);
+    if (prev_kv)
+        add_read(needs, key, range_end);
 }
 
 static void add_put(struct needs *needs, const struct machine *m, const struct kv_put *p)
@@ -50,7 +92,7 @@ static void add_txn(struct needs *needs, const struct machine *m, const struct k
 
 static struct needs needs_of(const struct machine *m, const struct request *r)
 {
-    struct needs needs = { false, false };
+    struct needs needs = { .machine = m, .request = r };
     if (r->type == REQUEST_RANGE)
         add_read(&needs, r->range.key, r->range.range_end);
     else if (r->type == REQUEST_PUT)

@@ -53,7 +53,6 @@ static const struct place {
 } places[] = {
     { KEYS_CONFIG, GRANT_CONFIGS, true, true, false, VERBS_LOOK, VERB_WRITE },
     { KEYS_FLAG, GRANT_CONFIGS, true, true, false, VERBS_LOOK, VERB_WRITE },
-    { KEYS_LOG, GRANT_CONFIGS, true, true, false, VERBS_LOOK, VERB_WRITE },
     { KEYS_PUT, GRANT_CONFIGS, true, true, false, 0, VERB_PUT },
     { KEYS_DELETE, GRANT_CONFIGS, true, true, false, 0, VERB_DELETE },
     { KEYS_PUBLISH, GRANT_CONFIGS, true, true, false, 0, VERB_PUBLISH },
@@ -74,6 +73,10 @@ static const struct place {
     { KEYS_DRAFT_DUE, GRANT_CONFIGS, false, false, true, 0, VERB_WRITE | VERBS_DRAFT },
 };
 enum { PLACES = sizeof(places) / sizeof(places[0]) };
+
+/* Earlier releases also granted this range, so a revocation removes it. See permit_raw.c. */
+static const struct place obsolete_reasons = { KEYS_LOG, GRANT_CONFIGS, true,      true,
+                                               false,    VERBS_LOOK,    VERB_WRITE };
 
 const char *grant_verb(struct grant *g, const char *word)
 {
@@ -287,7 +290,9 @@ void access_plan_revocation(struct access_request *a, const struct auth *auth, s
         g.of == GRANT_CONFIGS && auth_role_permissions(auth, a->name, arena, &held) == ERR_OK;
     if (shares)
         g.verbs |= verbs_that_include(&held, &g, arena);
-    const struct grants *taken = own_ranges(g, g.verbs, arena);
+    struct grants *taken = own_ranges(g, g.verbs, arena);
+    bool fits = expand(&g, &obsolete_reasons, arena, taken);
+    CHECK(fits);
     a->goal.taken = taken->items;
     a->goal.n_taken = taken->n;
     if (!shares)

@@ -1,0 +1,130 @@
+"""Permissions on one environment give no authority over another one that is guarded."""
+import unittest
+
+from lib.fleet import QUICK, SECONDS, Program, ask
+from lib.node import Node, confman_only, wait_until
+from lib.protocols import b64
+
+OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+
+
+@confman_only
+class GuardAuthorityTest(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.node = Node(args=[*QUICK, "--bcrypt-cost", "4"])
+        cls.node.start()
+        cls.addClassCleanup(cls.node.close)
+        for path, body in (("user/add", {"name": "root", "password": "pw"}),
+                           ("user/grant", {"user": "root", "role": "root"}), ("enable", {})):
+            answer = ask(cls.node.endpoint, "POST", "/v3/auth/" + path, body)
+            assert answer[0] == 200, answer
+
+    def setUp(self):
+        self.name = self._testMethodName[5:40]
+        self.base, self.prod, self.other = (self.name + suffix for suffix in ("-b", "-p", "-o"))
+        self.call("root", "PUT", "/v1/environments/" + self.prod, {"parent": self.base})
+
+    def call(self, user, method, path, body=None, status=None):
+        got, answer, _ = ask(self.node.endpoint, method, path, body, user=user)
+        self.assertEqual(got if got >= 400 else None, status, answer)
+        return answer
+
+    def user(self, name, grants):
+        """Adds a user whose role has the given verb in each environment."""
+        name = f"{self.name}-{name}"
+        for path, body in (("user/add", {"name": name, "password": "pw"}),
+                           ("role/add", {"name": name}),
+                           ("user/grant", {"user": name, "role": name})):
+            self.call("root", "POST", "/v3/auth/" + path, body)
+        for environment, verb in grants.items():
+            self.call("root", "POST", f"/v1/roles/{name}?action=grant",
+                      {"environment": environment, "verbs": [verb]})
+        return name
+
+    def permit(self, role, prefix):
+        self.call("root", "POST", "/v3/auth/role/grant", {"name": role, "perm": {
+            "permType": "READWRITE", "key": b64(prefix + "/"), "range_end": b64(prefix + "0")}})
+
+    def guard(self, **fields):
+        self.call("root", "PUT", "/v1/guards/", dict(fields, flags=True, environments=[self.prod]))
+        self.addCleanup(self.call, "root", "DELETE", "/v1/guards/")
+
+    def assert_raw_access(self, user, prefix, status):
+        key = {"key": b64(prefix + "/k")}
+        whole = {"key": b64(prefix + "/"), "range_end": b64(prefix + "0")}
+        for verb, body in (("range", key), ("range", whole), ("put", key), ("deleterange", whole),
+                           ("txn", {"success": [{"request_range": key}]})):
+            self.call(user, "POST", "/v3/kv/" + verb, body, status)
+
+    def test_environments_named_like_kinds(self):
+        for kind in ("config", "flag", "flagset"):
+            with self.subTest(kind):
+                user, reasons = self.user(kind, {kind: "write"}), "confman/log/" + kind
+                self.assert_raw_access(user, reasons + "/prod", 403)
+                self.permit(user, reasons)  # as earlier releases stored the grant
+                self.assert_raw_access(user, reasons + "/prod", 403)
+                path = "/v1/config/k?environment=" + kind
+                self.call(user, "PUT", path, {"value": 1, "change_log": "mine"})
+                self.assertEqual(self.call(user, "GET", path)["change_log"], "mine")
+                self.call(user, "POST", "/v3/kv/range",
+                          {"key": b64(f"confman/log/config/{kind}/k")})
+                self.call("root", "POST", f"/v1/roles/{user}?action=revoke",
+                          {"environment": kind, "verbs": ["write"]})
+                self.assert_raw_access(user, reasons + "/prod", 403)
+
+    def test_explicit_permission_on_reasons(self):
+        for name, grants, prefix in (("all", {"config": "read"}, "confman/log"),
+                                     ("one", {}, "confman/log/config/prod")):
+            user = self.user(name, grants)
+            self.permit(user, prefix)
+            self.assert_raw_access(user, "confman/log/config/prod", None)
+
+    def test_required_rollout_has_stages(self):
+        self.call("root", "PUT", "/v1/flags/beta?environment=" + self.base, OFF)
+        self.guard(rollout=True)
+        writer = self.user("writer", {self.base: "write"})
+        approver = self.user("approver", {self.base: "write", self.prod: "approve"})
+        program = Program([self.node.endpoint], self.base, "shop; instance=1", user="root")
+        self.addCleanup(program.close)
+        path = "/v1/rollouts?dry_run=true&environment=" + self.base
+        for change in ({"kind": "flag", "key": "beta", "value": dict(OFF, defaultVariant="on")},
+                       {"key": "limit", "value": 1}):
+            body = {"changes": [change]}
+            wait_until(
+                lambda b=body: ask(self.node.endpoint, "POST", path, b, user=writer)[0] < 300,
+                SECONDS, "the default plan is accepted")
+            for plan in ({"waves": [{}]}, {"waves": [{"percent": 51}]}, {"bake_s": 9}):
+                refusal = self.call(writer, "POST", path, body | plan, 409)
+                self.assertEqual(refusal["code"], "guard_rollout")
+                self.call(approver, "POST", path, body | plan)
+            for plan in ({"waves": [{"percent": 50}], "bake_s": 10}, {"waves": [{"count": 1}]},
+                         {"bake_s": 0, "gates": [{"person": 1}]}):
+                self.call(writer, "POST", path, body | plan)
+
+    def test_who_discards_a_rejection(self):
+        self.guard(approvals=1)
+        author, writer = (self.user(name, {self.base: "write"}) for name in ("author", "writer"))
+        reviewer = self.user("reviewer", {self.base: "write", self.prod: "approve"})
+        draft = {"title": "t", "changes": [{"key": "k", "environment": self.base, "value": 2}]}
+        for deleter in (author, reviewer):
+            path = "/v1/drafts/%d" % self.call(author, "POST", "/v1/drafts", draft)["id"]
+            self.call("root", "POST", path + ":reject", {"text": "no"})
+            self.call(writer, "DELETE", path, status=403)
+            self.call(writer, "PUT", path, draft, 403)
+            self.assertEqual(self.call(author, "GET", path)["state"], "rejected")
+            self.call(deleter, "DELETE", path)
+
+    def test_ancestors_of_a_guarded_one(self):
+        outsider = self.user("outsider", {self.base: "admin"})
+        admin = self.user("admin", {self.base: "admin", self.prod: "admin"})
+        path, moved = "/v1/environments/" + self.base, {"parent": self.other}
+        self.call(outsider, "PUT", path, moved)
+        self.call(outsider, "PUT", path, {})
+        self.guard(approvals=1)
+        self.call(outsider, "PUT", path, {})
+        for query in ("", "?dry_run=true", "?now=true"):
+            self.assertIn(self.prod, str(self.call(outsider, "PUT", path + query, moved, 403)))
+        self.call(admin, "PUT", path, moved)
+        self.call(outsider, "PUT", path, {}, 403)
+        self.call(outsider, "DELETE", path + "?force=true", status=403)
