@@ -18,8 +18,8 @@ static size_t distance(const char *a, const char *b)
         size_t *row = rows[i % 3], *above = rows[(i + 2) % 3], *second = rows[(i + 1) % 3];
         row[0] = i;
         for (size_t j = 1; j <= n; j++) {
-            row[j] = least_of(above[j - 1] + (a[i - 1] != b[j - 1]),
-                              least_of(above[j], row[j - 1]) + 1);
+            row[j] =
+                least_of(above[j - 1] + (a[i - 1] != b[j - 1]), least_of(above[j], row[j - 1]) + 1);
             if (i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1])
                 row[j] = least_of(row[j], second[j - 2] + 1);
         }
@@ -35,7 +35,8 @@ const char *nearest_word(const char *given, const char *const *known, size_t n)
         return NULL;
     for (size_t i = 0; i < n; i++) {
         size_t d = strlen(known[i]) > WORD_MAX ? least : distance(given, known[i]);
-        if (d < least) {
+        /* Words that differ in half of their letters are unrelated, however short they are. */
+        if (d < least && (2 * d < strlen(given) || 2 * d < strlen(known[i]))) {
             least = d;
             best = known[i];
         }

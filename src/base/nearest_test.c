@@ -12,9 +12,11 @@ static const char *suggestion_for(const char *given)
 
 TEST(nearest_words)
 {
-    static const char *const rows[][2] = { { "lsit", "list" },       { "dlete", "delete" },
-                                           { "histroy", "history" }, { "gett", "get" },
-                                           { "xyz", "none" },        { "", "none" } };
+    static const char *const rows[][2] = {
+        { "lsit", "list" }, { "dlete", "delete" }, { "histroy", "history" },
+        { "gett", "get" },  { "xyz", "none" },     { "gap", "none" },
+        { "", "none" }
+    };
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
         EXPECT(strcmp(suggestion_for(rows[i][0]), rows[i][1]) == 0);
 }

@@ -817,8 +817,8 @@ static void complain_of_errors(const json_t *errors, const char *headline)
         if (i && !key && json_equal(one, json_array_get(errors, i - 1)))
             continue;
         if (what && !told && (key || n || strcmp(headline, what) != 0))
-            fprintf(stderr, "  %s%s%s%s%s\n", key ? key : "", key && n ? " " : "", at ? at : "",
-                    key || n ? ": " : "", what);
+            cli_print_detail("%s%s%s%s%s", key ? key : "", key && n ? " " : "", at ? at : "",
+                             key || n ? ": " : "", what);
     }
 }
 

@@ -3,6 +3,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include "base/buf.h"
 #include "base/check.h"
 #include "base/redact.h"
 
@@ -18,6 +19,33 @@ bool cli_hush(bool hush)
 bool cli_is_hushed(void)
 {
     return hushed;
+}
+
+static struct buf *recording;
+
+void cli_record(struct buf *copy)
+{
+    recording = copy;
+}
+
+static void print_line(const char *start, const char *line)
+{
+    fprintf(stderr, "%s%s\n", start, line);
+    if (recording) {
+        buf_text(recording, line);
+        buf_u8(recording, '\n');
+    }
+}
+
+void cli_print_detail(const char *format, ...)
+{
+    va_list args;
+    char *line;
+    va_start(args, format);
+    CHECK(vasprintf(&line, format, args) >= 0);
+    va_end(args);
+    print_line("  ", line);
+    free(line);
 }
 
 static const char *subject;
@@ -43,7 +71,7 @@ int cli_complain(int status, const char *format, ...)
     va_end(args);
     CHECK(asprintf(&line, "%s%s%s", subject ? subject : "", subject ? ": " : "", message) >= 0);
     redact_urls(line);
-    fprintf(stderr, "confman: %s\n", line);
+    print_line("confman: ", line);
     free(message);
     free(line);
     return status;

@@ -412,6 +412,108 @@ class Plans(DirectoryTest):
         self.assertIn("while user ann has it", self.refused("apply", "tree"))
 
 
+class Reports(DirectoryTest):
+    def test_a_saved_plan_keeps_its_change_log_and_its_environments(self):
+        self.write(configs={"a": 1})
+        self.plan("--out", "plan.json", "--commit", "abc", "--change-log", "why")
+        self.cli("environment", "set", "child", "--parent", "prod")
+        self.assertIn("also reach environment child",
+                      self.refused("apply", "tree", "--plan", "plan.json"))
+        self.plan("--out", "plan.json", "--commit", "abc", "--change-log", "why")
+        self.cli("apply", "tree", "--plan", "plan.json")
+        history = self.http("GET", "/v1/history/a?environment=prod").json["items"]
+        self.assertEqual(history[0]["change_log"], "why (commit abc)")
+
+    def test_every_format_gives_the_reason_of_a_refusal(self):
+        self.put("/v1/schemas/n", {"type": "number"})
+        for fields, status, reason in ((dict(configs={"a": "${missing}"}), 1, "${missing}"),
+                                       (dict(configs={"n": "x", "o": 1}), 1, "number"),
+                                       (dict(typo={}), 2, "line 1, column 1")):
+            self.write(**fields)
+            self.assertIn(reason, " ".join(self.plan(status=status)["errors"]))
+            self.assertIn(reason, self.attempt("plan", "tree", "--markdown", status=status).stdout)
+
+    def test_old_values_that_an_undo_cannot_restore(self):
+        self.set("app/k000", 1)
+        self.set("app/k001", "valid")
+        self.put("/v1/schemas/app/", {"type": "string"})
+        self.write(configs=numbered(2, "x"))
+        self.assertEqual(self.plan()["warnings"], [])
+        self.write(configs=numbered(121, "x"))
+        self.assertRegex(self.attempt("plan", "tree", status=DRIFT).stdout,
+                         r"an undo cannot restore .*\(configs: 1\).* prod/app/k000")
+
+    def test_steps_that_exceed_a_quota(self):
+        self.set("app/old", 1)
+        self.put("/v1/quotas/prefix/confman/config/prod/", {"max_keys": 121})
+        self.write(owns={"configs": ["prod/*"]}, configs=numbered(240))
+        self.assertIn("quotas need room", self.attempt("plan", "tree", status=DRIFT).stdout)
+        self.assertRegex(self.attempt("apply", "tree", status=1).stderr,
+                         "(?s)starts with config prod/app/k120.*deletions come last")
+
+
+def ruled(name, **more):
+    return dict(FLAG, targeting={"if": [{"$ref": name}, "on", "off"]}, **more)
+
+
+def rules(name):
+    return {"$evaluators": {name: {"var": "staff"}}}
+
+
+def needs(flag, variant="on"):
+    return dict(FLAG, prerequisites=[{"flag": flag, "variant": variant}])
+
+
+class FlagReferences(DirectoryTest):
+    OWNS = {"flags": ["prod/*"], "shared_rules": ["prod"]}
+
+    def test_a_missing_shared_rule(self):
+        self.write(owns=self.OWNS, shared_rules=rules("staff"), flags={"f": ruled("staff")})
+        self.cli("apply", "tree")
+        for rule, flag in (("staff", ruled("staf")), ("team", ruled("staff")),
+                           ("team", ruled("staff", defaultVariant="on"))):
+            fields = dict(owns=self.OWNS, shared_rules=rules(rule), flags={"f": flag})
+            self.write(**fields)
+            for command in ("plan", "apply"):
+                self.assertRegex(self.refused(command, "tree", status=2),
+                                 r"line \d+.*/targeting/if/0/\$ref: there is no shared rule")
+            # A parent that the files do not mention could have the rule.
+            self.assertIn("warning", self.attempt("validate", "tree", status=0).stderr)
+            self.write(environments={"prod": {}}, **fields)
+            self.attempt("validate", "tree", status=2)
+
+    def test_prerequisites(self):
+        for flags, reason in (({"f": needs("g")}, 'no flag "g"'),
+                              ({"f": needs("g", "yes"), "g": {"enabled": True}}, 'variant "yes"'),
+                              ({"f": needs("g"), "g": needs("f")}, "cycle")):
+            self.write(flags=flags)
+            self.assertIn(reason, self.refused("apply", "tree", status=2))
+        self.put("/v1/flags/g?environment=prod", {"enabled": True})
+        self.write(flags={"f": needs("g")})
+        self.cli("apply", "tree")
+        self.write(flags={"g": {"variants": {"a": 1}, "defaultVariant": "a"}})
+        self.assertIn("outside the directory: flag prod/f", self.refused("apply", "tree", status=2))
+
+    def test_inheritance(self):
+        self.write(environments={"prod": {"parent": "base"}}, environment="base",
+                   shared_rules=rules("staff"))
+        self.cli("apply", "tree")
+        self.write(flags={"f": ruled("staff")}, shared_rules=rules("local"))
+        self.write("base.yaml", environment="base", flags={"g": ruled("local")})
+        self.cli("apply", "tree")
+        (self.dir / "base.yaml").unlink()
+        self.write(environments={"prod": {}})
+        self.assertIn("flag prod/f", self.refused("apply", "tree", status=2))
+        self.write(environments={"test": {"parent": "bsae"}})
+        self.assertIn("parent bsae", self.plan()["warnings"][0])
+
+    def test_a_plain_write_only_warns(self):
+        done = self.attempt("flag", "set", "f", json.dumps(ruled("staff")), "-e", "prod", status=0)
+        self.assertIn("cannot be evaluated", done.stderr)
+        self.write(flags={"f": ruled("staff"), "g": FLAG})
+        self.cli("apply", "tree")
+
+
 class Guards(DirectoryTest):
     def test_a_guard_holds_for_the_apply_that_removes_it(self):
         self.put("/v1/guards/app/k150", {"approvals": 1})

@@ -196,8 +196,19 @@ class FileFormatsTest(History):
         self.bring("a.yaml", yaml.dump(whole), "--format", "yaml")
         self.assertEqual(self.stored(), whole)
 
+    def test_other_kubernetes_objects(self):
+        secret = dict(apiVersion="v1", kind="Secret", data=dict(pw="aHVudGVyMg=="))
+        for whole in (secret, dict(apiVersion="v1", kind="List", items=[{}, secret])):
+            for words in ((), ("--nested", "--format", "yaml")):
+                self.assertIn("Kubernetes Secret",
+                              self.bring("a.yaml", yaml.dump(whole), *words, status=1))
+        maps = dict(apiVersion="v1", kind="List", items=[dict(secret, kind="ConfigMap")])
+        self.assertIn("import each one separately", self.bring("a.json", json.dumps(maps)))
+
     def test_errors_give_the_place_and_the_cause(self):
         for name, text, cause in (
+                ("a.yaml", "apiVersion: v1\nkind: ConfigMap\ndata:\n  a: 0755\n",
+                 "line 4, column 3: the values"),
                 ("a.json", '{\n "é": [,]}', "line 2, column 8: "),
                 ("a.json", '{} /* open', "line 1, column 4: "),
                 ("a.json", '{}'.encode("utf-16-le"), "line 1, column 2: this is a zero byte"),

@@ -69,6 +69,22 @@ class TimelineTest(ServerTest):
             before = {"before": page["next_before"]} if "next_before" in page else None
         self.assertEqual(seen, [self.name("p%d" % i) for i in range(6, -1, -1)])
 
+    def test_pages_end_between_events_of_one_millisecond(self):
+        permissions = [{"right": "read", "prefix": "p%d" % i} for i in range(5)]
+        answer = curl(self.node.url + "/v1/roles/paged", "-X", "PUT",
+                      body=json.dumps({"permissions": permissions}).encode())
+        self.assertEqual(answer.status, 200)
+        self.run_cli("role", "grant", "paged", "app/", "-e", "prod", "--verbs", "write")
+        whole = self.ask(kind="role", limit=500)["items"]
+        self.assertLess(len({(e["time"], e.get("revision")) for e in whole}), len(whole))
+        for size in (1, 2):
+            page = self.ask(kind="role", page_size=size)
+            seen = page["items"]
+            while "next_page_token" in page:
+                page = self.ask(kind="role", page_size=size, page_token=page["next_page_token"])
+                seen += page["items"]
+            self.assertEqual(seen, whole)
+
     def test_command(self):
         odd = self.name("it's $HOME")
         self.run_cli("config", "set", odd, "x")

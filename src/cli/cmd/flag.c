@@ -227,6 +227,23 @@ static int put_definition(const struct options *o, struct buf *path, struct span
     return status;
 }
 
+/* The server accepts a flag before its shared rules. An explanation does not count as a use. */
+static void warn_of_missing_rule(const struct options *o, struct span definition)
+{
+    struct buf path;
+    if (dry_run_is_active() || !definition.len ||
+        !memmem(definition.data, definition.len, "$ref", strlen("$ref")))
+        return;
+    buf_open(&path, &cli_heap);
+    path_of(&path, o, o->args[1], ":explain");
+    json_t *result = door_try(o, "POST", &path, SPAN("{}"));
+    if (strcmp(jsonr_get_string(result, "errorCode"), "PARSE_ERROR") == 0)
+        cli_complain(EXIT_DONE, "warning: flag %s was written, but cannot be evaluated: %s",
+                     o->args[1], jsonr_get_string(result, "errorDetails"));
+    json_decref(result);
+    buf_close(&path);
+}
+
 static int run_set(const struct options *o, struct arena *arena)
 {
     struct buf path, body;
@@ -247,6 +264,8 @@ static int run_set(const struct options *o, struct arena *arena)
         status = environment_check(o);
     if (status == EXIT_DONE)
         status = put_definition(o, &path, buf_all(&body), &f);
+    if (status == EXIT_DONE)
+        warn_of_missing_rule(o, buf_all(&body));
     if (status == EXIT_DONE && f) {
         if (!report_local_override(f))
             printf("version %lld\n", jsonr_get_integer(f, "version"));

@@ -25,7 +25,7 @@ static enum docfile_format inspect(const struct options *o, enum docfile_format 
     if (good && !option_text(o, "format") && (format == DOCFILE_YAML || format == DOCFILE_JSON) &&
         docfile_is_configmap(file.root)) {
         format = DOCFILE_CONFIGMAP;
-    } else if (good) {
+    } else if (good && !docfile_check_kubernetes(&file)) {
         document_print_warnings(o->args[0], &file);
         if (file.n_respelled)
             cli_complain(EXIT_DONE, "to keep such values as they are written, quote them or add "

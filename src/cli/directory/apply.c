@@ -122,6 +122,8 @@ static enum outcome_of_write write_transaction(struct run *r, struct step step, 
         report_conflicts(r, step, answer);
     else
         (void)directory_print_refusal(r, status);
+    if (!undo)
+        directory_explain_quota(r, step);
     return outcome;
 }
 
@@ -362,16 +364,39 @@ static const char *find_plan_mismatch(struct run *r, const struct jdoc *saved)
     return NULL;
 }
 
-static int check_saved_plan(struct run *r, const char *file)
+/* An environment that inherits from the directory's need not be among its objects. A plan of a
+ * read-only user lists no environments, and so cannot be compared. */
+static const char *find_new_reach(struct run *r, const struct jdoc *saved)
+{
+    const struct jdoc *listed = jdoc_get_typed(saved, "reaches", JDOC_ARRAY);
+    for (size_t i = 0; listed && listed->n && i < r->reaches.n; i++) {
+        struct span name = r->reaches.items[i].environment;
+        uint32_t k = 0;
+        while (k < listed->n && !span_equal(jdoc_get_text(&listed->items[k], "environment"), name))
+            k++;
+        if (k == listed->n)
+            return arena_format(r->arena,
+                                "is out of date: the changes now also reach environment %.*s",
+                                SPAN_ARG(name));
+    }
+    return NULL;
+}
+
+static int read_saved_plan(struct run *r, const char *file)
 {
     struct buf text;
     buf_open(&text, &cli_heap);
     int status = door_file(file, &text);
-    const char *why = status == EXIT_DONE
-                          ? find_plan_mismatch(r, directory_parse(buf_all(&text), &r->scratch))
-                          : NULL;
-    buf_close(&text);
-    return why ? cli_complain(EXIT_REFUSED, "%s %s; run confman plan again", file, why) : status;
+    r->saved_plan = directory_parse(arena_take(r->arena, &text), r->arena);
+    return status;
+}
+
+static int check_saved_plan(struct run *r,
+                            const char *(*find_mismatch)(struct run *, const struct jdoc *))
+{
+    const char *file = option_text(&r->options, "plan");
+    const char *why = file ? find_mismatch(r, r->saved_plan) : NULL;
+    return why ? cli_complain(EXIT_REFUSED, "%s %s; run confman plan again", file, why) : EXIT_DONE;
 }
 
 static void print_result(struct run *r, const char *proposal, int64_t id)
@@ -403,15 +428,19 @@ static int apply(struct run *r)
     const struct options *o = &r->options;
     const char *proposal = proposal_kind(o);
     int64_t id = 0;
-    int status = directory_prepare(r);
-    if (status == EXIT_DONE && option_text(o, "plan"))
-        status = check_saved_plan(r, option_text(o, "plan"));
+    int status = option_text(o, "plan") ? read_saved_plan(r, option_text(o, "plan")) : EXIT_DONE;
+    if (status == EXIT_DONE)
+        status = directory_prepare(r);
+    if (status == EXIT_DONE)
+        status = check_saved_plan(r, find_plan_mismatch);
     if (status == EXIT_DONE)
         status = check_rollouts(r);
     if (status == EXIT_DONE && proposal)
         status = check_proposal(r, proposal);
     if (status == EXIT_DONE)
         status = directory_print_refusal(r, directory_check_steps(r, proposal != NULL));
+    if (status == EXIT_DONE)
+        status = check_saved_plan(r, find_new_reach);
     if (status != EXIT_DONE)
         return status;
     if (!o->json)

@@ -150,12 +150,17 @@ struct run {
     struct arena *arena;
     struct arena scratch; /* of one response or one check */
     size_t errors;
+    VEC(const char *) warnings;
+    struct span messages; /* the lines on standard error that explain a refused plan */
 
     struct objects desired, current;
     struct objects owned_names, owned_prefixes;
     /* The cluster's environments, if references need them and the caller can list them all. */
     struct objects environments;
     bool knows_environments;
+    /* Objects outside the directory that flags refer to. One that does not exist has an empty
+     * value, and one that could not be read has the revision -1. */
+    struct objects others;
     VEC(struct rolling) rolling; /* of what the directory owns or defines */
     const char *empty_path;      /* an empty file or folder of the directory, if any */
 
@@ -163,6 +168,7 @@ struct run {
     int http_status;
     struct span error_code; /* of the last REST request, if it was refused */
 
+    const struct jdoc *saved_plan; /* of apply --plan, or NULL */
     struct span change_log;
     VEC(struct planned *) changes;
     VEC(struct step) steps;
@@ -218,7 +224,8 @@ int directory_load(struct run *r, const char *path);
 /* True for hidden files and documentation, which a directory may contain. */
 bool directory_ignores(const char *file_name);
 void directory_report(struct run *r, const struct object *x, struct defect defect);
-int directory_errors_status(const struct run *r); /* EXIT_USAGE if any error was reported */
+void directory_warn(struct run *r, const char *message); /* copies it into r->warnings */
+int directory_errors_status(const struct run *r);        /* EXIT_USAGE if any error was reported */
 
 /* ---- cluster.c ---- */
 
@@ -248,6 +255,12 @@ int directory_load_version(struct run *r, struct object *x);
 
 /* Validates the changed objects and what they affect, and finds the dependencies of the changes. */
 void directory_check(struct run *r);
+/* Warns if a schema would refuse an old value that an undo has to restore. */
+void directory_check_undo(struct run *r);
+
+/* ---- flags.c ---- */
+
+void directory_check_flags(struct run *r);
 
 /* ---- plan.c ---- */
 
@@ -259,6 +272,8 @@ void directory_compare(struct run *r);
 int directory_prepare(struct run *r);
 /* Has the server check each step. With as_draft, guards do not ask for approvals or a rollout. */
 int directory_check_steps(struct run *r, bool as_draft);
+/* If a quota has refused the step, prints what the step writes. The server does not say that. */
+void directory_explain_quota(struct run *r, struct step step);
 /* Returns the path with the query that the options --confirm, --force and --now add. */
 const char *directory_change_path(struct run *r, const char *path);
 /* Returns the body of a transaction, a draft or a rollout. */
@@ -270,4 +285,6 @@ struct span directory_digest(const struct objects *list, struct arena *arena);
 const char *directory_describe_rolling(const struct rolling *x, struct arena *arena);
 void directory_print_text(struct run *r, bool valid);
 void directory_print_markdown(struct run *r, bool valid);
+/* For a directory with errors, which has no plan. */
+void directory_print_errors(struct run *r);
 void directory_write_json(struct run *r, bool valid, struct jsonw *w); /* the plan's fields */

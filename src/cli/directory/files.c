@@ -36,7 +36,7 @@ static void report_at(struct run *r, const struct source_file *file, const struc
     buf_open(&pointer, &cli_heap);
     jdoc_pointer(node, &pointer);
     buf_span(&pointer, below);
-    yaml_text_locate(file->text, buf_all(&pointer), &line, &column);
+    yaml_locate(file->text, buf_all(&pointer), &line, &column);
     buf_close(&pointer);
     cli_complain(EXIT_USAGE, "%s: line %zu, column %zu: %s", file->path, line, column, message);
 }
@@ -58,10 +58,22 @@ void directory_report(struct run *r, const struct object *x, struct defect defec
     if (end && !defect.pointer.len) /* Some parsers put the pointer in front of the message. */
         defect =
             (struct defect){ end + 2, span_of(defect.message, (size_t)(end - defect.message)) };
-    report_at(r, x->file, x->node, defect.pointer,
-              arena_format(&r->scratch, "%s: %.*s%s%s",
-                           directory_label(x->kind, x->name, &r->scratch), SPAN_ARG(defect.pointer),
-                           defect.pointer.len ? ": " : "", defect.message));
+    const char *message =
+        arena_format(&r->scratch, "%s: %.*s%s%s", directory_label(x->kind, x->name, &r->scratch),
+                     SPAN_ARG(defect.pointer), defect.pointer.len ? ": " : "", defect.message);
+    if (x->file)
+        report_at(r, x->file, x->node, defect.pointer, message);
+    else
+        refuse_path(r, "the changes break an object outside the directory", message);
+}
+
+void directory_warn(struct run *r, const char *message)
+{
+    if (r->warnings.n > DIRECTORY_ERRORS_MAX)
+        return;
+    if (r->warnings.n == DIRECTORY_ERRORS_MAX)
+        message = "more warnings are not shown";
+    VEC_PUSH(&r->warnings, &cli_heap, arena_text(r->arena, span_text(message)));
 }
 
 int directory_errors_status(const struct run *r)

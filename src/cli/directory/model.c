@@ -49,10 +49,30 @@ static struct span parent_of(const struct model *m, struct span name)
     return x ? environment_parse_parent(x->value, &m->run->scratch) : SPAN_NONE;
 }
 
+/* An environment needs no record, so a mistyped parent is valid. It just has nothing to inherit. */
+static void check_parent(struct model *m, const struct object *x, struct span parent)
+{
+    struct run *r = m->run;
+    struct span environment;
+    if (!parent.len || !x->file || !r->knows_environments || find_environment(m, parent) ||
+        objects_find(&r->environments, KIND(ENVIRONMENT), parent))
+        return;
+    for (size_t i = 0; i < r->desired.n; i++) {
+        (void)directory_split_name(r->desired.items[i].kind, r->desired.items[i].name,
+                                   &environment);
+        if (span_equal(environment, parent))
+            return;
+    }
+    directory_warn(
+        r, arena_format(&r->scratch, "%s: its parent %.*s is not declared and has no configs",
+                        directory_label(x->kind, x->name, &r->scratch), SPAN_ARG(parent)));
+}
+
 static void check_environment(struct model *m, const struct object *x)
 {
     struct span at = parent_of(m, x->name);
     add_dependency(m, x, find_environment(m, at));
+    check_parent(m, x, at);
     for (int i = 1; at.len && i < ENVIRONMENT_LEVELS_MAX; i++)
         at = parent_of(m, at);
     if (at.len && x->file)
@@ -179,8 +199,9 @@ static const struct schema *compile_once(struct model *m, const struct object *x
     return *slot;
 }
 
-static void check_against(struct model *m, const struct object *schema, const struct kv_put *config,
-                          struct schema **compiled)
+/* The message is NULL if the config is valid. */
+static struct defect find_violation(struct model *m, const struct object *schema,
+                                    const struct kv_put *config, struct schema **compiled)
 {
     struct arena *arena = &m->run->scratch;
     struct schema_report report = { .arena = arena };
@@ -189,22 +210,25 @@ static void check_against(struct model *m, const struct object *schema, const st
     struct jdoc *value;
     if (!s || config_value_parse(config->value, config->type, arena, &value, &fault) != ERR_OK ||
         schema_validate(s, value, &report) == ERR_OK)
-        return;
+        return (struct defect){ 0 };
     struct schema_error first =
         report.n ? report.items[0] : (struct schema_error){ .message = SPAN("too many steps") };
-    directory_report(
-        m->run, m->subject,
-        (struct defect){ arena_format(arena, "%.*s (%s)", SPAN_ARG(first.message),
-                                      directory_label(schema->kind, schema->name, arena)),
-                         first.pointer });
+    return (struct defect){ arena_format(arena, "%.*s (%s)", SPAN_ARG(first.message),
+                                         directory_label(schema->kind, schema->name, arena)),
+                            first.pointer };
 }
 
 /* The schemas of a config are those of its key, of its prefixes and of the empty name. */
+static bool ends_schema_name(struct span key, size_t len)
+{
+    return !len || len == key.len || key.data[len - 1] == '/';
+}
+
 static void check_schemas(struct model *m, struct span key, const struct kv_put *resolved,
                           struct schema **compiled)
 {
     for (size_t len = 0; len <= key.len; len++) {
-        if (len && len < key.len && key.data[len - 1] != '/')
+        if (!ends_schema_name(key, len))
             continue;
         struct span name = span_of(key.data, len);
         const struct object *schema = objects_find(m->objects, KIND(SCHEMA), name);
@@ -212,8 +236,11 @@ static void check_schemas(struct model *m, struct span key, const struct kv_put 
         bool changes = (schema && schema->change) || (stored && stored->change);
         if (changes && m->subject->change)
             m->subject->change->needs_earlier = true;
-        if (schema && resolved && (changes || m->affected))
-            check_against(m, schema, resolved, compiled);
+        if (!schema || !resolved || !(changes || m->affected))
+            continue;
+        struct defect defect = find_violation(m, schema, resolved, compiled);
+        if (defect.message)
+            directory_report(m->run, m->subject, defect);
     }
 }
 
@@ -235,6 +262,55 @@ static void check_config(struct model *m, const struct object *x, struct schema 
     bool known = resolve_config(m, environment, &config);
     if (compiled)
         check_schemas(m, key, known ? &config : NULL, compiled);
+}
+
+/* ---- the undo ---- */
+
+/* m->objects has the cluster's schemas, which an undo restores before the values. */
+static bool can_restore(struct model *m, const struct object *x, struct schema **compiled)
+{
+    struct span environment, key = directory_split_name(x->kind, x->name, &environment);
+    struct kv_put config;
+    arena_reset(&m->run->scratch);
+    if (!encode_config(x, &m->run->scratch, &config) || resolve_has_references(config.value))
+        return true;
+    for (size_t len = 0; len <= key.len; len++) {
+        const struct object *schema =
+            objects_find(m->objects, KIND(SCHEMA), span_of(key.data, len));
+        if (schema && ends_schema_name(key, len) &&
+            find_violation(m, schema, &config, compiled).message)
+            return false;
+    }
+    return true;
+}
+
+void directory_check_undo(struct run *r)
+{
+    struct objects schemas = { 0 };
+    struct model m = { .run = r, .objects = &schemas };
+    const struct planned *example = NULL;
+    size_t n = 0;
+    if (r->steps.n < 2)
+        return;
+    bool hushed = cli_hush(true); /* The caller may lack the permission. */
+    (void)directory_read_stored(r, (struct selection){ KIND(SCHEMA), SPAN_NONE, true }, &schemas);
+    cli_hush(hushed);
+    objects_sort(&schemas);
+    struct schema **compiled = ARENA_ARRAY(r->arena, struct schema *, schemas.n + 1);
+    for (size_t i = 0; schemas.n && i < r->changes.n; i++) {
+        const struct planned *c = r->changes.items[i];
+        if (c->kind == KIND(CONFIG) && c->before && !can_restore(&m, c->before, compiled) && !n++)
+            example = c;
+    }
+    if (example)
+        directory_warn(r,
+                       arena_format(&r->scratch,
+                                    "an undo cannot restore old values that violate a schema "
+                                    "(configs: %zu), such as that of %s",
+                                    n, directory_label(example->kind, example->name, &r->scratch)));
+    for (size_t i = 0; i < schemas.n; i++)
+        schema_free(compiled[i]);
+    VEC_CLOSE(&schemas, &cli_heap);
 }
 
 /* ---- all objects ---- */
@@ -301,6 +377,8 @@ void directory_check(struct run *r)
     }
     if (!r->changes.n)
         return;
+    if (!r->errors) /* The flags must be well-formed. */
+        directory_check_flags(r);
     check_desired(r);
     order_deletions(r);
     for (size_t i = 0; i < r->changes.n; i++)

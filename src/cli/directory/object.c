@@ -13,13 +13,14 @@ void directory_open(struct run *r, const struct options *o, struct arena *arena)
 
 void directory_close(struct run *r)
 {
-    struct objects *lists[] = { &r->desired, &r->current, &r->owned_names, &r->owned_prefixes,
-                                &r->environments };
+    struct objects *lists[] = { &r->desired,        &r->current,      &r->owned_names,
+                                &r->owned_prefixes, &r->environments, &r->others };
     for (size_t i = 0; i < sizeof(lists) / sizeof(*lists); i++)
         VEC_CLOSE(lists[i], &cli_heap);
     for (size_t i = 0; i < r->changes.n; i++)
         VEC_CLOSE(&r->changes.items[i]->reaches, &cli_heap);
     VEC_CLOSE(&r->changes, &cli_heap);
+    VEC_CLOSE(&r->warnings, &cli_heap);
     VEC_CLOSE(&r->rolling, &cli_heap);
     VEC_CLOSE(&r->steps, &cli_heap);
     VEC_CLOSE(&r->reaches, &cli_heap);

@@ -132,10 +132,19 @@ static void divide_into_steps(struct run *r)
     }
 }
 
+/* Returns the text of an option, or else the one that the saved plan was made with, or NULL. */
+static const char *given_or_saved(struct run *r, const char *option, const char *field)
+{
+    const char *given = option_text(&r->options, option);
+    const struct jdoc *saved = jdoc_get_typed(r->saved_plan, field, JDOC_STRING);
+    return given || !saved ? given : arena_text(r->arena, saved->text);
+}
+
 static int read_change_log(struct run *r)
 {
-    const char *commit = option_text(&r->options, "commit");
-    const char *text = option_text_or(&r->options, "change-log", "");
+    const char *commit = given_or_saved(r, "commit", "commit");
+    const char *text = given_or_saved(r, "change-log", "change_log");
+    text = text ? text : "";
     commit = commit ? commit : getenv("GITHUB_SHA");
     commit = commit ? commit : getenv("CI_COMMIT_SHA");
     r->change_log = span_text(text);
@@ -167,6 +176,8 @@ int directory_prepare(struct run *r)
         directory_read_environments(r);
     directory_check(r);
     divide_into_steps(r);
+    if (!r->errors)
+        directory_check_undo(r);
     return directory_errors_status(r);
 }
 
@@ -205,6 +216,23 @@ struct span directory_txn_body(struct run *r, struct step step, bool undo)
     jsonw_array_end(&w);
     jsonw_object_end(&w);
     return arena_take(&r->scratch, &b);
+}
+
+void directory_explain_quota(struct run *r, struct step step)
+{
+    const struct planned *first = step.changes[0];
+    if (!span_is(r->error_code, "quota_exceeded"))
+        return;
+    cli_complain(EXIT_REFUSED,
+                 "a quota has no room for the step that starts with %s (changes: %zu); see confman "
+                 "quota list",
+                 directory_label(first->kind, first->name, &r->scratch), step.n);
+    bool deletes_later = false;
+    for (struct planned **c = step.changes + step.n; c < r->changes.items + r->changes.n; c++)
+        deletes_later |= !(*c)->after;
+    if (deletes_later)
+        cli_complain(EXIT_REFUSED, "each step must fit into the quota, and deletions come last; "
+                                   "apply them first, or raise the quota");
 }
 
 /* ---- what changes reach ---- */
@@ -398,6 +426,7 @@ int directory_check_steps(struct run *r, bool as_draft)
         struct step step = r->steps.items[i];
         status = step.changes[0]->kind->txn_kind ? check_transaction(&k, step, i == 0)
                                                  : check_write(r, step.changes[0]);
+        directory_explain_quota(r, step);
     }
     if (status == EXIT_DONE)
         status = check_deletion_limits(&k);
@@ -452,6 +481,8 @@ static int write_plan(struct run *r, bool valid, const char *file)
     buf_open(&b, &cli_heap);
     jsonw_object(&w);
     directory_write_json(r, valid, &w);
+    jsonw_put_string_if_set(&w, "commit", option_text(&r->options, "commit"));
+    jsonw_put_string_if_set(&w, "change_log", option_text(&r->options, "change-log"));
     jsonw_object_end(&w);
     buf_u8(&b, '\n');
     if (!file)
@@ -469,13 +500,23 @@ static int plan(struct run *r)
     const struct options *o = &r->options;
     if (o->json && option_flag(o, "markdown"))
         return cli_complain(EXIT_USAGE, "--json and --markdown exclude each other");
+    struct buf messages;
+    buf_open(&messages, &cli_heap);
+    cli_record(&messages);
     int status = directory_prepare(r);
-    if (status != EXIT_DONE)
+    bool prepared = status == EXIT_DONE;
+    if (prepared) {
+        status = directory_check_steps(r, true);
+        /* Detecting drift needs only the permission to read. */
+        r->forbidden = status == EXIT_REFUSED && r->http_status == 403;
+        status = r->forbidden ? EXIT_DONE : directory_print_refusal(r, status);
+    }
+    cli_record(NULL);
+    r->messages = arena_take(r->arena, &messages);
+    if (!prepared) {
+        directory_print_errors(r);
         return status;
-    status = directory_check_steps(r, true);
-    /* Detecting drift needs only the permission to read. */
-    r->forbidden = status == EXIT_REFUSED && r->http_status == 403;
-    status = r->forbidden ? EXIT_DONE : directory_print_refusal(r, status);
+    }
     bool valid = status == EXIT_DONE;
     if (valid && !r->forbidden)
         find_reach_of_each(r);
@@ -509,6 +550,8 @@ int directory_validate(const struct options *o, struct arena *arena)
         directory_check(&r);
         status = directory_errors_status(&r);
     }
+    for (size_t i = 0; i < r.warnings.n; i++)
+        cli_complain(EXIT_DONE, "warning: %s", r.warnings.items[i]);
     if (status == EXIT_DONE && o->json)
         printf("{\"valid\":true,\"objects\":%zu}\n", r.desired.n);
     else if (status == EXIT_DONE)

@@ -151,8 +151,7 @@ static void write_summary(struct run *r, bool valid, const char *start, struct b
     buf_format(out, "%sPlan: %zu to add, %zu to change, %zu to delete.\n", start, t.added,
                t.changed, t.deleted);
     if (!valid)
-        buf_format(out, "%sTHE CHANGES CANNOT BE APPLIED; see the errors of confman plan.\n",
-                   start);
+        buf_format(out, "%sTHE CHANGES CANNOT BE APPLIED; see the errors.\n", start);
     else if (r->steps.n == 1)
         buf_format(out, "%sThe changes are applied atomically.\n", start);
     else
@@ -160,6 +159,10 @@ static void write_summary(struct run *r, bool valid, const char *start, struct b
                    "%sThe changes are applied in %zu steps, not atomically. If a step fails, the "
                    "earlier ones are undone.\n",
                    start, r->steps.n);
+    if (valid && r->steps.n > 1 && t.added && t.deleted)
+        buf_format(out, "%sDeletions come after additions, so quotas need room for both.\n", start);
+    for (size_t i = 0; i < r->warnings.n; i++)
+        buf_format(out, "%sWarning: %s.\n", start, r->warnings.items[i]);
     if (r->forbidden)
         buf_format(out,
                    "%sThe server has not checked the changes: you lack a permission to "
@@ -206,6 +209,13 @@ void directory_print_text(struct run *r, bool valid)
     buf_close(&b);
 }
 
+static void write_markdown_errors(const struct run *r, struct buf *out)
+{
+    buf_text(out, "\n```\n");
+    write_lines(' ', r->messages, SIZE_MAX, out);
+    buf_text(out, "```\n");
+}
+
 /* No name or value can end the code block, because no line starts with less than four spaces and
  * a backtick. */
 void directory_print_markdown(struct run *r, bool valid)
@@ -215,6 +225,8 @@ void directory_print_markdown(struct run *r, bool valid)
     buf_open(&b, &cli_heap);
     buf_text(&b, "### confman plan\n\n");
     write_summary(r, valid, "- ", &b);
+    if (!valid)
+        write_markdown_errors(r, &b);
     if (r->changes.n) {
         buf_text(&b, "\n```diff\n");
         write_reaches(&r->reaches, "Reaches", &b);
@@ -272,10 +284,44 @@ static void put_change(struct jsonw *w, const struct planned *c, size_t step)
     jsonw_object_end(w);
 }
 
+static void put_errors(struct jsonw *w, struct span text)
+{
+    jsonw_put_array(w, "errors");
+    for (struct span line; text.len; text = span_from(text, line.len)) {
+        line = first_line(text);
+        jsonw_text(w, span_of(line.data, line.len - 1));
+    }
+    jsonw_array_end(w);
+}
+
+void directory_print_errors(struct run *r)
+{
+    struct buf b;
+    struct jsonw w = { &b, false };
+    buf_open(&b, &cli_heap);
+    if (r->options.json) {
+        jsonw_object(&w);
+        jsonw_put_bool(&w, "valid", false);
+        put_errors(&w, r->messages);
+        jsonw_object_end(&w);
+        buf_u8(&b, '\n');
+    } else if (option_flag(&r->options, "markdown")) {
+        buf_text(&b, "### confman plan\n\n- NO PLAN COULD BE MADE; see the errors.\n");
+        write_markdown_errors(r, &b);
+    }
+    write_bytes(buf_all(&b));
+    buf_close(&b);
+}
+
 void directory_write_json(struct run *r, bool valid, struct jsonw *w)
 {
     struct totals t = count(r);
     jsonw_put_bool(w, "valid", valid);
+    put_errors(w, valid ? SPAN_NONE : r->messages);
+    jsonw_put_array(w, "warnings");
+    for (size_t i = 0; i < r->warnings.n; i++)
+        jsonw_text(w, span_text(r->warnings.items[i]));
+    jsonw_array_end(w);
     jsonw_put_number(w, "added", (int64_t)t.added);
     jsonw_put_number(w, "changed", (int64_t)t.changed);
     jsonw_put_number(w, "removed", (int64_t)t.deleted);

@@ -1,4 +1,4 @@
-/* yaml_text: writes JSON values as block-style YAML, and locates values in a YAML text. */
+/* yaml_text: writes JSON values as block-style YAML. */
 #pragma once
 #include "base/buf.h"
 #include "wire/jdoc/jdoc.h"
@@ -7,7 +7,3 @@
 void yaml_text_write_string(struct span s, struct buf *out);
 /* Appends the lines of "name: value", indented by two spaces for each level of depth. */
 void yaml_text_write_field(struct span name, const struct jdoc *value, int depth, struct buf *out);
-
-/* Follows a JSON Pointer into the text as far as it can, and returns the position of the last key
- * or list item that it has found. Both numbers count from 1. */
-void yaml_text_locate(struct span text, struct span pointer, size_t *line, size_t *column);

@@ -7,6 +7,8 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "cli/import/spring_int.h"
+#include "cli/message.h"
+#include "wire/docfile/docfile.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/yaml/yaml.h"
 
@@ -217,6 +219,10 @@ static const char *take_document(void *context, struct span json)
     bool fits = r->cost <= r->bytes_max &&
                 jdoc_read_large(json, &scratch, &root, &fault) == ERR_OK &&
                 flatten(r, root, &name, document);
+    /* Spring serves such a file like any other, so it is not refused. */
+    if (fits && docfile_check_kubernetes(&(struct docfile){ .root = root }))
+        cli_complain(EXIT_DONE, "warning: a file of the repository has a Kubernetes Secret, whose "
+                                "values become unencrypted configs");
     buf_close(&name);
     arena_close(&scratch);
     return fits ? NULL : SPRING_FILE_TOO_LARGE;

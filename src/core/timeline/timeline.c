@@ -105,7 +105,19 @@ static int compare_places(struct timeline_position a, struct timeline_position b
 {
     if (a.at_ms != b.at_ms)
         return a.at_ms < b.at_ms ? -1 : 1;
-    return a.revision == b.revision ? 0 : a.revision < b.revision ? -1 : 1;
+    if (a.revision != b.revision)
+        return a.revision < b.revision ? -1 : 1;
+    return (a.rank > b.rank) - (a.rank < b.rank);
+}
+
+/* The rank of an event that has no revision, from the FNV-1a hash of its object's name and its
+ * number within that object. It is positive. */
+static int64_t rank_of(struct span object, int64_t number)
+{
+    uint64_t hash = 0xcbf29ce484222325;
+    for (size_t i = 0; i < object.len; i++)
+        hash = (hash ^ object.data[i]) * 0x100000001b3;
+    return (int64_t)((hash >> 2) + (uint32_t)number + 1);
 }
 
 static int compare(const struct timeline_change *a, const struct timeline_change *b)
@@ -204,7 +216,7 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
                       struct timeline_change c, const struct timeline_callbacks *sight)
 {
     const struct kv_version *v = w->version;
-    c.place = (struct timeline_position){ kv_updated_ms(v), v->mod_revision };
+    c.place = (struct timeline_position){ kv_updated_ms(v), v->mod_revision, 0 };
     c.sub = kv_sub_revision(v);
     c.newest = w->newest;
     c.by = kv_author(kv, v);
@@ -227,8 +239,9 @@ static void add_older_versions(struct timeline *t, const struct secret *s, int64
                                const struct timeline_callbacks *sight)
 {
     for (size_t i = 0; i < s->n; i++) {
-        c.place = (struct timeline_position){ .at_ms = s->versions[i].created_ms };
         c.version = s->versions[i].number;
+        c.place = (struct timeline_position){ .at_ms = s->versions[i].created_ms,
+                                              .rank = rank_of(key, c.version) };
         c.action = c.version == 1 ? TIMELINE_CREATED : TIMELINE_CHANGED;
         if (c.version < below && !t->ask->has_by && in_time_range(t->ask, c.place) &&
             sight->may(sight->context, key))
@@ -278,9 +291,11 @@ static void add_rollout(struct timeline *t, const struct rollout *r,
     struct timeline_change c = { .row = KEYS_ROLLOUT_STATE };
     if (!r || !name_rollout(t->ask, r, sight, &c))
         return;
+    struct span id = arena_format_span(arena, "%lld", (long long)r->id);
     for (; c.sub < r->state.n_log; c.sub++) {
         const struct rollout_event *e = &r->state.log[c.sub];
         c.place.at_ms = e->at_ms;
+        c.place.rank = rank_of(id, c.sub);
         c.by = e->by.len ? e->by : SPAN("rollout");
         c.why = c.sub ? e->why : r->plan.change_log;
         const char *wave =
@@ -369,14 +384,15 @@ void timeline_add_journal(struct timeline *t, const struct journal *j)
 {
     if (t->ask->prefix.len || t->ask->has_scope)
         return;
+    /* Ranks count within a revision, because an entry's index changes as old ones are dropped. */
+    struct timeline_position place = { 0 };
     for (size_t i = 0; i < journal_count(j); i++) {
         struct journal_line l = journal_get_entry(j, i);
-        struct timeline_change c = { .place = { l.at_ms, l.revision },
-                                     .sub = (uint32_t)i,
-                                     .line = l.what,
-                                     .name = l.name,
-                                     .more = l.more,
-                                     .by = l.who };
+        place = (struct timeline_position){ l.at_ms, l.revision,
+                                            l.revision == place.revision ? place.rank + 1 : 1 };
+        struct timeline_change c = {
+            .place = place, .line = l.what, .name = l.name, .more = l.more, .by = l.who
+        };
         if (in_time_range(t->ask, c.place) && (!t->ask->has_by || span_equal(l.who, t->ask->by)) &&
             wants_kind(t->ask, journal_kind_name(l.what)))
             add_change(t, c);

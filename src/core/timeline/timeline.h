@@ -14,9 +14,10 @@ enum { TIMELINE_CHANGES_MAX = 5000 };
 
 enum timeline_action { TIMELINE_CREATED, TIMELINE_CHANGED, TIMELINE_DELETED };
 
-/* A position in the timeline. All changes of one revision have the same position. */
+/* The position of one event. The key changes of one revision share it, and have the rank 0. */
 struct timeline_position {
     int64_t at_ms, revision;
+    int64_t rank; /* orders the other events of that time and revision, alike in every query */
 };
 
 struct timeline_change {

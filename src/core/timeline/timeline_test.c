@@ -99,7 +99,7 @@ TEST(timeline_tells_keys_and_lines_newest_first)
     ask.has_scope = true;
     ask.scope = SPAN("dev");
     EXPECT(run_query(&b, &ask, NULL).len == 0);
-    ask = (struct timeline_query){ .until_ms = 100, .has_before = true, .before = { 20, 3 } };
+    ask = (struct timeline_query){ .until_ms = 100, .has_before = true, .before = { 20, 3, 0 } };
     EXPECT(span_is(run_query(&b, &ask, NULL), "config created prod/a v1"));
     EXPECT(bench_close(&b));
 }

@@ -286,20 +286,59 @@ bool docfile_is_configmap(const struct jdoc *root)
            span_is(jdoc_get_text(root, "kind"), "ConfigMap");
 }
 
-/* Appends the members of `data` or `binaryData`. Returns NULL, or an error message. */
-static const char *write_entries(const struct jdoc *map, bool binary, struct buf *json,
-                                 struct arena *arena)
+static bool is_secret(const struct jdoc *object)
 {
-    const struct jdoc *all = jdoc_get(map, binary ? "binaryData" : "data");
+    struct span kind = jdoc_get_text(object, "kind");
+    return span_is(jdoc_get_text(object, "apiVersion"), "v1") &&
+           (span_is(kind, "Secret") || span_is(kind, "SecretList"));
+}
+
+const char *docfile_check_kubernetes(struct docfile *file)
+{
+    const struct jdoc *root = file->root, *items = jdoc_get_typed(root, "items", JDOC_ARRAY);
+    struct span kind = jdoc_get_text(root, "kind");
+    bool is_list = items && span_is(jdoc_get_text(root, "apiVersion"), "v1") &&
+                   (span_is(kind, "List") || span_is(kind, "ConfigMapList"));
+    bool has_secret = is_secret(root);
+    for (uint32_t i = 0; is_list && i < items->n; i++)
+        has_secret |= is_secret(&items->items[i]);
+    if (has_secret)
+        return "the file has a Kubernetes Secret, and configs are not encrypted; store its values "
+               "with confman secret put";
+    if (is_list)
+        file->warnings[file->n_warnings > DOCFILE_WARNINGS_MAX ? 0 : file->n_warnings++] =
+            "this Kubernetes list is imported as it is, with all objects in the config \"items\"; "
+            "to import the data of its ConfigMaps, import each one separately";
+    return NULL;
+}
+
+static const char *locate_error(const struct docfile_reader *r, const struct jdoc *v,
+                                const char *message)
+{
+    struct buf pointer;
+    size_t line, column;
+    buf_open(&pointer, r->arena->alloc);
+    jdoc_pointer(v, &pointer);
+    yaml_locate(r->text, buf_all(&pointer), &line, &column);
+    buf_close(&pointer);
+    return arena_format(r->arena, "line %zu, column %zu: %s", line, column, message);
+}
+
+/* Appends the members of `data` or `binaryData`. Returns NULL, or an error message. */
+static const char *write_entries(const struct docfile_reader *r, bool binary, struct buf *json)
+{
+    const struct jdoc *all = jdoc_get(r->out->root, binary ? "binaryData" : "data");
     if (!all || all->type == JDOC_NULL)
         return NULL;
     if (all->type != JDOC_OBJECT)
-        return "data and binaryData of a ConfigMap must be mappings";
+        return locate_error(r, all, "data and binaryData of a ConfigMap must be mappings");
     for (uint32_t i = 0; i < all->n; i++) {
         const struct jdoc *v = &all->items[i];
         if (v->type != JDOC_STRING)
-            return arena_format(arena, "the values of a ConfigMap must be strings; quote %.*s",
-                                SPAN_ARG(utf8_truncate(v->name, DOCFILE_QUOTED_BYTES_MAX)));
+            return locate_error(
+                r, v,
+                arena_format(r->arena, "the values of a ConfigMap must be strings; quote %.*s",
+                             SPAN_ARG(utf8_truncate(v->name, DOCFILE_QUOTED_BYTES_MAX))));
         buf_text(json, json->len > 1 ? "," : "");
         jdoc_write_text(v->name, json);
         buf_text(json, binary ? ":{\"$bytes\":" : ":");
@@ -336,9 +375,9 @@ static enum err unwrap_configmap(struct docfile_reader *r)
     }
     buf_open(&json, r->arena->alloc);
     buf_u8(&json, '{');
-    out->why = write_entries(out->root, false, &json, r->arena);
+    out->why = write_entries(r, false, &json);
     if (!out->why)
-        out->why = write_entries(out->root, true, &json, r->arena);
+        out->why = write_entries(r, true, &json);
     buf_u8(&json, '}');
     struct span text = arena_take(r->arena, &json);
     out->n_warnings = out->n_respelled = 0; /* any numbers were in the metadata */
@@ -454,9 +493,9 @@ enum err docfile_read(struct span file, struct docfile_options options, struct a
         e = parse(&r, text, syntax == DOCFILE_JSON);
     if (e == ERR_BODY_NOT_JSON && decoded)
         mention_no_break_space(&r);
-    buf_close(&room);
     if (e == ERR_OK && options.format == DOCFILE_CONFIGMAP)
         e = unwrap_configmap(&r);
+    buf_close(&room);
     if (e == ERR_OK && options.references_as_text && options.format != DOCFILE_ENV)
         escape_references(out->root, arena);
     if (out->n_respelled > DOCFILE_WARNINGS_MAX)

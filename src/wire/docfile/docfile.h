@@ -59,3 +59,6 @@ bool docfile_format_has_only_strings(enum docfile_format format);
 /* True if {"$bytes": "base64"} in the tree stands for a binary value. */
 bool docfile_format_has_bytes(enum docfile_format format);
 bool docfile_is_configmap(const struct jdoc *root);
+/* For a file that is to become configs. Returns an error message if it has a Kubernetes Secret, and
+ * adds a warning if it is a list of Kubernetes objects. */
+const char *docfile_check_kubernetes(struct docfile *file);

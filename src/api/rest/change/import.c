@@ -128,6 +128,9 @@ static enum err read_document(const struct rest_call *call, struct span body, st
     *detail = "the file must be names with values: an object, a mapping";
     if (file.root->type != JDOC_OBJECT)
         return ERR_BAD_REQUEST;
+    *detail = docfile_check_kubernetes(&file);
+    if (*detail)
+        return ERR_BAD_REQUEST;
     m->document = file.root;
     if (file.n_warnings)
         m->warnings = warnings_json(&file, arena);

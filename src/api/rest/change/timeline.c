@@ -3,6 +3,7 @@
 #include "api/rest/change/change.h"
 #include "api/rest/change/timeline.h"
 #include "base/check.h"
+#include "base/format.h"
 
 enum {
     EVENTS_DEFAULT = 50,
@@ -26,21 +27,25 @@ struct query_parser {
 static const char time_format_error[] =
     "since, until and around must be times like 2026-11-21T09:00:00Z, or milliseconds since 1970";
 
-/* Parses a cursor like "1766480000000-120": the time and revision of the previous page's last
- * event. */
+/* Parses a cursor like "1766480000000-120-2": the time, the revision and, unless it is 0, the rank
+ * of the previous page's last event. */
 static enum err parse_before(struct query_parser *a, struct span value)
 {
-    const uint8_t *dash = value.len ? memchr(value.data, '-', value.len) : NULL;
     struct timeline_position *p = &a->ask->before;
-    *a->detail = "before must be what next_before of another answer says";
-    if (!dash)
-        return ERR_BAD_REQUEST;
-    size_t len = (size_t)(dash - value.data);
+    int64_t *const fields[] = { &p->at_ms, &p->revision, &p->rank };
+    *a->detail = "before must be the next_before of the previous page";
+    *p = (struct timeline_position){ 0 };
     a->ask->has_before = true;
-    return number_read(span_of(value.data, len), &p->at_ms) &&
-                   number_read(span_from(value, len + 1), &p->revision)
-               ? ERR_OK
-               : ERR_BAD_REQUEST;
+    for (size_t i = 0; i < sizeof(fields) / sizeof(*fields); i++) {
+        const uint8_t *dash = value.len ? memchr(value.data, '-', value.len) : NULL;
+        size_t len = dash ? (size_t)(dash - value.data) : value.len;
+        if (!number_read(span_of(value.data, len), fields[i]))
+            break;
+        if (!dash)
+            return i ? ERR_OK : ERR_BAD_REQUEST;
+        value = span_from(value, len + 1);
+    }
+    return ERR_BAD_REQUEST;
 }
 
 static enum err parse_time(struct query_parser *a, struct span value, int64_t *out)
@@ -206,11 +211,12 @@ void rest_respond_timeline(const struct timeline_query *ask, struct timeline *t,
     }
     jsonw_array_end(w);
     if (at < n || cut) {
-        char next[48];
         CHECK(at > 0);
-        snprintf(next, sizeof(next), "%lld-%lld", (long long)c[at - 1].place.at_ms,
-                 (long long)c[at - 1].place.revision);
-        jsonw_put_text_if_set(w, "next_before", span_text(next));
+        struct timeline_position p = c[at - 1].place;
+        const char *rank = p.rank ? arena_format(arena, "-%lld", (long long)p.rank) : "";
+        jsonw_put_text(w, "next_before",
+                       arena_format_span(arena, "%lld-%lld%s", (long long)p.at_ms,
+                                         (long long)p.revision, rank));
     }
     http_json_end(w, 200, arena, out);
 }

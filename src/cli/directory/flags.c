@@ -1,0 +1,256 @@
+/* Checks that the shared rules and prerequisites of flags exist after an apply. The server lets a
+ * flag be written before them, so its dry run does not find a missing one. */
+#include "cli/directory/directory_int.h"
+#include "core/config/config.h"
+#include "core/flag/flag.h"
+
+/* Looks at the cluster as it is before or after the apply. */
+struct view {
+    struct run *run;
+    struct arena *arena;
+    bool after;
+    bool uncertain; /* the last search needed an object that could not be read */
+    int steps;      /* left for the search for a cycle */
+};
+
+/* A shared rule, or a variant of a flag. */
+struct target {
+    bool is_flag;
+    struct span name, variant;
+};
+
+/* ---- objects, also those that the directory does not describe ---- */
+
+static const struct object *read_other(struct view *v, const struct kind *kind, struct span name)
+{
+    struct run *r = v->run;
+    const struct object *known = objects_find(&r->others, kind, name);
+    struct object x;
+    if (known || !r->client)
+        return known;
+    name = arena_copy(r->arena, name);
+    bool hushed = cli_hush(true);
+    if (directory_read_one(r, kind, name, &x) != EXIT_DONE)
+        x.revision = -1;
+    cli_hush(hushed);
+    objects_add(&r->others, x);
+    objects_sort(&r->others);
+    return objects_find(&r->others, kind, name);
+}
+
+/* Returns an empty value if the object does not exist, or if that is not known. */
+static struct span find_value(struct view *v, const struct kind *kind, struct span name)
+{
+    const struct run *r = v->run;
+    const struct object *x = objects_find(&r->desired, kind, name);
+    if (x || directory_owns(r, kind, name)) {
+        x = v->after ? x : objects_find(&r->current, kind, name);
+    } else if (kind == KIND(ENVIRONMENT) && objects_find(&r->environments, kind, name)) {
+        x = objects_find(&r->environments, kind, name);
+    } else {
+        x = read_other(v, kind, name);
+        v->uncertain |= !x || x->revision < 0;
+    }
+    return x ? x->value : SPAN_NONE;
+}
+
+static struct span find_parent(struct view *v, struct span environment)
+{
+    struct span record = find_value(v, KIND(ENVIRONMENT), environment);
+    return record.len ? environment_parse_parent(record, v->arena) : SPAN_NONE;
+}
+
+static struct span find_own_flag(struct view *v, struct span environment, struct span name)
+{
+    return find_value(v, KIND(FLAG), ARENA_JOIN(v->arena, environment, SPAN("/"), name));
+}
+
+static const struct jdoc *find_flag(struct view *v, struct span at, struct span name)
+{
+    for (int i = 0; at.len && i < ENVIRONMENT_LEVELS_MAX; i++, at = find_parent(v, at)) {
+        struct span definition = find_own_flag(v, at, name);
+        if (definition.len)
+            return directory_parse(definition, v->arena);
+    }
+    return NULL;
+}
+
+/* ---- one reference ---- */
+
+static bool has_target(struct view *v, struct span at, struct target t)
+{
+    if (t.is_flag) {
+        const struct jdoc *flag = find_flag(v, at, t.name);
+        const struct jdoc *variants = jdoc_get_typed(flag, "variants", JDOC_OBJECT);
+        return variants ? jdoc_member(variants, t.variant) != NULL
+                        : flag && (span_is(t.variant, "on") || span_is(t.variant, "off"));
+    }
+    for (int i = 0; at.len && i < ENVIRONMENT_LEVELS_MAX; i++, at = find_parent(v, at)) {
+        const struct jdoc *all = directory_parse(find_value(v, KIND(SHARED_RULES), at), v->arena);
+        const struct jdoc *rules = jdoc_get_typed(all, "$evaluators", JDOC_OBJECT);
+        if (rules && jdoc_member(rules, t.name))
+            return true;
+    }
+    return false;
+}
+
+/* A flag is evaluated with the rules and flags of the caller's environment. So a parent may leave
+ * the target to its children, if all of them provide it. */
+static bool is_provided(struct view *v, struct span at, struct target t, int depth)
+{
+    const struct objects *lists[] = { &v->run->desired, &v->run->environments };
+    bool has_child = false;
+    if (has_target(v, at, t))
+        return true;
+    for (size_t k = 0; k < 2 && depth < ENVIRONMENT_LEVELS_MAX; k++)
+        for (size_t i = 0; i < lists[k]->n && lists[k]->items[i].kind == KIND(ENVIRONMENT); i++) {
+            struct span child = lists[k]->items[i].name;
+            if ((k && objects_find(lists[0], KIND(ENVIRONMENT), child)) ||
+                !span_equal(find_parent(v, child), at))
+                continue;
+            if (!is_provided(v, child, t, depth + 1))
+                return false;
+            has_child = true;
+        }
+    return has_child;
+}
+
+static const char *quote(struct span name, struct arena *arena)
+{
+    const struct jdoc text = { .type = JDOC_STRING, .text = name };
+    return arena_text(arena, jdoc_serialize(&text, arena));
+}
+
+static const char *describe_missing(struct target t, struct arena *arena)
+{
+    if (t.is_flag)
+        return arena_format(arena, "there is no flag %s with the variant %s", quote(t.name, arena),
+                            quote(t.variant, arena));
+    return arena_format(arena, "there is no shared rule %s", quote(t.name, arena));
+}
+
+/* A flag that does not change may keep an error that it already has. */
+static void check_target(struct view *v, const struct object *x, const struct jdoc *node,
+                         struct target t)
+{
+    struct run *r = v->run;
+    struct view before = { .run = r, .arena = v->arena };
+    struct span environment;
+    struct buf pointer;
+    (void)directory_split_name(x->kind, x->name, &environment);
+    v->uncertain = false;
+    if (is_provided(v, environment, t, 0) ||
+        (!x->change && !is_provided(&before, environment, t, 0)))
+        return;
+    const char *missing = describe_missing(t, v->arena);
+    if (v->uncertain) {
+        directory_warn(
+            r, arena_format(v->arena,
+                            "%s: %s, unless it is in a part of the cluster that was not read",
+                            directory_label(x->kind, x->name, v->arena), missing));
+        return;
+    }
+    buf_open(&pointer, &cli_heap);
+    jdoc_pointer(node, &pointer);
+    directory_report(r, x, (struct defect){ missing, arena_take(v->arena, &pointer) });
+}
+
+/* ---- one flag ---- */
+
+static void check_rule(struct view *v, const struct object *x, const struct jdoc *rule)
+{
+    bool is_operation = jdoc_is(rule, JDOC_OBJECT) && rule->n == 1;
+    if (is_operation && span_is(rule->items[0].name, "$ref")) {
+        if (rule->items[0].type == JDOC_STRING)
+            check_target(v, x, rule->items, (struct target){ .name = rule->items[0].text });
+    } else if (is_operation ? !span_is(rule->items[0].name, "preserve")
+                            : jdoc_is(rule, JDOC_ARRAY)) {
+        for (uint32_t i = 0; i < rule->n; i++)
+            check_rule(v, x, &rule->items[i]);
+    }
+}
+
+static bool is_too_deep(struct view *v, struct span environment, const struct jdoc *flag, int depth)
+{
+    const struct jdoc *list = jdoc_get_typed(flag, "prerequisites", JDOC_ARRAY);
+    for (uint32_t i = 0; list && i < list->n && v->steps-- > 0; i++)
+        if (depth >= FLAG_CHAIN_MAX ||
+            is_too_deep(v, environment,
+                        find_flag(v, environment, jdoc_get_text(&list->items[i], "flag")),
+                        depth + 1))
+            return true;
+    return false;
+}
+
+static void check_flag(struct view *v, const struct object *x)
+{
+    struct span environment;
+    arena_reset(v->arena);
+    const struct jdoc *flag = directory_parse(x->value, v->arena);
+    const struct jdoc *list = jdoc_get_typed(flag, "prerequisites", JDOC_ARRAY);
+    check_rule(v, x, jdoc_get(flag, "targeting"));
+    for (uint32_t i = 0; list && i < list->n; i++)
+        check_target(v, x, &list->items[i],
+                     (struct target){ true, jdoc_get_text(&list->items[i], "flag"),
+                                      jdoc_get_text(&list->items[i], "variant") });
+    (void)directory_split_name(x->kind, x->name, &environment);
+    v->steps = FLAG_PREREQUISITE_STEPS_MAX;
+    if (x->change && is_too_deep(v, environment, flag, 0))
+        directory_report(v->run, x,
+                         (struct defect){ "they form a cycle, or a chain of more than 8 flags",
+                                          SPAN("/prerequisites") });
+}
+
+/* ---- all flags ---- */
+
+/* The server refuses to delete what other flags need. It does not notice if they lose it with a
+ * parent environment or a variant. */
+static bool may_break_others(const struct planned *c, struct arena *arena)
+{
+    if (c->kind != KIND(FLAG) || !c->before || !c->after)
+        return c->kind == KIND(ENVIRONMENT) && c->before;
+    const struct jdoc *from =
+        jdoc_get_typed(directory_parse(c->before->value, arena), "variants", JDOC_OBJECT);
+    const struct jdoc *to =
+        jdoc_get_typed(directory_parse(c->after->value, arena), "variants", JDOC_OBJECT);
+    for (uint32_t i = 0; from && to && i < from->n; i++)
+        if (!jdoc_member(to, from->items[i].name))
+            return true;
+    return !from != !to;
+}
+
+static void check_other_flags(struct view *v)
+{
+    struct run *r = v->run;
+    struct objects all = { 0 };
+    bool hushed = cli_hush(true);
+    int status = directory_read_stored(r, (struct selection){ KIND(FLAG), SPAN_NONE, true }, &all);
+    cli_hush(hushed);
+    if (status != EXIT_DONE)
+        directory_warn(r, "flags outside the directory could not be read, so their shared rules "
+                          "and prerequisites were not checked");
+    for (size_t i = 0; i < all.n; i++)
+        if (!objects_find(&r->current, KIND(FLAG), all.items[i].name))
+            check_flag(v, &all.items[i]);
+    VEC_CLOSE(&all, &cli_heap);
+}
+
+void directory_check_flags(struct run *r)
+{
+    struct arena arena; /* Requests reset r->scratch. */
+    struct view v = { .run = r, .arena = &arena, .after = true };
+    bool concerned = false, others = false;
+    arena_open(&arena, &cli_heap);
+    for (size_t i = 0; i < r->changes.n; i++) {
+        const struct planned *c = r->changes.items[i];
+        concerned |= c->kind->txn_kind && c->kind != KIND(CONFIG);
+        others = others || may_break_others(c, &arena);
+        arena_reset(&arena);
+    }
+    for (size_t i = 0; concerned && i < r->desired.n; i++)
+        if (r->desired.items[i].kind == KIND(FLAG))
+            check_flag(&v, &r->desired.items[i]);
+    if (others)
+        check_other_flags(&v);
+    arena_close(&arena);
+}
