@@ -493,6 +493,8 @@ class Steps:
         with contextlib.closing(self.world.subscribe(items[0].scope)):
             self.world.rolling_out = True
             answer = self.http(intent, "POST", "/v1/rollouts", body | PLAN)
+            if not answer.ok and "in stages" in answer.text:
+                answer = self.http(intent, "POST", "/v1/rollouts", dict(body, bake_s=3600))
             if not answer.ok and "plan" in answer.text:
                 answer = self.http(intent, "POST", "/v1/rollouts", body)
             if answer.ok:

@@ -508,7 +508,8 @@ class FlagReferences(DirectoryTest):
         self.assertIn("parent bsae", self.plan()["warnings"][0])
 
     def test_a_plain_write_only_warns(self):
-        done = self.attempt("flag", "set", "f", json.dumps(ruled("staff")), "-e", "prod", status=0)
+        definition = json.dumps(ruled("staff"), sort_keys=True)  # in the order of the file below
+        done = self.attempt("flag", "set", "f", definition, "-e", "prod", status=0)
         self.assertIn("cannot be evaluated", done.stderr)
         self.write(flags={"f": ruled("staff"), "g": FLAG})
         self.cli("apply", "tree")

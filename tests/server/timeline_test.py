@@ -1,4 +1,5 @@
 """Everything that was changed around a moment: GET /v1/timeline and `confman timeline`."""
+import http.client
 import json
 import os
 import shutil
@@ -77,11 +78,33 @@ class TimelineTest(ServerTest):
         self.run_cli("role", "grant", "paged", "app/", "-e", "prod", "--verbs", "write")
         whole = self.ask(kind="role", limit=500)["items"]
         self.assertLess(len({(e["time"], e.get("revision")) for e in whole}), len(whole))
+        self.assert_pages_equal(whole, kind="role")
+
+    def test_pages_end_at_events_of_rollouts(self):
+        client = http.client.HTTPConnection("127.0.0.1", self.node.port, timeout=30)
+        self.addCleanup(client.close)
+        client.request("GET", "/v1/subscribe?prefix=", None, {"X-Confman-Client": "app"})
+        events = self.enterContext(client.getresponse())
+        self.assertTrue(any(line.startswith(b"event: subscribed") for line in events))
+        for i in range(6):
+            self.run_cli("config", "set", self.name("r%d" % i), "old")
+            body = dict(changes=[dict(key=self.name("r%d" % i), value="new")], waves=[{}],
+                        bake_s=3600)
+            started = curl(self.node.url + "/v1/rollouts", "--json", json.dumps(body))
+            self.assertEqual(started.status, 201, started.body)
+            url = "%s/v1/rollouts/%s:abort" % (self.node.url, started.json["id"])
+            self.assertEqual(curl(url, "--json", "{}").status, 200)
+        query = dict(kind="rollout", prefix=self.name())
+        whole = self.ask(limit=500, **query)["items"]
+        self.assertGreaterEqual(len(whole), 12)
+        self.assert_pages_equal(whole, **query)
+
+    def assert_pages_equal(self, whole, **query):
         for size in (1, 2):
-            page = self.ask(kind="role", page_size=size)
+            page = self.ask(page_size=size, **query)
             seen = page["items"]
             while "next_page_token" in page:
-                page = self.ask(kind="role", page_size=size, page_token=page["next_page_token"])
+                page = self.ask(page_size=size, page_token=page["next_page_token"], **query)
                 seen += page["items"]
             self.assertEqual(seen, whole)
 

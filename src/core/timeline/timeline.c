@@ -111,13 +111,13 @@ static int compare_places(struct timeline_position a, struct timeline_position b
 }
 
 /* The rank of an event that has no revision, from the FNV-1a hash of its object's name and its
- * number within that object. It is positive. */
+ * number within that object. It is positive, and has at most the 18 digits that a cursor allows. */
 static int64_t rank_of(struct span object, int64_t number)
 {
     uint64_t hash = 0xcbf29ce484222325;
     for (size_t i = 0; i < object.len; i++)
         hash = (hash ^ object.data[i]) * 0x100000001b3;
-    return (int64_t)((hash >> 2) + (uint32_t)number + 1);
+    return (int64_t)((hash >> 5) + (uint32_t)number + 1);
 }
 
 static int compare(const struct timeline_change *a, const struct timeline_change *b)
