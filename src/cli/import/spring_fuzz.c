@@ -5,6 +5,13 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
+/* Fuzz targets do not link the command line, and print no warnings. */
+int cli_complain(int status, const char *format, ...)
+{
+    (void)format;
+    return status;
+}
+
 enum { FUZZ_BYTES_MAX = 64 << 10 }; /* small, so that inputs reach it quickly */
 
 static void check_document(json_t *document, struct arena *arena)
