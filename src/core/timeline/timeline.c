@@ -2,6 +2,7 @@
 #include "core/timeline/timeline.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/hash.h"
 #include "core/rollout/rollout.h"
 #include "core/secret/secret.h"
 
@@ -110,13 +111,11 @@ static int compare_places(struct timeline_position a, struct timeline_position b
     return (a.rank > b.rank) - (a.rank < b.rank);
 }
 
-/* The rank of an event that has no revision, from the FNV-1a hash of its object's name and its
+/* The rank of an event that has no revision, from the hash of its object's name and its
  * number within that object. It is positive, and has at most the 18 digits that a cursor allows. */
 static int64_t rank_of(struct span object, int64_t number)
 {
-    uint64_t hash = 0xcbf29ce484222325;
-    for (size_t i = 0; i < object.len; i++)
-        hash = (hash ^ object.data[i]) * 0x100000001b3;
+    uint64_t hash = hash_bytes_xxh3(object, 0); /* equal at members of different releases */
     return (int64_t)((hash >> 5) + (uint32_t)number + 1);
 }
 
