@@ -32,9 +32,10 @@ def by_program(url, args, body, seconds):
                 *(path.read_bytes() if path.exists() else b"" for path in (heads, out)))
 
 
-def curl(url, *args, body=None, seconds=20, partial=False):
-    """The Answer; raises CalledProcessError when there is none. partial: it may be cut off by
-    curl's own time."""
+def curl(url, *args, body=None, seconds=180, partial=False):
+    """Returns the Answer, or raises CalledProcessError when there is none. With `partial`, the
+    answer may be cut off after `seconds`. The default only ends a hang: imports and backups run
+    on low-priority threads, which get a tenth of a processor on a busy machine."""
     ask = libcurl.ask if libcurl.can_ask(url, args) else by_program
     code, complaint, heads, content = ask(url, args, body, seconds)
     if code and not (partial and code == 28):
