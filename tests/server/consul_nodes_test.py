@@ -1,9 +1,10 @@
 """Nodes in Consul's API: their sessions, queries that select by node, and the caller's own."""
 import http.client
 import json
+from base64 import b64decode
 from urllib.parse import quote
 
-from lib.discovery import SECONDS, DiscoveryTest
+from lib.discovery import SECONDS, DiscoveryTest, b64
 from lib.node import wait_until
 
 
@@ -35,6 +36,42 @@ class NodesTest(DiscoveryTest):
                    SECONDS, "the node's sessions end")
         self.assertNotIn("Session", self.must("GET", "kv/leader")[0])
         self.assertIs(self.must("PUT", "kv/leader?release=" + ends[0]), False)
+
+    def test_a_service_cannot_take_a_check_that_sessions_depend_on(self):
+        self.enable_auth()
+        token = self.add_reader("web")
+        self.must("PUT", "/v1/roles/web", {"permissions": [
+            {"right": "readwrite", "prefix": "confman/%s/default/web/" % kind}
+            for kind in ("service", "health", "maintenance")]})
+        passing = {"TTL": "1h", "Status": "passing"}
+        self.must("PUT", "agent/check/register", {"Name": "disk", **passing})
+        self.must("PUT", "agent/service/register", {"Name": "db", "Check": passing})
+        self.must("PUT", "agent/service/register", {"Name": "web"}, token)
+        node = {"Node": self.must("GET", "agent/self")["Config"]["NodeName"],
+                "SkipNodeUpdate": True}
+        ids = ["serfHealth", "disk", "service:db"]
+        session = self.must("PUT", "session/create", {"Checks": ids})["ID"]
+        for id in ids:
+            service = {"Name": "web", "Check": {"CheckID": id, "TTL": "1h"}}
+            for path, body in (
+                    ("agent/service/register", service),
+                    ("agent/check/register", {"Name": id, "ServiceID": "web", "TTL": "1h"}),
+                    ("catalog/register", {**node, "Service": {"Service": "web"},
+                                          "Check": {"Name": id, "ServiceID": "web"}})):
+                status = self.call("PUT", path, body, token)[0]
+                self.assertIn(status, (400,) if id == "serfHealth" else (403, 404), (id, path))
+        self.must("PUT", "session/renew/" + session)
+
+    def test_sessions_ignore_a_stored_service_check_with_the_id_of_the_heartbeat(self):
+        self.must("PUT", "agent/service/register",
+                  {"Name": "web", "Check": {"CheckID": "renamed", "TTL": "1h"}})
+        pairs = self.must("POST", "/v3/kv/range", {
+            "key": b64("confman/service/default/web/"),
+            "range_end": b64("confman/service/default/web0")})["kvs"]
+        self.put_raw({b64decode(p["key"]): b64decode(p["value"]).replace(b"renamed", b"serfHealth")
+                      for p in pairs})
+        self.assertEqual(self.must("GET", "agent/checks")["serfHealth"]["Status"], "critical")
+        self.must("PUT", "session/renew/" + self.must("PUT", "session/create")["ID"])
 
     def test_a_selected_list_of_services_wakes_and_has_only_selected_tags(self):
         self.register("a", Service={"Service": "db", "Tags": ["old"]})

@@ -199,7 +199,7 @@ static bool read_checks(struct reading *r, const struct given_service *s, size_t
 static bool check_checks(struct reading *r, const struct parsed_check *list, size_t n)
 {
     for (size_t i = 0; i < n; i++)
-        if (!consul_validate_check(r, &list[i]))
+        if (!consul_validate_check(r, &list[i]) || !consul_validate_service_check_id(r, list[i].id))
             return false;
     for (size_t i = 0; i < n; i++)
         if (!good_status(list[i].status))
@@ -295,7 +295,8 @@ bool read_check(struct reading *r)
         c.id = c.name;
     if (c.id.len > CATALOG_ID_MAX)
         return refuse(r, 400, "Invalid check: an ID has at most %d bytes", CATALOG_ID_MAX);
-    if (!consul_validate_check(r, &c))
+    if (!consul_validate_check(r, &c) ||
+        (c.service_id.len && !consul_validate_service_check_id(r, c.id)))
         return false;
     r->call->check = check_taken(&c);
     r->call->service_id = c.service_id;

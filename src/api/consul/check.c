@@ -182,6 +182,13 @@ static const char *unsupported_error(const struct reading *r, const struct parse
 }
 
 /* Applies the rules of Consul's CheckType.Validate, then rejects unsupported features. */
+bool consul_validate_service_check_id(struct reading *r, struct span id)
+{
+    return !span_is(id, CONSUL_HOST_CHECK) ||
+           refuse(r, 400,
+                  "Invalid check: the ID \"" CONSUL_HOST_CHECK "\" is reserved for the node");
+}
+
 bool consul_validate_check(struct reading *r, const struct parsed_check *c)
 {
     const char *why = NULL, *type;

@@ -32,6 +32,8 @@ bool consul_read_check_fields(struct reading *r, const struct jdoc *v,
                               struct parsed_check *c) MUST_CHECK;
 /* Validates a check definition. On error, stores the error response in r and returns false. */
 bool consul_validate_check(struct reading *r, const struct parsed_check *c) MUST_CHECK;
+/* Refuses the ID of the node's heartbeat for a check that belongs to a service. */
+bool consul_validate_service_check_id(struct reading *r, struct span id) MUST_CHECK;
 /* True if s is empty, "passing", "warning" or "critical". */
 bool good_status(struct span s);
 /* Converts a validated check to the catalog's form. */

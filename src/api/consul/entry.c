@@ -77,6 +77,8 @@ static bool read_external_check(struct reading *r, const struct jdoc *v,
         return refuse(r, 400, "Missing check name");
     if (!good_status(c.is.status))
         return refuse(r, 400, "Bad check status");
+    if (c.is.service_id.len && !consul_validate_service_check_id(r, c.is.id))
+        return false;
     out->check = check_taken(&c.is);
     out->check.type = SPAN_NONE;
     out->check.hide_after_ms = NEVER_HIDE_MS;

@@ -222,5 +222,10 @@ void consul_session_checks_rebuild(struct node *n);
 void consul_session_checks_on_applied(struct node *n, const struct machine_done *d);
 bool consul_session_checks_evaluate(struct node *n);
 void consul_session_checks_tick(struct node *n);
+/* Finds a check that a session names, as catalog_find_check does. The agent may be NULL. */
+const struct catalog_instance *consul_find_session_check(struct node *n,
+                                                         const struct catalog_agent *a,
+                                                         struct span id, size_t *at,
+                                                         struct arena *arena);
 /* Returns the lease of some session of the node, or 0 if it has none. */
 int64_t consul_find_session_of_node(struct node *n, struct span agent);

@@ -329,7 +329,7 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
     size_t at;
     const struct catalog *c = registry_catalog(n);
     const struct catalog_agent *a = c ? catalog_agent(c, SPAN(CATALOG_NS), q->session.agent) : NULL;
-    const struct catalog_instance *i = a ? catalog_find_check(c, a, id, &at, &n->turn) : NULL;
+    const struct catalog_instance *i = consul_find_session_check(n, a, id, &at, &n->turn);
     /* An agent's session must not outlive its host, so it needs the heartbeat. */
     if (!i && span_is(id, CONSUL_HOST_CHECK) &&
         !(q->agent_node.len && span_equal(q->session.agent, q->agent)))

@@ -181,6 +181,18 @@ void consul_session_checks_on_applied(struct node *n, const struct machine_done 
 
 /* ---- ending sessions ---- */
 
+/* Only the node's own check counts as its heartbeat. Earlier releases let a service use that ID,
+ * and writing a service must not give control over the sessions of its node. */
+const struct catalog_instance *consul_find_session_check(struct node *n,
+                                                         const struct catalog_agent *a,
+                                                         struct span id, size_t *at,
+                                                         struct arena *arena)
+{
+    const struct catalog_instance *i =
+        a ? catalog_find_check(registry_catalog(n), a, id, at, arena) : NULL;
+    return i && i->service && span_is(id, CONSUL_HOST_CHECK) ? NULL : i;
+}
+
 static bool has_failed(struct node *n, const struct session_check *c)
 {
     size_t at;
@@ -191,7 +203,7 @@ static bool has_failed(struct node *n, const struct session_check *c)
         return !a && !catalog_address_read(c->agent, &address);
     arena_reset(&index_of(n)->scratch);
     const struct catalog_instance *i =
-        a ? catalog_find_check(catalog, a, c->id, &at, &index_of(n)->scratch) : NULL;
+        consul_find_session_check(n, a, c->id, &at, &index_of(n)->scratch);
     if (!i) /* Only a host with an agent has a heartbeat. */
         return !span_is(c->id, CONSUL_HOST_CHECK);
     return catalog_get_check_status(i, at) == CATALOG_CRITICAL;
