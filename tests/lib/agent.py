@@ -52,11 +52,11 @@ class Agent:
             return self.log().count(text) >= count
         wait_until(found, SECONDS, "the agent logs " + text)
 
-    def start(self):
+    def start(self, ready=True):
         with open(self.log_path, "wb") as log:
             self.process = subprocess.Popen(self.command(), stdout=log, stderr=log,
                                             stdin=subprocess.DEVNULL)
-        self.wait_for_log("the agent is ready")
+        self.wait_for_log("the agent is ready" if ready else "the agent is not ready")
         return self
 
     def refusal(self):

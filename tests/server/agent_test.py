@@ -35,7 +35,34 @@ class Health(http.server.BaseHTTPRequestHandler):
         pass
 
 
+class Forwarder(http.server.BaseHTTPRequestHandler):
+    """A proxy that makes its clients appear to be at 192.0.2.9."""
+
+    def do_GET(self):
+        member = http.client.HTTPConnection("127.0.0.1", self.server.member_port, timeout=SECONDS)
+        member.request(self.command, self.path,
+                       self.rfile.read(int(self.headers["Content-Length"])),
+                       {**self.headers, "X-Forwarded-For": "192.0.2.9"})
+        response = member.getresponse()
+        self.send_response_only(response.status)
+        for header in response.getheaders():
+            self.send_header(*header)
+        self.end_headers()
+        self.wfile.write(response.read())
+        member.close()
+
+    do_PUT = do_GET
+    log_message = Health.log_message
+
+
 class AgentTest(DiscoveryTest):
+    def serve(self, handler):
+        server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        return server
+
     def agent(self, name="host-a", args=(), files=None, start=True):
         agent = Agent("127.0.0.1:%d" % self.node.consul_port, name, args, files)
         self.addCleanup(agent.close)
@@ -61,11 +88,8 @@ class AgentTest(DiscoveryTest):
 
 class DefinitionsTest(AgentTest):
     def test_json_and_hcl_with_checks_of_loopback_ports(self):
-        server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Health)
+        server = self.serve(Health)
         server.status = 200
-        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
-        self.addCleanup(server.server_close)
-        self.addCleanup(server.shutdown)
         self.agent(args=["--advertise", "192.0.2.7", "--node-meta", "rack=r1"], files={
             "README": "not a definition",
             "db.json": {"services": [{"name": "db", "checks": [
@@ -245,14 +269,41 @@ class HostTest(AgentTest):
         wait_until(lambda: self.must("GET", "health/service/web?passing"), SECONDS, "it is back")
 
     def test_a_stopped_agent_leaves(self):
-        members_host = self.must("GET", "agent/self")["Config"]["NodeName"]
-        for name in ("host-a", members_host):
+        agent = self.agent(files=WEB)
+        self.lock(agent)
+        self.assertEqual(list(self.checks()), ["serfHealth"])
+        agent.stop()
+        self.wait_for_no_sessions()
+        self.assertEqual(self.must("GET", "health/service/web"), [])
+
+    def test_an_agent_works_beside_a_member_of_the_same_name(self):
+        member = self.must("GET", "agent/self")["Config"]["NodeName"]
+        self.must("PUT", "agent/service/register", {"Name": "direct"})
+        session = self.must("PUT", "session/create")["ID"]
+        for name in (member, "ip-127-0-0-1"):
             agent = self.agent(name, files=WEB)
+            self.assertIn('node is "%s-agent"' % name, agent.log())
+            self.assertEqual(list(self.services(name + "-agent")), ["web"])
             self.lock(agent)
-            self.assertEqual(list(self.checks(name)), ["serfHealth"])
             agent.stop()
-            self.wait_for_no_sessions()
-            self.assertEqual(self.must("GET", "health/service/web"), [])
+            wait_until(lambda: [s["ID"] for s in self.must("GET", "session/list")] == [session],
+                       SECONDS, "only the agent's sessions end")
+            self.assertEqual(sorted(self.services(member)), ["consul", "direct"])
+            self.assertEqual(self.checks(member)["serfHealth"]["Type"], "")
+
+    def test_a_second_agent_on_the_host_waits_for_the_first(self):
+        first, second = self.agent(files=WEB, start=False), self.agent(start=False)
+        folder = ["--data-dir", os.path.join(first.folder, "data")]
+        first.args += folder
+        self.lock(first.start())
+        self.assertIn("another agent uses", self.agent("host-b", folder, start=False).refusal())
+        self.assertIn("in use by another agent on this host", second.start(ready=False).log())
+        second.stop()
+        self.assertEqual((list(self.services()), len(self.must("GET", "session/list"))),
+                         (["web"], 1))
+        first.stop(signal.SIGKILL)
+        first.start()
+        self.assertEqual(len(self.must("GET", "session/list")), 1)
 
     def test_deregistering_a_host_without_an_agent_ends_its_sessions(self):
         ids = [self.must("PUT", "session/create")["ID"] for _ in range(3)]
@@ -268,11 +319,12 @@ class HostTest(AgentTest):
         self.agent(args=["--advertise", "192.0.2.1"], files=WEB)
         for name, wanted in (("host-a", "in use by the host at 192.0.2.1"),
                              ("ip-192-0-2-9", "stands for the host 192.0.2.9")):
-            twin = self.agent(name, ["--advertise", "192.0.2.2"])
+            twin = self.agent(name, ["--advertise", "192.0.2.2"], start=False).start(ready=False)
             for path in ("session/create", "agent/service/register"):
                 status, text = twin.call("PUT", path, {"Name": "x"})
                 self.assertEqual((status, wanted in text), (500, True), text)
             twin.stop()
+            self.assertNotIn("the agent is ready", twin.log())
         self.assertEqual(list(self.services()), ["web"])
 
     def test_everything_returns_after_the_cluster_has_lost_it(self):
@@ -288,11 +340,12 @@ class HostTest(AgentTest):
         wait_until(lambda: self.checks()["service:shop"]["Output"] == "slow", SECONDS, "output")
 
     def test_differences_in_the_catalog_are_repaired(self):
-        self.agent(args=["--sync-interval", "1s"], files=WEB)
+        agent = self.agent(args=["--sync-interval", "1s"], files=WEB)
         self.must("PUT", "catalog/register", {"Node": "host-a", "Address": "127.0.0.1",
                                               "Service": {"Service": "stray"}})
         self.must("PUT", "catalog/deregister", {"Node": "host-a", "ServiceID": "web"})
         self.wait_for_services("web")
+        agent.wait_for_log('service "stray" is removed from node "host-a"')
 
     def test_a_renamed_service_keeps_its_checks_and_maintenance(self):
         agent = self.agent(args=["--sync-interval", "1h"])
@@ -313,6 +366,20 @@ class HostTest(AgentTest):
         self.assertEqual(self.services(), {})
         agent.start()
         self.wait_for_checks({"service:shop": "passing", "_node_maintenance": "critical"})
+
+
+class AddressNameTest(AgentTest):
+    args = ("--trusted-proxies", "127.0.0.1")
+
+    def test_an_agent_leaves_the_node_of_its_address_alone(self):
+        proxy = self.serve(Forwarder)
+        proxy.member_port = self.node.consul_port
+        self.must("PUT", "catalog/register", {"Node": "ip-192-0-2-9", "Address": "192.0.2.9",
+                                              "Service": {"Service": "direct"}})
+        agent = self.agent("ip-192-0-2-9", ["--servers", "127.0.0.1:%d" % proxy.server_port], WEB)
+        self.assertEqual(list(self.services("ip-192-0-2-9-agent")), ["web"])
+        agent.stop()
+        self.assertEqual(list(self.services("ip-192-0-2-9")), ["direct"])
 
 
 class ProxyTest(AgentTest):
@@ -497,7 +564,7 @@ class TlsTest(unittest.TestCase):
         doubting = Agent(servers, "b", files=files)
         for agent in (trusting, doubting):
             self.addCleanup(agent.close)
-            agent.start()
+            agent.start(ready=agent is trusting)
         wait_until(lambda: trusting.must(
             "GET", "agent/checks").get("a", {}).get("Status") == "passing", SECONDS, "it passes")
         status, text = doubting.call("GET", "catalog/nodes")

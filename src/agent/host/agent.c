@@ -182,10 +182,28 @@ static bool read_node(struct agent *a)
     return read_node_meta(a);
 }
 
+static bool open_data_dir(struct agent *a)
+{
+    const char *folder = option_text(a->options, "data-dir");
+    struct file *lock;
+    if (!folder)
+        return true;
+    enum err e = file_make_dir(folder);
+    if (e == ERR_OK)
+        e = file_open(arena_format(a->arena, "%s/agent.lock", folder), FILE_LOCK, &lock);
+    if (e == ERR_LOCKED)
+        return USAGE_ERROR("--data-dir: another agent uses %s; stop it, or give another folder",
+                           folder);
+    if (e != ERR_OK)
+        return USAGE_ERROR("--data-dir: %s", file_why());
+    a->folder_lock = lock;
+    a->saved_path = arena_format(a->arena, "%s/registrations.json", folder);
+    return true;
+}
+
 static bool read_settings(struct agent *a)
 {
     const struct options *o = a->options;
-    const char *folder = option_text(o, "data-dir");
     a->ttl_ms = option_given(o, "heartbeat-ttl") ? option_number(o, "heartbeat-ttl") : TTL_MS;
     a->compare_ms =
         option_given(o, "sync-interval") ? option_number(o, "sync-interval") : COMPARE_MS;
@@ -201,10 +219,7 @@ static bool read_settings(struct agent *a)
         return USAGE_ERROR("give --servers: the members' --listen-consul addresses, with commas");
     if (!a->dns_servers.n && option_given(o, "listen-dns"))
         return USAGE_ERROR("--listen-dns needs --dns-servers: the members' --listen-dns addresses");
-    if (folder && file_make_dir(folder) != ERR_OK)
-        return USAGE_ERROR("--data-dir: %s", file_why());
-    a->saved_path = folder ? arena_format(a->arena, "%s/registrations.json", folder) : NULL;
-    return read_node(a) && open_tls(a);
+    return open_data_dir(a) && read_node(a) && open_tls(a);
 }
 
 /* Any client of the agent acts for this host, so the agent listens only locally. */
@@ -228,13 +243,24 @@ static bool open_listener(struct agent *a, const char *name, const char *otherwi
 
 /* ---- running ---- */
 
-void agent_begin_serving(struct agent *a)
+void agent_report_readiness(struct agent *a)
 {
+    bool first = !a->serving;
+    if (a->ready || (!first && !a->joined))
+        return;
     a->serving = true;
-    clients_start(a);
+    a->ready = a->joined;
+    if (first)
+        clients_start(a);
     process_return_memory();
-    process_notify("READY=1");
-    AGENT_LOG("the agent is ready");
+    /* An outage of the cluster must not hold up the host's boot. */
+    if (a->ready || !a->sync.node_refused)
+        process_notify("READY=1");
+    if (a->ready)
+        AGENT_LOG("the agent is ready");
+    else
+        AGENT_LOG("the agent is not ready: it keeps trying to register its node, and refuses "
+                  "registrations and sessions until then");
 }
 
 bool agent_reload(struct agent *a, struct span *why, struct arena *arena)
@@ -327,6 +353,8 @@ static void close_agent(struct agent *a)
     if (a->tls)
         tls_context_close(a->tls);
     agent_cache_close(a);
+    if (a->folder_lock)
+        file_close(a->folder_lock);
     loop_unwatch(a->loop, a->signals_fd);
     tcp_close(a->signals_fd);
     loop_close(a->loop);
@@ -337,7 +365,7 @@ int agent_run(const struct options *o, struct arena *arena)
     struct agent *a = ARENA_NEW(arena, struct agent);
     a->options = o;
     a->arena = arena;
-    a->http_fd = a->dns_fd = -1;
+    a->http_fd = a->dns_fd = a->sync.lock_fd = -1;
     a->reachable = true;
     (void)tcp_descriptors_max();
     process_hold_signals();

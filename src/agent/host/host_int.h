@@ -194,6 +194,7 @@ void checks_reap_services(struct agent *a); /* for DeregisterCriticalServiceAfte
 enum sync_step {
     STEP_ADDRESS,
     STEP_SELF,
+    STEP_LOCK,
     STEP_NODE,
     STEP_HOST_CHECK,
     STEP_ALIVE,
@@ -208,6 +209,9 @@ struct agent_sync {
     struct loop_timer wake, compare, beat;
     enum sync_step step; /* of the comparison with the cluster that is under way */
     bool node_unsent;
+    bool node_refused; /* The last comparison failed for a reason that time does not cure. */
+    int lock_fd;       /* keeps other agents of this host off the node; may be -1 */
+    uint64_t lock_key;
     bool paused;                      /* until the next comparison */
     bool clients_turn;                /* Clients' writes and the agent's own alternate. */
     enum consul_definition_kind kind; /* of the entry in flight */
@@ -254,6 +258,7 @@ struct agent {
     int64_t ttl_ms, compare_ms;
     const char *saved_path; /* NULL without --data-dir */
     uint64_t saved_hash;
+    struct file *folder_lock;
 
     struct agent_servers servers, dns_servers;
     struct tls_context *tls, *check_tls[2][2];
@@ -261,7 +266,7 @@ struct agent {
     struct member_connection *connections;
     bool reachable; /* false after no member has answered, until one does */
     bool joined;    /* the cluster has accepted this host as the node */
-    bool serving, stopping;
+    bool serving, ready, stopping;
 
     int http_fd, dns_fd, signals_fd;
     struct udp *udp;
@@ -279,6 +284,7 @@ struct agent {
 
 void agent_set_timer(struct agent *a, struct loop_timer *t, int64_t in_ms,
                      void (*callback)(void *context), void *context);
-void agent_begin_serving(struct agent *a); /* after the first attempt to register */
+/* Call after each attempt to register. Clients are served from the first one on. */
+void agent_report_readiness(struct agent *a);
 bool agent_reload(struct agent *a, struct span *why, struct arena *arena);
 void agent_write_metrics(const struct agent *a, struct buf *out);

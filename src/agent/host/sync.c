@@ -7,6 +7,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "cli/options.h"
+#include "io/process/process.h"
 #include "wire/jdoc/jdoc.h"
 
 enum {
@@ -37,7 +38,7 @@ void sync_send(struct agent *a, const char *method, struct span path, struct spa
         .done = done, .context = a, .timeout_ms = AGENT_REQUEST_MS, .repeatable = true
     };
     /* Before the first heartbeat, nothing else notices a member that hangs. */
-    if (!a->joined && s->step <= STEP_SELF)
+    if (!a->joined && s->step <= STEP_LOCK)
         s->exchange.timeout_ms = exchange_connect_ms(a);
     struct span headers = exchange_node_headers(a, token, &s->arena);
     /* To learn its address, the agent asks as a host that has no agent. */
@@ -158,6 +159,29 @@ static const char *read_address(struct agent *a, const struct jdoc *self)
     return NULL;
 }
 
+/* True if the node also holds what its host registers without an agent. */
+static bool is_shared_node(struct agent *a, const struct jdoc *self)
+{
+    const struct jdoc *config = jdoc_get(self, "Config");
+    struct span address = jdoc_get_text(jdoc_get(self, "Member"), "Addr");
+    struct catalog_address ip;
+    return jdoc_get_bool(config, "Server") ||
+           (catalog_address_read(address, &ip) &&
+            span_equal(jdoc_get_text(config, "NodeName"),
+                       consul_node_name(NULL, address, &a->sync.arena)));
+}
+
+static void take_own_node(struct agent *a)
+{
+    struct span own = ARENA_JOIN(a->arena, a->node, SPAN(CONSUL_AGENT_SUFFIX));
+    AGENT_LOG("node \"%.*s\" holds what this host registers without an agent, so the agent's node "
+              "is \"%.*s\"; --node-name chooses another",
+              SPAN_ARG(a->node), SPAN_ARG(own));
+    a->node = own;
+    a->joined = false;
+    a->sync.node_unsent = true;
+}
+
 static const char *read_self(struct agent *a, const struct jdoc *self)
 {
     const struct jdoc *member = jdoc_get(self, "Member");
@@ -172,6 +196,34 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
                         "the name is in use by the host at %.*s, and this one is at %s; give "
                         "another --node-name",
                         SPAN_ARG(address), a->address);
+}
+
+static void release_lock(struct agent_sync *s)
+{
+    if (s->lock_fd >= 0)
+        tcp_close(s->lock_fd);
+    s->lock_fd = -1;
+}
+
+/* To the members, a second agent on this host looks like a restart of the first. A local lock tells
+ * the two apart. The members' addresses, in any order, identify the cluster. */
+static const char *lock_node(struct agent *a, const struct jdoc *members)
+{
+    struct agent_sync *s = &a->sync;
+    uint64_t key = hash_bytes(a->node, 0);
+    for (uint32_t i = 0; i < members->n; i++)
+        key += hash_bytes(members->items[i].text, 1);
+    if (s->lock_fd >= 0 && key == s->lock_key)
+        return NULL;
+    release_lock(s);
+    s->lock_key = key;
+    if (process_lock_name(arena_format(&s->arena, "confman-agent-%016llx", (unsigned long long)key),
+                          &s->lock_fd))
+        return NULL;
+    a->joined = false;
+    s->node_unsent = true;
+    return "the name is in use by another agent on this host; stop that one, or give another "
+           "--node-name";
 }
 
 static void compare_service(struct agent_entry *e, const struct jdoc *listed)
@@ -221,8 +273,9 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
             remove_foreign_check(a, &list->items[i]);
 }
 
-/* Returns the reason why the comparison cannot go on, or NULL. */
-static const char *take_step_response(struct agent *a, const struct http1_response *r)
+/* Returns the reason why the comparison cannot go on, or NULL. May change the next step. */
+static const char *take_step_response(struct agent *a, const struct http1_response *r,
+                                      enum sync_step *next)
 {
     struct agent_sync *s = &a->sync;
     struct jdoc_fault fault;
@@ -236,8 +289,16 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
     }
     if (s->step >= STEP_NODE && s->step <= STEP_ALIVE)
         return NULL;
-    if (jdoc_read_large(r->body, &s->arena, &doc, &fault) != ERR_OK || doc->type != JDOC_OBJECT)
-        return "the member's answer is not a JSON object";
+    if (jdoc_read_large(r->body, &s->arena, &doc, &fault) != ERR_OK ||
+        doc->type != (s->step == STEP_LOCK ? JDOC_ARRAY : JDOC_OBJECT))
+        return "the member's answer is not the expected JSON";
+    if (s->step == STEP_SELF && is_shared_node(a, doc)) {
+        take_own_node(a);
+        *next = STEP_SELF;
+        return NULL;
+    }
+    if (s->step == STEP_LOCK)
+        return lock_node(a, doc);
     if (s->step <= STEP_SELF)
         return s->step == STEP_SELF ? read_self(a, doc) : read_address(a, doc);
     compare_list(a, doc, s->step == STEP_SERVICES);
@@ -248,14 +309,14 @@ static void on_step(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
     struct agent_sync *s = &a->sync;
-    const char *why = r && r->status == 200 ? take_step_response(a, r) : reason_of(a, x, r);
+    enum sync_step next = s->step == STEP_LOCK && !s->node_unsent ? STEP_SERVICES : s->step + 1;
+    const char *why = r && r->status == 200 ? take_step_response(a, r, &next) : reason_of(a, x, r);
     if (why && r && strncmp(why, s->why, sizeof(s->why) - 1) != 0)
         AGENT_LOG("cannot register node \"%.*s\": %s", SPAN_ARG(a->node), why);
     if (why && r)
         servers_pass_over(&a->servers, x->server);
-    s->step = why                                       ? STEP_NONE
-              : s->step == STEP_SELF && !s->node_unsent ? STEP_SERVICES
-                                                        : s->step + 1;
+    s->step = why ? STEP_NONE : next;
+    s->node_refused = why && r && r->status < 429;
     if (s->step == STEP_NONE) {
         snprintf(s->why, sizeof(s->why), "%s", why ? why : "");
         s->paused = why != NULL;
@@ -286,10 +347,10 @@ static struct span node_body(struct agent *a, bool whole)
 
 static void send_step(struct agent *a)
 {
-    static const char *const paths[STEP_NONE] = { "agent/self",       "agent/self",
-                                                  "catalog/register", "agent/check/register",
-                                                  (ALIVE_PATH),       "agent/services",
-                                                  "agent/checks" };
+    static const char *const paths[STEP_NONE] = { "agent/self",           "agent/self",
+                                                  "status/peers",         "catalog/register",
+                                                  "agent/check/register", (ALIVE_PATH),
+                                                  "agent/services",       "agent/checks" };
     enum sync_step step = a->sync.step;
     struct span body = step == STEP_NODE    ? node_body(a, true)
                        : step == STEP_ALIVE ? SPAN(ALIVE_BODY)
@@ -331,6 +392,10 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
     if (!e)
         return;
     if (done && a->sync.removes && e->gone) {
+        if (!e->is.json.len)
+            AGENT_LOG(
+                "%s \"%.*s\" is removed from node \"%.*s\": the agent has no definition of it",
+                kinds[e->is.kind], SPAN_ARG(e->is.id), SPAN_ARG(a->node));
         entry_free(e);
         return;
     }
@@ -465,6 +530,9 @@ static void on_left(struct exchange *x, const struct http1_response *r)
     struct agent *a = x->context;
     if (!r || r->status != 200)
         AGENT_LOG("cannot deregister the node, which will turn critical: %s", reason_of(a, x, r));
+    else
+        AGENT_LOG("node \"%.*s\" is deregistered, with its services and sessions",
+                  SPAN_ARG(a->node));
     loop_stop(a->loop);
 }
 
@@ -508,8 +576,8 @@ static void proceed(void *context)
         send_entry(e);
     else if (own)
         send_step(a);
-    if (!a->serving && s->step == STEP_NONE && !(e && e->is.kind == CONSUL_IS_SERVICE))
-        agent_begin_serving(a);
+    if (s->step == STEP_NONE && !(e && e->is.kind == CONSUL_IS_SERVICE))
+        agent_report_readiness(a);
 }
 
 void sync_start(struct agent *a)
@@ -524,5 +592,6 @@ void sync_close(struct agent *a)
 {
     exchange_cancel(&a->sync.exchange);
     exchange_cancel(&a->sync.heartbeat);
+    release_lock(&a->sync);
     arena_close(&a->sync.arena);
 }

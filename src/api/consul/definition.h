@@ -7,6 +7,10 @@
 
 enum { CONSUL_DEFINITIONS_MAX = 4096 }; /* services, checks and maintenance marks of one host */
 
+/* The node of a member, or one with a name such as "ip-10-0-0-5", holds all that its host registers
+ * without an agent. An agent owns its node, so it appends this to such a name. */
+#define CONSUL_AGENT_SUFFIX "-agent"
+
 enum consul_definition_kind { CONSUL_IS_SERVICE, CONSUL_IS_CHECK, CONSUL_IS_MAINTENANCE };
 
 struct consul_definition {

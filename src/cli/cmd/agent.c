@@ -11,7 +11,9 @@ static const struct cli_option options[] = {
       .text = "run the script checks of those files; the HTTP API never accepts scripts" },
     { "data-dir", OPTION_TEXT, "DIR",
       .text = "keep what clients register here, so that it survives a restart" },
-    { "node-name", OPTION_TEXT, "NAME", .text = "the name of this node (the host name)" },
+    { "node-name", OPTION_TEXT, "NAME",
+      .text = "the name of this node (the host name); a member's name, or one like ip-10-0-0-5, "
+              "gets -agent appended" },
     { "advertise", OPTION_TEXT, "IP",
       .text = "the address of this node (this machine's, as a member sees it)" },
     { "node-meta", OPTION_LIST, "NAME=VALUE", .text = "metadata of this node" },

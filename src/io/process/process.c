@@ -154,6 +154,21 @@ void process_notify(const char *state)
     close(fd);
 }
 
+bool process_lock_name(const char *name, int *fd)
+{
+    struct sockaddr_un a = { .sun_family = AF_UNIX }; /* an abstract address (unix(7)) */
+    size_t len = strnlen(name, sizeof(a.sun_path) - 1);
+    memcpy(a.sun_path + 1, name, len);
+    *fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    if (*fd < 0 || bind(*fd, (const struct sockaddr *)&a,
+                        (socklen_t)(offsetof(struct sockaddr_un, sun_path) + 1 + len)) == 0)
+        return true;
+    bool taken = errno == EADDRINUSE;
+    close(*fd);
+    *fd = -1;
+    return !taken;
+}
+
 /* Newer kernels (6.2) tell the number as the size of the folder. */
 static int64_t count_descriptors(void)
 {

@@ -118,6 +118,10 @@ bool process_in_memory(const char *path);
 /* Tells whoever started us, if it wants to hear (systemd's NOTIFY_SOCKET): "READY=1", "STOPPING=1"
  * (sd_notify(3)). */
 void process_notify(const char *state);
+
+/* Locks a name within this network namespace until *fd is closed. Returns false if another process
+ * holds it. *fd is -1 then, and also if the system offers no such lock. */
+bool process_lock_name(const char *name, int *fd);
 /* Has the heap keep what a large answer gave back, to be used for the next: else every such answer
  * gets fresh pages from the system and zeroes them. For a process that serves. */
 void process_keep_memory(void);
