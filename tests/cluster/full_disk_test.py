@@ -1,4 +1,4 @@
-"""Members of a cluster whose disks fill up."""
+"""Members of a cluster whose disks or stores fill up."""
 import os
 import subprocess
 import time
@@ -7,6 +7,7 @@ import unittest
 import pytest
 
 from lib.cluster import Cluster
+from lib.etcd_api import pb
 from lib.events import Events
 from lib.isolated import isolated
 from lib.node import confman_only, wait_until
@@ -38,6 +39,19 @@ def await_event(condition, what):
 def await_metric(members, name, value):
     await_event(lambda: all(m.metrics()[name] == value for m in members),
                 "%s is %d on %s" % (name, value, ", ".join(m.name for m in members)))
+
+
+@confman_only
+class SmallStore(unittest.TestCase):
+    def test_the_log_in_memory_is_not_part_of_the_store(self):
+        with Cluster(2, args=("--store-bytes-max", "4MiB")) as cluster:
+            api = cluster.leader().api()
+            self.addCleanup(api.close)
+            for _ in range(12):
+                put = api.Put(pb.PutRequest(key=b"k", value=bytes(1 << 19)), timeout=SECONDS)
+                api.Compact(pb.CompactionRequest(revision=put.header.revision, physical=True),
+                            timeout=SECONDS)
+            self.assertLess(cluster.leader().status(SECONDS).dbSize, 2 << 20)
 
 
 @pytest.mark.check

@@ -1,4 +1,5 @@
 """A full store, a full disk: writes are refused by name, the rest goes on, it ends by itself."""
+import contextlib
 import errno
 import json
 import os
@@ -64,6 +65,35 @@ class MemoryTest(Full):
         self.check_full(written)
         wait_until(lambda: self.put("again") is None, 20, "there is room again")
         self.assertIn(b"\nconfman_nospace 0\n", curl(self.node.url + "/metrics").body)
+
+
+@confman_only
+class SmallKeysTest(Full):
+    """A deletion takes more memory than a small key, and a compaction at its revision keeps it."""
+    args = ("--store-bytes-max", str(1 << 20))
+
+    def put_batch(self, number):
+        puts = [pb.RequestOp(request_put=pb.PutRequest(key=b"k%d-%d" % (number, i)))
+                for i in range(128)]
+        self.api.Txn(pb.TxnRequest(success=puts), timeout=20)
+
+    def status(self):
+        done = subprocess.run([confman_bin(), "status", "--json", "--endpoint", self.node.endpoint],
+                              capture_output=True, timeout=60, check=False)
+        return json.loads(done.stdout)
+
+    def test_an_emptied_store_accepts_writes(self):
+        self.api = Api(self.node.endpoint)
+        with contextlib.suppress(grpc.RpcError):
+            for number in range(160):
+                self.put_batch(number)
+        wait_until(lambda: self.put("k", b"") == FULL, 20, "the store is full")
+        deleted = self.api.DeleteRange(pb.DeleteRangeRequest(key=b"k", range_end=b"l"), timeout=20)
+        self.assertEqual(self.status()["live_bytes"], 0)
+        self.api.Compact(pb.CompactionRequest(revision=deleted.header.revision, physical=True),
+                         timeout=20)
+        wait_until(lambda: self.put("again", b"") is None, 20, "there is room again")
+        wait_until(lambda: self.status()["store_bytes"] < 1 << 19, 20, "the deletions are freed")
 
 
 @confman_only

@@ -102,6 +102,23 @@ static int fail_unwritable(const char *reason)
     return cli_complain(EXIT_REFUSED, "writes fail. %s. For advice, run: confman doctor", reason);
 }
 
+/* In etcd's status, confman reports the whole store as in use, because it needs no
+ * defragmentation. Leaves *out unchanged if the server is etcd. */
+static void fetch_live_bytes(struct client *c, int64_t *out)
+{
+    char why[JSONR_WHY_MAX];
+    struct span body;
+    json_t *answer = NULL;
+    bool hushed = cli_hush(true);
+    int status = client_http(c, "GET", "/v1/status", SPAN_NONE, &body);
+    cli_hush(hushed);
+    if (status != EXIT_DONE || jsonr_read(body, &answer, why) != ERR_OK)
+        return;
+    if (json_object_get(answer, "live_bytes"))
+        *out = jsonr_get_integer(answer, "live_bytes");
+    json_decref(answer);
+}
+
 static int run_status(const struct options *o, struct arena *arena)
 {
     struct pb_status_response r;
@@ -116,7 +133,11 @@ static int run_status(const struct options *o, struct arena *arena)
         pb_status_response_decode(arena_copy(arena, answer), arena, &r) != ERR_OK)
         status =
             cli_complain(EXIT_UNREACHABLE, "the response is invalid; is this confman or etcd?");
-    json_t *report = status == EXIT_DONE ? health_fetch_report(c) : NULL;
+    json_t *report = NULL;
+    if (status == EXIT_DONE) {
+        report = health_fetch_report(c);
+        fetch_live_bytes(c, &r.db_size_in_use);
+    }
     client_close(c);
     if (status != EXIT_DONE) {
         const char *reason = status == EXIT_USAGE ? NULL : health_ask_anonymously(o, arena);

@@ -9,6 +9,7 @@ enum err kv_compact(struct kv *kv, int64_t revision)
         return ERR_REVISION_FUTURE;
     kv->compact = revision;
     kv->looked = 0;
+    kv->held_deletion_bytes = 0;
     return ERR_OK;
 }
 
@@ -50,6 +51,20 @@ static void drop_slack(struct kv *kv, struct kv_key *key)
     key_free(kv->alloc, key);
 }
 
+void kv_skip_compacted_entry(struct kv *kv)
+{
+    /* The tombstone, its key, and their slots in the indexes and queues. */
+    enum { DELETION_OVERHEAD_BYTES = 256 };
+    struct kv_version *v = kv_queue_at(&kv->history, kv->looked++);
+    if (v->tombstone && v->mod_revision == kv->compact)
+        kv->held_deletion_bytes += DELETION_OVERHEAD_BYTES + key_span(key_of(v)).len;
+}
+
+size_t kv_held_deletion_bytes(const struct kv *kv)
+{
+    return kv->held_deletion_bytes;
+}
+
 bool kv_compact_due(const struct kv *kv)
 {
     return !kv->pins && (kv->keeping.walking ||
@@ -77,7 +92,7 @@ bool kv_compact_step(struct kv *kv, size_t budget)
         if (old)
             kv_queue_pop(&kv->history);
         else
-            kv->looked++;
+            kv_skip_compacted_entry(kv);
         struct kv_key *key = key_of(v);
         if (kv->keeping.rules.on && keys_keep_history(key_span(key))) {
             kv_trim(kv, key, key_before(key, v->mod_revision, kv_sub_revision(v) + old));

@@ -84,6 +84,9 @@ struct kv_stats {
 void kv_stats(const struct kv *kv, struct kv_stats *out);
 /* Returns used_bytes alone, without the search of the history that kv_stats makes. */
 size_t kv_used_bytes(const struct kv *kv);
+/* Returns an upper estimate of the memory held by the deletions at the compact revision. Only a
+ * compaction at a later revision frees them. */
+size_t kv_held_deletion_bytes(const struct kv *kv);
 
 /* ---- reading ---- */
 

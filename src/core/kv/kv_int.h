@@ -391,13 +391,14 @@ struct kv {
     struct kv_authors authors;
     int64_t revision;
     int64_t compact;
-    size_t looked;   /* of the history, by the compaction at work */
+    size_t looked; /* of the history, by the compaction at work */
+    size_t held_deletion_bytes;
     size_t n_versions, live_bytes;
     struct kv_keeping keeping;
     uint32_t pins; /* saves and hashings at work: compaction waits */
-    bool writing; /* between kv_begin and kv_end, but not while paused */
-    bool open;    /* a long transaction is at work, paused or not */
-    bool held;    /* until its changes are let go */
+    bool writing;  /* between kv_begin and kv_end, but not while paused */
+    bool open;     /* a long transaction is at work, paused or not */
+    bool held;     /* until its changes are let go */
     struct {
         size_t n_versions, live_bytes, n_authors;
     } before; /* the long transaction */
@@ -469,6 +470,9 @@ void kv_burial_begin(const struct kv *kv, const struct kv_delete *del, struct ar
                      struct kv_delete_result *out, struct kv_burial *burial);
 /* Takes what it has done off the budget of keys; true: there is more to do. */
 bool kv_burial_step(struct kv *kv, struct kv_burial *burial, size_t *budget);
+
+/* Advances `looked` past the next history entry, which a compaction has left in place. */
+void kv_skip_compacted_entry(struct kv *kv);
 
 /* A put of which everything has been looked at. */
 void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_result *out);

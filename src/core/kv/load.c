@@ -326,6 +326,7 @@ enum err kv_load_end(struct kv *kv)
     enum err e = fill_history(kv, &s);
     mem_free(kv->alloc, s.starts, (s.revisions + 1) * sizeof(*s.starts));
     if (!e)
-        kv->looked = kv_queue_find(&kv->history, kv->compact + 1, 0);
+        for (size_t end = kv_queue_find(&kv->history, kv->compact + 1, 0); kv->looked < end;)
+            kv_skip_compacted_entry(kv);
     return e;
 }

@@ -120,11 +120,34 @@ bool replica_compacts_automatically(const struct node *n)
     return n->state.replica->compactor.keep_ms || n->state.replica->compactor.keep_revisions;
 }
 
+static bool propose_compaction(struct node *n, int64_t revision)
+{
+    struct request r = { .type = REQUEST_COMPACT,
+                         .author = SPAN("compactor"),
+                         .auth_revision = REQUEST_BY_NODE,
+                         .compact = { .revision = revision } };
+    return replica_propose(n, &r, NULL, 0) == ERR_OK;
+}
+
+/* The limits do not count the deletions that the last compaction had to keep. So where they matter,
+ * they are freed as soon as there is a later revision. */
+static void free_held_deletions(struct node *n)
+{
+    int64_t next = kv_compact_revision(n->machine.kv) + 1;
+    if (replica_is_leader(n) && next <= kv_revision(n->machine.kv) &&
+        space_is_held_by_deletions(n) && propose_compaction(n, next))
+        slog(SLOG_INFO, "compacting one more revision to free deleted keys", "revision=%lld",
+             (long long)next);
+}
+
 void compactor_tick(struct node *n)
 {
+    if (transfer_is_loading_snapshot(n))
+        return;
+    free_held_deletions(n);
     struct compactor *c = &n->state.replica->compactor;
     int64_t now = loop_now_ms(n->loop), done = kv_compact_revision(n->machine.kv);
-    if (!replica_compacts_automatically(n) || now < c->next_ms || transfer_is_loading_snapshot(n))
+    if (!replica_compacts_automatically(n) || now < c->next_ms)
         return;
     if (c->asked < done)
         c->asked = done;
@@ -134,11 +157,7 @@ void compactor_tick(struct node *n)
     revision = held_by_sinks(n, revision);
     if (revision <= c->asked)
         return;
-    struct request r = { .type = REQUEST_COMPACT,
-                         .author = SPAN("compactor"),
-                         .auth_revision = REQUEST_BY_NODE,
-                         .compact = { .revision = revision } };
-    if (replica_propose(n, &r, NULL, 0) != ERR_OK)
+    if (!propose_compaction(n, revision))
         return; /* a later compaction will cover this one */
     c->asked = revision;
     n->metrics.auto_compactions++;

@@ -190,6 +190,18 @@ static void shut_down(struct node *n)
     proposer_fail_all(n);
 }
 
+/* Takes memory from the store's allocator without counting it there. Deletes and compaction do not
+ * free log entries, so they must not count towards the store's limits. */
+static void *resize_log_memory(struct alloc *self, void *ptr, size_t size_old, size_t size_new)
+{
+    struct alloc *store = ((struct log_memory *)self)->store;
+    store->used += size_old;
+    void *out = mem_resize(store, ptr, size_old, size_new);
+    store->used -= size_new;
+    self->used += size_new - size_old;
+    return out;
+}
+
 static bool open_subsystem(struct node *n)
 {
     struct replica *r = n->state.replica = mem_zero(&n->alloc, sizeof(*r));
@@ -203,7 +215,8 @@ static bool open_subsystem(struct node *n)
     machine_open(&n->machine, n->mem.store);
     n->machine.long_keys = LONG_KEYS;
     r->long_step = LONG_STEP;
-    r->raft = raft_open(n->mem.store);
+    r->log_memory = (struct log_memory){ { .resize = resize_log_memory }, n->mem.store };
+    r->raft = raft_open(&r->log_memory.alloc);
     r->store_bytes_max = n->params.store_bytes_max;
     if (!r->store_bytes_max)
         r->store_bytes_max = sysconf(_SC_PHYS_PAGES) / 4 * 3 * sysconf(_SC_PAGESIZE);

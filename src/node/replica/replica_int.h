@@ -113,8 +113,15 @@ struct fences {
 /* Sends a read index request if a read barrier is waiting and none is in flight. */
 void read_barrier_send_read_index(struct node *n);
 
+/* The allocator of the log entries that Raft holds. */
+struct log_memory {
+    struct alloc alloc; /* must be first, so that a cast recovers this struct */
+    struct alloc *store;
+};
+
 struct replica {
     struct raft *raft;
+    struct log_memory log_memory;
     struct age age;
     bool counting;             /* this node leads and has applied all entries of earlier terms */
     struct raft_update update; /* the latest update: role, term, leader, commit index */
@@ -241,6 +248,8 @@ void space_update(struct node *n, bool lacks_segment);
 /* Call this after each append to the log. */
 void space_count_log_bytes(struct node *n, size_t bytes);
 bool space_refuses_writes(const struct node *n); /* for any reason, including the alarm */
+/* True if the store exceeds its limit, and much of it is kv_held_deletion_bytes. */
+bool space_is_held_by_deletions(const struct node *n);
 /* Returns the class that the request already has, or else that of reserve_classify. */
 struct request_reserve space_classify(struct node *n, const struct request *r);
 enum err space_admit(struct node *n, const struct request *r) MUST_CHECK; /* ERR_NOSPACE */

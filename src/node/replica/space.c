@@ -20,10 +20,27 @@ static bool refuses_ordinary_writes(const struct node *n)
     return replica_is_out_of_space(n) || space_of(n)->quorum_low;
 }
 
+/* Returns the size that counts towards the store's limits. A compaction keeps the deletions of its
+ * own revision, and a later one needs a new revision. If those deletions counted, a full store
+ * would refuse the write that makes this revision, and so stay full. */
+static int64_t counted_bytes(const struct node *n)
+{
+    return (int64_t)kv_used_bytes(n->machine.kv) - (int64_t)kv_held_deletion_bytes(n->machine.kv);
+}
+
+bool space_is_held_by_deletions(const struct node *n)
+{
+    int64_t limit = replica_store_bytes_max(n), quota = n->params.quota_backend_bytes;
+    if (quota && quota < limit)
+        limit = quota;
+    return (int64_t)kv_used_bytes(n->machine.kv) > limit &&
+           (int64_t)kv_held_deletion_bytes(n->machine.kv) > limit / 20;
+}
+
 static bool exceeds_backend_quota(const struct node *n, int64_t cost)
 {
     int64_t quota = n->params.quota_backend_bytes;
-    return quota && cost && (int64_t)kv_used_bytes(n->machine.kv) + cost >= quota;
+    return quota && cost && counted_bytes(n) + cost >= quota;
 }
 
 bool space_refuses_writes(const struct node *n)
@@ -123,7 +140,7 @@ void space_update(struct node *n, bool lacks_segment)
     struct space *s = &r->space;
     uint64_t free_bytes = storage_available_disk_bytes(r->storage);
     int64_t limit = r->store_bytes_max - (s->store_full ? r->store_bytes_max / 20 : 0);
-    s->store_full = (int64_t)n->mem.store->used > limit;
+    s->store_full = counted_bytes(n) > limit;
     s->disk_low = s->log_blocked || lacks_segment ||
                   free_bytes < (uint64_t)DISK_RESERVE_BYTES * (s->disk_low ? 2 : 1);
     s->quorum_low = replica_is_leader(n) && vitals_quorum_lacks_disk(n);
