@@ -303,6 +303,15 @@ static void checkpoint(struct work *w)
     }
 }
 
+/* What the node does while its disk is short of space. */
+static void free_space(struct work *w)
+{
+    uint64_t from, bytes;
+    if (storage_remove_older_checkpoints(w->s, &from, &bytes) == ERR_OK &&
+        storage_shrink_log(w->s, from) == ERR_OK)
+        w->trim_from = 0;
+}
+
 /* ---- a snapshot comes from elsewhere ---- */
 
 static void put_checksum(struct buf *b, size_t at, size_t from)
@@ -536,6 +545,8 @@ static bool work(struct work *w, int steps, bool *good)
         checkpoint(w);
         if (w->trim_from && storage_trim_log(w->s, w->trim_from) == ERR_OK)
             w->trim_from = 0;
+        if (receiving && !w->checkpoint && !prng_below(&prng, 40))
+            free_space(w);
         if (!receive(w, good) || !*good)
             return false;
         *good = send(w);

@@ -1,4 +1,5 @@
 """The log of a new server begins small and grows with use."""
+import json
 import os
 import subprocess
 import tempfile
@@ -73,16 +74,46 @@ class LogGrowth(unittest.TestCase):
         with NewNode(args=["--hold-level", "13"]) as node:
             node.await_sizes(64, 64)
 
+    def node_on_small_disk(self, size):
+        disk = tempfile.mkdtemp()
+        self.addCleanup(os.rmdir, disk)
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=" + size, "tmpfs", disk], check=True)
+        self.addCleanup(subprocess.run, ["umount", "-l", disk], check=True)
+        node = NewNode()
+        node.data = disk + "/data"
+        return node, disk
+
+    def fill_with_log_and_free(self, size):
+        node, _ = self.node_on_small_disk(size)
+        with node:
+            self.assertEqual(node.put("kept", MIB), 201)
+            self.assertIn(507, (node.put("k", MIB) for _ in range(200)))
+            self.assertLess(node.ask("DELETE", "/v1/keys/k").status, 300)
+            revision = json.loads(node.ask("GET", "/v1/status").body)["revision"]
+            subprocess.run([confman_bin(), "compact", str(revision), "--physical",
+                            "--endpoint", node.endpoint], check=True, timeout=SECONDS)
+            wait_until(lambda: node.put("again", 1) == 201, SECONDS, "writes resume")
+            node.await_sizes(64, 64)
+            node.kill()
+            node.start()
+            self.assertEqual([node.ask("GET", "/v1/keys/" + key).status
+                              for key in ("kept", "k", "again")], [200, 404, 200])
+
+    @pytest.mark.check
+    @isolated
+    def test_a_disk_that_is_full_of_log_is_freed(self):
+        self.fill_with_log_and_free("200m")
+
+    @pytest.mark.check
+    @isolated
+    def test_the_spare_makes_way_for_the_checkpoint(self):
+        self.fill_with_log_and_free("193m")
+
     @pytest.mark.check
     @isolated
     def test_the_reserve_fits_into_small_segments(self):
         """Frequent writes stop while the log still has space for switching a flag off."""
-        disk = tempfile.mkdtemp()
-        self.addCleanup(os.rmdir, disk)
-        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", disk], check=True)
-        self.addCleanup(subprocess.run, ["umount", "-l", disk], check=True)
-        node = NewNode()
-        node.data = disk + "/data"
+        node, disk = self.node_on_small_disk("64m")
         instance = dict(service="shop", id="one", port=80)
         with node:
             node.await_sizes(8, 8)

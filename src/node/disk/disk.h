@@ -203,6 +203,21 @@ extern const struct storage_install_step storage_install_steps[STORAGE_INSTALL_S
  * They become spares or are removed. */
 enum err storage_trim_log(struct storage *s, uint64_t index) MUST_CHECK;
 
+/* ---- freeing space on a disk that is nearly full ---- */
+
+/* Removes all checkpoints but the newest, which leaves none to fall back on. Sets *log_from like
+ * storage_checkpoint_commit, and *kept_bytes to the size of that file; both are 0 if there is none.
+ * Call this on the writer thread. */
+enum err storage_remove_older_checkpoints(struct storage *s, uint64_t *log_from,
+                                          uint64_t *kept_bytes) MUST_CHECK;
+/* Like storage_trim_log, but keeps no segment for reuse. Call this on the disk thread. */
+enum err storage_shrink_log(struct storage *s, uint64_t index) MUST_CHECK;
+/* Returns the size of the segments that trimming at index would free. Call this on the disk
+ * thread. */
+uint64_t storage_trimmable_bytes(const struct storage *s, uint64_t index);
+/* Removes an unused spare that storage_preallocate_segment made. */
+enum err storage_remove_spare_segment(struct storage *s, uint64_t number) MUST_CHECK;
+
 uint64_t
 storage_available_disk_bytes(const struct storage *s); /* free disk space; safe on any thread */
 

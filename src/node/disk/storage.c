@@ -559,14 +559,48 @@ static enum err release_oldest_segment(struct storage *s)
     return ERR_OK;
 }
 
+/* True if trimming at index frees segment i, provided that it frees the older ones. */
+static bool is_trimmable(const struct storage *s, size_t i, uint64_t index)
+{
+    /* While the newest segment is empty, the hard state is only in the previous one. */
+    size_t kept = s->offset > LOG_BLOCK ? 1 : 2;
+    /* Segment i ends where i + 1 begins. */
+    return s->segments.n > i + kept && s->firsts.items[i + 1] <= index;
+}
+
 enum err storage_trim_log(struct storage *s, uint64_t index)
 {
     enum err e = ERR_OK;
-    /* While the newest segment is empty, the hard state is only in the previous one. */
-    size_t kept = s->offset > LOG_BLOCK ? 1 : 2;
     CHECK(index <= s->last + 1);
-    /* Segment i ends where i + 1 begins. */
-    while (e == ERR_OK && s->segments.n > kept && s->firsts.items[1] <= index)
+    while (e == ERR_OK && is_trimmable(s, 0, index))
         e = release_oldest_segment(s);
     return e;
+}
+
+enum err storage_remove_spare_segment(struct storage *s, uint64_t number)
+{
+    char path[PATH_BYTES];
+    storage_build_path(s, path, "spare-", number);
+    return file_remove(path);
+}
+
+enum err storage_shrink_log(struct storage *s, uint64_t index)
+{
+    enum err e = storage_trim_log(s, index);
+    while (e == ERR_OK && s->recycled.n) /* a failed removal is left to the next start */
+        e = storage_remove_spare_segment(s, s->recycled.items[--s->recycled.n]);
+    return e;
+}
+
+uint64_t storage_trimmable_bytes(const struct storage *s, uint64_t index)
+{
+    char path[PATH_BYTES];
+    uint64_t sum = 0;
+    for (size_t i = 0; is_trimmable(s, i, index); i++) {
+        uint32_t bytes = 0;
+        storage_build_path(s, path, "log-", s->segments.items[i]);
+        if (read_segment_size(s, path, &bytes) == ERR_OK)
+            sum += bytes;
+    }
+    return sum;
 }

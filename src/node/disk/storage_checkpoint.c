@@ -88,18 +88,13 @@ enum err storage_checkpoint_write_piece(struct storage *s, struct span piece)
     return e == ERR_OK ? append_bytes(s, piece) : e;
 }
 
-/* Registers the new checkpoint and removes old ones, with one directory sync for both. If only the
- * removals reach the disk, the previous checkpoint and the log after it remain. */
-static enum err prune_checkpoints(struct storage *s, uint64_t *log_from)
+/* Removes all but the newest `kept` checkpoints. A failed removal is left to the next start. */
+static enum err remove_oldest(struct storage *s, size_t kept)
 {
     char path[PATH_BYTES];
     struct numbered *c = &s->checkpoints;
     enum err e = ERR_OK;
-    if (c->n == 0 || c->items[c->n - 1] != s->part_index) {
-        CHECK(c->n < c->cap);
-        c->items[c->n++] = s->part_index;
-    }
-    while (c->n > STORAGE_CHECKPOINTS) { /* a failed removal is left to the next start */
+    while (c->n > kept) {
         storage_build_path(s, path, "checkpoint-", c->items[0]);
         enum err removed = file_remove(path);
         if (removed != ERR_OK && removed != ERR_NOT_FOUND)
@@ -107,6 +102,44 @@ static enum err prune_checkpoints(struct storage *s, uint64_t *log_from)
         c->n--;
         memmove(c->items, c->items + 1, c->n * sizeof(uint64_t));
     }
+    return e;
+}
+
+enum err storage_remove_older_checkpoints(struct storage *s, uint64_t *log_from,
+                                          uint64_t *kept_bytes)
+{
+    char path[PATH_BYTES];
+    struct file *f;
+    *log_from = *kept_bytes = 0;
+    if (!s->checkpoints.n)
+        return ERR_OK;
+    uint64_t newest = s->checkpoints.items[s->checkpoints.n - 1];
+    storage_build_path(s, path, "checkpoint-", newest);
+    enum err e = file_open(path, FILE_READ, &f);
+    if (e != ERR_OK)
+        return e;
+    e = file_size(f, kept_bytes);
+    file_close(f);
+    /* The sync that should have made the newest one durable may have failed. */
+    if (e == ERR_OK)
+        e = file_sync_dir(s->dir);
+    if (e == ERR_OK)
+        e = remove_oldest(s, 1);
+    if (e == ERR_OK)
+        *log_from = newest + 1;
+    return e;
+}
+
+/* Registers the new checkpoint and removes old ones, with one directory sync for both. If only the
+ * removals reach the disk, the previous checkpoint and the log after it remain. */
+static enum err prune_checkpoints(struct storage *s, uint64_t *log_from)
+{
+    struct numbered *c = &s->checkpoints;
+    if (c->n == 0 || c->items[c->n - 1] != s->part_index) {
+        CHECK(c->n < c->cap);
+        c->items[c->n++] = s->part_index;
+    }
+    enum err e = remove_oldest(s, STORAGE_CHECKPOINTS);
     /* The new checkpoint supersedes the staged one. */
     if (!s->stage || s->offer.index <= s->part_index)
         storage_drop_incoming_checkpoint(s);

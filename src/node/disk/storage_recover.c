@@ -241,8 +241,8 @@ static enum err load_checkpoint(struct recovery *r)
     size_t n = strlen(r->why);
     if (e == ERR_CORRUPT)
         snprintf(r->why + n, STORAGE_WHY_MAX - n,
-                 "; move this file away to start from the older checkpoint and the log, or restore "
-                 "the directory from a backup");
+                 "; if there is an older checkpoint, move this file away to start from that one "
+                 "and the log; or restore the directory from a backup");
     return e;
 }
 

@@ -9,7 +9,17 @@
 
 enum { CHECKPOINT_RETRY_MS = 5000, CHECKPOINT_PACE_MS = 2 };
 
-enum writer_task { MAKE_SPARE, BEGIN, BEGIN_IN_MEMORY, PIECE, COMMIT, DROP_IN_MEMORY, TRIM };
+enum writer_task {
+    MAKE_SPARE,
+    BEGIN,
+    BEGIN_IN_MEMORY,
+    PIECE,
+    COMMIT,
+    DROP_IN_MEMORY,
+    TRIM,
+    DROP_OLDER,
+    SHRINK,
+};
 
 /* A job for the writer thread. Only one runs at a time: a checkpoint step or the allocation of a
  * spare segment. */
@@ -19,6 +29,8 @@ struct writer_job {
     enum writer_task what;
     struct buf piece;
     uint64_t index, term, spare, log_from;
+    uint64_t spare_to_remove; /* before a checkpoint begins; 0 if none */
+    uint64_t freeable_bytes;  /* of the files that a checkpoint at `index` would replace */
     uint32_t spare_bytes;
     bool replaces_spare; /* with a larger one of the same number */
     int64_t took_us;
@@ -39,6 +51,8 @@ struct upkeep {
     uint64_t spares_made;
     bool spare_failed; /* the disk had no space for a spare segment */
     int64_t retry_ms;  /* earliest time for the next checkpoint */
+    bool lacked_space; /* the last checkpoint did not fit on the disk */
+    bool reclaim_due;  /* see "freeing disk space" */
     int64_t begun_ms;
     uint64_t made_bytes; /* checkpoint bytes produced since begun_ms */
     struct loop_timer pace;
@@ -57,7 +71,10 @@ static void writer_run(struct job *job)
         w->err = storage_preallocate_segment(s, w->spare, w->spare_bytes);
         break;
     case BEGIN:
-        w->err = storage_checkpoint_begin(s, w->index, w->term);
+        w->err = w->spare_to_remove ? storage_remove_spare_segment(s, w->spare_to_remove) : ERR_OK;
+        w->spare_to_remove = 0;
+        if (w->err == ERR_OK)
+            w->err = storage_checkpoint_begin(s, w->index, w->term);
         break;
     case BEGIN_IN_MEMORY:
         w->err = storage_memory_checkpoint_begin(s, w->index, w->term);
@@ -74,8 +91,15 @@ static void writer_run(struct job *job)
     case TRIM:
         w->err = storage_trim_log(s, w->index);
         break;
+    case DROP_OLDER:
+        w->err = storage_remove_older_checkpoints(s, &w->log_from, &w->freeable_bytes);
+        break;
+    case SHRINK:
+        w->err = storage_shrink_log(s, w->log_from);
+        w->freeable_bytes += storage_trimmable_bytes(s, w->index + 1);
+        break;
     }
-    if (w->err != ERR_OK && w->what != MAKE_SPARE && w->what != DROP_IN_MEMORY && w->what != TRIM)
+    if (w->err != ERR_OK && w->what >= BEGIN && w->what <= COMMIT)
         storage_checkpoint_cancel(s);
     w->took_us = loop_clock_us() - init_timer;
 }
@@ -89,13 +113,79 @@ static void submit_job(struct node *n, enum writer_task what)
     thread_submit(n->state.replica->writer, &u->job.job);
 }
 
+static void begin_checkpoint(struct node *n, bool aside);
+
+/* ---- freeing disk space ----
+ *
+ * While the disk is short of space, each periodic check removes the older checkpoint (DROP_OLDER)
+ * and then the log that the newest one covers (SHRINK). It then begins a checkpoint if that lets a
+ * later check remove more. */
+
+/* Returns the free space that a spare segment needs without making the disk count as full. */
+static uint64_t room_for_spare(uint32_t spare_bytes)
+{
+    return spare_bytes + 2 * (uint64_t)DISK_RESERVE_BYTES;
+}
+
+static bool can_begin_job(const struct node *n)
+{
+    const struct upkeep *u = n->state.replica->upkeep;
+    return !u->writer_busy && !u->save && !n->state.stopping && !transfer_is_installing_snapshot(n);
+}
+
+static void shrink_log(struct node *n)
+{
+    struct upkeep *u = n->state.replica->upkeep;
+    if (u->job.err != ERR_OK)
+        slog(SLOG_WARN, "the older checkpoint could not be removed", "error=%s",
+             slog_quote(err_text(u->job.err)));
+    if (u->job.err != ERR_OK || n->state.stopping)
+        return;
+    CHECK(!u->trimming);
+    u->trimming = true;
+    u->trim.what = SHRINK;
+    u->trim.index = n->machine.applied_index;
+    u->trim.log_from = u->job.log_from;
+    u->trim.freeable_bytes = u->job.freeable_bytes;
+    thread_submit(n->state.replica->disk, &u->trim.job);
+}
+
+/* The store's memory use is an upper limit on the checkpoint's size. The spare segment is there for
+ * deletes and emergencies, so it makes way only for a checkpoint that ends the shortage. */
+static void checkpoint_to_free_space(struct node *n, uint64_t freeable_bytes)
+{
+    struct replica *r = n->state.replica;
+    struct upkeep *u = r->upkeep;
+    uint64_t size = n->mem.store->used, free_bytes = storage_available_disk_bytes(r->storage);
+    if (freeable_bytes < size + SPACE_CHECK_BYTES && !u->lacked_space)
+        return;
+    if (size > free_bytes) {
+        if (!r->spare || r->disk_busy || size > free_bytes + r->spare_bytes ||
+            free_bytes + freeable_bytes < size + room_for_spare(0))
+            return;
+        u->job.spare_to_remove = r->spare;
+        r->spare = 0;
+        u->spare_failed = r->space.disk_low = true;
+    }
+    slog(SLOG_WARN, "the disk is short of space: writing a checkpoint to shorten the log",
+         "disk_free_bytes=%llu", (unsigned long long)free_bytes);
+    begin_checkpoint(n, false);
+}
+
+/* ---- trimming the log ---- */
+
 static void trim_done(struct job *job)
 {
     struct writer_job *w = (struct writer_job *)job;
-    w->node->state.replica->upkeep->trimming = false;
+    struct node *n = w->node;
+    struct upkeep *u = n->state.replica->upkeep;
+    u->trimming = false;
     if (w->err != ERR_OK)
         slog(SLOG_WARN, "old log segments could not be removed", "index=%llu",
              (unsigned long long)w->index);
+    else if (w->what == SHRINK && w->index && w->index >= w->log_from && can_begin_job(n) &&
+             !transfer_is_loading_snapshot(n) && loop_now_ms(n->loop) >= u->retry_ms)
+        checkpoint_to_free_space(n, w->freeable_bytes);
 }
 
 /* Frees the segments that no checkpoint needs. This runs on the disk thread, which owns the
@@ -132,11 +222,11 @@ static bool can_use_memory(const struct node *n)
     return false;
 }
 
-static void begin_checkpoint(struct node *n, bool aside);
-
 static void on_checkpoint_failed(struct node *n)
 {
     struct upkeep *u = n->state.replica->upkeep;
+    if (!u->aside)
+        u->lacked_space = u->job.err == ERR_DISK_FULL;
     if (can_use_memory(n)) {
         machine_save_close(u->save);
         begin_checkpoint(n, true);
@@ -157,6 +247,7 @@ static void checkpoint_written(struct node *n)
     struct upkeep *u = n->state.replica->upkeep;
     n->metrics.checkpoints += !u->aside;
     u->aside_kept = u->aside;
+    u->lacked_space = u->aside;
     slog(SLOG_INFO, u->aside ? "checkpoint in memory, as the disk is full" : "checkpoint",
          "index=%llu log_from=%llu", (unsigned long long)u->job.index,
          (unsigned long long)u->job.log_from);
@@ -211,6 +302,10 @@ static void writer_done(struct job *job)
     }
     if (w->what == DROP_IN_MEMORY) {
         u->aside_kept = false;
+        return;
+    }
+    if (w->what == DROP_OLDER) {
+        shrink_log(n);
         return;
     }
     histogram_add(&n->metrics.commit_seconds, w->took_us);
@@ -285,10 +380,13 @@ static void make_spare(struct node *n)
 static void start_next_job(struct node *n)
 {
     struct upkeep *u = n->state.replica->upkeep;
-    if (u->writer_busy || u->save || n->state.stopping || transfer_is_installing_snapshot(n))
+    if (!can_begin_job(n))
         return;
     if (needs_spare(n->state.replica) && !u->spare_failed) {
         make_spare(n);
+    } else if (u->reclaim_due && !u->trimming) {
+        u->reclaim_due = false;
+        submit_job(n, DROP_OLDER);
     } else if (checkpoint_due(n)) {
         begin_checkpoint(n, false);
     } else if (u->aside_kept && !n->subsystems.readers->count(n)) {
@@ -368,10 +466,11 @@ static void on_space_timer(void *context)
 {
     struct node *n = context;
     struct upkeep *u = n->state.replica->upkeep;
-    if (u->spare_failed && !u->writer_busy && !u->save &&
-        storage_available_disk_bytes(n->state.replica->storage) >
-            wanted_spare_bytes(n->state.replica) + 2 * (uint64_t)DISK_RESERVE_BYTES)
+    bool has_room = storage_available_disk_bytes(n->state.replica->storage) >
+                    room_for_spare(wanted_spare_bytes(n->state.replica));
+    if (u->spare_failed && !u->writer_busy && !u->save && has_room)
         u->spare_failed = false; /* the next iteration retries */
+    u->reclaim_due = !has_room || u->lacked_space;
     space_update(n, u->spare_failed);
     n->state.replica->disk_job.may_retry = true;
     proposer_process_pending(n); /* a batch may be waiting for disk space */
