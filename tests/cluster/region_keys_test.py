@@ -26,7 +26,7 @@ class TwoHomes(Readable):
         with self.all.without(eu):
             take_home(us)
             self.assertEqual(vault(eu, "sys/mounts/gone", "DELETE").status, 204)
-            secrets.append(put(us, "second?namespace=gone"))
+            orphan = put(us, "second?namespace=gone")
             secrets.append(put(us, "under-the-first-key"))
             for r in eu, us:
                 secrets.append(put(r, r.name + "?namespace=team"))
@@ -42,6 +42,12 @@ class TwoHomes(Readable):
             rotate_all(eu)
             us.cli("seal", "rotate")
             secrets.append(put(eu, "after-the-rotation"))
+        # The disabled mount's new secret is a conflict, and its key is kept.
+        self.assertEqual(us.ask("GET", "secrets/" + orphan).status, 404)
+        [conflict] = us.get("conflicts?prefix=confman/secret/gone/")["items"]
+        self.assertEqual(vault(us, "sys/mounts/gone", type="kv-v2").status, 204)
+        us.cli("region", "restore", conflict["id"], "--force")
+        secrets.append(orphan)
         self.expect_readable((eu, us), secrets, texts)
         for proof in proofs:
             self.assertTrue(transit(us, "verify/signer", input=TEXT, **proof)["valid"])

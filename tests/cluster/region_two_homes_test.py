@@ -7,6 +7,7 @@ import unittest
 import pytest
 
 from lib.node import confman_only
+from lib.region_secrets import vault
 from lib.regions import Federation, eventually
 
 pytestmark = pytest.mark.check
@@ -88,6 +89,73 @@ class TwoHomes(unittest.TestCase):
         self.eu.cli("user", "add", "bob:other")
         self.all.settle()
         self.assertIn("bob", self.ap.cli("user", "list"))
+
+    def call(self, region, path, method="POST", **body):
+        a = vault(region, path, method, **body)
+        self.assertLess(a.status, 300, (path, a))
+        return a.json if a.body else None
+
+    def test_deleted_parents_take_new_children_with_them(self):
+        call = self.call
+        sides = {"old": (self.eu, self.us), "new": (self.us, self.eu)}
+        ids = {}
+        call(self.eu, "sys/auth/apps", type="approle")
+        call(self.eu, "auth/approle/role/first")
+        call(self.eu, "transit/keys/first")
+        call(self.eu, "implicit/data/a", data=dict(v=1))
+        for m in sides:
+            call(self.eu, "sys/auth/" + m, type="userpass")
+            call(self.eu, "auth/apps/role/" + m)
+            call(self.eu, "sys/mounts/kv-" + m, type="kv")
+            call(self.eu, "kv-%s/a" % m, v=1)
+            call(self.eu, "sys/mounts/transit-" + m, type="transit")
+        with self.two_homes():
+            for m, (revoker, other) in sides.items():
+                for path in ("sys/auth/", "auth/apps/role/", "sys/mounts/kv-",
+                             "sys/mounts/transit-"):
+                    call(revoker, path + m, "DELETE")
+                call(other, "auth/%s/users/bob" % m, password="pw")
+                ids[m] = call(other, "auth/apps/role/%s/secret-id" % m)["data"]["secret_id"]
+                call(other, "kv-%s/a" % m, v=2)
+                call(other, "kv-%s/b" % m, v=2)
+                call(other, "transit-%s/keys/k" % m)
+            call(self.us, "sys/mounts/kv-old/tune", description="tuned")
+            for path in ("sys/auth/approle", "sys/mounts/transit", "sys/mounts/implicit"):
+                call(self.eu, path, "DELETE")
+            call(self.us, "auth/approle/role/second")
+            call(self.us, "transit/keys/second")
+            call(self.us, "implicit/data/b", data=dict(v=2))
+        for path in ("auth/approle/role/second", "transit/keys/second", "implicit/data/b"):
+            self.assertEqual(vault(self.ap, path, "GET").status, 404, path)
+        lost = {c["key"]: c for c in self.conflicts()}
+        self.assertNotIn("confman/vault/disabled-store", lost)
+        self.assertNotIn("kv-old/", call(self.ap, "sys/mounts", "GET"))
+        for m in sides:
+            for key in ("vault/data/auth:%s/role/bob", "secret/kv-%s/b", "transit/~transit-%s/k"):
+                self.assertTrue(lost["confman/" + key % m]["may_undo_revocation"])
+            for name in "ab":
+                self.assertEqual(vault(self.ap, "kv-%s/data/%s" % (m, name), "GET").status, 404)
+            call(self.ap, "sys/auth/" + m, type="userpass")
+            call(self.ap, "auth/apps/role/" + m)
+            call(self.ap, "sys/mounts/kv-" + m, type="kv")
+            call(self.ap, "sys/mounts/transit-" + m, type="transit")
+            role = call(self.ap, "auth/apps/role/%s/role-id" % m, "GET")["data"]["role_id"]
+            self.assertEqual(
+                [vault(self.ap, "auth/%s/login/bob" % m, password="pw").status,
+                 vault(self.ap, "auth/apps/login", role_id=role, secret_id=ids[m]).status,
+                 vault(self.ap, "transit-%s/keys/k" % m, "GET").status], [400, 400, 404])
+            self.us.cli("region", "restore", lost["confman/secret/kv-%s/b" % m]["id"], "--force")
+            self.assertEqual(call(self.us, "kv-%s/b" % m, "GET")["data"], dict(v=2))
+
+    def test_auth_method_that_both_homes_enabled(self):
+        with self.two_homes():
+            for region in (self.eu, self.us):
+                self.call(region, "sys/auth/twice", type="userpass")
+        self.call(self.us, "sys/auth/other", type="userpass")
+        self.call(self.us, "sys/auth/twice", "DELETE")
+        accessors = self.us.cli("get", "confman/vault/accessor/", "--prefix")
+        self.assertIn("auth:other", accessors)
+        self.assertNotIn("auth:twice", accessors)
 
     def test_conflicts_of_all_regions(self):
         keys = ["carts/%d" % i for i in range(4)]

@@ -52,6 +52,7 @@ static inline struct span keys_prefix(enum keys_name name)
 }
 
 #define KEYS_DELETED_POLICIES "confman/vault/deleted-policy/" /* names that stay reserved */
+#define KEYS_DISABLED_STORE "confman/vault/disabled-store"    /* see core/region/parent.h */
 #define KEYS_RESERVED SPAN("confman/")
 #define KEYS_RESERVED_END SPAN("confman0")
 

@@ -75,6 +75,7 @@ enum {
     MACHINE_LEVEL_REVOCATIONS = 13, /* see region_set_revocation_rules */
     MACHINE_LEVEL_AUTH_UPDATE = 13, /* a request may carry a struct auth_goal */
     MACHINE_LEVEL_VITALS = 13,      /* all members report their clocks */
+    MACHINE_LEVEL_CASCADE = 15,     /* see region_set_cascade_rules */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

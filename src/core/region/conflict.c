@@ -56,8 +56,11 @@ static bool takes_effect(const struct region_state *s, const struct entry *lost,
 {
     if (!regions_upgraded(s->table) || lost->space == REGION_PART)
         return false;
+    if (s->cascade_rules && lost->space == REGION_KEY && span_is(lost->key, KEYS_DISABLED_STORE))
+        return true;
     if (lost->there != THERE_VALUE)
-        return won->there != THERE_VALUE || entry_is_marker(lost) || revocation_deletes(s, lost);
+        return won->there != THERE_VALUE || entry_is_marker(lost) || revocation_deletes(s, lost) ||
+               revocation_deletes_child(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
 }

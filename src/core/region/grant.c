@@ -304,6 +304,15 @@ void grants_compare(const struct entry *before, const struct entry *after, struc
     grants_close(&is, arena);
 }
 
+bool grants_exist(const struct entry *e, struct arena *arena)
+{
+    struct grants all;
+    list(e, arena, &all);
+    bool any = all.ids.n > 0;
+    grants_close(&all, arena);
+    return any;
+}
+
 struct span region_restorable_value(struct span key, struct span lost, struct span current,
                                     struct arena *arena)
 {
@@ -331,5 +340,7 @@ bool region_restore_may_undo_revocation(const struct region_conflict *c)
         span_starts(c->key, SPAN("confman/vault/secret-id/")) ||
         span_starts(c->key, SPAN(SECRET_TRANSIT "~auth:")))
         return true;
-    return (row == KEYS_SECRET || row == KEYS_TRANSIT) && c->won.deleted && c->won.number;
+    bool of_mount = row == KEYS_MOUNT || row == KEYS_VAULT || span_is(c->why, "revoked");
+    return (row == KEYS_SECRET || row == KEYS_TRANSIT || of_mount) && c->won.deleted &&
+           c->won.number;
 }

@@ -7,12 +7,16 @@
 #pragma once
 #include "core/region/state_int.h"
 
-enum { GRANT_EXISTS = 1 }; /* the id of an entry's existence */
+enum {
+    GRANT_EXISTS = 1,   /* the id of an entry's existence */
+    GRANT_CONTENTS = 2, /* that of all the keys of a Vault mount (parent.h) */
+};
 
 bool grants_are_tracked(uint8_t space, struct span key); /* false if such an entry has none */
 uint64_t grant_of_role(struct span role);                /* the id of membership in the role */
 
 bool grants_include(const struct entry *e, uint64_t id, struct alloc *alloc);
+bool grants_exist(const struct entry *e, struct arena *arena); /* true if e has any grant */
 
 /* Reports each grant that a write has revoked or added. `replacement` is the new hash if the grant
  * is a revoked password. */

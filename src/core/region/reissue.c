@@ -57,8 +57,27 @@ static void reissue_users_and_roles(struct region_sync *y)
     arena_close(&arena);
 }
 
+/* Rewrites the revocation markers, oldest first, and returns true if there were any. A restamp
+ * gives every entry a new timestamp. A marker that got a later one than an entry that was created
+ * again would revoke that entry. */
+static bool reissue_markers(struct region_sync *y, const struct region_state *s)
+{
+    bool found = false;
+    for (const struct non_kv_item *x = s->groups[AUTH_GROUP].first;
+         x && y->pending < REGION_SYNC_WINDOW / 2; x = x->next) {
+        struct entry e = entry_from_non_kv_item(s, x);
+        if (x->until || e.fate != FATE_REISSUE || !entry_is_marker(&e))
+            continue;
+        reissue(y, e.space, e.key);
+        found = true;
+    }
+    return found;
+}
+
 static bool reissue_abandoned_branch(struct region_sync *y, const struct region_state *s)
 {
+    if (y->reissue_group == AUTH_GROUP && !y->reissuing && reissue_markers(y, s))
+        return true;
     for (; y->reissue_group <= REGION_GROUPS_MAX; y->reissue_group++)
         if (state_in_group(s, y->reissue_group) && !scan_group(y, y->reissue_group))
             return true;

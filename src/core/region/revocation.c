@@ -7,9 +7,11 @@
  *
  * If an entry has a grant whose marker its writer had not seen, the home writes the entry again
  * without the grant. That is an ordinary write, so regions converge whatever the order of
- * arrival. */
+ * arrival. The marker of a deleted Vault mount or AppRole also applies to the keys below it
+ * (parent.h), which the home then deletes. */
 #include "base/format.h"
 #include "core/region/grant.h"
+#include "core/region/parent.h"
 
 enum { MARKER_BYTES_MAX = 256 << 10 }; /* of the markers in one record, beyond the first */
 
@@ -137,14 +139,26 @@ static void on_grant_changed(void *context, uint64_t id, bool revoked, struct sp
                    &(struct marker){ .space = REGION_USER, .grant = grant_of_role(c->entry->key) });
 }
 
+/* This marker goes first, so that it is in the same record as the deletions that it covers. */
+static void add_parent_marker(struct region_state *s, struct parent p)
+{
+    add_marker(s, &(struct marker){ REGION_KEY, p.key, p.grant, SPAN_NONE });
+    struct span name = s->markers.items[s->markers.n - 1];
+    memmove(s->markers.items + 1, s->markers.items, (s->markers.n - 1) * sizeof(name));
+    s->markers.items[0] = name;
+}
+
 void revocation_note_change(struct region_state *s, const struct entry *before,
                             const struct entry *after)
 {
     struct arena arena;
+    struct parent mount;
     if (!regions_upgraded(s->table) || !grants_are_tracked(after->space, after->key))
         return;
     arena_open_small(&arena, s->alloc);
     grants_compare(before, after, &arena, on_grant_changed, &(struct change){ s, after });
+    if (s->cascade_rules && parent_was_disabled(s, after, &arena, &mount))
+        add_parent_marker(s, mount);
     arena_close(&arena);
 }
 
@@ -199,14 +213,10 @@ static bool was_regranted(const struct region_state *s, const struct entry *e, u
     return regranted;
 }
 
-/* True if the marker applies to e, because e's writer had not seen it. `before` is the version
- * vector from before the anti-entropy comparison that has just ended, or NULL.
- *
- * A writer's vector can overstate what it had seen: it may be that of a later record, or include
- * records that were still being copied. So it counts only for a marker that is stable, which the
- * writer may have dropped. A writer that still had the marker has left one of its own. */
-static bool applies(const struct region_state *s, const struct entry *e, const struct entry *marker,
-                    uint64_t grant, const struct region_vector *before)
+/* True if e's writer had certainly not seen the marker. `before` is the version vector from before
+ * the record or the anti-entropy comparison that has just been applied, or NULL. */
+static bool was_unseen(const struct region_state *s, const struct entry *e,
+                       const struct entry *marker, const struct region_vector *before)
 {
     if (e->hlc < marker->hlc)
         return true;
@@ -214,11 +224,70 @@ static bool applies(const struct region_state *s, const struct entry *e, const s
         return false;
     if (before && entry_is_in_vector(e, before) && !entry_is_in_vector(marker, before))
         return true;
-    if (entry_home_generation(s, e) < entry_home_generation(s, marker) ||
-        !entry_is_in_vector(marker, region_vector_seen_by(s, AUTH_GROUP, e->origin)))
-        return true;
-    return !entry_is_in_vector(marker, &s->groups[AUTH_GROUP].stable) &&
-           !was_regranted(s, e, grant, marker->hlc);
+    return entry_home_generation(s, e) < entry_home_generation(s, marker) ||
+           !entry_is_in_vector(marker, region_vector_seen_by(s, AUTH_GROUP, e->origin));
+}
+
+/* True if the marker applies to e, because e's writer had not seen it.
+ *
+ * A writer's vector can overstate what it had seen: it may be that of a later record, or include
+ * records that were still being copied. So it counts only for a marker that is stable, which the
+ * writer may have dropped. A writer that still had the marker has left one of its own. */
+static bool applies(const struct region_state *s, const struct entry *e, const struct entry *marker,
+                    uint64_t grant, const struct region_vector *before)
+{
+    return was_unseen(s, e, marker, before) ||
+           (e->origin != marker->origin &&
+            !entry_is_in_vector(marker, &s->groups[AUTH_GROUP].stable) &&
+            !was_regranted(s, e, grant, marker->hlc));
+}
+
+static void find_parent_markers(const struct region_state *s, const struct entry *e,
+                                struct items *out)
+{
+    struct parent parents[PARENTS_MAX];
+    struct arena arena;
+    if (!s->cascade_rules || !s->tombstones)
+        return;
+    arena_open_small(&arena, s->alloc);
+    for (size_t i = parents_find(e, &arena, parents); i-- > 0;)
+        find_markers(s, REGION_KEY, parents[i].key, &parents[i].grant, out);
+    arena_close(&arena);
+}
+
+/* True if e was written without knowledge of its parent's deletion, whose marker is then `cause`.
+ *
+ * In doubt, e stays. Regions of older releases leave no marker when they write below a parent that
+ * was created again, and a wrong guess would delete their secrets. An entry that was copied ahead
+ * of its record is judged when that record arrives, since its writer's vector is unknown before. */
+static bool is_orphan(const struct region_state *s, const struct entry *e,
+                      const struct region_vector *before, struct entry *cause)
+{
+    struct items markers = { 0 };
+    bool orphan = false;
+    if (entry_is_in_vector(e, &s->groups[AUTH_GROUP].applied))
+        find_parent_markers(s, e, &markers);
+    for (size_t i = 0; !orphan && i < markers.list.n; i++) {
+        struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
+        orphan = !marker.fate && was_unseen(s, e, &marker, before);
+        *cause = orphan ? marker : *cause;
+    }
+    VEC_CLOSE(&markers.list, s->alloc);
+    return orphan;
+}
+
+bool revocation_deletes_child(const struct region_state *s, const struct entry *lost,
+                              const struct entry *won)
+{
+    struct items markers = { 0 };
+    bool deletes = false;
+    find_parent_markers(s, won, &markers);
+    for (size_t i = 0; i < markers.list.n; i++) {
+        struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
+        deletes = deletes || (marker.origin == lost->origin && marker.number >= lost->number);
+    }
+    VEC_CLOSE(&markers.list, s->alloc);
+    return deletes;
 }
 
 /* The name of a deleted Vault policy must stay reserved, or its tokens would get the permissions of
@@ -262,41 +331,89 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
     entry_store(s, AUTH_GROUP, next);
     struct region_op op = write_op_of(next);
     revocation_write_record(s, next->hlc, &op, 1, &about);
-    /* A conflict would keep the very versions of a secret that were destroyed. */
-    if (lost->space != REGION_KEY || keys_find_reserved_prefix(lost->key) != KEYS_SECRET)
-        conflict_add_revoked(s, lost, next, cause->origin);
 }
+
+static bool is_secret(const struct entry *e)
+{
+    return e->space == REGION_KEY && keys_find_reserved_prefix(e->key) == KEYS_SECRET;
+}
+
+/* Removes from e the grants that its own markers revoke, and returns true if there were any.
+ * `cause` is then the newest of those markers. */
+static bool remove_revoked(const struct region_state *s, struct entry *e,
+                           const struct region_vector *before, struct arena *arena,
+                           struct entry *cause)
+{
+    struct items markers = { 0 };
+    struct map revoked;
+    struct marker m;
+    if (grants_are_tracked(e->space, e->key))
+        find_markers_for(s, e, &markers);
+    if (!markers.list.n)
+        return false;
+    map_open(&revoked, s->alloc);
+    struct span *replacements = ARENA_ARRAY(arena, struct span, markers.list.n);
+    for (size_t i = 0; i < markers.list.n; i++) {
+        struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
+        if (marker.fate || !marker_read(markers.list.items[i], &m) ||
+            !applies(s, e, &marker, m.grant, before))
+            continue;
+        replacements[i] = m.replacement;
+        map_set(&revoked, m.grant, &replacements[i]);
+        *cause = marker.hlc > cause->hlc ? marker : *cause;
+    }
+    bool changed = revoked.n && grants_remove(e, &revoked, arena);
+    map_close(&revoked);
+    VEC_CLOSE(&markers.list, s->alloc);
+    return changed;
+}
+
+static void enforce_on_children(struct region_state *s, struct parent p,
+                                const struct region_vector *before);
 
 static void enforce_on_entry(struct region_state *s, uint8_t space, struct span key,
                              const struct region_vector *before)
 {
     struct entry e = entry_find(s, space, key), next = e, cause = { 0 };
-    struct items markers = { 0 };
-    struct map revoked;
-    struct marker m;
-    if (e.there != THERE_VALUE || e.fate || !grants_are_tracked(space, key))
-        return;
-    find_markers_for(s, &e, &markers);
-    if (!markers.list.n)
-        return;
     struct arena arena;
+    if (e.there != THERE_VALUE || e.fate)
+        return;
     arena_open_small(&arena, s->alloc);
-    map_open(&revoked, s->alloc);
-    struct span *replacements = ARENA_ARRAY(&arena, struct span, markers.list.n);
-    for (size_t i = 0; i < markers.list.n; i++) {
-        struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
-        if (marker.fate || !marker_read(markers.list.items[i], &m) ||
-            !applies(s, &e, &marker, m.grant, before))
-            continue;
-        replacements[i] = m.replacement;
-        map_set(&revoked, m.grant, &replacements[i]);
-        cause = marker.hlc > cause.hlc ? marker : cause;
+    bool changed = remove_revoked(s, &next, before, &arena, &cause);
+    /* The conflict of a secret must not keep the very versions that were destroyed. */
+    struct entry lost = is_secret(&e) ? next : e;
+    bool orphan = is_orphan(s, &e, before, &cause);
+    /* A mount that is deleted here also loses the keys that its own writer gave it. */
+    struct parent deleted = { key, parent_is_store(key) ? GRANT_CONTENTS : GRANT_EXISTS };
+    if (orphan) {
+        next.there = THERE_DELETED;
+        next.value = SPAN_NONE;
     }
-    if (revoked.n && grants_remove(&next, &revoked, &arena))
+    if (orphan && deleted.grant == GRANT_CONTENTS)
+        add_parent_marker(s, deleted);
+    if (orphan || changed) {
         overwrite(s, &e, &next, &cause);
-    map_close(&revoked);
+        if (!is_secret(&e) || (orphan && grants_exist(&lost, &arena)))
+            conflict_add_revoked(s, &lost, &next, cause.origin);
+    }
+    if (space == REGION_KEY && next.there == THERE_DELETED)
+        enforce_on_children(s, deleted, NULL);
     arena_close(&arena);
-    VEC_CLOSE(&markers.list, s->alloc);
+}
+
+static void enforce_on_children(struct region_state *s, struct parent p,
+                                const struct region_vector *before)
+{
+    struct children children = { 0 };
+    struct arena arena;
+    if (!s->cascade_rules)
+        return;
+    arena_open_small(&arena, s->alloc);
+    parent_list_children(s, p, &arena, &children);
+    for (size_t i = 0; i < children.keys.n; i++)
+        enforce_on_entry(s, REGION_KEY, children.keys.items[i], before);
+    VEC_CLOSE(&children.keys, s->alloc);
+    arena_close(&arena);
 }
 
 /* Removed items stay readable until the next command, so the lists remain valid. */
@@ -307,6 +424,8 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
     struct marker m;
     if (!x || !marker_read(x, &m))
         return;
+    if (m.space == REGION_KEY)
+        enforce_on_children(s, (struct parent){ m.key, m.grant }, before);
     if (m.key.len)
         enforce_on_entry(s, m.space, m.key, before);
     else
@@ -345,6 +464,23 @@ static void note_received_grants(struct region_state *s, const struct entry *e)
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
+/* Whatever was applied before the record was written without knowledge of the record's markers,
+ * unless anti-entropy had copied them earlier. */
+static void enforce_new_markers(struct region_state *s, uint64_t origin,
+                                const struct region_record *r)
+{
+    struct region_vector before = { 0 };
+    if (s->cascade_rules && r->number > state_find_stream(s, AUTH_GROUP, origin)->ahead.number) {
+        vector_copy(&before, s->alloc, &s->groups[AUTH_GROUP].applied);
+        region_vector_set(&before, s->alloc, origin, r->number - 1);
+    }
+    for (const struct region_op *op = r->ops; op < r->ops + r->n_ops; op++)
+        if (op->kind == REGION_OP_DELETE && region_is_revocation_marker(op->put.key))
+            enforce_marker(s, non_kv_item_find(s, REGION_KEY, op->put.key),
+                           before.n ? &before : NULL);
+    region_vector_close(&before, s->alloc);
+}
+
 void revocation_on_record(struct region_state *s, uint64_t origin, const struct region_record *r)
 {
     bool home = is_home(s);
@@ -355,17 +491,17 @@ void revocation_on_record(struct region_state *s, uint64_t origin, const struct 
         uint8_t space = op->kind == REGION_OP_USER ? REGION_USER : REGION_ROLE;
         space = is_auth ? space : REGION_KEY;
         struct span key = is_auth ? op->auth.name : op->put.key;
-        if (!grants_are_tracked(space, key))
+        bool tracked = grants_are_tracked(space, key);
+        if (!tracked && !(home && s->cascade_rules && keys_is_reserved(key)))
             continue;
         struct entry e = entry_find(s, space, key);
-        if (!r->ahead && e.origin == origin && e.number == r->number)
+        if (tracked && !r->ahead && e.origin == origin && e.number == r->number)
             note_received_grants(s, &e);
         if (home)
             enforce_on_entry(s, space, key, NULL);
     }
-    for (const struct region_op *op = r->ops; home && op < r->ops + r->n_ops; op++)
-        if (op->kind == REGION_OP_DELETE && region_is_revocation_marker(op->put.key))
-            enforce_marker(s, non_kv_item_find(s, REGION_KEY, op->put.key), NULL);
+    if (home)
+        enforce_new_markers(s, origin, r);
 }
 
 /* Replicates again the markers whose records were discarded, as after an expulsion. */

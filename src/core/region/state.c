@@ -69,6 +69,11 @@ void region_set_recovery_rules(struct region_state *s, bool enabled)
     s->recovery_rules = enabled;
 }
 
+void region_set_cascade_rules(struct region_state *s, bool enabled)
+{
+    s->cascade_rules = enabled;
+}
+
 void region_set_revocation_rules(struct region_state *s, bool enabled)
 {
     s->revocation_rules = enabled;

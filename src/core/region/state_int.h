@@ -113,6 +113,7 @@ struct region_state {
     /* State of the command that is being applied. */
     bool recovery_rules;   /* see region_set_recovery_rules */
     bool revocation_rules; /* see region_set_revocation_rules */
+    bool cascade_rules;    /* see region_set_cascade_rules */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;
@@ -325,6 +326,9 @@ void revocation_note_change(struct region_state *s, const struct entry *before,
 /* Like write_record for AUTH_GROUP, but adds the prepared markers. */
 void revocation_write_record(struct region_state *s, uint64_t hlc, const struct region_op *ops,
                              size_t n, const struct region_write_info *about);
+/* True if a marker of the writer of the deletion `lost` makes the home delete `won` as well. */
+bool revocation_deletes_child(const struct region_state *s, const struct entry *lost,
+                              const struct entry *won);
 /* True if the deletion e came with a marker, so that it takes effect even if it loses. */
 bool revocation_deletes(const struct region_state *s, const struct entry *e);
 /* Call after applying another region's record. In the home region, removes revoked grants from the

@@ -152,11 +152,12 @@ static const struct rule *find_rule(const struct write *w, int keys)
     return NULL;
 }
 
-/* True for the records that accompany another change: its reason, the fence, and the marker that
- * keeps the name of a deleted policy reserved. */
+/* True for the records that accompany another change: its reason, the fence, the marker that keeps
+ * the name of a deleted policy reserved, and the name of a disabled mount. */
 static bool is_companion(struct span key, int keys)
 {
-    return keys == KEYS_LOG || keys == KEYS_FENCE || span_starts(key, SPAN(KEYS_DELETED_POLICIES));
+    return keys == KEYS_LOG || keys == KEYS_FENCE ||
+           span_starts(key, SPAN(KEYS_DELETED_POLICIES)) || span_is(key, KEYS_DISABLED_STORE);
 }
 
 static bool only_reads(const struct kv_op *ops, size_t count)

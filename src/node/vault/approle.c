@@ -252,6 +252,9 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
     bool built_in = !w->mount.record || w->request.native;
     r.record = vault_copy_json(w, r.record);
     if (!before[0]) {
+        /* A home of an older release keeps the secret IDs that another home gave a deleted role. */
+        if (vault_count_keys(w, id_key(w, &r, "")))
+            vault_remove_prefix(w, id_key(w, &r, ""));
         vault_set(r.record, "role_id",
                   w->mount.record
                       ? vault_make_uuid(w, NULL)

@@ -4,15 +4,20 @@
  * auth/userpass/ are built in, and any other first path segment is a KV version 2 mount of the
  * namespace with that name. A mount's data is kept under its storage name ("store"), so a remount
  * rewrites only one record. A key under STORES marks a storage name as in use, which hides the
- * built-in mount of that name. */
+ * built-in mount of that name. core/region/parent.c lists the keys that belong to a mount. */
 #include "base/version.h"
+#include "core/keys/keys.h"
 #include "node/vault/vault_int.h"
 
 #define MOUNTS "confman/mount/"
 #define STORES VAULT_RECORDS "store/"
 #define TABLE_VERSION VAULT_RECORDS "mounts" /* written by every change, to serialize changes */
 
-enum { MOUNT_PATH_MAX = 128, STORE_STEM_MAX = SECRET_NAMESPACE_MAX - 9 };
+enum {
+    MOUNT_PATH_MAX = 128,
+    STORE_STEM_MAX = SECRET_NAMESPACE_MAX - 9,
+    OTHER_ACCESSORS_MAX = TXN_MAX / 2, /* leaves room for the rest of the transaction */
+};
 
 static const struct kind {
     const char *type;
@@ -320,7 +325,8 @@ static bool save_mount(struct vault_work *w, const char *path, json_t *record)
         vault_asks_nothing(json_object_get(w->in, "config")))
         return true;
     if (is_auth(path))
-        vault_put(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, &m)), SPAN_NONE);
+        vault_put(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, &m)),
+                  span_text(m.store));
     vault_put(w, VAULT_TEXT(w, STORES "%s", m.store), span_text(path));
     vault_put(w, TABLE_VERSION, span_text(vault_make_uuid(w, NULL)));
     return vault_save_record(w, record_key(w, path), record);
@@ -376,6 +382,18 @@ static const char *new_store(struct vault_work *w, const char *path, const char 
     return VAULT_TEXT(w, "%s-%.8s", strlen(store) <= STORE_STEM_MAX ? store : "mount", uuid);
 }
 
+static void remove_credentials(struct vault_work *w, const char *store)
+{
+    vault_remove_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", store));
+    vault_remove_prefix(w, VAULT_TEXT(w, VAULT_SECRET_IDS "%s/", store));
+    vault_remove_prefix(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/", store));
+}
+
+static bool is_built_in_auth(const char *store)
+{
+    return !strcmp(store, "auth:approle") || !strcmp(store, "auth:userpass");
+}
+
 static bool enable(struct vault_work *w, const char *path)
 {
     const char *type = jsonr_get_string(w->in, "type"), *uuid = vault_make_uuid(w, NULL), *why;
@@ -404,7 +422,26 @@ static bool enable(struct vault_work *w, const char *path)
     from_record(w, path, record, &m);
     if (!w->by_policy && !is_kv(&m))
         return vault_check_err(w, ERR_PERMISSION_DENIED);
+    /* A home of an older release keeps what another home wrote below a disabled auth method. */
+    if (is_auth(path) && !is_built_in_auth(m.store) && w->node->machine.regions)
+        remove_credentials(w, m.store);
     return path_is_free(w, path, m.engine) && save_mount(w, path, record);
+}
+
+/* A store has several accessors if two homes have enabled the same auth method at once. */
+static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
+{
+    const char *own = vault_mount_accessor(w, m);
+    json_t *all = vault_names(w, BEARER_MOUNTS, true);
+    vault_remove(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", own));
+    for (size_t i = 0, n = 0; i < json_array_size(all) && n < OTHER_ACCESSORS_MAX; i++) {
+        const char *key = VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_item(all, i));
+        const struct kv_version *v = vault_store_get(w, key);
+        if (!v || !span_is(kv_value(v), m->store) || !strcmp(vault_item(all, i), own))
+            continue;
+        vault_remove(w, key);
+        n++;
+    }
 }
 
 static bool disable(struct vault_work *w, const struct vault_mount *m)
@@ -419,7 +456,8 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (!is_auth(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
     vault_remove_prefix(w, prefix);
-    vault_remove_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", m->store));
+    if (!is_auth(m->path))
+        vault_remove_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", m->store));
     if (m->engine == VAULT_ENGINE_TRANSIT)
         vault_destroy_kept_keys(w, prefix);
     if (is_kv(m)) {
@@ -430,15 +468,16 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
         vault_remove(w, VAULT_TEXT(w, SECRET_SETTINGS "%s", m->store));
     }
     if (is_auth(m->path)) {
-        vault_remove_prefix(w, VAULT_TEXT(w, VAULT_SECRET_IDS "%s/", m->store));
-        vault_remove_prefix(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/", m->store));
-        vault_remove(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, m)));
+        remove_credentials(w, m->store);
+        remove_accessors(w, m);
     }
     /* Tokens of a built-in auth method may have no mount accessor, so a marker key is written to
      * revoke them. */
-    if (!strcmp(m->store, "auth:approle") || !strcmp(m->store, "auth:userpass"))
+    if (is_built_in_auth(m->store))
         vault_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
                   span_text(vault_make_uuid(w, NULL)));
+    if (w->node->machine.regions)
+        vault_put(w, KEYS_DISABLED_STORE, span_text(m->store));
     vault_remove(w, VAULT_TEXT(w, STORES "%s", m->store));
     vault_remove(w, record_key(w, m->path));
     return true;

@@ -1,0 +1,163 @@
+/* Finds the parents of a key and the children of a parent (parent.h). The keys' names are those
+ * that node/vault/mount.c and node/vault/approle.c use. */
+#include "core/region/parent.h"
+#include "base/format.h"
+#include "core/region/grant.h"
+#include "core/secret/secret.h"
+#include "wire/json/json.h"
+
+#define STORES "confman/vault/store/"
+#define DATA "confman/vault/data/"
+#define SECRET_IDS "confman/vault/secret-id/"
+#define BUILT_IN_APPROLE "auth:approle"
+
+/* Where the keys below a prefix name their store. */
+enum naming { IN_KEY, IN_VALUE, IN_RECORD, BUILT_IN };
+
+/* The first matching row applies. */
+static const struct place {
+    const char *prefix;
+    enum naming naming;
+    const char *store; /* for BUILT_IN */
+} places[] = {
+    { STORES, IN_KEY, NULL },
+    { "confman/mount/", IN_RECORD, NULL },
+    { "confman/vault/accessor/", IN_VALUE, NULL },
+    { DATA, IN_KEY, NULL },
+    { SECRET_IDS, IN_KEY, NULL },
+    { "confman/approle/", BUILT_IN, BUILT_IN_APPROLE },
+    { SECRET_ROOT, IN_KEY, NULL },
+    { SECRET_SETTINGS, IN_KEY, NULL },
+    { SECRET_SEAL "/", IN_KEY, NULL },
+    { SECRET_TRANSIT "~", IN_KEY, NULL },
+    { SECRET_TRANSIT, BUILT_IN, "transit" },
+};
+enum { PLACES = sizeof(places) / sizeof(*places) };
+
+/* Removes the first segment of a path, and returns it. */
+static struct span take_segment(struct span *path)
+{
+    const uint8_t *slash = path->len ? memchr(path->data, '/', path->len) : NULL;
+    struct span first = span_of(path->data, slash ? (size_t)(slash - path->data) : path->len);
+    *path = span_from(*path, first.len + (slash != NULL));
+    return first;
+}
+
+static struct span store_in_record(struct span value, struct arena *arena)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *record;
+    if (!value.len || jsonr_read(value, &record, why) != ERR_OK)
+        return SPAN_NONE;
+    struct span store = arena_copy(arena, jsonr_get_text(record, "store"));
+    json_decref(record);
+    return store;
+}
+
+static const struct place *place_of(struct span key)
+{
+    for (const struct place *p = places; p < places + PLACES; p++)
+        if (span_starts(key, span_text(p->prefix)))
+            return p;
+    return NULL;
+}
+
+/* Returns the store that a key belongs to, or an empty span. */
+static struct span store_of(struct span key, struct span value, struct arena *arena)
+{
+    const struct place *p = place_of(key);
+    if (!p)
+        return SPAN_NONE;
+    struct span rest = span_from(key, strlen(p->prefix));
+    return p->naming == IN_KEY      ? take_segment(&rest)
+           : p->naming == IN_VALUE  ? value
+           : p->naming == IN_RECORD ? store_in_record(value, arena)
+                                    : span_text(p->store);
+}
+
+static struct parent mount_of(struct span store, struct arena *arena)
+{
+    return (struct parent){ ARENA_JOIN(arena, SPAN(STORES), store), GRANT_CONTENTS };
+}
+
+/* Returns what precedes the names of a store's roles in their keys. */
+static struct span roles_of(struct span store, struct arena *arena)
+{
+    return span_is(store, BUILT_IN_APPROLE) ? keys_prefix(KEYS_APPROLE)
+                                            : ARENA_JOIN(arena, SPAN(DATA), store, SPAN("/role/"));
+}
+
+size_t parents_find(const struct entry *e, struct arena *arena, struct parent out[PARENTS_MAX])
+{
+    struct span store = e->space == REGION_KEY ? store_of(e->key, e->value, arena) : SPAN_NONE;
+    if (!store.len)
+        return 0;
+    out[0] = mount_of(store, arena);
+    if (!span_starts(e->key, SPAN(SECRET_IDS)))
+        return 1;
+    struct span rest = span_from(e->key, strlen(SECRET_IDS));
+    take_segment(&rest);
+    struct span role = ARENA_JOIN(arena, roles_of(store, arena), take_segment(&rest));
+    out[1] = (struct parent){ role, GRANT_EXISTS };
+    return 2;
+}
+
+struct search {
+    const struct place *place;
+    struct span prefix, store;
+    struct arena *arena;
+    struct children *found;
+};
+
+static bool visit_key(void *context, struct span key, const struct kv_version *v)
+{
+    struct search *x = context;
+    if (!span_starts(key, x->prefix))
+        return false;
+    if (v && place_of(key) == x->place &&
+        span_equal(store_of(key, kv_value(v), x->arena), x->store))
+        VEC_PUSH(&x->found->keys, x->arena->alloc, arena_copy(x->arena, key));
+    return true;
+}
+
+void parent_list_children(const struct region_state *s, struct parent p, struct arena *arena,
+                          struct children *out)
+{
+    struct search x = { .store = store_of(p.key, SPAN_NONE, arena), .arena = arena, .found = out };
+    if (!x.store.len)
+        return;
+    struct span roles = roles_of(x.store, arena);
+    if (p.grant == GRANT_EXISTS && span_starts(p.key, roles)) {
+        x.prefix = ARENA_JOIN(arena, SPAN(SECRET_IDS), x.store, SPAN("/"),
+                              span_from(p.key, roles.len), SPAN("/"));
+        x.place = place_of(x.prefix);
+        kv_scan(s->kv, x.prefix, 0, visit_key, &x);
+    }
+    for (x.place = places; p.grant == GRANT_CONTENTS && x.place < places + PLACES; x.place++) {
+        x.prefix = span_text(x.place->prefix);
+        if (x.place->naming == IN_KEY)
+            x.prefix = ARENA_JOIN(arena, x.prefix, x.store);
+        if (x.place->naming != BUILT_IN || span_is(x.store, x.place->store))
+            kv_scan(s->kv, x.prefix, 0, visit_key, &x);
+    }
+}
+
+/* The key may also be put by a tool that copies or restores all keys. That must delete nothing. */
+bool parent_was_disabled(const struct region_state *s, const struct entry *e, struct arena *arena,
+                         struct parent *out)
+{
+    struct children left = { 0 };
+    if (e->space != REGION_KEY || !span_is(e->key, KEYS_DISABLED_STORE) || !e->value.len ||
+        memchr(e->value.data, '/', e->value.len))
+        return false;
+    *out = mount_of(e->value, arena);
+    parent_list_children(s, *out, arena, &left);
+    bool empty = !left.keys.n;
+    VEC_CLOSE(&left.keys, arena->alloc);
+    return empty;
+}
+
+bool parent_is_store(struct span key)
+{
+    return span_starts(key, SPAN(STORES));
+}

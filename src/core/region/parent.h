@@ -1,0 +1,34 @@
+/* parent: the keys that are deleted together with a Vault mount or an AppRole.
+ *
+ * A home cannot delete what another home writes below such a parent at the same time. So the
+ * parent's revocation marker (revocation.c) applies to all its children. An AppRole's children are
+ * its secret IDs. A mount is identified by its storage name ("store"), and its children are its
+ * data and its records in the mount table.
+ *
+ * A built-in mount has no record whose deletion would show that it was disabled. Therefore every
+ * transaction that disables a mount puts the store's name into KEYS_DISABLED_STORE. */
+#pragma once
+#include "core/region/state_int.h"
+
+/* The key and the grant of a parent's marker. */
+struct parent {
+    struct span key;
+    uint64_t grant;
+};
+
+enum { PARENTS_MAX = 2 };
+
+size_t parents_find(const struct entry *e, struct arena *arena, struct parent out[PARENTS_MAX]);
+
+struct children {
+    VEC(struct span) keys; /* the keys are in the arena; the caller closes the vector */
+};
+/* Appends the existing children of p. There are none if the marker is not that of a parent. */
+void parent_list_children(const struct region_state *s, struct parent p, struct arena *arena,
+                          struct children *out);
+
+/* True if the write e, which has been applied, disabled a mount and left none of its keys. */
+bool parent_was_disabled(const struct region_state *s, const struct entry *e, struct arena *arena,
+                         struct parent *out);
+/* True if the key is the record that marks a store as in use. */
+bool parent_is_store(struct span key);

@@ -1,0 +1,211 @@
+/* Directed cases in which one home deletes a Vault mount or an AppRole while another home writes
+ * below it. */
+#include "core/keys/keys.h"
+#include "sim.h"
+
+#define OWN "confman/"
+#define STORE OWN "vault/store/auth:m"
+#define MOUNT OWN "mount/auth/m/"
+#define RECORD "{\"store\":\"auth:m\"}"
+#define ROLES OWN "vault/data/auth:m/role/"
+#define IDS OWN "vault/secret-id/auth:m/"
+#define NEIGHBOUR OWN "vault/data/auth:m2/role/new"
+
+static bool has(int i, const char *key)
+{
+    return kv_get(world.sites[i].machine.kv, span_text(key), 0);
+}
+
+static void store(int i, const char *key, const char *value)
+{
+    struct kv_put put = { .key = span_text(key), .value = span_text(value) };
+    HOLDS(!site_request(i, (struct request){ .type = REQUEST_PUT, .put = put }).err);
+}
+
+static struct kv_op deletion(const char *prefix)
+{
+    struct span key = span_text(prefix);
+    return (struct kv_op){ .type = KV_OP_DELETE,
+                           .del = { .key = key, .range_end = kv_prefix_end(key, &world.arena) } };
+}
+
+static void commit(int i, const struct kv_op *ops, size_t n)
+{
+    struct request r = { .type = REQUEST_TXN, .txn = { .success = ops, .n_success = n } };
+    HOLDS(!site_request(i, r).err);
+}
+
+static void enable(int i)
+{
+    store(i, STORE, "auth/m");
+    store(i, MOUNT, RECORD);
+}
+
+static void disable(int i)
+{
+    const struct kv_op ops[] = {
+        deletion(ROLES),
+        deletion(IDS),
+        deletion(STORE),
+        deletion(MOUNT),
+        { .type = KV_OP_PUT, .put = { .key = SPAN(KEYS_DISABLED_STORE), .value = SPAN("auth:m") } }
+    };
+    commit(i, ops, sizeof(ops) / sizeof(*ops));
+}
+
+static void set_up(void)
+{
+    federate(3);
+    enable(A);
+    store(A, ROLES "ci", "{}");
+    store(A, IDS "ci/first", "{}");
+    settle();
+}
+
+static void split(void)
+{
+    isolate(A);
+    HOLDS(!move_home(B, OWN, B));
+}
+
+enum arrival { BY_STREAM, BY_COMPARISON, AFTER_EXPULSION, ARRIVALS };
+
+/* The old home A is cut off. Lets its writes reach the new home B. */
+static void reconnect(enum arrival arrival)
+{
+    run(1000);
+    site_restart(B);
+    if (arrival == BY_COMPARISON) {
+        mend(A, C);
+        world.links[C][B].slow = true;
+        run(3000);
+        site_empty_outbox(A);
+        site_empty_outbox(C);
+        world.links[C][B].slow = false;
+        UNTIL(region_vector_covers(region_applied_vector(site_state(B), 1),
+                                   region_applied_vector(site_state(A), 1)));
+    } else if (arrival == AFTER_EXPULSION) {
+        HOLDS(!remove_region(B, A, true));
+        run(1000);
+        settle();
+        HOLDS(!change(A, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    }
+    settle();
+    site_restart(B);
+    HOLDS(data_equal());
+}
+
+static void return_home(void)
+{
+    HOLDS(!move_home(B, OWN, A));
+    settle();
+}
+
+static void disabled_mount_loses_new_keys(void)
+{
+    set_up();
+    for (int round = 0; round < 2 * ARRIVALS; round++) {
+        int revoker = round % 2 ? B : A, other = A + B - revoker;
+        store(A, NEIGHBOUR, "{}");
+        settle();
+        split();
+        disable(revoker);
+        run(TICK_MS);
+        enable(other); /* as tuning does */
+        store(other, ROLES "new", "{}");
+        store(other, IDS "new/id", "{}");
+        reconnect(round / 2);
+        HOLDS(!has(C, MOUNT) && !has(C, ROLES "new") && !has(C, IDS "new/id") && has(C, NEIGHBOUR));
+        return_home();
+        enable(A);
+    }
+}
+
+static void deleted_role_loses_new_secret_ids(void)
+{
+    set_up();
+    for (int round = 0; round < 2 * ARRIVALS; round++) {
+        int revoker = round % 2 ? B : A;
+        store(A, ROLES "dev", "{}");
+        settle();
+        split();
+        commit(revoker, (struct kv_op[]){ deletion(ROLES "dev") }, 1);
+        run(TICK_MS);
+        store(A + B - revoker, IDS "dev/1", "{}");
+        store(A + B - revoker, IDS "dev/2", "{}");
+        reconnect(round / 2);
+        HOLDS(!has(C, IDS "dev/1") && !has(C, IDS "dev/2") && has(C, IDS "ci/first"));
+        return_home();
+    }
+}
+
+static void mount_enabled_again_keeps_its_keys(void)
+{
+    set_up();
+    split();
+    disable(A);
+    enable(A);
+    store(A, ROLES "mine", "{}");
+    store(B, ROLES "theirs", "{}");
+    reconnect(BY_STREAM);
+    HOLDS(has(C, MOUNT) && has(C, ROLES "mine") && !has(C, ROLES "theirs"));
+}
+
+/* C is away, so the marker is kept. B writes with the rules of the previous release. */
+static void mount_enabled_again_survives_moves(void)
+{
+    set_up();
+    isolate(C);
+    world.sites[B].machine.level = MACHINE_LEVEL_CASCADE - 1;
+    disable(A);
+    enable(A);
+    store(A, ROLES "a", "{}");
+    run(1000);
+    HOLDS(!move_home(B, OWN, B));
+    store(B, ROLES "b", "{}");
+    run(1000);
+    world.sites[B].machine.level = MACHINE_LEVEL;
+    HOLDS(!move_home(A, OWN, A));
+    run(1000);
+    HOLDS(!move_home(B, OWN, B));
+    settle();
+    HOLDS(has(C, MOUNT) && has(C, ROLES "a") && has(C, ROLES "b"));
+}
+
+static void copied_name_disables_nothing(void)
+{
+    set_up();
+    store(A, KEYS_DISABLED_STORE, "auth:m");
+    split();
+    settle();
+    HOLDS(has(C, MOUNT) && has(C, ROLES "ci"));
+}
+
+static void mount_enabled_again_survives_restamp(void)
+{
+    set_up();
+    world.sites[A].skew_ms = 24 * 3600 * 1000;
+    run(2000);
+    disable(A);
+    enable(A);
+    store(A, ROLES "ci", "{}");
+    run(2000);
+    world.sites[A].skew_ms = 0;
+    world.branched = world.restamped = true;
+    HOLDS(!site_command(A, (struct region_command){ .kind = REGION_DO_RESTAMP }));
+    UNTIL(region_place(site_table(A), SPAN(OWN)).may == REGION_WRITABLE);
+    run(500);
+    HOLDS(!move_home(B, OWN, B));
+    settle();
+    HOLDS(has(C, STORE) && has(C, MOUNT) && has(C, ROLES "ci"));
+}
+
+const struct directed directed_parents[] = {
+    CASE(disabled_mount_loses_new_keys),
+    CASE(deleted_role_loses_new_secret_ids),
+    CASE(mount_enabled_again_keeps_its_keys),
+    CASE(mount_enabled_again_survives_moves),
+    CASE(copied_name_disables_nothing),
+    CASE(mount_enabled_again_survives_restamp),
+    { NULL, NULL },
+};
