@@ -56,6 +56,27 @@ class DenyTest(unittest.TestCase):
         self.root.native("POST", "users/ann?action=password", password="pw")
         self.assert_descendants_bound(self.nobody.login("userpass/login/ann", password="pw"))
 
+    def user(self, name):
+        self.role(name)
+        self.root.native("PUT", "users/" + name, roles=[name])
+        self.root.native("POST", "users/%s?action=password" % name, password="pw")
+        return self.nobody.login("userpass/login/" + name, password="pw")
+
+    def test_a_token_does_not_escape_a_deny_through_another_api(self):
+        def over_rest(client, path="secrets/app/hidden"):
+            return Client(self.root.node.port).ask(
+                "GET", path, None, {"Authorization": "Bearer " + client.token})[0]
+
+        parent = self.user("bob")
+        tokens = (parent, parent.login("token/create"))
+        self.assertEqual([over_rest(t) for t in tokens], [200, 200])
+        self.root.write("sys/policy/bob", policy=rule(HIDDEN, "deny"))
+        for token in tokens:
+            self.assertEqual(over_rest(token), 401)
+            self.assertEqual((token.status(OPEN), token.status(HIDDEN)), (200, 403))
+        self.root.write("sys/policy/bob", policy=rule(OPEN, "read"))
+        self.assertEqual([over_rest(t) for t in tokens], [200, 200])
+
     def test_a_templated_deny_binds_orphans(self):
         self.root.write("sys/auth/people", type="userpass")
         accessor = self.root.read("sys/auth")["people/"]["accessor"]

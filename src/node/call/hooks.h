@@ -58,6 +58,7 @@ struct hooks {
     const struct http_api *apis;            /* tried in order; ends with an empty entry */
     const struct regional_hooks *regions;
 
+    bool (*vault_user_has_deny)(struct node *n, struct span user);
     enum err (*secret_lend)(struct call *call, const struct secret_ask *ask, struct span *data);
     enum err (*secret_for_stream)(struct call *call, struct referenced_secret *s);
     enum err (*provided_for_stream)(struct call *call, struct referenced_secret *s);

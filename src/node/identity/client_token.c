@@ -137,8 +137,9 @@ enum err client_token_authenticate(struct node *n, struct span text, struct span
     struct span key = client_token_store_key(n, text, index);
     enum err e = key.len ? client_token_load_if_valid(n, key, &t) : ERR_AUTH_TOKEN;
     /* Only the Vault API enforces policies, bound networks and use counts, so other APIs reject
-     * such tokens. */
-    if (e == ERR_OK && (t.chosen || t.networks.len || t.uses))
+     * such tokens. That includes a user's token, if a policy with a "deny" binds the user. */
+    if (e == ERR_OK && (t.chosen || t.networks.len || t.uses ||
+                        n->subsystems.hooks->vault_user_has_deny(n, t.user)))
         e = ERR_AUTH_TOKEN;
     if (e == ERR_OK)
         *user = t.user;

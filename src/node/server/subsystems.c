@@ -127,6 +127,7 @@ static const struct hooks hooks = {
     .regions = &federation_hooks,
     .rest = server_rest_handlers,
     .apis = server_http_apis,
+    .vault_user_has_deny = vault_user_has_deny,
     .secret_lend = secrets_read_for_reference,
     .secret_for_stream = secrets_read_for_stream,
     .provided_for_stream = provider_read_for_stream,

@@ -82,6 +82,18 @@ static bool has_deny_rule(struct vault_work *w, const struct bearer_token *t)
     return false;
 }
 
+bool vault_user_has_deny(struct node *n, struct span user)
+{
+    struct arena scratch;
+    struct bearer_token t = { .user = user };
+    arena_open(&scratch, &n->alloc);
+    struct vault_work w = { .node = n, .arena = &scratch, .pool = json_array() };
+    bool found = !vault_is_root(&w, &t) && (has_deny_rule(&w, &t) || w.err != ERR_OK);
+    json_decref(w.pool);
+    arena_close(&scratch);
+    return found;
+}
+
 bool vault_make_orphan(struct vault_work *w, struct bearer_token *t)
 {
     bool can_store = w->node->machine.level >= MACHINE_LEVEL_TOKEN_BOUNDS;

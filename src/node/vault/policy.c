@@ -62,8 +62,9 @@ static void warn_if_deny_cannot_bind(struct vault_work *w, const char *name, jso
                       "secret from them, remove it from the grants of their roles.");
     else if (vault_role_exists(w, name))
         vault_warn(w, VAULT_TEXT(w,
-                                 "A \"deny\" applies to Vault's API only. Users with the role "
-                                 "\"%s\" keep what their roles grant in confman's other APIs: "
+                                 "A \"deny\" applies to Vault's API only, so confman's other APIs "
+                                 "refuse the Vault tokens of users with the role \"%s\". With "
+                                 "another credential, those users keep what their roles grant: "
                                  "remove the secret from those grants.",
                                  name));
 }

@@ -19,6 +19,9 @@ extern const struct subsystem vault_subsystem; /* must be listed after secrets_s
 /* Handles a Vault request on the native listener, where every route requires authentication. */
 void vault_handle_native_request(struct call *call, const struct http_request *r);
 
+/* True if the policy of one of the user's roles has a "deny" rule, or cannot be parsed. */
+bool vault_user_has_deny(struct node *n, struct span user);
+
 /* Answers a question about a Vault path. Unless is_user is set, the query's user must be
  * "accessor:ID", "approle:NAME" or "policy:NAME,...". Sets *detail for every error other than
  * ERR_USER_NOT_FOUND. */
