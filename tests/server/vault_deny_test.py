@@ -85,6 +85,22 @@ class DenyTest(unittest.TestCase):
         self.root.write("auth/people/users/hidden", password="pw", token_policies="app,own")
         self.assert_descendants_bound(self.nobody.login("people/login/hidden", password="pw"))
 
+    def test_a_template_without_a_value_keeps_its_deny(self):
+        self.root.write("sys/policy/cat", policy=rule("secret/data/+/x/+/key", "read") + rule(
+            "secret/data/app/x/exact/key", "read") + rule(
+            "secret/data/+/x/{{identity.entity.name}}/key", "deny") + rule(
+            "secret/data/app/team-{{identity.entity.aliases.none.name}}", "deny") + rule(
+            "secret/data/own/{{identity.entity.id}}", "read"))
+        expected = {"app/open": 200, "app/x/cat/other": 404, "app/x/cat/key": 403,
+                    "app/x/exact/key": 403, "app/x/a/b/key": 403, "app/team-a": 403,
+                    "own/cat": 403}
+        user = self.user("cat")
+        for token in (user, user.login("token/create")):
+            self.assertEqual({p: token.status("secret/data/" + p) for p in expected}, expected)
+        answer = self.root.native(
+            "GET", "can-i?user=cat&verb=read&kind=vault&resource=secret/data/app/x/exact/key")
+        self.assertIn('{{identity.entity.name}}/key" in policy "cat" denies', answer["reason"])
+
     def test_a_wildcard_in_a_value_does_not_outrank_its_deny(self):
         self.root.write("sys/auth/apps", type="approle")
         accessor = self.root.read("sys/auth")["apps/"]["accessor"]

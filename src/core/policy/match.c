@@ -81,26 +81,61 @@ static int compare(struct span a, struct span b)
     return span_compare(a, b);
 }
 
-/* Substitutes the {{name}} variables in a pattern. A wildcard or a slash in a value would extend
- * the rule to other paths, so a rule that grants access is then skipped. A deny rule still
- * applies. Sets *has_wildcard if a value contains one. */
-static bool expand_template(const struct policy_match *m, const char *text, bool denies,
-                            struct span *out, bool *has_wildcard)
+enum expansion {
+    EXPANSION_SKIPPED, /* the rule does not apply */
+    EXPANSION_PLAIN,
+    EXPANSION_WILDCARD, /* a value contains a wildcard */
+    EXPANSION_UNKNOWN,  /* a variable has no value, and was replaced by "*" */
+};
+
+/* Substitutes the {{name}} variables in a pattern. A rule that grants access is skipped if a value
+ * is missing, or has a wildcard or a slash that would extend the rule to other paths. A deny rule
+ * is never skipped. */
+static enum expansion expand_template(const struct policy_match *m, const char *text, bool denies,
+                                      struct span *out)
 {
     struct buf b;
-    bool good = true;
+    bool unknown = false, wildcard = false, slash = false;
     buf_open(&b, m->arena->alloc);
-    for (const char *open; good && (open = strstr(text, "{{")); text = strstr(open, "}}") + 2) {
+    for (const char *open; (open = strstr(text, "{{")); text = strstr(open, "}}") + 2) {
         const char *name = open + strspn(open, "{ ");
         const char *value = m->variable(m->context, span_of(name, strcspn(name, " }")));
-        good = value && value[0] && (denies || !strpbrk(value, "*+/"));
-        *has_wildcard |= good && strpbrk(value, "*+");
+        if (!value || !value[0]) {
+            unknown = true;
+            value = "*";
+        }
+        wildcard |= strpbrk(value, "*+") != NULL;
+        slash |= strchr(value, '/') != NULL;
         buf_put(&b, text, (size_t)(open - text));
-        buf_text(&b, good ? value : "");
+        buf_text(&b, value);
     }
     buf_text(&b, text);
     *out = arena_take(m->arena, &b);
-    return good;
+    if (!denies && (wildcard || slash))
+        return EXPANSION_SKIPPED;
+    return unknown ? EXPANSION_UNKNOWN : wildcard ? EXPANSION_WILDCARD : EXPANSION_PLAIN;
+}
+
+/* A missing value could be any text, even one with slashes, so every wildcard matches any text. */
+static enum path_match match_any_value(const struct policy_match *m, struct span pattern)
+{
+    char *glob = arena_text(m->arena, pattern);
+    for (size_t i = 0; i < pattern.len; i++)
+        if (is_plus(pattern, i))
+            glob[i] = '*';
+    return policy_glob_matches(glob, arena_text(m->arena, m->path)) ? MATCH_FULL : MATCH_NONE;
+}
+
+/* Makes the rule the deciding one or, if `merges` is set, adds it to those with its pattern. */
+static void add_rule(struct policy_match *m, json_t *body, struct span pattern,
+                     unsigned capabilities, bool merges)
+{
+    struct policy_rule *found = ARENA_NEW(m->arena, struct policy_rule);
+    *found = (struct policy_rule){ body, merges ? m->rules : NULL };
+    capabilities |= merges ? m->capabilities : 0;
+    m->capabilities = capabilities & POLICY_DENY ? POLICY_DENY : capabilities;
+    m->pattern = pattern;
+    m->rules = found;
 }
 
 void policy_match(struct policy_match *m, json_t *policy)
@@ -111,28 +146,26 @@ void policy_match(struct policy_match *m, json_t *policy)
         text += text[0] == '/';
         struct span pattern = span_text(text);
         unsigned capabilities = (unsigned)json_integer_value(json_array_get(rule, 2));
-        bool has_wildcard = false;
-        if (strstr(text, "{{") &&
-            !expand_template(m, text, capabilities & POLICY_DENY, &pattern, &has_wildcard))
+        enum expansion kind = strstr(text, "{{")
+                                  ? expand_template(m, text, capabilities & POLICY_DENY, &pattern)
+                                  : EXPANSION_PLAIN;
+        if (kind == EXPANSION_SKIPPED)
             continue;
-        enum path_match how = match_path(pattern, m->path);
+        enum path_match how =
+            kind == EXPANSION_UNKNOWN ? match_any_value(m, pattern) : match_path(pattern, m->path);
         if (how == MATCH_NONE)
             continue;
         m->below = m->below || (capabilities && !(capabilities & POLICY_DENY));
-        int order = how == MATCH_BELOW ? -1 : m->rules ? compare(pattern, m->pattern) : 1;
-        /* A wildcard in a value lowers the rank of its deny rule, which must not lose by that. */
-        m->denied |= has_wildcard && how == MATCH_FULL;
-        if (order < 0)
+        if (how == MATCH_BELOW || m->denied)
             continue;
-        struct policy_rule *found = ARENA_NEW(m->arena, struct policy_rule);
-        *found = (struct policy_rule){ json_array_get(rule, 1), order ? NULL : m->rules };
-        capabilities |= order ? 0 : m->capabilities;
-        m->capabilities = capabilities & POLICY_DENY ? POLICY_DENY : capabilities;
-        m->pattern = pattern;
-        m->rules = found;
+        /* A wildcard in place of a value lowers the rank of its deny rule, which must not lose by that. */
+        m->denied = kind != EXPANSION_PLAIN;
+        int order = m->denied || !m->rules ? 1 : compare(pattern, m->pattern);
+        if (order >= 0)
+            add_rule(m, json_array_get(rule, 1),
+                     kind == EXPANSION_UNKNOWN ? span_text(text) : pattern, capabilities,
+                     order == 0);
     }
-    if (m->denied)
-        m->capabilities = POLICY_DENY;
 }
 
 bool policy_has_deny(json_t *policy)

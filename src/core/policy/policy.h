@@ -35,8 +35,8 @@ json_t *policy_parse_acl(struct span text, char *why);
 struct policy_match {
     struct arena *arena;
     struct span path;
-    /* Returns the value of {{name}} in a pattern, or NULL if it has none; then the rule is
-     * skipped. */
+    /* Returns the value of {{name}} in a pattern, or NULL if it has none. A deny rule then
+     * applies for any value, and other rules are skipped. */
     const char *(*variable)(void *context, struct span name);
     void *context;
 
