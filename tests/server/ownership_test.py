@@ -347,3 +347,14 @@ class DiscoveryTest(Base):
             register("shop", 403, **vips)
         register("shop", 400, vipAddress=",".join(map(str, range(33))))
         register("shop", vipAddress="shop.internal", secureVipAddress="shop")
+
+        # The first registrant loses an address to a user whose grant covers that name.
+        self.user("stock", dict(services("stock"), prefix="stock"))
+        taken = dict(vipAddress="Stock-API,neutral", secureVipAddress="stock-api")
+        register("shop", **taken)
+        register("stock", 403, vipAddress="neutral")
+        register("stock", vipAddress="stock-api")
+        self.assertEqual(list(listed("vips/stock-api")), ["stock"])
+        self.assertEqual((listed("apps")["shop"], listed("svips/stock-api")), ("neutral", {}))
+        register("shop", 403, **taken)
+        register("shop", vipAddress="neutral")

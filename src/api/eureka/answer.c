@@ -1,7 +1,17 @@
 /* Writes Eureka's responses: applications and instances, in JSON or XML, full or as a delta. */
 #include "api/eureka/eureka_int.h"
+#include "base/format.h"
+#include "base/hash.h"
 #include "wire/json/json.h"
 #include "wire/xml/xml.h"
+
+/* A service owns a VIP address if one of its instances lists the address, and was registered by a
+ * user who may also register a service of that name. */
+struct vip_owner {
+    struct span vip; /* in the key form of a service's name, which ignores case */
+    const struct catalog_service *service;
+    struct vip_owner *next;
+};
 
 struct response_writer {
     const struct eureka_call *call;
@@ -14,6 +24,8 @@ struct response_writer {
      * it lists; a delta counts all that exist. */
     size_t counts[EUREKA_STATUSES];
     bool open; /* an application element is open */
+    bool owners_found;
+    struct map owners; /* struct vip_owner, by the hash of its address; filled on first use */
 };
 
 /* ---- writing either JSON or XML ---- */
@@ -220,21 +232,80 @@ static void begin_app(struct response_writer *t, struct span name)
     t->open = true;
 }
 
-/* Removes the VIP addresses that name a service which the instance may not join. It may have taken
- * such a name before the service existed. Java clients resolve VIP addresses themselves from the
- * list of all applications, so every list is filtered. */
+static void add_owner(struct response_writer *t, const struct catalog_instance *i, struct span vip)
+{
+    uint64_t hash = hash_bytes(vip, 0);
+    struct vip_owner *first = map_get(&t->owners, hash);
+    /* The instances of a service are visited in a row, so only the first entry can be a repeat. */
+    if ((first && first->service == i->service && span_equal(first->vip, vip)) ||
+        !t->view->may_join(t->view->context, i, vip))
+        return;
+    struct vip_owner *added = ARENA_NEW(t->arena, struct vip_owner);
+    *added = (struct vip_owner){ arena_copy(t->arena, vip), i->service, first };
+    map_set(&t->owners, hash, added);
+}
+
+static void add_owners(struct response_writer *t, const struct catalog_instance *i,
+                       struct arena *scratch)
+{
+    struct eureka_info info;
+    eureka_info(i, scratch, &info);
+    struct span all =
+        ARENA_JOIN(scratch, info.texts[EUREKA_VIP_NAME], SPAN(","), info.texts[EUREKA_SVIP_NAME]);
+    for (struct span vip; eureka_next_vip(&all, &vip);)
+        if (vip.len)
+            add_owner(t, i, catalog_escape_name(vip, scratch));
+}
+
+static void find_owners(struct response_writer *t)
+{
+    const struct catalog_service *s;
+    struct catalog_walk walk;
+    struct arena scratch;
+    t->owners_found = true;
+    arena_open(&scratch, t->arena->alloc);
+    catalog_iterate_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
+    while ((s = catalog_next_service(&walk)) != NULL)
+        for (uint32_t k = 0; k < s->instances.n; k++) {
+            if (s->instances.items[k]->record)
+                add_owners(t, s->instances.items[k], &scratch);
+            arena_reset(&scratch);
+        }
+    arena_close(&scratch);
+}
+
+/* True if the address is the name of, or is owned by, a service that the instance may not join.
+ * Finding the owners reads every record, so it is skipped for a lookup of one application. */
+static bool is_foreign_vip(struct response_writer *t, const struct catalog_instance *i,
+                           struct span vip)
+{
+    const struct eureka_view *view = t->view;
+    struct span key = catalog_escape_name(vip, &t->scratch);
+    if (!vip.len || span_equal(key, i->service->key) || view->may_join(view->context, i, key))
+        return false;
+    if (catalog_service(view->catalog, SPAN(CATALOG_NS), vip))
+        return true;
+    if (!t->owners_found && t->call->op != EUREKA_APP)
+        find_owners(t);
+    for (const struct vip_owner *o = map_get(&t->owners, hash_bytes(key, 0)); o; o = o->next)
+        if (span_equal(o->vip, key) && !view->may_join(view->context, i, o->service->key))
+            return true;
+    return false;
+}
+
+/* Removes the VIP addresses that belong to another service. The instance may have taken them before
+ * that service was registered. Java clients resolve VIP addresses themselves from the list of all
+ * applications, so lists are filtered too. A record without an author predates authentication. */
 static struct span without_foreign_vips(struct response_writer *t, const struct catalog_instance *i,
                                         struct span list)
 {
-    const struct eureka_view *view = t->view;
     bool removed = false;
     struct buf kept;
-    if (!view->may_join)
+    if (!t->view->may_join || !kv_author(t->view->kv, i->record).len)
         return list;
     buf_open(&kept, t->scratch.alloc);
     for (struct span rest = list, vip; eureka_next_vip(&rest, &vip);) {
-        const struct catalog_service *s = catalog_service(view->catalog, SPAN(CATALOG_NS), vip);
-        if (s && s != i->service && s->instances.n && !view->may_join(view->context, i, s)) {
+        if (is_foreign_vip(t, i, vip)) {
             removed = true;
             continue;
         }
@@ -494,6 +565,7 @@ bool eureka_write_read_response(const struct eureka_call *c, const struct eureka
     struct response_writer t = { .call = c, .view = view, .arena = arena, .b = body };
     bool found = true;
     arena_open(&t.scratch, arena->alloc);
+    map_open(&t.owners, arena->alloc);
     jsonw_open(&t.w, body);
     if (c->json)
         jsonw_object(&t.w);
@@ -505,6 +577,7 @@ bool eureka_write_read_response(const struct eureka_call *c, const struct eureka
         write_apps(&t);
     if (c->json && found)
         jsonw_object_end(&t.w);
+    map_close(&t.owners);
     arena_close(&t.scratch);
     return found;
 }

@@ -145,9 +145,9 @@ struct eureka_view {
     /* True if the caller is allowed to read the service, given in its key form. If NULL, everything
      * is allowed. */
     bool (*may_read)(void *context, struct span ns, struct span service);
-    /* True if the instance may be listed under the name of another service. If NULL, all may. */
-    bool (*may_join)(void *context, const struct catalog_instance *i,
-                     const struct catalog_service *s);
+    /* True if the user who registered the instance may register the service, given in its key
+     * form. If NULL, every instance may use every VIP address. */
+    bool (*may_join)(void *context, const struct catalog_instance *i, struct span service);
     /* Called with the size of the response as it grows. Returning false leaves the response
      * incomplete. May be NULL. */
     bool (*charge)(void *context, size_t bytes);
@@ -160,7 +160,10 @@ bool eureka_lists_vip(struct span list, struct span vip);
 /* A cheap test on the raw record, so that most records without the VIP address need not be
  * parsed. */
 bool eureka_may_have_vip(const struct catalog_instance *i, struct span vip);
-/* True if an instance of the service has this VIP address, plain or secure, in any case. */
+/* True if the instance, or any instance of the service, has this VIP address, plain or secure, in
+ * any case. */
+bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip,
+                             struct arena *arena);
 bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, struct alloc *alloc);
 
 /* Writes the response to a read. Returns false if the requested application or instance does not

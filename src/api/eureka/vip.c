@@ -45,7 +45,7 @@ static struct span lower_case(struct span text, struct arena *arena)
     return span_of(out, text.len);
 }
 
-static bool instance_has_vip(const struct catalog_instance *i, struct span vip, struct arena *arena)
+bool eureka_instance_has_vip(const struct catalog_instance *i, struct span vip, struct arena *arena)
 {
     struct eureka_info info;
     struct span record = lower_case(kv_value(i->record), arena);
@@ -64,7 +64,8 @@ bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, st
     arena_open(&scratch, alloc);
     for (uint32_t k = 0; k < s->instances.n && !has; k++) {
         const struct catalog_instance *i = s->instances.items[k];
-        has = i->record && vip.len <= kv_value(i->record).len && instance_has_vip(i, vip, &scratch);
+        has = i->record && vip.len <= kv_value(i->record).len &&
+              eureka_instance_has_vip(i, vip, &scratch);
         arena_reset(&scratch);
     }
     arena_close(&scratch);

@@ -35,15 +35,18 @@ static bool may_read(void *context, struct span ns, struct span service)
     return registry_authorize_read(&q->request, ns, service);
 }
 
-/* The user who registered the instance must be allowed to register the service s. */
-static bool may_join(void *context, const struct catalog_instance *i,
-                     const struct catalog_service *s)
+bool eureka_author_may_register(struct node *n, const struct catalog_instance *i,
+                                struct span service)
 {
-    struct node *n = ((struct eureka_query *)context)->owner->node;
     struct span author = kv_author(n->machine.kv, i->record);
-    struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), s->key, i->agent->text,
+    struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), service, i->agent->text,
                                         catalog_instance_id(i), &n->turn);
-    return !author.len || call_authorize_user(n, author, call_key(CALL_PUT, key)) == ERR_OK;
+    return author.len && call_authorize_user(n, author, call_key(CALL_PUT, key)) == ERR_OK;
+}
+
+static bool may_join(void *context, const struct catalog_instance *i, struct span service)
+{
+    return eureka_author_may_register(((struct eureka_query *)context)->owner->node, i, service);
 }
 
 static bool charge(void *context, size_t bytes)

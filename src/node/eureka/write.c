@@ -78,8 +78,45 @@ static bool may_register(struct eureka_query *q, struct span escaped_service)
     return call_allows(&q->request, call_key(CALL_PUT, key));
 }
 
+/* True if an instance of the service lists the VIP address, and was registered by a user who may
+ * also register a service of that name. */
+static bool owns_vip(struct node *n, const struct catalog_service *s, struct span vip,
+                     struct span escaped, struct arena *scratch)
+{
+    struct span refused = SPAN_NONE; /* most instances of a service have the same author */
+    bool owns = false;
+    for (uint32_t k = 0; k < s->instances.n && !owns; k++) {
+        const struct catalog_instance *i = s->instances.items[k];
+        if (!i->record || span_equal(kv_author(n->machine.kv, i->record), refused))
+            continue;
+        if (eureka_author_may_register(n, i, escaped))
+            owns = eureka_instance_has_vip(i, vip, scratch);
+        else
+            refused = kv_author(n->machine.kv, i->record);
+        arena_reset(scratch);
+    }
+    return owns;
+}
+
+static bool has_foreign_owner(struct eureka_query *q, struct span vip)
+{
+    struct node *n = q->owner->node;
+    struct span escaped = catalog_escape_name(vip, &n->turn);
+    const struct catalog_service *s;
+    struct catalog_walk walk;
+    struct arena scratch;
+    bool found = false;
+    arena_open(&scratch, &n->alloc);
+    catalog_iterate_services(registry_catalog(n), SPAN(CATALOG_NS), &walk);
+    while (!found && (s = catalog_next_service(&walk)) != NULL)
+        found = owns_vip(n, s, vip, escaped, &scratch) && !may_register(q, s->key);
+    arena_close(&scratch);
+    return found;
+}
+
 /* True if the VIP address is the name or a VIP address of a service that the caller may not
- * register. An application keeps the addresses that it already has, unless they name a service. */
+ * register. An application keeps the addresses that it already has, unless they name a service or
+ * another service owns them. */
 static bool is_foreign_vip(struct eureka_query *q, struct span vip)
 {
     struct node *n = q->owner->node;
@@ -91,7 +128,7 @@ static bool is_foreign_vip(struct eureka_query *q, struct span vip)
         return true;
     s = catalog_service(c, SPAN(CATALOG_NS), q->call.app);
     if (s && eureka_service_has_vip(s, vip, &n->alloc))
-        return false;
+        return has_foreign_owner(q, vip);
     struct catalog_walk walk;
     catalog_iterate_services(c, SPAN(CATALOG_NS), &walk);
     while ((s = catalog_next_service(&walk)) != NULL)
