@@ -1,7 +1,9 @@
 """`confman agent`: definitions, local checks, the heartbeat, and the APIs on loopback."""
 import http.client
 import http.server
+import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -84,6 +86,10 @@ class AgentTest(DiscoveryTest):
 
     def wait_for_services(self, *ids):
         wait_until(lambda: sorted(self.services()) == sorted(ids), SECONDS, "services %s" % (ids,))
+
+    def lose_the_member(self, agent):
+        self.node.kill()
+        wait_until(lambda: not agent.metric("connected"), SECONDS, "the agent notices")
 
 
 class DefinitionsTest(AgentTest):
@@ -383,10 +389,6 @@ class AddressNameTest(AgentTest):
 
 
 class ProxyTest(AgentTest):
-    def lose_the_member(self, agent):
-        self.node.kill()
-        wait_until(lambda: not agent.metric("connected"), SECONDS, "the agent notices")
-
     def test_lookups_come_from_the_cache_while_no_member_answers(self):
         port = free_both()
         agent = self.agent(files=WEB, args=["--dns-servers", "127.0.0.1:%d" % self.dns_port,
@@ -550,6 +552,80 @@ class ProxyTest(AgentTest):
             response = connection.getresponse()
             got = (response.status, response.read())
             self.assertEqual(got if isinstance(wanted, tuple) else got[0], wanted, path)
+
+
+class OwnEndpointsTest(AgentTest):
+    def health(self, agent, token=None):
+        return agent.call("GET", "agent/health/service/id/shop?format=text", token=token)
+
+    def test_they_have_the_form_of_a_members(self):
+        agent = self.agent(files={"a.json": {"check": {"name": "disk", "ttl": "1h"}, "service": {
+            "name": "Web", "id": "web", "tags": ["a"], "meta": {"k": "v"},
+            "enable_tag_override": True}}})
+        agent.must("PUT", "agent/service/register", TTL_SERVICE)
+        agent.must("PUT", "agent/check/warn/disk?note=full")
+        self.must("PUT", "catalog/register", {
+            "Node": "host-a", "SkipNodeUpdate": True,
+            "Service": {**self.services()["web"], "Tags": ["b"]}})
+        as_node = {"X-Confman-Node": "host-a"}
+        self.assertEqual(request(self.node.consul_port, "PUT",
+                                 "/v1/agent/service/maintenance/web?enable=true", None,
+                                 as_node).status, 200)
+        for path in ("services", "checks", "service/web", "service/none", "checks?filter=(",
+                     "checks?filter=Status==warning", "services?filter=Port==81&pretty",
+                     "services?ns=other", "health/service/id/shop", "health/service/id/none",
+                     "health/service/name/web", "health/service/name/none?format=text"):
+            answers = []
+            for port in (agent.port, self.node.consul_port):
+                connection = http.client.HTTPConnection("127.0.0.1", port, timeout=SECONDS)
+                self.addCleanup(connection.close)
+                connection.request("GET", "/v1/agent/" + path, None, as_node)
+                r = connection.getresponse()
+                text = re.sub(r'Index":\d+', 'Index":0', r.read().decode())
+                answers.append((r.status, r.headers["content-type"], r.headers["x-consul-reason"],
+                                json.loads(text) if text[:1] in "[{" else text))
+            self.assertEqual(*answers, path)
+
+    def test_they_show_what_the_cluster_lacks(self):
+        self.enable_auth()
+        self.must("PUT", "/v1/service-accounts/app", {"roles": ["root"]})
+        key = self.must("POST", "/v1/service-accounts/app?action=key", {})["key"]
+        reader, nobody = self.add_reader("reader", "confman/"), self.add_reader("nobody", "x")
+        agent = self.agent(start=False, args=["--enable-local-script-checks"])
+        state = agent.write("state", "ok 1")
+        agent.define("a.json", {"services": [{"name": "refused", "token": nobody}, {
+            "name": "shop", "token": key, "check": {
+                "args": ["grep", "ok", state], "interval": "100ms"}}]})
+        agent.args += ["--token-file", agent.write("token", self.root)]
+        agent.start()
+        self.wait_for_checks({"service:shop": "passing"})
+        agent.write("state", "ok 2")
+        wait_until(lambda: agent.must("GET", "agent/checks", token=reader)["service:shop"][
+            "Output"] == "ok 2\n", SECONDS, "the newest output")
+        self.must("DELETE", "/v1/service-accounts/app")
+        os.remove(state)
+        wait_until(lambda: self.health(agent, reader) == (503, "critical"), SECONDS, "critical")
+        self.assertEqual(list(agent.must("GET", "agent/checks?filter=Status==critical",
+                                         token=reader)), ["service:shop"])
+        self.assertEqual([self.health(agent, t)[0] for t in (nobody, key)], [404, 403])
+        self.assertEqual([list(agent.must("GET", "agent/" + what, token=nobody))
+                          for what in ("services", "checks")], [["refused"], []])
+        self.lose_the_member(agent)
+        self.assertEqual([self.health(agent, t)[0] for t in (reader, nobody, key, None)],
+                         [503, 404, 500, 500])
+
+    def test_they_follow_the_host_while_no_member_answers(self):
+        agent = self.agent()
+        agent.must("PUT", "agent/service/register", TTL_SERVICE)
+        self.assertEqual(self.health(agent), (200, "passing"))
+        self.assertEqual(agent.call("GET", "kv/missing?stale")[0], 404)
+        self.lose_the_member(agent)
+        self.assertEqual(agent.call("GET", "kv/missing?stale")[0], 404)
+        agent.must("PUT", "agent/check/fail/service:shop?note=down")
+        self.assertEqual(self.health(agent), (503, "critical"))
+        self.assertEqual(agent.must("GET", "agent/checks")["service:shop"]["Output"], "down")
+        agent.must("PUT", "agent/service/deregister/shop")
+        self.assertEqual((self.health(agent)[0], agent.must("GET", "agent/services")), (404, {}))
 
 
 @confman_only

@@ -130,6 +130,14 @@ void agent_respond_unreachable(struct agent_client *c, const struct exchange *x)
 void agent_dns_receive(void *agent, int fd, int events);
 void agent_dns_close(struct agent *a);
 
+/* ---- local.c: reads of this host's services and checks ---- */
+
+/* `members_answer` is the body of a member's answer to the same request without a filter, in JSON.
+ * It may be empty if the token owns all entries. */
+void local_answer(struct agent *a, const struct consul_call *c, struct span token,
+                  struct span members_answer, struct arena *arena, struct http_answer *out);
+bool local_is_all_owned(const struct agent *a, struct span token);
+
 /* ---- entry.c: the node's services, checks and maintenance marks ---- */
 
 struct agent_entry {
@@ -254,6 +262,7 @@ struct agent {
     struct arena *arena;
     struct loop *loop;
     struct span node, token, default_token;
+    struct span datacenter;             /* empty until it is known */
     char address[CATALOG_ADDRESS_TEXT]; /* "" until it is known */
     int64_t ttl_ms, compare_ms;
     const char *saved_path; /* NULL without --data-dir */

@@ -4,6 +4,7 @@
 #include "api/gateway/gateway.h"
 #include "base/format.h"
 #include "base/number.h"
+#include "base/text.h"
 
 enum { HOLD_STEP_MS = 250 };
 
@@ -15,6 +16,7 @@ struct api_request {
     struct span token, headers;
     struct span key;     /* in the cache; empty if the answer is never cached */
     int64_t deadline_ms; /* of a blocking query */
+    bool local;          /* The member's answer only completes the agent's; see local.c. */
     struct exchange exchange;
     struct loop_timer hold;
 };
@@ -68,9 +70,15 @@ void agent_respond_unreachable(struct agent_client *c, const struct exchange *x)
 
 /* ---- the cache ---- */
 
+/* False for a refusal or failure. The health of a service has its own statuses, with a reason. */
+static bool is_result(const struct http1_response *r)
+{
+    return r->status == 200 || r->status == 404 || http1_response_header(r, "x-consul-reason").len;
+}
+
 static const char *const kept_headers[] = { "content-type", "x-consul-index",
-                                            "x-consul-contenthash" };
-enum { KEPT_INDEX = 1, KEPT_HASH, KEPT_HEADERS };
+                                            "x-consul-contenthash", "x-consul-reason" };
+enum { KEPT_INDEX = 1, KEPT_HASH, KEPT_REASON, KEPT_HEADERS };
 
 static bool is_cacheable(const struct api_request *q)
 {
@@ -81,8 +89,7 @@ static bool is_cacheable(const struct api_request *q)
     if (span_starts(path, SPAN("/v1/query/")))
         return span_is(span_from(path, path.len - strlen("/execute")), "/execute");
     return c->kind == CONSUL_STATE || (c->op == CONSUL_KV && c->consistency == CONSUL_STALE) ||
-           c->op == CONSUL_AGENT_SELF || c->op == CONSUL_AGENT_SERVICES ||
-           c->op == CONSUL_AGENT_SERVICE || c->op == CONSUL_AGENT_CHECKS ||
+           c->op == CONSUL_AGENT_SELF || c->op == CONSUL_AGENT_SERVICE || q->local ||
            c->op == CONSUL_CATALOG_DATACENTERS;
 }
 
@@ -114,10 +121,11 @@ static void remember(struct api_request *q, const struct http1_response *r)
 {
     struct agent *a = q->client->agent;
     struct buf b;
-    if (!q->key.len || r->status >= 500 || r->status == 429)
+    if (!q->key.len || (!is_result(r) && (r->status >= 500 || r->status == 429)))
         return;
     buf_open(&b, &cli_heap);
-    if (r->status == 200 && r->body.len < a->cache.bytes_max) {
+    if (is_result(r) && r->body.len < a->cache.bytes_max) {
+        buf_varint(&b, (uint64_t)r->status);
         for (size_t i = 0; i < KEPT_HEADERS; i++)
             buf_sized(&b, http1_response_header(r, kept_headers[i]));
         buf_span(&b, r->body);
@@ -147,6 +155,14 @@ static void free_request(void *context)
     mem_free(&cli_heap, q, sizeof(*q));
 }
 
+static void respond_locally(struct api_request *q, struct span members_answer)
+{
+    struct http_answer out;
+    local_answer(q->client->agent, &q->call, q->token, members_answer, &q->arena, &out);
+    respond(q->client, out.status, out.headers, out.header_count, out.body);
+    free_request(q);
+}
+
 static void send_to_member(struct api_request *q, struct span more);
 
 static bool respond_from_cache(struct api_request *q);
@@ -166,14 +182,19 @@ static bool respond_from_cache(struct api_request *q)
 {
     struct agent *a = q->client->agent;
     struct span body, kept[KEPT_HEADERS];
-    struct http_answer out = { .status = 200 };
-    uint64_t index = 0;
+    uint64_t index = 0, status;
     int64_t age_ms;
-    if (!q->key.len || !agent_cache_get(a, q->key, &body, &age_ms) || is_too_old(q, age_ms))
+    if (!q->key.len || !agent_cache_get(a, q->key, &body, &age_ms) || is_too_old(q, age_ms) ||
+        !span_varint(&body, &status))
         return false;
+    struct http_answer out = { .status = (int)status };
     for (size_t i = 0; i < KEPT_HEADERS; i++)
         if (span_sized(&body, SIZE_MAX, &kept[i]) && kept[i].len)
             http_answer_add_header(&out, kept_headers[i], kept[i]);
+    if (q->local) {
+        respond_locally(q, body);
+        return true;
+    }
     (void)number_digits(kept[KEPT_INDEX], &index);
     if (index && index < q->call.index)
         return false; /* The client has seen a newer answer. */
@@ -196,15 +217,31 @@ static bool respond_from_cache(struct api_request *q)
     return true;
 }
 
+/* Returns false if the request needs a member. */
+static bool respond_without_member(struct api_request *q)
+{
+    if (respond_from_cache(q))
+        return true;
+    if (!q->local || !local_is_all_owned(q->client->agent, q->token))
+        return false;
+    respond_locally(q, SPAN_NONE);
+    return true;
+}
+
 /* ---- passing a request on ---- */
 
 static void on_response(struct exchange *x, const struct http1_response *r)
 {
     struct api_request *q = x->context;
-    if (r) {
+    if (r)
         remember(q, r);
+    if (r && q->local && is_result(r)) {
+        respond_locally(q, r->body);
+        return;
+    }
+    if (r) {
         agent_respond_with(q->client, r);
-    } else if (respond_from_cache(q)) {
+    } else if (respond_without_member(q)) {
         return;
     } else {
         agent_respond_unreachable(q->client, x);
@@ -235,11 +272,39 @@ static struct span headers_for_member(struct api_request *q)
     return arena_take(&q->arena, &b);
 }
 
+static enum err add_unless_local(void *query, struct span name, struct span value)
+{
+    struct buf *b = query;
+    if (span_is(name, "filter") || span_is(name, "format") || span_is(name, "pretty"))
+        return ERR_OK;
+    buf_text(b, b->len ? "&" : "");
+    percent_encode(name, "", b);
+    buf_text(b, "=");
+    percent_encode(value, "", b);
+    return ERR_OK;
+}
+
+/* Takes the parameters that shape the answer out of the request, if the agent writes that answer.
+ * An invalid request stays as it is, for the member to refuse. */
+static bool make_local(struct api_request *q)
+{
+    struct http_answer refusal;
+    struct buf b;
+    if (!consul_is_host_read(&q->call) || !consul_call(&q->http, &q->arena, &q->call, &refusal))
+        return false;
+    buf_open(&b, &cli_heap);
+    bool ok = http_query_each(q->http.query, &q->arena, add_unless_local, &b) == ERR_OK;
+    struct span query = arena_take(&q->arena, &b);
+    q->http.query = ok ? query : q->http.query;
+    return ok;
+}
+
 static void pass_on(struct api_request *q, bool understood)
 {
     struct agent *a = q->client->agent;
     const struct consul_call *c = &q->call;
     bool reads = span_is(q->http.method, "GET");
+    q->local = understood && make_local(q);
     int64_t wait_ms = !understood ? CONSUL_WAIT_MAX_MS : c->blocks || c->hash.len ? c->wait_ms : 0;
     q->headers = headers_for_member(q);
     q->key = understood && is_cacheable(q) ? key_of(q) : SPAN_NONE;
@@ -250,7 +315,7 @@ static void pass_on(struct api_request *q, bool understood)
                                      .repeatable = reads || c->op == CONSUL_SESSION_RENEW };
     q->client->pending = q;
     q->client->cancel = free_request;
-    if (a->reachable || !respond_from_cache(q))
+    if (a->reachable || !respond_without_member(q))
         send_to_member(q, SPAN_NONE);
 }
 

@@ -186,7 +186,10 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
 {
     const struct jdoc *member = jdoc_get(self, "Member");
     struct span address = jdoc_get_text(member, "Addr");
+    struct span datacenter = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
     bool alive = jdoc_get_count(member, "Status", 0) == 1, same = span_is(address, a->address);
+    if (!span_equal(a->datacenter, datacenter))
+        a->datacenter = arena_copy(a->arena, datacenter);
     a->sync.node_unsent = a->sync.node_unsent || !alive;
     if (same || !alive)
         return NULL;

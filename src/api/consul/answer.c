@@ -69,24 +69,30 @@ static const struct catalog_instance *find_caller_instance(const struct telling 
     return i && is_visible(t, i) ? i : NULL;
 }
 
-static void answer_agent_service(struct telling *t)
+void answer_one_service(struct telling *t, const struct shown *s)
 {
-    struct shown s;
-    const struct catalog_instance *i = find_caller_instance(t);
-    if (!i) {
+    if (!s) {
         consul_format_response(t->arena, 404, t->out, "unknown service ID: %.*s",
                                SPAN_ARG(t->call->name));
         return;
     }
-    show(t, i, &s);
     size_t from = t->w.out->len;
     jsonw_object(&t->w);
-    element_write_service_fields(t, &s, true);
+    element_write_service_fields(t, s, true);
     unsigned long long sum = hash_bytes(span_from(buf_all(t->w.out), from), 0);
     struct span hash = arena_format_span(t->arena, "%016llx", sum);
     jsonw_put_text(&t->w, "ContentHash", hash);
     jsonw_object_end(&t->w);
     http_answer_add_header(t->out, "x-consul-contenthash", hash);
+}
+
+static void answer_agent_service(struct telling *t)
+{
+    struct shown s;
+    const struct catalog_instance *i = find_caller_instance(t);
+    if (i)
+        show(t, i, &s);
+    answer_one_service(t, i ? &s : NULL);
 }
 
 static void write_instance_health(struct telling *t, const struct catalog_instance *i)
@@ -106,7 +112,7 @@ static void write_instance_health(struct telling *t, const struct catalog_instan
     jsonw_object_end(&t->w);
 }
 
-static void set_health_status(struct telling *t, enum catalog_status status)
+void answer_health_status(struct telling *t, enum catalog_status status)
 {
     static const int codes[CATALOG_STATUSES] = { 200, 429, 503, 503 };
     struct span reason = span_text(catalog_status_text(status));
@@ -119,16 +125,17 @@ static void set_health_status(struct telling *t, enum catalog_status status)
     buf_span(t->w.out, reason);
 }
 
-static void set_health_not_found(struct telling *t, const char *kind, const char *found)
+void answer_health_not_found(struct telling *t)
 {
+    bool by_id = t->call->op == CONSUL_AGENT_HEALTH_ID;
     struct buf b;
     buf_open(&b, t->arena->alloc);
-    buf_format(&b, "Service%s ", kind);
+    buf_text(&b, by_id ? "ServiceId " : "ServiceName ");
     for (size_t i = 0; i < t->call->name.len; i++) /* headers must not contain control characters */
         buf_u8(&b, t->call->name.data[i] < ' ' || t->call->name.data[i] > '~'
                        ? '?'
                        : t->call->name.data[i]);
-    buf_text(&b, found);
+    buf_text(&b, by_id ? " not found" : " Not Found");
     struct span reason = arena_take(t->arena, &b);
     t->out->status = 404;
     http_answer_add_header(t->out, "x-consul-reason", reason);
@@ -137,10 +144,9 @@ static void set_health_not_found(struct telling *t, const char *kind, const char
         t->out->headers[0].value = SPAN("text/plain");
         buf_span(t->w.out, reason);
     } else {
-        buf_text(t->w.out, t->call->op == CONSUL_AGENT_HEALTH_ID
-                               ? "{\"AggregatedStatus\":\"critical\",\"Service\":null,"
-                                 "\"Checks\":null}"
-                               : "[]");
+        buf_text(t->w.out, by_id ? "{\"AggregatedStatus\":\"critical\",\"Service\":null,"
+                                   "\"Checks\":null}"
+                                 : "[]");
     }
 }
 
@@ -149,11 +155,11 @@ static void answer_health_id(struct telling *t)
     const struct catalog_instance *i = find_caller_instance(t);
     t->untyped = true;
     if (!i) {
-        set_health_not_found(t, "Id", " not found");
+        answer_health_not_found(t);
         return;
     }
     write_instance_health(t, i);
-    set_health_status(t, catalog_instance_status(i));
+    answer_health_status(t, catalog_instance_status(i));
 }
 
 static void answer_health_name(struct telling *t)
@@ -177,9 +183,9 @@ static void answer_health_name(struct telling *t)
     }
     jsonw_array_end(&t->w);
     if (n)
-        set_health_status(t, worst);
+        answer_health_status(t, worst);
     else
-        set_health_not_found(t, "Name", " Not Found");
+        answer_health_not_found(t);
 }
 
 /* ---- services ---- */
@@ -707,23 +713,22 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
     return catalog_query_index(catalog, c->name_space, service ? c->name : SPAN_NONE, r);
 }
 
-void consul_write_read_response(const struct consul_call *c, const struct consul_view *view,
-                                struct buf *body, struct arena *arena, struct http_answer *out)
+void answer_with(struct telling *t, void (*write)(struct telling *t), struct buf *body)
 {
-    struct telling t = { .call = c, .view = view, .arena = arena, .out = out };
-    CHECK(c->kind == CONSUL_LOCAL || c->kind == CONSUL_STATE || c->query);
-    arena_open(&t.record, arena->alloc);
-    arena_open(&t.own, arena->alloc);
-    arena_open(&t.parse, arena->alloc);
-    arena_open(&t.node_arena, arena->alloc);
-    filter_run_open(&t.run, arena->alloc);
-    jsonw_open(&t.w, body);
+    struct arena *arena = t->arena;
+    struct http_answer *out = t->out;
+    arena_open(&t->record, arena->alloc);
+    arena_open(&t->own, arena->alloc);
+    arena_open(&t->parse, arena->alloc);
+    arena_open(&t->node_arena, arena->alloc);
+    filter_run_open(&t->run, arena->alloc);
+    jsonw_open(&t->w, body);
     *out = (struct http_answer){ .status = 200 };
-    http_answer_add_header(t.out, "content-type", SPAN("application/json"));
-    answers[c->op](&t);
-    if (t.err != ERR_OK)
-        consul_error_response(t.err, NULL, arena, out);
-    else if (t.run.exhausted)
+    http_answer_add_header(t->out, "content-type", SPAN("application/json"));
+    write(t);
+    if (t->err != ERR_OK)
+        consul_error_response(t->err, NULL, arena, out);
+    else if (t->run.exhausted)
         consul_text_response(
             400,
             SPAN("the filter is too expensive for this query: use fewer conditions "
@@ -731,9 +736,17 @@ void consul_write_read_response(const struct consul_call *c, const struct consul
             out);
     else if (!out->body.len)
         out->body = buf_all(body);
-    filter_run_close(&t.run);
-    arena_close(&t.node_arena);
-    arena_close(&t.record);
-    arena_close(&t.own);
-    arena_close(&t.parse);
+    filter_run_close(&t->run);
+    arena_close(&t->node_arena);
+    arena_close(&t->record);
+    arena_close(&t->own);
+    arena_close(&t->parse);
+}
+
+void consul_write_read_response(const struct consul_call *c, const struct consul_view *view,
+                                struct buf *body, struct arena *arena, struct http_answer *out)
+{
+    struct telling t = { .call = c, .view = view, .arena = arena, .out = out };
+    CHECK(c->kind == CONSUL_LOCAL || c->kind == CONSUL_STATE || c->query);
+    answer_with(&t, answers[c->op], body);
 }

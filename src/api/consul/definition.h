@@ -64,3 +64,25 @@ void consul_write_service_fields(struct jsonw *w, const struct consul_definition
 /* Writes an object for agent/check/register, or for the "Checks" of a service. */
 void consul_write_agent_check(struct jsonw *w, const struct consul_definition *d,
                               enum catalog_status status);
+
+/* ---- an agent's responses about its own host (host.c) ---- */
+
+struct consul_host_item {
+    const struct consul_definition *is;
+    /* Of a check, its result. Of a service, a status that its health is never better than. */
+    enum catalog_status status;
+    struct span output;
+    bool visible; /* to the caller; other items still count for the health of their service */
+};
+
+struct consul_host {
+    struct span node, address, datacenter;
+    struct consul_host_item *items;
+    size_t n;
+};
+
+/* True for the reads that consul_write_host_response answers. */
+bool consul_is_host_read(const struct consul_call *c);
+/* Writes the response into body. *out points into body. */
+void consul_write_host_response(const struct consul_call *c, const struct consul_host *host,
+                                struct buf *body, struct arena *arena, struct http_answer *out);

@@ -299,13 +299,6 @@ void element_write_service(struct telling *t, const struct shown *s, bool regist
 
 /* ---- checks ---- */
 
-struct check_fields {
-    struct span id, name, notes, output, type;
-    enum catalog_status status;
-    int64_t modified;
-    const struct catalog_check *definition; /* NULL for a built-in check */
-};
-
 static struct span status_text(enum catalog_status s)
 {
     return span_text(catalog_status_text(s == CATALOG_MAINTENANCE ? CATALOG_CRITICAL : s));
@@ -314,7 +307,7 @@ static struct span status_text(enum catalog_status s)
 static void write_check_object(struct telling *t, const struct shown *s,
                                const struct check_fields *c)
 {
-    bool own = s->instance && s->instance->service;
+    bool own = s->id.len > 0;
     jsonw_object(&t->w);
     write_node_name(t, s->agent);
     jsonw_put_text(&t->w, "CheckID", c->id);
@@ -332,7 +325,7 @@ static void write_check_object(struct telling *t, const struct shown *s,
     jsonw_object_end(&t->w);
 }
 
-static void write_check(struct telling *t, const struct shown *s, const struct check_fields *c)
+void element_write_check(struct telling *t, const struct shown *s, const struct check_fields *c)
 {
     if (t->state.len && !span_equal(t->state, status_text(c->status)))
         return;
@@ -344,19 +337,16 @@ static void write_check(struct telling *t, const struct shown *s, const struct c
         (void)element_end(t, mark, t->named);
 }
 
-static void write_maintenance_check(struct telling *t, const struct shown *s)
+void element_write_maintenance(struct telling *t, const struct shown *s, struct span reason,
+                               int64_t modified)
 {
-    struct span reason;
-    bool own = s->instance->service != NULL;
-    arena_reset(&t->own);
-    if (!catalog_in_maintenance(s->instance, &t->own, &reason))
-        return;
+    bool own = s->id.len > 0;
     struct check_fields c = { .id = SPAN("_node_maintenance"),
                               .name = SPAN("Node Maintenance Mode"),
                               .notes = reason,
                               .type = SPAN("maintenance"),
                               .status = CATALOG_MAINTENANCE,
-                              .modified = s->instance->maintenance->mod_revision };
+                              .modified = modified };
     if (!reason.len)
         c.notes = own ? SPAN("Maintenance mode is enabled for this service, but no reason was "
                              "provided. This is a default message.")
@@ -366,14 +356,17 @@ static void write_maintenance_check(struct telling *t, const struct shown *s)
         c.id = ARENA_JOIN(&t->own, SPAN("_service_maintenance:"), s->id);
         c.name = SPAN("Service Maintenance Mode");
     }
-    write_check(t, s, &c);
+    element_write_check(t, s, &c);
 }
 
 static void write_checks(struct telling *t, const struct shown *s,
                          const struct catalog_check *except)
 {
     const struct kv_version *health = s->instance->health;
-    write_maintenance_check(t, s);
+    struct span reason;
+    arena_reset(&t->own);
+    if (catalog_in_maintenance(s->instance, &t->own, &reason))
+        element_write_maintenance(t, s, reason, s->instance->maintenance->mod_revision);
     for (size_t i = 0; i < s->record.n_checks; i++) {
         const struct catalog_check *from = &s->record.checks[i];
         struct check_fields c = { .id = from->id,
@@ -385,7 +378,7 @@ static void write_checks(struct telling *t, const struct shown *s,
                                   .definition = from,
                                   .modified = health ? health->mod_revision : s->modified };
         if (from != except)
-            write_check(t, s, &c);
+            element_write_check(t, s, &c);
     }
 }
 
@@ -410,10 +403,11 @@ void element_write_agent_checks(struct telling *t, const struct catalog_agent *a
                                   .output = SPAN("Agent alive and reachable"),
                                   .modified = 1 };
     if (serf && !a->named && !(a->itself && element_find_host_check(node_record(t, a))))
-        write_check(t, &s, &alive);
+        element_write_check(t, &s, &alive);
     if (!a->itself)
         return;
     describe(a->itself, &s);
+    s.id = SPAN_NONE;
     s.record = *node_record(t, a);
     write_checks(t, &s, serf ? NULL : element_find_host_check(&s.record));
 }

@@ -38,7 +38,7 @@ struct shown {
     const struct catalog_instance *instance;
     const struct catalog_agent *agent;
     struct catalog_record record;
-    struct span id;
+    struct span id; /* empty for a node */
     int64_t created, modified;
 };
 
@@ -76,6 +76,18 @@ void element_write_service_fields(struct telling *t, const struct shown *s, bool
  * clients compare the result with their registration. Otherwise an empty address is replaced by the
  * agent's. */
 void element_write_service(struct telling *t, const struct shown *s, bool as_registered);
+
+struct check_fields {
+    struct span id, name, notes, output, type;
+    enum catalog_status status;
+    int64_t modified;
+    const struct catalog_check *definition; /* NULL for a built-in check */
+};
+/* Writes a check of the instance or node, if it passes the request's filter. */
+void element_write_check(struct telling *t, const struct shown *s, const struct check_fields *c);
+/* Writes the check that shows the maintenance of the instance or node. */
+void element_write_maintenance(struct telling *t, const struct shown *s, struct span reason,
+                               int64_t modified);
 /* Writes the instance's own checks, and a maintenance check if it is in maintenance. */
 void element_write_instance_checks(struct telling *t, const struct shown *s);
 /* Writes the host's checks, which apply to all its instances, and optionally Consul's "serfHealth"
@@ -86,3 +98,11 @@ void element_write_agent_checks(struct telling *t, const struct catalog_agent *a
 void element_write_all_checks(struct telling *t, const struct shown *s);
 /* Returns the check that an agent's heartbeats keep passing, or NULL if the node has none. */
 const struct catalog_check *element_find_host_check(const struct catalog_record *node);
+
+/* ---- responses that a member and an agent both give (answer.c) ---- */
+
+/* Calls `write` with the scratch memory of `t`, whose call, view, arena and out must be set. */
+void answer_with(struct telling *t, void (*write)(struct telling *t), struct buf *body);
+void answer_one_service(struct telling *t, const struct shown *s); /* NULL if it is unknown */
+void answer_health_status(struct telling *t, enum catalog_status status);
+void answer_health_not_found(struct telling *t);

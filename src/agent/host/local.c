@@ -1,0 +1,154 @@
+/* Answers reads of this host's services and checks from the agent's entries, which are newer than
+ * the catalog. Only a member can evaluate permissions, so its answer to the same request tells what
+ * the caller may see. That answer also has what an operator has set in the cluster: maintenance,
+ * and tags that a service allows to be overridden. */
+#include "agent/host/host_int.h"
+#include "wire/jdoc/jdoc.h"
+
+struct local_read {
+    struct agent *agent;
+    struct arena *arena;
+    VEC(struct consul_host_item) items;
+    bool node_visible;
+};
+
+/* A token may see what it has registered. */
+static bool is_owned(const struct agent_entry *e, struct span token)
+{
+    return span_equal(token, entry_token(e));
+}
+
+bool local_is_all_owned(const struct agent *a, struct span token)
+{
+    for (size_t i = 0; i < a->entries.n; i++)
+        if (!a->entries.items[i]->gone && !is_owned(a->entries.items[i], token))
+            return false;
+    return true;
+}
+
+static void add_entries(struct local_read *l, struct span token)
+{
+    for (size_t i = 0; i < l->agent->entries.n; i++) {
+        const struct agent_entry *e = l->agent->entries.items[i];
+        struct consul_host_item item = { &e->is, e->status, buf_all(&e->output),
+                                         is_owned(e, token) };
+        if (e->is.kind != CONSUL_IS_CHECK)
+            item.status = e->is.kind == CONSUL_IS_SERVICE ? CATALOG_PASSING : CATALOG_MAINTENANCE;
+        if (!e->gone)
+            VEC_PUSH(&l->items, &cli_heap, item);
+    }
+}
+
+/* The result is valid until the next item is added. */
+static struct consul_host_item *find(struct local_read *l, enum consul_definition_kind kind,
+                                     struct span id)
+{
+    for (size_t i = 0; i < l->items.n; i++)
+        if (l->items.items[i].is->kind == kind && span_equal(l->items.items[i].is->id, id))
+            return &l->items.items[i];
+    return NULL;
+}
+
+/* ---- the member's answer ---- */
+
+/* Returns the service that these fields of `listed` describe, or NULL if the agent lacks it. */
+static struct consul_host_item *take_service(struct local_read *l, const struct jdoc *listed,
+                                             const char *id_field, const char *tags_field)
+{
+    struct consul_host_item *item = find(l, CONSUL_IS_SERVICE, jdoc_get_text(listed, id_field));
+    const struct jdoc *tags = jdoc_get_typed(listed, tags_field, JDOC_ARRAY);
+    if (!item)
+        return NULL;
+    item->visible = true;
+    if (!tags || !item->is->service.tag_override)
+        return item;
+    struct consul_definition *copy = ARENA_NEW(l->arena, struct consul_definition);
+    struct span *texts = ARENA_ARRAY(l->arena, struct span, tags->n + 1);
+    for (uint32_t i = 0; i < tags->n; i++)
+        texts[i] = tags->items[i].text;
+    *copy = *item->is;
+    copy->service.tags = texts;
+    copy->service.n_tags = tags->n;
+    item->is = copy;
+    return item;
+}
+
+static void take_check(struct local_read *l, const struct jdoc *listed)
+{
+    struct span service_id = jdoc_get_text(listed, "ServiceID");
+    struct span id = jdoc_get_text(listed, "CheckID");
+    l->node_visible = l->node_visible || !service_id.len;
+    (void)take_service(l, listed, "ServiceID", "ServiceTags");
+    if (!(span_is(id, "_node_maintenance") || span_starts(id, SPAN("_service_maintenance:"))) ||
+        find(l, CONSUL_IS_MAINTENANCE, id))
+        return;
+    struct consul_definition *mark = ARENA_NEW(l->arena, struct consul_definition);
+    consul_define_maintenance(service_id, jdoc_get_text(listed, "Notes"), SPAN_NONE, l->arena,
+                              mark);
+    VEC_PUSH(&l->items, &cli_heap,
+             ((struct consul_host_item){ .is = mark, .status = CATALOG_MAINTENANCE }));
+}
+
+static void take_health(struct local_read *l, const struct jdoc *listed)
+{
+    const struct jdoc *checks = jdoc_get_typed(listed, "Checks", JDOC_ARRAY);
+    struct consul_host_item *service = take_service(l, jdoc_get(listed, "Service"), "ID", "Tags");
+    /* The caller may be unable to see the node's maintenance. */
+    if (service && span_is(jdoc_get_text(listed, "AggregatedStatus"), "maintenance"))
+        service->status = CATALOG_MAINTENANCE;
+    for (uint32_t i = 0; checks && i < checks->n; i++)
+        take_check(l, &checks->items[i]);
+}
+
+static void take_answer(struct local_read *l, enum consul_op op, struct span body)
+{
+    bool one = op == CONSUL_AGENT_SERVICE || op == CONSUL_AGENT_HEALTH_ID;
+    struct jdoc_fault fault;
+    struct jdoc *doc;
+    if (jdoc_read_large(body, l->arena, &doc, &fault) != ERR_OK)
+        return; /* The answer for an unknown service is text. */
+    for (uint32_t i = 0; i < (one ? 1 : doc->n); i++) {
+        const struct jdoc *listed = one ? doc : &doc->items[i];
+        if (op == CONSUL_AGENT_CHECKS)
+            take_check(l, listed);
+        else if (op == CONSUL_AGENT_SERVICE || op == CONSUL_AGENT_SERVICES)
+            (void)take_service(l, listed, "ID", "Tags");
+        else
+            take_health(l, listed);
+    }
+}
+
+/* ---- the agent's answer ---- */
+
+/* A check is visible with its service or node, also if the cluster lacks the check. */
+static void reveal_checks(struct local_read *l)
+{
+    for (size_t i = 0; i < l->items.n; i++) {
+        struct consul_host_item *item = &l->items.items[i];
+        if (item->visible || item->is->kind == CONSUL_IS_SERVICE)
+            continue;
+        const struct consul_host_item *service = find(l, CONSUL_IS_SERVICE, item->is->service_id);
+        item->visible = item->is->service_id.len ? service && service->visible : l->node_visible;
+    }
+}
+
+void local_answer(struct agent *a, const struct consul_call *c, struct span token,
+                  struct span members_answer, struct arena *arena, struct http_answer *out)
+{
+    struct local_read l = { .agent = a, .arena = arena };
+    struct buf body, pretty;
+    add_entries(&l, token);
+    take_answer(&l, c->op, members_answer);
+    reveal_checks(&l);
+    struct consul_host host = { a->node, span_text(a->address), a->datacenter, l.items.items,
+                                l.items.n };
+    buf_open(&body, &cli_heap);
+    buf_open(&pretty, &cli_heap);
+    consul_write_host_response(c, &host, &body, arena, out);
+    if (c->pretty && span_is(out->headers[0].value, "application/json"))
+        consul_indent_json(out->body, &pretty);
+    out->body = arena_copy(arena, pretty.len ? buf_all(&pretty) : out->body);
+    buf_close(&pretty);
+    buf_close(&body);
+    VEC_CLOSE(&l.items, &cli_heap);
+}
