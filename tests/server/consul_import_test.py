@@ -23,6 +23,8 @@ class Consul(Web):
 
     def answer(self, request, body):
         found = self.paths.get(request.path.partition("?")[0][len("/v1/"):])
+        if isinstance(found, int):
+            return found, None
         return 404 if found is None else 200, found
 
     def policy(self, name, rules, **more):
@@ -53,6 +55,9 @@ class ImportTest(DiscoveryTest):
     def bring(self, *more, status=0):
         return cli(self.node, "import", "consul", self.source.url, "--token", self.root,
                    "--to", "127.0.0.1:%d" % self.node.consul_port, *more, status=status)
+
+    def report(self, *more):
+        return json.loads(self.bring("--output", "json", *more).splitlines()[0])
 
     def rights(self, token, key):
         reads = self.call("GET", "kv/" + key, token=token)[0] != 403
@@ -226,12 +231,12 @@ class ImportTest(DiscoveryTest):
         s.instance("db-7", "192.0.2.7", "proxy", Kind="connect-proxy")
         query = dict(ID=str(uuid.uuid4()), Name="q", Service=dict(Service="db"))
         s.paths["query"] = [query, dict(query, Name="own", Token="hidden-secret")]
-        dry = json.loads(self.bring("--dry-run", "--output", "json"))
+        dry = self.report("--dry-run")
         self.assertEqual([c["kind"] for c in dry["changes"]],
                          "role account key key instance instance query".split())
         self.assertEqual(list(dry["left_out"]), ["key lock", "instance web on dead",
                                                  "instance proxy on db-7", "query own"])
-        self.assertEqual(json.loads(self.bring("--output", "json")), dict(dry, dry_run=False))
+        self.assertEqual(self.report(), dict(dry, dry_run=False))
         keys = self.must("GET", "kv/?recurse")
         self.assertEqual([(e["Key"], e["Flags"], e["Value"]) for e in keys],
                          [(e["Key"], e["Flags"], e["Value"]) for e in s.paths["kv/"][:2]])
@@ -250,6 +255,66 @@ class ImportTest(DiscoveryTest):
         query["DNS"] = dict(TTL="5s")
         s.paths["kv/"][1]["Flags"] = 1
         self.assertIn("update key folder/\nupdate query q\n", self.bring())
+
+    def test_what_will_fail_later_gets_a_warning(self):
+        s = self.source
+        for name, status, definition in (
+                ("own", "passing", dict(HTTP="http://192.0.2.7/")),
+                ("far", "passing", dict(HTTP="http://192.0.2.8/")),
+                ("named", "passing", dict(TCP="db.test:1")),
+                ("local", "passing", dict(TCP="localhost:1")),
+                ("script", "passing", dict(ScriptArgs=["x"])),
+                ("broken", "passing", dict(TCP="no port")),
+                ("failed", "critical", {})):
+            s.instance("db-7", "192.0.2.7", name, (name, status))
+            s.paths["health/service/" + name][0]["Checks"][0]["Definition"] = dict(
+                definition, Interval="1h", DeregisterCriticalServiceAfter="1m")
+        s.instance("dev", "127.0.0.1", "web", ("serfHealth", "passing"))
+        s.instance("ip-192-0-2-1", "192.0.2.2", "moved")
+        s.paths["query"] = [dict(ID=str(uuid.uuid4()), Name="q", Service=dict(
+            Service="db", Failover=dict(Datacenters=["west"])))]
+        s.paths["agent/self"]["Config"]["Datacenter"] = "east"
+        report = self.report("--dry-run")
+        self.assertEqual(list(report["left_out"]), ["instance moved on ip-192-0-2-1"])
+        wanted = ("--datacenter east", "far on.*192.0.2.8 unless --probe-allow.*deletes the inst",
+                  "named on.*db.test unless it resolves", "local on.*192.0.2.7 instead of loopback",
+                  "script on.*--check-scripts", "broken on.*cannot read",
+                  "failed on.*is critical.*deletes", "web on dev.*--probe-allow has that address$",
+                  'query q.*"west"')
+        self.assertEqual(len(report["warnings"]), len(wanted), report["warnings"])
+        for warning, pattern in zip(report["warnings"], wanted):
+            self.assertRegex(warning, pattern)
+        self.assertIn("warning: instance far on db-7", self.bring("--dry-run"))
+
+    def test_a_token_from_which_consul_hides_data_gets_a_warning(self):
+        s = self.source
+        management = [dict(ID="00000000-0000-0000-0000-000000000001")]
+        s.paths["acl/role/r"] = dict(Policies=management)
+        for answer, warns in ((401, False), (403, True),
+                              (dict(AccessorID="t", Policies=[dict(ID="p")]), True),
+                              (dict(AccessorID="t", Policies=management), False),
+                              (dict(AccessorID="t", Roles=[dict(ID="r")]), False)):
+            s.paths["acl/token/self"] = answer
+            s.paths["kv/"] = [dict(Key="a", Flags=0, Value=b64("v"))]
+            for said in (self.bring("--only", "keys"),
+                         cli(self.node, "import", "consul", s.url, "--token", self.root)):
+                self.assertEqual("warning: Consul has ACLs and hides" in said, warns, said)
+
+    def test_an_agent_beside_a_member_takes_its_instances_over(self):
+        s = self.source
+        member = self.must("GET", "agent/self")["Config"]["NodeName"]
+        s.instance(member, "127.0.0.1", "web", ("serfHealth", "passing"))
+        s.token("node", NodeIdentities=[dict(NodeName=member, Datacenter="dc1")])
+        said = self.bring()
+        self.assertIn("create instance web on %s-agent" % member, said)
+        self.assertIn('an agent needs write on the node "%s-agent"' % member, said)
+        agent = Agent("127.0.0.1:%d" % self.node.consul_port, member,
+                      files={"web.json": {"service": {"name": "web", "port": 81}}})
+        self.addCleanup(agent.close)
+        agent.args += ["--token-file", agent.write("token", self.root)]
+        agent.start()
+        self.assertIn("0 changed", self.bring())
+        self.assertEqual([e["ServicePort"] for e in self.must("GET", "catalog/service/web")], [81])
 
     def test_refusals(self):
         self.source.paths["kv/"] = [dict(Key="a", Flags=0, Value=None)]

@@ -3,10 +3,6 @@
 #include "api/consul/decode.h"
 #include "wire/json/json.h"
 
-/* The hide_after_ms of a check that only the registering client updates, through the catalog API.
- * Its instance is never hidden for being critical. */
-#define NEVER_HIDE_MS (INT64_C(100) * 365 * 24 * 3600 * 1000)
-
 enum optional_bool { OPTIONAL_UNSET, OPTIONAL_FALSE, OPTIONAL_TRUE };
 
 /* A check as parsed, before the numbers are range-checked. */

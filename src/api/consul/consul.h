@@ -48,6 +48,10 @@ enum consul_consistency { CONSUL_DEFAULT, CONSUL_STALE, CONSUL_CONSISTENT };
 struct filter;
 struct prepared_query;
 
+/* The hide_after_ms of a check that only the registering client updates, through the catalog API.
+ * Its instance is never hidden for being critical. */
+#define NEVER_HIDE_MS (INT64_C(100) * 365 * 24 * 3600 * 1000)
+
 /* A check that a client registers on behalf of another host, through the catalog API. */
 struct consul_external_check {
     struct catalog_check check;

@@ -127,8 +127,58 @@ void move_leave_out(struct move *m, const char *kind, const char *name, const ch
                                 json_string_nocheck(why));
 }
 
-/* Parses a request as the server would. If that fails, leaves the item out. */
-static bool parse_write(struct move *m, const struct move_write *w, struct consul_call *out)
+void move_warn(struct move *m, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    const char *text = arena_text(m->arena, arena_vformat(m->arena, format, args));
+    va_end(args);
+    VEC_PUSH(&m->warnings, &cli_heap, text);
+}
+
+bool move_name_is_address(struct move *m, struct span node, struct catalog_address *ip)
+{
+    return catalog_address_read(
+        catalog_agent_key_for_node(m->members, SPAN(CATALOG_NS), node, m->arena), ip);
+}
+
+static void read_members(struct move *m)
+{
+    const struct jdoc *all = move_read_target(m, MOVE_CONSUL, "/v1/agent/members");
+    struct catalog_member *members = ARENA_ARRAY(m->arena, struct catalog_member, all->n + 1);
+    struct catalog_address ip;
+    size_t n = 0;
+    for (uint32_t i = 0; i < all->n; i++) {
+        members[n] = (struct catalog_member){ .name = jdoc_get_text(&all->items[i], "Name"),
+                                              .address = jdoc_get_text(&all->items[i], "Addr") };
+        n += catalog_address_read(members[n].address, &ip);
+    }
+    catalog_set_members(m->members, members, n);
+}
+
+static bool has_datacenter(const struct move *m, struct span name)
+{
+    for (uint32_t i = 0; i < m->datacenters->n; i++)
+        if (span_equal(m->datacenters->items[i].text, name))
+            return true;
+    return false;
+}
+
+static void warn_about_source(struct move *m)
+{
+    const char *warning = import_check_consul_token(m->source);
+    const struct jdoc *self = import_try_consul(m->source, "/v1/agent/self");
+    struct span name = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
+    if (warning)
+        move_warn(m, "%s", warning);
+    if (name.len && !has_datacenter(m, name))
+        move_warn(m,
+                  "requests and DNS names with Consul's datacenter \"%.*s\" fail here, unless "
+                  "the members run with --datacenter %.*s",
+                  SPAN_ARG(name), SPAN_ARG(name));
+}
+
+bool move_parse_write(struct move *m, const struct move_write *w, struct consul_call *out)
 {
     struct http_request r = { .method = span_text(w->method), .body = w->body };
     struct http_answer refusal;
@@ -142,7 +192,7 @@ static bool parse_write(struct move *m, const struct move_write *w, struct consu
 void move_plan(struct move *m, struct move_write w)
 {
     struct consul_call call;
-    if (w.api != MOVE_CONSUL || parse_write(m, &w, &call))
+    if (w.api != MOVE_CONSUL || move_parse_write(m, &w, &call))
         VEC_PUSH(&m->writes, &cli_heap, w);
 }
 
@@ -190,12 +240,12 @@ static void plan_query(struct move *m, const struct jdoc *query, const struct jd
     const char *id = move_text(m, query, "ID");
     struct consul_call wanted, held;
     w.name = w.name[0] ? w.name : id;
-    if (!parse_write(m, &w, &wanted))
+    if (!move_parse_write(m, &w, &wanted))
         return;
     for (uint32_t i = 0; i < existing->n; i++) {
         struct move_write old = w;
         old.body = jdoc_serialize(&existing->items[i], m->arena);
-        if (!parse_write(m, &old, &held))
+        if (!move_parse_write(m, &old, &held))
             return;
         if (span_equal(held.id, wanted.id)) {
             if (span_equal(held.definition, wanted.definition))
@@ -210,6 +260,12 @@ static void plan_query(struct move *m, const struct jdoc *query, const struct jd
         }
     }
     move_plan(m, w);
+    const struct jdoc *failover =
+        move_list(jdoc_get(jdoc_get(query, "Service"), "Failover"), "Datacenters");
+    for (uint32_t i = 0; i < failover->n; i++)
+        if (!has_datacenter(m, failover->items[i].text))
+            move_warn(m, "query %s: it cannot fail over to \"%.*s\" until a region has that name",
+                      w.name, SPAN_ARG(failover->items[i].text));
 }
 
 static void plan_queries(struct move *m)
@@ -290,6 +346,10 @@ static void print_report_as_json(const struct move *m, bool dry_run)
         jsonw_text(&w, jsonr_span(why));
     }
     jsonw_object_end(&w);
+    jsonw_put_array(&w, "warnings");
+    for (size_t i = 0; i < m->warnings.n; i++)
+        jsonw_text(&w, span_text(m->warnings.items[i]));
+    jsonw_array_end(&w);
     jsonw_object_end(&w);
     printf("%.*s\n", SPAN_ARG(buf_all(&b)));
     buf_close(&b);
@@ -357,10 +417,13 @@ static int read_options(const struct options *o, struct arena *arena, bool chose
 
 static int plan_and_write(struct move *m, const bool chosen[PARTS])
 {
-    if (move_read_target(m, MOVE_CONSUL, "/v1/catalog/datacenters")->type != JDOC_ARRAY &&
-        !move_has_failed(m))
+    m->datacenters = move_read_target(m, MOVE_CONSUL, "/v1/catalog/datacenters");
+    if (m->datacenters->type != JDOC_ARRAY && !move_has_failed(m))
         return cli_complain(EXIT_USAGE,
                             "import consul: --to must be an address of --listen-consul");
+    read_members(m);
+    if (!move_has_failed(m))
+        warn_about_source(m);
     for (size_t i = 0; i < PARTS; i++)
         if (chosen[i])
             parts[i].plan(m);
@@ -368,7 +431,13 @@ static int plan_and_write(struct move *m, const bool chosen[PARTS])
     if (m->status == EXIT_DONE && fault->why[0])
         return cli_complain(fault->refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import consul: %s",
                             terminal_escape(fault->why));
-    return m->status == EXIT_DONE ? carry_out(m) : m->status;
+    if (m->status != EXIT_DONE)
+        return m->status;
+    int status = carry_out(m);
+    fflush(stdout); /* The warnings come last, so that a long report does not bury them. */
+    for (size_t i = 0; i < m->warnings.n; i++)
+        cli_complain(EXIT_DONE, "warning: %s", terminal_escape(m->warnings.items[i]));
+    return status;
 }
 
 int import_move_consul(struct import_collector *source)
@@ -384,9 +453,12 @@ int import_move_consul(struct import_collector *source)
     consul->endpoint = option_text(source->o, "to");
     consul->user = consul->password_file = consul->consistency = consul->failover = NULL;
     m.left_out = json_object();
+    m.members = catalog_open(&cli_heap);
     status = plan_and_write(&m, chosen);
     disconnect(&m);
     json_decref(m.left_out);
+    catalog_close(m.members);
+    VEC_CLOSE(&m.warnings, &cli_heap);
     VEC_CLOSE(&m.writes, &cli_heap);
     return status;
 }

@@ -6,7 +6,6 @@
 #include <time.h>
 #include "api/consul/acl.h"
 #include "base/time.h"
-#include "cli/message.h"
 #include "cli/output.h"
 #include "core/account/consul_token.h"
 #include "core/kv/kv.h"
@@ -189,8 +188,27 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     return span_text(name);
 }
 
+/* A permission on such a name covers neither the node of that address nor the agent's. */
+static void omit_rules_on_addresses(struct move *m, const struct acl *a)
+{
+    struct catalog_address ip;
+    for (size_t i = 0; i < a->rules.n; i++) {
+        const struct acl_rule *r = &a->rules.items[i];
+        if (r->kind == ACL_NODE && !r->prefix && r->policy == ACL_WRITE &&
+            move_name_is_address(m, r->name, &ip))
+            move_leave_out(
+                m, "rule",
+                arena_format(m->arena, "node \"%.*s\" write of %s", SPAN_ARG(r->name), r->origin),
+                arena_format(m->arena,
+                             "this name stands for an address here; an agent needs "
+                             "write on the node \"%.*s" CONSUL_AGENT_SUFFIX "\"",
+                             SPAN_ARG(r->name)));
+    }
+}
+
 static void plan_roles(struct acls *x, struct token *t)
 {
+    omit_rules_on_addresses(x->m, &t->acl);
     acl_translate(&t->acl);
     size_t n = t->acl.permissions.n;
     if (n > (size_t)TOKEN_ROLES_MAX * ROLE_PERMISSIONS_MAX) {
@@ -341,10 +359,10 @@ static void warn_of_other_accounts(struct acls *x)
             continue;
         name += strlen(ACCOUNT_USER_PREFIX);
         if (!json_object_get(x->planned, name))
-            cli_complain(EXIT_DONE,
-                         "warning: this Consul has no token for an imported account; "
-                         "to revoke it: confman service-account delete %s",
-                         terminal_escape(name));
+            move_warn(m,
+                      "this Consul has no token for an imported account; "
+                      "to revoke it: confman service-account delete %s",
+                      name);
     }
 }
 
@@ -406,8 +424,7 @@ void move_plan_acls(struct move *m)
     warn_of_other_accounts(&x);
     if (!jdoc_get_bool(move_read_target(m, MOVE_REST, "/v1/login"), "required") &&
         !move_has_failed(m))
-        cli_complain(EXIT_DONE,
-                     "warning: authentication is off, so every client may do "
+        move_warn(m, "authentication is off, so every client may do "
                      "everything; enable it before the import, with confman auth enable");
     json_decref(x.documents);
     json_decref(x.planned);

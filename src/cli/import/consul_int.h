@@ -1,6 +1,7 @@
 /* consul_int: what the parts of `confman import consul --to` share. Each part compares Consul with
  * the cluster and plans writes. Nothing is written until all parts have been planned. */
 #pragma once
+#include "api/consul/definition.h"
 #include "base/format.h"
 #include "base/vec.h"
 #include "cli/client.h"
@@ -29,6 +30,9 @@ struct move {
     int status; /* of the first request to the cluster that failed */
     VEC(struct move_write) writes;
     json_t *left_out; /* the reason, by "KIND NAME" */
+    VEC(const char *) warnings;
+    const struct jdoc *datacenters; /* of the cluster, its own first */
+    struct catalog *members;        /* has only the members' nodes */
 };
 
 bool move_has_failed(const struct move *m);
@@ -45,6 +49,11 @@ const char *move_escape(struct move *m, struct span text); /* for one segment of
 bool move_is_same(const struct jdoc *a, const struct jdoc *b);
 /* Plans a write. One that the Consul API would not accept is left out, with the API's reason. */
 void move_plan(struct move *m, struct move_write w);
+/* Parses a write of the Consul API as the server would. If that fails, leaves the item out. */
+bool move_parse_write(struct move *m, const struct move_write *w, struct consul_call *out);
+__attribute__((format(printf, 2, 3))) void move_warn(struct move *m, const char *format, ...);
+/* True if the node name stands for an address here, as that of a member does. Sets *ip. */
+bool move_name_is_address(struct move *m, struct span node, struct catalog_address *ip);
 void move_leave_out(struct move *m, const char *kind, const char *name, const char *why);
 
 void move_plan_acls(struct move *m);

@@ -2,14 +2,30 @@
 #include "cli/import/consul_int.h"
 #include "cli/output.h"
 #include "core/catalog/catalog.h"
+#include "link/probe/probe.h"
 
 /* One element of health/service. */
 struct instance {
     const struct jdoc *node, *service, *checks;
     struct span id, address; /* the address is the node's */
     bool has_agent;
-    struct span node_name;
+    struct span node_name; /* here */
+    bool by_address;       /* That name stands for the address `ip`. */
+    struct catalog_address ip;
 };
+
+static bool is_address(struct span text, const struct catalog_address *ip)
+{
+    struct catalog_address a;
+    return catalog_address_read(text, &a) && a.host == ip->host &&
+           memcmp(a.bytes, ip->bytes, sizeof(a.bytes)) == 0;
+}
+
+static bool is_special(struct span text)
+{
+    struct catalog_address ip;
+    return catalog_address_read(text, &ip) && catalog_address_is_special(&ip);
+}
 
 static bool has_check(const struct instance *i, const char *field, const char *value)
 {
@@ -34,20 +50,20 @@ static bool is_registered(const struct instance *i, const struct jdoc *existing)
 /* Returns why the instance cannot be imported, or NULL. */
 static const char *find_obstacle(struct move *m, const struct instance *i)
 {
-    struct catalog_address ip;
-    bool by_address = catalog_address_read(i->node_name, &ip);
     if (jdoc_get_text(i->service, "Kind").len)
         return "it is a proxy or gateway of Consul's mesh";
     if (i->has_agent && !jdoc_get_count(i->service, "Port", 0))
         return "it has no port to check; register it from its host";
     if (i->has_agent && has_check(i, "Status", "critical"))
         return "it is critical; register it from its host";
-    if (by_address && catalog_address_is_special(&ip))
+    if (i->by_address && catalog_address_is_special(&i->ip) &&
+        !catalog_node(m->members, SPAN(CATALOG_NS), i->node_name))
         return "its node has a loopback or link-local address; register it from its host";
+    if (i->by_address)
+        return is_address(i->address, &i->ip) ? NULL : "its node has another address here";
     const struct jdoc *here =
         move_read_target(m, MOVE_CONSUL, "/v1/catalog/node/%s", move_escape(m, i->node_name));
-    struct span address =
-        by_address ? i->node_name : jdoc_get_text(jdoc_get(here, "Node"), "Address");
+    struct span address = jdoc_get_text(jdoc_get(here, "Node"), "Address");
     if (address.len && !span_equal(address, i->address))
         return "its node has another address here";
     return NULL;
@@ -104,6 +120,60 @@ static struct span encode_registration(struct move *m, const struct instance *i)
     return arena_take(m->arena, &b);
 }
 
+/* ---- checks that will not work as they do in Consul ---- */
+
+/* Follows the rules of node/health/probe_address.c, as far as they need no settings of the members.
+ * Returns why the members are likely to fail the check, or NULL. */
+static const char *predict_failure(struct move *m, const struct instance *i,
+                                   const struct catalog_check *c)
+{
+    struct probe_options options = { c->method, c->body, c->headers, c->n_headers };
+    struct span own = jdoc_get_text(i->service, "Address");
+    struct catalog_address ip;
+    struct probe_target t;
+    enum probe_kind kind;
+    if (!probe_kind_read(c->type, &kind) || !probe_target_read(kind, c->target, c->tls, &t))
+        return "members cannot read its target";
+    if (kind >= PROBE_SCRIPT)
+        return kind == PROBE_SCRIPT ? "members run only the scripts in --check-scripts" : NULL;
+    if (probe_options_error(&options))
+        return probe_options_error(&options);
+    bool numeric = catalog_address_read(t.host, &ip);
+    bool of_node = numeric ? is_address(i->address, &ip) : span_equal(t.host, i->address);
+    bool of_service = numeric ? is_address(own, &ip) : span_equal(t.host, own);
+    if (of_node && i->by_address)
+        return NULL;
+    if (!is_special(i->address) &&
+        (!t.host.len || word_is_listed("localhost 127.0.0.1 127.0.1.1 0.0.0.0 ::1 ::",
+                                       arena_text(m->arena, t.host))))
+        return arena_format(m->arena, "members connect to %.*s instead of loopback",
+                            SPAN_ARG(i->address));
+    if ((of_node || of_service) && !is_special(t.host))
+        return NULL;
+    return arena_format(m->arena, "members do not connect to %.*s unless %s", SPAN_ARG(t.host),
+                        numeric ? "--probe-allow has that address"
+                                : "it resolves to the instance's address or one in --probe-allow");
+}
+
+/* Consul's servers neither run the checks of catalog/register nor act on their results. */
+static void warn_about_check(struct move *m, const struct instance *i, const char *name,
+                             const struct consul_external_check *external)
+{
+    const struct catalog_check *c = &external->check;
+    const char *why = c->target.len ? predict_failure(m, i, c) : NULL;
+    bool removes =
+        external->service_id.len && c->hide_after_ms && c->hide_after_ms != NEVER_HIDE_MS;
+    const char *removal = "; if it stays critical, its DeregisterCriticalServiceAfter deletes the "
+                          "instance";
+    if (why)
+        move_warn(m, "instance %s: check \"%.*s\" may turn critical, because %s%s", name,
+                  SPAN_ARG(c->id), why, removes ? removal : "");
+    else if (removes && c->status == CATALOG_CRITICAL)
+        move_warn(m, "instance %s: check \"%.*s\" is critical%s", name, SPAN_ARG(c->id), removal);
+}
+
+/* ---- planning ---- */
+
 /* An instance that exists is left alone, because its host may have registered it since. */
 static void plan_instance(struct move *m, const struct jdoc *entry, const struct jdoc *existing)
 {
@@ -114,16 +184,33 @@ static void plan_instance(struct move *m, const struct jdoc *entry, const struct
     i.address = jdoc_get_text(i.node, "Address");
     i.has_agent = has_check(&i, "CheckID", "serfHealth");
     i.node_name = jdoc_get_text(i.node, "Node");
-    const char *name =
-        arena_format(m->arena, "%.*s on %s", SPAN_ARG(i.id), move_text(m, i.node, "Node"));
+    i.by_address = move_name_is_address(m, i.node_name, &i.ip);
     if (is_registered(&i, existing))
         return;
+    if (i.has_agent && i.by_address && is_address(i.address, &i.ip)) {
+        i.node_name = ARENA_JOIN(m->arena, i.node_name, SPAN(CONSUL_AGENT_SUFFIX));
+        i.by_address = false;
+        if (is_registered(&i, existing))
+            return;
+    }
+    const char *name =
+        arena_format(m->arena, "%.*s on %.*s", SPAN_ARG(i.id), SPAN_ARG(i.node_name));
     const char *obstacle = find_obstacle(m, &i);
+    struct move_write w = { "create",
+                            "instance",
+                            name,
+                            MOVE_CONSUL,
+                            "PUT",
+                            "/v1/catalog/register",
+                            encode_registration(m, &i) };
+    struct consul_call call;
     if (obstacle)
         move_leave_out(m, "instance", name, obstacle);
-    else
-        move_plan(m, (struct move_write){ "create", "instance", name, MOVE_CONSUL, "PUT",
-                                          "/v1/catalog/register", encode_registration(m, &i) });
+    if (obstacle || !move_parse_write(m, &w, &call))
+        return;
+    move_plan(m, w);
+    for (size_t k = 0; k < call.entry->n_checks; k++)
+        warn_about_check(m, &i, name, &call.entry->checks[k]);
 }
 
 void move_plan_services(struct move *m)

@@ -7,6 +7,7 @@
 #include "base/number.h"
 #include "cli/door.h"
 #include "cli/import/import_int.h"
+#include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "io/fetch/fetch.h"
@@ -118,11 +119,64 @@ static bool was_missing(struct http_source *s)
 
 /* ---- Consul ---- */
 
+static struct http_source consul_source(struct import_collector *h)
+{
+    return (struct http_source){ .h = h,
+                                 .header =
+                                     arena_format(&h->arena, "X-Consul-Token: %s", h->password) };
+}
+
+static const struct jdoc *try_request(struct http_source *s, const char *path)
+{
+    const struct jdoc *answer = request(s, path, NULL);
+    if (s->status)
+        s->h->fault.why[0] = 0;
+    return answer;
+}
+
+const struct jdoc *import_try_consul(struct import_collector *h, const char *path)
+{
+    struct http_source s = consul_source(h);
+    return try_request(&s, path);
+}
+
+/* True if a token or role has Consul's built-in policy global-management or global-read-only. */
+static bool reads_everything(const struct jdoc *holder)
+{
+    const struct jdoc *policies = field(holder, "Policies");
+    for (uint32_t i = 0; policies->type == JDOC_ARRAY && i < policies->n; i++) {
+        struct span id = jdoc_get_text(&policies->items[i], "ID");
+        if (span_is(id, "00000000-0000-0000-0000-000000000001") ||
+            span_is(id, "00000000-0000-0000-0000-000000000002"))
+            return true;
+    }
+    return false;
+}
+
+/* Consul filters lists without saying so. Without ACLs, it answers this request with 401. */
+const char *import_check_consul_token(struct import_collector *h)
+{
+    struct http_source s = consul_source(h);
+    const struct jdoc *token = try_request(&s, "/v1/acl/token/self");
+    const struct jdoc *roles = field(token, "Roles");
+    bool all = (!s.forbidden && !jdoc_get(token, "AccessorID")) || reads_everything(token);
+    for (uint32_t i = 0; !all && roles->type == JDOC_ARRAY && i < roles->n; i++) {
+        const char *id = arena_text(&h->arena, jdoc_get_text(&roles->items[i], "ID"));
+        all = reads_everything(
+            try_request(&s, arena_format(&h->arena, "/v1/acl/role/%s", escaped(&s, id))));
+    }
+    if (all)
+        return NULL;
+    return arena_format(&h->arena,
+                        "Consul has ACLs and hides what %s may not read, so the import may be "
+                        "incomplete; give a management token with --source-password-file",
+                        h->password[0] ? "this token" : "a request without a token");
+}
+
 const struct jdoc *import_get_from_consul(struct import_collector *h, const char *path,
                                           enum jdoc_type type)
 {
-    struct http_source s = { .h = h,
-                             .header = arena_format(&h->arena, "X-Consul-Token: %s", h->password) };
+    struct http_source s = consul_source(h);
     const struct jdoc *answer = request(&s, path, NULL);
     bool no_keys = span_starts(span_text(path), SPAN("/v1/kv/")) && was_missing(&s);
     return !no_keys && expect(&s, answer, type) ? answer : &null_value;
@@ -130,8 +184,10 @@ const struct jdoc *import_get_from_consul(struct import_collector *h, const char
 
 void import_read_consul(struct import_collector *h)
 {
-    struct http_source s = { .h = h,
-                             .header = arena_format(&h->arena, "X-Consul-Token: %s", h->password) };
+    struct http_source s = consul_source(h);
+    const char *warning = h->quiet ? NULL : import_check_consul_token(h);
+    if (warning)
+        cli_complain(EXIT_DONE, "warning: %s", warning);
     const struct jdoc *all =
         GET(&s, "/v1/kv/%s?recurse&consistent", escaped(&s, option_text(h->o, "source-prefix")));
     struct buf value;

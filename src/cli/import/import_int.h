@@ -59,4 +59,8 @@ void import_read_spring(struct import_collector *h);
 /* Returns a value of that type, or JSON null after an error or for a prefix without keys. */
 const struct jdoc *import_get_from_consul(struct import_collector *h, const char *path,
                                           enum jdoc_type type);
+/* The same for an object, but an error status is no error and gives JSON null. */
+const struct jdoc *import_try_consul(struct import_collector *h, const char *path);
+/* Returns a warning if Consul may hide data from the token, or else NULL. */
+const char *import_check_consul_token(struct import_collector *h);
 int import_move_consul(struct import_collector *source); /* import consul URL --to ADDRESS */
