@@ -142,7 +142,8 @@ static void check_quorum(struct doctor_report *r)
 int64_t doctor_member_lag(const struct doctor_cluster *c, const struct doctor_member *m)
 {
     uint64_t committed = 0, has = m->reported ? m->facts.applied_index : m->match_index;
-    if (!m->reported && !m->tracked)
+    /* A new leader's match index is 0 until the member has answered it (Raft, figure 2). */
+    if (!m->reported && (!m->tracked || !m->match_index))
         return -1;
     FOR_MEMBERS(x, c)
     {

@@ -116,6 +116,17 @@ TEST(doctor_quorum)
     EXPECT(says("z has lost contact") && says("z is 1001 entries behind"));
 }
 
+TEST(doctor_has_no_lag_for_a_member_that_never_answered_the_leader)
+{
+    reset();
+    silence(z, DOCTOR_DOWN, 0);
+    z->tracked = true;
+    z->match_index = 0;
+    EXPECT(doctor_member_lag(&c, z) == -1);
+    z->match_index = 4990;
+    EXPECT(doctor_member_lag(&c, z) == 10);
+}
+
 TEST(doctor_passes_only_what_it_checked)
 {
     reset();
