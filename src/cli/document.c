@@ -1,5 +1,6 @@
 /* Reads a JSON or YAML file for a command, and prints what is wrong with it. */
 #include "cli/document.h"
+#include <string.h>
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
@@ -13,6 +14,14 @@ void document_print_warnings(const char *path, const struct docfile *file)
 {
     for (size_t i = 0; i < file->n_warnings; i++)
         cli_complain(EXIT_DONE, "warning: %s: %s", shown_name(path), file->warnings[i]);
+}
+
+/* A parser notices an unclosed quote or bracket only later. Some errors have their own advice. */
+static const char *next_step(const char *why)
+{
+    if (!why)
+        return "; split it";
+    return strchr(why, ';') ? "" : "; correct the text at or before that place";
 }
 
 static int convert(const char *path, struct span text, struct buf *json)
@@ -29,9 +38,10 @@ static int convert(const char *path, struct span text, struct buf *json)
         document_print_warnings(path, &file);
         jdoc_write(file.root, json);
     } else {
-        status = cli_complain(EXIT_USAGE, "%s is not %s: %s", shown_name(path),
+        status = cli_complain(EXIT_USAGE, "%s is not %s: %s%s", shown_name(path),
                               options.format == DOCFILE_JSON ? "JSON" : "YAML",
-                              file.why ? terminal_escape(file.why) : "it has too many values");
+                              file.why ? terminal_escape(file.why) : "it has too many values",
+                              next_step(file.why));
     }
     arena_close(&arena);
     return status;

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
+#include <sys/stat.h>
 #include <unistd.h>
 #include "base/check.h"
 #include "base/redact.h"
@@ -12,7 +13,7 @@
 #include "cli/message.h"
 #include "cli/output.h"
 
-enum { DETAIL_BYTES = 512 };
+enum { DETAIL_BYTES = 512, FILE_START_BYTES = 16 << 10 };
 
 /* This belongs to the process, so that no copy of the options can lose it. */
 static struct {
@@ -266,13 +267,9 @@ bool dry_run_should_confirm(const struct options *o)
     return !o->dry_run && !o->yes && isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
 }
 
-int dry_run_confirm(const struct options *o)
+static int read_confirmation(void)
 {
     char answer[16] = "";
-    fprintf(stderr, "%s Continue %s %s? [y/N] ",
-            o->verb->risk ? o->verb->risk : "This cannot be undone.",
-            o->context ? "in context" : "at",
-            terminal_escape(o->context ? o->context->name : o->endpoint));
     fflush(stderr);
     clearerr(stdin); /* The verb may have read its own input up to an end of file. */
     if (!fgets(answer, sizeof(answer), stdin))
@@ -281,6 +278,37 @@ int dry_run_confirm(const struct options *o)
     if (strcasecmp(answer, "y") == 0 || strcasecmp(answer, "yes") == 0)
         return EXIT_DONE;
     return cli_complain(EXIT_REFUSED, "cancelled; nothing was changed");
+}
+
+int dry_run_confirm(const struct options *o)
+{
+    fprintf(stderr, "%s Continue %s %s? [y/N] ",
+            o->verb->risk ? o->verb->risk : "This cannot be undone.",
+            o->context ? "in context" : "at",
+            terminal_escape(o->context ? o->context->name : o->endpoint));
+    return read_confirmation();
+}
+
+int dry_run_confirm_file(const struct options *o, const char *path, const char *kind,
+                         bool (*is_kind)(struct span start))
+{
+    uint8_t start[FILE_START_BYTES];
+    struct stat s;
+    if (stat(path, &s) != 0)
+        return EXIT_DONE;
+    if (!S_ISREG(s.st_mode)) /* Renaming the new file would replace a device or a pipe. */
+        return cli_complain(EXIT_REFUSED, "%s is not a regular file; name a file to write", path);
+    if (!s.st_size || !dry_run_should_confirm(o))
+        return EXIT_DONE;
+    FILE *f = fopen(path, "rb");
+    size_t n = f ? fread(start, 1, sizeof(start), f) : 0;
+    if (f)
+        fclose(f);
+    if (is_kind(span_of(start, n)))
+        return EXIT_DONE;
+    fprintf(stderr, "%s exists, and does not look like %s. Replace it? [y/N] ",
+            terminal_escape(path), kind);
+    return read_confirmation();
 }
 
 int dry_run_dispatch(const struct options *o, struct arena *arena)

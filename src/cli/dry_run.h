@@ -40,6 +40,10 @@ int dry_run_report(const char *unchecked);
  * standard error and calls dry_run_confirm, which returns EXIT_DONE if the user agrees. */
 bool dry_run_should_confirm(const struct options *o);
 int dry_run_confirm(const struct options *o);
+/* For a verb with `confirms` that writes a file. Returns EXIT_DONE if it may do so. On a terminal,
+ * it asks before it replaces a file of another kind than the verb's own, such as "a backup". */
+int dry_run_confirm_file(const struct options *o, const char *path, const char *kind,
+                         bool (*is_kind)(struct span start));
 /* Adds a diff to the report, for a route whose own dry run returns none. Takes the reference. */
 void dry_run_show_changes(json_t *changes);
 /* Replaces the verb's template in the report, where the effect depends on options or data. */

@@ -254,7 +254,9 @@ void help_markdown(const struct cli_command *const *all)
          "A verb refuses an option that it does not list, or warns if that option is harmless. An "
          "option that is not a list takes one value. Put `--` before an argument that starts "
          "with a dash and a letter; a VALUE needs that only for `-h`, `-o` and "
-         "`-e`.\n\n" VALUE_SYNTAX " A bare number counts seconds or bytes, unless the option says "
+         "`-e`. A value that looks like an option, such as `-dry-run`, gets a warning unless it "
+         "follows `--`.\n\n" VALUE_SYNTAX
+         " A bare number counts seconds or bytes, unless the option says "
          "otherwise.\n\n"
          "## Options of every command\n\nThese, and `--environment`, may also stand before the "
          "command.\n");

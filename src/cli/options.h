@@ -59,6 +59,10 @@ void move_command_first(char **argv, int leading);
 /* The name of the option that a word such as --limit=3 or -e stands for, or NULL. The result is
  * valid until the next call. */
 const char *option_name_of(const char *word);
+/* The name of the option in a word such as -eprod or -ojson, or NULL. */
+const char *option_with_attached_value(const char *word);
+/* The global option that a word such as -json or -env spells with one dash, or NULL. */
+const char *option_misspelled_global(const char *word);
 char option_letter(const char *name); /* of its short form, or 0 */
 /* The global option of that name, or that of any verb of the command, or NULL. */
 const struct cli_option *option_lookup(const struct cli_command *c, const char *name);

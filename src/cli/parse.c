@@ -121,15 +121,41 @@ const struct cli_option *option_lookup(const struct cli_command *c, const char *
     return find_global(name);
 }
 
+/* The long option that a word with one dash spells or abbreviates, as -env does, or NULL. The verb
+ * may be NULL. */
+static const char *find_long_option(const struct cli_verb *verb, const char *word)
+{
+    const struct cli_verb *tables[] = { &cli_globals, verb };
+    size_t n = strcspn(word + 1, "=");
+    for (int k = 0; k < 2 && tables[k] && n > 1; k++)
+        for (int i = 0; i < VERB_OPTIONS_MAX && tables[k]->options[i]; i++)
+            if (strncmp(tables[k]->options[i]->name, word + 1, n) == 0)
+                return tables[k]->options[i]->name;
+    return n > 2 && strncmp(word + 1, "env", 3) == 0 ? "environment" : NULL;
+}
+
+const char *option_misspelled_global(const char *word)
+{
+    return word[0] == '-' ? find_long_option(NULL, word) : NULL;
+}
+
+const char *option_with_attached_value(const char *word)
+{
+    if (word[0] != '-' || !word[1] || !word[2] || word[2] == '=' || find_long_option(NULL, word))
+        return NULL;
+    return word[1] == 'o' ? "output" : word[1] == 'e' ? "environment" : NULL;
+}
+
 int options_count_leading(int argc, char **argv)
 {
     int n = 0;
     while (n < argc) {
-        const char *name = option_name_of(argv[n]);
+        const char *attached = option_with_attached_value(argv[n]);
+        const char *name = attached ? attached : option_name_of(argv[n]);
         const struct cli_option *option = find_global(name);
         if (!option && !(name && strcmp(name, "environment") == 0))
             return n;
-        n += (option && option->type == OPTION_FLAG) || strchr(argv[n], '=') ? 1 : 2;
+        n += attached || (option && option->type == OPTION_FLAG) || strchr(argv[n], '=') ? 1 : 2;
     }
     return argc;
 }
@@ -294,6 +320,29 @@ static int add_argument(struct options *o, const char *word)
     return EXIT_DONE;
 }
 
+/* The word stays a value, as in all releases. But a user who meant the option, such as --dry-run,
+ * must learn that it did not apply. `of` is the option that gets the value, or NULL. */
+static void warn_of_option_as_value(const struct options *o, const char *word,
+                                    const struct cli_option *of)
+{
+    const char *name = option_name_of(word);
+    if (!name && word[0] == '-')
+        name = find_long_option(o->verb, word);
+    name = name ? name : option_with_attached_value(word);
+    const struct cli_option *meant = name ? option_lookup(o->of, name) : NULL;
+    int shown = (int)strcspn(word, "=");
+    if (meant && of)
+        cli_complain(EXIT_DONE,
+                     "warning: %.*s is the value of --%s here, not the option --%s. To pass such a "
+                     "value without a warning, write --%s=%s",
+                     shown, word, of->name, meant->name, of->name, of->value);
+    else if (meant)
+        cli_complain(EXIT_DONE,
+                     "warning: %.*s is the value here, not the option --%s. To pass such a value "
+                     "without a warning, put -- before it",
+                     shown, word, meant->name);
+}
+
 /* `attached` is the value if it is part of the option's word, or else NULL. */
 static int add_named_option(struct parser *p, const char *name, const char *attached)
 {
@@ -310,6 +359,8 @@ static int add_named_option(struct parser *p, const char *name, const char *atta
         text = take_word(p);
     if (!option_parse(option->type, text, &number))
         return bad_value(option, text);
+    if (!attached)
+        warn_of_option_as_value(p->out, text, option);
     if (p->n_typed == TYPED_MAX)
         return cli_complain(EXIT_USAGE, "too many options; the limit is %d", TYPED_MAX);
     p->typed[p->n_typed++] = (struct typed){ option, text };
@@ -322,18 +373,6 @@ static int add_option(struct parser *p, const char *word)
 {
     const char *equals = strchr(word, '=');
     return add_named_option(p, option_name_of(word), equals ? equals + 1 : NULL);
-}
-
-/* The long option that a word with one dash spells or abbreviates, as -env does, or NULL. */
-static const char *find_long_option(const struct options *o, const char *word)
-{
-    const struct cli_verb *tables[] = { &cli_globals, o->verb };
-    size_t n = strcspn(word + 1, "=");
-    for (int k = 0; k < 2 && tables[k] && n > 1; k++)
-        for (int i = 0; i < VERB_OPTIONS_MAX && tables[k]->options[i]; i++)
-            if (strncmp(tables[k]->options[i]->name, word + 1, n) == 0)
-                return tables[k]->options[i]->name;
-    return n > 2 && strncmp(word + 1, "env", 3) == 0 ? "environment" : NULL;
 }
 
 /* Handles a word that starts with one dash and a letter. Where a value is expected, the word is
@@ -352,14 +391,16 @@ static int add_dashed_word(struct parser *p, const char *word)
                      title(o));
     if (known && (!value_due || has_value || help))
         return add_option(p, word);
-    if (value_due)
+    if (value_due) {
+        warn_of_option_as_value(o, word, NULL);
         return add_argument(p->out, word);
-    const char *meant = find_long_option(o, word);
+    }
+    const char *meant = find_long_option(o->verb, word);
     if (meant)
         return cli_complain(EXIT_USAGE, "%s: unknown option %.*s; did you mean --%s?", title(o),
                             (int)strcspn(word, "="), word, meant);
-    name = option_name_of((char[]){ '-', word[1], 0 });
-    if (name && option_lookup(o->of, name) && option_lookup(o->of, name)->value)
+    name = option_with_attached_value(word);
+    if (name && option_lookup(o->of, name))
         return add_named_option(p, name, word + 2); /* -eprod */
     return cli_complain(EXIT_USAGE,
                         "%s: unknown option %s; see confman %s --help. To pass it as an argument, "
@@ -394,6 +435,16 @@ static int add_word(struct parser *p, const char *word)
 
 /* ---- checking the options against the verb ---- */
 
+static int given_twice(const struct cli_option *option, const char *first, const char *second)
+{
+    if (option->value && strstr(option->value, ",..."))
+        return cli_complain(EXIT_USAGE,
+                            "--%s is given twice; give it once, with commas: --%s %s,%s",
+                            option->name, option->name, first, second);
+    return cli_complain(EXIT_USAGE, "--%s is given twice with different values; give it once",
+                        option->name);
+}
+
 /* The verb of o declares the option. */
 static int store(struct options *o, const struct typed *t)
 {
@@ -403,8 +454,8 @@ static int store(struct options *o, const struct typed *t)
     if (given->n && t->option->type != OPTION_LIST)
         return strcmp(given->items[0], t->text) == 0
                    ? EXIT_DONE
-                   : cli_complain(EXIT_USAGE,
-                                  "--%s is given twice with different values; give it once", name);
+                   : given_twice(o->verb->options[verb_find_option(o->verb, name)], given->items[0],
+                                 t->text);
     if (given->n == OPTIONS_LIST_MAX)
         return cli_complain(EXIT_USAGE, "--%s is given too often; the limit is %d", name,
                             OPTIONS_LIST_MAX);

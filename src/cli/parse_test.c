@@ -95,7 +95,7 @@ TEST(cli_words_with_one_dash)
 TEST(cli_short_option_with_attached_value)
 {
     EXPECT(accepted("list -ojson -eprod") && o.json && is(option_text(&o, "environment"), "prod"));
-    EXPECT(accepted("set k -eprod") && is(o.args[2], "-eprod"));
+    EXPECT(says(EXIT_DONE, "set k -eprod", "is the value here") && is(o.args[2], "-eprod"));
     EXPECT(says(EXIT_USAGE, "list -env prod", "did you mean --environment?"));
     EXPECT(says(EXIT_USAGE, "-enviroment prod list", "did you mean --environment?"));
     EXPECT(says(EXIT_USAGE, "list -output=json", "did you mean --output?"));
@@ -106,14 +106,23 @@ TEST(cli_values_with_one_dash)
 {
     EXPECT(accepted("set -5 -") && is(o.args[1], "-5") && is(o.args[2], "-"));
     EXPECT(accepted("set k -Xmx1g") && is(o.args[2], "-Xmx1g"));
-    EXPECT(accepted("set k -e") && is(o.args[2], "-e"));
-    EXPECT(accepted("set k -e --force") && is(o.args[2], "-e"));
+    EXPECT(says(EXIT_DONE, "set k -e", "is the value here") && is(o.args[2], "-e"));
+    EXPECT(says(EXIT_DONE, "set k -e --force", "is the value here") && is(o.args[2], "-e"));
     EXPECT(accepted("set k -e prod v") && is(o.args[2], "v"));
     EXPECT(accepted("key add n -a -b -o json") && o.n_args == 5 && o.json);
     EXPECT(accepted("set -- -k --help") && is(o.args[1], "-k") && is(o.args[2], "--help") &&
            !o.help);
     EXPECT(accepted("list -e -x") && is(option_text(&o, "environment"), "-x"));
     EXPECT(says(EXIT_DONE, "set k -h", "put -- before it") && o.help);
+}
+
+TEST(cli_value_that_looks_like_an_option)
+{
+    EXPECT(says(EXIT_DONE, "set k -dry-run", "not the option --dry-run") && !o.dry_run &&
+           is(o.args[2], "-dry-run"));
+    EXPECT(says(EXIT_DONE, "set k -help", "not the option --help") && !o.help);
+    EXPECT(says(EXIT_DONE, "set k -eprod", "not the option --environment"));
+    EXPECT(says(EXIT_DONE, "set k v -e --dry-run", "--dry-run is the value of --environment"));
 }
 
 TEST(cli_verbs_and_their_arguments)
@@ -180,6 +189,8 @@ TEST(cli_global_options_before_the_command)
            argv[5] == words[5]);
     char scoped[][16] = { "-e", "get", "--environment=a", "config" };
     EXPECT(options_count_leading(4, (char *[]){ scoped[0], scoped[1], scoped[2], scoped[3] }) == 3);
+    char attached[][8] = { "-eprod", "-ojson", "-env" };
+    EXPECT(options_count_leading(3, (char *[]){ attached[0], attached[1], attached[2] }) == 2);
 }
 
 static void read_flag(void *name)

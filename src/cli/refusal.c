@@ -5,6 +5,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "cli/message.h"
+#include "cli/missing.h"
 #include "cli/output.h"
 
 /* In a hint, "#" stands for the given options that select an environment or a namespace. */
@@ -26,7 +27,8 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_MEMBER_NOT_FOUND] = "`confman member list` shows the members",
     [ERR_BAD_TRANSFEREE] = "`confman member list` shows the members",
     [ERR_CORRUPT_CLUSTER] = "`confman alarm list` names the member to replace",
-    [ERR_NOSPACE] = "`confman compact REVISION` frees the space of old revisions",
+    [ERR_NOSPACE] = ("`confman doctor` shows what is full. On a full disk, free space there; "
+                     "`confman compact REVISION` helps only a full store"),
     [ERR_REVISION_FUTURE] = "`confman status` shows the current revision",
     [ERR_LEASE_NOT_FOUND] = "`confman lease list` shows the leases; `confman lease grant` adds one",
     [ERR_QUOTA_EXCEEDED] = "`confman quota list` shows the quotas and their use",
@@ -90,13 +92,22 @@ static int public_length(const struct options *o, const char *argument)
     return n < ARGUMENT_SHOWN_MAX ? (int)n : ARGUMENT_SHOWN_MAX;
 }
 
+/* True if the text after the colon is hidden although it belongs to a user's name. */
+static bool is_cut_name(const struct options *o, const char *argument)
+{
+    return strcmp(o->of->name, "user") == 0 && strchr(argument, ':') &&
+           (!word_is_listed("add passwd", o->args[0]) || given_value(o, "new-password-file") ||
+            option_flag(o, "no-password"));
+}
+
 void refusal_write_subject(const struct options *o, struct buf *out)
 {
     int n = verb_name_length(o->verb);
     buf_format(out, "%s%s%.*s", o->of->name, n ? " " : "", n, o->verb->usage);
     for (int i = 0; i < o->n_args; i++)
         if (is_identifier(verb_word(o->verb, i)))
-            buf_format(out, " %.*s", public_length(o, o->args[i]), o->args[i]);
+            buf_format(out, " %.*s%s", public_length(o, o->args[i]), o->args[i],
+                       is_cut_name(o, o->args[i]) ? ":..." : "");
     for (size_t i = 0; i < sizeof(scopes) / sizeof(*scopes); i++) {
         const char *value = given_value(o, scopes[i]);
         if (value)
@@ -187,12 +198,35 @@ void refusal_print_hint(const struct options *o, const char *code, const char *t
     if (may_be_placeholder(o, find_error(code, text)))
         hint = "if ${...} in this file is not meant as a reference to a config, add "
                "--references-as-text";
-    if (!hint)
+    if (!hint || missing_explain(o, find_error(code, text)))
         return;
     buf_open(&b, &cli_heap);
     write_hint(o, hint, &b);
     cli_complain(EXIT_DONE, "%.*s", SPAN_ARG(buf_all(&b)));
     buf_close(&b);
+}
+
+/* Appends the given option whose value the error is about. */
+static void write_culprit(const struct options *o, enum err e, struct buf *out)
+{
+    static const char *const culprits[ERR_COUNT] = { [ERR_LEASE_NOT_FOUND] = "lease",
+                                                     [ERR_SECRET_NOT_FOUND] = "version",
+                                                     [ERR_REVISION_FUTURE] = "revision",
+                                                     [ERR_COMPACTED] = "revision" };
+    if (culprits[e] && given_value(o, culprits[e]))
+        buf_format(out, " with --%s %s", culprits[e], given_value(o, culprits[e]));
+}
+
+/* etcd's API has one error for two causes, and the verb shows which applies. */
+static const char *explain_auth_error(const struct options *o)
+{
+    bool is_role = strcmp(o->of->name, "role") == 0;
+    if (is_role && strcmp(o->args[0], "grant-permission") == 0)
+        return "the key range is empty; give a KEY, and a --range-end that sorts after it";
+    if (strcmp(o->of->name, "user") == 0 || (is_role && strcmp(o->args[0], "delete") == 0))
+        return "root must keep its user and role while authentication is enabled; run confman "
+               "auth disable first";
+    return NULL;
 }
 
 int refusal_print(const struct options *o, int status, const char *code, const char *text)
@@ -202,17 +236,15 @@ int refusal_print(const struct options *o, int status, const char *code, const c
     buf_open(&b, &cli_heap);
     if (o->verb && !cli_has_subject()) {
         refusal_write_subject(o, &b);
+        write_culprit(o, e, &b);
         /* The bare name of the command would add nothing. */
         if (span_is(buf_all(&b), o->of->name))
             buf_reset(&b);
         else
             buf_text(&b, ": ");
     }
-    /* etcd's API has one error for this cause and for an empty key range. */
-    if (e == ERR_AUTH_MGMT && !code && o->verb && strcmp(o->of->name, "user") == 0)
-        buf_text(&b,
-                 "root must keep its user and role while authentication is enabled; run confman "
-                 "auth disable first");
+    if (e == ERR_AUTH_MGMT && !code && o->verb && explain_auth_error(o))
+        buf_text(&b, explain_auth_error(o));
     else
         err_translate(skip_pointer(text, &b), &b);
     if (o->verb && !hints[e] && !strstr(text, "see errors"))

@@ -20,12 +20,21 @@ enum {
 /* ---- the session token: kept between requests, and between commands with --session ---- */
 
 static char session[SESSION_BYTES_MAX + 1];
+static bool is_other_file; /* --session names a file that holds more than one word. */
 
 const char *region_session(const struct options *o)
 {
     FILE *f = o->session && !session[0] ? fopen(o->session, "r") : NULL;
     if (f) {
         session[fread(session, 1, SESSION_BYTES_MAX, f)] = 0;
+        const char *rest = session + strcspn(session, " \t\r\n");
+        if (!is_other_file && rest[strspn(rest, " \t\r\n")]) {
+            is_other_file = true;
+            cli_complain(EXIT_DONE,
+                         "warning: %s holds no session token, and is left as it is; give --session "
+                         "a file of its own",
+                         o->session);
+        }
         session[strcspn(session, "\r\n")] = 0;
         fclose(f);
     }
@@ -40,7 +49,8 @@ void region_session_hear(const struct options *o, const struct http_header *head
         span_is(token, session))
         return;
     snprintf(session, sizeof(session), "%.*s", SPAN_ARG(token));
-    if (o->session && !dry_run_is_active() && !cli_replace_file(o->session, token))
+    if (o->session && !is_other_file && !dry_run_is_active() &&
+        !cli_replace_file(o->session, token))
         cli_complain(EXIT_DONE, "the session token cannot be written to %s", o->session);
 }
 

@@ -22,6 +22,7 @@ class Messages(unittest.TestCase):
         return done.stderr
 
     def test_the_subject_and_the_next_step_are_named(self):
+        run(self.node.endpoint, self.node.folder, "config", "set", "c", "1", "-e", "prod")
         self.assertEqual(self.refused("config", "get", "a/b", "-e", "prod"),
                          "confman: config get a/b in environment prod: there is no config with "
                          "this key\nconfman: `confman config list --environment prod` shows the "
@@ -60,6 +61,8 @@ class Messages(unittest.TestCase):
             self.assertEqual(curl(node.url + "/eureka/apps/A").json["detail"],
                              "etcdserver: user name is empty")
             self.assertIn("confman login", self.refused("get", "k", node=node))
+            self.assertRegex(self.refused("role", "rm", "root", "--user", "root:pw", node=node),
+                             "run confman auth disable first$")
             self.assertIn("confman: the source: ", self.refused(
                 "import", "etcd", "--from-endpoint", node.endpoint, "--data-dir", "imported",
                 node=node))

@@ -2,6 +2,7 @@
 import base64
 import json
 import os
+import pathlib
 import pty
 import unittest
 from unittest import mock
@@ -28,7 +29,7 @@ DESTROY = {"del", "compact", "lease revoke", "draft delete", "secret destroy", "
            "member remove", "region remove", "region discard", "region discard-all", "seal init",
            "ca finish",
            "seal migrate", "sink delete", "secret configure", "region share", "region rejoin",
-           "secret import", "txn", "auth disable"}
+           "secret import", "txn", "auth disable", "snapshot save", "ca export"}
 FAILURES = """
 put k v --lease 1
 put none --ignore-value
@@ -190,6 +191,21 @@ class DryRuns(unittest.TestCase):
         self.assertNotIn("not exist", self.on_terminal("flag list -e flags-only", "")[1])
         self.assertIn("check --ns", self.on_terminal("service list --ns typo", "")[1])
         self.assertEqual(self.fixture.run("flag list -e typo".split()).stderr, "")
+
+    def test_a_terminal_is_asked_before_another_file_is_replaced(self):
+        path = pathlib.Path(self.fixture.folder, "keep")
+        path.write_text("precious text\n", encoding="utf-8")
+        for line in "snapshot save keep", "ca export keep":
+            status, shown = self.on_terminal(line, "")
+            self.assertEqual((status, "Replace it? [y/N]" in shown), (1, True), shown)
+        self.assertIn("no session token", self.fixture.run("get raw --session keep".split()).stderr)
+        self.assertEqual(path.read_text(encoding="utf-8"), "precious text\n")
+        for line, answer, asks in (("keep", "y", True), ("keep --etcd", "n", False),
+                                   ("keep", "n", False), ("password --yes", "n", False)):
+            status, shown = self.on_terminal("snapshot save " + line, answer)
+            self.assertEqual((status, "[y/N]" in shown), (0, asks), shown)
+        os.mkfifo(path.with_name("pipe"))
+        self.assertIn("not a regular file", self.fixture.run("snapshot save pipe".split()).stderr)
 
     def test_a_terminal_is_asked_before_data_is_destroyed(self):
         with open(os.path.join(self.fixture.folder, "range.txt"), "w", encoding="utf-8") as f:

@@ -1,8 +1,10 @@
 """A verb that cannot do what it was asked says so, and names the next step."""
 import json
+import os
 import re
 import shlex
 import unittest
+from unittest import mock
 
 from lib.node import ROOT, confman_only, free_port
 from lib.seal import sealed_node
@@ -43,7 +45,7 @@ class Outcomes(unittest.TestCase):
         for off in {"kill": True}, {"enabled": False}, {"state": "DISABLED"}:
             with self.subTest(off):
                 self.output("flag set f '%s'" % json.dumps({"percentage": 100, **off}))
-                self.assertNotIn("ENABLED", self.output("flag list"))
+                self.assertRegex(self.output("flag list"), r"\nf +\d+ +(KILLED|DISABLED) ")
                 self.output("flag enable f")
                 self.assertRegex(self.output("flag eval f targetingKey=a"), "^true\t")
 
@@ -77,11 +79,83 @@ class Outcomes(unittest.TestCase):
                            ("secret undelete gone --versions 1", "is destroyed"),
                            ("secret configure gone", "no setting"),
                            ("approle delete typo", "no approle typo"),
+                           ("approle put nobody", "no user nobody"),
                            ("quota set user typo --rate 1", "no user typo"),
                            ("environment set e --parent typo", "typo does not exist"),
                            ("role revoke wide a/ -e default --verbs write", 'grant on "a/b/"')):
             self.assertIn(said, self.stderr(line, 0))
         self.assertEqual(self.stderr("secret configure gone max_versions=3", 0), "")
+
+    def test_a_rollback_of_unknown_names_is_refused(self):
+        self.output("environment set heir --parent default")
+        for kind, rollback, value in (("config", "rollback", "%d"),
+                                      ("flag", "flag rollback", "'{\"percentage\": %d}'")):
+            self.output("%s set back %s" % (kind, value % 1))
+            then = self.output(kind + " history back").split()[0]
+            self.output("%s set back %s" % (kind, value % 2))
+            for rest in then + " bakc", "1m bakc other --json", then + " back -e heir":
+                self.assertIn("has no history", self.stderr("%s %s" % (rollback, rest), 1))
+            start = "%s %s " % (rollback, then)
+            self.assertIn('prefix "bakc"', self.stderr(start + "bakc --prefix", 0))
+            self.assertIn("did you mean heir?", self.stderr(start + "--prefix -e hier", 0))
+            self.assertIn("warning: %s bakc has" % kind, self.stderr(start + "back bakc", 0))
+            for rest in "back", "back --prefix":
+                self.assertEqual(self.stderr(start + rest, 0), "")
+            diff = rollback.replace("rollback", "diff --from " + then)
+            self.assertIn("bakc has no history", self.stderr(diff + " bakc", 0))
+            self.assertEqual(self.stderr(diff + " back", 0), "")
+
+    def test_a_prerequisite_that_cannot_be_met_gets_a_warning(self):
+        self.output("flag set short '{\"percentage\": 5}'")
+        self.output("flag set long '%s'" % json.dumps({"variants": {"a": 1, "b": 2}}))
+        for flag, variant, said in (("short", "On", 'no variant "On"; use one of: on, off'),
+                                    ("long", "on", "one of: a, b"), ("none", "on", "such a flag"),
+                                    ("short", "on", "^$"), ("long", "b", "^$")):
+            text = json.dumps({"enabled": True,
+                               "prerequisites": [{"flag": flag, "variant": variant}]})
+            self.assertRegex(self.stderr("flag set needy '%s'" % text, 0), said)
+
+    def test_a_password_is_given_once(self):
+        add = "user add dora:x --new-password-file password"
+        self.assertEqual(self.output(add + " --dry-run"), "dry run: would add user dora:x\n")
+        self.assertIn("part of the user's name", self.stderr(add, 0))
+        self.assertEqual(self.stderr(add.replace("add", "passwd"), 0), "")
+        self.output("user add eve:first")
+        self.assertIn("user passwd eve: NAME:PASSWORD and --new-password-file exclude",
+                      self.stderr("user passwd eve:x --new-password-file password", 2))
+        self.assertIn("user get eve:...: ", self.stderr("user get eve:x", 1))
+
+    def test_variables_of_the_sdks_get_a_warning(self):
+        names = ["CONFMAN_" + name for name in ("ENVIRONMENT", "CACHE_FILE", "CLIENT", "INSTANCE")]
+        self.enterContext(mock.patch.dict(os.environ, dict.fromkeys(names, "sdk")))
+        for line, warned in (("config set v 1", names[:1]), ("config get v -e default", []),
+                             ("put v 1", []), ("run --prefix v -- true", names)):
+            self.assertEqual(re.findall(r"(\w+) has no effect", self.stderr(line, 0)), warned)
+        self.assertIn("ENDPOINT has no effect on confman agent", self.stderr("agent", 2))
+
+    def test_mistakes_are_named_with_the_next_step(self):
+        for line in ("config set there 1 -e stage", "secret put m a=1", "secret put m a=2",
+                     "secret put m a=3", "secret destroy m --versions 1", "secret delete m"):
+            self.output(line)
+        self.assertIn('"value":"1"', self.output("-estage -ojson config get there"))
+        with open(self.fixture.folder + "/bad.yaml", "w", encoding="utf-8") as f:
+            f.write("a: [1,\n")
+        for line, status, said in (
+                ("get configs", 1, "get configs: no key found; try --prefix"),
+                ("get none --prefix --stream", 1, "no key found in this range"),
+                ("config get there -e stgae", 1, "stgae does not exist yet; did you mean stage?"),
+                ("flag enable f -e stgae", 1, "did you mean stage?"),
+                ("rollback app/timeout", 2, '"app/timeout" matches no revision'),
+                ("apply bad.yaml", 2, "; correct the text at or before that place"),
+                ("secret get m", 1, "`confman secret undelete m --versions 3` restores it"),
+                ("secret get m --version 1", 1, "its version 1 is destroyed"),
+                ("secret get m --version 9", 1, "m exists, but its version 9 does not"),
+                ("put k v --lease 1234", 1, "put k with --lease 1234: "),
+                ("-env stage config list", 2, "did you mean --environment?"),
+                ("service register web 1 --tags a --tags b", 2, "--tags a,b"),
+                ("service register web 1 --metadata a=1 --metadata a=2", 2, "a is given twice")):
+            with self.subTest(line):
+                self.assertIn(said, self.stderr(line, status))
 
     def test_a_listed_environment_can_be_read(self):
         self.output("config set k 1 -elisted")

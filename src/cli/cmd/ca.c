@@ -5,6 +5,7 @@
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/setup.h"
 #include "cli/door.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/table.h"
 #include "cli/user_file.h"
@@ -132,6 +133,13 @@ static void show_certificates(const json_t *answer)
 }
 
 /* The file is replaced atomically, so it may be the one that this command itself trusts. */
+static bool has_only_certificates(struct span start)
+{
+    static const char key[] = "PRIVATE KEY";
+    return span_starts(start, SPAN("-----BEGIN CERTIFICATE-----")) &&
+           !memmem(start.data, start.len, key, strlen(key));
+}
+
 static int ca_export(const struct options *o, struct arena *arena)
 {
     struct options anonymous = *o;
@@ -141,9 +149,13 @@ static int ca_export(const struct options *o, struct arena *arena)
     anonymous.token = ""; /* the route needs no login, so do not ask for a password */
     if (o->n_args == 1)
         return ask(&anonymous, "GET", "/v1/cluster/trust", SPAN_NONE, show_certificates);
+    int status =
+        dry_run_confirm_file(o, o->args[1], "a file of certificates", has_only_certificates);
+    if (status != EXIT_DONE)
+        return status;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/cluster/trust");
-    int status = door_read(&anonymous, "GET", &path, SPAN_NONE, &answer);
+    status = door_read(&anonymous, "GET", &path, SPAN_NONE, &answer);
     if (status == EXIT_DONE &&
         (!cli_replace_file(o->args[1], jsonr_get_text(answer, "certificates")) ||
          chmod(o->args[1], 0644) != 0))
@@ -171,7 +183,7 @@ static int ca_finish(const struct options *o, struct arena *arena)
 
 static const struct cli_verb ca_verbs[] = {
     { "status", VERB_READS, ca_status, .text = "show the CA, and each member's certificate" },
-    { "export [FILE]", VERB_READS, ca_export,
+    { "export [FILE]", VERB_READS, ca_export, .confirms = true,
       .text = "print the CA certificates that clients should trust, or write them to a file" },
     { "rotate", VERB_WRITES, ca_rotate,
       .text = "start to replace the CA; both CAs are trusted until finish",

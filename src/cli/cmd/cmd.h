@@ -61,8 +61,6 @@ int run_diff(const struct options *o, struct arena *arena); /* `diff` and `flag 
 int flag_rollback(const struct options *o, struct arena *arena);
 int flag_export(const struct options *o, struct arena *arena);
 int cli_can_i(const struct options *o, struct arena *arena);
-/* Prints a note if the name is not in the list of environments, because it may be mistyped. */
-void cli_note_unknown_environment(const struct options *o, const char *name);
 int cli_grant(const struct options *o, struct arena *arena); /* `role grant` and `role revoke` */
 /* Names the regions that did not answer a request about conflicts. */
 void region_warn_unreachable(const json_t *answer);

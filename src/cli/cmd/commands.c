@@ -1,4 +1,5 @@
 /* The list of all commands, and the dispatch of a command line to the handler of its verb. */
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 #include "base/nearest.h"
@@ -9,6 +10,7 @@
 #include "cli/endpoints.h"
 #include "cli/help.h"
 #include "cli/message.h"
+#include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
 
@@ -98,6 +100,9 @@ static int unknown(const char *name)
     const char *names[COMMANDS + 1] = { "help" };
     if (strncmp(name, "--endpoints", strlen("--endpoints")) == 0)
         return cli_complain(EXIT_USAGE, "unknown option --endpoints; did you mean --endpoint?");
+    if (option_misspelled_global(name))
+        return cli_complain(EXIT_USAGE, "unknown option %.*s; did you mean --%s?",
+                            (int)strcspn(name, "="), name, option_misspelled_global(name));
     if (name[0] == '-')
         return cli_complain(
             EXIT_USAGE, "%.*s is not a global option; put it after the command. See confman help",
@@ -166,6 +171,38 @@ static void warn_of_misspelled_variables(void)
     }
 }
 
+/* Scripts run beside applications that set these variables for an SDK, so reading them would
+ * redirect the scripts' writes. The agent uses another API than the SDKs. */
+static void warn_of_sdk_variables(const struct options *o)
+{
+    static const struct {
+        const char *name, *option;
+        const struct cli_command *command; /* NULL: every verb that has the option */
+    } variables[] = {
+        { "CONFMAN_ENVIRONMENT", "environment", NULL },
+        { "CONFMAN_CACHE_FILE", "cache-file", &run_command },
+        { "CONFMAN_CLIENT", "client", &run_command },
+        { "CONFMAN_INSTANCE", NULL, &run_command },
+        { "CONFMAN_ENDPOINT", "servers", &agent_command },
+        { "CONFMAN_TOKEN", "token-file", &agent_command },
+        { "CONFMAN_USER", "token-file", &agent_command },
+        { "CONFMAN_CACERT", "cacert", &agent_command },
+        { "CONFMAN_CERT", "cert", &agent_command },
+        { "CONFMAN_KEY", "key", &agent_command },
+    };
+    for (size_t i = 0; i < sizeof(variables) / sizeof(*variables); i++) {
+        const char *name = variables[i].name, *value = getenv(name), *option = variables[i].option;
+        const struct cli_command *only = variables[i].command;
+        if (!value || !value[0] || (only ? only != o->of : strcmp(value, "default") == 0))
+            continue;
+        if (!option)
+            cli_complain(EXIT_DONE, "warning: %s has no effect on confman %s", name, o->of->name);
+        else if (verb_find_option(o->verb, option) >= 0 && !option_given(o, option))
+            cli_complain(EXIT_DONE, "warning: %s has no effect on confman %s; give --%s", name,
+                         o->of->name, option);
+    }
+}
+
 /* A mistyped environment reads as an empty one. Scripts are spared the further requests. */
 static void note_unknown_environments(const struct options *o)
 {
@@ -174,7 +211,7 @@ static void note_unknown_environments(const struct options *o)
         return;
     for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++)
         if (option_text_if_declared(o, names[i]))
-            cli_note_unknown_environment(o, option_text(o, names[i]));
+            missing_note_environment(o, option_text(o, names[i]));
 }
 
 static int run(const struct cli_command *c, int argc, char **argv)
@@ -188,6 +225,7 @@ static int run(const struct cli_command *c, int argc, char **argv)
         help_command(c, o.args, o.n_args);
         return EXIT_DONE;
     }
+    warn_of_sdk_variables(&o);
     arena_open(&arena, &cli_heap);
     if (!c->offline && !c->local) {
         bool password_file_given = o.password_file != NULL;

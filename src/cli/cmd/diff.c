@@ -3,8 +3,21 @@
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/message.h"
+#include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/refusal.h"
+
+/* A mistyped name has no differences either. name is NULL for a prefix. */
+static void explain_empty_diff(const struct options *o, const char *name)
+{
+    const char *from = option_text_or(o, "environment", "default");
+    const char *to = option_text(o, "to-environment");
+    if (!name || option_flag(o, "inherited"))
+        refusal_note_empty(o, "no differences; if you expected some, check the name");
+    else if (missing_history(o, from, name) && (!to || missing_history(o, to, name)))
+        missing_report_history(o, EXIT_DONE, name);
+}
 
 /* `flag diff` shares this handler; its arguments start with the verb. */
 int run_diff(const struct options *o, struct arena *arena)
@@ -28,6 +41,8 @@ int run_diff(const struct options *o, struct arena *arena)
     int status = door_ask(o, "GET", &path, SPAN_NONE, &a);
     if (status == EXIT_DONE && a)
         print_changes(a);
+    if (status == EXIT_DONE && a && !json_array_size(json_object_get(a, "items")))
+        explain_empty_diff(o, all ? NULL : o->args[first]);
     json_decref(a);
     buf_close(&path);
     return status;

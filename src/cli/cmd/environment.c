@@ -6,6 +6,7 @@
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/message.h"
+#include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/table.h"
@@ -58,7 +59,7 @@ static int run_environment(const struct options *o, struct arena *arena)
     path_query(&path, "confirm", writes && option_flag_if_declared(o, "confirm") ? "true" : NULL);
     path_query(&path, "force", writes && option_flag_if_declared(o, "force") ? "true" : NULL);
     if (option_text_if_declared(o, "parent"))
-        cli_note_unknown_environment(o, option_text(o, "parent"));
+        missing_note_environment(o, option_text(o, "parent"));
     if (strcmp(verbs[v].method, "PUT") == 0)
         set_body(o, &body);
     int status = door_ask(o, verbs[v].method, &path, buf_all(&body), &answer);
@@ -71,42 +72,6 @@ static int run_environment(const struct options *o, struct arena *arena)
     buf_close(&path);
     buf_close(&body);
     return status;
-}
-
-/* The list of environments lacks those that have only flags. */
-static bool has_flags(const struct options *o, const char *name)
-{
-    struct buf path;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/flags");
-    path_query(&path, "environment", name);
-    json_t *page = door_try(o, "GET", &path, SPAN_NONE);
-    bool has = json_array_size(json_object_get(page, "flags")) > 0;
-    json_decref(page);
-    buf_close(&path);
-    return has;
-}
-
-void cli_note_unknown_environment(const struct options *o, const char *name)
-{
-    struct buf path;
-    const json_t *one;
-    size_t i;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/environments");
-    json_t *list = door_try(o, "GET", &path, SPAN_NONE);
-    bool known = !list || jsonr_get_bool(list, "more") || jsonr_get_bool(list, "filtered") ||
-                 strcmp(name, "default") == 0;
-    json_array_foreach(json_object_get(list, "items"), i, one)
-    {
-        known = known || strcmp(jsonr_get_string(one, "name"), name) == 0 ||
-                strcmp(jsonr_get_string(one, "parent"), name) == 0;
-    }
-    if (!known && !has_flags(o, name))
-        fprintf(stderr, "note: environment %s does not exist yet; see confman environment list\n",
-                name);
-    json_decref(list);
-    buf_close(&path);
 }
 
 /* ---- confman environment ---- */

@@ -9,6 +9,7 @@
 #include "cli/dry_run.h"
 #include "cli/import/import.h"
 #include "cli/message.h"
+#include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/table.h"
@@ -111,10 +112,7 @@ static int run_history(const struct options *o, struct arena *arena)
         json_decref(page);
     } while (status == EXIT_DONE && revision);
     if (status == EXIT_DONE && !json_array_size(items)) {
-        status = cli_complain(EXIT_REFUSED,
-                              "flag %s has no history in environment %s; confman flag list shows "
-                              "where an inherited flag comes from",
-                              o->args[1], option_text_or(o, "environment", "default"));
+        status = missing_report_history(o, EXIT_REFUSED, o->args[1]);
     } else if (status == EXIT_DONE && o->json) {
         door_print(all, false);
         putchar('\n');
@@ -212,12 +210,59 @@ static void preview(const struct options *o, json_t *definition)
     buf_close(&body);
 }
 
-/* The server decides what is valid; parsing here only serves the diff and the hint. */
+/* A flag without "variants" has "on" and "off". */
+static void warn_of_missing_variant(const char *name, const json_t *definition, const char *variant)
+{
+    json_t *variants = json_object_get(definition, "variants"), *value;
+    const char *listed;
+    struct buf list;
+    buf_open(&list, &cli_heap);
+    json_object_foreach(variants, listed, value)
+        buf_format(&list, "%s%s", list.len ? ", " : "", terminal_escape(listed));
+    if (variants ? !json_object_get(variants, variant) : !word_is_listed("on off", variant))
+        cli_complain(EXIT_DONE,
+                     "warning: the prerequisite %s is never met, because that flag has no variant "
+                     "\"%s\"; use one of: %.*s",
+                     name, variant, SPAN_ARG(variants ? buf_all(&list) : SPAN("on, off")));
+    buf_close(&list);
+}
+
+/* The server accepts a flag before its prerequisites and their variants. */
+static void warn_of_prerequisite(const struct options *o, const char *name, const char *variant)
+{
+    struct options quiet = *o;
+    struct buf path;
+    json_t *flag;
+    quiet.quiet = true;
+    buf_open(&path, &cli_heap);
+    path_of(&path, o, name, "");
+    bool hushed = cli_hush(true);
+    int status = door_read(&quiet, "GET", &path, SPAN_NONE, &flag);
+    cli_hush(hushed);
+    if (status == EXIT_DONE)
+        warn_of_missing_variant(name, json_object_get(flag, "definition"), variant);
+    else if (jsonr_get_integer(flag, "status") == 404)
+        cli_complain(EXIT_DONE,
+                     "warning: the prerequisite %s is not met until environment %s has such a "
+                     "flag; see confman flag list",
+                     name, option_text_or(o, "environment", "default"));
+    json_decref(flag);
+    buf_close(&path);
+}
+
+/* The server decides what is valid; parsing here only serves the diff and the messages. */
 static int put_definition(const struct options *o, struct buf *path, struct span text, json_t **out)
 {
     char why[JSONR_WHY_MAX];
-    json_t *definition = NULL;
+    json_t *definition = NULL, *one;
+    size_t i;
     bool is_json = jsonr_read_exact(text, &definition, why) == ERR_OK;
+    json_array_foreach(json_object_get(definition, "prerequisites"), i, one)
+    {
+        if (jsonr_get_string(one, "flag")[0] && jsonr_get_string(one, "variant")[0])
+            warn_of_prerequisite(o, jsonr_get_string(one, "flag"),
+                                 jsonr_get_string(one, "variant"));
+    }
     if (is_json && dry_run_is_active())
         preview(o, definition);
     json_decref(definition);

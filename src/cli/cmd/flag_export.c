@@ -2,6 +2,7 @@
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/message.h"
+#include "cli/refusal.h"
 
 /* Reads the stored definitions, not those that a rollout serves. */
 static int read_page(const struct options *o, const char *after, int64_t revision, json_t **out)
@@ -66,6 +67,8 @@ int flag_export(const struct options *o, struct arena *arena)
         if (fflush(stdout) != 0 || ferror(stdout))
             status = cli_complain(EXIT_REFUSED, "standard output cannot be written");
     }
+    if (status == EXIT_DONE && !json_object_size(flags))
+        refusal_note_empty(o, "no flag found; check the prefix, --environment and --inherited");
     json_decref(file);
     json_decref(rules);
     return status;

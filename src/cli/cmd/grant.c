@@ -5,6 +5,7 @@
 #include "cli/door.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
+#include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
 
@@ -189,7 +190,7 @@ int cli_grant(const struct options *o, struct arena *arena)
         client_close(c);
     bool accepted = status == EXIT_DONE || status == EXIT_DRY_RUN;
     if (accepted && strcmp(o->args[0], "grant") == 0 && option_text(o, "environment"))
-        cli_note_unknown_environment(o, place);
+        missing_note_environment(o, place);
     buf_close(&b);
     return status;
 }

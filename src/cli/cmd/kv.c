@@ -150,6 +150,19 @@ static void print_piece(const struct options *o, const struct pb_range_response 
     }
 }
 
+/* JSON and a count already show that nothing was found. */
+static int report_no_key(const struct options *o, bool shown)
+{
+    bool range =
+        option_flag(o, "prefix") || option_flag(o, "from-key") || option_text(o, "range-end");
+    if (shown || option_flag(o, "count-only"))
+        return EXIT_REFUSED;
+    return refusal_print(o, EXIT_REFUSED, NULL,
+                         range ? "no key found in this range; for configs, use confman config list"
+                               : "no key found; try --prefix, or for configs confman config get "
+                                 "and confman config list");
+}
+
 static int get_stream(const struct options *o, const struct buf *request)
 {
     struct client *c = client_open(o);
@@ -177,7 +190,7 @@ static int get_stream(const struct options *o, const struct buf *request)
     }
     arena_close(&arena);
     client_close(c);
-    return status == EXIT_DONE && !found ? EXIT_REFUSED : status;
+    return status == EXIT_DONE && !found ? report_no_key(o, false) : status;
 }
 
 /* No server sends this in pieces. */
@@ -222,11 +235,11 @@ static int run_get(const struct options *o, struct arena *arena)
         print_range(o, &r);
     }
     if (!r.count)
-        refusal_note_empty(o, "no key found; try --prefix, or confman config get for a config");
-    else if (!o->json && option_flag(o, "keys-only") && option_flag(o, "print-value-only"))
+        return report_no_key(o, o->json && !option_flag(o, "stream"));
+    if (!o->json && option_flag(o, "keys-only") && option_flag(o, "print-value-only"))
         cli_complain(EXIT_DONE, "warning: --keys-only with --print-value-only leaves nothing to "
                                 "print; give one of them");
-    return r.count > 0 ? EXIT_DONE : EXIT_REFUSED;
+    return EXIT_DONE;
 }
 
 /* ---- del ---- */
@@ -260,6 +273,9 @@ static int run_del(const struct options *o, struct arena *arena)
         status = delete_range(o, &m, arena, &r);
     if (status != EXIT_DONE)
         return status;
+    if (!r.deleted)
+        refusal_note_empty(
+            o, "no key found; check the name, or use confman config delete for a config");
     if (!o->json) {
         printf("%lld\n", (long long)r.deleted);
         for (size_t i = 0; i < r.n_prev_kvs; i++)

@@ -12,6 +12,8 @@ static const char source_options[] =
 static int global_length(int argc, char **argv)
 {
     const char *name = option_name_of(argv[0]);
+    if (word_is_listed("-ojson -otable", argv[0]))
+        return 1;
     if (!name || !(word_is_listed(source_options, name) ||
                    word_is_listed("endpoint context output json session consistency", name)))
         return 0;
@@ -50,7 +52,7 @@ static int check_global(int length, char **words, bool live_source, bool *json)
     if (status != EXIT_DONE)
         return status;
     *json = *json || o.json;
-    if (word_is_listed("output json", name))
+    if (!name || word_is_listed("output json", name)) /* -ojson has no name */
         return EXIT_DONE;
     if (live_source && word_is_listed(source_options, name))
         return cli_complain(EXIT_USAGE, "import etcd does not support --%s; use --source-%s", name,

@@ -5,6 +5,7 @@
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/message.h"
+#include "cli/missing.h"
 #include "cli/moment.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -53,9 +54,53 @@ static bool rollback_body(const struct options *o, struct buf *b, struct arena *
     return true;
 }
 
-static int run_rollback(const struct options *o, struct arena *arena)
+/* The server accepts names that never existed. If all are such, the user would take the rollback
+ * for done while the bad value is still served. */
+static int check_names(const struct options *o, int64_t changed)
 {
-    struct buf path, body;
+    const char *environment = option_text_or(o, "environment", "default");
+    const char *unknown[VERB_ARGS_MAX];
+    int n = 0;
+    for (int i = 1; i < o->n_args && changed < o->n_args - 1; i++)
+        if (missing_history(o, environment, o->args[i]))
+            unknown[n++] = o->args[i];
+    int status = !changed && n == o->n_args - 1 ? EXIT_REFUSED : EXIT_DONE;
+    for (int i = 0; i < n; i++)
+        missing_report_history(o, status, unknown[i]);
+    if (n)
+        missing_note_environment(o, environment);
+    return status;
+}
+
+static void warn_of_empty_prefix(const struct options *o)
+{
+    const char *environment = option_text_or(o, "environment", "default");
+    const char *prefix = o->n_args > 1 ? o->args[1] : "";
+    if (!missing_note_environment(o, environment) && missing_prefix(o, environment, prefix))
+        cli_complain(EXIT_DONE,
+                     "warning: environment %s has no %s of its own with the prefix \"%s\"; check "
+                     "the prefix and --environment",
+                     environment, o->of == &flag_command ? "flag" : "config", prefix);
+}
+
+static int send_rollback(const struct options *o, struct buf *path, struct span body)
+{
+    json_t *result;
+    bool by_name = !option_flag(o, "prefix") && !option_flag_if_declared(o, "everything");
+    int status = change_request(o, path, body, !by_name, &result);
+    int64_t changed = jsonr_get_integer(result, "changed");
+    if (status == EXIT_DONE && by_name)
+        status = check_names(o, changed);
+    else if (status == EXIT_DONE && !changed && option_flag(o, "prefix"))
+        warn_of_empty_prefix(o);
+    if (status == EXIT_DONE && result)
+        batch_print_result(o, result);
+    json_decref(result);
+    return status;
+}
+
+static int check_selection(const struct options *o)
+{
     if (!option_flag_if_declared(o, "everything") && !option_flag(o, "prefix") && o->n_args < 2)
         return cli_complain(EXIT_USAGE, "rollback: which keys should be restored? Name them after "
                                         "the revision, or give --prefix or --everything");
@@ -66,6 +111,12 @@ static int run_rollback(const struct options *o, struct arena *arena)
                                         "whole environment use --prefix without a key");
     if (option_flag(o, "prefix") && o->n_args > 2)
         return cli_complain(EXIT_USAGE, "rollback: --prefix takes one prefix");
+    return EXIT_DONE;
+}
+
+static int run_rollback(const struct options *o, struct arena *arena)
+{
+    struct buf path, body;
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     buf_text(&path, "/v1/rollback");
@@ -81,7 +132,9 @@ static int run_rollback(const struct options *o, struct arena *arena)
             "2026-12-01T04:00:00Z, 1h, v3; it comes first, as in: confman %srollback v3 NAME",
             o->args[0], o->of == &flag_command ? "flag " : "");
     }
-    int status = change_many(o, &path, buf_all(&body));
+    int status = check_selection(o);
+    if (status == EXIT_DONE)
+        status = send_rollback(o, &path, buf_all(&body));
     buf_close(&path);
     buf_close(&body);
     return status;

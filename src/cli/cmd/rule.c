@@ -4,6 +4,7 @@
 #include "cli/document.h"
 #include "cli/door.h"
 #include "cli/message.h"
+#include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/table.h"
@@ -65,7 +66,7 @@ static void note_names(const struct options *o, const json_t *guard)
     json_array_foreach(json_object_get(guard, "environments"), i, environment)
     {
         if (json_is_string(environment))
-            cli_note_unknown_environment(o, json_string_value(environment));
+            missing_note_environment(o, json_string_value(environment));
     }
 }
 

@@ -215,6 +215,8 @@ static int approle_verb(const struct options *o, const struct verb *v, struct bu
     bool put = strcmp(v->name, "put") == 0;
     if (strcmp(v->name, "delete") == 0)
         door_warn_if_missing(o, "/v1/auth/approle/role/", "approle", o->args[1]);
+    if (put)
+        door_warn_if_missing(o, "/v1/users/", "user", o->args[1]);
     buf_text(path, "/v1/auth/approle/role");
     if (v->wants_name) {
         buf_u8(path, '/');

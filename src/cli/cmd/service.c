@@ -20,7 +20,13 @@ static int metadata(const struct options *o, struct jsonw *w)
         if (!equals || equals == one)
             return cli_complain(EXIT_USAGE, "service: --metadata wants NAME=VALUE, not \"%s\"",
                                 one);
-        jsonw_key(w, span_of(one, (size_t)(equals - one)));
+        int length = (int)(equals - one);
+        for (int k = 0; k < i; k++)
+            if (strncmp(option_list(o, "metadata")->items[k], one, (size_t)length + 1) == 0)
+                return cli_complain(EXIT_USAGE,
+                                    "service: --metadata %.*s is given twice; give each name once",
+                                    length, one);
+        jsonw_key(w, span_of(one, (size_t)length));
         jsonw_text(w, span_text(equals + 1));
     }
     if (option_list(o, "metadata")->n)

@@ -5,6 +5,7 @@
 #include "base/backup_format.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/dry_run.h"
 #include "cli/endpoints.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -179,13 +180,24 @@ static int run_offline(const struct options *o, struct arena *arena)
     return cli_complain(EXIT_USAGE, "snapshot: %s comes before options", o->args[0]);
 }
 
+/* In etcd's format, bbolt's magic number follows the header of the first page. */
+static bool is_backup(struct span start)
+{
+    enum { PAGE_HEADER_BYTES = 16 };
+    return span_starts(start, SPAN("CNFK")) ||
+           (start.len > PAGE_HEADER_BYTES &&
+            span_starts(span_from(start, PAGE_HEADER_BYTES), SPAN("\xed\xda\x0c\xed")));
+}
+
 static int save_to_file(const struct options *o, struct arena *arena)
 {
     (void)arena;
     if (strcmp(o->args[1], "-") == 0)
         return cli_complain(EXIT_USAGE, "snapshot save cannot write to standard output; name a "
                                         "file (./- for a file named -)");
-    int status = save_as(o, o->args[1]);
+    int status = dry_run_confirm_file(o, o->args[1], "a backup", is_backup);
+    if (status == EXIT_DONE)
+        status = save_as(o, o->args[1]);
     if (status == EXIT_DONE && option_flag(o, "etcd"))
         fprintf(stderr, "warning: etcd's format " DATABASE_LACKS "\n");
     return status;
@@ -222,7 +234,7 @@ static const struct cli_option opt_share_file = {
 
 static const struct cli_verb snapshot_verbs[] = {
     { "save FILE", VERB_READS, save_to_file, .text = "write the whole store at one revision",
-      .options = { &opt_etcd } },
+      .options = { &opt_etcd }, .confirms = true },
     { "status FILE", VERB_READS, run_offline,
       .text = "describe a backup, and verify its checksums" },
     { "verify FILE", VERB_READS, run_offline,

@@ -4,6 +4,7 @@
 #include "cli/cmd/auth_call.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -39,6 +40,13 @@ static int new_password(struct auth_call *c, size_t known, struct span *password
     return status;
 }
 
+/* The verb's template would cut the name at its first colon. */
+static void describe(const struct auth_call *c, const char *action)
+{
+    if (dry_run_is_active() && c->name.len && memchr(c->name.data, ':', c->name.len))
+        dry_run_describe("%s user %.*s", action, SPAN_ARG(c->name));
+}
+
 static int user_add(const struct options *o, struct arena *arena)
 {
     struct auth_call *c = auth_call_begin(o, arena);
@@ -47,6 +55,10 @@ static int user_add(const struct options *o, struct arena *arena)
     int status = new_password(c, 0, &m.password);
     if (status != EXIT_DONE)
         return status;
+    if (option_text(o, "new-password-file") && strchr(o->args[1], ':'))
+        cli_complain(EXIT_DONE, "warning: with --new-password-file, the colon and what follows it "
+                                "are part of the user's name. If that is a password, leave it out");
+    describe(c, "add");
     m.name = c->name;
     pb_auth_user_add_request_encode(&m, &c->request);
     return auth_call_change(c, "/etcdserverpb.Auth/UserAdd", "the user is added");
@@ -94,12 +106,22 @@ static int user_password(const struct options *o, struct arena *arena)
 {
     struct auth_call *c = auth_call_begin(o, arena);
     struct pb_auth_user_change_password_request m = { .name = SPAN_NONE };
-    int status = new_password(c, existing_name_length(o, c->name), &m.password);
+    size_t known = existing_name_length(o, c->name);
+    const char *other = option_flag(o, "no-password")         ? "no-password"
+                        : option_text(o, "new-password-file") ? "new-password-file"
+                                                              : NULL;
+    if (other && known && known < c->name.len)
+        return cli_complain(
+            EXIT_USAGE,
+            "user passwd %.*s: NAME:PASSWORD and --%s exclude each other; give one of them",
+            (int)known, o->args[1], other);
+    int status = new_password(c, known, &m.password);
     if (status != EXIT_DONE)
         return status;
     if (m.password.len && cannot_have_password(o, arena_text(arena, c->name)))
         return cli_complain(EXIT_REFUSED, "user passwd %.*s: %s", SPAN_ARG(c->name),
                             err_native_text(ERR_NO_PASSWORD_USER));
+    describe(c, "change the password of");
     m.name = c->name;
     pb_auth_user_change_password_request_encode(&m, &c->request);
     return auth_call_change(c, "/etcdserverpb.Auth/UserChangePassword", "the password is changed");

@@ -1,0 +1,168 @@
+/* Looks up why a config, flag or secret was not found. */
+#include "cli/missing.h"
+#include <string.h>
+#include "base/nearest.h"
+#include "cli/door.h"
+#include "cli/message.h"
+#include "cli/output.h"
+
+static bool is_about_flags(const struct options *o)
+{
+    return strcmp(o->of->name, "flag") == 0;
+}
+
+/* True if the response has this list, with no item and with none hidden. Closes path. */
+static bool is_empty(const struct options *o, struct buf *path, const char *list)
+{
+    json_t *page = door_try(o, "GET", path, SPAN_NONE);
+    const json_t *items = json_object_get(page, list);
+    bool empty = items && !json_array_size(items) && !jsonr_get_bool(page, "filtered");
+    json_decref(page);
+    buf_close(path);
+    return empty;
+}
+
+/* ---- configs and flags ---- */
+
+bool missing_history(const struct options *o, const char *environment, const char *name)
+{
+    struct buf path;
+    bool flag = is_about_flags(o);
+    buf_open(&path, &cli_heap);
+    buf_text(&path, flag ? "/v1/flags/" : "/v1/history/");
+    path_add(&path, name, flag ? "" : "/");
+    buf_text(&path, flag ? "?history=true" : "?own=true&limit=1");
+    path_query(&path, "environment", environment);
+    return is_empty(o, &path, "items");
+}
+
+bool missing_prefix(const struct options *o, const char *environment, const char *prefix)
+{
+    struct buf path;
+    bool flag = is_about_flags(o);
+    buf_open(&path, &cli_heap);
+    buf_text(&path, flag ? "/v1/flags?own=true" : "/v1/config?own=true&limit=1");
+    path_query(&path, "prefix", prefix);
+    path_query(&path, "environment", environment);
+    return is_empty(o, &path, flag ? "flags" : "items");
+}
+
+int missing_report_history(const struct options *o, int status, const char *name)
+{
+    const char *kind = is_about_flags(o) ? "flag" : "config";
+    const char *environment = option_text(o, "environment");
+    return cli_complain(status,
+                        "%s%s %s has no history in environment %s; `confman %s list%s%s` shows the "
+                        "names, and where an inherited one comes from",
+                        status == EXIT_DONE ? "warning: " : "", kind, name,
+                        environment ? environment : "default", kind,
+                        environment ? " --environment " : "", environment ? environment : "");
+}
+
+/* ---- environments ---- */
+
+/* The list of environments lacks those that have only flags. */
+static bool has_flags(const struct options *o, const char *name)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/flags");
+    path_query(&path, "environment", name);
+    json_t *page = door_try(o, "GET", &path, SPAN_NONE);
+    bool has = json_array_size(json_object_get(page, "flags")) > 0;
+    json_decref(page);
+    buf_close(&path);
+    return has;
+}
+
+bool missing_note_environment(const struct options *o, const char *name)
+{
+    struct buf path;
+    const json_t *one;
+    const char *near = NULL;
+    size_t i;
+    if (strcmp(name, "default") == 0)
+        return false;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/environments");
+    json_t *list = door_try(o, "GET", &path, SPAN_NONE);
+    bool known = !list || jsonr_get_bool(list, "more") || jsonr_get_bool(list, "filtered");
+    json_array_foreach(json_object_get(list, "items"), i, one)
+    {
+        const char *listed = jsonr_get_string(one, "name");
+        known = known || strcmp(listed, name) == 0 ||
+                strcmp(jsonr_get_string(one, "parent"), name) == 0;
+        near = near ? near : nearest_word(name, &listed, 1);
+    }
+    known = known || has_flags(o, name);
+    if (!known && near)
+        fprintf(stderr, "note: environment %s does not exist yet; did you mean %s?\n", name, near);
+    else if (!known)
+        fprintf(stderr, "note: environment %s does not exist yet; see confman environment list\n",
+                name);
+    json_decref(list);
+    buf_close(&path);
+    return !known;
+}
+
+/* ---- secrets ---- */
+
+static void explain_version(const struct options *o, const json_t *versions, long long wanted)
+{
+    const char *name = o->args[1], *namespace = option_text(o, "namespace");
+    const char *option = namespace ? " --namespace " : "";
+    const json_t *one, *found = NULL;
+    size_t i;
+    namespace = namespace ? namespace : "";
+    json_array_foreach(versions, i, one)
+    {
+        if (jsonr_get_integer(one, "version") == wanted)
+            found = one;
+    }
+    if (found && !jsonr_get_bool(found, "destroyed"))
+        cli_complain(EXIT_DONE,
+                     "version %lld of secret %s is deleted; `confman secret undelete %s --versions "
+                     "%lld%s%s` restores it",
+                     wanted, name, name, wanted, option, namespace);
+    else
+        cli_complain(EXIT_DONE,
+                     "secret %s exists, but its version %lld %s; `confman secret versions %s%s%s` "
+                     "lists its versions",
+                     name, wanted, found ? "is destroyed" : "does not", name, option, namespace);
+}
+
+static bool explain_secret(const struct options *o)
+{
+    struct buf path;
+    int64_t wanted = 0;
+    /* The --version of patch is a condition; patch reads the newest version. */
+    if (strcmp(o->args[0], "get") == 0 && option_text(o, "version") &&
+        !options_number(option_text(o, "version"), &wanted))
+        return false;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/secrets/");
+    path_add(&path, o->args[1], "/");
+    path_query(&path, "metadata", "true");
+    path_query(&path, "namespace", option_text(o, "namespace"));
+    json_t *metadata = door_try(o, "GET", &path, SPAN_NONE);
+    const json_t *versions = json_object_get(metadata, "versions");
+    size_t n = json_array_size(versions);
+    if (n && !wanted)
+        wanted = jsonr_get_integer(json_array_get(versions, n - 1), "version");
+    if (n)
+        explain_version(o, versions, wanted);
+    json_decref(metadata);
+    buf_close(&path);
+    return n > 0;
+}
+
+bool missing_explain(const struct options *o, enum err e)
+{
+    if (!o->verb || cli_is_hushed())
+        return false;
+    if (e == ERR_SECRET_NOT_FOUND && strcmp(o->of->name, "secret") == 0)
+        return word_is_listed("get patch", o->args[0]) && explain_secret(o);
+    return (e == ERR_CONFIG_NOT_FOUND || e == ERR_FLAG_NOT_FOUND) &&
+           option_text_if_declared(o, "environment") &&
+           missing_note_environment(o, option_text(o, "environment"));
+}

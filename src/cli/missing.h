@@ -1,0 +1,18 @@
+/* missing: finds out which part of a name is wrong, after a request has found or changed nothing.
+ * The lookups print no errors. If one is not permitted, the name counts as correct. */
+#pragma once
+#include "base/err.h"
+#include "cli/options.h"
+
+/* These are about flags if the command is `flag`, and otherwise about configs. What the environment
+ * only inherits does not count. */
+bool missing_history(const struct options *o, const char *environment, const char *name);
+bool missing_prefix(const struct options *o, const char *environment, const char *prefix);
+/* Prints that the name has no history, as a warning if status is EXIT_DONE. Returns status. */
+int missing_report_history(const struct options *o, int status, const char *name);
+
+/* Prints a note and returns true if there is no such environment. */
+bool missing_note_environment(const struct options *o, const char *name);
+
+/* Prints the cause of a "not found" error and the next step. Returns false if it knows none. */
+bool missing_explain(const struct options *o, enum err e);
