@@ -104,6 +104,17 @@ class LaggingMemberTest(unittest.TestCase):
         eventually(self.late.status, "the member listens")
         self.assert_all_refused(token, lambda: [m.start() for m in self.us.members[1:]])
 
+    def test_version_of_a_replicated_key_that_the_member_had_not_seen(self):
+        self.federation.join()
+        self.share()
+        eventually(lambda: request(self.late.port, "GET", "/v1/keys/r/k").body == b"old")
+        self.isolate_late_member()
+        headers = {"if-match": self.us.do("PUT", "keys/r/k", "new").headers["etag"]}
+        status = self.statuses({"write": ("PUT", "/v1/keys/r/k", "newer", headers)},
+                               self.reconnect_late_member)["write"]
+        # On a slow machine the write may time out, but its condition must not fail.
+        self.assertIn(status, (200, 503, 504))
+
     def test_write_is_forwarded_to_a_home_that_the_member_had_not_heard_of(self):
         self.federation.join()
         self.isolate_late_member()

@@ -52,6 +52,33 @@ class TwoHomes(unittest.TestCase):
             self.assertEqual(a.status, status)
         self.assertEqual(a.json["version"], new.json["version"] + 1)
 
+    def test_versions_of_a_replicated_key(self):
+        eu, key = self.eu, "keys/carts/tagged"
+        first = eu.do("PUT", key, "first")
+        self.all.settle()
+        with self.all.without(eu):
+            lost, won = [r.do("PUT", key, r.name, if_match=first.headers["etag"])
+                         for r in (eu, self.us)]
+        self.assertGreater(won.json["version"], first.json["version"])
+        for region in self.all.regions:
+            [item] = region.get("keys?prefix=carts/tagged")["items"]
+            self.assertEqual('"%d"' % item["version"], won.headers["etag"])
+        for answer, status in ((lost, 200), (won, 304)):
+            a = eu.ask("GET", key, if_none_match=answer.headers["etag"])
+            self.assertEqual(a.status, status)
+        query = "?version=%d" % lost.json["version"]
+        for a in (eu.ask("PUT", key, "x", if_match=lost.headers["etag"]),
+                  eu.ask("PUT", key, "x", if_match='"2"'), eu.ask("PUT", key + query, "x"),
+                  eu.ask("PUT", key + query + "&dry_run=true", "x"), eu.ask("DELETE", key + query)):
+            self.assertEqual(a.status, 412)
+            self.assertIn(str(won.json["version"]), a.body.decode())
+        preview = eu.do("PUT", key + "?dry_run=true", "x", if_match=won.headers["etag"]).json
+        self.assertEqual(preview["from"]["version"], won.json["version"])
+        last = self.ap.do("PUT", key, "x", if_match=won.headers["etag"]).json
+        self.ap.do("DELETE", key + "?version=%d" % last["version"])
+        self.ap.do("PUT", key + "?version=0", "again")
+        self.ap.do("DELETE", key, if_match="*")
+
     def test_secret_versions(self):
         def put(region, text):
             return region.do("PUT", "secrets/db", dict(data=dict(p=text))).json["version"]

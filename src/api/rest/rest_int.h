@@ -141,6 +141,8 @@ struct span flag_refetch(int64_t revision, struct arena *arena);
 
 /* The detail of ERR_PRECONDITION that comes with a version. */
 #define VERSION_NOW "the member version is what it has now; 0: there is none"
+/* Returns the version that REST shows for a plain key; 0 if v is NULL. */
+int64_t rest_key_version(const struct rest_call *c, const struct kv_version *v);
 /* An ETag; from: the environment that it is inherited from, or none. */
 struct span version_tag(int64_t version, struct span from, struct arena *arena);
 /* The same of what a view has served: "3/212" for the new value of a rollout. */

@@ -141,6 +141,9 @@ struct config_callbacks {
     /* True if the service has an instance with this tag (any instance if the tag is empty). If the
      * callback is NULL, the service is assumed to have one. */
     bool (*registered)(void *context, const struct mesh_name *name, struct span tag);
+    /* True if several regions may write the plain key, so that its REST version depends on its
+     * value (api/rest/config/key.c). May be NULL. */
+    bool (*has_many_writers)(void *context, struct span key);
     /* Callbacks for references to external sources of values (Vault, environment variables).
      * `provides` returns true if the name in "${name:...}" is a source configured on this member;
      * it is NULL if there are none. `provided` fetches the value, which the caller must wipe: a

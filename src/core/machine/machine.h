@@ -75,6 +75,7 @@ enum {
     MACHINE_LEVEL_REVOCATIONS = 13, /* see region_set_revocation_rules */
     MACHINE_LEVEL_AUTH_UPDATE = 13, /* a request may carry a struct auth_goal */
     MACHINE_LEVEL_VITALS = 13,      /* all members report their clocks */
+    MACHINE_LEVEL_DIGESTS = 15,     /* the REST version of a replicated key depends on its value */
     MACHINE_LEVEL_CASCADE = 15,     /* see region_set_cascade_rules */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
@@ -332,6 +333,9 @@ enum err machine_region_verdict(const struct machine *m, const struct request *r
 /* True if the formats and rules of cluster version 12 may be used for shared keys: this cluster has
  * that version, and either it belongs to no federation or regions_upgraded holds. */
 bool machine_regions_upgraded(const struct machine *m);
+/* True if several regions may write the key. Always false below MACHINE_LEVEL_DIGESTS, so that all
+ * members of a region change the form of such a key's versions at once. */
+bool machine_key_has_many_writers(const struct machine *m, struct span key);
 
 /* Whether it is of the form that publishes a draft: guarded by the draft's record, it puts its
  * state. Only the door knows that it writes what the draft says, so what the verb publish lends is

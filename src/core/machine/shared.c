@@ -14,6 +14,12 @@ bool machine_regions_upgraded(const struct machine *m)
     return m->level >= MACHINE_LEVEL_REGIONS && (alone || regions_upgraded(m->regions));
 }
 
+bool machine_key_has_many_writers(const struct machine *m, struct span key)
+{
+    return m->regions && m->level >= MACHINE_LEVEL_DIGESTS &&
+           region_place(m->regions, key).kind == REGION_REPLICATED;
+}
+
 static bool changes_user(const struct request *r)
 {
     return r->type >= REQUEST_USER_ADD && r->type <= REQUEST_USER_REVOKE;

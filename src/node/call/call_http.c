@@ -405,14 +405,16 @@ static void plan_rest(struct call *call)
 /* True if a write must wait for a read index before it is validated. Schemas, guards and references
  * must be checked against every write that the caller has seen acknowledged. No wait is needed on
  * an up-to-date leader, for routes whose handlers wait themselves, for plain keys (which are not
- * validated), or to cancel a membership change (which must work without a quorum). */
+ * validated, unless their version depends on the value), or to cancel a membership change (which
+ * must work without a quorum). */
 static bool validates_on_old_state(const struct call *call)
 {
     const struct rest_call *rest = call->rest;
     const struct node *n = call->node;
     return !replica_cluster(n)->alone && !call->current && handler_of(call)->catches_up &&
            !read_barrier_is_unnecessary(n) && cluster_can_serve_reads(n) &&
-           rest_request_modifies_state(rest, &call->http) && !rest_accesses_plain_keys(rest) &&
+           rest_request_modifies_state(rest, &call->http) &&
+           (!rest_accesses_plain_keys(rest) || rest_key_plan_reads_value(rest)) &&
            rest->request.type != REQUEST_MEMBER_CANCEL;
 }
 

@@ -78,6 +78,12 @@ static bool is_registered(void *context, const struct mesh_name *name, struct sp
     return call->node->subsystems.hooks->registered(call->node, name, tag);
 }
 
+static bool has_many_writers(void *context, struct span key)
+{
+    const struct call *call = context;
+    return machine_key_has_many_writers(&call->node->machine, key);
+}
+
 /* Names the caller as `permits` does, so that the two cannot disagree. */
 static uint64_t list_state(void *context)
 {
@@ -95,6 +101,7 @@ void call_prepare_rest(struct call *call)
                                         .permits_user = permits_user,
                                         .secret = read_secret,
                                         .registered = is_registered,
+                                        .has_many_writers = has_many_writers,
                                         .provides = has_provider,
                                         .provided = read_from_provider,
                                         .watchers = count_watchers,

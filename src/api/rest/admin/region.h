@@ -121,6 +121,8 @@ struct span session_encode_tokens(const struct session *s, struct arena *arena);
 bool rest_needs_home_region(const struct rest_call *c);
 /* True if the route accesses plain key-value keys (/v1/keys). c->request then holds those keys. */
 bool rest_accesses_plain_keys(const struct rest_call *c);
+/* True if the write's condition is planned from the key's value, which must then be up to date. */
+bool rest_key_plan_reads_value(const struct rest_call *c);
 /* True if the request writes nothing but flags whose new definitions are switched off. */
 bool rest_switches_flags_off(const struct rest_call *c, struct arena *arena);
 /* Load shedding: true if a degraded region rejects this request. Applications depend on config

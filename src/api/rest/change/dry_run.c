@@ -16,7 +16,7 @@ static const struct kv_op *write_of(const struct request *r)
 }
 
 static void sides_write(struct jsonw *w, const struct kv_op *op, const struct kv_version *now,
-                        struct arena *arena)
+                        int64_t version, struct arena *arena)
 {
     struct change_side from = { .there = now != NULL }, to = { .there = op->type == KV_OP_PUT };
     struct diff_budget budget = { DRY_OPS_MAX, DIFF_RESPONSE_STEPS_MAX };
@@ -24,7 +24,7 @@ static void sides_write(struct jsonw *w, const struct kv_op *op, const struct kv
         from = (struct change_side){ kv_value(now), now->type, true };
         jsonw_put_object(w, "from");
         config_write_value_and_type(w, from.value, from.type);
-        jsonw_put_number(w, "version", kv_number(now));
+        jsonw_put_number(w, "version", version);
         jsonw_object_end(w);
     }
     if (to.there) {
@@ -86,7 +86,9 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
     bool puts = op->type == KV_OP_PUT;
     struct span key = puts ? op->put.key : op->del.key;
     const struct kv_version *now = kv_get(kv, key, 0);
-    int64_t version = now ? kv_number(now) : 0;
+    int64_t version = !now                       ? 0
+                      : call->route == ROUTE_KEY ? rest_key_version(call, now)
+                                                 : kv_number(now);
     struct buf b;
     struct jsonw w;
     if (!kv_compares_hold(kv, &call->request.txn) || (!puts && !now)) {
@@ -103,7 +105,7 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
     jsonw_put_bool(&w, "dry_run", true);
     jsonw_put_text(&w, "key", call->key);
     jsonw_put_text(&w, "change", !puts ? SPAN("removed") : now ? SPAN("changed") : SPAN("added"));
-    sides_write(&w, op, now, arena);
+    sides_write(&w, op, now, version, arena);
     if (call->route == ROUTE_CONFIG)
         write_config(&w, call, kv, key, arena);
     if (call->route == ROUTE_CONFIG || call->route == ROUTE_ENVIRONMENT)

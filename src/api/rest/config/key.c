@@ -2,12 +2,60 @@
  * reserved for the server and have their own routes. */
 #include "api/rest/rest_int.h"
 #include "base/format.h"
+#include "base/siphash.h"
 #include "base/text.h"
+#include "api/rest/admin/region.h"
 #include "api/rest/config/item.h"
 #include "wire/protobuf/protobuf.h"
 
 #define RESERVED "confman/"
 #define RESERVED_END "confman0" /* the first key after the reserved prefix */
+
+/* ---- versions ---- */
+
+/* Their product stays below 2^53, so that versions are exact in JavaScript. */
+enum { DIGESTS = 10000000, COUNTS = 900000000 };
+
+static bool has_many_writers(const struct rest_call *c, struct span key)
+{
+    return c->world && c->world->has_many_writers &&
+           c->world->has_many_writers(c->world->context, key);
+}
+
+/* Regions that write a key concurrently count the same number of writes. So the version of such a
+ * key is that count followed by seven digits of the value's hash. It is still a number that rises
+ * with each write, and that clients can send back as a condition. */
+int64_t rest_key_version(const struct rest_call *c, const struct kv_version *v)
+{
+    if (!v || !has_many_writers(c, kv_key(v)))
+        return v ? kv_version(v) : 0;
+    uint64_t hash = siphash((struct siphash_key){ 0, 0 }, kv_value(v), SPAN_NONE);
+    return (1 + (kv_version(v) - 1) % COUNTS) * DIGESTS + (int64_t)(hash % DIGESTS);
+}
+
+bool rest_key_plan_reads_value(const struct rest_call *c)
+{
+    return c->route == ROUTE_KEY && (c->writes || c->deletes) && c->has_version && c->version > 0 &&
+           has_many_writers(c, c->key);
+}
+
+/* The store cannot compare such a version. The first compare, which is that of the version, becomes
+ * one of the revision that has it, or of a revision that no key has. */
+enum err rest_plan_key(struct rest_call *c, const struct kv *kv, struct arena *arena,
+                       const char **detail)
+{
+    struct kv_txn *t = &c->request.txn;
+    (void)detail;
+    if (!rest_key_plan_reads_value(c))
+        return ERR_OK;
+    const struct kv_version *v = kv_get(kv, c->key, 0);
+    struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, t->n_compares);
+    memcpy(compares, t->compares, t->n_compares * sizeof(*compares));
+    compares[0].target = KV_IF_MOD;
+    compares[0].number = v && rest_key_version(c, v) == c->version ? v->mod_revision : INT64_MAX;
+    t->compares = compares;
+    return ERR_OK;
+}
 
 /* ---- requests ---- */
 
@@ -127,10 +175,11 @@ enum err rest_read_keys(const struct http_request *http, struct arena *arena, st
 
 /* ---- responses ---- */
 
-static void write_metadata(struct jsonw *w, const struct kv *kv, const struct kv_version *v)
+static void write_metadata(struct jsonw *w, const struct kv *kv, const struct kv_version *v,
+                           int64_t version)
 {
     struct span by = kv_author(kv, v);
-    jsonw_put_number(w, "version", kv_version(v));
+    jsonw_put_number(w, "version", version);
     jsonw_put_number(w, "revision", v->mod_revision);
     if (kv_lease(v))
         write_id(w, "lease", (uint64_t)kv_lease(v));
@@ -144,7 +193,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     const struct kv_txn_result *t = &reply->txn;
     if (!t->succeeded) {
         const struct kv_range_result *now = &t->ops[0].range;
-        int64_t version = now->n ? kv_version(now->items[0]) : 0;
+        int64_t version = rest_key_version(call, now->n ? now->items[0] : NULL);
         if (call->has_version || call->must_exist || call->create_only)
             http_error_with_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
         else
@@ -156,13 +205,14 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
         return;
     }
     const struct kv_version *v = t->ops[1].range.items[0];
+    int64_t version = rest_key_version(call, v);
     struct jsonw *w = http_json_begin(arena);
     jsonw_put_text(w, "key", call->key);
     if (v->type != KV_BYTES) /* the body was an operation on a typed key; return its result */
         config_write_value_and_type(w, kv_value(v), v->type);
-    write_metadata(w, kv, v);
+    write_metadata(w, kv, v, version);
     http_json_end(w, kv_is_creation(v) ? 201 : 200, arena, out);
-    http_answer_add_header(out, "etag", version_tag(kv_version(v), SPAN_NONE, arena));
+    http_answer_add_header(out, "etag", version_tag(version, SPAN_NONE, arena));
 }
 
 static struct span decimal(int64_t v, struct arena *arena)
@@ -182,7 +232,7 @@ void rest_answer_key(const struct rest_call *call, const struct kv *kv, const st
         return;
     }
     const struct kv_version *v = reply->range.items[0];
-    struct span tag = version_tag(kv_version(v), SPAN_NONE, arena);
+    struct span tag = version_tag(rest_key_version(call, v), SPAN_NONE, arena);
     bool same = call->has_tag && (span_equal(call->tag, tag) || span_is(call->tag, "*"));
     *out = (struct http_answer){ .status = same ? 304 : 200 };
     http_answer_add_header(out, "etag", tag);
@@ -216,7 +266,7 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
             jsonw_object(&w);
             jsonw_put_text(&w, "key", kv_key(last));
             config_write_value_and_type(&w, kv_value(last), last->type);
-            write_metadata(&w, kv, last);
+            write_metadata(&w, kv, last, rest_key_version(call, last));
             jsonw_object_end(&w);
         }
         more = more || r->more || (r->n && last != r->items[r->n - 1]);
