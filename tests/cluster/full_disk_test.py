@@ -78,7 +78,8 @@ class FullDisks(unittest.TestCase):
         for m in followers:
             resize(m, FULL)
         await_metric([leader, *followers], "confman_nospace", 1)
-        self.assertEqual(ask(leader, "PUT", "/v1/keys/k", b"v").status, 507)
+        for m in (leader, *followers):
+            self.assertEqual(ask(m, "PUT", "/v1/keys/k", b"v").status, 507)
         resize(leader, FULL)
         time.sleep(4)  # nothing must happen; a handover would take two seconds
         self.assertNotIn("another member is to lead", leader.log())
@@ -90,6 +91,11 @@ class FullDisks(unittest.TestCase):
         await_event(lambda: self.cluster.leader() is not full, "a member with space leads")
         await_event(lambda: ask(self.cluster.leader(), "PUT", "/v1/keys/k", b"v").status < 300,
                     "writes work")
+        await_event(lambda: ask(full, "PUT", "/v1/keys/k", b"v").status < 300,
+                    "the full follower forwards writes")
+        report = ask(full, "GET", "/v1/doctor").body
+        self.assertIn(b"has no space", report)
+        self.assertIn(b'"writable":true', report)
 
     def the_follower_stalls(self, full):
         leader = self.cluster.leader()

@@ -289,6 +289,7 @@ static void respond(struct survey *s)
     self->version = self->facts.version;
     c->now_ms = loop_wall_ms(n->loop);
     c->leader = replica_leader_id(n);
+    c->self_refuses_writes = replica_refuses_ordinary_writes(n);
     c->quorum_confirmed = read_barrier_has_passed(n, s->barrier);
     c->version = n->machine.level;
     c->clock = replica_clock_state(n);

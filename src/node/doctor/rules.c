@@ -265,12 +265,12 @@ static void check_space(struct doctor_report *r, const struct doctor_member *m)
         struct votes v = count_votes(c);
         struct doctor_finding *x =
             add(r, DOCTOR_SPACE, DOCTOR_ERROR, m,
-                "%s has no space and refuses writes: its disk has %s free, and its store uses %s "
-                "of %s",
-                m->name, format_size(r, f->disk_free_bytes), format_size(r, f->store_bytes),
+                "%s has no space: its disk has %s free, and its store uses %s of %s", m->name,
+                format_size(r, f->disk_free_bytes), format_size(r, f->store_bytes),
                 format_size(r, f->store_bytes_max));
         x->action = disk_low && percent < FULL_PERCENT ? free_disk : shrink;
-        if (m == c->self || m->id == c->leader || v.reachable < v.needed + v.full)
+        if ((m == c->self && c->self_refuses_writes) || m->id == c->leader ||
+            v.reachable < v.needed + v.full)
             block_writes(r, x);
         return;
     }

@@ -71,6 +71,7 @@ struct doctor_cluster {
     size_t n_members;
     const struct doctor_member *self; /* the answering member, which has always reported */
     uint64_t leader;                  /* as the answering member knows it, or 0 */
+    bool self_refuses_writes;         /* for lack of space */
     bool quorum_confirmed;            /* a read index has arrived since the request began */
     unsigned version;
     int64_t revision;

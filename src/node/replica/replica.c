@@ -285,7 +285,7 @@ static void measure(struct node *n, struct gauges *g)
 {
     const struct machine *m = &n->machine;
     measure_cluster(n, g);
-    g->nospace = space_refuses_writes(n);
+    g->nospace = space_refuses_writes(n) || replica_is_out_of_space(n);
     g->reserve_used_bytes = (double)n->state.replica->space.reserve_used_bytes;
     g->stalled = replica_is_stalled(n);
     g->lag_entries = (double)replica_lag(n);

@@ -187,6 +187,8 @@ const char *replica_peer_url(const struct node *n); /* the address that other me
 
 /* True if writes are refused for lack of disk or memory. */
 bool replica_is_out_of_space(const struct node *n);
+/* For lack of space. A follower whose disk is full still forwards writes while it can follow. */
+bool replica_refuses_ordinary_writes(const struct node *n);
 /* True if --quota-backend-bytes leaves no room for the write, and neither does the reserve. */
 bool replica_is_over_quota(struct node *n, const struct request *r);
 int64_t replica_store_bytes_max(const struct node *n);

@@ -13,11 +13,20 @@ bool replica_is_out_of_space(const struct node *n)
     return space_of(n)->disk_low || space_of(n)->store_full;
 }
 
+/* A follower's log gets every write, whichever member accepted it. So as long as it can write its
+ * log, it leaves the decision to the leader, which knows whether a quorum has space. */
+static bool defers_to_leader(const struct node *n)
+{
+    const struct space *s = space_of(n);
+    return !s->store_full && !s->log_blocked && replica_leader_id(n) && !replica_is_leader(n) &&
+           n->machine.level >= MACHINE_LEVEL_VITALS;
+}
+
 /* The leader also stops when too few members have disk space to form a quorum. Otherwise ordinary
  * writes would use up the log space that those members need for deletes and emergencies. */
-static bool refuses_ordinary_writes(const struct node *n)
+bool replica_refuses_ordinary_writes(const struct node *n)
 {
-    return replica_is_out_of_space(n) || space_of(n)->quorum_low;
+    return (replica_is_out_of_space(n) || space_of(n)->quorum_low) && !defers_to_leader(n);
 }
 
 /* Returns the size that counts towards the store's limits. A compaction keeps the deletions of its
@@ -45,7 +54,7 @@ static bool exceeds_backend_quota(const struct node *n, int64_t cost)
 
 bool space_refuses_writes(const struct node *n)
 {
-    return refuses_ordinary_writes(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE);
+    return replica_refuses_ordinary_writes(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE);
 }
 
 /* ---- the reserve ---- */
@@ -91,7 +100,7 @@ enum err space_admit(struct node *n, const struct request *r)
     if (space_classify(n, r).class)
         return fits_reserve(n, r, cost) ? ERR_OK : ERR_NOSPACE;
     /* Under the alarm, the state machine refuses the write, after it has checked permissions. */
-    return refuses_ordinary_writes(n) ? ERR_NOSPACE : ERR_OK;
+    return replica_refuses_ordinary_writes(n) ? ERR_NOSPACE : ERR_OK;
 }
 
 /* Returns to the reserve what deletes and compaction have freed. Log space does not come back that
@@ -146,8 +155,13 @@ void space_update(struct node *n, bool lacks_segment)
     s->quorum_low = replica_is_leader(n) && vitals_quorum_lacks_disk(n);
     if (!transfer_is_loading_snapshot(n))
         refill_reserve(n);
-    bool full = refuses_ordinary_writes(n);
-    if (full && !s->logged)
+    bool full = replica_is_out_of_space(n) || s->quorum_low;
+    if (full && !s->logged && defers_to_leader(n))
+        slog(SLOG_ERROR,
+             "no space: this member will stop following the leader; free disk or delete keys and "
+             "compact",
+             "disk_free_bytes=%llu", (unsigned long long)free_bytes);
+    else if (full && !s->logged)
         slog(SLOG_ERROR,
              replica_is_out_of_space(n)
                  ? "no space: writes are refused until there is room; free disk or delete keys "
