@@ -56,6 +56,38 @@ class Recovery(unittest.TestCase):
         self.assertIn("test copy", copy.root("join-token", "create", "--region", "us",
                                              "--this-region", "eu", status=1).stderr)
 
+    def test_a_region_from_a_backup_that_is_older_than_the_seal_key(self):
+        site = self.enterContext(Site())
+        eu, us, restored = map(site.machine, ("eu1", "us1", "us2"))
+        eu.init()
+        eu.start()
+        us.join(eu.token("--region", "us", "--this-region", "eu"))
+        us.start()
+        backup, old = site.folder + "/backup.snap", shutil.copy(eu.path("seal.key"), site.folder)
+        us.root("snapshot", "save", backup)
+        new = os.urandom(32)
+        for machine in (eu, us):
+            machine.stop()
+            with open(machine.path("seal.key"), "wb") as f:
+                f.write(new)
+            machine.start("--seal-key-file-previous", old)
+        wait_until(lambda: eu.root("secret", "rotate", status=None).returncode == 0, 60,
+                   "the key is replaced")
+        us.stop()
+        eu.root("secret", "put", "s", "k=kept")
+
+        restored.peer_port = us.peer_port
+        restore = ("init", *restored.options(), "--restore", backup,
+                   "--seal-key", eu.path("seal.key"))
+        self.assertIn("seal-key-file-previous", restored.run(*restore, status=1).stderr)
+        restored.run(*restore, "--set", "seal-key-file-previous=" + old)
+        restored.start()
+        wait_until(lambda: "kept" in restored.root("secret", "get", "s", status=None).stdout, 60,
+                   "the region has caught up")
+        restored.stop()
+        restored.start("--seal-key-file-previous=")
+        self.grow(restored, "us3")
+
     def test_a_backup_with_a_seal_in_shares(self):
         site = self.enterContext(Site())
         old, new, backup = site.machine("old"), site.machine("new"), site.folder + "/backup.snap"

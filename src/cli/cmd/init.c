@@ -255,6 +255,22 @@ static int run_child(const struct init *x, char *const argv[])
     return -1;
 }
 
+/* Repeats the warnings of `snapshot restore`. Its other lines describe steps that init replaces. */
+static void relay_warnings(const struct init *x)
+{
+    static const char *const starts[] = { "warning: ", "The backup has ", "To revoke " };
+    struct buf log;
+    buf_open(&log, &cli_heap);
+    (void)door_file(setup_path(&x->setup, "setup.log"), &log);
+    const char *line = arena_take_text(x->arena, &log);
+    for (size_t len; *line; line += len + (line[len] != 0)) {
+        len = strcspn(line, "\n");
+        for (size_t i = 0; i < sizeof(starts) / sizeof(*starts); i++)
+            if (strncmp(line, starts[i], strlen(starts[i])) == 0)
+                fprintf(stderr, "%.*s\n", (int)len, line);
+    }
+}
+
 /* The seal is checked first, because the member needs the CA's key for its certificate. A backup
  * with single damaged records is still restored. Shares are checked later, by the server. */
 static int restore_backup(const struct init *x)
@@ -280,11 +296,16 @@ static int restore_backup(const struct init *x)
             verify[n++] = arena_format(x->arena, "--%s=%s", one->name, one->value);
     int verified = x->shares.len ? EXIT_DONE : run_child(x, verify);
     if (verified != EXIT_DONE && verified != EXIT_REFUSED)
-        return report_log(x, "the backup cannot be opened with this seal");
+        return report_log(x, "the backup cannot be opened with this seal. If the key was replaced "
+                             "since, add --set seal-key-file-previous=OLD_FILE");
+    if (verified == EXIT_DONE) /* or its warnings would be repeated */
+        (void)unlink(setup_path(s, "setup.log"));
     if (run_child(x, restore) != EXIT_DONE)
         return report_log(x, "the backup cannot be restored");
     if (verified != EXIT_DONE)
         (void)report_log(x, "warning: some records of the backup cannot be decrypted");
+    else
+        relay_warnings(x);
     return EXIT_DONE;
 }
 

@@ -220,7 +220,9 @@ static int read_own_settings(struct setup *s)
                                 "--set cannot change %s; use --name, --dir and --advertise", name);
         bool relative = names_path(name) && value[0] && value[0] != '~';
         setup_set(s, name, relative ? setup_absolute(value, s->arena) : value);
-        s->own_seal = s->own_seal || strncmp(name, "seal-", 5) == 0;
+        /* A previous key is no seal by itself: it goes with the member's current key. */
+        if (strncmp(name, "seal-", 5) == 0 && strcmp(name, "seal-key-file-previous") != 0)
+            s->own_seal = true;
     }
     return EXIT_DONE;
 }
