@@ -156,11 +156,13 @@ static long receive(struct client *c, struct buf *plain)
     return n;
 }
 
-/* The hints name connection options, which commands such as join do not have. */
+/* The usual hints name connection options, which commands such as join do not have. */
 static void print_hint(const struct client *c, const char *why)
 {
     if (!c->options->of || !c->options->of->offline)
         cli_hint(why);
+    else if (strcmp(c->options->of->name, "join") == 0)
+        cli_hint_for_join(why);
 }
 
 static int broke(const struct client *c)

@@ -14,7 +14,8 @@ static const struct {
       "if the server has a certificate, give --cacert FILE; else look at the port of --endpoint" },
     { "during the handshake", "if the server has no certificate, leave out --cacert and https://" },
     { "authorities ", "--cacert must name a PEM file with the CA's certificate" },
-    { "certificate required", "the server asks for a certificate: give --cert and --key" },
+    { "certificate required", "the server asks for a certificate: give --cert and --key, or "
+                              "check that the port is not its peer port" },
     { " mismatch", "the server's certificate is for another name or address; use one that it has" },
     { "certificate verify failed",
       "--cacert FILE must be the authority that signed the server's certificate" },
@@ -28,4 +29,14 @@ void cli_hint(const char *said)
             return;
         }
     }
+}
+
+/* A member's peer port asks for a certificate, and may reset the connection without a reason. Its
+ * metrics port has no TLS. */
+void cli_hint_for_join(const char *said)
+{
+    if (!said[0] || strstr(said, "certificate required") || strstr(said, "wrong version number") ||
+        strstr(said, "during the handshake"))
+        cli_complain(EXIT_DONE, "this may be a member's peer or metrics port; --server needs a "
+                                "client address, by default with port 2379");
 }

@@ -16,3 +16,4 @@ void cli_about(const char *what);  /* prefixes those lines with this text; NULL 
 bool cli_has_subject(void);
 /* Prints the next step after that error message, if one is known. */
 void cli_hint(const char *said);
+void cli_hint_for_join(const char *said);

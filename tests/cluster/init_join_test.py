@@ -140,6 +140,9 @@ class OneMember(unittest.TestCase):
         self.assert_refused(token, "unknown parameter", "--set", "bakup-dir=b", status=2)
         self.assert_refused(token, "cannot connect", "--server", "127.0.0.1:%d" % free_port(),
                             status=3)
+        for port in (self.first.peer_port, self.first.metrics_port):
+            self.assert_refused(token, "--server needs a client address",
+                                "--server", "127.0.0.1:%d" % port, status=3)
         for words in (["init"], ["join", token]):
             self.assertIn("in use", self.first.run(*words, *self.first.options(), status=1).stderr)
 
@@ -204,6 +207,13 @@ class OneMember(unittest.TestCase):
         restored.run(*words, first.path("seal.key"))
         self.assertEqual(restored.read("tls/ca.pem"), first.read("tls/ca.pem"))
         self.site.machine("second").join(restored.start().token())
+
+    def test_a_restore_says_what_etcds_format_lacks(self):
+        first, restored = self.first, self.site.machine("from-etcd")
+        first.root("snapshot", "save", "partial", "--etcd")
+        done = restored.run("init", *restored.options(), "--restore", first.path("../partial"),
+                            "--seal-key", first.path("seal.key"))
+        self.assertEqual(done.stderr.count("lacks the types of configs"), 1, done.stderr)
 
 
 @confman_only

@@ -64,7 +64,9 @@ static enum err broken(struct tls *t, struct buf *wire)
     unsigned long code = ERR_peek_last_error();
     long verdict = SSL_get_verify_result(t->ssl);
     char text[160] = "the peer closed in the middle";
-    if (code)
+    if (code && ERR_reason_error_string(code))
+        snprintf(text, sizeof(text), "%s", ERR_reason_error_string(code));
+    else if (code)
         ERR_error_string_n(code, text, sizeof(text));
     if (verdict == X509_V_OK)
         snprintf(t->why, sizeof(t->why), "%s", text);
