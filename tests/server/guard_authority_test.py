@@ -115,6 +115,30 @@ class GuardAuthorityTest(unittest.TestCase):
             self.assertEqual(self.call(author, "GET", path)["state"], "rejected")
             self.call(deleter, "DELETE", path)
 
+    def test_schemas_of_a_guarded_one(self):
+        outsider = self.user("outsider", {self.base: "admin"})
+        admin = self.user("admin", {self.prod: "admin"})
+        path, guard = "/v1/schemas/pay/", "/v1/guards/pay/card/"
+        self.call("root", "PUT", guard, {"max_value_bytes": 9})
+        self.addCleanup(self.call, "root", "DELETE", guard)
+        self.call(outsider, "PUT", path, {"type": "object"})
+        self.call("root", "PUT", guard, {"approvals": 1, "environments": [self.prod]})
+        for name in ("pay/", "pay/?dry_run=true", "", "pay/card/", "pay/card/limit"):
+            refusal = self.call(outsider, "PUT", "/v1/schemas/" + name, {}, 403)
+            self.assertIn(self.prod, str(refusal))
+        self.call(outsider, "DELETE", path, status=403)
+        for name in ("pay/cash/", "pay/card", "other/"):
+            self.call(outsider, "PUT", "/v1/schemas/" + name, {})
+            self.call(outsider, "DELETE", "/v1/schemas/" + name)
+        for user in (outsider, admin):
+            answer = self.call("root", "GET", f"/v1/can-i?user={user}&verb=admin&resource=pay/")
+            self.assertEqual(answer["allowed"], user == admin, answer)
+        self.call(admin, "PUT", path, {})
+        self.call("root", "PUT", guard, {"rollout": True})
+        self.call("root", "PUT", "/v1/environments/" + self.other, {})
+        self.call(admin, "DELETE", path, status=403)
+        self.call("root", "DELETE", path)
+
     def test_ancestors_of_a_guarded_one(self):
         outsider = self.user("outsider", {self.base: "admin"})
         admin = self.user("admin", {self.base: "admin", self.prod: "admin"})

@@ -733,6 +733,9 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     struct span key = deletes ? op->del.key : op->put.key;
     if (op->type != KV_OP_PUT && !deletes)
         return true;
+    struct config_fault f;
+    if (c->guards && guard_forbids_schema_change(c->world, c->kv, key, c->arena, &f))
+        add_error(c, ERR_PERMISSION_DENIED, &f);
     check_active_rollout(c, op, key);
     if (!deletes) {
         check_prerequisites(c, &op->put);

@@ -624,6 +624,10 @@ void config_validate_request(const struct config_callbacks *world,
                              struct request *r, struct arena *arena, struct kv_txn *guards,
                              struct outcome *out);
 
+/* True if `key` is a schema that the caller may not change because of a guard. Changing a schema
+ * needs the verb admin in every environment where one of its configs needs approvals or a rollout. */
+bool guard_forbids_schema_change(const struct config_callbacks *world, const struct kv *kv,
+                                 struct span key, struct arena *arena, struct config_fault *out);
 /*
  * Checks one put or delete against guards only, skipping the other checks of config_validate_txn. A
  * put counts as a change to an unknown value. The first entry of `faults` describes the returned

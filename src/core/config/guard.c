@@ -362,6 +362,14 @@ struct guard_demands guard_find_demands(const struct change_set *c, const struct
 
 /* ---- inheritance ---- */
 
+static bool is_administrator(const struct config_callbacks *world, struct span environment,
+                             struct arena *arena)
+{
+    struct request r = { .type = REQUEST_PUT,
+                         .put = { .key = environment_key(arena, environment) } };
+    return world->permits(world->context, &r) == ERR_OK;
+}
+
 static bool gets_other_ancestors(const struct impact_environment *e)
 {
     bool same = e->levels[IMPACT_BEFORE] == e->levels[IMPACT_AFTER];
@@ -408,9 +416,7 @@ bool guard_forbids_new_ancestors(struct impact *m, struct arena *scratch, struct
     for (const struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
         if (!gets_other_ancestors(e))
             continue;
-        struct request r = { .type = REQUEST_PUT,
-                             .put = { .key = environment_key(scratch, e->name) } };
-        bool forbids = m->world->permits(m->world->context, &r) != ERR_OK &&
+        bool forbids = !is_administrator(m->world, e->name, scratch) &&
                        has_review_guard(m, e->name, scratch) &&
                        !changes_reviewed_value(m, e, scratch);
         arena_reset(scratch);
@@ -424,6 +430,69 @@ bool guard_forbids_new_ancestors(struct impact *m, struct arena *scratch, struct
         return true;
     }
     return false;
+}
+
+/* ---- schemas ---- */
+
+/* Returns an environment of the guard in which the caller lacks the verb admin, or an empty span.
+ * A guard without a list applies to every environment that is declared or has configs. */
+static struct span find_foreign_environment(const struct config_callbacks *world,
+                                            const struct kv *kv, const struct guard *g,
+                                            struct arena *arena)
+{
+    struct span name, from = SPAN_NONE;
+    for (uint32_t i = 0; g->environments && i < g->environments->n; i++)
+        if (!is_administrator(world, g->environments->items[i].text, arena))
+            return g->environments->items[i].text;
+    if (g->environments)
+        return SPAN_NONE;
+    struct kv_range range = environment_records_range(arena);
+    struct kv_range_result declared;
+    CHECK(kv_range(kv, &range, arena, &declared) == ERR_OK);
+    for (size_t i = 0; i < declared.n; i++) {
+        name = span_from(kv_key(declared.items[i]), range.key.len);
+        if (!is_administrator(world, name, arena))
+            return name;
+    }
+    while (environment_iterate_names(kv, &from, arena, &name))
+        if (name.len && !is_administrator(world, name, arena))
+            return name;
+    return SPAN_NONE;
+}
+
+/* True if the guard or schema named `outer` covers every config that the one named `inner` does. */
+static bool name_covers(struct span outer, struct span inner)
+{
+    bool is_prefix = !outer.len || outer.data[outer.len - 1] == '/';
+    return is_prefix ? span_starts(inner, outer) : span_equal(inner, outer);
+}
+
+bool guard_forbids_schema_change(const struct config_callbacks *world, const struct kv *kv,
+                                 struct span key, struct arena *arena, struct config_fault *out)
+{
+    if (!world->permits || !span_starts(key, keys_prefix(KEYS_SCHEMA)))
+        return false;
+    struct span schema = span_from(key, keys_prefix(KEYS_SCHEMA).len), environment = SPAN_NONE;
+    struct kv_range_result all = read_all_guards(kv, arena);
+    bool everywhere = false; /* the caller is known to have admin in every environment */
+    for (size_t i = 0; i < all.n && !environment.len; i++) {
+        struct span name = span_from(kv_key(all.items[i]), keys_prefix(KEYS_GUARD).len);
+        struct guard g;
+        if ((!name_covers(name, schema) && !name_covers(schema, name)) ||
+            !guard_read(kv_value(all.items[i]), arena, &g, ignore_error, NULL) ||
+            (!g.approvals && !g.rollout) || (everywhere && !g.environments))
+            continue;
+        environment = find_foreign_environment(world, kv, &g, arena);
+        everywhere |= !g.environments;
+    }
+    if (!environment.len)
+        return false;
+    *out = (struct config_fault){ .message = arena_format_span(
+                                      arena,
+                                      "the schema applies to guarded configs of the environment "
+                                      "%.*s, so changing it needs the verb admin there",
+                                      SPAN_ARG(environment)) };
+    return true;
 }
 
 /* ---- deletion limits ---- */

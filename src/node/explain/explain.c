@@ -53,10 +53,11 @@ static enum err explain(struct explanation *x, const char **detail)
     if (x->result.allowed)
         explain_guards(x);
     if (x->result.allowed && q->kind == CAN_I_CONFIG && span_is(q->verb, "admin"))
-        x->result.reason = arena_format(x->arena,
-                                        "%s; this is about the schema, which all environments "
-                                        "share: admin in any one of them allows changing it",
-                                        x->result.reason);
+        x->result.reason = arena_format(
+            x->arena,
+            "%s; this is about the schema, which all environments "
+            "share: changing it needs admin in one of them, and in those that guard its configs",
+            x->result.reason);
     return ERR_OK;
 }
 

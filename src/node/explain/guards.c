@@ -1,4 +1,5 @@
 /* Applies the guards to an action that the user's roles allow. */
+#include "base/format.h"
 #include "node/config/config.h"
 #include "node/explain/explain_int.h"
 
@@ -78,6 +79,17 @@ static void check_approval(struct explanation *x)
                        "change lists them";
 }
 
+static void check_schema(struct explanation *x, struct span key)
+{
+    struct config_fault f;
+    if (!auth_enabled(x->node->machine.auth) ||
+        !guard_forbids_schema_change(config_make_user_callbacks(x->node, x->query->user, x->arena),
+                                     x->node->machine.kv, key, x->arena, &f))
+        return;
+    refuse(x, ERR_PERMISSION_DENIED, NULL, arena_text(x->arena, f.message));
+    x->result.remedy = "as root, grant admin in that environment";
+}
+
 void explain_guards(struct explanation *x)
 {
     const struct explain_action *a = &x->action;
@@ -91,6 +103,8 @@ void explain_guards(struct explanation *x)
     }
     if (a->on_draft && a->draft == DRAFT_APPROVE)
         check_approval(x);
+    if (x->query->kind == CAN_I_CONFIG && span_is(x->query->verb, "admin"))
+        check_schema(x, ARENA_JOIN(x->arena, keys_prefix(KEYS_SCHEMA), x->query->resource));
     arena_open(&scratch, x->arena->alloc);
     for (size_t i = 0; i < a->n_requests && x->result.allowed; i++) {
         const struct request *r = &a->requests[i];
