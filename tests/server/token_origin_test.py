@@ -137,9 +137,36 @@ class CredentialTest(Case):
         self.start()
         key = self.key("ci")
         wrapped = self.using(key).ask("PUT", "auth/token/create", {}, {"X-Vault-Wrap-TTL": "1h"})
-        self.revoke_key(key)
         made = self.using(wrapped[1]["wrap_info"]["token"]).write("sys/wrapping/unwrap")
+        self.revoke_key(key)
         self.assert_revoked([self.using(made["client_token"])])
+
+    def test_wrapping_tokens(self):
+        def wrap(client):
+            return client.ask("PUT", "sys/wrapping/wrap", dict(k="v"),
+                              {"X-Vault-Wrap-TTL": "24h"})[1]["wrap_info"]
+
+        def lookups(*wrapped):
+            return [self.using("").ask("PUT", "sys/wrapping/lookup", dict(token=w["token"]))[0]
+                    for w in wrapped]
+
+        self.start()
+        key, admin = self.key("ci", ttl_s=HOUR), self.key("admin", "root", ttl_s=HOUR)
+        child = self.using(key).login("token/create")
+        direct, by_child, first, by_admin = map(
+            wrap, (self.using(key), child, self.using(key), self.using(admin)))
+        self.assertLessEqual(max(direct["ttl"], by_child["ttl"]), HOUR)
+        self.assertEqual(by_admin["ttl"], DAY)
+        rewrapped = self.root.write("sys/wrapping/rewrap", token=first["token"])["wrap_info"]
+        child.write("auth/token/revoke-self")
+        self.assertEqual(lookups(direct, by_child, rewrapped), [200] * 3)
+        self.revoke_key(key)
+        self.revoke_key(admin)
+        self.assertEqual(lookups(direct, by_child, rewrapped, by_admin), [400, 400, 400, 200])
+        self.set_password("ann")
+        by_password = wrap(self.using("").login("userpass/login/ann", password="pw"))
+        self.set_password("ann", "new")
+        self.assertEqual(lookups(by_password), [400])
 
     def test_a_deleted_approle_renews_nothing(self):
         self.start()

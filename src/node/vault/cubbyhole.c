@@ -83,19 +83,39 @@ bool vault_on_cubbyhole(struct vault_work *w)
 
 /* ---- response wrapping ---- */
 
-static bool wrap(struct vault_work *w, struct span response, struct span path, int64_t ttl_ms)
+/* Like an orphan token, a wrapping token outlives the Vault token that created it, but not that
+ * token's user or the credential with which the user logged in. An administrator's wrapping tokens
+ * depend on the user alone. */
+static void bind_to_creator(struct vault_work *w, const struct bearer_token *creator,
+                            struct bearer_token *t)
+{
+    if (!creator->user.len || !auth_enabled(w->node->machine.auth) ||
+        w->node->machine.level < MACHINE_LEVEL_TOKEN_ORIGIN)
+        return;
+    t->user = creator->user;
+    t->origin = client_token_get_root_credential(w->node, creator);
+    if (vault_is_root(w, creator) || t->origin.kind == BEARER_ORIGIN_UNKNOWN)
+        t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
+}
+
+static bool wrap(struct vault_work *w, const struct bearer_token *creator, struct span response,
+                 struct span path, int64_t ttl_ms)
 {
     int64_t now_ms = vault_now_ms(w);
     struct vault_token_ref h = { .token = { .display = SPAN("wrapping"),
                                             .path = path,
                                             .created_ms = now_ms,
-                                            .expires_ms = now_ms + ttl_ms,
                                             .ttl_ms = ttl_ms,
                                             .chosen = true,
                                             .wrapping = true } };
     w->request.wrap_ttl_s = 0;
     if (response.len > SECRET_RECORD_MAX)
         return VAULT_FAIL(w, 413, "a response of more than 1 MiB cannot be wrapped");
+    bind_to_creator(w, creator, &h.token);
+    vault_token_extend(w, &h.token, 0);
+    if (h.token.expires_ms <= now_ms)
+        return vault_check_err(w, ERR_AUTH_TOKEN);
+    ttl_ms = h.token.ttl_ms = h.token.expires_ms - now_ms;
     if (!vault_token_store(w, &h))
         return false;
     const char *place = entry_key(w, &h, "response");
@@ -112,7 +132,9 @@ static bool wrap(struct vault_work *w, struct span response, struct span path, i
 bool vault_wrap_response(struct vault_work *w)
 {
     int64_t ttl_s = w->request.wrap_ttl_s;
-    return wrap(w, w->answer.body, span_text(w->request.path),
+    const struct bearer_token nobody = { 0 }; /* a login does not depend on a token sent with it */
+    return wrap(w, w->route->access & VAULT_OPEN ? &nobody : &w->caller.token, w->answer.body,
+                span_text(w->request.path),
                 (ttl_s < BEARER_TTL_DEFAULT_S ? ttl_s : BEARER_TTL_DEFAULT_S) * 1000);
 }
 
@@ -138,7 +160,7 @@ bool vault_on_unwrap(struct vault_work *w)
     struct span response = read_entry(w, &h, entry_key(w, &h, "response"));
     vault_token_remove(w, h.key);
     if (w->route->op == VAULT_REWRAP)
-        return wrap(w, response, t->path, t->ttl_ms);
+        return wrap(w, t, response, t->path, t->ttl_ms);
     w->out.data_text = response;
     w->out.bare = true;
     return true;
