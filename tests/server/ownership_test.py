@@ -261,6 +261,18 @@ class DiscoveryTest(Base):
         self.assertEqual(got, status, answer)
         return answer
 
+    def test_one_user_cannot_displace_the_recent_events_of_another(self):
+        for user in "quiet", "loud":
+            self.user(user, readwrite=["confman/event/"])
+        self.consul("quiet", "event/fire/deploy")
+        token = self.call(None, "POST", "/v1/login", dict(user="loud", password="pw"))["token"]
+        statuses = [Request(self.node.consul_port, "PUT", "/v1/event/fire/noise%d" % (i % 2), None,
+                            token).result()[0] for i in range(257)]
+        self.assertEqual(statuses, [200] * 255 + [429] * 2)
+        self.assertEqual(self.consul("quiet", "event/list", method="GET")[0]["Name"], "deploy")
+        self.consul("quiet", "event/fire/deploy")
+        self.consul("loud", "event/fire/noise0")
+
     def test_sessions(self):
         for user in "ann", "eve":
             self.user(user, readwrite=["confman/session/", "confman/kv/%s/" % user])

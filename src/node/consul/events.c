@@ -6,6 +6,8 @@
 /* Each event name has a ring of SLOTS keys, of which the newest LISTED_MAX are listed. The spare
  * keys let concurrent writers pick different slots. */
 enum { LISTED_MAX = 256, SLOTS = LISTED_MAX + 64 };
+/* For this long, a user who holds half of the listed events cannot displace another user's. */
+enum { PROTECTED_MS = 60 * 1000 };
 
 /* Returns "confman/event/NAME/", or the prefix of all events if name is empty. */
 static struct span event_prefix(struct consul_query *q, struct span name)
@@ -80,6 +82,26 @@ static struct span free_slot(struct consul_query *q, struct span root,
     return span_of(out, root.len + (size_t)len);
 }
 
+/* A list shows the newest events of all users, so one user could otherwise push the events of
+ * others out of it before their watchers see them. */
+static bool event_share_is_used_up(struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    const struct kv *kv = n->machine.kv;
+    struct kv_range_result all;
+    size_t own = 0;
+    if (!auth_enabled(n->machine.auth) ||
+        auth_has_role(n->machine.auth, q->request.user, AUTH_ROOT) ||
+        read_newest(q, SPAN(CONSUL_EVENTS), LISTED_MAX, &all) != ERR_OK || all.n < LISTED_MAX)
+        return false;
+    for (size_t i = 0; i < all.n; i++)
+        own += span_equal(kv_author(kv, all.items[i]), q->request.user);
+    const struct kv_version *oldest = all.items[all.n - 1];
+    int64_t age_ms = loop_wall_ms(n->loop) - kv_updated_ms(oldest);
+    return 2 * own >= LISTED_MAX && !span_equal(kv_author(kv, oldest), q->request.user) &&
+           age_ms > -PROTECTED_MS && age_ms < PROTECTED_MS;
+}
+
 void consul_fire_event(struct consul_query *q)
 {
     struct call *call = q->owner;
@@ -89,6 +111,15 @@ void consul_fire_event(struct consul_query *q)
     enum err e = read_newest(q, root, LISTED_MAX, &listed);
     if (e != ERR_OK) {
         consul_refuse(call, e);
+        return;
+    }
+    if (event_share_is_used_up(q)) {
+        struct http_answer a;
+        consul_text_response(429,
+                             SPAN("Too many events: another one would displace a recent event of "
+                                  "another user. Try again in a minute"),
+                             &a);
+        consul_respond(call, &a);
         return;
     }
     struct buf b;
