@@ -625,7 +625,7 @@ void config_validate_request(const struct config_callbacks *world,
                              struct outcome *out);
 
 /* True if `key` is a schema that the caller may not change because of a guard. Changing a schema
- * needs the verb admin in every environment where one of its configs needs approvals or a rollout. */
+ * needs the verb admin in every environment where its configs need approvals or a rollout. */
 bool guard_forbids_schema_change(const struct config_callbacks *world, const struct kv *kv,
                                  struct span key, struct arena *arena, struct config_fault *out);
 /*

@@ -158,7 +158,7 @@ void policy_match(struct policy_match *m, json_t *policy)
         m->below = m->below || (capabilities && !(capabilities & POLICY_DENY));
         if (how == MATCH_BELOW || m->denied)
             continue;
-        /* A wildcard in place of a value lowers the rank of its deny rule, which must not lose by that. */
+        /* A wildcard in place of a value lowers the rule's rank, so such a deny always wins. */
         m->denied = kind != EXPANSION_PLAIN;
         int order = m->denied || !m->rules ? 1 : compare(pattern, m->pattern);
         if (order >= 0)

@@ -58,7 +58,7 @@ void eureka_refuse(struct eureka_query *q, enum err e, const char *detail);
 /* Responds with "not found", but only after a read index, because the instance may just have been
  * registered through another member. */
 void eureka_respond_not_found(struct eureka_query *q);
-/* True if the instance's record has an author who may register the service, given in its key form. */
+/* True if the author of the instance's record may register the service, given in its key form. */
 bool eureka_author_may_register(struct node *n, const struct catalog_instance *i,
                                 struct span service);
 
