@@ -615,6 +615,38 @@ class Pipeline(DirectoryTest):
         run("review", "plan", status=0)
 
 
+class LostOutput(DirectoryTest):
+    def test_the_reader_ends_after_the_plan(self):
+        started = threading.Event()
+        for value, words in enumerate(([], ["--json"], ["--draft"])):
+            self.write(configs={"marked": value})
+            started.clear()
+            with Tripwire(self.node.port, b'"marked","value"',
+                          lambda: started.wait() and process.stdout.close()) as wire:
+                with subprocess.Popen(
+                        [confman_bin(), "apply", self.dir, "--endpoint", wire.endpoint, *words],
+                        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+                    started.set()
+                    self.assertIn("apply has succeeded", process.stderr.read())
+            self.assertEqual(process.returncode, 0)
+        self.assertEqual(self.configs(), {"marked": 1})
+
+    def test_there_is_no_reader_at_all(self):
+        self.write(configs={"a": 1})
+        (self.root / "list.json").write_text('[{"environment": "prod", "key": "b", "value": 1}]')
+        reader, writer = os.pipe()
+        os.close(reader)
+        self.addCleanup(os.close, writer)
+        for redirection in ("", ">/dev/full", ">&-", ">&- 2>&-"):
+            for path, status in (("tree", 1), ("list.json", 0)):
+                done = subprocess.run(
+                    ["sh", "-c", 'exec "$@" ' + redirection, "sh", confman_bin(), "apply",
+                     self.root / path, "--endpoint", self.node.endpoint],
+                    stdout=writer, stderr=subprocess.PIPE, timeout=60, check=False)
+                self.assertEqual(done.returncode, status, done)
+        self.assertEqual(self.configs(), {"b": 1})
+
+
 class Undo(DirectoryTest):
     """The apply changes a schema, 300 configs in three transactions, and four other objects."""
 

@@ -1,5 +1,6 @@
 /* `confman apply`: sends the config, flag and service changes in a file as one /v1/txn request,
  * or applies a directory. `confman plan` and `confman validate` check a directory. */
+#include <signal.h>
 #include <string.h>
 #include <sys/stat.h>
 #include "cli/changes.h"
@@ -89,7 +90,7 @@ static int apply_file(const struct options *o, struct arena *arena)
     return status;
 }
 
-static int run_apply(const struct options *o, struct arena *arena)
+static int apply_path(const struct options *o, struct arena *arena)
 {
     static const char *const for_directory[] = { "plan", "commit", "draft", "rollout" };
     struct stat s;
@@ -103,6 +104,20 @@ static int run_apply(const struct options *o, struct arena *arena)
             return cli_complain(EXIT_USAGE, "apply: --%s needs a directory, and %s is not one",
                                 for_directory[i], o->args[0]);
     return apply_file(o, arena);
+}
+
+/* The exit status tells what has happened to the cluster, so lost output must not change it. */
+static int run_apply(const struct options *o, struct arena *arena)
+{
+    signal(SIGPIPE, SIG_IGN);
+    signal(SIGXFSZ, SIG_IGN);
+    int status = apply_path(o, arena);
+    if (o->dry_run || (fflush(stdout) == 0 && !ferror(stdout)))
+        return status;
+    clearerr(stdout);
+    if (status == EXIT_DONE)
+        cli_complain(status, "warning: apply has succeeded, but standard output cannot be written");
+    return status;
 }
 
 /* ---- confman apply, plan and validate ---- */

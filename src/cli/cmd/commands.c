@@ -1,4 +1,5 @@
 /* The list of all commands, and the dispatch of a command line to the handler of its verb. */
+#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -245,8 +246,18 @@ static int run(const struct cli_command *c, int argc, char **argv)
     return written ? status : cli_complain(EXIT_REFUSED, "standard output cannot be written");
 }
 
+/* A connection would otherwise get the number of a closed stream, and receive what is printed. The
+ * placeholder is opened for the other direction, so that using the stream still fails. */
+static void reserve_closed_streams(void)
+{
+    for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++)
+        if (fcntl(fd, F_GETFD) < 0) /* open returns the lowest free number. */
+            (void)open("/dev/null", (fd == STDIN_FILENO ? O_WRONLY : O_RDONLY) | O_CLOEXEC);
+}
+
 int cli_run(int argc, char **argv)
 {
+    reserve_closed_streams();
     alloc_heap(&cli_heap);
     jsonr_use(&cli_heap);
     terminal_enable_escaping();

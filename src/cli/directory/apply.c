@@ -20,7 +20,6 @@ static void catch_signals(void)
     sigaction(SIGINT, &note, NULL);
     sigaction(SIGTERM, &note, NULL);
     sigaction(SIGHUP, &note, NULL);
-    sigaction(SIGPIPE, &(struct sigaction){ .sa_handler = SIG_IGN }, NULL);
 }
 
 static struct span value_of(const struct object *x)
@@ -445,8 +444,8 @@ static int apply(struct run *r)
         return status;
     if (!o->json)
         directory_print_text(r, true);
-    if (fflush(stdout) != 0)
-        return cli_complain(EXIT_REFUSED, "standard output cannot be written");
+    if (fflush(stdout) != 0 || ferror(stdout))
+        return cli_complain(EXIT_REFUSED, "standard output cannot be written; nothing was changed");
     if (r->changes.n && (!o->dry_run || option_flag(o, "rollout"))) /* Rollouts have a dry run. */
         status = proposal ? propose(r, proposal, &id) : write_all(r);
     if (status == EXIT_DONE)
