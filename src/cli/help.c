@@ -244,19 +244,19 @@ static void page_command(const struct cli_command *c)
 
 void help_markdown(const struct cli_command *const *all)
 {
-    puts("# Command line\n\nMade from the tables in `src/cli/cmd` by `make docs`.\n\n"
-         "put, get, del, watch, txn, lease, member, auth, user, role (but its grants), mirror, "
-         "lock, elect, alarm, defrag, hash, status and compact work against any etcd v3 server; "
-         "the others need a confman.\n\n"
+    puts("# Command line\n\n"
+         "Generated from the tables in `src/cli/cmd` by `make docs`.\n\n"
+         "put, get, del, watch, txn, lease, member, auth, user, role (except grant and revoke), "
+         "mirror, lock, elect, alarm, defrag, hash, status and compact work against any etcd v3 "
+         "server; the others need a confman server.\n\n"
          "Exit status: 0 done, 1 refused or not found, 2 wrong usage, 3 the server cannot be "
          "reached or did not answer in time. In JSON, keys and values are strings when they are "
          "UTF-8, else `{\"base64\": ...}`.\n\n"
          "A verb refuses an option that it does not list, or warns if that option is harmless. An "
-         "option that is not a list takes one value. Put `--` before an argument that starts "
-         "with a dash and a letter; a VALUE needs that only for `-h`, `-o` and "
-         "`-e`. A value that looks like an option, such as `-dry-run`, gets a warning unless it "
-         "follows `--`.\n\n" VALUE_SYNTAX
-         " A bare number counts seconds or bytes, unless the option says "
+         "option that is not a list takes one value. Put `--` before an argument that starts with "
+         "a dash and a letter; a VALUE needs that only for `-h`, `-o` and `-e`. A value that looks "
+         "like an option, such as `-dry-run`, gets a warning unless it follows "
+         "`--`.\n\n" VALUE_SYNTAX " A bare number counts seconds or bytes, unless the option says "
          "otherwise.\n\n"
          "## Options of every command\n\nThese, and `--environment`, may also stand before the "
          "command.\n");

@@ -245,7 +245,7 @@ static const struct cli_verb service_account_verbs[] = {
     { "key rotate NAME", VERB_DESTROYS, run_account,
       .text = "create a key, and revoke the previous ones", .options = { &opt_key_ttl, &opt_grace },
       .would = "replace all keys of service account $2 with a new one" },
-    { "key revoke NAME ID", VERB_DESTROYS, run_account, .text = "end a key",
+    { "key revoke NAME ID", VERB_DESTROYS, run_account, .text = "revoke a key",
       .would = "revoke key $3 of service account $2" },
     { 0 },
 };

@@ -146,9 +146,8 @@ const struct cli_command audit_command = {
     .name = "audit",
     .group = GROUP_OPERATIONS,
     .summary = "see who changed what",
-    .text = "who changed which keys, newest first, as the audit log of the server has it; a pipe "
-            "gets lines of "
-            "JSON; keys of configs begin with confman/config/",
+    .text = "search the server's audit log for who changed which keys, newest first. Piped output "
+            "is JSON lines. The keys of configs begin with confman/config/",
     .example = "confman audit confman/config/prod/ --by ann --since 2d",
     .verbs = audit_verbs,
 };

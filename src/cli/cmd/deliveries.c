@@ -128,7 +128,7 @@ static const struct cli_option opt_client = { "client", OPTION_TEXT, "NAME",
                                               .text = "only this client" };
 static const struct cli_option opt_state = { "state", OPTION_TEXT,
                                              "running|behind|failed|silent|gone",
-                                             .text = "only those" };
+                                             .text = "only clients in this state" };
 
 static const struct cli_verb deliveries_verbs[] = {
     { "[KEY]", VERB_READS, run_deliveries,

@@ -203,9 +203,9 @@ static const struct cli_verb draft_verbs[] = {
       .would = "replace the changes of draft $1" },
     { "comment ID TEXT", VERB_WRITES, run_draft, .text = "add a comment",
       .options = { &opt_show_revision }, .ignores = "environment", .would = "comment on draft $1" },
-    { "approve ID [TEXT]", VERB_WRITES, run_draft, .text = "agree",
+    { "approve ID [TEXT]", VERB_WRITES, run_draft, .text = "approve a draft",
       .options = { &opt_show_revision }, .ignores = "environment", .would = "approve draft $1" },
-    { "reject ID [TEXT]", VERB_WRITES, run_draft, .text = "refuse",
+    { "reject ID [TEXT]", VERB_WRITES, run_draft, .text = "reject a draft",
       .options = { &opt_show_revision }, .ignores = "environment", .would = "reject draft $1" },
     { "publish ID", VERB_WRITES, run_draft, .text = "apply its changes as one transaction",
       .options = { &opt_show_revision, &opt_confirm, &opt_force, &opt_now },
@@ -226,9 +226,9 @@ const struct cli_command draft_command = {
     .name = "draft",
     .group = GROUP_CONFIGS,
     .summary = "propose, review and publish changes",
-    .text = "changes that are proposed, reviewed, and published as one transaction, now or at a "
-            "time; FILE is {\"title\", \"change_log\", \"changes\"} as JSON or YAML, - is standard "
-            "input",
+    .text = "a draft is a set of changes that is proposed, reviewed, and published as one "
+            "transaction, at once or at a scheduled time. FILE is {\"title\", \"change_log\", "
+            "\"changes\"} as JSON or YAML, - is standard input",
     .example = "confman draft schedule 17 2026-12-01T04:00:00Z",
     .verbs = draft_verbs,
     .ignores = "state confirm force now",

@@ -560,9 +560,10 @@ const struct cli_command flag_command = {
     .name = "flag",
     .group = GROUP_FEATURES,
     .summary = "turn features on, for everybody or for some",
-    .text = "feature flags of an environment; eval and explain tell what somebody gets who is "
-            "known by members such as targetingKey=ann (a value that is JSON is taken so); import "
-            "takes a file of flagd's, or another system's export, so that nobody changes sides",
+    .text = "manage the feature flags of an environment. eval and explain evaluate a flag for a "
+            "context, given as fields such as targetingKey=ann (a value that is valid JSON is "
+            "parsed as JSON). import reads a flagd file or another system's export, and keeps "
+            "every user in the same variant",
     .example = "confman flag explain new-checkout targetingKey=user-7 email=a@example.com",
     .verbs = flag_verbs,
     .ignores = "own force now",

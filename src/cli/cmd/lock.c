@@ -320,8 +320,8 @@ const struct cli_command elect_command = {
     .name = "elect",
     .group = GROUP_KEYS,
     .summary = "stand for election",
-    .text = "stand for election and lead until interrupted: prints key and value when elected; "
-            "without VALUE, print who leads, and each change of it",
+    .text = "campaign in an election and stay leader until interrupted; prints the key and value "
+            "when elected. Without VALUE, print the current leader and each change of leader",
     .example = "confman elect scheduler host-7",
     .verbs = elect_verbs,
 };

@@ -414,8 +414,9 @@ const struct cli_command member_command = {
     .name = "member",
     .group = GROUP_OPERATIONS,
     .summary = "add, remove and list members",
-    .text = "the cluster's members: MEMBER is a name or an ID from list; lead hands leadership "
-            "over; cancel takes a change back that cannot go through, since too few members are up",
+    .text = "manage the cluster's members. MEMBER is a name or an ID from list. lead transfers "
+            "leadership; cancel withdraws a membership change that cannot complete because too few "
+            "members are up",
     .example = "confman member add n4 --peer 10.0.0.4:2380 --learner",
     .verbs = member_verbs,
 };

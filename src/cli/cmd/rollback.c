@@ -168,9 +168,9 @@ const struct cli_command rollback_command = {
     .name = "rollback",
     .group = GROUP_CONFIGS,
     .summary = "restore configs as they were",
-    .text = "configs as they were at a revision or a time, written anew: these keys, all below a "
-            "prefix, or everything; or one key as version 3 of it was: v3. A duration such as 1h "
-            "means that long ago. For flags, see confman flag rollback",
+    .text = "restore configs to their values at a revision or a time, as a new change: the given "
+            "keys, all below a prefix, or everything. v3 restores version 3 of one key. A duration "
+            "such as 1h means that long ago. For flags, see confman flag rollback",
     .example = "confman rollback 120 app/ --prefix --environment prod --dry-run",
     .verbs = rollback_verbs,
 };

@@ -619,12 +619,12 @@ const struct cli_command secret_command = {
     .name = "secret",
     .group = GROUP_FEATURES,
     .summary = "store passwords and keys",
-    .text = "secrets, sealed before they are stored; put takes NAME=VALUE, NAME=- (standard input "
-            "is the value) or - (it is a JSON object); patch takes the same and keeps the other "
-            "fields (null in the object removes one); delete can be undone, destroy and remove "
-            "(all versions) cannot; rotate makes a new key for the namespace, and what is in it is "
-            "sealed by it anew; configure sets max_versions, delete_after_s, check_required, and "
-            "for a namespace reason_required",
+    .text = "manage secrets, which are stored encrypted. put accepts NAME=VALUE, NAME=- (the value "
+            "on standard input) or - (a JSON object on standard input). patch accepts the same and "
+            "keeps the other fields (null in the object removes one). delete can be undone; "
+            "destroy and remove (all versions) cannot. rotate creates a new key for the namespace "
+            "and re-encrypts its secrets. configure sets max_versions, delete_after_s, "
+            "check_required, and for a namespace reason_required",
     .example = "confman secret put db/password value=hunter2",
     .verbs = secret_verbs,
     .ignores = "force overwrite reason",

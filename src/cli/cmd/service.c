@@ -286,7 +286,8 @@ static const struct cli_option opt_any = { "any", OPTION_FLAG,
 static const struct cli_option opt_region = {
     "region", OPTION_TEXT, "NAME", .text = "list the instances in this region; * for all regions"
 };
-static const struct cli_option opt_reason = { "reason", OPTION_TEXT, "TEXT", .text = "what for" };
+static const struct cli_option opt_reason = { "reason", OPTION_TEXT, "TEXT",
+                                              .text = "the reason for the maintenance" };
 static const struct cli_option opt_service = { "service", OPTION_TEXT, "NAME",
                                                .text = "the name of the program's service" };
 static const struct cli_option opt_port = {

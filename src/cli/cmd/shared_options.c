@@ -27,7 +27,8 @@ const struct cli_option opt_count_only = { "count-only", OPTION_FLAG,
                                            .text = "print only the number of keys" };
 const struct cli_option opt_sort_by = { "sort-by", OPTION_TEXT, "key|version|create|mod|value",
                                         .text = "what to sort by" };
-const struct cli_option opt_order = { "order", OPTION_TEXT, "ascend|descend", .text = "which way" };
+const struct cli_option opt_order = { "order", OPTION_TEXT, "ascend|descend",
+                                      .text = "the sort order" };
 const struct cli_option opt_del_force = {
     "force", OPTION_FLAG, .text = "allow a range that includes secrets, encryption keys or a CA"
 };

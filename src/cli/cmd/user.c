@@ -257,9 +257,9 @@ static const struct cli_verb user_verbs[] = {
     { "passwd NAME", VERB_WRITES, user_password, .text = "set a new password",
       .options = { &opt_no_password, &opt_new_password_file },
       .would = "change the password of user @1" },
-    { "grant-role NAME ROLE", VERB_WRITES, user_grant, .text = "give a role",
+    { "grant-role NAME ROLE", VERB_WRITES, user_grant, .text = "grant a role to a user",
       .would = "grant role $2 to user $1" },
-    { "revoke-role NAME ROLE", VERB_WRITES, user_revoke, .text = "take it",
+    { "revoke-role NAME ROLE", VERB_WRITES, user_revoke, .text = "revoke a role from a user",
       .would = "revoke role $2 from user $1" },
     { 0 },
 };

@@ -442,13 +442,17 @@ void etcdflag_print_help(void)
     printf("Usage: etcd [flags], or confman etcd [flags]: a confman server that starts as etcd\n"
            "does.\n\n"
            "Flags begin with - or --. Each may also be a variable (ETCD_DATA_DIR=...) or, with\n"
-           "--config-file FILE, a line of etcd's configuration file; then nothing else counts.\n\n"
-           "  --version\n  --config-file FILE\n");
+           "--config-file FILE, a line of etcd's configuration file; the file is then the only "
+           "source.\n\n"
+           "  --version\n"
+           "  --config-file FILE\n");
     for (int i = 0; i < ETCD_FLAGS; i++)
         if (etcd_rows[i].use == ETCD_PARAM || etcd_rows[i].use == ETCD_OWN)
             printf("  --%s\n      %s\n", etcd_rows[i].name, etcd_rows[i].text);
     for (int use = ETCD_IGNORED; use <= ETCD_REFUSED; use++) {
-        printf(use == ETCD_IGNORED ? "\nWithout meaning here, and ignored:\n" : "\nRefused:\n");
+        printf(use == ETCD_IGNORED ? "\n"
+                                     "Accepted, but ignored:\n"
+                                   : "\nRefused:\n");
         for (int i = 0; i < ETCD_FLAGS; i++)
             if ((int)etcd_rows[i].use == use)
                 printf("  --%s: %s\n", etcd_rows[i].name, etcd_rows[i].text);
@@ -458,10 +462,12 @@ void etcdflag_print_help(void)
 void etcdflag_print_markdown(void)
 {
     printf(
-        "# etcd's flags\n\nMade from `src/node/offline/etcdflag.def` by `make docs`; how to start: "
-        "[etcd.md](../migrate/etcd.md). A flag is a parameter of confman "
-        "([parameters.md](parameters.md)), ignored with a log line, or refused.\n\n"
-        "| etcd | confman | |\n|---|---|---|\n");
+        "# etcd's flags\n\n"
+        "`confman etcd` accepts the flags of etcd; see [the migration guide](../migrate/etcd.md). "
+        "Each flag sets a [confman parameter](parameters.md), is ignored with a log line, or is "
+        "refused. Generated from `src/node/offline/etcdflag.def` by `make docs`.\n\n"
+        "| etcd | confman | notes |\n"
+        "|---|---|---|\n");
     for (int i = 0; i < ETCD_FLAGS; i++) {
         printf("| `--%s` | ", etcd_rows[i].name);
         print_use(&etcd_rows[i], "`");

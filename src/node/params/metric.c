@@ -78,7 +78,8 @@ static void write_histogram(struct buf *out, const char *name, const char *text,
 
 static void refused_text(const struct metrics *m, struct buf *out)
 {
-    metric_write_header(out, "confman_peer_refused_total", "callers refused, by reason", "counter");
+    metric_write_header(out, "confman_peer_refused_total", "peer connections refused, by reason",
+                        "counter");
     for (unsigned i = 1; i < PEER_REFUSALS; i++)
         buf_format(out, "confman_peer_refused_total{reason=\"%s\"} %llu\n", peer_refusal_name(i),
                    (unsigned long long)m->peer_refused[i]);
@@ -87,7 +88,7 @@ static void refused_text(const struct metrics *m, struct buf *out)
 static void oidc_errors_text(const struct metrics *m, struct buf *out)
 {
     metric_write_header(out, "confman_oidc_faults_total",
-                        "tokens and logins of the issuer refused, by reason", "counter");
+                        "OIDC tokens and logins refused, by reason", "counter");
     for (unsigned i = 1; i < OIDC_FAULTS; i++)
         buf_format(out, "confman_oidc_faults_total{reason=\"%s\"} %llu\n", oidc_fault_name(i),
                    (unsigned long long)m->oidc_faults[i]);
@@ -105,11 +106,12 @@ static void identity_text(uint64_t member, struct buf *out)
 {
     char id[20];
     snprintf(id, sizeof(id), "%llx", (unsigned long long)member);
-    write_info(out, "etcd_server_id", "this member", "server_id", id);
-    write_info(out, "etcd_server_version", "the etcd API spoken", "server_version", ETCD_VERSION);
-    write_info(out, "etcd_cluster_version", "the etcd API that all members speak",
+    write_info(out, "etcd_server_id", "ID of this member", "server_id", id);
+    write_info(out, "etcd_server_version", "version of the etcd API that this member serves",
+               "server_version", ETCD_VERSION);
+    write_info(out, "etcd_cluster_version", "version of the etcd API that all members serve",
                "cluster_version", ETCD_CLUSTER_VERSION);
-    write_info(out, "confman_version", "this build", "version", CONFMAN_VERSION);
+    write_info(out, "confman_version", "version of confman", "version", CONFMAN_VERSION);
 }
 
 void metric_write_prometheus_text(const struct metrics *m, const struct gauges *g, uint64_t member,
@@ -124,8 +126,7 @@ void metric_write_prometheus_text(const struct metrics *m, const struct gauges *
 #undef COUNTER
 #undef GAUGE
 #undef HISTOGRAM
-    metric_write_header(out, "process_cpu_seconds_total", "processor time, the system's for us too",
-                        "counter");
+    metric_write_header(out, "process_cpu_seconds_total", "user and system CPU time", "counter");
     buf_format(out, "process_cpu_seconds_total %.9g\n", usage.cpu_seconds);
     identity_text(member, out);
     refused_text(m, out);
@@ -136,9 +137,11 @@ void metric_write_prometheus_text(const struct metrics *m, const struct gauges *
 
 void metric_print_markdown(void)
 {
-    printf("# Metrics\n\nMade from `src/node/params/metric.def` by `make docs`; served at "
-           "`/metrics`.\n\n"
-           "| name | type | meaning |\n|---|---|---|\n");
+    printf("# Metrics\n\n"
+           "Each member serves these Prometheus metrics at `/metrics`. Generated from "
+           "`src/node/params/metric.def` by `make docs`.\n\n"
+           "| name | type | meaning |\n"
+           "|---|---|---|\n");
 #define COUNTER(field, name, text) printf("| `%s` | counter | %s |\n", name, text);
 #define GAUGE(field, name, text) printf("| `%s` | gauge | %s |\n", name, text);
 #define HISTOGRAM(field, name, first_us, n, text)                                                  \
@@ -147,17 +150,18 @@ void metric_print_markdown(void)
 #undef COUNTER
 #undef GAUGE
 #undef HISTOGRAM
-    printf("| `etcd_server_id`, `etcd_server_version`, `etcd_cluster_version`, `confman_version` | "
-           "gauge by what it says | always 1 |\n"
-           "| `process_cpu_seconds_total` | counter | processor time, the system's for us too |\n"
-           "| `confman_peer_refused_total` | counter by reason | callers refused |\n"
-           "| `confman_oidc_faults_total` | counter by reason | tokens and logins of the issuer "
-           "refused |\n");
+    printf(
+        "| `etcd_server_id`, `etcd_server_version`, `etcd_cluster_version`, `confman_version` | "
+        "gauge | always 1; the label has the ID or version |\n"
+        "| `process_cpu_seconds_total` | counter | user and system CPU time |\n"
+        "| `confman_peer_refused_total` | counter by reason | peer connections refused |\n"
+        "| `confman_oidc_faults_total` | counter by reason | OIDC tokens and logins refused |\n");
     printf("| `confman_region_up`, `confman_region_lag_seconds`, `confman_region_behind_records`, "
            "`confman_region_unconfirmed_records`, `confman_region_round_trip_seconds`, "
-           "`confman_region_clock_offset_seconds` | gauge by peer | each other region, as in "
-           "`confman region status` |\n"
-           "| `confman_region_alarm` | gauge by kind and peer | 1 for each alarm there |\n");
+           "`confman_region_clock_offset_seconds` | gauge by peer | replication status of each "
+           "other region, as in `confman region status` |\n"
+           "| `confman_region_alarm` | gauge by kind and peer | 1 for each active alarm in "
+           "`confman region status` |\n");
     metric_print_peer_markdown();
     metric_print_grpc_markdown();
 }

@@ -108,7 +108,8 @@ static void counter_by_method(const struct metrics *m, const char *name, const c
 static void write_handled(const struct metrics *m, struct buf *out)
 {
     char labels[200];
-    metric_write_header(out, "grpc_server_handled_total", "calls ended, by status", "counter");
+    metric_write_header(out, "grpc_server_handled_total", "gRPC calls completed, by status",
+                        "counter");
     for (int i = 0; i < grpc_method_count(); i++) {
         labels_of(grpc_method_by_index(i), labels, sizeof(labels));
         for (int c = 0; c < METRIC_CODES; c++)
@@ -121,7 +122,7 @@ static void write_handling_seconds(const struct metrics *m, struct buf *out)
 {
     static const char name[] = "grpc_server_handling_seconds";
     char labels[200];
-    metric_write_header(out, name, "time from a call's begin to its end", "histogram");
+    metric_write_header(out, name, "duration of gRPC calls", "histogram");
     for (int i = 0; i < grpc_method_count(); i++) {
         const struct metric_method *x = &m->methods[i];
         uint64_t sum = 0;
@@ -140,7 +141,8 @@ static void write_handling_seconds(const struct metrics *m, struct buf *out)
 static void write_client_requests(const struct metrics *m, struct buf *out)
 {
     static const char name[] = "etcd_server_client_requests_total";
-    metric_write_header(out, name, "calls begun, by the API version that clients say", "counter");
+    metric_write_header(out, name, "gRPC calls started, by the API version that the client reports",
+                        "counter");
     for (int i = 0; i <= METRIC_VERSIONS; i++) {
         const struct metric_client *c = &m->clients[i];
         const char *version = i == 0 ? "unknown" : i == METRIC_VERSIONS ? "other" : c->version;
@@ -158,7 +160,7 @@ static void write_request_durations(const struct metrics *m, struct buf *out)
 {
     static const char name[] = "etcd_server_request_duration_seconds";
     char labels[100];
-    metric_write_header(out, name, "time from a request's begin to its answer", "histogram");
+    metric_write_header(out, name, "time from the start of a request to its response", "histogram");
     for (int i = 0; i < grpc_method_count(); i++)
         for (int good = 0; good < 2; good++) {
             const struct histogram *h = &m->methods[i].took[good];
@@ -175,7 +177,7 @@ static void write_request_durations(const struct metrics *m, struct buf *out)
 void metric_write_grpc_series(const struct metrics *m, bool extensive, struct buf *out)
 {
     CHECK(grpc_method_count() <= METRIC_METHODS);
-    counter_by_method(m, "grpc_server_started_total", "calls begun",
+    counter_by_method(m, "grpc_server_started_total", "gRPC calls started",
                       offsetof(struct metric_method, started), out);
     counter_by_method(m, "grpc_server_msg_received_total", "messages from clients",
                       offsetof(struct metric_method, received), out);
@@ -190,14 +192,15 @@ void metric_write_grpc_series(const struct metrics *m, bool extensive, struct bu
 
 void metric_print_grpc_markdown(void)
 {
-    printf("| `grpc_server_started_total` | counter by method | calls begun |\n"
-           "| `grpc_server_handled_total` | counter by method and code | calls ended |\n"
+    printf("| `grpc_server_started_total` | counter by method | gRPC calls started |\n"
+           "| `grpc_server_handled_total` | counter by method and code | gRPC calls completed |\n"
            "| `grpc_server_msg_received_total` | counter by method | messages from clients |\n"
            "| `grpc_server_msg_sent_total` | counter by method | messages to clients |\n"
-           "| `grpc_server_handling_seconds` | histogram by method, seconds | calls' time from "
-           "begin to end; with `metrics: extensive` |\n"
+           "| `grpc_server_handling_seconds` | histogram by method, seconds | duration of gRPC "
+           "calls; only with `metrics: extensive` |\n"
            "| `etcd_server_request_duration_seconds` | histogram by type and success, seconds | "
-           "requests' time to their answer, counted in turns of the event loop |\n"
-           "| `etcd_server_client_requests_total` | counter by type and API version | calls begun, "
-           "by the version that clients say |\n");
+           "time from the start of a request to its response; the resolution is one event loop "
+           "iteration |\n"
+           "| `etcd_server_client_requests_total` | counter by type and API version | gRPC calls "
+           "started, by the API version that the client reports |\n");
 }

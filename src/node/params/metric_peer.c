@@ -44,8 +44,7 @@ void metric_write_peer_series(const struct metrics *m, struct buf *out)
         }
     }
     static const char name[] = "etcd_network_peer_round_trip_time_seconds";
-    metric_write_header(out, name, "round trip to a member, as its connection measures it",
-                        "histogram");
+    metric_write_header(out, name, "round-trip time to a member, as measured by TCP", "histogram");
     for (int i = 0; i < METRIC_PEERS && m->peers[i].id; i++) {
         char labels[40];
         snprintf(labels, sizeof(labels), "To=\"%llx\",", (unsigned long long)m->peers[i].id);
@@ -56,7 +55,8 @@ void metric_write_peer_series(const struct metrics *m, struct buf *out)
 void metric_print_peer_markdown(void)
 {
     printf("| `etcd_network_peer_sent_bytes_total`, `..._received_bytes_total`, "
-           "`..._sent_failures_total` | counter by member | what goes to it and comes from it |\n"
-           "| `etcd_network_peer_round_trip_time_seconds` | histogram by member, seconds | as TCP "
-           "measures it, looked at once a second |\n");
+           "`..._sent_failures_total` | counter by member | bytes sent to and received from each "
+           "member, and failed sends |\n"
+           "| `etcd_network_peer_round_trip_time_seconds` | histogram by member, seconds | "
+           "round-trip time as measured by TCP, sampled once a second |\n");
 }

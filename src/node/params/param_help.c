@@ -108,7 +108,8 @@ void param_print_help_all(void)
 void param_print_markdown(void)
 {
     printf(
-        "# Parameters\n\nMade from `src/node/params/param.def` by `make docs`.\n"
+        "# Parameters\n\n"
+        "Generated from `src/node/params/param.def` by `make docs`.\n"
         "[The settings file](../operate/operations.md#settings) describes the forms of values.\n\n"
         "| flag and YAML name | variable | default | range | unit | meaning |\n"
         "|---|---|---|---|---|---|\n");

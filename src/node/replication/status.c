@@ -101,8 +101,9 @@ void region_update_gauges(struct node *n, struct gauges *g)
 void region_write_peer_metrics(struct node *n, struct buf *out)
 {
     static const char *const series[][2] = {
-        { "confman_region_up", "1 while the other region is heard" },
-        { "confman_region_lag_seconds", "how old the copy of the other region's writes may be" },
+        { "confman_region_up", "1 while the other region is reachable" },
+        { "confman_region_lag_seconds",
+          "maximum staleness of the local copy of the other region's writes" },
         { "confman_region_behind_records", "records of the other region not applied here" },
         { "confman_region_unconfirmed_records", "own records that the other region lacks" },
         { "confman_region_round_trip_seconds", "round trip to the other region" },

@@ -11,10 +11,12 @@
 
 static void print_errors(void)
 {
-    printf("# Errors\n\nMade from `src/base/err.def` by `make docs`. `code` is the stable name in "
-           "a REST problem; gRPC clients get the number. The APIs of etcd, Consul, Vault and "
-           "Eureka return the compatible text if there is one.\n\n"
-           "| code | HTTP | gRPC | text | compatible text |\n|---|---|---|---|---|\n");
+    printf("# Errors\n\n"
+           "Generated from `src/base/err.def` by `make docs`. `code` is the stable name in a REST "
+           "problem; gRPC clients get the number. The APIs of etcd, Consul, Vault and Eureka "
+           "return the compatible text if there is one.\n\n"
+           "| code | HTTP | gRPC | text | compatible text |\n"
+           "|---|---|---|---|---|\n");
     for (enum err e = ERR_OK + 1; e < ERR_COUNT; e++)
         printf("| `%s` | %d | %d | %s | %s |\n", err_code(e), err_http(e), err_grpc(e),
                err_native_text(e), err_text(e) == err_native_text(e) ? "" : err_text(e));
@@ -22,9 +24,12 @@ static void print_errors(void)
 
 static void print_peer_frames(void)
 {
-    printf("# What members say to each other\n\nMade from `src/link/peer/peer.def` by `make docs`; "
-           "how they say it: [formats/peer.md](../internals/formats/peer.md).\n\n"
-           "| type | name | what | fields |\n|---|---|---|---|\n");
+    printf("# Peer protocol frames\n\n"
+           "The frames that the members of a cluster exchange. "
+           "[formats/peer.md](../internals/formats/peer.md) describes the connections and the "
+           "encoding. Generated from `src/link/peer/peer.def` by `make docs`.\n\n"
+           "| type | name | meaning | fields |\n"
+           "|---|---|---|---|\n");
 #define U8(x) " " #x " u8,"
 #define FLAG(x) " " #x " flag,"
 #define ID(x) " " #x " id,"
@@ -42,7 +47,11 @@ static void print_peer_frames(void)
 #undef REFUSAL
 #define FRAME(number, NAME, name, text, fields)
 #define REFUSAL(number, NAME, name, text) printf("| %d | %s | %s |\n", number, #name, text);
-    printf("\n## Reasons of REFUSE\n| reason | name | what |\n|---|---|---|\n");
+    printf("\n"
+           "## Refusal reasons\n"
+           "In these messages, \"it\" is the side that sends REFUSE.\n\n"
+           "| reason | name | message |\n"
+           "|---|---|---|\n");
 #include "link/peer/peer.def"
 #undef FRAME
 #undef REFUSAL
@@ -51,9 +60,12 @@ static void print_peer_frames(void)
 static void print_region_frames(void)
 {
     printf(
-        "# What regions say to each other\n\nMade from `src/link/region/region.def` by `make "
-        "docs`; how they say it: [formats/region-link.md](../internals/formats/region-link.md).\n\n"
-        "| type | name | what | fields |\n|---|---|---|---|\n");
+        "# Region protocol frames\n\n"
+        "The frames that regions exchange. "
+        "[formats/region-link.md](../internals/formats/region-link.md) describes the connections "
+        "and the encoding. Generated from `src/link/region/region.def` by `make docs`.\n\n"
+        "| type | name | meaning | fields |\n"
+        "|---|---|---|---|\n");
 #define REFUSAL(number, NAME, name, text)
 #define FRAME(number, NAME, name, text, fields)                                                    \
     printf("| %d | %s | %s |%.*s |\n", number, #NAME, text, (int)sizeof(fields) - 2, fields);
@@ -62,7 +74,11 @@ static void print_region_frames(void)
 #undef REFUSAL
 #define FRAME(number, NAME, name, text, fields)
 #define REFUSAL(number, NAME, name, text) printf("| %d | %s | %s |\n", number, #name, text);
-    printf("\n## Reasons of REFUSE\n| reason | name | what |\n|---|---|---|\n");
+    printf("\n"
+           "## Refusal reasons\n"
+           "In these messages, \"it\" is the side that sends REFUSE.\n\n"
+           "| reason | name | message |\n"
+           "|---|---|---|\n");
 #include "link/region/region.def"
 #undef FRAME
 #undef REFUSAL
@@ -70,20 +86,24 @@ static void print_region_frames(void)
 
 static void print_push_messages(void)
 {
-    printf(
-        "# Messages of /v1/subscribe\n\nMade from `src/api/rest/push/push.def` by `make docs`; how "
-        "to use them: [push.md](../configs/push.md). Each is one JSON object with a member "
-        "`type` and "
-        "those named here; `?` may be left out.\n");
-#define ASK(NAME, name, members, text) printf("| `%s` | %s | %s |\n", name, members, text);
+    printf("# Messages of /v1/subscribe\n\n"
+           "Each message is one JSON object. Its field `type` is the name in the heading, and "
+           "fields marked with `?` are optional. The server refuses a message that has an unknown "
+           "field. [Subscriptions and deliveries](../configs/push.md) shows how to use the "
+           "messages. Generated from `src/api/rest/push/push.def` by `make docs`.\n");
+#define ASK(NAME, name, members, text)                                                             \
+    printf("\n### `%s`\nFields: %s\n\n%s\n", name, members[0] ? members : "none", text);
 #define TELL(NAME, name, members, text)
-    printf("\n## A client says\n| type | members | meaning |\n|---|---|---|\n");
+    printf("\n"
+           "## Client messages\n");
 #include "api/rest/push/push.def"
 #undef ASK
 #undef TELL
 #define ASK(NAME, name, members, text)
-#define TELL(NAME, name, members, text) printf("| `%s` | %s | %s |\n", name, members, text);
-    printf("\n## The server says\n| type | members | meaning |\n|---|---|---|\n");
+#define TELL(NAME, name, members, text)                                                            \
+    printf("\n### `%s`\nFields: %s\n\n%s\n", name, members[0] ? members : "none", text);
+    printf("\n"
+           "## Server messages\n");
 #include "api/rest/push/push.def"
 #undef ASK
 #undef TELL
@@ -92,19 +112,24 @@ static void print_push_messages(void)
 static void print_man_page(void)
 {
     printf(".TH CONFMAN 1 \"\" \"confman " CONFMAN_VERSION "\"\n"
-           ".SH NAME\nconfman \\- configuration, coordination and discovery in one server\n"
-           ".SH SYNOPSIS\n\\fBconfman server\\fR [\\fIparameters\\fR]\n.br\n"
+           ".SH NAME\n"
+           "confman \\- configuration, coordination and discovery in one server\n"
+           ".SH SYNOPSIS\n"
+           "\\fBconfman server\\fR [\\fIparameters\\fR]\n"
+           ".br\n"
            "\\fBconfman\\fR \\fIcommand\\fR [\\fIoptions\\fR]\n"
-           ".SH DESCRIPTION\n\\fBconfman server\\fR runs a node: a durable, revisioned store that "
-           "speaks etcd's v3 gRPC API and a REST API on one port. The other commands are its "
-           "client; \\fBconfman help\\fR lists them.\n"
-           ".SH PARAMETERS OF THE SERVER\nEach may also stand in the YAML file (\\fBname: "
-           "value\\fR) or in the environment (\\fBCONFMAN_NAME\\fR). Flags are stronger than the "
-           "environment, that than the file.\n");
+           ".SH DESCRIPTION\n"
+           "\\fBconfman server\\fR runs a node: a durable, revisioned store that speaks etcd's v3 "
+           "gRPC API and a REST API on one port. The other commands are its client; \\fBconfman "
+           "help\\fR lists them.\n"
+           ".SH PARAMETERS OF THE SERVER\n"
+           "Each can also be set in the YAML file (\\fBname: value\\fR) or in the environment "
+           "(\\fBCONFMAN_NAME\\fR). Flags override the environment, which overrides the file.\n");
     param_print_man_options();
-    printf(".SH EXIT STATUS\nOf the server: 0 stopped cleanly, 1 it could not start or go on, 2 "
-           "wrong parameters. Of the client: 0 done, 1 refused or not found, 2 wrong usage, 3 the "
-           "server cannot be reached or did not answer in time.\n");
+    printf(".SH EXIT STATUS\n"
+           "Server: 0 clean shutdown, 1 failure at startup or while running, 2 invalid parameters. "
+           "Client: 0 success, 1 refused or not found, 2 wrong usage, 3 the server cannot be "
+           "reached or did not answer in time.\n");
 }
 
 int node_docs(const char *what)
