@@ -73,6 +73,7 @@ class TwoHomes(Readable):
         secrets, texts = [put(eu, "before")], [encrypt(eu, "old")]
         self.all.settle()
         with self.all.without(eu):
+            secrets.append(put(eu, "born"))
             rotate_all(eu)
             transit(eu, "keys/old/rotate")
             texts += [encrypt(eu, "old"), encrypt(eu, "only-eu")]
@@ -85,6 +86,10 @@ class TwoHomes(Readable):
             eventually(lambda: any(a["kind"] == "removed" for a in eu.get("regions")["alarms"]))
             eu.cli("region", "rejoin")
         unseal(eu, shares)
+        # The rotation has overwritten a user's write, which restore-all must not take for noise.
+        born = "confman/secret/secret/born"
+        self.assertIn("server for anonymous", eu.cli("region", "conflicts", born))
+        self.assertIn("restored: 1, left: 0", eu.cli("region", "restore-all", "eu", born))
         eu.cli("region", "discard-all", "eu", "confman/seal")
         self.assertIn("left: 0", eu.cli("region", "restore-all", "eu", "--force"))
         self.expect_readable((eu, us), secrets, texts)

@@ -100,6 +100,37 @@ class TwoHomes(unittest.TestCase):
         self.assertEqual(self.us.ask("GET", "secrets/db?version=%d" % second).status, 404)
         self.assertGreater(put(self.us, "last"), new[1])
 
+    def test_deletions_of_secrets_win_against_a_rotation(self):
+        def status(name):
+            return self.ap.ask("GET", "secrets/%s?namespace=rotated" % name).status
+
+        def secret(region, *words):
+            return region.cli("secret", *words, "--namespace", "rotated")
+
+        for name in ("soft", "gone", "extended", "undeleted", "configured"):
+            secret(self.eu, "put", name, "v=1")
+        first = str(self.eu.get("secrets/soft?namespace=rotated")["version"])
+        with self.two_homes():
+            secret(self.us, "rotate")
+            eventually(lambda: not self.us.get("seal")["rewrap_waiting"])
+            secret(self.us, "put", "extended", "v=2")
+            for name in ("soft", "extended", "undeleted"):
+                secret(self.eu, "delete", name)
+            secret(self.eu, "undelete", "undeleted", "--versions", first)
+            self.call(self.us, "rotated/metadata/configured", max_versions=3)
+            for name in ("gone", "configured"):
+                secret(self.eu, "remove", name)
+        self.assertEqual([status(name) for name in ("soft", "gone", "extended")], [404, 404, 200])
+        self.assertEqual(
+            self.ap.ask("GET", "secrets/extended?namespace=rotated&version=" + first).status, 404)
+        self.assertNotIn("gone", secret(self.ap, "list"))
+        self.assertIn("configured", secret(self.ap, "list"))
+        self.assertEqual({c["key"].split("/")[-1] for c in self.conflicts()},
+                         {"undeleted", "configured"})
+        secret(self.us, "undelete", "soft", "--versions", first)
+        self.all.settle()
+        self.assertEqual(status("soft"), 200)
+
     def test_deleted_user_stays_deleted(self):
         self.eu.cli("user", "add", "bob:pw")
         self.eu.cli("role", "add", "ops")

@@ -50,13 +50,15 @@ static bool nothing_lost(const struct entry *lost, const struct entry *won)
 }
 
 /* True if the lost write has its effect all the same: the winner is equal, or a revocation marker
- * carries the deletion. Older releases record these conflicts, and members must agree. */
+ * carries the change. Older releases record these conflicts, and members must agree. */
 static bool takes_effect(const struct region_state *s, const struct entry *lost,
                          const struct entry *won)
 {
     if (!regions_upgraded(s->table) || lost->space == REGION_PART)
         return false;
     if (s->cascade_rules && lost->space == REGION_KEY && span_is(lost->key, KEYS_DISABLED_STORE))
+        return true;
+    if (revocation_keeps_secret_change(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return won->there != THERE_VALUE || entry_is_marker(lost) || revocation_deletes(s, lost) ||

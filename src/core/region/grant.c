@@ -7,11 +7,22 @@
 #include "wire/json/json.h"
 
 /* Part of the grants' ids: append, never renumber. */
-enum grant_kind { PASSWORD = 1, ROLE, READ, WRITE, ENABLED, ACCOUNT_KEY, POLICY, SECRET_VERSION };
+enum grant_kind {
+    PASSWORD = 1,
+    ROLE,
+    READ,
+    WRITE,
+    ENABLED,
+    ACCOUNT_KEY,
+    POLICY,
+    SECRET_VERSION,
+    NOT_DELETED,
+    SECRET_METADATA
+};
 
 struct grants {
     VEC(uint64_t) ids;
-    VEC(uint64_t) destroyed; /* the ids that a secret's destroyed versions had */
+    VEC(uint64_t) destroyed; /* the ids that a secret's destroyed or deleted versions had */
     uint64_t password_id;    /* 0 if the entry has no password */
     struct span password;    /* its hash */
 };
@@ -21,7 +32,7 @@ struct walk {
     const struct map *revoked; /* NULL while listing */
     struct grants *found;      /* NULL while removing */
     struct buf out;
-    bool changed;
+    bool changed, deletions;
 };
 
 static uint64_t grant_id(enum grant_kind kind, struct span a, struct span b)
@@ -156,30 +167,84 @@ static void walk_vault_record(struct walk *w, struct span value)
 }
 
 /* The time distinguishes a version from one with the same number in a recreated secret. */
-static uint64_t version_id(const struct secret_version *v)
+static uint64_t version_id(enum grant_kind kind, const struct secret_version *v)
 {
     uint8_t time[8];
     for (size_t i = 0; i < sizeof(time); i++)
         time[i] = (uint8_t)((uint64_t)v->created_ms >> 8 * i);
-    return siphash((struct siphash_key){ SECRET_VERSION, (uint64_t)v->number },
-                   span_of(time, sizeof(time)), SPAN_NONE);
+    return siphash((struct siphash_key){ kind, (uint64_t)v->number }, span_of(time, sizeof(time)),
+                   SPAN_NONE);
 }
 
-static void walk_secret(struct walk *w, struct span value)
+/* The clock that deleted the version may be ahead of the one that gave the entry its time. */
+static bool is_deleted(const struct secret *s, const struct secret_version *v, int64_t time_ms)
+{
+    return secret_deleted(v, time_ms > s->updated_ms ? time_ms : s->updated_ms);
+}
+
+static void walk_deletion(struct walk *w, const struct secret *s, struct secret_version *v,
+                          int64_t time_ms)
+{
+    uint64_t id = version_id(NOT_DELETED, v);
+    bool deleted = is_deleted(s, v, time_ms);
+    if (deleted && w->found)
+        VEC_PUSH(&w->found->destroyed, w->arena->alloc, id);
+    if (!deleted && !keeps(w, id))
+        v->deleted_ms = time_ms;
+}
+
+static void walk_secret(struct walk *w, const struct entry *e)
 {
     struct secret s;
-    if (secret_read(value, &s) != ERR_OK)
+    if (secret_read(e->value, &s) != ERR_OK)
         return;
     for (struct secret_version *v = s.versions; v < s.versions + s.n; v++) {
         if (v->destroyed && w->found)
-            VEC_PUSH(&w->found->destroyed, w->arena->alloc, version_id(v));
-        if (!v->destroyed && !keeps(w, version_id(v))) {
+            VEC_PUSH(&w->found->destroyed, w->arena->alloc, version_id(SECRET_VERSION, v));
+        if (!v->destroyed && !keeps(w, version_id(SECRET_VERSION, v))) {
             v->destroyed = true;
             v->wrapped = v->sealed = SPAN_NONE;
         }
+        if (!v->destroyed && w->deletions)
+            walk_deletion(w, &s, v, e->time_ms);
     }
     if (w->changed)
         secret_write(&s, &w->out);
+}
+
+uint64_t grant_of_secret_settings(const struct entry *e, struct arena *arena)
+{
+    struct secret *s = ARENA_NEW(arena, struct secret);
+    struct buf b;
+    if (secret_read(e->value, s) != ERR_OK)
+        return grant_id(SECRET_METADATA, SPAN_NONE, SPAN_NONE);
+    buf_open(&b, arena->alloc);
+    buf_u64(&b, (uint64_t)s->versions_max);
+    buf_u64(&b, (uint64_t)s->delete_after_ms);
+    buf_u8(&b, s->check_required);
+    return grant_id(SECRET_METADATA, arena_take(arena, &b), s->custom);
+}
+
+static bool has_version(struct secret *s, const struct secret *from, const struct secret_version *v,
+                        int64_t time_ms)
+{
+    const struct secret_version *same = secret_find(s, v->number);
+    if (!same || same->created_ms != v->created_ms || same->destroyed)
+        return v->destroyed;
+    return !v->destroyed && span_equal(same->sealed, v->sealed) &&
+           (same->deleted_ms == v->deleted_ms ||
+            (is_deleted(s, same, time_ms) && is_deleted(from, v, time_ms)));
+}
+
+bool grants_secret_includes(const struct entry *kept, const struct entry *lost, struct arena *arena)
+{
+    struct secret *a = ARENA_NEW(arena, struct secret), *b = ARENA_NEW(arena, struct secret);
+    if (secret_read(kept->value, a) != ERR_OK || secret_read(lost->value, b) != ERR_OK)
+        return false;
+    for (size_t i = 0; i < b->n; i++)
+        if (!has_version(a, b, &b->versions[i], kept->time_ms))
+            return false;
+    return secret_has_same_settings(a, b);
 }
 
 /* ---- any entry ---- */
@@ -213,24 +278,24 @@ static bool walk_entry(struct walk *w, const struct entry *e)
     else if (row == KEYS_ACCOUNT)
         walk_account(w, e->value);
     else if (row == KEYS_SECRET)
-        walk_secret(w, e->value);
+        walk_secret(w, e);
     else if (row != KEYS_POLICY)
         walk_vault_record(w, e->value);
     return true;
 }
 
-static void list(const struct entry *e, struct arena *arena, struct grants *out)
+static void list(const struct entry *e, bool deletions, struct arena *arena, struct grants *out)
 {
-    struct walk w = { .arena = arena, .found = out };
+    struct walk w = { .arena = arena, .found = out, .deletions = deletions };
     *out = (struct grants){ 0 };
     buf_open(&w.out, arena->alloc);
     walk_entry(&w, e);
     buf_close(&w.out);
 }
 
-bool grants_remove(struct entry *e, const struct map *revoked, struct arena *arena)
+bool grants_remove(struct entry *e, const struct map *revoked, bool deletions, struct arena *arena)
 {
-    struct walk w = { .arena = arena, .revoked = revoked };
+    struct walk w = { .arena = arena, .revoked = revoked, .deletions = deletions };
     buf_open(&w.out, arena->alloc);
     bool exists = walk_entry(&w, e);
     if (w.changed) {
@@ -257,13 +322,13 @@ static void index_ids(struct map *out, const uint64_t *ids, size_t n, struct are
         map_set(out, ids[i], no_replacement);
 }
 
-bool grants_include(const struct entry *e, uint64_t id, struct alloc *alloc)
+bool grants_include(const struct entry *e, uint64_t id, bool deletions, struct alloc *alloc)
 {
     struct arena arena;
     struct grants all;
     bool found = false;
     arena_open_small(&arena, alloc);
-    list(e, &arena, &all);
+    list(e, deletions, &arena, &all);
     for (size_t i = 0; i < all.ids.n; i++)
         found = found || all.ids.items[i] == id;
     grants_close(&all, &arena);
@@ -271,17 +336,19 @@ bool grants_include(const struct entry *e, uint64_t id, struct alloc *alloc)
     return found;
 }
 
-void grants_compare(const struct entry *before, const struct entry *after, struct arena *arena,
-                    grant_change *changed, void *context)
+void grants_compare(const struct entry *before, const struct entry *after, bool deletions,
+                    struct arena *arena, grant_change *changed, void *context)
 {
     struct grants was, is;
     struct map old, kept, destroyed;
-    list(before, arena, &was);
-    list(after, arena, &is);
+    bool exists = after->there == THERE_VALUE;
+    struct entry earlier = *before;
+    earlier.time_ms = after->time_ms; /* a version that has expired since is no revocation */
+    list(&earlier, deletions && exists, arena, &was);
+    list(after, deletions, arena, &is);
     index_ids(&old, was.ids.items, was.ids.n, arena);
     index_ids(&kept, is.ids.items, is.ids.n, arena);
     index_ids(&destroyed, is.destroyed.items, is.destroyed.n, arena);
-    bool exists = after->there == THERE_VALUE;
     /* A secret's oldest versions are also dropped to make room for new ones. That is not a
      * revocation. */
     bool trims = exists && row_of(after->space, after->key) == KEYS_SECRET;
@@ -307,7 +374,7 @@ void grants_compare(const struct entry *before, const struct entry *after, struc
 bool grants_exist(const struct entry *e, struct arena *arena)
 {
     struct grants all;
-    list(e, arena, &all);
+    list(e, false, arena, &all);
     bool any = all.ids.n > 0;
     grants_close(&all, arena);
     return any;
@@ -319,10 +386,10 @@ struct span region_restorable_value(struct span key, struct span lost, struct sp
     struct entry e = { .key = key, .there = THERE_VALUE, .value = current };
     struct grants now;
     struct map destroyed;
-    list(&e, arena, &now);
+    list(&e, false, arena, &now);
     index_ids(&destroyed, now.destroyed.items, now.destroyed.n, arena);
     e.value = lost;
-    grants_remove(&e, &destroyed, arena);
+    grants_remove(&e, &destroyed, false, arena);
     map_close(&destroyed);
     grants_close(&now, arena);
     return e.value;

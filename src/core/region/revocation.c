@@ -36,6 +36,11 @@ bool region_is_revocation_marker(struct span key)
     return span_starts(key, keys_prefix(KEYS_REVOCATION));
 }
 
+static bool is_secret(const struct entry *e)
+{
+    return e->space == REGION_KEY && keys_find_reserved_prefix(e->key) == KEYS_SECRET;
+}
+
 static bool marker_read(const struct non_kv_item *x, struct marker *out)
 {
     struct take in = { .rest = span_from(span_of(x->bytes, x->key_len),
@@ -156,7 +161,12 @@ void revocation_note_change(struct region_state *s, const struct entry *before,
     if (!regions_upgraded(s->table) || !grants_are_tracked(after->space, after->key))
         return;
     arena_open_small(&arena, s->alloc);
-    grants_compare(before, after, &arena, on_grant_changed, &(struct change){ s, after });
+    grants_compare(before, after, s->cascade_rules, &arena, on_grant_changed,
+                   &(struct change){ s, after });
+    if (s->cascade_rules && is_secret(after) && before->there == THERE_VALUE &&
+        after->there == THERE_DELETED)
+        add_marker(s, &(struct marker){ REGION_KEY, after->key,
+                                        grant_of_secret_settings(before, &arena), SPAN_NONE });
     if (s->cascade_rules && parent_was_disabled(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
@@ -333,15 +343,11 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
     revocation_write_record(s, next->hlc, &op, 1, &about);
 }
 
-static bool is_secret(const struct entry *e)
-{
-    return e->space == REGION_KEY && keys_find_reserved_prefix(e->key) == KEYS_SECRET;
-}
-
 /* Removes from e the grants that its own markers revoke, and returns true if there were any.
- * `cause` is then the newest of those markers. */
+ * `cause` is then the newest of those markers. If `foresee` is set, the markers that an expelled
+ * region has yet to replicate again count too. */
 static bool remove_revoked(const struct region_state *s, struct entry *e,
-                           const struct region_vector *before, struct arena *arena,
+                           const struct region_vector *before, bool foresee, struct arena *arena,
                            struct entry *cause)
 {
     struct items markers = { 0 };
@@ -355,17 +361,41 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
     struct span *replacements = ARENA_ARRAY(arena, struct span, markers.list.n);
     for (size_t i = 0; i < markers.list.n; i++) {
         struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
-        if (marker.fate || !marker_read(markers.list.items[i], &m) ||
-            !applies(s, e, &marker, m.grant, before))
+        if (!marker_read(markers.list.items[i], &m) ||
+
+            (marker.fate ? !foresee || marker.fate != FATE_REVIEW
+                         : !applies(s, e, &marker, m.grant, before)))
             continue;
         replacements[i] = m.replacement;
         map_set(&revoked, m.grant, &replacements[i]);
         *cause = marker.hlc > cause->hlc ? marker : *cause;
     }
-    bool changed = revoked.n && grants_remove(e, &revoked, arena);
+    e->time_ms = revoked.n ? cause->time_ms : e->time_ms;
+    bool changed = revoked.n && grants_remove(e, &revoked, s->cascade_rules, arena);
+    if (s->cascade_rules && revoked.n && is_secret(e) && !grants_exist(e, arena) &&
+        map_get(&revoked, grant_of_secret_settings(e, arena))) {
+        e->there = THERE_DELETED;
+        e->value = SPAN_NONE;
+        changed = true;
+    }
     map_close(&revoked);
     VEC_CLOSE(&markers.list, s->alloc);
     return changed;
+}
+
+bool revocation_keeps_secret_change(const struct region_state *s, const struct entry *lost,
+                                    const struct entry *won)
+{
+    struct entry result = *won, cause = { 0 };
+    struct arena arena;
+    if (!s->cascade_rules || !is_secret(lost) || won->there != THERE_VALUE)
+        return false;
+    arena_open_small(&arena, s->alloc);
+    bool kept = remove_revoked(s, &result, NULL, true, &arena, &cause) &&
+                (lost->there == THERE_VALUE ? grants_secret_includes(&result, lost, &arena)
+                                            : result.there == THERE_DELETED);
+    arena_close(&arena);
+    return kept;
 }
 
 static void enforce_on_children(struct region_state *s, struct parent p,
@@ -379,9 +409,11 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     if (e.there != THERE_VALUE || e.fate)
         return;
     arena_open_small(&arena, s->alloc);
-    bool changed = remove_revoked(s, &next, before, &arena, &cause);
+    bool changed = remove_revoked(s, &next, before, false, &arena, &cause);
     /* The conflict of a secret must not keep the very versions that were destroyed. */
-    struct entry lost = is_secret(&e) ? next : e;
+    struct entry lost = e;
+    if (is_secret(&e))
+        lost.value = next.value;
     bool orphan = is_orphan(s, &e, before, &cause);
     /* A mount that is deleted here also loses the keys that its own writer gave it. */
     struct parent deleted = { key, parent_is_store(key) ? GRANT_CONTENTS : GRANT_EXISTS };
@@ -455,7 +487,8 @@ static void note_received_grants(struct region_state *s, const struct entry *e)
     for (size_t i = 0; i < markers.list.n; i++) {
         struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
         if ((marker.origin != e->origin && !entry_is_in_vector(&marker, seen)) ||
-            !marker_read(markers.list.items[i], &m) || !grants_include(e, m.grant, s->alloc))
+            !marker_read(markers.list.items[i], &m) ||
+            !grants_include(e, m.grant, s->cascade_rules, s->alloc))
             continue;
         struct marker again = { e->space | REGRANTED, e->key, m.grant, SPAN_NONE };
         marker = (struct entry){ .key = marker_name(s, &again, e->origin), .time_ms = e->time_ms };

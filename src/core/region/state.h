@@ -26,8 +26,8 @@ void region_set_recovery_rules(struct region_state *s, bool enabled);
  * leaves keeps its service accounts and logouts. Call before each region_execute_command. */
 void region_set_revocation_rules(struct region_state *s, bool enabled);
 /* Enables the rules that members below MACHINE_LEVEL_CASCADE lack. The deletion of a Vault mount or
- * AppRole revokes what another home wrote below it.
- * Call before each command that may write shared keys. */
+ * AppRole revokes what another home wrote below it. The deletion of a secret's version is a
+ * revocation too. Call before each command that may write shared keys. */
 void region_set_cascade_rules(struct region_state *s, bool enabled);
 
 struct region_done {

@@ -329,6 +329,9 @@ void revocation_write_record(struct region_state *s, uint64_t hlc, const struct 
 /* True if a marker of the writer of the deletion `lost` makes the home delete `won` as well. */
 bool revocation_deletes_child(const struct region_state *s, const struct entry *lost,
                               const struct entry *won);
+/* True if all that the write `lost` did to a secret is done to `won` by revocation markers. */
+bool revocation_keeps_secret_change(const struct region_state *s, const struct entry *lost,
+                                    const struct entry *won);
 /* True if the deletion e came with a marker, so that it takes effect even if it loses. */
 bool revocation_deletes(const struct region_state *s, const struct entry *e);
 /* Call after applying another region's record. In the home region, removes revoked grants from the

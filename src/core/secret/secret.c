@@ -315,6 +315,12 @@ enum err secret_add(struct secret *s, const struct secret_settings *all,
     return ERR_OK;
 }
 
+bool secret_has_same_settings(const struct secret *a, const struct secret *b)
+{
+    return a->versions_max == b->versions_max && a->check_required == b->check_required &&
+           a->delete_after_ms == b->delete_after_ms && span_equal(a->custom, b->custom);
+}
+
 static void change_one(struct secret_version *v, enum secret_verb verb, int64_t now_ms)
 {
     if (verb == SECRET_DELETE && !v->destroyed && !secret_deleted(v, now_ms))

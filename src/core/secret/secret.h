@@ -83,6 +83,7 @@ enum err secret_read(struct span bytes, struct secret *out) MUST_CHECK;
 /* NULL: it is not kept. number 0: the newest. */
 struct secret_version *secret_find(struct secret *s, int64_t number);
 bool secret_deleted(const struct secret_version *v, int64_t now_ms);
+bool secret_has_same_settings(const struct secret *a, const struct secret *b);
 
 /* ---- what holds for all secrets of a namespace: "confman/namespace/<namespace>" ---- */
 

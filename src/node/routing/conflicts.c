@@ -256,12 +256,6 @@ static bool undeletes_versions(const struct secret *now, struct secret *lost)
     return false;
 }
 
-static bool has_same_settings(const struct secret *a, const struct secret *b)
-{
-    return a->versions_max == b->versions_max && a->check_required == b->check_required &&
-           a->delete_after_ms == b->delete_after_ms && span_equal(a->custom, b->custom);
-}
-
 /* Returns why restoring a secret needs force, or NULL. After a key rotation the server writes every
  * secret again. Such a write may carry a user's lost change, but it must not undo what was done to
  * the secret at the other home. */
@@ -286,7 +280,7 @@ static const char *secret_restore_objection(struct call *call, const struct regi
     if (undeletes_versions(now, lost))
         return "restoring this write would bring back a deleted version of the secret; review it, "
                "and use force to restore it";
-    if (reencrypted && !has_same_settings(now, lost))
+    if (reencrypted && !secret_has_same_settings(now, lost))
         return "this write re-encrypted a secret that has other settings now; review them, and use "
                "force to restore it";
     return NULL;

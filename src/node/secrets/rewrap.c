@@ -11,6 +11,9 @@
  * behind the pass: a write of a new version is conditional on the namespace's keys (write_record),
  * and any other write keeps the wrapped keys of the record it read. Another region may still hold
  * or deliver such a use, so with regions the deleted keys are kept (core/secret/keyring.h). */
+#include "base/format.h"
+#include "core/region/region.h"
+#include "core/region/table.h"
 #include "node/secrets/secret_int.h"
 
 enum {
@@ -155,6 +158,23 @@ static enum err rewrap_versions(struct node *n, const struct ring *ring, struct 
     return e == ERR_OK && !changed ? ERR_NOT_FOUND : e;
 }
 
+/* If this region is expelled, only a secret's last write becomes a conflict. So a rewrap names the
+ * user whose write it replaces, unless all regions have that write. Otherwise the conflict would
+ * look as if it held nothing of value. */
+static struct span rewrap_author(struct node *n, const struct kv_version *v, struct span server)
+{
+    const struct machine *m = &n->machine;
+    struct span user = kv_author(m->kv, v), prefix = ARENA_JOIN(&n->turn, server, SPAN(" for "));
+    struct region_entry e = region_entry(m->region, kv_key(v));
+    if (!e.number || span_equal(user, server))
+        return server;
+    uint32_t group = region_place(m->regions, kv_key(v)).group;
+    if (e.number <= region_vector_get(region_stable_vector(m->region, group), e.origin))
+        return server;
+    return ARENA_JOIN(&n->turn, span_starts(user, prefix) ? SPAN_NONE : prefix,
+                      user.len ? user : SPAN("anonymous"));
+}
+
 /* Rewraps one secret. Returns true if the secret still used an older key. */
 static bool rewrap_secret(struct rewrap_pass *p, const struct ring *ring,
                           const struct kv_version *v)
@@ -181,7 +201,9 @@ static bool rewrap_secret(struct rewrap_pass *p, const struct ring *ring,
     txn_if_revision(&t, key, v->mod_revision);
     txn_if_unchanged(&t, n->machine.kv, ring->at);
     txn_put(&t, key, &b);
-    if (replica_propose_txn(n, &t) == ERR_OK)
+    struct request r = txn_to_request(&t, true);
+    r.author = rewrap_author(n, v, r.author);
+    if (request_check(&r, &n->turn) == ERR_OK && replica_propose(n, &r, NULL, 0) == ERR_OK)
         n->metrics.secrets_rewrapped++;
     return true;
 }
