@@ -515,6 +515,92 @@ class FlagReferences(DirectoryTest):
         self.cli("apply", "tree")
 
 
+def many(n, value, name="f%02d"):
+    return {name % i: value for i in range(n)}
+
+
+class Order(DirectoryTest):
+    """With a commit ID, a transaction takes 60 changes."""
+
+    def setUp(self):
+        super().setUp()
+        os.environ["GITHUB_SHA"] = "c"
+
+    def define(self, parents=None, schemas=None, **environments):
+        for path in self.dir.iterdir():
+            path.unlink()
+        kinds = ("environments", "configs", "flags", "shared_rules", "schemas")
+        self.write(owns={kind: ["*"] for kind in kinds}, schemas=schemas or {}, environments={
+            name: {"parent": parent} for name, parent in (parents or {}).items()})
+        for name, fields in environments.items():
+            self.write(name + ".yaml", environment=name, **fields)
+
+    def apply(self, *args, **more):
+        """Returns the step of each change."""
+        self.define(*args, **more)
+        plan = self.plan()
+        self.assertEqual([text for text in plan["warnings"] if "no order" in text], [])
+        self.cli("apply", "tree")
+        return {change["name"]: change["step"] for change in plan["changes"]}
+
+    def test_a_shared_rule_is_removed_after_its_flags(self):
+        self.apply(prod=dict(shared_rules=rules("beta"), flags=many(61, ruled("beta"))))
+        steps = self.apply(prod=dict(shared_rules=rules("staff"), flags={"new": ruled("staff")}))
+        self.assertEqual((steps["prod/f00"], steps["prod"], steps["prod/new"]), (1, 2, 2))
+
+    def test_referring_configs_are_deleted_before_their_environment_is_detached(self):
+        self.apply({"prod": "base"}, {"z/": {"type": "string"}},
+                   base=dict(configs={"z/a": "x"}), prod=dict(configs=many(61, "${z/a}", "z/k%d")))
+        steps = self.apply({"prod": None}, {"z/": {"type": "integer"}},
+                           base=dict(configs={"z/a": 1}), prod=dict(configs={"z/b": 2}))
+        self.assertEqual(steps["prod"], max(steps.values()))
+
+    def test_a_new_parent_is_filled_before_it_is_used(self):
+        self.apply({"prod": "old"}, old=dict(configs=numbered(61)))
+        steps = self.apply({"prod": "new"}, new=dict(configs=numbered(61)))
+        self.assertEqual((steps["new/app/k060"], steps["prod"], steps["old/app/k000"]), (2, 2, 2))
+
+    def test_changes_that_need_each_other_share_a_transaction(self):
+        def flags(variant):
+            flag = {"variants": {variant: 1, "off": 0}, "defaultVariant": "off"}
+            return dict(shared_rules={"$evaluators": {"pick": {"if": [True, variant, "off"]}}},
+                        flags={"g": dict(flag, targeting={"$ref": "pick"}),
+                               "z": needs("g", variant), **many(58, flag)})
+
+        self.apply(prod=flags("a"))
+        steps = self.apply(prod=flags("b"))
+        self.assertEqual([steps[name] for name in ("prod", "prod/g", "prod/z")], [2, 2, 2])
+
+    def test_a_value_is_not_checked_against_a_schema_that_is_replaced(self):
+        for value in "ab":
+            self.apply(schemas={"url": {"const": value}},
+                       prod=dict(configs={"host": value, "url": "${host}"}))
+
+    def test_an_old_parent_loses_a_target_in_the_same_transaction(self):
+        for parent in ("old", "new"):
+            self.apply({"prod": parent}, prod=dict(configs={"url": "${host}"}),
+                       **{parent: dict(configs={"host": parent})})
+
+    def test_a_change_without_a_valid_order_is_refused_beforehand(self):
+        self.apply(prod=dict(shared_rules=rules("a"), flags=many(60, ruled("a"))))
+        self.define(prod=dict(shared_rules=rules("b"), flags=many(60, ruled("b"))))
+        self.assertRegex(self.plan(status=1)["errors"][0], "no order .* flag f.* split the change")
+        self.assertIn("no order", self.refused("apply", "tree"))
+        self.assertIn("no order", self.plan("--force")["warnings"][0])
+        both = {"$evaluators": {"a": True, "b": True}}
+        self.apply(prod=dict(shared_rules=both, flags=many(60, ruled("b"))))
+        self.apply(prod=dict(shared_rules=rules("b"), flags=many(60, ruled("b"))))
+
+    def test_a_variant_that_is_missing_between_steps_is_a_warning(self):
+        def flags(variant):
+            return dict(flags={"g": {"variants": {variant: 1}, "defaultVariant": variant},
+                               **many(60, needs("g", variant))})
+
+        self.apply(prod=flags("a"))
+        self.define(prod=flags("b"))
+        self.assertIn("Warning: no order", self.cli("apply", "tree"))
+
+
 class Guards(DirectoryTest):
     def test_a_guard_holds_for_the_apply_that_removes_it(self):
         self.put("/v1/guards/app/k150", {"approvals": 1})

@@ -419,6 +419,25 @@ int directory_read_one(struct run *r, const struct kind *kind, struct span name,
     return status;
 }
 
+const struct object *directory_read_other(struct run *r, const struct kind *kind, struct span name)
+{
+    const struct object *known = objects_find(&r->others, kind, name);
+    struct object x;
+    if (known || !r->client)
+        return known;
+    name = arena_copy(r->arena, name);
+    bool hushed = cli_hush(true);
+    if (directory_read_one(r, kind, name, &x) != EXIT_DONE)
+        x.revision = -1;
+    cli_hush(hushed);
+    objects_add(&r->others, x);
+    struct object *at = &r->others.items[r->others.n - 1];
+    for (; at > r->others.items && object_compare(at - 1, &x) > 0; at--)
+        at[0] = at[-1];
+    *at = x;
+    return at;
+}
+
 /* No route returns the version of shared rules, but a failed condition does, for every kind of a
  * transaction. */
 static int request_version(struct run *r, const struct object *x, int64_t *version)

@@ -9,6 +9,7 @@
 #include "wire/jdoc/jdoc.h"
 
 #define DIRECTORY_MANIFEST "confman"
+#define DIRECTORY_CONFIG_KEYS "confman/config/"
 
 enum {
     DIRECTORY_ERRORS_MAX = 20, /* that are printed */
@@ -31,6 +32,7 @@ struct object {
     const struct source_file *file; /* NULL for an object of the cluster */
     const struct jdoc *node;        /* in that file */
     struct planned *change;         /* NULL if the directory and the cluster agree */
+    struct schema *compiled;        /* of a schema, once it has been used */
 };
 
 /* Lookups require the order of objects_sort: by kind, then by name. */
@@ -64,7 +66,7 @@ struct kind {
     const char *section; /* the field of a file */
     const char *noun;
     enum kind_scope scope;
-    int set_phase, delete_phase; /* changes are applied in this order */
+    int set_phase, delete_phase; /* the order of the changes */
     const char *txn_kind;        /* in /v1/txn; NULL if each object takes its own request */
     const char *path;            /* of that request, without the name */
     const char *dry_run_prefix;  /* of the path; NULL if the route has no dry run */
@@ -112,20 +114,19 @@ struct reaches {
     size_t n, cap;
 };
 
-struct dependency {
-    struct planned *on;
-    struct dependency *next;
-};
-
 struct planned {
     const struct kind *kind;
     struct span name;
     struct object *before, *after; /* NULL for a creation and a deletion, respectively */
-    /* Other changes that the new value needs, or deletions that the deleted value needs. */
-    struct dependency *dependencies;
-    int depth;          /* of the longest chain of those; -1 until it is known */
-    size_t lookups;     /* keys that the server reads to resolve its references */
-    bool needs_earlier; /* it may be valid only after a change of a schema or environment */
+    size_t lookups;                /* keys that the server reads to resolve its references */
+    bool needs_earlier;            /* its new value may be valid only after another change */
+    bool entangled;                /* it can affect a value that another change affects too */
+    /* For finding the order: */
+    struct watch *watches;
+    size_t failed_in_pass;
+    bool simulated, ordered;
+    bool joins_previous; /* it must be in the transaction of the change before it */
+
     struct reaches reaches;
     bool written;
     int64_t written_version;
@@ -158,9 +159,11 @@ struct run {
     /* The cluster's environments, if references need them and the caller can list them all. */
     struct objects environments;
     bool knows_environments;
-    /* Objects outside the directory that flags refer to. One that does not exist has an empty
+    /* Objects outside the directory that its objects refer to. One that does not exist has an empty
      * value, and one that could not be read has the revision -1. */
     struct objects others;
+    struct objects
+        schemas; /* all of the cluster, if there are several steps and they can be read */
     VEC(struct rolling) rolling; /* of what the directory owns or defines */
     const char *empty_path;      /* an empty file or folder of the directory, if any */
 
@@ -172,6 +175,7 @@ struct run {
     struct span change_log;
     VEC(struct planned *) changes;
     VEC(struct step) steps;
+    const char *disorder; /* why the steps cannot be applied in any order, or NULL */
     struct reaches reaches;
     size_t unchecked; /* changes that the server can check only when they are applied */
     bool forbidden;   /* the caller lacks the permission for a dry run */
@@ -247,20 +251,44 @@ int directory_read_rollouts(struct run *r); /* fills r->rolling */
 /* Reads one object as it is now. Its value is empty if it does not exist. */
 int directory_read_one(struct run *r, const struct kind *kind, struct span name,
                        struct object *out);
+/* Returns an object of r->others, which is valid until the next call, or NULL without a server. */
+const struct object *directory_read_other(struct run *r, const struct kind *kind, struct span name);
 /* Sets x->version, or fails if the object has changed since it was read. Like directory_request,
  * it does not print a refusal for lack of permission. */
 int directory_load_version(struct run *r, struct object *x);
 
 /* ---- model.c ---- */
 
-/* Validates the changed objects and what they affect, and finds the dependencies of the changes. */
+struct kv_put;
+extern const struct config_callbacks directory_resolver;
+/* Fills in a config as the server stores it. The key is set even if the value is invalid. */
+bool directory_encode_config(const struct object *x, struct arena *arena, struct kv_put *out);
+/* Validates the changed objects and what they affect. */
 void directory_check(struct run *r);
+
+/* ---- schemas.c ---- */
+
+/* The message is NULL if the config is valid. */
+struct defect directory_find_violation(struct object *schema, const struct kv_put *config,
+                                       struct arena *arena);
+/* The schemas of a config are those of its key, of its prefixes and of the empty name. */
+bool directory_ends_schema_name(struct span key, size_t len);
+void directory_read_schemas(struct run *r); /* fills r->schemas */
+/* Returns a bit for each schema that the config violates, before or after the apply. */
+uint32_t directory_violations(struct run *r, struct span key, const struct kv_put *config,
+                              bool after, struct arena *arena);
 /* Warns if a schema would refuse an old value that an undo has to restore. */
 void directory_check_undo(struct run *r);
 
 /* ---- flags.c ---- */
 
+bool directory_has_variant(const struct jdoc *flag, struct span variant);
 void directory_check_flags(struct run *r);
+
+/* ---- order.c ---- */
+
+/* Sorts r->changes and fills r->steps. Warns, or sets r->disorder, if a step breaks a value. */
+void directory_divide(struct run *r);
 
 /* ---- plan.c ---- */
 

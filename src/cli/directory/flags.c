@@ -21,23 +21,6 @@ struct target {
 
 /* ---- objects, also those that the directory does not describe ---- */
 
-static const struct object *read_other(struct view *v, const struct kind *kind, struct span name)
-{
-    struct run *r = v->run;
-    const struct object *known = objects_find(&r->others, kind, name);
-    struct object x;
-    if (known || !r->client)
-        return known;
-    name = arena_copy(r->arena, name);
-    bool hushed = cli_hush(true);
-    if (directory_read_one(r, kind, name, &x) != EXIT_DONE)
-        x.revision = -1;
-    cli_hush(hushed);
-    objects_add(&r->others, x);
-    objects_sort(&r->others);
-    return objects_find(&r->others, kind, name);
-}
-
 /* Returns an empty value if the object does not exist, or if that is not known. */
 static struct span find_value(struct view *v, const struct kind *kind, struct span name)
 {
@@ -48,7 +31,7 @@ static struct span find_value(struct view *v, const struct kind *kind, struct sp
     } else if (kind == KIND(ENVIRONMENT) && objects_find(&r->environments, kind, name)) {
         x = objects_find(&r->environments, kind, name);
     } else {
-        x = read_other(v, kind, name);
+        x = directory_read_other(v->run, kind, name);
         v->uncertain |= !x || x->revision < 0;
     }
     return x ? x->value : SPAN_NONE;
@@ -77,14 +60,17 @@ static const struct jdoc *find_flag(struct view *v, struct span at, struct span 
 
 /* ---- one reference ---- */
 
+bool directory_has_variant(const struct jdoc *flag, struct span variant)
+{
+    const struct jdoc *variants = jdoc_get_typed(flag, "variants", JDOC_OBJECT);
+    return variants ? jdoc_member(variants, variant) != NULL
+                    : flag && (span_is(variant, "on") || span_is(variant, "off"));
+}
+
 static bool has_target(struct view *v, struct span at, struct target t)
 {
-    if (t.is_flag) {
-        const struct jdoc *flag = find_flag(v, at, t.name);
-        const struct jdoc *variants = jdoc_get_typed(flag, "variants", JDOC_OBJECT);
-        return variants ? jdoc_member(variants, t.variant) != NULL
-                        : flag && (span_is(t.variant, "on") || span_is(t.variant, "off"));
-    }
+    if (t.is_flag)
+        return directory_has_variant(find_flag(v, at, t.name), t.variant);
     for (int i = 0; at.len && i < ENVIRONMENT_LEVELS_MAX; i++, at = find_parent(v, at)) {
         const struct jdoc *all = directory_parse(find_value(v, KIND(SHARED_RULES), at), v->arena);
         const struct jdoc *rules = jdoc_get_typed(all, "$evaluators", JDOC_OBJECT);

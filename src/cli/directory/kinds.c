@@ -228,7 +228,8 @@ static void check_policy(const struct object *x, struct arena *arena, struct def
  *
  * Schemas come first, because the new values must satisfy the new schemas. Guards and quotas come
  * after the values, so that an apply is bound by those that were in force at its start. The kinds
- * of /v1/txn have adjacent phases, and so can share a transaction. */
+ * of /v1/txn have adjacent phases, and so can share a transaction. Among those, the phases
+ * are only a preference: see order.c. */
 
 /* clang-format off */
 const struct kind directory_kinds[KIND_COUNT] = {

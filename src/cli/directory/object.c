@@ -3,6 +3,7 @@
 #include "base/text.h"
 #include "cli/directory/directory_int.h"
 #include "cli/directory/yaml_text.h"
+#include "core/schema/schema.h"
 
 void directory_open(struct run *r, const struct options *o, struct arena *arena)
 {
@@ -13,10 +14,13 @@ void directory_open(struct run *r, const struct options *o, struct arena *arena)
 
 void directory_close(struct run *r)
 {
-    struct objects *lists[] = { &r->desired,        &r->current,      &r->owned_names,
-                                &r->owned_prefixes, &r->environments, &r->others };
-    for (size_t i = 0; i < sizeof(lists) / sizeof(*lists); i++)
+    struct objects *lists[] = { &r->desired,      &r->current, &r->owned_names, &r->owned_prefixes,
+                                &r->environments, &r->others,  &r->schemas };
+    for (size_t i = 0; i < sizeof(lists) / sizeof(*lists); i++) {
+        for (size_t k = 0; k < lists[i]->n; k++)
+            schema_free(lists[i]->items[k].compiled);
         VEC_CLOSE(lists[i], &cli_heap);
+    }
     for (size_t i = 0; i < r->changes.n; i++)
         VEC_CLOSE(&r->changes.items[i]->reaches, &cli_heap);
     VEC_CLOSE(&r->changes, &cli_heap);

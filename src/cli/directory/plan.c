@@ -1,5 +1,5 @@
-/* Compares a directory with the cluster, divides the changes into steps, and has the server check
- * them. `confman validate` and `confman plan` end here. */
+/* Compares a directory with the cluster, and has the server check the steps of the changes.
+ * `confman validate` and `confman plan` end here. */
 #include <errno.h>
 #include <openssl/evp.h>
 #include <stdlib.h>
@@ -9,11 +9,6 @@
 #include "cli/door.h"
 #include "cli/user_file.h"
 #include "core/config/config.h"
-
-enum {
-    STEP_BYTES_MAX = 1400 << 10, /* leaves a margin below the default of --request-bytes-max */
-    ITEM_BYTES = 128,            /* of a change in a request, without its name and value */
-};
 
 /* ---- changes ---- */
 
@@ -32,9 +27,7 @@ static void add_change(struct run *r, struct object *before, struct object *afte
     if (!directory_differs(r, before, after))
         return;
     struct planned *c = ARENA_NEW(r->arena, struct planned);
-    *c = (struct planned){
-        .kind = x->kind, .name = x->name, .before = before, .after = after, .depth = -1
-    };
+    *c = (struct planned){ .kind = x->kind, .name = x->name, .before = before, .after = after };
     if (before)
         before->change = c;
     if (after)
@@ -73,63 +66,6 @@ static int check_empty_path(struct run *r)
                                 r->empty_path, directory_label(c->kind, c->name, &r->scratch));
     }
     return EXIT_DONE;
-}
-
-static int phase_of(const struct planned *c)
-{
-    return c->after ? c->kind->set_phase : c->kind->delete_phase;
-}
-
-/* What an object refers to is written before it, and deleted after it. */
-static int compare_order(const void *left, const void *right)
-{
-    const struct planned *a = *(struct planned *const *)left, *b = *(struct planned *const *)right;
-    int a_depth = a->after ? a->depth : -a->depth, b_depth = b->after ? b->depth : -b->depth;
-    if (phase_of(a) != phase_of(b))
-        return phase_of(a) - phase_of(b);
-    if (a_depth != b_depth)
-        return a_depth - b_depth;
-    return a->kind != b->kind ? (int)(a->kind - b->kind) : span_compare(a->name, b->name);
-}
-
-/* ---- steps ---- */
-
-/* The undo must fit as well, so the larger value counts. */
-static size_t request_bytes(const struct run *r, const struct planned *c)
-{
-    size_t before = c->before ? c->before->value.len : 0,
-           after = c->after ? c->after->value.len : 0;
-    return ITEM_BYTES + 2 * c->name.len + r->change_log.len + (before > after ? before : after);
-}
-
-/* Returns how many changes from this one on go into one transaction. The server limits the keys
- * that a transaction depends on, so with_lookups also counts each lookup against that limit. */
-static size_t count_fitting(const struct run *r, size_t first, bool with_lookups)
-{
-    size_t n = 0, bytes = 0, keys = 0, max = r->change_log.len ? CHANGES_MAX / 2 : CHANGES_MAX;
-    for (; first + n < r->changes.n && n < max; n++) {
-        const struct planned *c = r->changes.items[first + n];
-        bytes += request_bytes(r, c);
-        keys += 1 + (with_lookups ? c->lookups : 0);
-        if (!c->kind->txn_kind || bytes > STEP_BYTES_MAX || keys > CHANGES_MAX)
-            break;
-    }
-    return n ? n : 1;
-}
-
-static void divide_into_steps(struct run *r)
-{
-    size_t in_transactions = 0;
-    if (r->changes.n)
-        qsort(r->changes.items, r->changes.n, sizeof(struct planned *), compare_order);
-    for (size_t i = 0; i < r->changes.n; i++)
-        in_transactions += r->changes.items[i]->kind->txn_kind != NULL;
-    for (size_t i = 0, n; i < r->changes.n; i += n) {
-        n = r->changes.items[i]->kind->txn_kind ? count_fitting(r, i, false) : 1;
-        if (r->changes.items[i]->kind->txn_kind && n < in_transactions)
-            n = count_fitting(r, i, true);
-        VEC_PUSH(&r->steps, &cli_heap, ((struct step){ r->changes.items + i, n }));
-    }
 }
 
 /* Returns the text of an option, or else the one that the saved plan was made with, or NULL. */
@@ -175,10 +111,11 @@ int directory_prepare(struct run *r)
     if (r->changes.n)
         directory_read_environments(r);
     directory_check(r);
-    divide_into_steps(r);
-    if (!r->errors)
-        directory_check_undo(r);
-    return directory_errors_status(r);
+    if (r->errors)
+        return directory_errors_status(r);
+    directory_divide(r);
+    directory_check_undo(r);
+    return EXIT_DONE;
 }
 
 /* ---- requests ---- */
@@ -307,8 +244,9 @@ static bool may_need_earlier_steps(const struct run *r)
 }
 
 /* Repeats a dry run without the changes that depend on earlier steps. Deletions of configs are
- * forced instead, so that guards still see them. */
-static int dry_run_independent(const struct checker *k, struct step step,
+ * forced instead, so that guards still see them. With `strictly`, it also leaves out the changes
+ * whose effect on other values depends on earlier steps. */
+static int dry_run_independent(const struct checker *k, struct step step, bool strictly,
                                const struct jdoc **answer)
 {
     struct planned *kept[CHANGES_MAX];
@@ -316,12 +254,16 @@ static int dry_run_independent(const struct checker *k, struct step step,
     size_t deletions = 0;
     for (size_t i = 0; i < step.n; i++) {
         struct planned *c = step.changes[i];
-        if (c->kind == KIND(CONFIG) && (!c->after || (!c->depth && !c->needs_earlier)))
-            kept[rest.n++] = c;
-        deletions += c->kind == KIND(CONFIG) && !c->after;
+        if (c->kind != KIND(CONFIG) || c->needs_earlier || (strictly && c->entangled))
+            continue;
+        kept[rest.n++] = c;
+        deletions += !c->after;
     }
+    int status = dry_run(k, rest, deletions ? "&force=true" : "", answer);
+    if (!strictly && may_need_earlier_steps(k->run))
+        return dry_run_independent(k, step, true, answer);
     k->run->unchecked += step.n - rest.n + deletions;
-    return dry_run(k, rest, deletions ? "&force=true" : "", answer);
+    return status;
 }
 
 static int check_transaction(struct checker *k, struct step step, bool is_first)
@@ -331,7 +273,7 @@ static int check_transaction(struct checker *k, struct step step, bool is_first)
     bool deletes = false;
     int status = dry_run(k, step, "", &answer);
     if (!is_first && may_need_earlier_steps(r))
-        status = dry_run_independent(k, step, &answer);
+        status = dry_run_independent(k, step, false, &answer);
     read_reaches(r, answer, &r->reaches);
     /* Another parent can take values away from an environment too. */
     for (size_t i = 0; i < step.n; i++)
@@ -419,6 +361,12 @@ int directory_check_steps(struct run *r, bool as_draft)
 {
     struct checker k = { .run = r, .as_draft = as_draft };
     int status = EXIT_DONE;
+    r->http_status = 0;
+    if (r->disorder)
+        return cli_complain(EXIT_REFUSED,
+                            "%s; split the change, so that one apply adds the new objects or rules "
+                            "and a later one removes the old",
+                            r->disorder);
     for (size_t i = 0; status == EXIT_DONE && i < r->changes.n; i++)
         if (r->changes.items[i]->before)
             status = directory_load_version(r, r->changes.items[i]->before);

@@ -151,8 +151,12 @@ static void check_environment(struct deleted_target *t, struct span environment)
     for (size_t i = 0; i < n; i++) {
         concerned = concerned || span_equal(chain[i], m->environment);
         before = before || presence_in(t, chain[i])->before;
-        after = after || presence_in(t, chain[i])->after;
     }
+    /* The write can also give the environment other ancestors. */
+    if (concerned && before)
+        n = environment_chain_after(m->kv, m->txn, environment, 0, m->scratch, chain);
+    for (size_t i = 0; i < n; i++)
+        after = after || presence_in(t, chain[i])->after;
     if (!concerned || !before || after)
         return;
     t->chain = chain;

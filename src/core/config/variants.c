@@ -1,5 +1,6 @@
 /* Finds targeting rules that name a variant which their flag lacks. Only literal results count, so
  * a computed name is never refused; evaluation reports those. */
+#include "core/config/variants.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
 #include "core/flag/flag.h"
@@ -287,6 +288,16 @@ void variant_check_close(struct variant_check *c)
 {
     arena_close(&c->before.arena);
     arena_close(&c->after.arena);
+}
+
+bool variant_is_missing(const struct kv *kv, struct span environment, struct span definition,
+                        struct arena *arena)
+{
+    struct variant_check *c = variant_check_open(NULL, kv, NULL, arena);
+    struct verdict verdict;
+    bool broken = is_broken(c, &c->after, environment, definition, arena, &verdict);
+    variant_check_close(c);
+    return broken;
 }
 
 bool variant_check_find_error(struct variant_check *c, const struct kv_put *put,

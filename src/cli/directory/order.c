@@ -1,0 +1,281 @@
+/* Divides the changes into steps, so that no step breaks a value in any environment.
+ *
+ * No fixed order of kinds can do that, so the order is found by simulation. A change is taken if no
+ * value gets a new fault by it, and otherwise waits for others. When all remaining changes wait,
+ * one is taken together with the changes that the values it breaks depend on, and that group stays
+ * in one transaction. A value that depends on no further change has reached its final state, which
+ * is for the validation to judge. */
+#include <stdlib.h>
+#include "cli/directory/state.h"
+#include "core/config/config.h"
+
+enum {
+    STEP_BYTES_MAX = 1400 << 10, /* leaves a margin below the default of --request-bytes-max */
+    ITEM_BYTES = 128,            /* of a change in a request, without its name and value */
+};
+
+/* ---- the size of a transaction ---- */
+
+struct load {
+    size_t changes, bytes, lookups;
+};
+
+static void add_load(const struct run *r, struct load *l, const struct planned *c)
+{
+    size_t before = c->before ? c->before->value.len : 0,
+           after = c->after ? c->after->value.len : 0;
+    l->changes++;
+    l->lookups += c->lookups;
+    /* The undo must fit as well, so the larger value counts. */
+    l->bytes +=
+        ITEM_BYTES + 2 * c->name.len + r->change_log.len + (before > after ? before : after);
+}
+
+static bool fits(const struct run *r, struct load l)
+{
+    return l.changes <= (r->change_log.len ? CHANGES_MAX / 2 : CHANGES_MAX) &&
+           l.bytes <= STEP_BYTES_MAX;
+}
+
+/* ---- values and the changes that they depend on ---- */
+
+struct tracked {
+    const struct value *value;
+    uint64_t faults; /* after the changes that have been taken */
+    struct watch *watches;
+};
+
+struct watch {
+    struct tracked *tracked;
+    struct planned *change;
+    struct watch *next_of_change, *next_of_value;
+};
+
+/* What may be broken between two steps. Each level is used only if the one before it is stuck. */
+enum tolerance { TOLERATE_NOTHING, TOLERATE_VARIANTS, TOLERATE_ABSENCE, TOLERATE_ALL };
+
+struct orderer {
+    struct run *run;
+    struct state state;
+    VEC(struct planned *) waiting;
+    struct planned **taken; /* the next free place in run->changes */
+    struct planned *group[CHANGES_MAX + 1];
+    size_t n_group, pass;
+    enum tolerance tolerance, reported;
+    const struct value *broken; /* an example for the highest tolerance that was needed */
+    bool changes_schemas;
+};
+
+static void watch(struct orderer *o, struct tracked *t, struct planned *c)
+{
+    for (const struct watch *w = t->watches; w; w = w->next_of_value)
+        if (w->change == c)
+            return;
+    struct watch *w = ARENA_NEW(&o->state.arena, struct watch);
+    *w = (struct watch){ t, c, c->watches, t->watches };
+    c->entangled |= t->watches || o->changes_schemas;
+    if (t->watches)
+        t->watches->change->entangled = true;
+    c->watches = t->watches = w;
+}
+
+/* Sets *next to the first change that can still alter the result, or to NULL. */
+static struct evaluation evaluate(struct orderer *o, struct tracked *t, struct planned **next)
+{
+    struct evaluation e = state_evaluate(&o->state, t->value);
+    *next = NULL;
+    for (size_t i = o->state.consulted.n; i-- > 0;) {
+        struct planned *c = o->state.consulted.items[i];
+        watch(o, t, c);
+        *next = c->simulated ? *next : c;
+    }
+    return e;
+}
+
+/* A value may keep a fault that it has, unless it is being written. */
+static enum tolerance tolerance_for(const struct tracked *t, struct evaluation e)
+{
+    bool written = e.source && e.source->after && e.source->simulated && !e.source->ordered;
+    uint64_t faults = written ? e.faults : e.faults & ~t->faults;
+    if (!(faults & ~(uint64_t)FAULT_VARIANT))
+        return faults ? TOLERATE_VARIANTS : TOLERATE_NOTHING;
+    return faults == FAULT_ABSENT || e.uncertain ? TOLERATE_ABSENCE : TOLERATE_ALL;
+}
+
+/* ---- groups ---- */
+
+/* Returns a change that a value needs, which the group has broken, or NULL. */
+static struct planned *find_needed(struct orderer *o, struct tracked *t)
+{
+    struct planned *next;
+    struct evaluation e = evaluate(o, t, &next);
+    return tolerance_for(t, e) > o->tolerance ? next : NULL;
+}
+
+static void join_group(struct orderer *o, struct planned *c, struct load *load)
+{
+    o->group[o->n_group++] = c;
+    add_load(o->run, load, c);
+    state_simulate(&o->state, c, true);
+}
+
+/* Simulates the change, and with may_grow those that it needs. Returns false if a value stays
+ * broken. A change whose own group was too large in this pass is not tried in another. */
+static bool form_group(struct orderer *o, struct planned *first, bool may_grow)
+{
+    struct load load = { 0 };
+    o->n_group = 0;
+    join_group(o, first, &load);
+    for (size_t i = 0; i < o->n_group; i++)
+        for (const struct watch *w = o->group[i]->watches; w; w = w->next_of_change)
+            for (struct planned *c; (c = find_needed(o, w->tracked)) != NULL;) {
+                if (!may_grow || c->failed_in_pass == o->pass)
+                    return false;
+                join_group(o, c, &load);
+                if (!fits(o->run, load))
+                    return false;
+            }
+    return true;
+}
+
+static void take_group(struct orderer *o)
+{
+    for (size_t i = 0; i < o->n_group; i++)
+        for (const struct watch *w = o->group[i]->watches; w; w = w->next_of_change) {
+            struct planned *next;
+            struct evaluation e = evaluate(o, w->tracked, &next);
+            if (next && tolerance_for(w->tracked, e) > o->reported) {
+                o->reported = tolerance_for(w->tracked, e);
+                o->broken = w->tracked->value;
+            }
+            w->tracked->faults = e.faults;
+        }
+    for (size_t i = 0; i < o->n_group; i++) {
+        o->group[i]->ordered = true;
+        o->group[i]->joins_previous = i > 0;
+        *o->taken++ = o->group[i];
+    }
+}
+
+/* ---- the order ---- */
+
+enum pass { PASS_WRITES, PASS_DELETIONS, PASS_GROUPS };
+
+/* Returns true if it has taken a change. */
+static bool run_pass(struct orderer *o, enum pass pass)
+{
+    size_t n = o->waiting.n;
+    o->pass++;
+    for (size_t i = 0; i < n; i++) {
+        struct planned *c = o->waiting.items[i];
+        if (c->ordered || (pass != PASS_GROUPS && !c->after != (pass == PASS_DELETIONS)))
+            continue;
+        if (form_group(o, c, pass == PASS_GROUPS)) {
+            take_group(o);
+            continue;
+        }
+        c->failed_in_pass = o->pass;
+        while (o->n_group)
+            state_simulate(&o->state, o->group[--o->n_group], false);
+    }
+    o->waiting.n = 0;
+    for (size_t i = 0; i < n; i++)
+        if (!o->waiting.items[i]->ordered)
+            o->waiting.items[o->waiting.n++] = o->waiting.items[i];
+    return o->waiting.n < n;
+}
+
+static void report_broken(const struct orderer *o)
+{
+    struct run *r = o->run;
+    const struct value *v = o->broken;
+    const char *label = directory_label(v->kind, v->key, r->arena);
+    const char *text = arena_format(
+        r->arena,
+        "no order of steps was found that keeps %s in environment %.*s valid, and the changes that "
+        "depend on one another do not fit into one transaction",
+        v->key.len ? label : "the ancestry", SPAN_ARG(v->environment->name));
+    if (o->reported == TOLERATE_ALL && !option_flag(&r->options, "force"))
+        r->disorder = text;
+    else
+        directory_warn(r, text);
+}
+
+static void find_order(struct run *r, struct step all, bool changes_schemas)
+{
+    struct orderer o = { .run = r, .taken = all.changes, .changes_schemas = changes_schemas };
+    struct planned *next;
+    state_open(&o.state, r);
+    for (size_t i = 0; i < all.n; i++)
+        VEC_PUSH(&o.waiting, &cli_heap, all.changes[i]);
+    for (size_t i = 0; i < o.state.values.n; i++) {
+        struct tracked *t = ARENA_NEW(&o.state.arena, struct tracked);
+        *t = (struct tracked){ .value = &o.state.values.items[i] };
+        t->faults = evaluate(&o, t, &next).faults;
+    }
+    while (o.waiting.n)
+        if (!run_pass(&o, PASS_WRITES) && !run_pass(&o, PASS_DELETIONS) &&
+            !run_pass(&o, PASS_GROUPS))
+            o.tolerance++;
+    if (o.broken)
+        report_broken(&o);
+    VEC_CLOSE(&o.waiting, &cli_heap);
+    state_close(&o.state);
+}
+
+/* ---- steps ---- */
+
+static int phase_of(const struct planned *c)
+{
+    return c->after ? c->kind->set_phase : c->kind->delete_phase;
+}
+
+static int compare_phases(const void *left, const void *right)
+{
+    const struct planned *a = *(struct planned *const *)left, *b = *(struct planned *const *)right;
+    if (phase_of(a) != phase_of(b))
+        return phase_of(a) - phase_of(b);
+    return a->kind != b->kind ? (int)(a->kind - b->kind) : span_compare(a->name, b->name);
+}
+
+/* Returns how many changes at the start go into one transaction: whole groups, and at least one.
+ * The server limits the keys that a transaction depends on, so lookups count as well. */
+static size_t count_fitting(const struct run *r, struct step rest)
+{
+    struct load load = { 0 };
+    size_t n = 0;
+    for (size_t i = 0; i < rest.n; i++) {
+        add_load(r, &load, rest.changes[i]);
+        if (n && (!fits(r, load) || load.changes + load.lookups > CHANGES_MAX))
+            break;
+        if (i + 1 == rest.n || !rest.changes[i + 1]->joins_previous)
+            n = i + 1;
+    }
+    return n;
+}
+
+void directory_divide(struct run *r)
+{
+    struct planned **changes = r->changes.items;
+    struct load load = { 0 };
+    size_t first = 0; /* The changes of transactions are adjacent, and follow those of schemas. */
+    if (!r->changes.n)
+        return;
+    qsort(changes, r->changes.n, sizeof(struct planned *), compare_phases);
+    for (size_t i = 0; i < r->changes.n; i++) {
+        first += changes[i]->kind == KIND(SCHEMA);
+        if (changes[i]->kind->txn_kind)
+            add_load(r, &load, changes[i]);
+    }
+    bool is_one = load.changes <= 1 || fits(r, load);
+    if (load.changes && (!is_one || r->changes.n > load.changes))
+        directory_read_schemas(r);
+    if (load.changes && (!is_one || first))
+        find_order(r, (struct step){ changes + first, load.changes }, first > 0);
+    for (size_t i = 0, n; i < r->changes.n; i += n) {
+        n = !changes[i]->kind->txn_kind ? 1
+            : is_one                    ? load.changes
+                     : count_fitting(r, (struct step){ changes + i, first + load.changes - i });
+        VEC_PUSH(&r->steps, &cli_heap, ((struct step){ changes + i, n }));
+    }
+}

@@ -1,0 +1,87 @@
+/* Checks configs against the schemas of the directory and of the cluster. */
+#include "cli/directory/directory_int.h"
+#include "core/config/config.h"
+#include "core/schema/schema.h"
+
+struct defect directory_find_violation(struct object *schema, const struct kv_put *config,
+                                       struct arena *arena)
+{
+    static const struct schema_options options = { .draft = DRAFT_2020_12, .formats = true };
+    struct schema_report report = { .arena = arena };
+    struct jdoc_fault fault;
+    struct jdoc *value;
+    if (!schema->compiled &&
+        schema_compile(schema->value, &options, &cli_heap, &schema->compiled, &report) != ERR_OK)
+        return (struct defect){ 0 };
+    report = (struct schema_report){ .arena = arena };
+    if (config_value_parse(config->value, config->type, arena, &value, &fault) != ERR_OK ||
+        schema_validate(schema->compiled, value, &report) == ERR_OK)
+        return (struct defect){ 0 };
+    struct schema_error first =
+        report.n ? report.items[0] : (struct schema_error){ .message = SPAN("too many steps") };
+    return (struct defect){ arena_format(arena, "%.*s (%s)", SPAN_ARG(first.message),
+                                         directory_label(schema->kind, schema->name, arena)),
+                            first.pointer };
+}
+
+bool directory_ends_schema_name(struct span key, size_t len)
+{
+    return !len || len == key.len || key.data[len - 1] == '/';
+}
+
+void directory_read_schemas(struct run *r)
+{
+    bool hushed = cli_hush(true); /* The caller may lack the permission. */
+    (void)directory_read_stored(r, (struct selection){ KIND(SCHEMA), SPAN_NONE, true },
+                                &r->schemas);
+    cli_hush(hushed);
+    objects_sort(&r->schemas);
+}
+
+uint32_t directory_violations(struct run *r, struct span key, const struct kv_put *config,
+                              bool after, struct arena *arena)
+{
+    uint32_t all = 0, bit = 1;
+    for (size_t len = 0; len <= key.len; len++) {
+        if (!directory_ends_schema_name(key, len))
+            continue;
+        struct span name = span_of(key.data, len);
+        struct object *schema = after ? objects_find(&r->desired, KIND(SCHEMA), name) : NULL;
+        if (!schema && !(after && directory_owns(r, KIND(SCHEMA), name)))
+            schema = objects_find(&r->schemas, KIND(SCHEMA), name);
+        if (schema && directory_find_violation(schema, config, arena).message)
+            all |= bit;
+        bit = bit << 1 ? bit << 1 : bit;
+    }
+    return all;
+}
+
+/* ---- the undo ---- */
+
+/* An undo restores the cluster's schemas before the values. */
+static bool can_restore(struct run *r, const struct object *x)
+{
+    struct span environment, key = directory_split_name(x->kind, x->name, &environment);
+    struct kv_put config;
+    arena_reset(&r->scratch);
+    return !directory_encode_config(x, &r->scratch, &config) ||
+           resolve_has_references(config.value) ||
+           !directory_violations(r, key, &config, false, &r->scratch);
+}
+
+void directory_check_undo(struct run *r)
+{
+    const struct planned *example = NULL;
+    size_t n = 0;
+    for (size_t i = 0; r->schemas.n && i < r->changes.n; i++) {
+        const struct planned *c = r->changes.items[i];
+        if (c->kind == KIND(CONFIG) && c->before && !can_restore(r, c->before) && !n++)
+            example = c;
+    }
+    if (example)
+        directory_warn(r,
+                       arena_format(&r->scratch,
+                                    "an undo cannot restore old values that violate a schema "
+                                    "(configs: %zu), such as that of %s",
+                                    n, directory_label(example->kind, example->name, &r->scratch)));
+}
