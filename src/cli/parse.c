@@ -328,19 +328,22 @@ static void warn_of_option_as_value(const struct options *o, const char *word,
     const char *name = option_name_of(word);
     if (!name && word[0] == '-')
         name = find_long_option(o->verb, word);
+    /* What follows -e or -o may be part of a password. */
+    const char *hidden = name ? "" : "...";
+    int shown = name ? (int)strcspn(word, "=") : 2;
     name = name ? name : option_with_attached_value(word);
     const struct cli_option *meant = name ? option_lookup(o->of, name) : NULL;
-    int shown = (int)strcspn(word, "=");
     if (meant && of)
-        cli_complain(EXIT_DONE,
-                     "warning: %.*s is the value of --%s here, not the option --%s. To pass such a "
-                     "value without a warning, write --%s=%s",
-                     shown, word, of->name, meant->name, of->name, of->value);
+        cli_complain(
+            EXIT_DONE,
+            "warning: %.*s%s is the value of --%s here, not the option --%s. To pass such a "
+            "value without a warning, write --%s=%s",
+            shown, word, hidden, of->name, meant->name, of->name, of->value);
     else if (meant)
         cli_complain(EXIT_DONE,
-                     "warning: %.*s is the value here, not the option --%s. To pass such a value "
+                     "warning: %.*s%s is the value here, not the option --%s. To pass such a value "
                      "without a warning, put -- before it",
-                     shown, word, meant->name);
+                     shown, word, hidden, meant->name);
 }
 
 /* `attached` is the value if it is part of the option's word, or else NULL. */

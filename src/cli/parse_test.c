@@ -121,7 +121,7 @@ TEST(cli_value_that_looks_like_an_option)
     EXPECT(says(EXIT_DONE, "set k -dry-run", "not the option --dry-run") && !o.dry_run &&
            is(o.args[2], "-dry-run"));
     EXPECT(says(EXIT_DONE, "set k -help", "not the option --help") && !o.help);
-    EXPECT(says(EXIT_DONE, "set k -eprod", "not the option --environment"));
+    EXPECT(says(EXIT_DONE, "set k -esecret", "-e... is the value here, not the option --env"));
     EXPECT(says(EXIT_DONE, "set k v -e --dry-run", "--dry-run is the value of --environment"));
 }
 

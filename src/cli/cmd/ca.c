@@ -132,7 +132,6 @@ static void show_certificates(const json_t *answer)
     write_bytes(jsonr_get_text(answer, "certificates"));
 }
 
-/* The file is replaced atomically, so it may be the one that this command itself trusts. */
 static bool has_only_certificates(struct span start)
 {
     static const char key[] = "PRIVATE KEY";
@@ -140,6 +139,7 @@ static bool has_only_certificates(struct span start)
            !memmem(start.data, start.len, key, strlen(key));
 }
 
+/* The file is replaced atomically, so it may be the one that this command itself trusts. */
 static int ca_export(const struct options *o, struct arena *arena)
 {
     struct options anonymous = *o;
