@@ -181,7 +181,6 @@ static const char *unsupported_error(const struct reading *r, const struct parse
                : "a number of results in a row is from 0 to 65535";
 }
 
-/* Applies the rules of Consul's CheckType.Validate, then rejects unsupported features. */
 bool consul_validate_service_check_id(struct reading *r, struct span id)
 {
     return !span_is(id, CONSUL_HOST_CHECK) ||
@@ -189,6 +188,7 @@ bool consul_validate_service_check_id(struct reading *r, struct span id)
                   "Invalid check: the ID \"" CONSUL_HOST_CHECK "\" is reserved for the node");
 }
 
+/* Applies the rules of Consul's CheckType.Validate, then rejects unsupported features. */
 bool consul_validate_check(struct reading *r, const struct parsed_check *c)
 {
     const char *why = NULL, *type;
