@@ -187,8 +187,7 @@ static void store_part(struct region_state *s, const struct entry *e)
 
 void entry_store(struct region_state *s, uint32_t group, const struct entry *e)
 {
-    /* A revocation outlives its discarded record: revocation_enforce_all replicates it again. */
-    if (!e->there && entry_is_marker(e) && entry_find(s, e->space, e->key).fate == FATE_REVIEW)
+    if (!e->there && entry_is_marker(e) && revocation_outlives_record(s, e->key))
         return;
     if (e->space == REGION_KEY)
         store_key(s, group, e);

@@ -537,12 +537,28 @@ void revocation_on_record(struct region_state *s, uint64_t origin, const struct 
         enforce_new_markers(s, origin, r);
 }
 
+/* A region whose disk was rolled back also discards records that the others have applied. They may
+ * have enabled such a record's mount again, and a new marker would delete all that it holds. */
+bool revocation_outlives_record(const struct region_state *s, struct span marker)
+{
+    struct entry e = entry_find(s, REGION_KEY, marker);
+    struct marker m;
+    if (e.fate != FATE_REVIEW)
+        return false;
+    const struct non_kv_item *x = non_kv_item_find(s, REGION_KEY, marker);
+    if (!s->cascade_rules || !x || !marker_read(x, &m) || m.grant != GRANT_CONTENTS)
+        return true;
+    const struct region_ended *end =
+        region_find_retired_origin(state_table(s), AUTH_GROUP, e.origin);
+    return !end || e.number > end->last;
+}
+
 /* Replicates again the markers whose records were discarded, as after an expulsion. */
 static void reissue_markers(struct region_state *s, const struct items *markers)
 {
     for (size_t i = 0; i < markers->list.n; i++) {
         struct entry e = entry_from_non_kv_item(s, markers->list.items[i]);
-        if (e.fate != FATE_REVIEW)
+        if (!revocation_outlives_record(s, e.key))
             continue;
         VEC_PUSH(&s->markers, s->alloc, e.key);
         revocation_write_record(s, write_next_timestamp(s), NULL, 0,

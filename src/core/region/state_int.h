@@ -334,6 +334,8 @@ bool revocation_keeps_secret_change(const struct region_state *s, const struct e
                                     const struct entry *won);
 /* True if the deletion e came with a marker, so that it takes effect even if it loses. */
 bool revocation_deletes(const struct region_state *s, const struct entry *e);
+/* True if the marker's record was discarded, and revocation_enforce_all replicates it again. */
+bool revocation_outlives_record(const struct region_state *s, struct span marker);
 /* Call after applying another region's record. In the home region, removes revoked grants from the
  * entries that it concerns. */
 void revocation_on_record(struct region_state *s, uint64_t origin, const struct region_record *r);

@@ -200,12 +200,31 @@ static void mount_enabled_again_survives_restamp(void)
     HOLDS(has(C, STORE) && has(C, MOUNT) && has(C, ROLES "ci"));
 }
 
+/* A's disk goes back to a time when it had the marker, which the others have dropped since. */
+static void mount_enabled_again_survives_old_disk(void)
+{
+    set_up();
+    isolate(C);
+    disable(A);
+    enable(A);
+    run(1000);
+    site_backup(A);
+    store(A, ROLES "a", "{}");
+    settle();
+    UNTIL(!region_tombstones(site_state(B)) && !region_tombstones(site_state(C)));
+    split();
+    HOLDS(!remove_region(B, A, true));
+    run(1000);
+    site_set_back(A, false);
+    settle();
+    HOLDS(!change(A, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    settle();
+    HOLDS(has(C, MOUNT) && has(C, ROLES "a") && data_equal());
+}
+
 const struct directed directed_parents[] = {
-    CASE(disabled_mount_loses_new_keys),
-    CASE(deleted_role_loses_new_secret_ids),
-    CASE(mount_enabled_again_keeps_its_keys),
-    CASE(mount_enabled_again_survives_moves),
-    CASE(copied_name_disables_nothing),
-    CASE(mount_enabled_again_survives_restamp),
-    { NULL, NULL },
+    CASE(disabled_mount_loses_new_keys),         CASE(deleted_role_loses_new_secret_ids),
+    CASE(mount_enabled_again_keeps_its_keys),    CASE(mount_enabled_again_survives_moves),
+    CASE(copied_name_disables_nothing),          CASE(mount_enabled_again_survives_restamp),
+    CASE(mount_enabled_again_survives_old_disk), { NULL, NULL },
 };
