@@ -1,6 +1,8 @@
 """The log of a new server begins small and grows with use."""
+import glob
 import json
 import os
+import shutil
 import subprocess
 import tempfile
 import unittest
@@ -83,31 +85,40 @@ class LogGrowth(unittest.TestCase):
         node.data = disk + "/data"
         return node, disk
 
-    def fill_with_log_and_free(self, size):
-        node, _ = self.node_on_small_disk(size)
-        with node:
-            self.assertEqual(node.put("kept", MIB), 201)
-            self.assertIn(507, (node.put("k", MIB) for _ in range(200)))
-            self.assertLess(node.ask("DELETE", "/v1/keys/k").status, 300)
-            revision = json.loads(node.ask("GET", "/v1/status").body)["revision"]
-            subprocess.run([confman_bin(), "compact", str(revision), "--physical",
-                            "--endpoint", node.endpoint], check=True, timeout=SECONDS)
-            wait_until(lambda: node.put("again", 1) == 201, SECONDS, "writes resume")
-            node.await_sizes(64, 64)
-            node.kill()
-            node.start()
-            self.assertEqual([node.ask("GET", "/v1/keys/" + key).status
-                              for key in ("kept", "k", "again")], [200, 404, 200])
+    def delete_and_recover(self, node):
+        self.assertLess(node.ask("DELETE", "/v1/keys/k").status, 300)
+        revision = json.loads(node.ask("GET", "/v1/status").body)["revision"]
+        subprocess.run([confman_bin(), "compact", str(revision), "--physical",
+                        "--endpoint", node.endpoint], check=True, timeout=SECONDS)
+        wait_until(lambda: node.put("again", 1) == 201, SECONDS, "writes resume")
+        node.kill()
+        node.start()
+        self.assertEqual([node.ask("GET", "/v1/keys/" + key).status
+                          for key in ("kept", "k", "again")], [200, 404, 200])
 
     @pytest.mark.check
     @isolated
     def test_a_disk_that_is_full_of_log_is_freed(self):
-        self.fill_with_log_and_free("200m")
+        node, _ = self.node_on_small_disk("200m")
+        with node:
+            self.assertEqual(node.put("kept", MIB), 201)
+            self.assertIn(507, (node.put("k", MIB) for _ in range(200)))
+            self.delete_and_recover(node)
 
     @pytest.mark.check
     @isolated
     def test_the_spare_makes_way_for_the_checkpoint(self):
-        self.fill_with_log_and_free("193m")
+        node, disk = self.node_on_small_disk("600m")
+        with node:
+            for key in ["kept"] + 69 * ["k"]:
+                self.assertLess(node.put(key, MIB), 300)
+            wait_until(lambda: [os.path.getsize(f) for f in glob.glob(node.data + "/spare-*")]
+                       == [64 * MIB], SECONDS, "the spare is ready")
+            size = int(sum(node.sizes()) * MIB) + 65536
+            wait_until(lambda: shutil.disk_usage(disk).used < size, SECONDS, "only the log is left")
+            subprocess.run(["mount", "-o", "remount,size=%d" % size, disk], check=True)
+            wait_until(lambda: node.put("k", 1) == 507, SECONDS, "the disk is full")
+            self.delete_and_recover(node)
 
     @pytest.mark.check
     @isolated

@@ -466,11 +466,14 @@ static void on_space_timer(void *context)
 {
     struct node *n = context;
     struct upkeep *u = n->state.replica->upkeep;
-    bool has_room = storage_available_disk_bytes(n->state.replica->storage) >
-                    room_for_spare(wanted_spare_bytes(n->state.replica));
-    if (u->spare_failed && !u->writer_busy && !u->save && has_room)
+    const struct replica *r = n->state.replica;
+    uint64_t free_bytes = storage_available_disk_bytes(r->storage);
+    uint64_t needed_bytes = room_for_spare(wanted_spare_bytes(r));
+    /* A spare that is too small gives its space back when it is replaced. */
+    if (u->spare_failed && !u->writer_busy && !u->save &&
+        free_bytes + (r->spare ? r->spare_bytes : 0) > needed_bytes)
         u->spare_failed = false; /* the next iteration retries */
-    u->reclaim_due = !has_room || u->lacked_space;
+    u->reclaim_due = free_bytes <= needed_bytes || u->lacked_space;
     space_update(n, u->spare_failed);
     n->state.replica->disk_job.may_retry = true;
     proposer_process_pending(n); /* a batch may be waiting for disk space */
