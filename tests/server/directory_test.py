@@ -447,9 +447,40 @@ class Reports(DirectoryTest):
         self.set("app/old", 1)
         self.put("/v1/quotas/prefix/confman/config/prod/", {"max_keys": 121})
         self.write(owns={"configs": ["prod/*"]}, configs=numbered(240))
-        self.assertIn("quotas need room", self.attempt("plan", "tree", status=DRIFT).stdout)
-        self.assertRegex(self.attempt("apply", "tree", status=1).stderr,
-                         "(?s)starts with config prod/app/k120.*deletions come last")
+        self.assertRegex(self.plan(status=1)["errors"][0], "need 241 keys.* allows 121; raise")
+        self.assertIn("need 241 keys", self.refused("apply", "tree"))
+        self.write(owns={"configs": ["prod/*"]}, configs=numbered(150, "x"), flags={"f": FLAG})
+        needed = 150 * len("confman/config/prod/app/k000x") + len("confman/config/prod/app/old1")
+        self.write("base.yaml", environment="base", configs=numbered(89))
+        self.put("/v1/quotas/prefix/confman/config/prod/", {"max_bytes": needed - 1})
+        self.assertRegex(self.refused("apply", "tree"), "need %d bytes.*deletions come" % needed)
+        self.put("/v1/quotas/prefix/confman/config/prod/", {"max_bytes": needed})
+        self.assertIn("quotas need room", self.cli("apply", "tree"))
+
+    def test_quotas_that_the_caller_cannot_read(self):
+        self.put("/v1/quotas/prefix/confman/config/prod/", {"max_keys": 121})
+        for line in ("user add root:p", "user grant-role root root", "user add ann:p",
+                     "role grant r app/ -e prod --verbs write", "user grant-role ann r",
+                     "auth enable"):
+            self.cli(*line.split())
+        self.write(owns={"configs": ["prod/app/*"]}, configs=numbered(240))
+        done = self.attempt("apply", "tree", "--user", "ann:p", status=1)
+        self.assertIn("may not fit together", done.stdout)
+        self.assertIn("starts with config prod/app/k120", done.stderr)
+
+    def test_stored_values_that_a_new_schema_breaks(self):
+        for key in ("q/changed", "q/deleted", "q/kept"):
+            self.set(key, "text")
+        self.set("q/valid", 1)
+        fields = dict(configs={"q/changed": 1}, schemas={"q/": {"type": "integer"}})
+        self.write(owns={"configs": ["prod/q/deleted"]}, **fields)
+        self.assertEqual(self.plan()["warnings"], [
+            "stored values violate the new schema q/ (configs: 1), such as that of config "
+            "prod/q/kept"])
+        self.write(owns={"configs": ["prod/*"]}, **fields)
+        self.assertEqual(self.plan()["warnings"], [])
+        self.set("q/alias", "${prod:q/valid}", "test")
+        self.assertIn("were not checked", self.plan()["warnings"][0])
 
 
 def ruled(name, **more):
@@ -605,9 +636,28 @@ class Guards(DirectoryTest):
     def test_a_guard_holds_for_the_apply_that_removes_it(self):
         self.put("/v1/guards/app/k150", {"approvals": 1})
         self.write(owns={"guards": ["*"]}, configs=numbered(200))
-        self.assertIn("apply with --draft", self.attempt("plan", "tree", status=DRIFT).stdout)
-        self.assertIn("add --draft", self.refused("apply", "tree"))
+        self.assertIn("asks for approvals", self.attempt("plan", "tree", status=DRIFT).stdout)
+        self.assertIn("needs a draft", self.refused("apply", "tree"))
         self.assertIn("cannot change guards", self.refused("apply", "tree", "--draft"))
+
+    def test_only_a_command_that_works_is_advised(self):
+        self.put("/v1/flags/f?environment=prod", FLAG)
+        self.put("/v1/guards/app/", {"approvals": 1})
+        self.put("/v1/guards/f", {"rollout": True, "flags": True})
+        for fields, advice in (
+                (dict(configs={"app/a": 1}, schemas={"app/a": {}}), "cannot change schemas.*split"),
+                (dict(configs=numbered(121)), "do not fit into one draft.* split"),
+                (dict(configs={"f": 1}), "cannot start .*no connected client.*--now"),
+                (dict(flags={"f2": dict(FLAG, defaultVariant="on")}), "cannot create or delete"),
+                (dict(configs={"app/a": 1}), "(with|add) --draft"),
+                (dict(flags={"f": dict(FLAG, defaultVariant="on")}), "(with|add) --rollout")):
+            self.write(**fields)
+            for text in (self.attempt("plan", "tree", status=DRIFT).stdout,
+                         self.attempt("apply", "tree", status=1).stderr):
+                self.assertRegex(text.splitlines()[-1], advice)
+        self.write(flags={"f2": dict(FLAG, state="DISABLED")})
+        self.assertNotIn("A guard", self.attempt("plan", "tree", status=DRIFT).stdout)
+        self.cli("apply", "tree")
 
     def test_steps_do_not_evade_a_deletion_limit(self):
         self.write(owns={"configs": ["prod/*"]}, configs=numbered(500),

@@ -303,22 +303,12 @@ static const char *proposal_kind(const struct options *o)
     return option_flag(o, "draft") ? "draft" : option_flag(o, "rollout") ? "rollout" : NULL;
 }
 
-static int check_proposal(struct run *r, const char *proposal)
+static int check_proposal(struct run *r)
 {
-    bool rollout = option_flag(&r->options, "rollout");
-    for (size_t i = 0; i < r->changes.n; i++) {
-        const struct planned *c = r->changes.items[i];
-        if (!c->kind->txn_kind || (rollout && !c->kind->rolls_out))
-            return cli_complain(EXIT_REFUSED,
-                                "--%s cannot change %s, such as %s; apply those separately",
-                                proposal, c->kind->section, label_of(r, c));
-    }
-    if (r->steps.n > 1)
-        return cli_complain(EXIT_REFUSED,
-                            "these %zu changes do not fit into one %s: it takes 120, or 60 with a "
-                            "change log or commit, and 1.4 MB; split them",
-                            r->changes.n, proposal);
-    return EXIT_DONE;
+    const char *obstacle = directory_find_obstacle(r, option_flag(&r->options, "rollout"));
+    return obstacle
+               ? cli_complain(EXIT_REFUSED, "%s; split the change into separate applies", obstacle)
+               : EXIT_DONE;
 }
 
 /* The server refuses a write to an object that a rollout is changing. But after a revert of the
@@ -435,7 +425,7 @@ static int apply(struct run *r)
     if (status == EXIT_DONE)
         status = check_rollouts(r);
     if (status == EXIT_DONE && proposal)
-        status = check_proposal(r, proposal);
+        status = check_proposal(r);
     if (status == EXIT_DONE)
         status = directory_print_refusal(r, directory_check_steps(r, proposal != NULL));
     if (status == EXIT_DONE)
@@ -453,18 +443,31 @@ static int apply(struct run *r)
     return status;
 }
 
+static void advise(struct run *r)
+{
+    bool rollout = span_is(r->error_code, "guard_rollout");
+    if (span_is(r->error_code, "rollout_reaches_nobody"))
+        cli_complain(EXIT_REFUSED,
+                     "apply it without --rollout; if a guard requires one, add --now");
+    if (!rollout && !span_is(r->error_code, "guard_approvals"))
+        return;
+    const char *obstacle = directory_explain_obstacle(r, rollout);
+    if (obstacle)
+        cli_complain(EXIT_REFUSED, "this needs a %s, but %s", rollout ? "rollout" : "draft",
+                     obstacle);
+    else if (!rollout && option_flag(&r->options, "rollout"))
+        cli_complain(EXIT_REFUSED, "for a directory, replace --rollout with --draft");
+    else
+        cli_complain(EXIT_REFUSED, "for a directory, add --%s", rollout ? "rollout" : "draft");
+}
+
 int directory_apply(const struct options *o, struct arena *arena)
 {
     struct run r;
     directory_open(&r, o, arena);
     int status = apply(&r);
-    if (status == EXIT_REFUSED && span_is(r.error_code, "guard_approvals"))
-        cli_complain(status, "for a directory, %s",
-                     option_flag(o, "rollout") ? "replace --rollout with --draft" : "add --draft");
-    else if (status == EXIT_REFUSED && span_is(r.error_code, "guard_rollout"))
-        cli_complain(status, "for a directory, add --rollout");
-    else if (status == EXIT_REFUSED && span_is(r.error_code, "rollout_reaches_nobody"))
-        cli_complain(status, "apply it without --rollout; if a guard requires one, add --now");
+    if (status == EXIT_REFUSED)
+        advise(&r);
     directory_close(&r);
     return status;
 }

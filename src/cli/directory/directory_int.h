@@ -177,8 +177,9 @@ struct run {
     VEC(struct step) steps;
     const char *disorder; /* why the steps cannot be applied in any order, or NULL */
     struct reaches reaches;
-    size_t unchecked; /* changes that the server can check only when they are applied */
-    bool forbidden;   /* the caller lacks the permission for a dry run */
+    const char *advice; /* how to get the changes past the guards, or NULL */
+    size_t unchecked;   /* changes that the server can check only when they are applied */
+    bool forbidden;     /* the caller lacks the permission for a dry run */
 };
 
 /* ---- object.c ---- */
@@ -279,6 +280,13 @@ uint32_t directory_violations(struct run *r, struct span key, const struct kv_pu
                               bool after, struct arena *arena);
 /* Warns if a schema would refuse an old value that an undo has to restore. */
 void directory_check_undo(struct run *r);
+/* Warns of stored values that the apply keeps, and that violate a new schema. `survey` is the field
+ * `values` of the schema's dry run. */
+void directory_check_stored(struct run *r, struct object *schema, const struct jdoc *survey);
+
+/* ---- quotas.c ---- */
+
+int directory_check_quotas(struct run *r);
 
 /* ---- flags.c ---- */
 
@@ -300,6 +308,10 @@ void directory_compare(struct run *r);
 int directory_prepare(struct run *r);
 /* Has the server check each step. With as_draft, guards do not ask for approvals or a rollout. */
 int directory_check_steps(struct run *r, bool as_draft);
+/* Returns why the changes cannot be one draft or one rollout, or NULL. */
+const char *directory_find_obstacle(struct run *r, bool rollout);
+/* The same for changes that a guard has stopped, with what to do. It asks the server too. */
+const char *directory_explain_obstacle(struct run *r, bool rollout);
 /* If a quota has refused the step, prints what the step writes. The server does not say that. */
 void directory_explain_quota(struct run *r, struct step step);
 /* Returns the path with the query that the options --confirm, --force and --now add. */

@@ -301,6 +301,8 @@ static int check_write(struct run *r, const struct planned *c)
                                    c->after ? c->after->value : SPAN_NONE, &answer);
     if (status == EXIT_REFUSED && r->http_status != 403)
         cli_complain(status, "%s is refused:", directory_label(c->kind, c->name, &r->scratch));
+    if (status == EXIT_DONE && c->kind == KIND(SCHEMA) && c->after)
+        directory_check_stored(r, c->after, jdoc_get(answer, "values"));
     return status;
 }
 
@@ -377,6 +379,8 @@ int directory_check_steps(struct run *r, bool as_draft)
         directory_explain_quota(r, step);
     }
     if (status == EXIT_DONE)
+        status = directory_check_quotas(r);
+    if (status == EXIT_DONE)
         status = check_deletion_limits(&k);
     if (status == EXIT_DONE)
         status = check_deleted_roles(r);
@@ -396,6 +400,62 @@ static void find_reach_of_each(struct run *r)
                       &answer);
         read_reaches(r, answer, &r->changes.items[i]->reaches);
     }
+}
+
+/* ---- drafts and rollouts ---- */
+
+const char *directory_find_obstacle(struct run *r, bool rollout)
+{
+    const char *proposal = rollout ? "rollout" : "draft";
+    for (size_t i = 0; i < r->changes.n; i++) {
+        const struct planned *c = r->changes.items[i];
+        if (!c->kind->txn_kind || (rollout && !c->kind->rolls_out))
+            return arena_format(r->arena, "a %s cannot change %s, such as %s", proposal,
+                                c->kind->section, directory_label(c->kind, c->name, r->arena));
+    }
+    if (r->steps.n <= 1)
+        return NULL;
+    return arena_format(r->arena,
+                        "these %zu changes do not fit into one %s, which takes 120, or 60 with a "
+                        "change log or commit, and 1.4 MB",
+                        r->changes.n, proposal);
+}
+
+const char *directory_explain_obstacle(struct run *r, bool rollout)
+{
+    const char *obstacle = directory_find_obstacle(r, rollout);
+    const struct jdoc *answer;
+    if (obstacle)
+        return arena_format(r->arena, "%s: split the change into separate applies", obstacle);
+    if (!rollout)
+        return NULL;
+    int status = directory_request(r, "POST", directory_change_path(r, "/v1/rollouts?dry_run=true"),
+                                   directory_txn_body(r, r->steps.items[0], false), &answer);
+    if (status != EXIT_REFUSED || r->http_status == 403) /* Someone else may do the apply. */
+        return NULL;
+    return arena_format(r->arena,
+                        "it cannot start (%.*s); --now bypasses it, with the verb approve",
+                        SPAN_ARG(jdoc_get_text(answer, "detail")));
+}
+
+static const char *advise(struct run *r)
+{
+    const struct checker plain = { .run = r };
+    const struct jdoc *answer;
+    bool draft = false, rollout = false;
+    for (size_t i = 0; i < r->reaches.n; i++) {
+        draft |= r->reaches.items[i].approvals > 0;
+        rollout |= r->reaches.items[i].rollout;
+    }
+    /* A guard lets some changes pass, such as switching a flag off. */
+    if ((!draft && !rollout) ||
+        (r->steps.n == 1 && dry_run(&plain, r->steps.items[0], "", &answer) == EXIT_DONE))
+        return NULL;
+    const char *demand = draft ? "A guard asks for approvals" : "A guard requires a rollout";
+    const char *obstacle = directory_explain_obstacle(r, !draft);
+    return obstacle
+               ? arena_format(r->arena, "%s, but %s", demand, obstacle)
+               : arena_format(r->arena, "%s: apply with --%s", demand, draft ? "draft" : "rollout");
 }
 
 /* ---- saved plans ---- */
@@ -466,8 +526,10 @@ static int plan(struct run *r)
         return status;
     }
     bool valid = status == EXIT_DONE;
-    if (valid && !r->forbidden)
+    if (valid && !r->forbidden) {
         find_reach_of_each(r);
+        r->advice = advise(r);
+    }
     if (o->json)
         (void)write_plan(r, valid, NULL);
     else if (option_flag(o, "markdown"))

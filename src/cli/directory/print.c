@@ -107,7 +107,6 @@ static void write_change(struct run *r, const struct planned *c, struct buf *out
 
 struct totals {
     size_t added, changed, deleted;
-    bool needs_draft, needs_rollout;
 };
 
 static struct totals count(const struct run *r)
@@ -118,10 +117,6 @@ static struct totals count(const struct run *r)
         t.deleted += !r->changes.items[i]->after;
     }
     t.changed = r->changes.n - t.added - t.deleted;
-    for (size_t i = 0; i < r->reaches.n; i++) {
-        t.needs_draft |= r->reaches.items[i].approvals > 0;
-        t.needs_rollout |= r->reaches.items[i].rollout;
-    }
     return t;
 }
 
@@ -171,12 +166,8 @@ static void write_summary(struct run *r, bool valid, const char *start, struct b
     else if (r->unchecked)
         buf_format(out, "%sThe server can check %zu of the changes only when they are applied.\n",
                    start, r->unchecked);
-    if (r->options.verb->effect != VERB_READS) /* The apply has already passed the guards. */
-        return;
-    if (t.needs_draft)
-        buf_format(out, "%sA guard asks for approvals: apply with --draft.\n", start);
-    else if (t.needs_rollout)
-        buf_format(out, "%sA guard requires a rollout: apply with --rollout.\n", start);
+    if (r->advice)
+        buf_format(out, "%s%s.\n", start, r->advice);
 }
 
 /* ---- formats ---- */

@@ -85,3 +85,72 @@ void directory_check_undo(struct run *r)
                                     "(configs: %zu), such as that of %s",
                                     n, directory_label(example->kind, example->name, &r->scratch)));
 }
+
+/* ---- stored values under a new schema ---- */
+
+/* The directory's own configs are validated, or deleted. */
+static bool stays_as_stored(const struct run *r, const struct object *x)
+{
+    return !objects_find(&r->desired, x->kind, x->name) && !directory_owns(r, x->kind, x->name);
+}
+
+/* Returns false if something could not be read. A caller who cannot list the environments gets
+ * those that the server has named. */
+static bool read_covered(struct run *r, struct span name, const struct jdoc *survey,
+                         struct objects *out)
+{
+    const struct jdoc *errors = jdoc_get_typed(survey, "errors", JDOC_ARRAY);
+    struct objects named = { 0 };
+    bool complete = r->knows_environments;
+    for (uint32_t i = 0; errors && i < errors->n; i++) {
+        struct span environment = jdoc_get_text(&errors->items[i], "environment");
+        if (!named.n || !span_equal(named.items[named.n - 1].name, environment))
+            objects_add(&named, (struct object){ .name = arena_copy(r->arena, environment) });
+    }
+    const struct objects *environments = complete ? &r->environments : &named;
+    bool hushed = cli_hush(true);
+    for (size_t i = 0; i < environments->n; i++) {
+        const struct selection s = {
+            KIND(CONFIG), ARENA_JOIN(r->arena, environments->items[i].name, SPAN("/"), name),
+            !name.len || name.data[name.len - 1] == '/'
+        };
+        complete &= directory_read_configs(r, s, out) == EXIT_DONE;
+    }
+    cli_hush(hushed);
+    VEC_CLOSE(&named, &cli_heap);
+    return complete;
+}
+
+void directory_check_stored(struct run *r, struct object *schema, const struct jdoc *survey)
+{
+    struct objects stored = { 0 };
+    struct span example = SPAN_NONE;
+    size_t n = 0;
+    if (jdoc_get_bool(survey, "complete") && !jdoc_get_count(survey, "broken", 0))
+        return;
+    bool complete = read_covered(r, schema->name, survey, &stored);
+    for (size_t i = 0; i < stored.n; i++) {
+        struct kv_put config;
+        arena_reset(&r->scratch);
+        if (!stays_as_stored(r, &stored.items[i]) ||
+            !directory_encode_config(&stored.items[i], &r->scratch, &config))
+            continue;
+        if (resolve_has_references(config.value))
+            complete = false;
+        else if (directory_find_violation(schema, &config, &r->scratch).message && !n++)
+            example = stored.items[i].name;
+    }
+    const char *label = directory_label(schema->kind, schema->name, &r->scratch);
+    if (n)
+        directory_warn(r,
+                       arena_format(&r->scratch,
+                                    "stored values violate the new %s (configs: %zu), such as "
+                                    "that of %s",
+                                    label, n, directory_label(KIND(CONFIG), example, &r->scratch)));
+    if (!complete)
+        directory_warn(r, arena_format(&r->scratch,
+                                       "stored values that have references, or that you cannot "
+                                       "read, were not checked against the new %s",
+                                       label));
+    VEC_CLOSE(&stored, &cli_heap);
+}

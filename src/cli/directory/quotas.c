@@ -1,0 +1,86 @@
+/* Checks that all steps of an apply fit into the quotas. A dry run sees only one step. */
+#include "cli/directory/directory_int.h"
+#include "core/kv/kv.h"
+
+struct usage {
+    int64_t keys, bytes;
+};
+
+static int64_t stored_bytes(const struct object *x, struct span key, struct arena *arena)
+{
+    struct kv_put put = { .value = x ? x->value : SPAN_NONE };
+    if (x && x->kind == KIND(CONFIG))
+        (void)directory_encode_config(x, arena, &put);
+    return x ? (int64_t)(key.len + put.value.len) : 0;
+}
+
+/* Returns what a transaction adds below a prefix, without its change logs. */
+static struct usage find_growth(struct step step, struct span prefix, struct arena *arena)
+{
+    struct usage u = { 0 };
+    arena_reset(arena);
+    for (size_t i = 0; i < step.n && step.changes[i]->kind->txn_kind; i++) {
+        const struct planned *c = step.changes[i];
+        const char *root = c->kind->stored ? c->kind->stored : DIRECTORY_CONFIG_KEYS;
+        struct span key = ARENA_JOIN(arena, span_text(root), c->name);
+        if (!span_starts(key, prefix))
+            continue;
+        u.keys += !c->before - !c->after;
+        u.bytes += stored_bytes(c->after, key, arena) - stored_bytes(c->before, key, arena);
+    }
+    return u;
+}
+
+/* As on the server, a step that does not add to the usage is accepted even above the limit. */
+static int check_quota(struct run *r, const struct jdoc *quota, struct arena *arena)
+{
+    static const char *const units[] = { "keys", "bytes" }, *const limits[] = { "max_keys",
+                                                                                "max_bytes" };
+    struct span prefix = jdoc_get_text(quota, "prefix");
+    for (size_t k = 0; k < 2; k++) {
+        int64_t max = jdoc_get_count(quota, limits[k], 0),
+                used = jdoc_get_count(quota, units[k], 0);
+        int64_t peak = 0;
+        for (size_t i = 0; max && i < r->steps.n; i++) {
+            struct usage growth = find_growth(r->steps.items[i], prefix, arena);
+            int64_t more = k ? growth.bytes : growth.keys;
+            used += more;
+            peak = more > 0 && used > peak ? used : peak;
+        }
+        if (peak > max)
+            return cli_complain(EXIT_REFUSED, "the steps need %lld %s, but %s allows %lld; %s",
+                                (long long)peak, units[k],
+                                directory_label(KIND(PREFIX_QUOTA), prefix, arena), (long long)max,
+                                used > max ? "raise the quota in a separate apply first"
+                                           : "deletions come last, so apply them first");
+    }
+    return EXIT_DONE;
+}
+
+int directory_check_quotas(struct run *r)
+{
+    const struct jdoc *answer;
+    struct arena arena;
+    size_t transactions = 0, growing = 0;
+    for (size_t i = 0; i < r->steps.n; i++) {
+        struct usage growth = find_growth(r->steps.items[i], SPAN_NONE, &r->scratch);
+        growing += growth.keys > 0 || growth.bytes > 0;
+        transactions += r->steps.items[i].changes[0]->kind->txn_kind != NULL;
+    }
+    if (transactions < 2)
+        return EXIT_DONE;
+    int status = directory_request(r, "GET", "/v1/quotas", SPAN_NONE, &answer);
+    if (r->http_status == 403) {
+        if (growing > 1)
+            directory_warn(r, "only the role root can read quotas, so the steps were checked "
+                              "against them one by one, and may not fit together");
+        return EXIT_DONE;
+    }
+    const struct jdoc *quotas = jdoc_get_typed(answer, "quotas", JDOC_ARRAY);
+    arena_open(&arena, &cli_heap);
+    for (uint32_t i = 0; status == EXIT_DONE && quotas && i < quotas->n; i++)
+        if (jdoc_get_typed(&quotas->items[i], "prefix", JDOC_STRING))
+            status = check_quota(r, &quotas->items[i], &arena);
+    arena_close(&arena);
+    return status;
+}
