@@ -612,6 +612,17 @@ class Order(DirectoryTest):
             self.apply({"prod": parent}, prod=dict(configs={"url": "${host}"}),
                        **{parent: dict(configs={"host": parent})})
 
+    def test_an_undo_restores_references_under_the_old_schema(self):
+        self.apply(schemas={"z/": {"const": "a"}},
+                   prod=dict(configs={"z/a": "a", "z/b": "${z/a}", **numbered(59)}))
+        before = self.export("before")
+        self.define(schemas={"z/": {"const": "b"}},
+                    prod=dict(configs={"z/a": "b", **numbered(59, 2)}))
+        # Only the last step finds that the quotas are nested too deeply.
+        self.write("quotas.yaml", prefix_quotas={"x" * n: {"max_keys": 1} for n in range(1, 18)})
+        self.assertIn("were undone", self.attempt("apply", "tree", status=1).stderr)
+        self.assertEqual(self.export("after"), before)
+
     def test_a_change_without_a_valid_order_is_refused_beforehand(self):
         self.apply(prod=dict(shared_rules=rules("a"), flags=many(60, ruled("a"))))
         self.define(prod=dict(shared_rules=rules("b"), flags=many(60, ruled("b"))))

@@ -208,13 +208,28 @@ static bool undo_step(struct run *r, struct step step)
 }
 
 /* The transactions come last, because the old values need the old schemas, guards and quotas. */
-static void undo_all(struct run *r)
+static bool undo_steps(struct run *r)
 {
     bool answers = true;
     for (int transactions = 0; transactions < 2; transactions++)
         for (size_t i = r->steps.n; answers && i-- > 0;)
             if ((r->steps.items[i].changes[0]->kind->txn_kind != NULL) == transactions)
                 answers = undo_step(r, r->steps.items[i]);
+    return answers;
+}
+
+/* The steps were ordered for the new schemas. Under the old ones, a value may be accepted only once
+ * others are restored, so refused changes are tried again for as long as that helps. */
+static void undo_all(struct run *r)
+{
+    const struct step all = { r->changes.items, r->changes.n };
+    size_t left = count_written(all);
+    bool hushed = cli_hush(false);
+    while (undo_steps(r) && count_written(all) < left) {
+        left = count_written(all);
+        cli_hush(true);
+    }
+    cli_hush(hushed);
 }
 
 static int undo(struct run *r, size_t failed, enum outcome_of_write outcome)
