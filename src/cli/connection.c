@@ -187,8 +187,93 @@ static void warn_of_http_with_tls(const struct options *o)
     }
 }
 
+/* ---- credentials on the command line ---- */
+
+struct typed_credentials {
+    bool user, password_file, token, cert;
+};
+
+static struct typed_credentials list_typed(const struct options *o)
+{
+    return (struct typed_credentials){ o->user, o->password_file, o->token, o->cert };
+}
+
+static bool is_command(const struct options *o, const char *names)
+{
+    return o->of && word_is_listed(names, o->of->name);
+}
+
+/* True if the context or `confman login` supplies the identity. */
+static bool uses_stored_login(const struct options *o)
+{
+    struct buf token;
+    if (o->token)
+        return false;
+    if (o->user)
+        return o->context && o->user == o->context->user;
+    buf_open(&token, &cli_heap);
+    bool hushed = cli_hush(true), found = login_find(o, o->endpoint, &token);
+    cli_hush(hushed);
+    buf_close(&token);
+    return found;
+}
+
+/* The command still runs, but not as the user that these options suggest. */
+static void warn_of_unused_password(const struct options *o, struct typed_credentials typed)
+{
+    const char *dashes = o->is_source ? "--source-" : "--";
+    if (o->token && o->token[0] && !is_command(o, "login passwd")) {
+        if (typed.user || typed.password_file)
+            cli_complain(EXIT_DONE, "warning: %s%s has no effect with %s%s", dashes,
+                         typed.user ? "user" : "password-file", typed.token ? dashes : "",
+                         typed.token ? "token" : "CONFMAN_TOKEN");
+    } else if (typed.password_file && (is_command(o, "logout") ? !typed.user : !o->user)) {
+        cli_complain(EXIT_DONE, "warning: %spassword-file has no effect without %suser", dashes,
+                     dashes);
+    }
+}
+
+/* A certificate does not replace a login, because the server may need it just for the handshake. */
+static void warn_of_unused_certificate(const struct options *o, struct typed_credentials typed)
+{
+    const char *dashes = o->is_source ? "--source-" : "--";
+    if (!o->cert || !o->cert[0])
+        return;
+    if (!o->key)
+        cli_complain(EXIT_DONE, "warning: %scert has no effect without %skey", dashes, dashes);
+    else if (!connection_forces_tls(o) && !endpoints_use_tls(o->endpoint))
+        cli_complain(EXIT_DONE,
+                     "warning: %scert has no effect without TLS; give %scacert, or an https:// "
+                     "endpoint",
+                     dashes, dashes);
+    else if (typed.cert && !typed.password_file && !is_command(o, "login logout") &&
+             uses_stored_login(o))
+        cli_complain(EXIT_DONE,
+                     "warning: the stored login identifies you, not %scert; to act as the "
+                     "certificate's user, add %stoken ''",
+                     dashes, dashes);
+}
+
+/* ---- resolving ---- */
+
+static void finish_resolving(struct options *o, struct typed_credentials typed, int status,
+                             struct arena *arena)
+{
+    /* A password on the command line overrides the context's login. */
+    if (typed.password_file && o->context && (!o->token || is_command(o, "login")))
+        default_to(&o->user, o->context->user);
+    o->named_endpoint = o->endpoint;
+    o->failover = list_failover(o, arena);
+    if (status != EXIT_DONE)
+        return;
+    warn_of_http_with_tls(o);
+    warn_of_unused_password(o, typed);
+    warn_of_unused_certificate(o, typed);
+}
+
 int connection_resolve(struct options *o, struct arena *arena)
 {
+    struct typed_credentials typed = list_typed(o);
     const char *origin = o->endpoint ? "--endpoint" : "CONFMAN_ENDPOINT";
     if (o->endpoint && strcmp(o->endpoint, CLIENT_PARENT) == 0)
         return EXIT_DONE;
@@ -203,15 +288,13 @@ int connection_resolve(struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = o->context_name ? resolve_named(o, arena) : resolve_current(o, arena);
     default_to(&o->endpoint, "127.0.0.1:2379");
-    o->named_endpoint = o->endpoint;
-    o->failover = list_failover(o, arena);
-    if (status == EXIT_DONE)
-        warn_of_http_with_tls(o);
+    finish_resolving(o, typed, status, arena);
     return status;
 }
 
 int connection_resolve_source(struct options *o, struct arena *arena)
 {
+    struct typed_credentials typed = list_typed(o);
     const struct context *target = o->context;
     struct context *c = NULL;
     int status;
@@ -228,10 +311,7 @@ int connection_resolve_source(struct options *o, struct arena *arena)
     } else {
         cli_complain(status, "the source must be HOST:PORT or the name of a context");
     }
-    o->named_endpoint = o->endpoint;
-    o->failover = list_failover(o, arena);
-    if (status == EXIT_DONE)
-        warn_of_http_with_tls(o);
+    finish_resolving(o, typed, status, arena);
     return status;
 }
 

@@ -158,6 +158,26 @@ class TwoServers(Home):
         self.cli("logout")
         self.assertEqual((self.who(), self.who(CONTEXT="plain")), (None, "ann"))
 
+    def test_a_stored_login_does_not_silently_override_an_option(self):
+        (self.home / "pw").write_text("pw\n")
+        (self.home / "wrong").write_text("wrong\n")
+        self.cli("context", "add", "ann", "--endpoint", self.plain.endpoint, "--user", "ann")
+        self.cli("login", "--user", "root:pw", CONTEXT="ann")
+        self.assertEqual(self.who("--password-file", "pw", CONTEXT="ann"), "ann")
+        self.assertEqual(self.who(CONTEXT="ann", PASSWORD_FILE="pw"), "root")
+        self.cli("whoami", "--password-file", "wrong", CONTEXT="ann", status=1)
+        mirror = "mirror ann --until-caught-up --source-prefix none/ --source-password-file none"
+        self.assertIn("cannot be read", self.cli(*mirror.split(), status=2))
+        self.assertIn("--password-file has no effect with CONFMAN_TOKEN", self.attempt(
+            "whoami", "--password-file", "pw", CONTEXT="ann", TOKEN="t").stderr)
+        self.assertIn("no effect without --user",
+                      self.attempt("whoami", "--password-file", "pw").stderr)
+        cert = ("whoami", "--cert", "cert.pem", "--key", "key.pem")
+        self.assertIn("the stored login identifies you, not --cert",
+                      self.attempt(*cert, cwd=self.secure.folder).stderr)
+        self.assertIn("log in with", self.cli(*cert, "--token", "", cwd=self.secure.folder,
+                                              status=1))
+
     def test_credentials_stay_with_their_cluster(self):
         (self.home / "pw").write_text("pw\n")
         self.cli("context", "add", "ann", "--endpoint", self.secure.endpoint, "--cacert",

@@ -6,9 +6,7 @@
 #include "base/nearest.h"
 #include "cli/cmd/cmd.h"
 #include "cli/connection.h"
-#include "cli/contexts.h"
 #include "cli/dry_run.h"
-#include "cli/endpoints.h"
 #include "cli/help.h"
 #include "cli/message.h"
 #include "cli/missing.h"
@@ -142,18 +140,6 @@ static int help(int argc, char **argv)
     return EXIT_DONE;
 }
 
-/* The command still runs, but not as the user that these settings suggest. */
-static void warn_of_unused_credentials(const struct options *o, bool password_file_given)
-{
-    if (password_file_given && !o->user && !(o->context && o->context->user))
-        cli_complain(EXIT_DONE, "warning: --password-file has no effect without --user");
-    if (o->cert && o->cert[0] && !o->key)
-        cli_complain(EXIT_DONE, "warning: --cert has no effect without --key");
-    else if (o->cert && o->cert[0] && !connection_forces_tls(o) && !endpoints_use_tls(o->endpoint))
-        cli_complain(EXIT_DONE, "warning: --cert has no effect without TLS; give --cacert, or an "
-                                "https:// endpoint");
-}
-
 /* With a misspelled variable, the command would go to another cluster. */
 static void warn_of_misspelled_variables(void)
 {
@@ -229,13 +215,8 @@ static int run(const struct cli_command *c, int argc, char **argv)
     warn_of_sdk_variables(&o);
     arena_open(&arena, &cli_heap);
     if (!c->offline && !c->local) {
-        bool password_file_given = o.password_file != NULL;
-        if (o.user && o.token && o.token[0] && !word_is_listed("login passwd", c->name))
-            cli_complain(EXIT_DONE, "warning: --user has no effect with --token");
         warn_of_misspelled_variables();
         status = connection_resolve(&o, &arena);
-        if (status == EXIT_DONE)
-            warn_of_unused_credentials(&o, password_file_given);
     }
     if (status == EXIT_DONE)
         status = dry_run_dispatch(&o, &arena);
