@@ -362,7 +362,6 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
     for (size_t i = 0; i < markers.list.n; i++) {
         struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
         if (!marker_read(markers.list.items[i], &m) ||
-
             (marker.fate ? !foresee || marker.fate != FATE_REVIEW
                          : !applies(s, e, &marker, m.grant, before)))
             continue;
