@@ -119,22 +119,49 @@ static void join_group(struct orderer *o, struct planned *c, struct load *load)
     state_simulate(&o->state, c, true);
 }
 
+/* Adds the changes that the value needs to the group. Returns false if the value stays broken. A
+ * change whose own group was too large in this pass is not tried in another. */
+static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, struct load *load)
+{
+    for (struct planned *c; (c = find_needed(o, t)) != NULL;) {
+        if (!may_grow || c->failed_in_pass == o->pass)
+            return false;
+        join_group(o, c, load);
+        if (!fits(o->run, *load))
+            return false;
+    }
+    return true;
+}
+
+/* The values that the change breaks move to the front of its list. Otherwise each of many groups
+ * that need the change would evaluate all the intact values before it fails. */
+static bool repair_values(struct orderer *o, struct planned *c, bool may_grow, struct load *load)
+{
+    bool valid = true;
+    for (struct watch *w = c->watches, *previous = NULL; valid && w; w = previous->next_of_change) {
+        size_t n = o->n_group;
+        valid = repair_value(o, w->tracked, may_grow, load);
+        if (previous && (!valid || o->n_group > n)) {
+            previous->next_of_change = w->next_of_change;
+            w->next_of_change = c->watches;
+            c->watches = w;
+        } else {
+            previous = w;
+        }
+    }
+    return valid;
+}
+
 /* Simulates the change, and with may_grow those that it needs. Returns false if a value stays
- * broken. A change whose own group was too large in this pass is not tried in another. */
+ * broken. */
 static bool form_group(struct orderer *o, struct planned *first, bool may_grow)
 {
     struct load load = { 0 };
     o->n_group = 0;
     join_group(o, first, &load);
     for (size_t i = 0; i < o->n_group; i++)
-        for (const struct watch *w = o->group[i]->watches; w; w = w->next_of_change)
-            for (struct planned *c; (c = find_needed(o, w->tracked)) != NULL;) {
-                if (!may_grow || c->failed_in_pass == o->pass)
-                    return false;
-                join_group(o, c, &load);
-                if (!fits(o->run, load))
-                    return false;
-            }
+        if (!repair_values(o, o->group[i], may_grow, &load))
+            return false;
     return true;
 }
 
