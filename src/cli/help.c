@@ -256,7 +256,9 @@ void help_markdown(const struct cli_command *const *all)
          "option that is not a list takes one value. Put `--` before an argument that starts with "
          "a dash and a letter; a VALUE needs that only for `-h`, `-o` and `-e`. A value that looks "
          "like an option, such as `-dry-run`, gets a warning unless it follows "
-         "`--`.\n\n" VALUE_SYNTAX " A bare number counts seconds or bytes, unless the option says "
+         "`--`. An option refuses `--dry-run` as its value, except in the form "
+         "`--option=--dry-run`.\n\n" VALUE_SYNTAX
+         " A bare number counts seconds or bytes, unless the option says "
          "otherwise.\n\n"
          "## Options of every command\n\nThese, and `--environment`, may also stand before the "
          "command.\n");

@@ -188,7 +188,8 @@ static int unknown_option(const struct cli_command *c, const char *name)
     for (int i = 0; i < VERB_OPTIONS_MAX && cli_globals.options[i]; i++)
         if (option_lookup(c, cli_globals.options[i]->name))
             names[n++] = cli_globals.options[i]->name;
-    const char *near = NULL;
+    bool etcdctl_output = strcmp(name, "write-out") == 0 && option_lookup(c, "output");
+    const char *near = etcdctl_output ? "output" : NULL;
     for (size_t i = 0; i < n && !near && name[0]; i++)
         if (strncmp(names[i], name, strlen(name)) == 0) /* an abbreviation, such as --env */
             near = names[i];
@@ -210,6 +211,11 @@ static int bad_value(const struct cli_option *option, const char *text)
         [OPTION_MS] = "a duration such as 500ms, 30s or 1m",
         [OPTION_SIZE] = "a size such as 1048576, 500MB or 2GiB",
     };
+    if (option->value && strcmp(option->value, "REVISION") == 0)
+        return cli_complain(EXIT_USAGE,
+                            "--%s wants a revision such as 120, not \"%s\"; confman config history "
+                            "and confman flag history show the revision of each version",
+                            option->name, text);
     return cli_complain(EXIT_USAGE, "--%s wants %s, not \"%s\"", option->name,
                         examples[option->type], text);
 }
@@ -226,9 +232,11 @@ static const char *suggest_verb(const char *word, const char *const *known, size
     return nearest_word(word, known, n);
 }
 
-/* The command that does what gh or kubectl has under this verb, or NULL. */
-static const char *suggest_command(const char *word)
+/* The command that does what users of flags, gh or kubectl expect of this verb, or NULL. */
+static const char *suggest_command(const struct cli_command *c, const char *word)
 {
+    if (strcmp(c->name, "config") == 0 && word_is_listed("rollback diff apply import export", word))
+        return word;
     static const char *const commands[][2] = {
         { "login", "login" },
         { "logout", "logout" },
@@ -264,9 +272,9 @@ static int unknown_verb(const struct options *o)
     if (begun || !o->n_args)
         return cli_complain(EXIT_USAGE, "%s: wants one of %s; see confman %s --help", name, list,
                             name);
-    if (suggest_command(o->args[0]))
+    if (suggest_command(o->of, o->args[0]))
         return cli_complain(EXIT_USAGE, "%s: \"%s\" is not a verb; use confman %s", name,
-                            o->args[0], suggest_command(o->args[0]));
+                            o->args[0], suggest_command(o->of, o->args[0]));
     const char *near = suggest_verb(o->args[0], known, n);
     return near ? cli_complain(EXIT_USAGE, "%s: \"%s\" is not a verb; did you mean \"%s\"?", name,
                                o->args[0], near)
@@ -360,6 +368,12 @@ static int add_named_option(struct parser *p, const char *name, const char *atta
         return cli_complain(EXIT_USAGE, "--%s wants %s", option->name, option->value);
     else if (option->type != OPTION_FLAG)
         text = take_word(p);
+    /* An empty variable in a script leaves this behind, and the command would really write. */
+    if (!attached && strcmp(text, "--dry-run") == 0)
+        return cli_complain(EXIT_USAGE,
+                            "--%s wants %s, but --dry-run follows it; nothing was done. If that is "
+                            "the value, write --%s=--dry-run",
+                            option->name, option->value, option->name);
     if (!option_parse(option->type, text, &number))
         return bad_value(option, text);
     if (!attached)
@@ -376,6 +390,13 @@ static int add_option(struct parser *p, const char *word)
 {
     const char *equals = strchr(word, '=');
     return add_named_option(p, option_name_of(word), equals ? equals + 1 : NULL);
+}
+
+static const char *suggest_long_option(const struct options *o, const char *word)
+{
+    bool etcdctl_output = word[1] == 'w' && strcspn(word, "=") == 2;
+    return etcdctl_output && option_lookup(o->of, "output") ? "output"
+                                                            : find_long_option(o->verb, word);
 }
 
 /* Handles a word that starts with one dash and a letter. Where a value is expected, the word is
@@ -398,7 +419,7 @@ static int add_dashed_word(struct parser *p, const char *word)
         warn_of_option_as_value(o, word, NULL);
         return add_argument(p->out, word);
     }
-    const char *meant = find_long_option(o->verb, word);
+    const char *meant = suggest_long_option(o, word);
     if (meant)
         return cli_complain(EXIT_USAGE, "%s: unknown option %.*s; did you mean --%s?", title(o),
                             (int)strcspn(word, "="), word, meant);

@@ -122,7 +122,9 @@ TEST(cli_value_that_looks_like_an_option)
            is(o.args[2], "-dry-run"));
     EXPECT(says(EXIT_DONE, "set k -help", "not the option --help") && !o.help);
     EXPECT(says(EXIT_DONE, "set k -esecret", "-e... is the value here, not the option --env"));
-    EXPECT(says(EXIT_DONE, "set k v -e --dry-run", "--dry-run is the value of --environment"));
+    EXPECT(says(EXIT_DONE, "set k v -e --force", "--force is the value of --environment"));
+    EXPECT(says(EXIT_USAGE, "set k v -e --dry-run", "write --environment=--dry-run"));
+    EXPECT(accepted("set k v --environment=--dry-run") && !o.dry_run);
 }
 
 TEST(cli_verbs_and_their_arguments)

@@ -243,6 +243,8 @@ int refusal_print(const struct options *o, int status, const char *code, const c
         else
             buf_text(&b, ": ");
     }
+    if (e == ERR_AUTH_FAILED && o->user && o->endpoint)
+        buf_format(&b, "user %.*s at %s: ", (int)strcspn(o->user, ":"), o->user, o->endpoint);
     if (e == ERR_AUTH_MGMT && !code && o->verb && explain_auth_error(o))
         buf_text(&b, explain_auth_error(o));
     else

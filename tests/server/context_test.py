@@ -178,6 +178,18 @@ class TwoServers(Home):
         self.assertIn("log in with", self.cli(*cert, "--token", "", cwd=self.secure.folder,
                                               status=1))
 
+    def test_a_failed_login_names_the_user_and_the_cluster(self):
+        said = self.cli("login", "--user", "ann:hidden", status=1)
+        self.assertIn("user ann at " + self.secure.endpoint, said)
+        self.assertNotIn("hidden", said)
+
+    def test_a_dry_run_variable_stops_writes(self):
+        for words in "put dry v", "config set dry v", "rollback 1 where":
+            self.assertIn("CONFMAN_DRY_RUN", self.cli(*words.split(), DRY_RUN="true", status=2))
+            self.cli(*words.split(), "--dry-run", DRY_RUN="true")
+        self.cli("config", "get", "where", DRY_RUN="true")
+        self.cli("put", "dry", "v", DRY_RUN="false")
+
     def test_credentials_stay_with_their_cluster(self):
         (self.home / "pw").write_text("pw\n")
         self.cli("context", "add", "ann", "--endpoint", self.secure.endpoint, "--cacert",

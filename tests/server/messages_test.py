@@ -41,6 +41,25 @@ class Messages(unittest.TestCase):
                                                       "--base-port", "65535", status=2))
         self.assertIn("No such file", self.refused("import", "missing.yaml", status=2))
 
+    def test_habits_from_other_commands_are_redirected(self):
+        for line, said in (("config rollback k", "use confman rollback"),
+                           ("status -w table", "--output"), ("status --write-out=json", "--output"),
+                           ("endpoint health", "confman status"),
+                           ("flag diff f --from v1", "wants a revision")):
+            self.assertIn(said, self.refused(*line.split(), status=2))
+
+    def test_a_surprising_success_is_explained(self):
+        self.refused("flag", "set", "slip", '{"percentage": 10}', status=0)
+        self.assertIn("with itself", self.refused("flag", "diff", "slip", status=0))
+        self.assertRegex(self.refused("flag", "rollback", "1", "slip", status=0),
+                         "(?s)deletes flag slip.*with v1")
+        self.assertEqual(self.refused("flag", "rollback", "v1", "slip", status=0), "")
+        self.refused("flag", "get", "slip", status=0)
+        self.assertIn("part of the user's name",
+                      self.refused("user", "add", "u:pw", "--no-password", status=0))
+        self.assertIn("percentage",
+                      run(self.node.endpoint, self.node.folder, "flag", "set", "--help").stdout)
+
     def test_values_and_passwords_are_not_repeated(self):
         run(self.node.endpoint, self.node.folder, "user", "add", "ann:first")
         for words in (("user", "add", "ann:hidden"), ("put", "k", "hidden", "--lease", "7b"),

@@ -109,6 +109,9 @@ static int unknown(const char *name)
     if (strcmp(name, "kv") == 0)
         return cli_complain(EXIT_USAGE, "unknown command \"kv\"; use confman secret for secrets, "
                                         "confman config for configs, or confman get for raw keys");
+    if (strcmp(name, "endpoint") == 0)
+        return cli_complain(EXIT_USAGE, "unknown command \"endpoint\"; use confman status or "
+                                        "confman doctor for health, or confman hash for hashkv");
     for (int i = 0; i < COMMANDS; i++)
         names[i + 1] = cli_commands[i]->name;
     const char *near = nearest_word(name, names, COMMANDS + 1);
@@ -190,6 +193,14 @@ static void warn_of_sdk_variables(const struct options *o)
     }
 }
 
+/* No such variable exists, but whoever sets it expects that nothing is written. */
+static bool dry_run_is_only_in_variable(const struct options *o)
+{
+    const char *value = getenv("CONFMAN_DRY_RUN");
+    return value && value[0] && !word_is_listed("0 false False FALSE no off", value) &&
+           o->verb->effect != VERB_READS && verb_uses_global(o->verb, "dry-run") && !o->dry_run;
+}
+
 /* A mistyped environment reads as an empty one. Scripts are spared the further requests. */
 static void note_unknown_environments(const struct options *o)
 {
@@ -212,6 +223,9 @@ static int run(const struct cli_command *c, int argc, char **argv)
         help_command(c, o.args, o.n_args);
         return EXIT_DONE;
     }
+    if (dry_run_is_only_in_variable(&o))
+        return cli_complain(EXIT_USAGE, "CONFMAN_DRY_RUN is not supported; nothing was done. Give "
+                                        "--dry-run, or unset the variable to write");
     warn_of_sdk_variables(&o);
     arena_open(&arena, &cli_heap);
     if (!c->offline && !c->local) {

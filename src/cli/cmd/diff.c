@@ -13,6 +13,11 @@ static void explain_empty_diff(const struct options *o, const char *name)
 {
     const char *from = option_text_or(o, "environment", "default");
     const char *to = option_text(o, "to-environment");
+    if (!to && !option_given(o, "from") && !option_given(o, "to"))
+        cli_complain(EXIT_DONE,
+                     "warning: this compares the newest revision with itself; give "
+                     "--to-environment, or --from with a revision from confman %s history",
+                     o->of == &flag_command ? "flag" : "config");
     if (!name || option_flag(o, "inherited"))
         refusal_note_empty(o, "no differences; if you expected some, check the name");
     else if (missing_history(o, from, name) && (!to || missing_history(o, to, name)))
@@ -50,9 +55,9 @@ int run_diff(const struct options *o, struct arena *arena)
 
 /* ---- confman diff ---- */
 
-const struct cli_option opt_diff_from = { "from", OPTION_NUMBER, "N",
+const struct cli_option opt_diff_from = { "from", OPTION_NUMBER, "REVISION",
                                           .text = "the revision to compare from (the newest)" };
-const struct cli_option opt_diff_to = { "to", OPTION_NUMBER, "N",
+const struct cli_option opt_diff_to = { "to", OPTION_NUMBER, "REVISION",
                                         .text = "the revision to compare to (the newest)" };
 const struct cli_option opt_to_environment = { "to-environment", OPTION_TEXT, "NAME",
                                                .text = "the environment to compare to (the same)" };

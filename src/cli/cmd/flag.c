@@ -520,7 +520,9 @@ static const struct cli_verb flag_verbs[] = {
     { "get NAME", VERB_READS, run_get_one, .text = "print a definition",
       .options = { &opt_environment, &opt_own }, .ignores = "dry-run format" },
     { "set NAME [DEFINITION|-]", VERB_WRITES, run_set, .would = "set flag $1",
-      .text = "write a definition, in JSON or, from standard input, YAML",
+      .text = "write a definition, in JSON or, from standard input, YAML. Its fields are enabled, "
+              "percentage, target_users, variants, defaultVariant, targeting, state, kill, "
+              "schedule, prerequisites, bucketing and metadata",
       .options = { &opt_environment, &opt_change_log, &opt_now } },
     { "delete NAME", VERB_WRITES, run_delete, .would = "delete flag $1", .text = "delete a flag",
       .options = { &opt_environment, &opt_delete_force, &opt_change_log, &opt_now },

@@ -83,6 +83,29 @@ static void warn_of_empty_prefix(const struct options *o)
                      environment, o->of == &flag_command ? "flag" : "config", prefix);
 }
 
+/* The revision 1 is an easy slip for the version v1, and deletes whatever was created after it. */
+static void warn_of_deletions(const struct options *o, const json_t *result)
+{
+    bool flags = o->of == &flag_command;
+    const char *target = o->args[0];
+    const json_t *item;
+    int64_t revision;
+    size_t i;
+    bool is_revision = options_number(target, &revision);
+    json_array_foreach(json_object_get(result, "items"), i, item)
+    {
+        if (strcmp(jsonr_get_string(item, "change"), "removed") != 0)
+            continue;
+        cli_complain(EXIT_DONE, "warning: this deletes %s %s, because it did not exist at %s%s",
+                     flags ? "flag" : "config", terminal_escape(jsonr_get_string(item, "key")),
+                     is_revision ? "revision " : "",
+                     target[0] == 'v' || is_revision ? target : "that time");
+        if (is_revision && o->n_args == 2)
+            cli_complain(EXIT_DONE, "if you meant version %s, repeat the command with v%s", target,
+                         target);
+    }
+}
+
 static int send_rollback(const struct options *o, struct buf *path, struct span body)
 {
     json_t *result;
@@ -95,6 +118,8 @@ static int send_rollback(const struct options *o, struct buf *path, struct span 
         warn_of_empty_prefix(o);
     if (status == EXIT_DONE && result)
         batch_print_result(o, result);
+    if (status == EXIT_DONE && by_name)
+        warn_of_deletions(o, result);
     json_decref(result);
     return status;
 }

@@ -55,9 +55,11 @@ static int user_add(const struct options *o, struct arena *arena)
     int status = new_password(c, 0, &m.password);
     if (status != EXIT_DONE)
         return status;
-    if (option_text(o, "new-password-file") && strchr(o->args[1], ':'))
-        cli_complain(EXIT_DONE, "warning: with --new-password-file, the colon and what follows it "
-                                "are part of the user's name. If that is a password, leave it out");
+    if ((options.no_password || option_text(o, "new-password-file")) && strchr(o->args[1], ':'))
+        cli_complain(EXIT_DONE,
+                     "warning: with --%s, the colon and what follows it "
+                     "are part of the user's name. If that is a password, leave it out",
+                     options.no_password ? "no-password" : "new-password-file");
     describe(c, "add");
     m.name = c->name;
     pb_auth_user_add_request_encode(&m, &c->request);

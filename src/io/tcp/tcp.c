@@ -130,7 +130,9 @@ enum err tcp_listen(const struct tcp_address *a, int *fd, char *why)
         memcpy(ipv4.port, a->port, sizeof(ipv4.port));
         return tcp_listen(&ipv4, fd, why);
     }
-    snprintf(why, TCP_WHY_MAX, "%.200s:%s: %s", a->host, a->port, strerror(saved));
+    snprintf(why, TCP_WHY_MAX, "%.200s:%s: %s%s", a->host, a->port, strerror(saved),
+             saved == EADDRINUSE ? "; stop the process that has this port, or choose another port"
+                                 : "");
     bool named = !strchr(a->host, ':') && a->host[strspn(a->host, "0123456789.")];
     return named && saved == EADDRNOTAVAIL ? ERR_NOT_FOUND : ERR_IO;
 }

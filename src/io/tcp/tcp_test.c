@@ -123,7 +123,7 @@ TEST(tcp_says_why_not)
     int fd, again;
     EXPECT(tcp_parse("127.0.0.1:0", &a, NULL) == ERR_OK && tcp_listen(&a, &fd, why) == ERR_OK);
     snprintf(a.port, sizeof(a.port), "%u", tcp_port(fd));
-    EXPECT(tcp_listen(&a, &again, why) == ERR_IO && strstr(why, "in use"));
+    EXPECT(tcp_listen(&a, &again, why) == ERR_IO && strstr(why, "in use; stop"));
     tcp_close(fd);
     EXPECT(tcp_connect(&a, 1000, &again, why) == ERR_IO && strstr(why, "refused"));
     strcpy(a.host, "a..b");
