@@ -10,6 +10,7 @@
 #include "cli/door.h"
 #include "cli/dry_run.h"
 #include "cli/endpoints.h"
+#include "cli/leader.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -223,18 +224,6 @@ static bool shake_hands(struct client *c, char *why)
     return false;
 }
 
-/* True if an endpoint in the list has an "@", other than in the path of a Unix socket. */
-static bool has_user_information(const char *list)
-{
-    for (size_t len; *list; list += len + (list[len] != 0)) {
-        len = strcspn(list, ",;");
-        if (strncmp(list, "unix:", 5) != 0 && strncmp(list, "unixs:", 6) != 0 &&
-            memchr(list, '@', len))
-            return true;
-    }
-    return false;
-}
-
 static bool open_one(struct client *c, const struct options *o, const char *endpoint, char *why)
 {
     struct tcp_address a;
@@ -331,7 +320,7 @@ struct client *client_open(const struct options *o)
     buf_open(&c->sent.messages, &cli_heap);
     c->options = o;
     grpc_reader_open(&c->reader, &cli_heap);
-    if (has_user_information(rest)) {
+    if (endpoints_have_user_information(rest)) {
         cli_complain(EXIT_USAGE, "an endpoint must not contain a user or a password: use --user "
                                  "or `confman login`");
         rest = "";
@@ -351,6 +340,8 @@ struct client *client_open(const struct options *o)
     if (connected) {
         c->untried = rest;
         start_http2(c);
+        if (*rest && !connection_is_per_member(o) && leader_is_missing_at(o, one))
+            client_try_member_with_leader(c);
         return c;
     }
     c->fd = -1;
@@ -394,6 +385,7 @@ void client_close(struct client *c)
 }
 
 static int prove(struct client *c);
+static bool repeat_at_next_member(struct client *c);
 
 /* Connects to one server. The result is only a source of its connection, and makes no calls. */
 static struct client *open_at(const struct options *o, const char *endpoint)
@@ -406,18 +398,63 @@ static struct client *open_at(const struct options *o, const char *endpoint)
     return c;
 }
 
+/* Replaces c's connection with that of `next`, which it frees. */
+static void take_connection(struct client *c, struct client *next)
+{
+    disconnect(c);
+    memcpy(c->endpoint, next->endpoint, sizeof(c->endpoint));
+    memcpy(c->authority, next->authority, sizeof(c->authority));
+    c->fd = next->fd;
+    c->tls = next->tls;
+    c->tls_context = next->tls_context;
+    c->heard = next->heard;
+    buf_reset(&c->plain);
+    buf_reset(&c->wire);
+    buf_span(&c->wire, buf_all(&next->wire));
+    start_http2(c);
+    next->fd = -1;
+    next->tls = NULL;
+    next->tls_context = NULL;
+    client_close(next);
+}
+
+static bool login_is_for(const struct client *c, const char *endpoint)
+{
+    struct buf token;
+    buf_open(&token, &cli_heap);
+    bool same =
+        login_find(c->options, endpoint, &token) && span_equal(buf_all(&token), buf_all(&c->token));
+    buf_close(&token);
+    return same;
+}
+
+bool client_try_member_with_leader(struct client *c)
+{
+    const struct options *o = c->options;
+    char one[TCP_ADDRESS_MAX];
+    struct client *next = NULL;
+    const char *rest = connection_is_per_member(o) ? "" : c->untried;
+    bool hushed = cli_hush(true);
+    while (!next && leader_find_endpoint(o, &rest, one))
+        if (c->uses_login ? login_is_for(c, one) : connection_trusts(o, one))
+            next = open_at(o, one);
+    cli_hush(hushed);
+    if (!next)
+        return false;
+    if (!hushed && is_first_failure(c->endpoint))
+        cli_complain(EXIT_DONE, "%s: this member reaches no leader; using %s", c->endpoint, one);
+    c->untried = rest;
+    take_connection(c, next);
+    return true;
+}
+
 static struct client *open_next_with_login(struct client *c)
 {
     char one[TCP_ADDRESS_MAX];
     struct client *next = NULL;
-    struct buf token;
-    buf_open(&token, &cli_heap);
-    while (!next && endpoints_next(&c->untried, one)) {
-        buf_reset(&token);
-        if (login_find(c->options, one, &token) && span_equal(buf_all(&token), buf_all(&c->token)))
+    while (!next && endpoints_next(&c->untried, one))
+        if (login_is_for(c, one))
             next = open_at(c->options, one);
-    }
-    buf_close(&token);
     return next;
 }
 
@@ -457,21 +494,7 @@ bool client_try_next_member(struct client *c)
     cli_hush(hushed);
     if (!next)
         return false;
-    disconnect(c);
-    memcpy(c->endpoint, next->endpoint, sizeof(c->endpoint));
-    memcpy(c->authority, next->authority, sizeof(c->authority));
-    c->fd = next->fd;
-    c->tls = next->tls;
-    c->tls_context = next->tls_context;
-    c->heard = next->heard;
-    buf_reset(&c->plain);
-    buf_reset(&c->wire);
-    buf_span(&c->wire, buf_all(&next->wire));
-    start_http2(c);
-    next->fd = -1;
-    next->tls = NULL;
-    next->tls_context = NULL;
-    client_close(next);
+    take_connection(c, next);
     return true;
 }
 
@@ -568,7 +591,7 @@ static int prove(struct client *c)
     explicit_bzero(request.data, request.cap);
     buf_close(&request);
     c->logging_in = true;
-    while (!c->over && status == EXIT_DONE)
+    while (status == EXIT_DONE && (!c->over || repeat_at_next_member(c)))
         status = turn(c, false);
     c->logging_in = false;
     return status == EXIT_DONE ? take_token(c) : status;
@@ -616,7 +639,7 @@ static int begin_unchecked(struct client *c, const char *path)
         return status;
     clear(c);
     forget_sent(c);
-    c->sent.kept = c->uses_login && (*c->untried || can_renew_login(c));
+    c->sent.kept = *c->untried || (c->uses_login && can_renew_login(c));
     snprintf(c->sent.path, sizeof(c->sent.path), "%s", path);
     c->stream = begin_grpc(c, path);
     return c->stream
@@ -637,11 +660,16 @@ static void write_message(struct client *c, const struct buf *message, bool last
     h2_write_end(c->stream, last);
 }
 
-/* Repeats a gRPC call that has ended, if the member did not know the login. */
+/* Repeats a gRPC call that has ended, if the member did not know the login or had no leader. */
 static bool repeat_at_next_member(struct client *c)
 {
     enum { GRPC_UNAUTHENTICATED = 16 };
-    if (!c->sent.kept || c->code != GRPC_UNAUTHENTICATED || !client_try_next_member(c))
+    if (!c->sent.kept)
+        return false;
+    bool moved = leader_refused_grpc(c->sent.path, buf_all(&c->text))
+                     ? client_try_member_with_leader(c)
+                     : c->code == GRPC_UNAUTHENTICATED && client_try_next_member(c);
+    if (!moved)
         return false;
     clear(c);
     c->stream = begin_grpc(c, c->sent.path);
@@ -802,28 +830,6 @@ static int begin_http(struct client *c, const char *method, const char *path, bo
                               "%s: the server is closing the connection; try again", c->endpoint);
 }
 
-/* What is wrong and where, but for what the headline has said already. */
-static void complain_of_errors(const json_t *errors, const char *headline)
-{
-    size_t i;
-    json_t *one;
-    json_array_foreach(errors, i, one)
-    {
-        const char *at = json_string_value(json_object_get(one, "pointer"));
-        const char *what = json_string_value(json_object_get(one, "detail"));
-        size_t n = at ? strlen(at) : 0;
-        bool told = at && what && strncmp(headline, at, n) == 0 &&
-                    strncmp(headline + n, ": ", 2) == 0 && strcmp(headline + n + 2, what) == 0;
-        const char *key = json_string_value(json_object_get(one, "key"));
-        /* Errors about keys that the caller cannot read differ in nothing that is printed. */
-        if (i && !key && json_equal(one, json_array_get(errors, i - 1)))
-            continue;
-        if (what && !told && (key || n || strcmp(headline, what) != 0))
-            cli_print_detail("%s%s%s%s%s", key ? key : "", key && n ? " " : "", at ? at : "",
-                             key || n ? ": " : "", what);
-    }
-}
-
 /* What the problem says (RFC 9457), the door for Vault's clients ({"errors": [...]}), or all of an
  * answer that is neither. A list with nothing in it is 404 without errors there: that is done. */
 static int complain_of_problem(const struct client *c, struct span *answer)
@@ -849,7 +855,7 @@ static int complain_of_problem(const struct client *c, struct span *answer)
         status = cli_complain(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http,
                               SPAN_ARG(*answer));
     if (detail) {
-        complain_of_errors(errors, detail);
+        refusal_print_errors(errors, detail);
         print_reach(stderr, json);
         refusal_print_hint(o, code, detail);
     }
@@ -887,6 +893,14 @@ static bool refuses_token(const struct client *c)
            (c->http == 403 && c->in.len && memmem(c->in.data, c->in.len, invalid, strlen(invalid)));
 }
 
+/* Moves to another member if the REST request that has ended may be repeated there. */
+static bool move_after_refusal(struct client *c, const char *method)
+{
+    if (leader_refused_http(method, c->http, buf_all(&c->in)))
+        return client_try_member_with_leader(c);
+    return refuses_token(c) && client_try_next_member(c);
+}
+
 int client_http(struct client *c, const char *method, const char *path, struct span body,
                 struct span *answer)
 {
@@ -899,7 +913,7 @@ int client_http(struct client *c, const char *method, const char *path, struct s
     int status;
     do
         status = exchange(c, method, (const char *)target.data, body, answer);
-    while (status == EXIT_DONE && refuses_token(c) && client_try_next_member(c));
+    while (status == EXIT_DONE && move_after_refusal(c, method));
     buf_close(&target);
     if (status != EXIT_DONE)
         return status;
@@ -924,7 +938,7 @@ static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(v
         status = begin_http(c, "GET", path, true);
         if (status == EXIT_DONE)
             status = download(c, quiet_s, take, context);
-    } while (status == EXIT_DONE && refuses_token(c) && client_try_next_member(c));
+    } while (status == EXIT_DONE && move_after_refusal(c, "GET"));
     if (status != EXIT_DONE)
         return status;
     struct span answer = buf_all(&c->in);

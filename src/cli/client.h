@@ -6,7 +6,8 @@
 
 struct client;
 
-/* Tries the endpoints in order. Prints an error and returns NULL if it cannot connect to any. */
+/* Tries the endpoints in order, and prefers a member that has a leader. Prints an error and
+ * returns NULL if it cannot connect to any. */
 struct client *client_open(const struct options *o);
 void client_close(struct client *c);
 /* The endpoint of a process that a member started: its standard input is the connection. */
@@ -19,6 +20,10 @@ bool client_answered(const struct client *c); /* true if the server ended the la
  * A verb that is about one member never moves. If no member is left and the login is renewable,
  * it logs in again and reconnects to the same member. */
 bool client_try_next_member(struct client *c);
+/* Moves the connection to the next endpoint whose member has a leader, or returns false and changes
+ * nothing. The calls below do this themselves after a "no leader" that proves that nothing was
+ * changed. A verb that is about one member never moves. */
+bool client_try_member_with_leader(struct client *c);
 
 /* Makes a unary gRPC call and returns an exit status. c owns *response, which is valid until the
  * next call. */

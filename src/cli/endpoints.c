@@ -79,6 +79,17 @@ bool endpoints_are_local(const char *list)
     return true;
 }
 
+bool endpoints_have_user_information(const char *list)
+{
+    for (size_t len; *list; list += len + (list[len] != 0)) {
+        len = strcspn(list, ",;");
+        if (strncmp(list, "unix:", 5) != 0 && strncmp(list, "unixs:", 6) != 0 &&
+            memchr(list, '@', len))
+            return true;
+    }
+    return false;
+}
+
 int endpoint_check(const char *one, const char *origin)
 {
     char with_port[TCP_ADDRESS_MAX + 8];

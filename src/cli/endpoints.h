@@ -15,6 +15,8 @@ bool endpoints_overlap(const char *list, const char *others); /* with or without
 bool endpoints_use_tls(const char *list); /* some address is https:// or unixs: */
 /* True if every address means "this machine", and so another server on each machine. */
 bool endpoints_are_local(const char *list);
+/* True if an endpoint in the list has an "@", other than in the path of a Unix socket. */
+bool endpoints_have_user_information(const char *list);
 
 /* Prints an error and returns EXIT_USAGE if the address is malformed. `origin` says where it was
  * given, such as "--endpoint". */

@@ -273,3 +273,24 @@ void refusal_note_empty(const struct options *o, const char *text)
     if (!o->json && isatty(STDERR_FILENO))
         refusal_print(o, EXIT_DONE, NULL, text);
 }
+
+void refusal_print_errors(const json_t *errors, const char *headline)
+{
+    size_t i;
+    json_t *one;
+    json_array_foreach(errors, i, one)
+    {
+        const char *at = json_string_value(json_object_get(one, "pointer"));
+        const char *what = json_string_value(json_object_get(one, "detail"));
+        size_t n = at ? strlen(at) : 0;
+        bool told = at && what && strncmp(headline, at, n) == 0 &&
+                    strncmp(headline + n, ": ", 2) == 0 && strcmp(headline + n + 2, what) == 0;
+        const char *key = json_string_value(json_object_get(one, "key"));
+        /* Errors about keys that the caller cannot read differ in nothing that is printed. */
+        if (i && !key && json_equal(one, json_array_get(errors, i - 1)))
+            continue;
+        if (what && !told && (key || n || strcmp(headline, what) != 0))
+            cli_print_detail("%s%s%s%s%s", key ? key : "", key && n ? " " : "", at ? at : "",
+                             key || n ? ": " : "", what);
+    }
+}

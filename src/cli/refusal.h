@@ -2,6 +2,7 @@
 #pragma once
 #include "base/buf.h"
 #include "cli/options.h"
+#include "wire/json/json.h"
 
 /* Appends what the command line is about, such as "config get a/b in environment prod". Values and
  * passwords are left out. */
@@ -15,3 +16,5 @@ void refusal_print_hint(const struct options *o, const char *code, const char *t
 int refusal_report(const struct options *o, int status, struct span text);
 /* Explains an empty result, but only on a terminal, because scripts expect no output then. */
 void refusal_note_empty(const struct options *o, const char *text);
+/* Prints a problem's list of errors, except for what the headline has said already. */
+void refusal_print_errors(const json_t *errors, const char *headline);

@@ -1,42 +1,17 @@
 /* Explains a timeout. A server without a leader holds a request for longer than the client waits,
  * in case an election ends, but it answers /health/ready at once. */
-#include <stdio.h>
 #include <string.h>
 #include "cli/client.h"
 #include "cli/dry_run.h"
+#include "cli/leader.h"
 #include "cli/message.h"
-
-enum { PROBE_TIMEOUT_MS = 2000, PROBE_BYTES_MAX = 512 };
-
-/* Leaves the page empty if the server does not answer. */
-static void read_readiness(const struct options *o, const char *endpoint, char *page)
-{
-    struct options probe = { .endpoint = endpoint,
-                             .cacert = o->cacert,
-                             .cert = o->cert,
-                             .key = o->key,
-                             .insecure_skip_verify = o->insecure_skip_verify,
-                             .token = "",
-                             .timeout_ms =
-                                 o->timeout_ms < PROBE_TIMEOUT_MS ? 1000 : PROBE_TIMEOUT_MS,
-                             .quiet = true };
-    struct span answer = SPAN("");
-    bool hushed = cli_hush(true);
-    struct client *c = client_open(&probe);
-    if (c) {
-        client_http(c, "GET", "/health/ready", SPAN_NONE, &answer);
-        snprintf(page, PROBE_BYTES_MAX, "%.*s", SPAN_ARG(answer));
-        client_close(c);
-    }
-    cli_hush(hushed);
-}
 
 int timeout_explain(const struct options *o, const char *endpoint, bool logging_in)
 {
-    char page[PROBE_BYTES_MAX] = "";
+    char page[READINESS_BYTES_MAX] = "";
     if (!o->quiet && strcmp(endpoint, CLIENT_PARENT) != 0)
-        read_readiness(o, endpoint, page);
-    if (!strstr(page, "\nleader: 0\n")) {
+        readiness_read(o, endpoint, page);
+    if (!readiness_lacks_leader(page)) {
         bool unready = strncmp(page, "not ready: ", 11) == 0;
         return cli_complain(EXIT_UNREACHABLE, "%s: no answer in time%s%.*s; see --timeout",
                             endpoint, unready ? ": the server is " : "",

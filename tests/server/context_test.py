@@ -3,6 +3,7 @@ import concurrent.futures
 import json
 import os
 import pathlib
+import re
 import socket
 import subprocess
 import tempfile
@@ -391,3 +392,33 @@ class Members(Home):
         self.assertIn("password needs a leader",
                       self.cli(*stale, "--user", "root:pw", TIMEOUT="2", status=3))
         self.assertEqual(self.cli(*stale), "k\nv\n")
+
+    @pytest.mark.soak
+    def test_commands_pass_over_a_member_that_is_cut_off(self):
+        cluster = self.enterContext(Cluster(3, proxied=True))
+        one, two, three = cluster.members.values()
+        self.enable_auth("--endpoint", one.endpoint)
+        self.cli("context", "add", "c", "--endpoint",
+                 ",".join(m.endpoint for m in (one, two, three)))
+        self.cli("context", "use", "c")
+        self.cli("login", "--user", "root:pw")
+        cluster.separate([1], [2, 3])
+        wait_until(lambda: re.search(r"(?m)^leader +0$", self.attempt(
+            "status", ENDPOINT=one.endpoint).stdout), 60, "n1 has no leader")
+        for member in (two, three):
+            wait_until(lambda m=member: not self.attempt(
+                "put", "k", "v", ENDPOINT=m.endpoint).returncode, 60, "the others have a leader")
+
+        self.assertIn("reaches no leader; using " + two.endpoint,
+                      self.attempt("put", "grpc", "1").stderr)
+        self.assertEqual(self.cli("get", "grpc", "--user", "root:pw"), "grpc\n1\n")
+        self.cli("config", "set", "rest", "1")
+        self.cli("config", "get", "rest", ENDPOINT=three.endpoint)
+        for words in (["status"], ["member", "list"], ["doctor"]):
+            report = json.loads(self.attempt(*words, "--json").stdout)
+            self.assertEqual([m["name"] for m in report["members"] if m["state"] != "up"], ["n1"])
+            self.assertNotIn("force-new-cluster", str(report))
+        self.cli("status")
+        self.assertNotIn("using", self.attempt("seal", "status").stderr)
+        self.assertRegex(self.attempt("doctor", ENDPOINT=one.endpoint).stdout,
+                         "First run confman status .* each other member.*--force-new-cluster")

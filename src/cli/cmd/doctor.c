@@ -72,9 +72,12 @@ static int run_doctor(const struct options *o, struct arena *arena)
     struct client *c = client_open(o);
     if (!c)
         return EXIT_UNREACHABLE;
-    int status = client_http(c, "GET", "/v1/doctor", SPAN_NONE, &body);
-    if (status == EXIT_DONE && jsonr_read(body, &report, why) != ERR_OK)
-        status = cli_complain(EXIT_UNREACHABLE, "the response is not JSON; is this confman?");
+    int status;
+    do {
+        status = client_http(c, "GET", "/v1/doctor", SPAN_NONE, &body);
+        if (status == EXIT_DONE && jsonr_read(body, &report, why) != ERR_OK)
+            status = cli_complain(EXIT_UNREACHABLE, "the response is not JSON; is this confman?");
+    } while (health_try_other_member(c, &report));
     bool unsupported = client_http_status(c) == 404;
     client_close(c);
     const char *reason = report || status == EXIT_USAGE ? NULL : health_ask_anonymously(o, arena);

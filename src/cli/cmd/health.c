@@ -22,6 +22,23 @@ json_t *health_fetch_report(struct client *c)
     return NULL;
 }
 
+bool health_try_other_member(struct client *c, json_t **report)
+{
+    const json_t *finding;
+    size_t i;
+    bool lacks_quorum = false;
+    json_array_foreach(json_object_get(*report, "findings"), i, finding)
+    {
+        if (strcmp(jsonr_get_string(finding, "check"), "quorum") == 0)
+            lacks_quorum = true;
+    }
+    if (!lacks_quorum || !client_try_member_with_leader(c))
+        return false;
+    json_decref(*report);
+    *report = NULL;
+    return true;
+}
+
 const char *health_ask_anonymously(const struct options *o, struct arena *arena)
 {
     static const char *const reasons[][2] = {

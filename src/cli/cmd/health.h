@@ -6,6 +6,10 @@
 /* Returns the response of /v1/doctor, or NULL without a message: etcd and older releases have no
  * such route. The caller releases it with json_decref. */
 json_t *health_fetch_report(struct client *c);
+/* A member that was just cut off still names a leader, but its report finds no quorum. For such a
+ * report, moves c to another member that has a leader, frees and clears *report, and returns true:
+ * the caller then asks again. */
+bool health_try_other_member(struct client *c, json_t **report);
 /* Asks /health why writes fail, and returns NULL if it names no reason. It sends no credentials,
  * because a password cannot be verified without a quorum. */
 const char *health_ask_anonymously(const struct options *o, struct arena *arena);

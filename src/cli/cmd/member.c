@@ -198,16 +198,21 @@ static int list(const struct options *o, struct arena *arena)
     struct client *client = client_open(&own);
     if (!client)
         return EXIT_UNREACHABLE;
-    int status = client_call(client, "/etcdserverpb.Cluster/MemberList", &c->request, &c->answer);
-    if (status == EXIT_DONE &&
-        pb_member_list_response_decode(arena_copy(arena, c->answer), arena, &r) != ERR_OK)
-        status = senseless();
-    if (status == EXIT_DONE) {
+    json_t *report = NULL;
+    int status;
+    do {
+        own.consistency = o->consistency;
+        status = client_call(client, "/etcdserverpb.Cluster/MemberList", &c->request, &c->answer);
+        if (status == EXIT_DONE &&
+            pb_member_list_response_decode(arena_copy(arena, c->answer), arena, &r) != ERR_OK)
+            status = senseless();
         own.consistency = NULL; /* The health report takes no parameters. */
-        json_t *report = health_fetch_report(client);
+        if (status == EXIT_DONE)
+            report = health_fetch_report(client);
+    } while (health_try_other_member(client, &report));
+    if (status == EXIT_DONE)
         status = print_members(c, r.members, r.n_members, report);
-        json_decref(report);
-    }
+    json_decref(report);
     client_close(client);
     return status;
 }

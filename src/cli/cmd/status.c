@@ -128,16 +128,19 @@ static int run_status(const struct options *o, struct arena *arena)
     if (!c)
         return EXIT_UNREACHABLE;
     buf_open(&nothing, &cli_heap);
-    int status = client_call(c, "/etcdserverpb.Maintenance/Status", &nothing, &answer);
-    if (status == EXIT_DONE &&
-        pb_status_response_decode(arena_copy(arena, answer), arena, &r) != ERR_OK)
-        status =
-            cli_complain(EXIT_UNREACHABLE, "the response is invalid; is this confman or etcd?");
     json_t *report = NULL;
-    if (status == EXIT_DONE) {
-        report = health_fetch_report(c);
+    int status;
+    do {
+        status = client_call(c, "/etcdserverpb.Maintenance/Status", &nothing, &answer);
+        if (status == EXIT_DONE &&
+            pb_status_response_decode(arena_copy(arena, answer), arena, &r) != ERR_OK)
+            status =
+                cli_complain(EXIT_UNREACHABLE, "the response is invalid; is this confman or etcd?");
+        if (status == EXIT_DONE)
+            report = health_fetch_report(c);
+    } while (health_try_other_member(c, &report));
+    if (status == EXIT_DONE)
         fetch_live_bytes(c, &r.db_size_in_use);
-    }
     client_close(c);
     if (status != EXIT_DONE) {
         const char *reason = status == EXIT_USAGE ? NULL : health_ask_anonymously(o, arena);

@@ -132,8 +132,11 @@ static void check_quorum(struct doctor_report *r)
             v.reachable < v.needed ? "quorum" : "working leader", c->self->name, v.reachable, v.all,
             v.needed);
     f->action = v.reachable < v.needed
-                    ? "Start the members that are down, or repair the network. If they are lost "
-                      "for good, start one survivor with --force-new-cluster, and add new members"
+                    ? "First run confman status with --endpoint at each other member: if one has a "
+                      "quorum, this member is only cut off, so repair its network. Otherwise start "
+                      "the members that are down. "
+                      "Only if no member has a quorum and the others are lost for good, start one "
+                      "survivor with --force-new-cluster, and add new members"
                     : "An election may be under way. If this lasts, check the network between the "
                       "members, and their logs.";
     block_writes(r, f);

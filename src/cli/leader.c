@@ -1,0 +1,89 @@
+/* Asks members whether they have a leader, and recognizes refusals for the lack of one. */
+#include "cli/leader.h"
+#include <stdio.h>
+#include <string.h>
+#include <time.h>
+#include "cli/client.h"
+#include "cli/endpoints.h"
+#include "cli/message.h"
+#include "wire/json/json.h"
+
+enum { PROBE_TIMEOUT_MS = 2000 };
+
+void readiness_read(const struct options *o, const char *endpoint, char page[READINESS_BYTES_MAX])
+{
+    struct options probe = { .endpoint = endpoint,
+                             .cacert = o->cacert,
+                             .cert = o->cert,
+                             .key = o->key,
+                             .insecure_skip_verify = o->insecure_skip_verify,
+                             .token = "",
+                             .timeout_ms =
+                                 o->timeout_ms < PROBE_TIMEOUT_MS ? 1000 : PROBE_TIMEOUT_MS,
+                             .quiet = true };
+    struct span answer = SPAN("");
+    bool hushed = cli_hush(true);
+    struct client *c = client_open(&probe);
+    page[0] = 0;
+    if (c) {
+        client_http(c, "GET", "/health/ready", SPAN_NONE, &answer);
+        snprintf(page, READINESS_BYTES_MAX, "%.*s", SPAN_ARG(answer));
+        client_close(c);
+    }
+    cli_hush(hushed);
+}
+
+bool readiness_lacks_leader(const char *page)
+{
+    return strstr(page, "\nleader: 0\n") != NULL;
+}
+
+/* Some commands connect for each of many requests, so a good result is reused within a second. */
+bool leader_is_missing_at(const struct options *o, const char *endpoint)
+{
+    static char passed[TCP_ADDRESS_MAX];
+    static time_t passed_at;
+    char page[READINESS_BYTES_MAX];
+    if (passed_at == time(NULL) && strcmp(passed, endpoint) == 0)
+        return false;
+    readiness_read(o, endpoint, page);
+    if (readiness_lacks_leader(page))
+        return true;
+    snprintf(passed, sizeof(passed), "%s", endpoint);
+    passed_at = time(NULL);
+    return false;
+}
+
+bool leader_find_endpoint(const struct options *o, const char **list, char one[TCP_ADDRESS_MAX])
+{
+    char page[READINESS_BYTES_MAX];
+    for (const char *rest = *list; endpoints_next(&rest, one);) {
+        readiness_read(o, one, page);
+        if (strstr(page, "\nleader: ") && !readiness_lacks_leader(page)) {
+            *list = rest;
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A call of these services makes at most one proposal. A membership change or a lock may be
+ * refused after an earlier attempt or step was proposed. */
+bool leader_refused_grpc(const char *path, struct span status_text)
+{
+    return span_is(status_text, err_text(ERR_NO_LEADER)) &&
+           (strstr(path, "/etcdserverpb.KV/") || strstr(path, "/etcdserverpb.Lease/") ||
+            strstr(path, "/etcdserverpb.Auth/"));
+}
+
+/* A REST write may consist of several proposals, of which only the last was refused. */
+bool leader_refused_http(const char *method, int status, struct span body)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *problem = NULL;
+    if (status != 503 || strcmp(method, "GET") != 0 || jsonr_read(body, &problem, why) != ERR_OK)
+        return false;
+    bool refused = strcmp(jsonr_get_string(problem, "code"), err_code(ERR_NO_LEADER)) == 0;
+    json_decref(problem);
+    return refused;
+}

@@ -1,0 +1,25 @@
+/* leader: finds an endpoint whose member has a leader.
+ *
+ * A member that is cut off from its peers holds a request for longer than the client waits, and
+ * the outcome of a write is then unknown. So a command that has a choice asks before it sends. */
+#pragma once
+#include "base/span.h"
+#include "cli/options.h"
+#include "io/tcp/tcp.h"
+
+enum { READINESS_BYTES_MAX = 512 };
+
+/* Reads /health/ready, without a login and with a short timeout. The page is empty if the server
+ * does not answer. */
+void readiness_read(const struct options *o, const char *endpoint, char page[READINESS_BYTES_MAX]);
+bool readiness_lacks_leader(const char *page);
+
+/* True only if the member says so; etcd and a server that does not answer say nothing. */
+bool leader_is_missing_at(const struct options *o, const char *endpoint);
+/* Copies the first endpoint of the list that has a leader to `one`, and advances *list past it.
+ * Returns false if there is none. */
+bool leader_find_endpoint(const struct options *o, const char **list, char one[TCP_ADDRESS_MAX]);
+
+/* True if the response is "no leader" and proves that the request changed nothing. */
+bool leader_refused_grpc(const char *path, struct span status_text);
+bool leader_refused_http(const char *method, int status, struct span body);
