@@ -283,9 +283,13 @@ class Files(DirectoryTest):
         self.write(owns={"configs": ["prod/*"]})
         (self.dir / "submodule").mkdir()
         self.assertIn("tree/submodule is empty", self.refused("apply", "tree", status=2))
-        self.write("submodule/made.yaml", "")
-        self.assertIn("made.yaml is empty", self.refused("apply", "tree", status=2))
-        self.write("submodule/made.yaml", "# nothing\n")
+        for name in (".git", "README.md"):
+            self.write("submodule/" + name, "text")
+            self.assertIn("tree/submodule is empty", self.refused("apply", "tree", status=2))
+        for text in ("", "\n", " \r\n", "\ufeff", "# nothing\n", "---\n", "null\n"):
+            self.write("submodule/made.yaml", text)
+            self.assertIn("made.yaml is empty", self.refused("apply", "tree", status=2))
+        self.write("submodule/made.yaml", "{}\n")
         self.cli("apply", "tree")
         self.assertEqual(self.configs(), {})
 

@@ -165,7 +165,7 @@ struct run {
     struct objects
         schemas; /* all of the cluster, if there are several steps and they can be read */
     VEC(struct rolling) rolling; /* of what the directory owns or defines */
-    const char *empty_path;      /* an empty file or folder of the directory, if any */
+    const char *empty_path;      /* a file without a value or a folder without files to read */
 
     struct client *client;
     int http_status;

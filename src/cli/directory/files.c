@@ -219,6 +219,8 @@ static void read_document(struct loader *l, struct source_file *file, enum docfi
         file->text = arena_copy(r->arena, file->text);
     buf_close(&room);
     l->file = file;
+    if (doc.root->type == JDOC_NULL && !is_manifest)
+        r->empty_path = file->path;
     if (doc.n_respelled)
         check_numbers(l);
     if (doc.root->type != JDOC_OBJECT && doc.root->type != JDOC_NULL)
@@ -254,8 +256,6 @@ static void read_file(struct loader *l, const char *path, bool is_manifest)
     buf_open(&text, &cli_heap);
     int status = door_file(path, &text);
     *file = (struct source_file){ path, arena_take(l->run->arena, &text) };
-    if (!file->text.len && !is_manifest)
-        l->run->empty_path = path;
     if (status == EXIT_DONE)
         read_document(l, file, is_json ? DOCFILE_JSON : DOCFILE_YAML, is_manifest);
     else
@@ -289,14 +289,17 @@ static void read_folder(struct loader *l, const char *folder, int depth)
         refuse_path(l->run, folder, strerror(errno));
         return;
     }
-    if (n <= 2) /* It has only "." and "..". */
-        l->run->empty_path = folder;
+    bool empty = true;
     for (int i = 0; i < n; i++) {
-        if (!directory_ignores(entries[i]->d_name))
+        if (!directory_ignores(entries[i]->d_name)) {
             read_entry(l, folder, entries[i]->d_name, depth);
+            empty = false;
+        }
         free(entries[i]);
     }
     free(entries);
+    if (empty)
+        l->run->empty_path = folder;
 }
 
 static bool has_manifest(const char *folder, struct arena *arena)
