@@ -674,6 +674,26 @@ class Guards(DirectoryTest):
         self.assertNotIn("A guard", self.attempt("plan", "tree", status=DRIFT).stdout)
         self.cli("apply", "tree")
 
+    def test_a_value_that_changes_with_its_schema(self):
+        self.put("/v1/schemas/app/", {"maximum": 50})
+        self.put("/v1/guards/app/k059", {"approvals": 1})
+        self.write(configs={"app/k059": 200}, schemas={"app/": {"maximum": 500}})
+        plan = self.plan()
+        reaches = [{"environment": "prod",
+                    "guards": [{"name": "app/k059", "approvals": 1, "rollout": False}]}]
+        self.assertEqual((plan["reaches"], plan["changes"][1]["reaches"]), (reaches, reaches))
+        self.assertIn("cannot change schemas", self.attempt("plan", "tree", status=DRIFT).stdout)
+        self.assertIn("needs a draft", self.refused("apply", "tree"))
+        # These are more errors than the server lists.
+        self.write(configs=numbered(60, 200), schemas={"app/": {"maximum": 500}})
+        self.assertIn("needs a draft", self.refused("apply", "tree"))
+        self.put("/v1/guards/app/k059", {"rollout": True})
+        self.assertIn("requires a rollout", self.refused("apply", "tree"))
+        self.put("/v1/guards/app/k059", {"max_value_bytes": 2})
+        self.assertIn("guard app/k059 refuses", self.plan(status=1)["errors"][0])
+        self.put("/v1/guards/app/k059", {"max_value_bytes": 3})
+        self.cli("apply", "tree")
+
     def test_steps_do_not_evade_a_deletion_limit(self):
         self.write(owns={"configs": ["prod/*"]}, configs=numbered(500),
                    guards={"app/": {"max_deleted_percent": 35}})

@@ -266,14 +266,60 @@ static int dry_run_independent(const struct checker *k, struct step step, bool s
     return status;
 }
 
+static bool needs_approvals(const struct reaches *list)
+{
+    for (size_t i = 0; i < list->n; i++)
+        if (list->items[i].approvals)
+            return true;
+    return false;
+}
+
+/* Finds the objections of guards in a refusal that an earlier step may otherwise remove. */
+static int check_guards(const struct checker *k, struct step step, const struct jdoc *refusal)
+{
+    struct run *r = k->run;
+    const struct jdoc *errors = jdoc_get_typed(refusal, "errors", JDOC_ARRAY), *guarded = NULL;
+    struct reaches reached = { 0 };
+    read_reaches(r, refusal, &reached);
+    bool approvals = !k->as_draft && needs_approvals(&reached), has_guards = false;
+    for (size_t i = 0; i < reached.n; i++)
+        has_guards |= reached.items[i].guarded;
+    VEC_CLOSE(&reached, &cli_heap);
+    for (uint32_t i = 0; errors && !guarded && i < errors->n; i++)
+        guarded = jdoc_get(&errors->items[i], "guard") ? &errors->items[i] : NULL;
+    if (guarded || approvals) {
+        r->http_status = 0; /* The other errors are not to be printed. */
+        r->error_code = approvals ? SPAN("guard_approvals") : SPAN_NONE;
+        if (!guarded)
+            return cli_complain(EXIT_REFUSED, "a guard asks for approvals");
+        return cli_complain(EXIT_REFUSED, "%s refuses the change of %.*s/%.*s: %.*s",
+                            directory_label(KIND(GUARD), jdoc_get_text(guarded, "guard"), r->arena),
+                            SPAN_ARG(jdoc_get_text(guarded, "environment")),
+                            SPAN_ARG(jdoc_get_text(guarded, "key")),
+                            SPAN_ARG(jdoc_get_text(guarded, "detail")));
+    }
+    /* With a full list of errors, the server stops before the guards. */
+    if (!has_guards || !jdoc_get_bool(refusal, "more") || step.n < 2)
+        return EXIT_DONE;
+    const struct step halves[] = { { step.changes, step.n / 2 },
+                                   { step.changes + step.n / 2, step.n - step.n / 2 } };
+    int status = EXIT_DONE;
+    for (size_t i = 0; status == EXIT_DONE && i < 2; i++) {
+        status = dry_run(k, halves[i], "", &refusal);
+        if (may_need_earlier_steps(r))
+            status = check_guards(k, halves[i], refusal);
+        else if (status == EXIT_REFUSED && !span_starts(r->error_code, SPAN("guard_")))
+            status = EXIT_DONE; /* One half may be invalid without the other. */
+    }
+    return status;
+}
+
 static int check_transaction(struct checker *k, struct step step, bool is_first)
 {
     struct run *r = k->run;
     const struct jdoc *answer;
     bool deletes = false;
     int status = dry_run(k, step, "", &answer);
-    if (!is_first && may_need_earlier_steps(r))
-        status = dry_run_independent(k, step, false, &answer);
     read_reaches(r, answer, &r->reaches);
     /* Another parent can take values away from an environment too. */
     for (size_t i = 0; i < step.n; i++)
@@ -281,6 +327,15 @@ static int check_transaction(struct checker *k, struct step step, bool is_first)
                        ? !step.changes[i]->after
                        : step.changes[i]->kind == KIND(ENVIRONMENT) && step.changes[i]->before;
     k->deleting_steps += deletes;
+    if (deletes)
+        read_reaches(r, answer, &k->deleted);
+    if (is_first || !may_need_earlier_steps(r))
+        return status;
+    status = check_guards(k, step, answer);
+    if (status != EXIT_DONE)
+        return status;
+    status = dry_run_independent(k, step, false, &answer);
+    read_reaches(r, answer, &r->reaches); /* Older servers report none with a refusal. */
     if (deletes)
         read_reaches(r, answer, &k->deleted);
     return status;

@@ -88,6 +88,19 @@ void rest_respond_unwritten_change(const struct outcome *o, const struct kv *kv,
         http_build_error(o->err, o->detail, arena, out);
 }
 
+/* Reports the reach too, for a client that will remove the cause with an earlier request. */
+static void refuse_dry_run(const struct rest_call *call, const struct outcome *o,
+                           const struct kv *kv, struct arena *arena, struct http_answer *out)
+{
+    struct buf b;
+    struct jsonw w;
+    http_build_error_begin(&w, &b, o->err, o->detail, arena);
+    faults_write(&w, &o->faults);
+    if (!o->faults.reaches.len)
+        config_write_txn_reach(&w, call->world, kv, &call->request.txn, arena);
+    http_build_error_end(&w, &b, o->err, o->detail, arena, out);
+}
+
 bool rest_check(struct rest_call *call, const struct kv *kv, struct arena *arena,
                 struct http_answer *refusal)
 {
@@ -106,6 +119,8 @@ bool rest_check(struct rest_call *call, const struct kv *kv, struct arena *arena
                             &call->guards, &o);
     if (o.kind == OUTCOME_PLANNED && !call->change)
         dry_answer(call, kv, arena, refusal);
+    else if (o.kind == OUTCOME_RULE_VIOLATED && dry && call->change)
+        refuse_dry_run(call, &o, kv, arena, refusal);
     else if (o.kind != OUTCOME_WRITES)
         rest_respond_unwritten_change(&o, kv, arena, refusal);
     return o.kind == OUTCOME_WRITES;
