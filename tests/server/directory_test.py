@@ -409,6 +409,28 @@ class Plans(DirectoryTest):
         self.write(text='roles:\n  "": {}')
         self.assertIn("line 2, column 3", self.refused("plan", "tree", status=2))
 
+    def test_a_change_of_a_parent_keeps_references_resolved(self):
+        def define(environments, **fields):
+            self.write(owns={"environments": ["*"]}, environments=environments, **fields)
+
+        own = {"configs": {"own": "${host}"}}
+        self.set("host", "a", "base")
+        self.set("lost", "${host}", "base")
+        define({"prod": {"parent": "base"}, "eu": {"parent": "prod"}}, **own)
+        self.cli("apply", "tree")
+        self.set("other", "${host}", "eu")
+        for prod in ({}, {"prod": {}}, {"prod": {"parent": "new"}}):
+            define({"eu": {"parent": "prod"}, **prod}, **own)
+            errors = self.refused("apply", "tree")
+            self.assertIn("config own would not resolve in environment prod", errors)
+            self.assertIn("config other would not resolve in environment eu", errors)
+            self.assertNotIn("lost", errors)
+        self.assertIn("would not resolve", self.plan(status=1)["errors"][0])
+        self.assertIn("would not resolve", self.plan("--force")["warnings"][-1])
+        self.set("host", "b", "new")
+        self.assertEqual(self.plan()["warnings"], [])
+        self.cli("apply", "tree")
+
     def test_a_role_in_use_is_not_deleted(self):
         for line in ("user add ann:p", "role add r", "user grant-role ann r"):
             self.cli(*line.split())

@@ -298,6 +298,19 @@ void directory_check_flags(struct run *r);
 /* Sorts r->changes and fills r->steps. Warns, or sets r->disorder, if a step breaks a value. */
 void directory_divide(struct run *r);
 
+/* ---- parents.c ---- */
+
+/* The configs whose references a change of a parent affects, as the server has named them. */
+struct dependents {
+    struct objects configs; /* only their names */
+    bool needed, incomplete;
+};
+/* Adds those in the answer to a step's dry run. */
+void directory_note_dependents(struct run *r, struct step step, const struct jdoc *answer,
+                               struct dependents *out);
+/* Checks them and the directory's own configs. */
+int directory_check_dependents(struct run *r, const struct dependents *d);
+
 /* ---- plan.c ---- */
 
 /* Either object can be NULL. */

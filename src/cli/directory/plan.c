@@ -224,6 +224,7 @@ struct checker {
     bool as_draft;
     size_t deleting_steps;
     struct reaches deleted; /* what those steps reach */
+    struct dependents dependents;
 };
 
 static int dry_run(const struct checker *k, struct step step, const char *more,
@@ -321,6 +322,7 @@ static int check_transaction(struct checker *k, struct step step, bool is_first)
     bool deletes = false;
     int status = dry_run(k, step, "", &answer);
     read_reaches(r, answer, &r->reaches);
+    directory_note_dependents(r, step, answer, &k->dependents);
     /* Another parent can take values away from an environment too. */
     for (size_t i = 0; i < step.n; i++)
         deletes |= step.changes[i]->kind == KIND(CONFIG)
@@ -434,12 +436,15 @@ int directory_check_steps(struct run *r, bool as_draft)
         directory_explain_quota(r, step);
     }
     if (status == EXIT_DONE)
+        status = directory_check_dependents(r, &k.dependents);
+    if (status == EXIT_DONE)
         status = directory_check_quotas(r);
     if (status == EXIT_DONE)
         status = check_deletion_limits(&k);
     if (status == EXIT_DONE)
         status = check_deleted_roles(r);
     VEC_CLOSE(&k.deleted, &cli_heap);
+    VEC_CLOSE(&k.dependents.configs, &cli_heap);
     return status;
 }
 

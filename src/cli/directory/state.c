@@ -263,9 +263,10 @@ static uint64_t evaluate(struct state *s, const struct value *v)
     }
     if (v->kind == KIND(SHARED_RULES))
         return evaluate_rule(s, e, find_rule(s, e, v->key), 0);
-    const struct object *own = find_described(s->run, v->kind, name_in(s, e, v->key));
+    struct span name = name_in(s, e, v->key);
+    const struct object *own = find_described(s->run, v->kind, name);
     s->result.source = own ? own->change : NULL;
-    struct span value = find_inherited(s, v, false);
+    struct span value = find_inherited(s, v, objects_find(&s->outside, v->kind, name) != NULL);
     if (!value.len)
         return exists_at_end(s, v) ? FAULT_ABSENT : 0;
     return v->kind == KIND(CONFIG) ? evaluate_config(s, v, value) : evaluate_flag(s, v, value);
@@ -377,8 +378,22 @@ void state_open(struct state *s, struct run *r)
     remove_duplicates(s);
 }
 
+void state_add_outside(struct state *s, const struct objects *configs)
+{
+    for (size_t i = 0; i < configs->n; i++) {
+        const struct object *x = &configs->items[i];
+        struct span environment, key = directory_split_name(x->kind, x->name, &environment);
+        struct value v = { x->kind, find_environment(s, environment), key };
+        VEC_PUSH(&s->values, &cli_heap, v);
+        objects_add(&s->outside, *x);
+    }
+    objects_sort(&s->outside);
+    remove_duplicates(s);
+}
+
 void state_close(struct state *s)
 {
+    VEC_CLOSE(&s->outside, &cli_heap);
     for (size_t i = 0; i < s->environments.n; i++)
         VEC_CLOSE(&s->environments.items[i]->heirs, &cli_heap);
     VEC_CLOSE(&s->environments, &cli_heap);

@@ -39,6 +39,7 @@ struct state {
     struct arena arena, scratch;
     struct kv *kv; /* has what was last looked up, so that the server's code can evaluate it */
     struct map parsed;
+    struct objects outside; /* configs whose values may be read from the cluster */
     VEC(struct environment_node *) environments;
     VEC(struct value) values; /* those that some order of the changes could break */
 
@@ -49,6 +50,8 @@ struct state {
 };
 
 void state_open(struct state *s, struct run *r);
+/* Adds configs, which need not be in the directory, to the values. */
+void state_add_outside(struct state *s, const struct objects *configs);
 void state_close(struct state *s);
 void state_simulate(struct state *s, struct planned *c, bool applied);
 struct evaluation state_evaluate(struct state *s, const struct value *v);

@@ -1,0 +1,89 @@
+/* Checks that configs still resolve after an environment has lost its parent or got another one.
+ * The server accepts such a change whatever it breaks, but its dry run names the dependents. */
+#include "cli/directory/state.h"
+#include "core/config/config.h"
+
+static bool leaves_parent(struct run *r, struct step step)
+{
+    for (size_t i = 0; i < step.n; i++) {
+        const struct planned *c = step.changes[i];
+        if (c->kind == KIND(ENVIRONMENT) && c->before &&
+            environment_parse_parent(c->before->value, r->arena).len)
+            return true;
+    }
+    return false;
+}
+
+void directory_note_dependents(struct run *r, struct step step, const struct jdoc *answer,
+                               struct dependents *out)
+{
+    const struct jdoc *all = jdoc_get_typed(answer, "reaches", JDOC_ARRAY);
+    if (!leaves_parent(r, step))
+        return;
+    out->needed = true;
+    out->incomplete |= jdoc_get_bool(answer, "reaches_truncated");
+    for (uint32_t i = 0; all && i < all->n; i++) {
+        const struct jdoc *list = jdoc_get_typed(&all->items[i], "dependents", JDOC_ARRAY);
+        struct span environment = jdoc_get_text(&all->items[i], "environment");
+        out->incomplete |= jdoc_get_bool(&all->items[i], "more_dependents");
+        for (uint32_t k = 0; list && k < list->n; k++) {
+            struct span key = jdoc_get_text(&list->items[k], "key");
+            struct object x = { .kind = KIND(CONFIG),
+                                .name = ARENA_JOIN(r->arena, environment, SPAN("/"), key) };
+            if (span_is(jdoc_get_text(&list->items[k], "kind"), "config"))
+                objects_add(&out->configs, x);
+        }
+    }
+}
+
+static void simulate_all(struct state *s, bool applied)
+{
+    for (size_t i = 0; i < s->run->changes.n; i++)
+        state_simulate(s, s->run->changes.items[i], applied);
+}
+
+static bool is_unresolved(struct state *s, const struct value *v)
+{
+    return v->kind == KIND(CONFIG) && state_evaluate(s, v).faults & (FAULT_REFERENCE | FAULT_CYCLE);
+}
+
+/* Returns true if the config is a reason to refuse the changes. */
+static bool report_unresolved(struct run *r, const struct value *v, bool uncertain, bool quiet)
+{
+    const char *text = arena_format(
+        r->arena,
+        "with the changed parents, the references of %s %s not resolve in environment %.*s",
+        directory_label(v->kind, v->key, r->arena), uncertain ? "may" : "would",
+        SPAN_ARG(v->environment->name));
+    bool refuses = !uncertain && !option_flag(&r->options, "force");
+    if (!refuses)
+        directory_warn(r, text);
+    else if (!quiet)
+        cli_complain(EXIT_REFUSED, "%s; define what it refers to, or add --force", text);
+    return refuses;
+}
+
+int directory_check_dependents(struct run *r, const struct dependents *d)
+{
+    struct state s;
+    size_t refused = 0;
+    if (!d->needed)
+        return EXIT_DONE;
+    if (d->incomplete)
+        directory_warn(r, "the change of a parent has too many dependents to check all of those "
+                          "outside the directory; their references may no longer resolve");
+    state_open(&s, r);
+    state_add_outside(&s, &d->configs);
+    bool *was_unresolved = ARENA_ARRAY(&s.arena, bool, s.values.n + 1);
+    simulate_all(&s, false);
+    for (size_t i = 0; i < s.values.n; i++)
+        was_unresolved[i] = is_unresolved(&s, &s.values.items[i]);
+    simulate_all(&s, true);
+    for (size_t i = 0; i < s.values.n; i++)
+        if (!was_unresolved[i] && is_unresolved(&s, &s.values.items[i]))
+            refused += report_unresolved(r, &s.values.items[i], s.result.uncertain,
+                                         refused >= DIRECTORY_ERRORS_MAX);
+    state_close(&s);
+    r->http_status = 0;
+    return refused ? EXIT_REFUSED : EXIT_DONE;
+}
