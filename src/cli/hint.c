@@ -18,7 +18,8 @@ static const struct {
                               "check that the port is not its peer port" },
     { " mismatch", "the server's certificate is for another name or address; use one that it has" },
     { "certificate verify failed",
-      "--cacert FILE must be the authority that signed the server's certificate" },
+      "--cacert FILE must be the authority that signed the server's certificate; a context's CA "
+      "is used only for the endpoints that confman context list shows" },
 };
 
 void cli_hint(const char *said)

@@ -296,6 +296,10 @@ int cli_usage(const struct options *o)
         return cli_complain(EXIT_USAGE,
                             "%s: wants %s; \"%s\" is one word too many. See confman help %s", name,
                             arguments, o->args[max], name);
+    if (o->n_args > 0 && o->n_args == min - 1 && strchr(o->args[o->n_args - 1], '=') &&
+        strstr(arguments, " VALUE"))
+        return cli_complain(EXIT_USAGE, "%s: wants %s as separate words; replace the = by a space",
+                            name, arguments);
     return cli_complain(EXIT_USAGE, "%s: wants %s; see confman %s --help", name, arguments, name);
 }
 
@@ -369,11 +373,12 @@ static int add_named_option(struct parser *p, const char *name, const char *atta
     else if (option->type != OPTION_FLAG)
         text = take_word(p);
     /* An empty variable in a script leaves this behind, and the command would really write. */
-    if (!attached && strcmp(text, "--dry-run") == 0)
+    if (!attached &&
+        (strcmp(text, "--dry-run") == 0 || span_starts(span_text(text), span_text("--dry-run="))))
         return cli_complain(EXIT_USAGE,
                             "--%s wants %s, but --dry-run follows it; nothing was done. If that is "
-                            "the value, write --%s=--dry-run",
-                            option->name, option->value, option->name);
+                            "the value, write --%s=%s",
+                            option->name, option->value, option->name, text);
     if (!option_parse(option->type, text, &number))
         return bad_value(option, text);
     if (!attached)

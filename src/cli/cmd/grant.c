@@ -157,10 +157,13 @@ int cli_grant(const struct options *o, struct arena *arena)
                             : option_text_or(o, "services", option_text(o, "namespace"));
     int places = (option_text(o, "environment") != NULL) + (option_text(o, "namespace") != NULL) +
                  (option_text(o, "services") != NULL);
-    if (!option_text(o, "verbs") || places != 1)
+    if (places != 1)
         return cli_complain(EXIT_USAGE,
-                            "role %s: requires --verbs, and one of --environment, --namespace and "
-                            "--services; see confman help role",
+                            "role %s: give exactly one of --environment ENV (configs and flags), "
+                            "--namespace NS (secrets) and --services NS",
+                            o->args[0]);
+    if (!option_text(o, "verbs"))
+        return cli_complain(EXIT_USAGE, "role %s: give the verbs, such as --verbs read,write",
                             o->args[0]);
     if (!path_of(o->args[1], o->args[0], path))
         return cli_complain(EXIT_USAGE, "role %s: the name is too long", o->args[0]);

@@ -171,8 +171,10 @@ int flag_rollback(const struct options *o, struct arena *arena)
     without_verb.n_args--;
     memcpy(without_verb.args, o->args + 1, (size_t)o->n_args * sizeof(o->args[0]));
     if (o->n_args == 2 && !option_flag(o, "prefix"))
-        return cli_complain(EXIT_USAGE, "flag rollback: name the flags after the target, as in "
-                                        "confman flag rollback v3 NAME, or use --prefix");
+        return cli_complain(
+            EXIT_USAGE, "flag rollback: wants the version to return to and the flag's name, as in "
+                        "confman flag rollback v3 NAME, or --prefix; confman flag history NAME "
+                        "lists the versions");
     return run_rollback(&without_verb, arena);
 }
 
