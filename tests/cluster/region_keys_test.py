@@ -86,10 +86,11 @@ class TwoHomes(Readable):
             eventually(lambda: any(a["kind"] == "removed" for a in eu.get("regions")["alarms"]))
             eu.cli("region", "rejoin")
         unseal(eu, shares)
-        # The rotation has overwritten a user's write, which restore-all must not take for noise.
+        # The rotation has overwritten a user's write, which must not look like noise.
         born = "confman/secret/secret/born"
         self.assertIn("server for anonymous", eu.cli("region", "conflicts", born))
-        self.assertIn("restored: 1, left: 0", eu.cli("region", "restore-all", "eu", born))
+        self.assertIn("a user's write was lost",
+                      eu.cli("region", "restore-all", "eu", born, status=1))
         eu.cli("region", "discard-all", "eu", "confman/seal")
         self.assertIn("left: 0", eu.cli("region", "restore-all", "eu", "--force"))
         self.expect_readable((eu, us), secrets, texts)

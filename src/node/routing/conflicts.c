@@ -266,7 +266,12 @@ static const char *secret_restore_objection(struct call *call, const struct regi
     if (!span_starts(c->key, keys_prefix(KEYS_SECRET)))
         return NULL;
     const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
-    bool reencrypted = !c->lost.deleted && span_is(c->lost.author, "server");
+    /* The user's write may have reached the other home without this region learning of it. */
+    bool for_user = !c->lost.deleted && span_starts(c->lost.author, SPAN("server for "));
+    bool reencrypted = for_user || (!c->lost.deleted && span_is(c->lost.author, "server"));
+    if (!stored && for_user)
+        return "this secret does not exist now: either a user's write was lost, or the other home "
+               "removed the secret; review it, and use force to restore it";
     if (!stored)
         return reencrypted ? "this write re-encrypted a secret that does not exist now, and that "
                              "may have been removed on purpose; use force to restore it"
