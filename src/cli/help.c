@@ -257,7 +257,7 @@ void help_markdown(const struct cli_command *const *all)
          "a dash and a letter; a VALUE needs that only for `-h`, `-o` and `-e`. A value that looks "
          "like an option, such as `-dry-run`, gets a warning unless it follows "
          "`--`. An option refuses `--dry-run` as its value, except in the form "
-         "`--option=--dry-run`.\n\n" VALUE_SYNTAX
+         "`--change-log=--dry-run`.\n\n" VALUE_SYNTAX
          " A bare number counts seconds or bytes, unless the option says "
          "otherwise.\n\n"
          "## Options of every command\n\nThese, and `--environment`, may also stand before the "
