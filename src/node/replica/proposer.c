@@ -293,6 +293,15 @@ void replica_persist_commit_index(struct node *n)
     node_request_iteration(n);
 }
 
+/* A leader may discard uncommitted entries that were read at startup, by a truncation or with a
+ * checkpoint. They will never be applied, and the entries that replace them are new. */
+static void forget_discarded_entries(struct replica *r, const struct raft_update *u)
+{
+    uint64_t kept = u->cut ? u->cut - 1 : raft_last_index(r->raft);
+    if (r->ready_index > kept)
+        r->ready_index = kept;
+}
+
 void proposer_handle_update(struct node *n, const struct raft_update *u)
 {
     CHECK(!n->state.replica->taking); /* an update must be handled before the next step */
@@ -306,6 +315,7 @@ void proposer_handle_update(struct node *n, const struct raft_update *u)
         u->role == RAFT_CANDIDATE && n->state.replica->update.role != RAFT_CANDIDATE;
     leasing_on_raft_update(n, u);
     queue_records(n, u);
+    forget_discarded_entries(n->state.replica, u);
     n->state.replica->update = *u;
     n->header.term = u->term;
     forward_on_raft_update(n, u);

@@ -147,7 +147,8 @@ bool replica_poll_join(struct node *n);
 bool replica_connect_peers(struct node *n); /* logs the reason and returns false on failure */
 
 bool replica_store_is_nearly_full(const struct node *n); /* true above 3/4 of the store's limit */
-uint64_t replica_last_index_at_startup(const struct node *n); /* last index of the log at startup */
+/* The last index of the log at startup, less any entries that a leader has discarded since. */
+uint64_t replica_last_index_at_startup(const struct node *n);
 /* True once this member has stopped waiting for the cluster version to rise after startup. It stays
  * true from then on. */
 bool replica_cluster_version_is_settled(const struct node *n);

@@ -167,7 +167,7 @@ struct replica {
     uint32_t next_segment_bytes; /* from storage_next_segment_bytes */
     uint64_t auth_index;         /* index of the last auth change in the log at startup */
     bool auth_asked;         /* the checkpoint and log at startup leave authentication enabled */
-    uint64_t ready_index;    /* last index of the log at startup */
+    uint64_t ready_index;    /* see replica_last_index_at_startup */
     uint64_t log_bytes_read; /* size of the entries after the checkpoint at startup */
     struct compactor compactor;
     /* Renewals that wait for a lease's revocation, or for its TTL checkpoint to be cleared. */
