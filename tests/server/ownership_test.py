@@ -296,6 +296,22 @@ class DiscoveryTest(Base):
         self.call("eve", "POST", "/v3/kv/deleterange", key, 403)
         self.consul("ann", "session/renew/" + session)
 
+    def test_a_session_from_before_version_11(self):
+        self.node = node = consul_node(args=[*FAST_LOGIN, "--hold-level", "10"])
+        self.addCleanup(node.close)
+        node.start()
+        self.addCleanup(setattr, type(self), "endpoint", self.endpoint)
+        self.enable_auth(node.endpoint)
+        for user in "ann", "eve":
+            self.user(user, readwrite=["confman/session/"])
+        session = self.consul("ann", "session/create", dict(TTL="1h"))["ID"]
+        node.stop()
+        node.args[node.args.index("--hold-level") + 1] = "0"
+        node.start()
+        for verb in "renew", "destroy":
+            self.consul("eve", "session/%s/%s" % (verb, session), status=403)
+            self.consul("ann", "session/%s/%s" % (verb, session))
+
     def test_a_session_without_an_owner(self):
         self.user("eve", readwrite=["confman/session/"])
         self.call("root", "POST", "/v3/auth/disable", {})

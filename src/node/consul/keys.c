@@ -464,11 +464,22 @@ static void session_renewed(struct consul_query *q, const struct reply *reply)
     consul_respond(q->owner, &a);
 }
 
+/* Below MACHINE_LEVEL_OWNERS a session's record names no owner. The record is written only once, so
+ * its author is the user who created the session. */
+static struct span session_owner(const struct consul_query *q)
+{
+    const struct kv *kv = q->owner->node->machine.kv;
+    if (q->session.owner.len)
+        return q->session.owner;
+    return kv_author(kv, kv_get(kv, coordinate_session_key(q->session.id, &q->owner->arena), 0));
+}
+
 /* Every user of sessions may write all of confman/session/, so that permission cannot be the one
  * that overrides ownership. */
 static bool may_control_session(const struct consul_query *q)
 {
-    return !q->session.owner.len || span_equal(q->session.owner, q->request.user) ||
+    struct span owner = session_owner(q);
+    return !owner.len || span_equal(owner, q->request.user) ||
            call_allows(&q->request, call_prefix(CALL_DELETE, SPAN("confman/"), &q->owner->arena));
 }
 
