@@ -199,8 +199,8 @@ class ApprovalTest(unittest.TestCase):
         self.put_flag("pay-new", dict(ON, targeting={"if": [{"var": "beta"}, "on", "off"]},
                                       prerequisites=[{"flag": "mid", "variant": "on"}]))
         self.guard()
-        refusal = self.put_flag("ground", {"enabled": False}, "guard_approvals")
-        self.assertIn("disable that flag first", str(refusal))
+        self.put_flag("ground", {"enabled": False})
+        self.put_flag("ground", {"enabled": True}, "guard_approvals")
 
     def account(self, name):
         """Creates a service account. Returns the arguments of `call` that authenticate as it."""

@@ -241,17 +241,15 @@ class PathsTest(Base):
             put(name)
         self.call("PUT", "/v1/guards/fall-",
                   {"flags": True, "approvals": 1, "environments": ["prod"]})
-        for name in ("fall-on", "ground"):
-            put(name, "guard_approvals", kill=True)
-            put(name, "guard_approvals", enabled=False)
+        put("fall-on", "guard_approvals", kill=True)
+        put("fall-on", "guard_approvals", enabled=False)
         put("fall-on", state="DISABLED")
-        put("ground", "guard_approvals", state="DISABLED")
-        put("fall-needs", state="DISABLED")
-        put("ground", state="DISABLED")
+        put("ground", kill=True)
+        put("ground", kill=True, state="DISABLED")
         put("fall-off", kill=True)
         put("fall-static", kill=True)
 
-    def test_a_kill_switch_cannot_switch_a_guarded_flag_on(self):
+    def test_the_kill_switch_of_a_prerequisite_is_immediate(self):
         def put(name, code=None, needs=None, **fields):
             more = {"prerequisites": [dict(zip(("flag", "variant"), needs))]} if needs else {}
             self.call("PUT", "/v1/flags/" + name, {"enabled": True, **more, **fields}, code)
@@ -262,10 +260,9 @@ class PathsTest(Base):
             put("leaf-%d" % i, needs=needs)
         self.call("PUT", "/v1/guards/leaf-",
                   {"flags": True, "approvals": 1, "environments": ["prod"]})
-        put("legacy", "guard_approvals", enabled=False)
-        put("root", "guard_approvals", enabled=False)
-        put("legacy", state="DISABLED")
-        put("basis", enabled=False)
+        for name in ("legacy", "root", "basis"):
+            put(name, enabled=False)
+            put(name, "guard_approvals")
 
     def test_an_inner_plan_cannot_loosen_the_outer(self):
         def plan(outer, inner):

@@ -318,9 +318,6 @@ static void add_guard_error(struct validator *c, const struct guard_walk *w, enu
     struct config_fault f = fault_about(c, v);
     f.by = guard_name_is_visible(&c->impact, w) ? "guard" : NULL;
     f.name = arena_copy(c->arena, w->name);
-    if (v->switched_on && (e == ERR_GUARD_APPROVALS || e == ERR_GUARD_ROLLOUT))
-        why = "a guarded flag could be switched on by the kill switch of its prerequisite: disable "
-              "that flag first, or have the change approved";
     f.message =
         v->direct ? arena_copy(c->arena, span_text(why))
                   : arena_format_span(c->arena, "it changes what environment %.*s reads, where %s",

@@ -257,19 +257,6 @@ struct follower {
     bool exactly; /* the referrers name the target's environment */
 };
 
-/* A kill switch passes to a dependent flag as such, unless it can switch that flag on. */
-static enum impact_change passed_change(const struct follower *f, struct impact_value *v)
-{
-    struct span own = v->stored[IMPACT_AFTER].value, other = f->target->stored[IMPACT_AFTER].value;
-    if (f->target->change != IMPACT_KILL)
-        return f->target->change;
-    impact_charge(f->m, own.len + other.len);
-    bool enables = flagset_needs_fallback(own, f->target->name, other, &f->m->scratch);
-    arena_reset(&f->m->scratch);
-    v->switched_on = v->switched_on || enables;
-    return enables ? IMPACT_CHANGED : IMPACT_KILL;
-}
-
 static void visit_dependent(const struct follower *f, enum link_kind kind,
                             struct impact_environment *e, struct span name, struct span key)
 {
@@ -279,7 +266,7 @@ static void visit_dependent(const struct follower *f, enum link_kind kind,
         return;
     v->dependent = true;
     /* Also if it resolves to the same here: secrets and running rollouts are not resolved. */
-    raise_change(f->m, v, passed_change(f, v), f->target->cause);
+    raise_change(f->m, v, f->target->change, f->target->cause);
 }
 
 static bool uses_rule(const struct fval *v, struct span name)

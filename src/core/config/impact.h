@@ -62,10 +62,9 @@ struct impact_value {
     struct found stored[2];
     struct span cause; /* a key written by the transaction that affects this value */
     enum impact_change change;
-    bool direct;      /* the transaction writes this key in this environment */
-    bool dependent;   /* affected through a reference, a prerequisite or a shared rule */
-    bool lost;        /* true if the change counts as a deletion of this value */
-    bool switched_on; /* the kill switch of a prerequisite can switch this flag on */
+    bool direct;    /* the transaction writes this key in this environment */
+    bool dependent; /* affected through a reference, a prerequisite or a shared rule */
+    bool lost;      /* true if the change counts as a deletion of this value */
     bool queued;
     struct impact_value *next, *next_queued, *same_hash;
 };

@@ -125,28 +125,6 @@ bool flagset_is_inert(struct span definition, struct arena *arena)
     return is_disabled(&def) || (flagset_is_killed(&def) && !serves);
 }
 
-bool flagset_needs_fallback(struct span definition, struct span name, struct span prerequisite,
-                            struct arena *arena)
-{
-    struct fval def, other;
-    char why[FLAG_WHY_MAX];
-    if (flagset_kills(definition, arena) || fval_read(definition, arena, &def, why) != ERR_OK ||
-        fval_read(prerequisite, arena, &other, why) != ERR_OK)
-        return false;
-    const struct fval *list = fval_find(&def, SPAN("prerequisites"));
-    for (uint32_t i = 0; list && list->type == FVAL_LIST && i < list->n; i++) {
-        const struct fval *flag = fval_find(&list->items[i], SPAN("flag"));
-        const struct fval *variant = fval_find(&list->items[i], SPAN("variant"));
-        if (!flag || !variant || !span_equal(fval_span(flag), name))
-            continue;
-        bool matches = span_equal(fval_span(variant), default_variant(&other));
-        /* The empty name matches a flag that serves no variant. */
-        if (!fval_span(variant).len || (!is_disabled(&other) && matches) || falls_back_to_on(&def))
-            return true;
-    }
-    return false;
-}
-
 static bool read_side(struct span text, struct arena *arena, struct side *s)
 {
     const struct flag *flag;

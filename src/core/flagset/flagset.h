@@ -131,11 +131,6 @@ bool flagset_only_kills(struct span before, struct span after, struct arena *are
 struct span flagset_apply_switch(struct span definition, struct span off, struct arena *arena);
 /* True if the flag is switched off, and then serves false or no value at all. */
 bool flagset_is_inert(struct span definition, struct arena *arena);
-/* True if the flag requires the variant that its prerequisite `name`, which has the definition
- * `prerequisite`, serves when switched off, or if it falls back to "on" without it. Switching that
- * one off can then switch this one on. */
-bool flagset_needs_fallback(struct span definition, struct span name, struct span prerequisite,
-                            struct arena *arena);
 
 /* Where the key of a flag has its environment and name; false: it is none of a flag, or the name is
  * not UTF-8 (such flags are passed over). */
