@@ -181,7 +181,8 @@ class CredentialTest(Case):
         session, key = self.session("root"), self.key("admin", "root", ttl_s=HOUR)
         bound, orphan = (self.using(session).login("token/create", ttl=YEARS, no_parent=flag)
                          for flag in (False, True))
-        self.assertGreater(bound.read(SELF)["ttl"], 3000 * DAY)
+        self.assert_valid([bound], 300)
+        self.assertGreater(orphan.read(SELF)["ttl"], 3000 * DAY)
         self.native(session, "POST", "logout", {})
         self.assert_revoked([bound])
         self.assert_valid([orphan])
@@ -194,6 +195,20 @@ class CredentialTest(Case):
         self.assertGreater(for_app.read(SELF)["ttl"], 29 * DAY)
         self.root.native("PUT", "service-accounts/admin", roles=["root"], disabled=True)
         self.assert_revoked([for_app])
+
+    def test_an_orphan_is_independent_only_with_sudo(self):
+        self.start()
+        self.root.native("PUT", "roles/plain", grants=[])
+        self.root.write("sys/policy/plain", policy='path "auth/token/*" { policy = "write" }')
+        keys = self.key("ci", ttl_s=HOUR), self.key("job", "plain", ttl_s=HOUR)
+        free = self.using(keys[0]).login("token/create", policies=["app"], no_parent=True)
+        bound = self.using(keys[1]).login("token/create-orphan", policies=["plain"])
+        for key in keys:
+            self.revoke_key(key)
+        self.assertGreater(free.read(SELF)["ttl"], DAY)
+        self.assert_revoked([bound])
+        self.root.native("PUT", "service-accounts/ci", roles=["app"], disabled=True)
+        self.assert_revoked([free])
 
     def test_stream_tickets(self):
         self.start()

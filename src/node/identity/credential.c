@@ -27,7 +27,7 @@ struct bearer_origin credential_describe_password(struct node *n, struct span us
                                    .password = password_fingerprint(n, user, arena) };
 }
 
-static struct bearer_origin session_origin(struct call *call, struct span token, bool unlimited)
+static struct bearer_origin session_origin(struct call *call, struct span token)
 {
     struct node *n = call->node;
     struct bearer_origin o =
@@ -45,8 +45,6 @@ static struct bearer_origin session_origin(struct call *call, struct span token,
      * to an OIDC issuer's tokens. */
     if (ours && !simple && oidc_token_looks_like_jwt(n, token))
         o.ends_ms -= OIDC_SKEW_S * 1000;
-    if (ours && unlimited)
-        o.ends_ms = 0;
     o.ends_ms = bearer_sooner(o.ends_ms, token_revocation_time_ms(n, hash));
     return o;
 }
@@ -60,8 +58,7 @@ static int64_t certificate_end_ms(struct node *n, const struct bearer_origin *o)
     return end_ms > 0 ? end_ms : BEARER_ENDED;
 }
 
-struct bearer_origin credential_describe_caller(struct call *call, struct span token,
-                                                bool unlimited)
+struct bearer_origin credential_describe_caller(struct call *call, struct span token)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;
@@ -78,7 +75,7 @@ struct bearer_origin credential_describe_caller(struct call *call, struct span t
         o.kind = BEARER_ORIGIN_TOKEN;
         o.id = arena_copy(&call->arena, client_token_store_key(n, token, &index));
     } else if (!account_token_split(token, &name, &o.id, &secret)) {
-        o = session_origin(call, token, unlimited);
+        o = session_origin(call, token);
     }
     return o;
 }

@@ -206,10 +206,8 @@ int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a 
 /* ---- credential.c ---- */
 
 /* Returns a record of the credential that has just authenticated the call, allocated in the call's
- * arena. token is the string that the caller presented. If ignore_session_ttl is set, the record
- * does not expire with a confman session token, though a logout still invalidates it. */
-struct bearer_origin credential_describe_caller(struct call *call, struct span token,
-                                                bool ignore_session_ttl);
+ * arena. token is the string that the caller presented. */
+struct bearer_origin credential_describe_caller(struct call *call, struct span token);
 struct bearer_origin credential_describe_password(struct node *n, struct span user,
                                                   struct arena *arena);
 /* Returns when the credential with which the Vault token t was obtained expires or expired, in Unix

@@ -29,7 +29,7 @@ static bool sign(struct node *n, struct span environment, struct span text, uint
 
 static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 {
-    struct bearer_origin o = credential_describe_caller(call, call->caller.said, false);
+    struct bearer_origin o = credential_describe_caller(call, call->caller.said);
     struct buf bytes;
     /* Omits the credential's expiry if it moves with the clock or lies after the ticket's own. A
      * moving expiry would change the response's ETag; a session is looked up when the ticket is

@@ -306,14 +306,14 @@ static bool wants_orphan(struct vault_work *w, json_t *role)
            (role ? jsonr_get_bool(role, "orphan") : jsonr_get_bool(w->in, "no_parent"));
 }
 
-/* A token is revoked together with its creator's credential. Only an administrator can create an
- * independent token: an orphan with its own policies, or an orphan that stands in for Vault's root
- * token. */
+/* A token is revoked together with its creator's credential. Only a caller with "sudo", which
+ * Vault requires for -orphan, can create an independent token: an orphan with its own policies, or
+ * an orphan that stands in for Vault's root token. */
 static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *creator = &w->caller.token;
-    bool independent = wants_orphan(w, role) && vault_is_root(w, creator) &&
-                       (t->chosen || span_equal(t->user, AUTH_ROOT));
+    bool independent =
+        wants_orphan(w, role) && w->sudo && (t->chosen || span_equal(t->user, AUTH_ROOT));
     t->origin = client_token_get_root_credential(w->node, creator);
     if (independent || !auth_enabled(w->node->machine.auth))
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };

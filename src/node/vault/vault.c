@@ -360,10 +360,8 @@ static void on_authenticated(struct call *call)
         w->caller.text = c->said;
     /* The caller's credential is recorded now, because the password may change while the request
      * waits for its read index. */
-    if (w->request.wrap_ttl_s || span_starts(span_text(w->request.path), SPAN(BEARER_MADE))) {
-        bool admin = auth_has_role(w->node->machine.auth, principal_name(c->who), AUTH_ROOT);
-        w->origin = credential_describe_caller(call, w->caller.text, admin);
-    }
+    if (w->request.wrap_ttl_s || span_starts(span_text(w->request.path), SPAN(BEARER_MADE)))
+        w->origin = credential_describe_caller(call, w->caller.text);
     c->err = ERR_OK; /* unauthenticated routes ignore a bad token */
     if (!c->who)
         c->said = SPAN_NONE;
