@@ -58,7 +58,7 @@ const edit = async (name, taken) => {
 const remove = (name) =>
   dialog({
     title: `Delete the policy ${name}?`,
-    body: h("p", {}, "Its rules stop applying at once. This cannot be undone."),
+    body: h("p", {}, "Its grants end at once. Its deny rules still apply. This cannot be undone."),
     action: "Delete",
     danger: true,
     submit: () => ask("DELETE", policyPath(name)),

@@ -147,6 +147,54 @@ class DenyTest(unittest.TestCase):
         self.root.must("DELETE", "sys/policy/ops")
         self.assertEqual((client.status(OPEN), client.status(HIDDEN)), (403, 403))
 
+    def test_a_deleted_policy_keeps_its_deny(self):
+        self.root.write("sys/policy/gone", policy=rule(HIDDEN, "deny"))
+        parent = self.root.login("token/create", policies=["app", "gone"])
+        orphan = parent.login("token/create-orphan", policies=["app"])
+        login = self.root.approle("gone", token_policies="app,gone")
+        self.assertIn("still apply", self.root.must("DELETE", "sys/policy/gone")["warnings"][0])
+        self.root.must("DELETE", "sys/policy/gone")
+        self.assertEqual(self.root.status("sys/policy/gone"), 404)
+        self.assert_descendants_bound(parent)
+        self.assert_bound(orphan)
+        self.assert_bound(self.nobody.login("approle/login", **login))
+        answer = self.root.native(
+            "GET", "can-i?user=approle:gone&verb=read&kind=vault&resource=" + HIDDEN)
+        self.assertEqual((answer["allowed"], answer["names"]), (False, ["gone"]))
+        self.assertIn('deleted policy "gone" still denies', answer["reason"])
+
+        self.root.write("sys/policy/gone", policy=rule(OPEN, "read"))
+        self.assertEqual(self.root.ask("DELETE", "sys/policy/gone"), (204, {}))
+        self.assertEqual([t.status(p) for t in (parent, orphan) for p in (OPEN, HIDDEN)], [200] * 4)
+
+    def test_a_deleted_policy_keeps_binding_a_role(self):
+        user = self.user("dan")
+        self.root.write("sys/policy/dan", policy=rule(HIDDEN, "deny"))
+        self.root.must("DELETE", "sys/policy/dan")
+        self.assertEqual((user.status(OPEN), user.status(HIDDEN)), (200, 403))
+        self.assertEqual(Client(self.root.node.port).ask(
+            "GET", "secrets/app/hidden", None, {"Authorization": "Bearer " + user.token})[0], 401)
+
+    def test_a_deleted_policy_keeps_narrowing_others(self):
+        def allowed():
+            return [client.ask(method, "secret/" + path, body)[0] != 403 for method, path, body in (
+                ("GET", "data/n/fixed", None), ("PUT", "data/n/fixed", dict(data={})),
+                ("PUT", "data/n/cas", dict(data={})),
+                ("PUT", "data/n/cas", dict(data={}, options={})),
+                ("LIST", "metadata/n/sub", None), ("GET", "data/extra", None))]
+
+        self.root.write("sys/policy/wide", policy=rule("secret/+/n/*", "create", "read", "list"))
+        self.root.write("sys/policy/fixed", policy=rule("secret/data/n/fixed", "read") +
+                        rule("secret/metadata/n/sub/", "read") + rule("secret/data/extra", "read"))
+        self.root.write("sys/policy/cas", policy='path "secret/data/n/cas" { capabilities = '
+                        '["create"]\n required_parameters = ["options"] }')
+        client = self.root.login("token/create", policies=["wide", "fixed", "cas"])
+        self.assertEqual(allowed(), [True, False, False, True, False, True])
+        for name in "fixed", "cas":
+            self.root.must("DELETE", "secret/metadata/n/cas")
+            self.root.must("DELETE", "sys/policy/" + name)
+            self.assertEqual(allowed(), [True, False, False, True, False, False])
+
     def test_a_deny_that_cannot_bind_gets_a_warning(self):
         self.role("staff")
         body = dict(policy=rule(HIDDEN, "deny"))

@@ -3,7 +3,8 @@
  * A token carries a list of names: the policies it was given, or the roles of its user. Each name
  * grants the ACL policy of that name and the key permissions of the role of that name. A "deny" in
  * the deciding rule rejects the request; otherwise either a policy or a role can allow it. A "deny"
- * that binds one of the token's creators binds the token too (creators.c). */
+ * that binds one of the token's creators binds the token too (creators.c). A deleted policy grants
+ * nothing, but still restricts the tokens that have its name (policy.c). */
 #include "node/vault/vault_int.h"
 
 static const struct auth *auth_of(const struct vault_work *w)
@@ -179,39 +180,74 @@ static const char *template_variable(void *context, struct span name)
     return jsonr_get_string(vault_parse_json(w, t->alias_meta), arena_text(w->arena, name));
 }
 
-static struct policy_match match_policies(struct vault_work *w, const struct bearer_token *t,
-                                          const char *path)
+/* A path that is being matched. A folder is also matched with a trailing slash. */
+struct path_matcher {
+    struct policy_match plain, slashed;
+    bool folder;
+};
+
+static void add_policy(struct path_matcher *p, json_t *policy)
 {
-    struct templating context = { w, t };
-    struct policy_match m = { w->arena, span_text(path), template_variable, .context = &context };
-    json_t *names = vault_policies_of(w, t);
-    for (size_t i = 0; i < json_array_size(names); i++)
-        policy_match(&m, vault_policy(w, vault_item(names, i)));
-    m.context = NULL;
-    return m;
+    policy_match(&p->plain, policy);
+    if (p->folder)
+        policy_match(&p->slashed, policy);
 }
 
 /* As in Vault, a rule for exactly "a/" takes precedence, then a rule that matches "a", then a rule
  * that matches "a/". */
-static struct policy_match match_folder(struct vault_work *w, const struct bearer_token *t,
-                                        const char *path)
+static struct vault_match *deciding_rule(struct vault_work *w, const struct path_matcher *p)
 {
-    struct policy_match with = match_policies(w, t, VAULT_TEXT(w, "%s/", path)),
-                        without = match_policies(w, t, path);
-    return policy_is_exact_match(&with) || !without.rules ? with : without;
+    struct vault_match *m = ARENA_NEW(w->arena, struct vault_match);
+    bool slashed = p->folder && (policy_is_exact_match(&p->slashed) || !p->plain.rules);
+    *m = (struct vault_match){ .rule = slashed ? p->slashed : p->plain };
+    m->rule.context = NULL;
+    return m;
 }
 
-/* Matches the token's policies. The result is a "deny" if it is one for any of its creators. */
-static struct policy_match match_with_creators(struct vault_work *w, const struct bearer_token *t,
-                                               const struct vault_creator *creators,
-                                               const char *path, bool folder)
+static const struct vault_match *match_policies(struct vault_work *w, const struct bearer_token *t,
+                                                const char *path, bool folder)
 {
-    struct policy_match m = (folder ? match_folder : match_policies)(w, t, path);
+    struct templating context = { w, t };
+    struct policy_match m = { w->arena, span_text(path), template_variable, .context = &context };
+    struct path_matcher live = { m, m, folder };
+    json_t *names = vault_policies_of(w, t);
+    if (folder)
+        live.slashed.path = span_text(VAULT_TEXT(w, "%s/", path));
+    for (size_t i = 0; i < json_array_size(names); i++)
+        add_policy(&live, vault_policy(w, vault_item(names, i)));
+    struct vault_match *first = deciding_rule(w, &live), *last = first;
+    for (size_t i = 0; i < json_array_size(names); i++) {
+        json_t *deleted = vault_deleted_policy(w, vault_item(names, i));
+        if (!deleted)
+            continue;
+        struct path_matcher with_deleted = live;
+        add_policy(&with_deleted, deleted);
+        last->next = deciding_rule(w, &with_deleted);
+        last = last->next;
+        last->deleted_policy = vault_item(names, i);
+    }
+    return first;
+}
+
+/* Returns the capabilities that all matches grant, or POLICY_DENY if one of them denies. */
+static unsigned common_capabilities(const struct vault_match *m)
+{
+    unsigned common = m->rule.capabilities;
+    for (; m; m = m->next) {
+        if (m->rule.capabilities == POLICY_DENY)
+            return POLICY_DENY;
+        common &= m->rule.capabilities;
+    }
+    return common;
+}
+
+static bool creator_is_denied(struct vault_work *w, const struct vault_creator *creators,
+                              const char *path, bool folder)
+{
     for (const struct vault_creator *c = creators; c; c = c->next)
-        if ((folder ? match_folder : match_policies)(w, &c->token, path).capabilities ==
-            POLICY_DENY)
-            m.capabilities = POLICY_DENY;
-    return m;
+        if (common_capabilities(match_policies(w, &c->token, path, folder)) == POLICY_DENY)
+            return true;
+    return false;
 }
 
 /* ---- roles ---- */
@@ -291,7 +327,8 @@ bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m)
     struct span prefix = span_text(vault_mount_prefix(w, m));
     if (w->unproven != ERR_OK)
         return false;
-    return vault_is_root(w, t) || match_policies(w, t, VAULT_TEXT(w, "%s/", m->path)).below ||
+    return vault_is_root(w, t) ||
+           match_policies(w, t, VAULT_TEXT(w, "%s/", m->path), false)->rule.below ||
            (m->engine == VAULT_ENGINE_CUBBYHOLE && !t->chosen) ||
            some_role_covers(w, t, prefix, kv_prefix_end(prefix, w->arena), AUTH_READ, true);
 }
@@ -303,27 +340,37 @@ static const unsigned capability_of[VAULT_OTHER] = {
     [VAULT_POST] = POLICY_UPDATE, [VAULT_PATCH] = POLICY_PATCH, [VAULT_DEL] = POLICY_DELETE,
 };
 
-static bool is_allowed(struct vault_work *w, json_t *given)
+bool vault_rule_allows(struct vault_work *w, const struct policy_match *rule, json_t *given)
 {
-    const struct bearer_token *t = &w->caller.token;
     enum vault_method method = w->request.method;
     unsigned access = w->route->access, needed = capability_of[method];
-    struct policy_match m =
-        match_with_creators(w, t, vault_creators_of(w, t), w->request.path, method == VAULT_LIST);
     if (method == VAULT_POST && access & VAULT_CREATES && !vault_store_get(w, w->key))
         needed = POLICY_CREATE;
     needed |= access & VAULT_SUDO ? POLICY_SUDO : 0;
     /* Denied parameter values are also checked in canonical form, so that another spelling cannot
      * bypass the rule. */
-    w->by_policy = (m.capabilities & needed) == needed &&
-                   policy_allows_wrapping(&m, w->request.wrap_ttl_s) &&
-                   (method == VAULT_LIST || method == VAULT_DEL ||
-                    (policy_allows_parameters(&m, given) && !policy_denies_parameters(&m, w->in)));
-    w->sudo = m.capabilities & POLICY_SUDO;
+    return (rule->capabilities & needed) == needed &&
+           policy_allows_wrapping(rule, w->request.wrap_ttl_s) &&
+           (method == VAULT_LIST || method == VAULT_DEL ||
+            (policy_allows_parameters(rule, given) && !policy_denies_parameters(rule, w->in)));
+}
+
+static bool is_allowed(struct vault_work *w, json_t *given)
+{
+    const struct bearer_token *t = &w->caller.token;
+    enum vault_method method = w->request.method;
+    const struct vault_match *m = vault_match_request(w);
+    unsigned granted = common_capabilities(m);
+    if (creator_is_denied(w, vault_creators_of(w, t), w->request.path, method == VAULT_LIST))
+        granted = POLICY_DENY;
+    w->by_policy = granted != POLICY_DENY;
+    for (; m && w->by_policy; m = m->next)
+        w->by_policy = vault_rule_allows(w, &m->rule, given);
+    w->sudo = granted & POLICY_SUDO;
     if (w->by_policy || t->chosen)
         w->call->caller.granted = true;
     return w->by_policy ||
-           (m.capabilities != POLICY_DENY && roles_allow_route(w, t, access, w->key, method));
+           (granted != POLICY_DENY && roles_allow_route(w, t, w->route->access, w->key, method));
 }
 
 /* As with leases, a client can always keep its token alive or give it up. */
@@ -353,10 +400,9 @@ bool vault_is_allowed(struct vault_work *w, json_t *given)
     return is_allowed(w, given);
 }
 
-struct policy_match vault_match_request(struct vault_work *w)
+const struct vault_match *vault_match_request(struct vault_work *w)
 {
-    return (w->request.method == VAULT_LIST ? match_folder : match_policies)(w, &w->caller.token,
-                                                                             w->request.path);
+    return match_policies(w, &w->caller.token, w->request.path, w->request.method == VAULT_LIST);
 }
 
 /* ---- sys/capabilities ---- */
@@ -388,7 +434,9 @@ static json_t *capabilities(struct vault_work *w, const struct bearer_token *t,
     if (vault_is_root(w, t))
         return vault_split_commas(w, AUTH_ROOT);
     path = arena_text(w->arena, span_of(path, len - folder));
-    unsigned found = match_with_creators(w, t, creators, path, folder).capabilities;
+    unsigned found = creator_is_denied(w, creators, path, folder)
+                         ? POLICY_DENY
+                         : common_capabilities(match_policies(w, t, path, folder));
     json_t *names = vault_autorelease(w, json_array());
     if (found != POLICY_DENY)
         found |= capabilities_of_roles(w, t, path);
@@ -404,7 +452,8 @@ static size_t match_cost_bytes(struct vault_work *w, const struct bearer_token *
     json_t *names = vault_policies_of(w, t);
     size_t bytes = 1;
     for (size_t i = 0; i < json_array_size(names); i++)
-        bytes += POLICY_COST_BYTES + vault_policy_size(w, vault_item(names, i));
+        bytes += POLICY_COST_BYTES + vault_policy_size(w, vault_item(names, i)) +
+                 vault_deleted_policy_text(w, vault_item(names, i)).len;
     return bytes;
 }
 

@@ -77,7 +77,8 @@ static bool has_deny_rule(struct vault_work *w, const struct bearer_token *t)
 {
     json_t *names = vault_policies_of(w, t);
     for (size_t i = 0; i < json_array_size(names); i++)
-        if (policy_has_deny(vault_policy(w, vault_item(names, i))))
+        if (policy_has_deny(vault_policy(w, vault_item(names, i))) ||
+            policy_has_deny(vault_deleted_policy(w, vault_item(names, i))))
             return true;
     return false;
 }

@@ -89,7 +89,7 @@ static const char *find_names(struct vault_work *w, const struct policy_match *r
         struct span name = arena_copy(w->arena, span_text(vault_item(all, i)));
         w->caller.token.chosen = true;
         w->caller.token.policies = name;
-        struct policy_match m = vault_match_request(w);
+        struct policy_match m = vault_match_request(w)->rule;
         bool denies = m.capabilities == POLICY_DENY;
         if (rule ? m.rules && span_equal(m.pattern, rule->pattern) &&
                        denies == (rule->capabilities == POLICY_DENY)
@@ -101,15 +101,29 @@ static const char *find_names(struct vault_work *w, const struct policy_match *r
     return can_i_quote_names(names, out->n_names, w->arena);
 }
 
-/* If a creator of the token is denied the request, makes it the subject and sets its rule. */
-static bool find_denied_creator(struct vault_work *w, struct policy_match *rule)
+/* Returns the match that explains a refusal: the first that denies, or else the first that does not
+ * allow the request. */
+static const struct vault_match *find_refusal(struct vault_work *w)
+{
+    const struct vault_match *all = vault_match_request(w), *m;
+    for (m = all; m; m = m->next)
+        if (m->rule.capabilities == POLICY_DENY)
+            return m;
+    for (m = all; m; m = m->next)
+        if (!vault_rule_allows(w, &m->rule, w->in))
+            return m;
+    return all;
+}
+
+/* If a creator of the token is denied the request, makes it the subject and sets its match. */
+static bool find_denied_creator(struct vault_work *w, const struct vault_match **match)
 {
     struct bearer_token token = w->caller.token;
     for (const struct vault_creator *c = vault_creators_of(w, &token); c; c = c->next) {
         w->caller.token = c->token;
-        struct policy_match m = vault_match_request(w);
-        if (m.capabilities == POLICY_DENY) {
-            *rule = m;
+        const struct vault_match *m = find_refusal(w);
+        if (m->rule.capabilities == POLICY_DENY) {
+            *match = m;
             return true;
         }
     }
@@ -117,17 +131,38 @@ static bool find_denied_creator(struct vault_work *w, struct policy_match *rule)
     return false;
 }
 
+static void explain_deleted_policy(struct vault_work *w, const struct vault_match *m,
+                                   struct can_i_result *out)
+{
+    struct span *name = ARENA_NEW(w->arena, struct span);
+    *name = arena_copy(w->arena, span_text(m->deleted_policy));
+    out->decided_by = "policy";
+    out->names = name;
+    out->n_names = 1;
+    out->reason = VAULT_TEXT(w, "the rule for \"%.*s\" in the deleted policy \"%s\" still %s it",
+                             SPAN_ARG(m->rule.pattern), m->deleted_policy,
+                             m->rule.capabilities == POLICY_DENY ? "denies" : "restricts");
+    out->remedy = "as root, write that policy again without the rule";
+}
+
 static void explain_rules(struct vault_work *w, struct can_i_result *out)
 {
-    struct policy_match m = vault_match_request(w);
     out->allowed = vault_is_allowed(w, w->in);
-    bool inherited = !out->allowed && m.capabilities != POLICY_DENY && find_denied_creator(w, &m);
+    const struct vault_match *match = out->allowed ? vault_match_request(w) : find_refusal(w);
+    bool inherited =
+        !out->allowed && match->rule.capabilities != POLICY_DENY && find_denied_creator(w, &match);
+    struct policy_match m = match->rule;
     bool denied = m.capabilities == POLICY_DENY;
+    if (!out->allowed)
+        out->remedy = denied ? "as root, remove the deny, or add a more specific rule for the path"
+                             : "as root, add the capability for this path to one of the policies";
     if (out->allowed && !w->by_policy) {
         const char *roles = find_names(w, NULL, out);
         out->decided_by = out->n_names ? "role" : "default";
         out->reason = out->n_names ? VAULT_TEXT(w, "role %s allows it", roles)
                                    : "the user's own permissions allow it";
+    } else if (match->deleted_policy) {
+        explain_deleted_policy(w, match, out);
     } else if (m.rules) {
         out->decided_by = "policy";
         out->reason = VAULT_TEXT(w, "the rule for \"%.*s\" in policy %s %s it", SPAN_ARG(m.pattern),
@@ -141,9 +176,6 @@ static void explain_rules(struct vault_work *w, struct can_i_result *out)
     }
     if (inherited)
         out->reason = VAULT_TEXT(w, "%s, which binds a creator of the token", out->reason);
-    if (!out->allowed)
-        out->remedy = denied ? "as root, remove the deny, or add a more specific rule for the path"
-                             : "as root, add the capability for this path to one of the policies";
 }
 
 static void decide(struct vault_work *w, struct can_i_result *out)

@@ -17,15 +17,37 @@ static struct span text_of(struct vault_work *w, const char *name)
     return strcmp(name, "default") == 0 ? span_text(policy_default) : SPAN_NONE;
 }
 
-json_t *vault_policy(struct vault_work *w, const char *name)
+static json_t *rules_of(struct vault_work *w, const char *name, struct span text)
 {
-    struct span text = text_of(w, name);
     json_t *rules =
         text.data ? vault_parse_cached(w, vault_state(w->node)->policies, text, policy_parse_acl)
                   : NULL;
     if (text.data && !rules) /* written through another API; fail, as it might contain a deny */
         vault_fail(w, 500, VAULT_TEXT(w, "the policy \"%s\" cannot be parsed", name));
     return rules;
+}
+
+json_t *vault_policy(struct vault_work *w, const char *name)
+{
+    return rules_of(w, name, text_of(w, name));
+}
+
+/* A policy can restrict other policies: by a "deny", by a more specific rule that grants less, or
+ * by constraints on parameters. Its text is therefore kept when it is deleted, as the value of the
+ * key that reserves its name. Earlier releases left that value empty. */
+struct span vault_deleted_policy_text(struct vault_work *w, const char *name)
+{
+    if (text_of(w, name).data)
+        return SPAN_NONE;
+    const struct kv_version *v =
+        vault_store_get(w, VAULT_TEXT(w, KEYS_DELETED_POLICIES "%s", name));
+    return v ? kv_value(v) : SPAN_NONE;
+}
+
+json_t *vault_deleted_policy(struct vault_work *w, const char *name)
+{
+    struct span text = vault_deleted_policy_text(w, name);
+    return text.len ? rules_of(w, name, text) : NULL;
 }
 
 size_t vault_policy_size(struct vault_work *w, const char *name)
@@ -104,6 +126,18 @@ static bool write_policy(struct vault_work *w, const char *key, const char *prob
     return vault_require_cluster_version(w);
 }
 
+static void keep_deleted_policy(struct vault_work *w, const char *name, struct span text)
+{
+    json_t *rules = vault_parse_cached(w, vault_state(w->node)->policies, text, policy_parse_acl);
+    if (policy_has_deny(rules))
+        vault_warn(w,
+                   VAULT_TEXT(w,
+                              "The \"deny\" rules of \"%s\" still apply to every token with that "
+                              "policy or role. To lift them, write the policy again without them.",
+                              name));
+    vault_put(w, VAULT_TEXT(w, KEYS_DELETED_POLICIES "%s", name), arena_copy(w->arena, text));
+}
+
 bool vault_on_policy(struct vault_work *w)
 {
     const char *name = w->names.name, *key = VAULT_TEXT(w, POLICIES "%s", name);
@@ -121,7 +155,7 @@ bool vault_on_policy(struct vault_work *w)
     if (!deletes)
         return write_policy(w, key, "failed to parse policy", policy_parse_acl);
     if (text.data)
-        vault_put(w, VAULT_TEXT(w, KEYS_DELETED_POLICIES "%s", name), SPAN_NONE);
+        keep_deleted_policy(w, name, text);
     vault_remove(w, key);
     return true;
 }

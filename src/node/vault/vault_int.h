@@ -245,7 +245,17 @@ bool vault_authenticate(struct vault_work *w); /* authenticates the caller; coun
 bool vault_authorize(struct vault_work *w, json_t *given);
 /* True if the policies or roles of the caller's token allow the request. Does not fail it. */
 bool vault_is_allowed(struct vault_work *w, json_t *given);
-struct policy_match vault_match_request(struct vault_work *w); /* against the token's policies */
+/* The rule that decides about a path. The first match of a list is that of the token's policies.
+ * Each further one is the match that they would give together with one of its deleted policies.
+ * Policies allow a request only if every match allows it. */
+struct vault_match {
+    struct policy_match rule;
+    const char *deleted_policy; /* NULL in the first match */
+    struct vault_match *next;
+};
+const struct vault_match *vault_match_request(struct vault_work *w);
+/* True if the rule grants what the request needs, and allows its parameters and wrapping. */
+bool vault_rule_allows(struct vault_work *w, const struct policy_match *rule, json_t *given);
 /* Returns the store key that permissions for this route are checked against, or NULL if there is
  * none. */
 const char *vault_permission_key(struct vault_work *w, const struct vault_mount *m,
@@ -277,6 +287,9 @@ bool vault_make_orphan(struct vault_work *w, struct bearer_token *t);
 
 json_t *vault_policy(struct vault_work *w, const char *name);     /* the rules; NULL if not found */
 size_t vault_policy_size(struct vault_work *w, const char *name); /* bytes of policy text */
+/* The last text and rules of a deleted policy; empty and NULL if the policy exists or never did. */
+struct span vault_deleted_policy_text(struct vault_work *w, const char *name);
+json_t *vault_deleted_policy(struct vault_work *w, const char *name);
 /* True if this name, among the token's policies, refers to the role of the same name. */
 bool vault_name_means_role(struct vault_work *w, const struct bearer_token *t, const char *name);
 bool vault_role_exists(struct vault_work *w, const char *name);
