@@ -1,6 +1,7 @@
 """Nodes in Consul's API: their sessions, queries that select by node, and the caller's own."""
 import http.client
 import json
+import uuid
 from base64 import b64decode
 from urllib.parse import quote
 
@@ -148,6 +149,33 @@ class NodesTest(DiscoveryTest):
         self.assertEqual((node["Node"]["ID"], list(node["Services"])),
                          (own["Config"]["NodeID"], ["web"]))
         self.assertTrue(self.must("GET", "agent/self")["Config"]["Server"])
+
+    def test_a_registered_id_is_shown_by_the_agent_endpoints_too(self):
+        name, id = self.must("GET", "agent/self")["Config"]["NodeName"], str(uuid.uuid4())
+        self.register(name, Address="127.0.0.1", ID=id)
+        own = self.must("GET", "agent/self")
+        self.assertEqual([self.must("GET", "catalog/node/" + name)["Node"]["ID"],
+                          own["Config"]["NodeID"], own["Member"]["Tags"]["id"],
+                          self.must("GET", "agent/members")[0]["Tags"]["id"]], [id] * 4)
+
+    def test_the_indexes_of_a_node_follow_its_changes(self):
+        def indexes():
+            node = self.must("GET", "catalog/node/a")["Node"]
+            self.assertIn(node, self.must("GET", "catalog/nodes"))
+            self.assertEqual(self.must("GET", "health/service/db")[0]["Node"], node)
+            return node["CreateIndex"], node["ModifyIndex"]
+        self.register("a", Service={"Service": "db"})
+        created, modified = indexes()
+        self.assertEqual(modified, created)
+        self.register("a", Service={"Service": "web"})
+        self.assertEqual(indexes(), (created, created))
+        self.register("a", NodeMeta={"rack": "r1"})
+        self.assertEqual(indexes()[0], created)
+        modified = indexes()[1]
+        self.assertGreater(modified, created)
+        self.must("PUT", "catalog/deregister", {"Node": "a"})
+        self.register("a", Service={"Service": "db"})
+        self.assertGreater(indexes()[1], modified)
 
     def test_the_root_folder_lists_no_keys(self):
         self.assertEqual(self.call("GET", "kv/?keys"), (200, []))

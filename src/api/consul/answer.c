@@ -579,7 +579,7 @@ static void answer_datacenters(struct telling *t)
     jsonw_array_end(&t->w);
 }
 
-/* `agent` is the node's key in the catalog, from which its ID is derived. */
+/* `agent` is the node's key in the catalog. */
 static void write_member(struct telling *t, const struct consul_member *m, struct span agent,
                          bool server)
 {
@@ -591,7 +591,7 @@ static void write_member(struct telling *t, const struct consul_member *m, struc
     jsonw_put_text(&t->w, "role", server ? SPAN("consul") : SPAN("node"));
     jsonw_put_text(&t->w, "dc", t->view->datacenter);
     jsonw_put_text(&t->w, "build", SPAN(CONSUL_VERSION ":"));
-    element_write_node_id(t, "id", agent);
+    element_write_node_id(t, "id", catalog_agent(t->view->catalog, SPAN(CATALOG_NS), agent), agent);
     jsonw_object_end(&t->w);
     jsonw_put_number(&t->w, "Status", m->alive ? 1 : 4); /* Serf status: alive or failed */
     for (int i = 0; i < 6; i++) {
@@ -649,7 +649,7 @@ static void answer_self(struct telling *t)
     jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     jsonw_put_text(&t->w, "PrimaryDatacenter", t->view->datacenter);
     jsonw_put_text(&t->w, "NodeName", m->place.name);
-    element_write_node_id(t, "NodeID", agent);
+    element_write_node_id(t, "NodeID", a, agent);
     jsonw_put_text(&t->w, "Revision", SPAN("confman"));
     jsonw_put_bool(&t->w, "Server", server);
     jsonw_put_text(&t->w, "Version", SPAN(CONSUL_VERSION));

@@ -59,11 +59,19 @@ static const struct catalog_record *node_record(struct telling *t, const struct 
     return &t->node_record;
 }
 
-/* Writes a node ID: the first half of the address's SHA-256, formatted as a UUID. */
-void element_write_node_id(struct telling *t, const char *name, struct span address)
+/* Without a registered ID, writes the first half of the address's SHA-256, formatted as a UUID. */
+void element_write_node_id(struct telling *t, const char *name, const struct catalog_agent *a,
+                           struct span address)
 {
     uint8_t hash[EVP_MAX_MD_SIZE];
     char id[UUID_TEXT + 1], *at = id;
+    const struct catalog_record *r = a ? node_record(t, a) : NULL;
+    for (size_t i = 0; r && i < r->n_more; i++) {
+        if (span_is(r->more[i].name, CONSUL_NODE_ID) && r->more[i].value.len) {
+            jsonw_put_text(&t->w, name, r->more[i].value);
+            return;
+        }
+    }
     CHECK(EVP_Digest(address.data, address.len, hash, NULL, EVP_sha256(), NULL) == 1);
     for (int i = 0; i < 16; i++)
         at += snprintf(at, 4, i == 4 || i == 6 || i == 8 || i == 10 ? "-%02x" : "%02x", hash[i]);
@@ -119,14 +127,7 @@ void element_write_indexes(struct telling *t, int64_t create, int64_t modify)
 void element_write_node_fields(struct telling *t, const struct catalog_agent *a, const char *meta)
 {
     struct catalog_record r = *node_record(t, a);
-    struct span id = SPAN_NONE;
-    for (size_t i = 0; i < r.n_more; i++)
-        if (span_is(r.more[i].name, CONSUL_NODE_ID))
-            id = r.more[i].value;
-    if (id.len)
-        jsonw_put_text(&t->w, "ID", id);
-    else
-        element_write_node_id(t, "ID", a->text);
+    element_write_node_id(t, "ID", a, a->text);
     write_node_name(t, a);
     jsonw_put_text(&t->w, "Address", r.address);
     jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
@@ -151,7 +152,11 @@ void element_write_node(struct telling *t, const struct catalog_agent *a)
 {
     jsonw_object(&t->w);
     element_write_node_fields(t, a, "Meta");
-    element_write_indexes(t, 1, 1);
+    if (a->itself)
+        element_write_indexes(t, catalog_create_revision(a->itself),
+                              catalog_mod_revision(a->itself));
+    else
+        element_write_indexes(t, 1, 1);
     jsonw_object_end(&t->w);
 }
 

@@ -52,7 +52,8 @@ void element_write_indexes(struct telling *t, int64_t create, int64_t modify);
 /* True if the caller is allowed to read the service. service is in its key form; "" stands for the
  * agents' own checks. */
 bool element_may_read_service(const struct telling *t, struct span service);
-void element_write_node_id(struct telling *t, const char *name, struct span address);
+void element_write_node_id(struct telling *t, const char *name, const struct catalog_agent *a,
+                           struct span address);
 void element_write_empty_object(struct telling *t, const char *name);
 /* True if the node has all the metadata pairs in the query. */
 bool element_node_meta_matches(struct telling *t, const struct catalog_agent *a);
