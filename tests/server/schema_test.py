@@ -280,6 +280,24 @@ class SchemaTest(Door):
         self.assertEqual({(e["environment"], e["key"]) for e in values["errors"]},
                          {("prod", "found/x"), ("test", "found/x")})
 
+    def test_a_new_schema_checks_resolved_values(self):
+        self.ask("PUT", "environments/heir", {"parent": "default"})
+        self.addCleanup(self.ask, "DELETE", "environments/heir?force=true")
+        self.put("part/n", 800)
+        self.put("whole/db", {"port": "${part/n}"})
+
+        def report():
+            schema = {"properties": {"port": {"type": "integer"}}}
+            values = self.ask("PUT", "schemas/whole/?dry_run=true", schema)["values"]
+            return [e["environment"] for e in values["errors"]], values["complete"]
+        self.assertEqual(report(), ([], True))
+        self.put("part/n", "text", more="?environment=heir")
+        self.assertEqual(report(), (["heir"], True))
+        self.put("whole/db", {"port": 1}, more="?environment=heir")
+        self.assertEqual(report(), ([], True))
+        self.etcdctl("put", "confman/config/default/whole/dangling", "${part/none}")
+        self.assertEqual(report(), ([], False))
+
     def test_written_by_an_etcd_client(self):
         self.etcdctl("put", "confman/schema/raw", "no schema")
         told = self.put("raw", 1, 422)

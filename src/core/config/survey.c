@@ -1,0 +1,160 @@
+/* Checks the existing configs against a new schema. Like a write, it validates resolved values. */
+#include "base/check.h"
+#include "core/config/impact.h"
+
+enum {
+    SURVEY_VALUES_MAX = 1000,
+    SURVEY_BYTES_MAX = 4 << 20, /* of all resolved values together */
+    SURVEY_EXAMPLES_MAX = 10,
+};
+
+struct lineage {
+    struct span chain[ENVIRONMENT_LEVELS_MAX]; /* an environment, then its ancestors */
+    size_t levels;
+};
+
+struct surveyor {
+    const struct config_callbacks *world;
+    const struct kv *kv;
+    const struct schema *schema;
+    struct span name;
+    struct arena *arena, scratch;
+    struct lineage *declared; /* the environments that have a record */
+    size_t n_declared, visits, bytes, work;
+    uint64_t steps;
+    bool over; /* a limit was reached */
+    struct schema_survey *out;
+};
+
+static bool may_read(struct surveyor *s, const struct kv_range *range)
+{
+    struct request r = { .type = REQUEST_RANGE, .range = *range };
+    bool may = !s->world->permits || s->world->permits(s->world->context, &r) == ERR_OK;
+    s->out->complete = s->out->complete && may;
+    return may;
+}
+
+/* Returns true if the value violates the schema, and then completes *f. */
+static bool find_violation(struct surveyor *s, struct found value, struct config_fault *f)
+{
+    struct jdoc_fault fault = { .why = "it is too large" };
+    struct jdoc *tree;
+    if (config_value_parse(value.value, value.type, &s->scratch, &tree, &fault) != ERR_OK) {
+        f->message = span_text(fault.why);
+        return true;
+    }
+    struct schema_report *report = ARENA_NEW(&s->scratch, struct schema_report);
+    report->arena = s->arena;
+    report->steps = s->steps;
+    enum err e = schema_validate(s->schema, tree, report);
+    s->steps = report->steps;
+    s->over = e == ERR_SCHEMA_STEPS;
+    f->by = "schema";
+    f->name = s->name;
+    f->message = span_text(err_native_text(e));
+    if (report->n) {
+        f->pointer = report->items[0].pointer;
+        f->schema_pointer = report->items[0].schema_pointer;
+        f->message = report->items[0].message;
+    }
+    return e != ERR_OK;
+}
+
+/* References are resolved with the caller's permissions, because an error can quote the value. */
+static void survey_value(struct surveyor *s, const struct kv_version *v, struct span environment,
+                         struct span key)
+{
+    struct resolving r = { .world = s->world, .kv = s->kv, .arena = &s->scratch };
+    struct config_fault f = { .environment = environment, .key = key };
+    struct found value = { kv_value(v), v->type };
+    s->over = s->over || s->visits++ == SURVEY_VALUES_MAX || s->bytes > SURVEY_BYTES_MAX ||
+              s->work > IMPACT_WORK_MAX;
+    if (s->over)
+        return;
+    enum err e = resolve(&r, kv_key(v), environment, value.value, value.type, &value.value);
+    s->work += resolve_reset_limits(&r);
+    s->bytes += value.value.len > v->value_size ? value.value.len : v->value_size;
+    s->out->complete = s->out->complete && e == ERR_OK;
+    s->out->looked += e == ERR_OK;
+    if (e == ERR_OK && find_violation(s, value, &f) && s->out->broken++ < SURVEY_EXAMPLES_MAX)
+        config_error_add(&s->out->faults, &f, s->arena);
+    arena_reset(&s->scratch);
+}
+
+static bool inherits(struct surveyor *s, const struct lineage *e, struct span owner,
+                     struct span key)
+{
+    for (size_t i = 1; i < e->levels; i++)
+        if (span_equal(e->chain[i], owner))
+            return environment_inherits_key(s->kv, e->chain[0], owner, key, &s->scratch);
+    return false;
+}
+
+/* A value with references can resolve differently in each environment that inherits it. */
+static void survey_config(struct surveyor *s, const struct kv_version *v)
+{
+    struct span owner, key;
+    config_split_key(kv_key(v), &owner, &key);
+    survey_value(s, v, owner, key);
+    if (!resolve_has_references(kv_value(v)))
+        return;
+    for (const struct lineage *e = s->declared; e < s->declared + s->n_declared && !s->over; e++) {
+        if (inherits(s, e, owner, key) &&
+            may_read(s, &(struct kv_range){ .key = config_key(&s->scratch, e->chain[0], key) }))
+            survey_value(s, v, e->chain[0], key);
+        arena_reset(&s->scratch);
+    }
+}
+
+static void survey_environment(struct surveyor *s, struct span environment)
+{
+    struct kv_range range = { .key = config_key(s->arena, environment, s->name),
+                              .limit = (int64_t)(SURVEY_VALUES_MAX - s->visits) + 1 };
+    struct kv_range_result found;
+    if (!s->name.len || s->name.data[s->name.len - 1] == '/')
+        range.range_end = kv_prefix_end(range.key, s->arena);
+    if (!may_read(s, &range))
+        return;
+    enum err e = kv_range(s->kv, &range, s->arena, &found);
+    CHECK(e == ERR_OK);
+    for (size_t i = 0; i < found.n && !s->over; i++)
+        survey_config(s, found.items[i]);
+}
+
+static void load_declared(struct surveyor *s)
+{
+    struct kv_range all = environment_records_range(s->arena);
+    struct kv_range_result found;
+    all.limit = ENVIRONMENTS_MAX;
+    enum err e = kv_range(s->kv, &all, s->arena, &found);
+    CHECK(e == ERR_OK);
+    s->out->complete = s->out->complete && !found.more;
+    s->declared = ARENA_ARRAY(s->arena, struct lineage, found.n + 1);
+    s->n_declared = found.n;
+    for (size_t i = 0; i < found.n; i++)
+        s->declared[i].levels = environment_load_current_chain(
+            s->kv, span_from(kv_key(found.items[i]), all.key.len), s->arena, s->declared[i].chain);
+}
+
+void schema_survey(const struct config_callbacks *world, const struct kv *kv, struct span name,
+                   struct span text, struct arena *arena, struct schema_survey *out)
+{
+    struct schema *schema = schemas_compile_uncached(world->schemas, text);
+    struct surveyor s = {
+        .world = world, .kv = kv, .schema = schema, .name = name, .arena = arena, .out = out
+    };
+    struct span environment, from = SPAN_NONE;
+    *out = (struct schema_survey){ .complete = true };
+    if (!schema)
+        return;
+    arena_open(&s.scratch, arena->alloc);
+    load_declared(&s);
+    for (int i = 0; !s.over && environment_iterate_names(kv, &from, arena, &environment); i++) {
+        s.over = i == ENVIRONMENTS_MAX;
+        if (!s.over)
+            survey_environment(&s, environment);
+    }
+    out->complete = out->complete && !s.over;
+    arena_close(&s.scratch);
+    schema_free(schema);
+}
