@@ -48,7 +48,8 @@ class CanI(unittest.TestCase):
     def setUpClass(cls):
         cls.node = vault_node(args=["--bcrypt-cost", "4"])
         cls.consul_port = free_port()
-        cls.node.args += ["--listen-consul", "127.0.0.1:%d" % cls.consul_port]
+        cls.node.args += ["--listen-consul", "127.0.0.1:%d" % cls.consul_port,
+                          "--consul-config-prefix", "mine/configs"]
         cls.enterClassContext(cls.node)
         cls.tokens = {"root": None}
         cls.must("PUT", "/v1/environments/prod", dict(parent="default"))
@@ -198,6 +199,19 @@ class CanI(unittest.TestCase):
         users = ("root", "u-none", "u-keys-read", "u-keys-write", "u-keys-readwrite")
         self.compare(itertools.product(users, ("read", "put", "delete"), ("mine/a", "other")),
                      attempt, kind="consul")
+
+    def test_configs_through_consul(self):
+        def attempt(user, verb, name):
+            return self.succeeds(user, "GET" if verb == "read" else verb.upper(), "/v1/kv/" + name,
+                                 2 if verb == "put" else None, self.consul_port)
+        self.must("PUT", "/v1/config/mapped/own?environment=prod", dict(value=1))
+        self.must("PUT", "/v1/config/mapped/inherited", dict(value=1))
+        keys = ("mine/configs/prod/mapped/own", "mine/configs/prod/mapped/inherited")
+        self.compare(itertools.product(("root", "u-read", "u-base", "u-keys-readwrite"),
+                                       ("read", "put", "delete"), keys), attempt, kind="consul")
+        for key in "mine/configs/prod:yaml/mapped", "mine/configs/prod/":
+            path = "/v1/can-i?kind=consul&verb=read&resource=" + key
+            self.assertEqual(self.send("root", "GET", path)[0], 400)
 
     def test_raw_keys(self):
         def attempt(user, verb, key):

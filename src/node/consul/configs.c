@@ -152,13 +152,34 @@ static struct span cut(struct span *rest, uint8_t separator)
     return part;
 }
 
+/* Returns what follows PREFIX/ENVIRONMENT[:FORMAT]/. format->data is NULL without a colon. */
+static struct span split_key(const struct node *n, struct span key, struct span *environment,
+                             struct span *format)
+{
+    struct span rest = span_from(key, prefix_of(n).len);
+    (void)cut(&rest, '/');
+    *format = cut(&rest, '/');
+    *environment = cut(format, ':');
+    return rest;
+}
+
+bool consul_configs_map_key(const struct node *n, struct span consul_key, struct span *environment,
+                            struct span *key)
+{
+    struct span format;
+    if (!is_below_prefix(n, consul_key, false))
+        return false;
+    *key = split_key(n, consul_key, environment, &format);
+    if (format.data || !environment_name_is_valid(*environment))
+        *key = SPAN_NONE;
+    return true;
+}
+
 static bool parse_key(struct consul_query *q, struct config_query *c)
 {
     struct arena *arena = &q->owner->arena;
-    struct span prefix = prefix_of(q->owner->node), rest = span_from(q->call.name, prefix.len);
-    (void)cut(&rest, '/');
-    struct span format = cut(&rest, '/');
-    c->poll.environment = cut(&format, ':');
+    struct span prefix = prefix_of(q->owner->node), format;
+    struct span rest = split_key(q->owner->node, q->call.name, &c->poll.environment, &format);
     c->is_document = format.data != NULL;
     c->poll.text = c->is_document ? document_complete_prefix(rest, arena) : rest;
     c->poll.exact = !c->is_document && !q->call.recurse && !q->call.keys;

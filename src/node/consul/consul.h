@@ -6,6 +6,7 @@
  * nothing. A response is encoded once for all identical queries. */
 #pragma once
 #include "base/err.h"
+#include "base/span.h"
 
 struct subsystem;
 
@@ -15,3 +16,9 @@ struct call;
 struct http_request;
 /* Runs a request that another region has forwarded, or fails it if `refusal` is not ERR_OK. */
 void consul_run_forwarded(struct call *call, const struct http_request *r, enum err refusal);
+
+struct node;
+/* Returns true if the Consul key is below --consul-config-prefix. It then sets the environment and
+ * key of the config, or an empty *key if the Consul key does not name a single config. */
+bool consul_configs_map_key(const struct node *n, struct span consul_key, struct span *environment,
+                            struct span *key);

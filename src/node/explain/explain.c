@@ -1,6 +1,7 @@
 /* Handles GET /v1/can-i. */
 #include "node/explain/explain.h"
 #include "core/account/account.h"
+#include "node/consul/consul.h"
 #include "node/explain/explain_int.h"
 #include "node/identity/identity.h"
 #include "node/vault/vault.h"
@@ -22,23 +23,13 @@ static void explain_account(struct explanation *x)
     };
 }
 
-static enum err explain(struct explanation *x, const char **detail)
+static enum err explain_action(struct explanation *x, const char **detail)
 {
     const struct can_i_query *q = x->query;
-    const struct auth *auth = x->node->machine.auth;
-    bool known = auth_who(auth, q->user) || (!q->user.len && !auth_enabled(auth));
-    *detail = arena_format(x->arena,
-                           "user \"%.*s\" does not exist: see confman user list; a service "
-                           "account is service:NAME",
-                           SPAN_ARG(q->user));
-    if (q->kind == CAN_I_VAULT)
-        return vault_explain(x->node, q, known, x->arena, &x->result, detail);
-    if (!known)
-        return ERR_USER_NOT_FOUND;
     enum err e = explain_build_action(x, detail);
     if (e != ERR_OK)
         return e;
-    if (auth_enabled(auth))
+    if (auth_enabled(x->node->machine.auth))
         explain_roles(x);
     else if (span_is(q->verb, "override"))
         x->result = (struct can_i_result){
@@ -59,6 +50,50 @@ static enum err explain(struct explanation *x, const char **detail)
             "share: changing it needs admin in one of them, and in those that guard its configs",
             x->result.reason);
     return ERR_OK;
+}
+
+/* Below --consul-config-prefix, a Consul key is a read-only view of a config. */
+static enum err explain_consul_config(struct explanation *x, struct span environment,
+                                      struct span key, const char **detail)
+{
+    struct can_i_query *config = ARENA_NEW(x->arena, struct can_i_query);
+    if (!span_is(x->query->verb, "read")) {
+        x->result = (struct can_i_result){
+            .decided_by = "default",
+            .reason = "keys below --consul-config-prefix are configs, which nobody can change "
+                      "through Consul's API",
+            .remedy = "use confman config set or confman config delete"
+        };
+        return ERR_OK;
+    }
+    *detail = "below --consul-config-prefix, ask about one config, as PREFIX/ENVIRONMENT/KEY";
+    if (!key.len)
+        return ERR_BAD_REQUEST;
+    *config = *x->query;
+    config->kind = CAN_I_CONFIG;
+    config->scope = environment;
+    config->resource = key;
+    x->query = config;
+    return explain_action(x, detail);
+}
+
+static enum err explain(struct explanation *x, const char **detail)
+{
+    const struct can_i_query *q = x->query;
+    const struct auth *auth = x->node->machine.auth;
+    struct span environment, key;
+    bool known = auth_who(auth, q->user) || (!q->user.len && !auth_enabled(auth));
+    *detail = arena_format(x->arena,
+                           "user \"%.*s\" does not exist: see confman user list; a service "
+                           "account is service:NAME",
+                           SPAN_ARG(q->user));
+    if (q->kind == CAN_I_VAULT)
+        return vault_explain(x->node, q, known, x->arena, &x->result, detail);
+    if (!known)
+        return ERR_USER_NOT_FOUND;
+    if (q->kind == CAN_I_CONSUL && consul_configs_map_key(x->node, q->resource, &environment, &key))
+        return explain_consul_config(x, environment, key, detail);
+    return explain_action(x, detail);
 }
 
 static void run(struct call_request *request)
