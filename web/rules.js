@@ -278,7 +278,7 @@ function drawRule(view, kind, rule, names, changed) {
     ],
     body: [
       !rule &&
-        field("Applies to", name, "A key, or a prefix that ends with a slash. Empty: all configs"),
+        field("Applies to", name, "A key, or a prefix like app/, with no *. Empty: all configs"),
       form.node,
     ],
     footer: writes && [rule && button("Delete…", remove, { class: "quiet" }), discarder, go],

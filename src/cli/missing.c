@@ -75,6 +75,17 @@ static bool has_flags(const struct options *o, const char *name)
     return has;
 }
 
+bool missing_note_wildcard(const char *name)
+{
+    const char *star = strchr(name, '*');
+    if (star)
+        fprintf(stderr,
+                "note: * is not a wildcard here, so \"%s\" applies only to names with a literal *; "
+                "a prefix is written without it, as in \"app/\"\n",
+                name);
+    return star != NULL;
+}
+
 bool missing_note_environment(const struct options *o, const char *name)
 {
     struct buf path;

@@ -14,5 +14,8 @@ int missing_report_history(const struct options *o, int status, const char *name
 /* Prints a note and returns true if there is no such environment. */
 bool missing_note_environment(const struct options *o, const char *name);
 
+/* Prints a note and returns true if a key or prefix has a "*", which matches only itself. */
+bool missing_note_wildcard(const char *name);
+
 /* Prints the cause of a "not found" error and the next step. Returns false if it knows none. */
 bool missing_explain(const struct options *o, enum err e);

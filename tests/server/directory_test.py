@@ -494,6 +494,13 @@ class Reports(DirectoryTest):
         self.assertIn("may not fit together", done.stdout)
         self.assertIn("starts with config prod/app/k120", done.stderr)
 
+    def test_a_star_in_a_prefix(self):
+        self.write(guards={"w/*": {"approvals": 1}, "w/": {"approvals": 1}},
+                   roles={"r": {"grants": [dict(environment="prod", prefix="w/*",
+                                                verbs=["read"])]}})
+        self.assertEqual([w.split(":")[0] for w in self.plan()["warnings"] if "wildcard" in w],
+                         ['guard "w/*"', "role r"])
+
     def test_stored_values_that_a_new_schema_breaks(self):
         for key in ("q/changed", "q/deleted", "q/kept"):
             self.set(key, "text")

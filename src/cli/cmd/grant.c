@@ -146,6 +146,13 @@ static const char *find_scope(const struct options *o)
     return option_text(o, "services") ? "services" : "namespace";
 }
 
+static void note_names(const struct options *o, const char *prefix)
+{
+    if (option_text(o, "environment"))
+        missing_note_environment(o, option_text(o, "environment"));
+    missing_note_wildcard(prefix);
+}
+
 int cli_grant(const struct options *o, struct arena *arena)
 {
     char path[PATH_BYTES];
@@ -192,8 +199,8 @@ int cli_grant(const struct options *o, struct arena *arena)
     if (c)
         client_close(c);
     bool accepted = status == EXIT_DONE || status == EXIT_DRY_RUN;
-    if (accepted && strcmp(o->args[0], "grant") == 0 && option_text(o, "environment"))
-        missing_note_environment(o, place);
+    if (accepted && strcmp(o->args[0], "grant") == 0)
+        note_names(o, prefix);
     buf_close(&b);
     return status;
 }

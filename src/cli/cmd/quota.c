@@ -3,7 +3,9 @@
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
+#include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/table.h"
@@ -143,6 +145,8 @@ static int set_limits(const struct options *o, struct arena *arena)
     int status = set_quota(o, path);
     if (status == EXIT_DONE && strcmp(o->args[1], "user") == 0)
         door_warn_if_missing(o, "/v1/users/", "user", o->args[2]);
+    if (status == EXIT_DONE || status == EXIT_DRY_RUN)
+        missing_note_wildcard(o->args[2]);
     return status;
 }
 

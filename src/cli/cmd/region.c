@@ -4,6 +4,7 @@
 #include "cli/door.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
+#include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/table.h"
@@ -343,6 +344,7 @@ static bool deletes_copies(const struct options *o)
 
 static int run_share(const struct options *o, struct arena *arena)
 {
+    missing_note_wildcard(o->args[1]);
     if (dry_run_is_active())
         deletes_copies(o);
     return run_region(o, arena);

@@ -2,6 +2,7 @@
 #include "cli/cmd/auth_call.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
+#include "cli/missing.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/table.h"
@@ -109,6 +110,7 @@ static int role_grant(const struct options *o, struct arena *arena)
                             "role grant-permission: \"%s\" is not read, write or "
                             "readwrite",
                             c->o->args[2]);
+    missing_note_wildcard(c->o->args[3]);
     p.range_end = range_end_of(c->o, &p.key, c->arena);
     pb_auth_role_grant_permission_request_encode(&m, &c->request);
     return auth_call_change(c, "/etcdserverpb.Auth/RoleGrantPermission",

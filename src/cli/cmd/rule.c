@@ -60,7 +60,8 @@ static void note_names(const struct options *o, const json_t *guard)
     const char *name = o->args[1];
     const json_t *environment;
     size_t i;
-    if (guard && *name && !strchr(name, '/') && !jsonr_get_bool(guard, "flags"))
+    if (!missing_note_wildcard(name) && guard && *name && !strchr(name, '/') &&
+        !jsonr_get_bool(guard, "flags"))
         fprintf(stderr, "note: this guard covers only the key %s; a prefix ends with a slash\n",
                 name);
     json_array_foreach(json_object_get(guard, "environments"), i, environment)

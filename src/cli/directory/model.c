@@ -215,14 +215,29 @@ static void check_desired(struct run *r)
         kv_close(m.kv);
 }
 
+/* A * is a wildcard in "owns" and in Vault policies, so it is an easy mistake elsewhere. */
+static void warn_of_wildcard(struct run *r, const struct object *x)
+{
+    struct span text = x->kind == KIND(ROLE) ? x->value : x->name;
+    bool has_prefix = x->kind == KIND(SCHEMA) || x->kind == KIND(GUARD) || x->kind == KIND(ROLE) ||
+                      x->kind == KIND(PREFIX_QUOTA);
+    if (has_prefix && text.len && memchr(text.data, '*', text.len))
+        directory_warn(r, arena_format(&r->scratch,
+                                       "%s: * is not a wildcard here; a prefix is written without "
+                                       "it, as in \"app/\"",
+                                       directory_label(x->kind, x->name, &r->scratch)));
+}
+
 void directory_check(struct run *r)
 {
     for (size_t i = 0; i < r->changes.n; i++) {
         const struct object *x = r->changes.items[i]->after;
         struct defect defect = { 0 };
         arena_reset(&r->scratch);
-        if (x)
-            x->kind->check(x, &r->scratch, &defect);
+        if (!x)
+            continue;
+        warn_of_wildcard(r, x);
+        x->kind->check(x, &r->scratch, &defect);
         if (defect.message)
             directory_report(r, x, defect);
     }
