@@ -419,7 +419,7 @@ class Steps:
         return Intent(user, records=records if entitled else ())
 
     def review(self, draft, action):
-        verb = "read" if action == "comment" else "approve"
+        verb = "propose" if action == "comment" else "approve"
         user = self.user(verb, draft.items)
         intent = self.on_draft(user, draft,
                                user.may_all(verb, draft.items) or user.may_review(draft.items))

@@ -1,4 +1,5 @@
 """How far a grant reaches, and what the help and can-i say about it."""
+import itertools
 import json
 import re
 import unittest
@@ -71,6 +72,34 @@ class GrantScopeTest(unittest.TestCase):
             change("grant", "app/db/", narrow)
             self.assertEqual(change("revoke", "app/db/", narrow), remains, (wide, narrow))
             self.assertFalse(change("revoke", "app/", wide))
+
+    def test_a_revocation_removes_what_the_grant_added(self):
+        def change(action, environment, verb):
+            status, answer, _ = ask(self.node.endpoint, "POST", "/v1/roles/undo?action=" + action,
+                                    dict(environment=environment, prefix="", verbs=[verb]),
+                                    user="root")
+            self.assertEqual(status, 200, answer)
+            return ask(self.node.endpoint, "GET", "/v1/roles/undo", user="root")[1]["permissions"]
+        verbs = ("read", "propose", "approve", "put", "publish", "write", "override")
+        for kept, added in itertools.product(("read", "propose", "put"), (*verbs, "admin")):
+            before = change("grant", "prod", kept)
+            change("grant", "staging", added)
+            self.assertEqual(change("revoke", "staging", added), before, (kept, added))
+            self.assertEqual(change("revoke", "prod", kept), [], (kept, added))
+
+    def test_a_star_is_pointed_out(self):
+        path = self.node.folder + "/empty.json"
+        with open(path, "w") as f:
+            f.write("{}")
+        for line in ("guard set %s " + path, "schema check %s " + path,
+                     "quota set prefix %s --max-keys 9", "role grant-permission star read %s",
+                     "role grant star %s --environment prod --verbs read"):
+            self.cli("role grant star --environment prod --verbs read --user root:pw")
+            for name in "star/*", "star/":
+                done = run(self.node.endpoint, self.node.folder, *(line % name).split(),
+                           "--user", "root:pw")
+                self.assertEqual((done.returncode, "not a wildcard" in done.stderr),
+                                 (0, "*" in name), done)
 
     def raw_puts(self, user, pairs):
         """Writes the server's records in the name of a user who is not root."""

@@ -286,6 +286,16 @@ class DiscoveryTest(Base):
             self.consul(destroyer, "session/destroy/" + session)
             self.consul("ann", "session/renew/" + session, status=404)
 
+    def test_locks_are_advisory(self):
+        for user in "ann", "eve":
+            self.user(user, readwrite=["confman/session/", "confman/kv/shared/"])
+        self.user("outsider", readwrite=["confman/session/"])
+        session = self.consul("ann", "session/create", dict(TTL="1h"))["ID"]
+        for action in "acquire", "release":
+            path = "kv/shared/lock?%s=%s" % (action, session)
+            self.consul("outsider", path, b"1", status=403)
+            self.assertIs(self.consul("eve", path, b"1"), True)
+
     def test_the_lease_of_a_session(self):
         for user in "ann", "eve":
             self.user(user, readwrite=["confman/session/"])
@@ -386,3 +396,27 @@ class DiscoveryTest(Base):
         self.assertEqual((listed("apps")["shop"], listed("svips/stock-api")), ("neutral", {}))
         register("shop", 403, **taken)
         register("shop", vipAddress="neutral")
+
+
+class DraftVerbsTest(Base):
+    def test_a_verb_in_another_environment_does_not_count(self):
+        self.user("ann", configs(self.env, "propose"))
+        draft = dict(changes=[dict(key="k", value=1)])
+        path = "/v1/drafts/%d" % self.call("ann", "POST", "/v1/drafts?$E", draft)["id"]
+        self.call("ann", "POST", path + ":comment", dict(text="mine"))
+        self.call("root", "POST", path + ":schedule", dict(at="2200-01-01T00:00:00Z"))
+        for user, verb in ("ann", "propose"), ("ann", "put"), ("eve", "write"):
+            self.user(user, configs(self.env, "read"), configs("elsewhere", verb))
+            self.call(user, "GET", path)
+            for action, body in (("comment", dict(text="x")), ("approve", {}), ("reject", {}),
+                                 ("publish", {}), ("cancel", {})):
+                self.call(user, "POST", path + ":" + action, body, 403)
+            self.call(user, "PUT", path + "?environment=elsewhere", draft, 403)
+            self.call(user, "DELETE", path, None, 403)
+
+    def test_the_reviewer_of_a_guarded_environment_can_comment(self):
+        self.call("root", "PUT", "/v1/environments/heir", dict(parent=self.env))
+        self.call("root", "PUT", "/v1/guards/k", dict(approvals=1, environments=["heir"]))
+        self.user("bob", configs(self.env, "read"), configs("heir", "approve"))
+        draft = self.call("root", "POST", "/v1/drafts?$E", dict(changes=[dict(key="k", value=1)]))
+        self.call("bob", "POST", "/v1/drafts/%d:comment" % draft["id"], dict(text="why?"))

@@ -561,10 +561,14 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
         put_state(c, d, DRAFT_REJECTED, 0, SPAN_NONE, arena);
 }
 
-static void comment(struct change_set *c, struct draft *d, struct arena *arena)
+/* A reviewer of a guarded environment may have only read permission on the draft's own keys. */
+static void comment(struct change_set *c, struct draft *d, const struct kv *kv, struct arena *arena)
 {
     draft_parse_changes(c, d, arena);
-    add_error_if_failed(c, draft_authorize_read(c, SPAN_NONE, arena));
+    enum err e = draft_authorize_read(c, SPAN_NONE, arena);
+    if (e == ERR_OK && draft_authorize_propose(c, SPAN_NONE) != ERR_OK)
+        e = draft_authorize_reviewer(c, kv, arena);
+    add_error_if_failed(c, e);
     c->n = 0;
 }
 
@@ -596,7 +600,7 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
     size_t events = 0;
     switch (c->draft->verb) {
     case DRAFT_COMMENT:
-        comment(c, d, arena);
+        comment(c, d, kv, arena);
         check_share(c, kv, arena);
         if (!c->n_faults && share_of_keys_is_used_up(c->world, kv, draft_key(arena, d->id, "/"),
                                                      DRAFT_EVENTS_MAX, arena))

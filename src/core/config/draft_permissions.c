@@ -121,9 +121,11 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
 {
     struct request who = { .type = REQUEST_TXN };
     enum err e = permits(c->world, SPAN_NONE, &who); /* also sets the caller's name in who.author */
-    if (e != ERR_OK || (who.author.len && span_equal(who.author, kv_author(kv, d->record))))
+    if (e != ERR_OK)
         return e;
     struct change_set items = items_of(c, d, arena);
+    if (who.author.len && span_equal(who.author, kv_author(kv, d->record)))
+        return draft_authorize_propose(&items, SPAN_NONE);
     e = draft_authorize_review(&items, SPAN_NONE);
     if (e != ERR_OK || c->draft->verb == DRAFT_CANCEL)
         return e;

@@ -48,7 +48,7 @@ static const struct place {
     enum keys_name keys;
     enum grant_of of;
     bool by_place, by_prefix; /* what of the grant stands behind the root */
-    bool shared;              /* other grants want it too: it is not taken with one of them */
+    bool shared;              /* several grants give it: it is revoked with the last one */
     unsigned read, write;     /* verbs that give it */
 } places[] = {
     { KEYS_CONFIG, GRANT_CONFIGS, true, true, false, VERBS_LOOK, VERB_WRITE },
@@ -282,6 +282,36 @@ bool access_revoked_right_remains(const struct access_request *a, const struct a
     return holds_wider(&held, g, verbs, arena);
 }
 
+/* Returns the verbs that the role has on any configs, leaving out the ranges in `without`. */
+static unsigned held_verbs(const struct auth_permissions *held, const struct grants *without)
+{
+    unsigned verbs = 0;
+    for (const struct auth_permission *p = held->items; p < held->items + held->n; p++) {
+        if (without && find_range(without->items, without->n, p))
+            continue;
+        for (const struct place *at = places; at < places + PLACES; at++)
+            if (at->of == GRANT_CONFIGS && !at->shared &&
+                span_starts(p->key, keys_prefix(at->keys)))
+                verbs |= p->right == AUTH_READ ? at->read & VERB_READ : at->write;
+    }
+    return verbs;
+}
+
+/* Adds each shared range to `kept` if a remaining verb gives it, or to `taken` if only the revoked
+ * verbs did. */
+static void plan_shared_ranges(const struct auth_permissions *held, struct grants *taken,
+                               struct grants *kept, struct arena *arena)
+{
+    struct grant before = { .of = GRANT_CONFIGS, .verbs = held_verbs(held, NULL) };
+    struct grant after = { .of = GRANT_CONFIGS, .verbs = held_verbs(held, taken) };
+    for (const struct place *at = places; at < places + PLACES; at++) {
+        bool remains = after.verbs & (at->read | at->write);
+        bool fits =
+            !at->shared || expand(remains ? &after : &before, at, arena, remains ? kept : taken);
+        CHECK(fits);
+    }
+}
+
 void access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena)
 {
     struct grant g = *a->revoked;
@@ -298,6 +328,8 @@ void access_plan_revocation(struct access_request *a, const struct auth *auth, s
     if (!shares)
         return;
     struct grants *kept = still_needed(&held, &g, taken, arena);
+    plan_shared_ranges(&held, taken, kept, arena);
+    a->goal.n_taken = taken->n;
     a->goal.permissions = kept->items;
     a->goal.n_permissions = 0;
     for (size_t i = 0; i < kept->n; i++)
