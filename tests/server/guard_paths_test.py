@@ -10,6 +10,7 @@ import grpc
 import pytest
 
 from lib.cluster import Cluster
+from lib.command import run
 from lib.fleet import QUICK, SECONDS, Program, ask
 from lib.node import Node, confman_only, wait_until
 from lib.regions import Federation
@@ -208,6 +209,45 @@ class PathsTest(Base):
             self.assertEqual(version_after("/v1/txn", changes(off)), 2)
         self.call("DELETE", "/v1/guards/launch")
         self.assertIn("changed since", str(self.call("POST", path + ":publish", {}, "conflict")))
+
+    def test_a_kill_switch_on_an_inherited_flag_that_is_stored_as_off(self):
+        def disable(name):
+            done = run(self.node.endpoint, self.node.folder, "flag", "disable", name, "-e", "prod")
+            self.assertEqual(done.returncode, 0, done.stderr)
+
+        def count_on(name):
+            path = "/v1/flags/%s:evaluate?environment=prod" % name
+            answers = (ask(self.node.endpoint, "POST", path, {"context": {"targetingKey": str(i)}})
+                       for i in range(20))
+            return sum(answer[1].get("value") is True for answer in answers)
+
+        def launch(name, **fields):
+            return {"changes": [dict(kind="flag", key=name, value=dict(FLAG, **fields))]}
+        for name in "held-rolling", "held-due", "base":
+            self.call("POST", "/v1/txn", launch(name, state="DISABLED"))
+        self.call("PUT", "/v1/flags/held-dependent", dict(
+            FLAG, defaultVariant="off", targeting={"if": [True, "on"]},
+            prerequisites=[{"flag": "base", "variant": "on"}]))
+        for name in "held-rolling", "base":
+            rollout = self.call("POST", "/v1/rollouts", dict(
+                launch(name), waves=[{"percent": 50}, {"percent": 100}], bake_s=3600, beside=True))
+            self.addCleanup(self.call, "POST", "/v1/rollouts/%d:abort" % rollout["id"], {})
+        draft = self.call("POST", "/v1/drafts?environment=prod", launch("held-due"))
+        path = "/v1/drafts/%d" % draft["id"]
+        self.call("POST", path + ":schedule", {"at": "2099-01-01T00:00:00Z"})
+        self.call("PUT", "/v1/guards/held", dict(flags=True, approvals=1, environments=["prod"]))
+        for name, affected in ("held-rolling", "held-rolling"), ("base", "held-dependent"):
+            wait_until(lambda affected=affected: count_on(affected), SECONDS, "the first wave")
+            disable(name)
+            self.assertEqual(count_on(affected), 0)
+        disable("held-due")
+        self.assertIn("changed since", str(self.call("POST", path + ":publish", {}, "conflict")))
+        self.call("DELETE", "/v1/flags/held-rolling?environment=prod", code="guard_approvals")
+        self.call("DELETE", "/v1/flags/base?environment=prod", code="rollout_overlaps")
+        # The same definition in other bytes.
+        self.call("PUT", "/v1/flags/held-rolling?environment=prod", dict(FLAG, state="DISABLED"))
+        self.call("DELETE", "/v1/flags/held-rolling?environment=prod", code="rollout_overlaps")
+        self.call("PUT", "/v1/flags/held-due?environment=prod", FLAG, "guard_approvals")
 
     def test_every_way_to_switch_a_flag_off_ends_its_rollout(self):
         off = dict(FLAG, state="DISABLED")

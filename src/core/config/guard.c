@@ -242,11 +242,11 @@ bool guard_covers(const struct guard *g, struct span name, const struct impact_v
            guard_applies_to(g, v->environment->name);
 }
 
-/* Such a write is a kill switch too: it ends a rollout, or makes a scheduled draft fail. */
+/* Such a write is a kill switch too: it ends a rollout, or makes a scheduled draft fail. A new copy
+ * of an inherited flag also keeps an ancestor's rollout or draft from switching it on. */
 static bool rewrites_switched_off_flag(const struct impact_value *v, struct arena *arena)
 {
-    return v->kind == LINK_FLAG && !v->change && v->source[IMPACT_AFTER].len &&
-           span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) &&
+    return v->kind == LINK_FLAG && !v->change && span_equal(v->source[IMPACT_AFTER], v->cause) &&
            flagset_kills(v->stored[IMPACT_AFTER].value, arena);
 }
 
