@@ -419,7 +419,10 @@ class Plans(DirectoryTest):
         define({"prod": {"parent": "base"}, "eu": {"parent": "prod"}}, **own)
         self.cli("apply", "tree")
         self.set("other", "${host}", "eu")
-        for prod in ({}, {"prod": {}}, {"prod": {"parent": "new"}}):
+        define({"eu": {"parent": "prod"}}, **own)
+        self.assertIn("eu inherits from it", self.refused("apply", "tree"))
+        self.assertIn("would not resolve", self.plan("--force")["warnings"][-1])
+        for prod in ({"prod": {}}, {"prod": {"parent": "new"}}):
             define({"eu": {"parent": "prod"}, **prod}, **own)
             errors = self.refused("apply", "tree")
             self.assertIn("config own would not resolve in environment prod", errors)
@@ -430,6 +433,44 @@ class Plans(DirectoryTest):
         self.set("host", "b", "new")
         self.assertEqual(self.plan()["warnings"], [])
         self.cli("apply", "tree")
+
+    def test_a_parent_in_use_is_not_deleted(self):
+        self.write(environments={"base": {}, "eu": {"parent": "base"}, "prod": {"parent": "eu"}})
+        self.cli("apply", "tree")
+        owns = {"environments": ["*"]}
+        self.write(owns=owns, environments={"base": {}, "prod": {"parent": "eu"}})
+        self.assertIn("parent eu is owned but not declared",
+                      self.refused("validate", "tree", status=2))
+        self.assertIn("prod inherits from it", self.plan(status=1)["errors"][0])
+        # The child is outside the directory, and the deletion is not in the first step.
+        self.write(owns={"environments": ["eu"]}, configs=numbered(121))
+        self.assertIn("prod inherits from it", self.refused("apply", "tree"))
+        self.write(owns={"environments": ["eu"]})
+        self.assertIn("prod inherits from it", self.cli("apply", "tree", "--force"))
+
+    def test_transactions_judge_environments_by_their_result(self):
+        def send(*changes, path="/v1/txn"):
+            return self.http("POST", path, {"changes": list(changes)})
+
+        def put(name, parent=None):
+            return {"kind": "environment", "key": name, "value": {"parent": parent}}
+
+        def delete(name):
+            return {"kind": "environment", "key": name, "op": "delete"}
+
+        self.assertEqual(send(put("eu"), put("prod", "eu"), put("other")).status, 200)
+        for path in ("/v1/txn", "/v1/txn?dry_run=true", "/v1/drafts"):
+            answer = send(delete("eu"), path=path)
+            self.assertEqual((answer.status, answer.json["code"]), (409, "referred"), path)
+            self.assertIn("prod inherits from it", answer.json["errors"][0]["detail"])
+        self.assertEqual(send(delete("other"), put("new", "other")).status, 409)
+        for changes in ([delete("eu"), delete("prod")], [delete("eu"), put("prod", "other")]):
+            self.assertEqual(send(*changes, path="/v1/txn?dry_run=true").status, 200)
+        self.assertEqual(send(delete("eu"), path="/v1/txn?force=true").status, 200)
+        for names in (range(100), range(100, 198)):
+            self.assertEqual(send(*(put("e%d" % i) for i in names)).status, 200)
+        self.assertGreaterEqual(send(put("last")).status, 400)
+        self.assertEqual(send(put("last"), delete("e0")).status, 200)
 
     def test_a_role_in_use_is_not_deleted(self):
         for line in ("user add ann:p", "role add r", "user grant-role ann r"):
@@ -606,6 +647,10 @@ class Order(DirectoryTest):
         self.assertEqual([text for text in plan["warnings"] if "no order" in text], [])
         self.cli("apply", "tree")
         return {change["name"]: change["step"] for change in plan["changes"]}
+
+    def test_a_parent_is_deleted_after_its_children(self):
+        self.apply({"base": None, **{"child%d" % i: "base" for i in range(61)}})
+        self.assertEqual(self.apply()["base"], 2)
 
     def test_a_shared_rule_is_removed_after_its_flags(self):
         self.apply(prod=dict(shared_rules=rules("beta"), flags=many(61, ruled("beta"))))

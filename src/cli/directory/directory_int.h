@@ -300,6 +300,9 @@ void directory_divide(struct run *r);
 
 /* ---- parents.c ---- */
 
+/* The server checks this too, but a dry run of a later step cannot tell whether an earlier one
+ * removes the child. */
+int directory_check_deleted_parents(struct run *r);
 /* The configs whose references a change of a parent affects, as the server has named them. */
 struct dependents {
     struct objects configs; /* only their names */

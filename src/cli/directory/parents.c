@@ -1,7 +1,40 @@
-/* Checks that configs still resolve after an environment has lost its parent or got another one.
- * The server accepts such a change whatever it breaks, but its dry run names the dependents. */
+/* Checks that no parent in use is deleted, and that configs still resolve after an environment has
+ * lost its parent or got another one. The server accepts the latter whatever it breaks, but its dry
+ * run names the dependents. */
 #include "cli/directory/state.h"
 #include "core/config/config.h"
+
+/* Returns true if the environment is a reason to refuse the changes. */
+static bool report_deleted_parent(struct run *r, const struct object *child)
+{
+    struct span name = environment_parse_parent(child->value, r->arena);
+    const struct object *parent = objects_find(&r->current, KIND(ENVIRONMENT), name);
+    if (!parent || !parent->change || parent->change->after)
+        return false;
+    const char *text =
+        arena_format(r->arena, "%s would be deleted, but %.*s inherits from it",
+                     directory_label(parent->kind, name, r->arena), SPAN_ARG(child->name));
+    if (option_flag(&r->options, "force")) {
+        directory_warn(r, text);
+        return false;
+    }
+    cli_complain(EXIT_REFUSED, "%s; declare it, change the child's parent, or add --force", text);
+    return true;
+}
+
+int directory_check_deleted_parents(struct run *r)
+{
+    size_t refused = 0;
+    for (size_t i = 0; i < r->desired.n; i++)
+        if (r->desired.items[i].kind == KIND(ENVIRONMENT))
+            refused += report_deleted_parent(r, &r->desired.items[i]);
+    for (size_t i = 0; i < r->environments.n; i++) {
+        const struct object *x = &r->environments.items[i];
+        if (!directory_owns(r, x->kind, x->name) && !objects_find(&r->desired, x->kind, x->name))
+            refused += report_deleted_parent(r, x);
+    }
+    return refused ? EXIT_REFUSED : EXIT_DONE;
+}
 
 static bool leaves_parent(struct run *r, struct step step)
 {

@@ -419,7 +419,7 @@ static int check_deleted_roles(struct run *r)
 int directory_check_steps(struct run *r, bool as_draft)
 {
     struct checker k = { .run = r, .as_draft = as_draft };
-    int status = EXIT_DONE;
+    int status = directory_check_deleted_parents(r);
     r->http_status = 0;
     if (r->disorder)
         return cli_complain(EXIT_REFUSED,

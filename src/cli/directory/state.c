@@ -253,14 +253,22 @@ static uint64_t evaluate_flag(struct state *s, const struct value *v, struct spa
 
 /* ---- any value ---- */
 
+static uint64_t evaluate_ancestry(struct state *s, const struct environment_node *e)
+{
+    const struct environment_node *parent = parent_of(s, e);
+    bool deletes_parent = parent && parent->change && !parent->change->after;
+    if (deletes_parent)
+        consult(s, parent->change);
+    for (int i = 0; e && i < ENVIRONMENT_LEVELS_MAX; i++)
+        e = parent_of(s, e);
+    return e ? FAULT_CYCLE : deletes_parent && parent->change->simulated ? FAULT_REFERENCE : 0;
+}
+
 static uint64_t evaluate(struct state *s, const struct value *v)
 {
     const struct environment_node *e = v->environment;
-    if (v->kind == KIND(ENVIRONMENT)) {
-        for (int i = 0; e && i < ENVIRONMENT_LEVELS_MAX; i++)
-            e = parent_of(s, e);
-        return e ? FAULT_CYCLE : 0;
-    }
+    if (v->kind == KIND(ENVIRONMENT))
+        return evaluate_ancestry(s, e);
     if (v->kind == KIND(SHARED_RULES))
         return evaluate_rule(s, e, find_rule(s, e, v->key), 0);
     struct span name = name_in(s, e, v->key);

@@ -18,7 +18,7 @@ struct validator {
     struct config_faults *faults;
     uint64_t steps; /* schema validation steps used so far */
     enum err err;   /* the first error */
-    bool ignores_rollouts;
+    bool ignores_rollouts, changes_environments;
     bool schemas, guards; /* true if any schemas or guards exist */
     struct guard_counts deleted;
     struct resolving resolving;
@@ -613,47 +613,35 @@ static void report_reach(struct validator *c)
 
 /* ---- transactions ---- */
 
-/* Returns a compare that fails if any schema (or any guard, as `rules` selects) is written after
- * the current revision. It covers the whole prefix, so it detects new ones too; RULES_MAX limits
- * its cost. */
-static struct kv_compare rules_unchanged_compare(const struct kv *kv, enum keys_name rules,
-                                                 struct arena *arena)
-{
-    struct kv_compare out = { .key = keys_prefix(rules),
-                              .target = KV_IF_MOD,
-                              .result = KV_IF_LESS,
-                              .number = kv_revision(kv) + 1 };
-    out.range_end = kv_prefix_end(out.key, arena);
-    return out;
-}
-
 static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_txn *guards)
 {
     size_t n = txn->n_compares, more = 0;
     bool fenced = c->world->guards_11 && (c->guards || c->schemas);
-    if (n + CONFIG_RULE_COMPARES + (fenced ? FENCE_COMPARES_MIN : 0) > KV_OPS_MAX ||
+    /* The fence also detects changes of environments. */
+    size_t fixed = CONFIG_RULE_COMPARES + (size_t)(c->changes_environments && !fenced);
+    if (n + fixed + (fenced ? FENCE_COMPARES_MIN : 0) > KV_OPS_MAX ||
         (fenced && c->impact.structural && txn->n_success >= KV_OPS_MAX))
         return ERR_TOO_MANY_OPS;
-    size_t room = KV_OPS_MAX - n - CONFIG_RULE_COMPARES;
+    size_t room = KV_OPS_MAX - n - fixed;
     size_t wanted = c->seen.n + (fenced ? FENCE_COMPARES_MIN : 0);
     room = wanted < room && !c->impact.scanned ? wanted : room;
-    struct kv_compare *all =
-        ARENA_ARRAY(c->arena, struct kv_compare, n + CONFIG_RULE_COMPARES + room);
+    struct kv_compare *all = ARENA_ARRAY(c->arena, struct kv_compare, n + fixed + room);
     if (n)
         memcpy(all, txn->compares, n * sizeof(*all));
-    all[n] = rules_unchanged_compare(c->kv, KEYS_SCHEMA, c->arena);
-    all[n + 1] = rules_unchanged_compare(c->kv, KEYS_GUARD, c->arena);
+    all[n] = config_prefix_unchanged(c->kv, KEYS_SCHEMA);
+    all[n + 1] = config_prefix_unchanged(c->kv, KEYS_GUARD);
+    if (fixed > CONFIG_RULE_COMPARES)
+        all[n + 2] = config_prefix_unchanged(c->kv, KEYS_ENV);
     if (fenced) {
-        more = fence_protect(&c->impact, txn, all + n + CONFIG_RULE_COMPARES, room, c->arena);
-    } else if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + CONFIG_RULE_COMPARES,
-                                        room, &more)) {
+        more = fence_protect(&c->impact, txn, all + n + fixed, room, c->arena);
+    } else if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + fixed, room, &more)) {
         struct config_fault f = { .message =
                                       SPAN("what it refers to is too much to be watched while "
                                            "it is written: write fewer configs at once") };
         add_error(c, ERR_REFERENCE_LIMIT, &f);
         return c->err;
     }
-    *guards = (struct kv_txn){ .compares = &all[n], .n_compares = CONFIG_RULE_COMPARES + more };
+    *guards = (struct kv_txn){ .compares = &all[n], .n_compares = fixed + more };
     txn->compares = all;
     txn->n_compares = n + guards->n_compares;
     return ERR_OK;
@@ -689,12 +677,20 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     add_error(c, ERR_ROLLOUT_UNDER_WAY, &f);
 }
 
-static void check_environment(struct validator *c, struct span key)
+static void check_environment(struct validator *c, struct span key, bool deletes)
 {
+    const struct kv_txn *txn = c->resolving.txn;
     const char *why;
-    enum err e = environment_check_record(c->kv, c->resolving.txn, key, c->scratch, &why);
-    if (e != ERR_OK && !c->consent->judged)
-        add_error(c, e, &(struct config_fault){ .message = span_text(why) });
+    c->changes_environments = true;
+    if (c->consent->judged || (deletes && c->consent->forced))
+        return;
+    enum err e = deletes ? environment_check_deletion(c->world, c->kv, txn, key, c->scratch, &why)
+                         : environment_check_record(c->kv, txn, key, c->scratch, &why);
+    if (e == ERR_OK)
+        return;
+    struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
+    struct span text = arena_format_span(c->arena, "environment %.*s: %s", SPAN_ARG(name), why);
+    add_error(c, e, &(struct config_fault){ .message = text });
 }
 
 static void check_prerequisites(struct validator *c, const struct kv_put *put)
@@ -744,8 +740,8 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
         check_schema(c, &op->put);
     if (span_starts(key, keys_prefix(KEYS_GUARD)) && !deletes)
         check_guard(c, &op->put);
-    if (span_starts(key, keys_prefix(KEYS_ENV)) && !deletes)
-        check_environment(c, key);
+    if (span_starts(key, keys_prefix(KEYS_ENV)))
+        check_environment(c, key, deletes);
     *configs = *configs || impact_applies_to(key);
     if (!span_starts(key, keys_prefix(KEYS_CONFIG)))
         return true;

@@ -16,8 +16,18 @@ size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, st
  * on the number of environments. Errors: ERR_ENVIRONMENTS, ERR_CYCLE. */
 enum err environment_check_record(const struct kv *kv, const struct kv_txn *txn, struct span key,
                                   struct arena *arena, const char **detail) MUST_CHECK;
+/* Returns ERR_REFERRED if the transaction deletes this record and leaves an environment that has
+ * it as its parent. *detail names the children that the caller may read, or all if world is NULL. */
+enum err environment_check_deletion(const struct config_callbacks *world, const struct kv *kv,
+                                    const struct kv_txn *txn, struct span key, struct arena *arena,
+                                    const char **detail) MUST_CHECK;
 
 /* ---- rule.c ---- */
+
+/* Returns a compare that fails if any schema, guard or environment record, as `keys` selects, is
+ * written after the current revision. It covers the whole prefix, so it detects new ones too;
+ * RULES_MAX and ENVIRONMENTS_MAX limit its cost. */
+struct kv_compare config_prefix_unchanged(const struct kv *kv, enum keys_name keys);
 
 /* Compares added to a write to detect changed schemas and guards; references add more. */
 enum { CONFIG_RULE_COMPARES = 2 };

@@ -90,12 +90,6 @@ static struct span parent_after(const struct kv *kv, const struct kv_txn *txn, s
                : SPAN_NONE;
 }
 
-static struct span parent_of(const struct kv *kv, struct span name, int64_t revision,
-                             struct arena *arena)
-{
-    return parent_after(kv, NULL, name, revision, arena);
-}
-
 size_t environment_load_chain(const struct kv *kv, struct span name, int64_t revision,
                               struct arena *arena, struct span *out)
 {
@@ -167,16 +161,6 @@ bool environment_iterate_names(const struct kv *kv, struct span *from, struct ar
 
 /* ---- records ---- */
 
-/* True if the chain starting at `from` would be cyclic or too long if `name` had this parent. */
-static bool too_deep(const struct kv *kv, struct span from, struct span name, struct span parent,
-                     struct arena *arena)
-{
-    size_t n = 1;
-    for (; from.len && n <= ENVIRONMENT_LEVELS_MAX + 1; n++)
-        from = span_equal(from, name) ? parent : parent_of(kv, from, 0, arena);
-    return n > ENVIRONMENT_LEVELS_MAX + 1;
-}
-
 struct kv_range environment_records_range(struct arena *arena)
 {
     struct kv_range all = { .key = keys_prefix(KEYS_ENV), .limit = ENVIRONMENTS_MAX };
@@ -184,82 +168,47 @@ struct kv_range environment_records_range(struct arena *arena)
     return all;
 }
 
-/* Returns a compare that fails if any environment record is written after the current revision. */
-static struct kv_compare *records_unchanged_compare(const struct kv *kv, const struct kv_range *all,
-                                                    struct arena *arena)
-{
-    struct kv_compare *guard = ARENA_NEW(arena, struct kv_compare);
-    *guard = (struct kv_compare){ .key = all->key,
-                                  .range_end = all->range_end,
-                                  .target = KV_IF_MOD,
-                                  .result = KV_IF_LESS,
-                                  .number = kv_revision(kv) + 1 };
-    return guard;
-}
-
-/* The inheritance depth is checked against all environment records, so the transaction requires
- * that none of them has changed. */
-enum err environment_build_put_txn(const struct kv *kv, struct span name, struct span parent,
-                                   struct arena *arena, struct kv_txn *out, const char **detail)
+/* Returns the names of the environments that have a record after the transaction. */
+static struct span *names_after(const struct kv *kv, const struct kv_txn *txn, struct arena *arena,
+                                size_t *n)
 {
     struct kv_range all = environment_records_range(arena);
     struct kv_range_result r;
-    struct span key = environment_key(arena, name);
     enum err e = kv_range(kv, &all, arena, &r);
     CHECK(e == ERR_OK);
-    *detail = "there are as many environments as this server takes: 200";
-    if (r.count >= ENVIRONMENTS_MAX && !kv_get(kv, key, 0))
-        return ERR_ENVIRONMENTS;
-    bool deep = too_deep(kv, name, name, parent, arena);
-    for (size_t i = 0; i < r.n && !deep; i++)
-        deep = too_deep(kv, span_from(kv_key(r.items[i]), keys_prefix(KEYS_ENV).len), name, parent,
-                        arena);
-    *detail = "an environment would be its own ancestor, or have more than 7 ancestors; choose "
-              "another parent";
-    if (deep)
-        return ERR_CYCLE;
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_text_if_set(&w, "parent", parent);
-    jsonw_object_end(&w);
-    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2);
-    ops[0] = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key, .type = KV_JSON } };
-    ops[0].put.value = arena_copy(arena, buf_all(&b));
-    ops[1] = (struct kv_op){ .type = KV_OP_RANGE, .range = { .key = key } };
-    *out = (struct kv_txn){ .compares = records_unchanged_compare(kv, &all, arena),
-                            .success = ops,
-                            .n_compares = 1,
-                            .n_success = 2 };
-    buf_close(&b);
-    return ERR_OK;
+    size_t room = r.n + ENVIRONMENTS_MAX + 1; /* enough to see that there are too many */
+    struct span *names = ARENA_ARRAY(arena, struct span, room);
+    struct found any;
+    bool written;
+    *n = 0;
+    for (size_t i = 0; i < r.n; i++)
+        if (config_lookup_after_txn(kv, txn, NULL, kv_key(r.items[i]), 0, &written, &any))
+            names[(*n)++] = span_from(kv_key(r.items[i]), all.key.len);
+    for (size_t i = 0; i < txn->n_success && *n < room; i++) {
+        const struct kv_op *op = &txn->success[i];
+        if (op->type == KV_OP_PUT && span_starts(op->put.key, all.key) &&
+            !kv_get(kv, op->put.key, 0))
+            names[(*n)++] = span_from(op->put.key, all.key.len);
+    }
+    return names;
 }
 
 enum err environment_check_record(const struct kv *kv, const struct kv_txn *txn, struct span key,
                                   struct arena *arena, const char **detail)
 {
-    struct kv_range all = environment_records_range(arena);
-    struct kv_range_result r;
-    enum err e = kv_range(kv, &all, arena, &r);
-    CHECK(e == ERR_OK);
-    int64_t count = r.count;
-    for (size_t i = 0; i < txn->n_success && txn->n_success <= KV_OPS_MAX; i++) {
-        const struct kv_op *op = &txn->success[i];
-        count += op->type == KV_OP_PUT && span_starts(op->put.key, all.key) &&
-                 !kv_get(kv, op->put.key, 0);
-    }
+    size_t n;
+    const struct span *names = names_after(kv, txn, arena, &n);
+    struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
     *detail = "there would be more than 200 environments";
-    if (count > ENVIRONMENTS_MAX && !kv_get(kv, key, 0))
+    if (n > ENVIRONMENTS_MAX && !kv_get(kv, key, 0))
         return ERR_ENVIRONMENTS;
     *detail = "an environment would be its own ancestor, or have more than 7 ancestors; choose "
               "another parent";
-    for (size_t i = 0; i <= r.n; i++) {
-        struct span at = span_from(i < r.n ? kv_key(r.items[i]) : key, all.key.len);
+    for (size_t i = 0; i <= n; i++) {
+        struct span at = i < n ? names[i] : name;
         bool concerned = false;
-        for (size_t n = 0; at.len && n < ENVIRONMENT_LEVELS_MAX; n++) {
-            concerned = concerned || span_equal(at, span_from(key, all.key.len));
+        for (size_t level = 0; at.len && level < ENVIRONMENT_LEVELS_MAX; level++) {
+            concerned = concerned || span_equal(at, name);
             at = parent_after(kv, txn, at, 0, arena);
         }
         if (at.len && concerned)
@@ -268,46 +217,77 @@ enum err environment_check_record(const struct kv *kv, const struct kv_txn *txn,
     return ERR_OK;
 }
 
-/* Returns an error message that lists the environment's children, or NULL if it has none. */
-static const char *children_message(struct span name, const struct kv_range_result *r,
-                                    struct arena *arena)
+static bool may_read_record(const struct config_callbacks *world, struct span name,
+                            struct arena *arena)
 {
+    struct request r = { .type = REQUEST_RANGE, .range = { .key = environment_key(arena, name) } };
+    return !world || !world->permits || world->permits(world->context, &r) == ERR_OK;
+}
+
+enum err environment_check_deletion(const struct config_callbacks *world, const struct kv *kv,
+                                    const struct kv_txn *txn, struct span key, struct arena *arena,
+                                    const char **detail)
+{
+    size_t n, children = 0, listed = 0;
     struct buf b;
-    size_t n = 0;
+    if (!kv_get(kv, key, 0))
+        return ERR_OK;
+    const struct span *names = names_after(kv, txn, arena, &n);
+    struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
     buf_open(&b, arena->alloc);
-    for (size_t i = 0; i < r->n; i++) {
-        if (!span_equal(environment_parse_parent(kv_value(r->items[i]), arena), name))
+    for (size_t i = 0; i < n; i++) {
+        if (!span_equal(parent_after(kv, txn, names[i], 0, arena), name))
             continue;
-        if (n++ < CHILDREN_LISTED_MAX) {
-            buf_text(&b, n > 1 ? ", " : "");
-            buf_span(&b, span_from(kv_key(r->items[i]), keys_prefix(KEYS_ENV).len));
-        }
+        children++;
+        if (listed < CHILDREN_LISTED_MAX && may_read_record(world, names[i], arena))
+            buf_format(&b, "%s%.*s", listed++ ? ", " : "", SPAN_ARG(names[i]));
     }
-    if (n > CHILDREN_LISTED_MAX)
-        buf_format(&b, " and %zu more", n - CHILDREN_LISTED_MAX);
-    buf_text(&b, n == 1 ? " inherits from it" : " inherit from it");
-    buf_text(&b, "; ?force=true takes it away all the same");
-    const char *out = n ? arena_text(arena, buf_all(&b)) : NULL;
-    buf_close(&b);
-    return out;
+    if (!listed)
+        buf_text(&b, children == 1 ? "another environment" : "other environments");
+    else if (children > listed)
+        buf_format(&b, " and %zu more", children - listed);
+    buf_text(&b, children == 1 ? " inherits from it" : " inherit from it");
+    *detail = arena_take_text(arena, &b);
+    return children ? ERR_REFERRED : ERR_OK;
+}
+
+/* The checks read all environment records, so the transaction requires that none has changed. */
+static struct kv_txn record_txn(const struct kv *kv, struct kv_op *ops, size_t n,
+                                struct arena *arena)
+{
+    struct kv_compare *unchanged = ARENA_NEW(arena, struct kv_compare);
+    *unchanged = config_prefix_unchanged(kv, KEYS_ENV);
+    return (
+        struct kv_txn){ .compares = unchanged, .success = ops, .n_compares = 1, .n_success = n };
+}
+
+enum err environment_build_put_txn(const struct kv *kv, struct span name, struct span parent,
+                                   struct arena *arena, struct kv_txn *out, const char **detail)
+{
+    struct span key = environment_key(arena, name);
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2);
+    struct buf b;
+    struct jsonw w;
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_text_if_set(&w, "parent", parent);
+    jsonw_object_end(&w);
+    ops[0] = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key, .type = KV_JSON } };
+    ops[0].put.value = arena_take(arena, &b);
+    ops[1] = (struct kv_op){ .type = KV_OP_RANGE, .range = { .key = key } };
+    *out = record_txn(kv, ops, 2, arena);
+    return environment_check_record(kv, out, key, arena, detail);
 }
 
 enum err environment_build_delete_txn(const struct kv *kv, struct span name, bool forced,
                                       struct arena *arena, struct kv_txn *out, const char **detail)
 {
-    struct kv_range all = environment_records_range(arena);
-    struct kv_range_result r;
-    struct kv_op *ops = ARENA_NEW(arena, struct kv_op);
-    enum err e = kv_range(kv, &all, arena, &r);
-    CHECK(e == ERR_OK);
-    bool there = kv_get(kv, environment_key(arena, name), 0) != NULL;
-    *detail = there && !forced ? children_message(name, &r, arena) : NULL;
-    if (*detail)
-        return ERR_REFERRED;
-    *ops = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = environment_key(arena, name) } };
-    *out = (struct kv_txn){ .compares = records_unchanged_compare(kv, &all, arena),
-                            .success = ops,
-                            .n_compares = 1,
-                            .n_success = 1 };
-    return ERR_OK;
+    struct kv_op *op = ARENA_NEW(arena, struct kv_op);
+    *op = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = environment_key(arena, name) } };
+    *out = record_txn(kv, op, 1, arena);
+    if (forced || environment_check_deletion(NULL, kv, out, op->del.key, arena, detail) == ERR_OK)
+        return ERR_OK;
+    *detail = arena_format(arena, "%s; ?force=true takes it away all the same", *detail);
+    return ERR_REFERRED;
 }

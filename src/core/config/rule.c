@@ -45,3 +45,12 @@ int64_t config_rule_count(const struct kv *kv, enum keys_name kind, struct arena
     CHECK(e == ERR_OK);
     return r.count;
 }
+
+struct kv_compare config_prefix_unchanged(const struct kv *kv, enum keys_name keys)
+{
+    return (struct kv_compare){ .key = keys_prefix(keys),
+                                .range_end = keys_prefix_end(keys),
+                                .target = KV_IF_MOD,
+                                .result = KV_IF_LESS,
+                                .number = kv_revision(kv) + 1 };
+}
