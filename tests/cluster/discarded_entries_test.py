@@ -20,7 +20,11 @@ class DiscardedEntriesTest(unittest.TestCase):
             committed = old.metrics()[LAST_INDEX]
             for member in others:
                 member.kill()
-            calls = [api.Put.future(pb.PutRequest(key=b"k%d" % i)) for i in range(WRITES)]
+            calls = [api.Put.future(pb.PutRequest(key=b"k%d" % i)) for i in range(WRITES // 2)]
+            # A member also waits for the last change of users and roles in its log.
+            add_role = api.channel.unary_unary("/etcdserverpb.Auth/RoleAdd")
+            calls += [add_role.future(pb.AuthRoleAddRequest(name="r%d" % i).SerializeToString())
+                      for i in range(WRITES // 2)]
             wait_until(lambda: all(call.done() for call in calls) or
                        old.metrics()[LAST_INDEX] >= committed + WRITES, 30, "the writes are logged")
             api.close()

@@ -300,6 +300,8 @@ static void forget_discarded_entries(struct replica *r, const struct raft_update
     uint64_t kept = u->cut ? u->cut - 1 : raft_last_index(r->raft);
     if (r->ready_index > kept)
         r->ready_index = kept;
+    if (r->auth_index > kept)
+        r->auth_index = kept;
 }
 
 void proposer_handle_update(struct node *n, const struct raft_update *u)
