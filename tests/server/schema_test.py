@@ -280,6 +280,19 @@ class SchemaTest(Door):
         self.assertEqual({(e["environment"], e["key"]) for e in values["errors"]},
                          {("prod", "found/x"), ("test", "found/x")})
 
+    def test_running_out_of_steps_is_no_violation(self):
+        def report(name, schema):
+            values = self.ask("PUT", "schemas/%s?dry_run=true" % name, schema)["values"]
+            return values["broken"], values["complete"]
+        for i in range(6):
+            self.put("steps/%d" % i, [0] * 3000)
+        schema = {"items": {"allOf": [{"type": "number"}] * 100}}
+        self.assertEqual(report("steps/0", schema), (0, True))
+        self.assertEqual(report("steps/", schema), (0, False))
+        # A write of this value alone would be refused.
+        schema["items"]["allOf"] *= 6
+        self.assertEqual(report("steps/", schema), (1, False))
+
     def test_a_new_schema_checks_resolved_values(self):
         self.ask("PUT", "environments/heir", {"parent": "default"})
         self.addCleanup(self.ask, "DELETE", "environments/heir?force=true")

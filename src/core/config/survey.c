@@ -47,8 +47,12 @@ static bool find_violation(struct surveyor *s, struct found value, struct config
     report->arena = s->arena;
     report->steps = s->steps;
     enum err e = schema_validate(s->schema, tree, report);
-    s->steps = report->steps;
     s->over = e == ERR_SCHEMA_STEPS;
+    if (s->over && s->steps && !report->n) { /* earlier values used some of the steps */
+        s->out->looked--;
+        return false;
+    }
+    s->steps = report->steps;
     f->by = "schema";
     f->name = s->name;
     f->message = span_text(err_native_text(e));
