@@ -1,6 +1,7 @@
 """A new token, a new role or a deleted policy never lifts a limit of a Vault token."""
 import json
 import unittest
+from base64 import b64encode
 
 from lib.node import confman_only
 from lib.vault_servers import Client, Confman
@@ -166,6 +167,18 @@ class DenyTest(unittest.TestCase):
         self.root.write("sys/policy/gone", policy=rule(OPEN, "read"))
         self.assertEqual(self.root.ask("DELETE", "sys/policy/gone"), (204, {}))
         self.assertEqual([t.status(p) for t in (parent, orphan) for p in (OPEN, HIDDEN)], [200] * 4)
+
+    def test_a_deleted_policy_that_cannot_be_parsed(self):
+        client = self.root.login("token/create", policies=["app", "garbled"])
+        self.root.native("POST", "/v3/kv/put", key=b64encode(b"confman/policy/garbled").decode(),
+                         value=b64encode(b"path {").decode())
+        self.root.must("DELETE", "sys/policy/garbled")
+        status, answer = client.ask("GET", OPEN)
+        self.assertEqual(status, 500)
+        self.assertIn('deleted policy "garbled"', answer["errors"][0])
+        self.root.write("sys/policy/garbled", policy="# no rules")
+        self.root.must("DELETE", "sys/policy/garbled")
+        self.assertEqual(client.status(OPEN), 200)
 
     def test_a_deleted_policy_keeps_binding_a_role(self):
         user = self.user("dan")

@@ -17,19 +17,20 @@ static struct span text_of(struct vault_work *w, const char *name)
     return strcmp(name, "default") == 0 ? span_text(policy_default) : SPAN_NONE;
 }
 
-static json_t *rules_of(struct vault_work *w, const char *name, struct span text)
+static json_t *rules_of(struct vault_work *w, const char *what, const char *name, struct span text)
 {
     json_t *rules =
         text.data ? vault_parse_cached(w, vault_state(w->node)->policies, text, policy_parse_acl)
                   : NULL;
     if (text.data && !rules) /* written through another API; fail, as it might contain a deny */
-        vault_fail(w, 500, VAULT_TEXT(w, "the policy \"%s\" cannot be parsed", name));
+        vault_fail(w, 500,
+                   VAULT_TEXT(w, "the %s \"%s\" cannot be parsed: write it again", what, name));
     return rules;
 }
 
 json_t *vault_policy(struct vault_work *w, const char *name)
 {
-    return rules_of(w, name, text_of(w, name));
+    return rules_of(w, "policy", name, text_of(w, name));
 }
 
 /* A policy can restrict other policies: by a "deny", by a more specific rule that grants less, or
@@ -47,7 +48,7 @@ struct span vault_deleted_policy_text(struct vault_work *w, const char *name)
 json_t *vault_deleted_policy(struct vault_work *w, const char *name)
 {
     struct span text = vault_deleted_policy_text(w, name);
-    return text.len ? rules_of(w, name, text) : NULL;
+    return text.len ? rules_of(w, "deleted policy", name, text) : NULL;
 }
 
 size_t vault_policy_size(struct vault_work *w, const char *name)
