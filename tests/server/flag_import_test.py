@@ -291,6 +291,20 @@ class FlagImportTest(ServerTest):
                              ("a", False), ("", True), (False, True)):
             self.assertIs(self.side("other", "u", groups=groups), want, groups)
 
+    def test_reserved_attribute_names(self):
+        rules = [{"variation": 1, "clauses": [{"op": "in", "values": ["u"], **clause}]}
+                 for clause in ({"attribute": "targetingKey"},
+                                {"attribute": "/targetingKey", "contextKind": "user"})]
+        rules.append({"rollout": {"bucketBy": "targetingKey",
+                                  "variations": [{"variation": 1, "weight": 100000}]}})
+        said = self.bring("launchdarkly", {"flags": {"f%d" % i: {
+            "on": True, "variations": [False, True], "fallthrough": {"variation": 0},
+            "rules": [rule]} for i, rule in enumerate(rules)}}, 3)
+        said += self.bring("unleash", {"features": [{"name": "f", "enabled": True, "strategies": [
+            {"name": "default", "constraints": [
+                {"contextName": "targetingKey", "operator": "IN", "values": ["u"]}]}]}]}, 1)
+        self.assertEqual(said.count("is left out: it uses an attribute named targetingKey"), 4)
+
     def test_unleash(self):
         self.assertIn("hashed-twice is left out", self.bring("unleash", UNLEASH, 1))
         for user in filter(None, USERS):

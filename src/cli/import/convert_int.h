@@ -30,6 +30,8 @@ bool convert_has(const json_t *object, const char *name); /* and it is not null 
 /* What is looked at, by its whole name: "key" (as that system calls who is asked about) is
  * targetingKey. */
 json_t *convert_var(const char *attribute, const char *key);
+/* Leaves the flag out if a custom attribute has a name that the evaluation context reserves. */
+void convert_check_attribute(struct convert *c, const char *name);
 json_t *convert_any(const char *operation, json_t *list); /* of one: that one; takes list */
 
 void convert_launchdarkly(struct convert *c);

@@ -38,8 +38,10 @@ static json_t *split(struct convert *c, const json_t *flag, const json_t *rollou
     /* There, experiments do not look at bucketBy. */
     bool by_key = !*by || strcmp(by, "key") == 0 ||
                   strcmp(jsonr_get_string(rollout, "kind"), "experiment") == 0;
-    if (!by_key)
+    if (!by_key) {
+        convert_check_attribute(c, by);
         json_array_append_new(entries, convert_var(by, "key"));
+    }
     json_array_foreach(shares, i, one)
     {
         json_int_t weight = jsonr_get_integer(one, "weight");
@@ -157,6 +159,7 @@ static json_t *path_of(struct convert *c, const char *reference)
         json_array_append_new(names, json_stringn(name, n));
     }
     mem_free(&cli_heap, name, strlen(reference) + 1);
+    convert_check_attribute(c, json_string_value(json_array_get(names, 0)));
     bool key = json_array_size(names) == 1 &&
                strcmp(json_string_value(json_array_get(names, 0)), "key") == 0;
     if (!key)
@@ -171,6 +174,7 @@ static json_t *attribute_of(struct convert *c, const json_t *clause)
     const char *name = jsonr_get_string(clause, "attribute");
     if (!*name)
         convert_refuse(c, "a clause has no attribute");
+    convert_check_attribute(c, name);
     if (strcmp(name, "kind") == 0) /* of the context: all are users here */
         return json_string("user");
     json_t *value = convert_has(clause, "contextKind") && name[0] == '/' ? path_of(c, name)

@@ -4,8 +4,9 @@
 #include "cli/import/convert_int.h"
 #include "cli/output.h"
 
-static json_t *attribute_of(const char *name)
+static json_t *attribute_of(struct convert *c, const char *name)
 {
+    convert_check_attribute(c, name);
     return convert_var(name, "userId");
 }
 
@@ -16,10 +17,10 @@ static void add_sticky(struct convert *c, const char *name, json_t *entries)
     if (strcmp(name, "random") == 0)
         convert_refuse(c, "it gives random answers");
     else if (!*name || strcmp(name, "default") == 0)
-        json_array_append_new(entries, json_pack("{s:[o, o]}", "or", attribute_of("userId"),
-                                                 attribute_of("sessionId")));
+        json_array_append_new(entries, json_pack("{s:[o, o]}", "or", attribute_of(c, "userId"),
+                                                 attribute_of(c, "sessionId")));
     else if (strcmp(name, "userId") != 0)
-        json_array_append_new(entries, attribute_of(name));
+        json_array_append_new(entries, attribute_of(c, name));
 }
 
 static double number_of(const json_t *object, const char *name)
@@ -74,7 +75,7 @@ static json_t *strategy_itself(struct convert *c, const json_t *s)
     if (strcmp(name, "gradualRolloutSessionId") == 0)
         return rollout_of(c, p, "percentage", "sessionId");
     if (strcmp(name, "userWithId") == 0)
-        return json_pack("{s:[o, o]}", "in", attribute_of("userId"),
+        return json_pack("{s:[o, o]}", "in", attribute_of(c, "userId"),
                          words_of(jsonr_get_string(p, "userIds")));
     return convert_refuse(c, "the strategy \"%s\" is not supported", name);
 }
@@ -128,24 +129,24 @@ static json_t *constraint_of(struct convert *c, const json_t *k)
     if (jsonr_get_bool(k, "caseInsensitive"))
         convert_refuse(c, "a constraint is case-insensitive");
     if (strcmp(op, "IN") == 0 || strcmp(op, "NOT_IN") == 0) {
-        out = json_pack("{s:[o, o]}", "in", attribute_of(name),
+        out = json_pack("{s:[o, o]}", "in", attribute_of(c, name),
                         values ? json_incref(values) : json_array());
         invert = invert != (op[0] == 'N');
     } else {
         json_t *list = json_array();
         json_array_foreach(values, i, value)
         {
-            json_array_append_new(list, one_value(c, op, attribute_of(name), value));
+            json_array_append_new(list, one_value(c, op, attribute_of(c, name), value));
         }
         if (convert_has(k, "value") && json_array_size(list) == 0)
             json_array_append_new(
-                list, one_value(c, op, attribute_of(name), json_object_get(k, "value")));
+                list, one_value(c, op, attribute_of(c, name), json_object_get(k, "value")));
         json_t *any =
             json_array_size(list) ? convert_any("or", list) : (json_decref(list), json_false());
         /* Numbers and versions that are not there match nothing. */
         out = strncmp(op, "STR_", 4) == 0
                   ? any
-                  : json_pack("{s:[{s:[o, n]}, o]}", "and", "!==", attribute_of(name), any);
+                  : json_pack("{s:[{s:[o, n]}, o]}", "and", "!==", attribute_of(c, name), any);
     }
     return invert ? json_pack("{s:[o]}", "!", out) : out;
 }

@@ -86,6 +86,12 @@ json_t *convert_var(const char *attribute, const char *key)
     return json_pack("{s:s}", strchr(attribute, '.') ? "val" : "var", attribute);
 }
 
+void convert_check_attribute(struct convert *c, const char *name)
+{
+    if (strcmp(name, "targetingKey") == 0 || strcmp(name, "$flagd") == 0)
+        convert_refuse(c, "it uses an attribute named %s, which has another meaning here", name);
+}
+
 json_t *convert_any(const char *operation, json_t *list)
 {
     if (json_array_size(list) == 1) {
