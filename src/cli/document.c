@@ -1,4 +1,4 @@
-/* Reads a JSON or YAML file for a command, and prints what is wrong with it. */
+/* Reads a JSON, YAML or TOML file for a command, and prints what is wrong with it. */
 #include "cli/document.h"
 #include <string.h>
 #include "cli/door.h"
@@ -24,24 +24,41 @@ static const char *next_step(const char *why)
     return strchr(why, ';') ? "" : "; correct the text at or before that place";
 }
 
+/* JSON is accepted under any name but a YAML file's. */
+static enum docfile_format choose_format(const char *path, struct span text, struct arena *arena)
+{
+    struct docfile_options json = { .format = DOCFILE_JSON };
+    enum docfile_format format;
+    struct docfile file;
+    if (!docfile_format_of_path(path, &format))
+        return docfile_format_of_text(text, arena->alloc);
+    if (format == DOCFILE_YAML || format == DOCFILE_JSON)
+        return format;
+    return docfile_read(text, json, arena, &file) == ERR_OK ? DOCFILE_JSON : format;
+}
+
 static int convert(const char *path, struct span text, struct buf *json)
 {
-    struct docfile_options options = { 0 };
+    static const char *const names[DOCFILE_FORMAT_COUNT] = {
+        [DOCFILE_JSON] = "JSON", [DOCFILE_YAML] = "YAML", [DOCFILE_TOML] = "TOML"
+    };
     struct docfile file;
     struct arena arena;
     int status = EXIT_DONE;
-    if (!docfile_format_of_path(path, &options.format) ||
-        (options.format != DOCFILE_YAML && options.format != DOCFILE_JSON))
-        options.format = docfile_format_of_text(text, json->alloc);
     arena_open(&arena, json->alloc);
-    if (docfile_read(text, options, &arena, &file) == ERR_OK) {
+    struct docfile_options options = { .format = choose_format(path, text, &arena) };
+    if (!names[options.format]) {
+        status = cli_complain(EXIT_USAGE,
+                              "%s: the format %s is not supported here, because all its values "
+                              "are text; use JSON, YAML or TOML",
+                              path, docfile_format_name(options.format));
+    } else if (docfile_read(text, options, &arena, &file) == ERR_OK) {
         document_print_warnings(path, &file);
         jdoc_write(file.root, json);
     } else {
-        status = cli_complain(EXIT_USAGE, "%s is not %s: %s%s", shown_name(path),
-                              options.format == DOCFILE_JSON ? "JSON" : "YAML",
-                              file.why ? terminal_escape(file.why) : "it has too many values",
-                              next_step(file.why));
+        status = cli_complain(
+            EXIT_USAGE, "%s is not %s: %s%s", shown_name(path), names[options.format],
+            file.why ? terminal_escape(file.why) : "it has too many values", next_step(file.why));
     }
     arena_close(&arena);
     return status;

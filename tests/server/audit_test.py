@@ -74,7 +74,7 @@ class CommandTest(Commands):
         self.assertIn("changed: 0", self.run_cli("import", many, *below, "--partial"))
         self.assertEqual(len(self.run_cli("export", self.name("k")).splitlines()), 130)
         self.assertRegex(self.run_cli("import", self.file("bad.env", "A=1\nB\n"), status=1),
-                         r"import of \S*bad.env: line 2: ")
+                         r"import of \S*bad.env: line 2, column \d+: ")
         self.assertIn("--format", self.run_cli("import", self.file("x.txt", "a"), status=2))
 
     def test_draft(self):

@@ -180,7 +180,7 @@ class FileFormatsTest(History):
         self.assertEqual(self.stored(), dict(a="é", b="é", c="\U0001f600"))
 
     def test_a_variable_in_an_env_default_is_refused(self):
-        self.assertIn("line 3: a default holds a variable",
+        self.assertIn("line 3, column 3: a default holds a variable",
                       self.bring(".env", "A=1\nC=c\nB=${A:-${C}}\n", status=1))
 
     def test_configmap(self):
@@ -215,7 +215,11 @@ class FileFormatsTest(History):
                 ("a.yaml", "a: 1\na: 2\n", "line 2, column 1: a name comes twice: a"),
                 ("a.yaml", "a: 1\n---\nb: 2\n", "line 3, column 1: there is more than one"),
                 ("a.env", "A=1\n\nA=2\n", "line 3, column 1: a name comes twice: A"),
-                ("a.properties", "a=1\n# c\nb=C:\\users\n", "line 3, column 1: a \\u is"),
+                ("a.properties", "a=1\n# c\nb=C:\\users\n", "line 3, column 5: a \\u is"),
+                ("a.env", 'A=1\nB="x\ny\n', "line 2, column 3: this quote is not closed"),
+                ("a.env", "A='x\ny' z\n", "line 2, column 4: only a comment"),
+                ("a.env", "A=1\nNAME x\n", 'line 2, column 6: "=" must follow'),
+                ("a.ini", "[s]\nbare\n", "line 2, column 1: this is not NAME = value"),
                 ("a.properties", "\\\n#a=1\n", "line 1, column 1: "),
                 ("a.properties", "spring.config.activate.on-profile=a", "import spring"),
                 ("a.toml", "a = 01\n", "line 1, column 5: this is not a value"),
@@ -229,8 +233,8 @@ class FileFormatsTest(History):
                 ("a.xml", '<!DOCTYPE a [<!ENTITY e "x">]><a/>', "DOCTYPE with a DTD"),
                 ("a.xml", '<!DOCTYPE a SYSTEM "a.dtd"><a/>', "DOCTYPE with a DTD"),
                 ("a.xml", "<!DOCTYPE a><a>&e;</a>", "undefined entity"),
-                ("a.xml", b"<a>\xe9</a>", "line 1: "),
-                ("a.xml", b'<?xml version="1.0" encoding="KOI8-R"?><a>\xe9</a>', "line 1: "),
+                ("a.xml", b"<a>\xe9</a>", "line 1, column 4: "),
+                ("a.xml", b'<?xml version="1.0" encoding="KOI8-R"?><a>\xe9</a>', "column 43: "),
                 ("a.xml", '<?xml version="1.0" encoding="latin1"?><a>é</a>', "another encoding"),
                 ("a.toml", "a =\u00a01", "line 1, column 4 has a no-break space"),
                 ("a.ini", "[s]\na =\u00a01", "whether U+00A0 is a space"),
@@ -271,6 +275,23 @@ class FileFormatsTest(History):
         self.command("f.yaml", "flags:\n  from-yaml:\n    state: ENABLED\n    defaultVariant: on\n"
                      "    variants: {on: true, off: false}\n", "flag", "import")
         self.assertIn(b'"defaultVariant":"on"', self.call("GET", "/v1/flags/from-yaml").body)
+
+    def test_other_commands_read_toml_and_name_the_formats_that_they_refuse(self):
+        key = self.name("k")
+        for text in ('type = "integer"\n', '{"type": "integer"}'):
+            self.command("s.toml", text, "schema", "set", key)
+            self.assertEqual(self.done(self.call("GET", "/v1/schemas/" + key))["schema"],
+                             {"type": "integer"})
+        self.assertIn("s.toml is not TOML: line 1, column 8: ",
+                      self.command("s.toml", "type = x", "schema", "set", key, status=2))
+        self.assertIn("the format ini is not supported",
+                      self.command("s.ini", "type = x", "schema", "set", key, status=2))
+        for text in ('name = "x"', 'name = "x: y"'):
+            with tempfile.NamedTemporaryFile("w", suffix=".toml") as f:
+                print(text, file=f, flush=True)
+                done = subprocess.run([confman_bin(), "server", "--config", f.name], text=True,
+                                      capture_output=True, timeout=120, check=False)
+            self.assertIn("the format toml is not supported for settings", done.stderr)
 
     def test_flag_set_reads_yaml_from_standard_input(self):
         def set_flag(text):

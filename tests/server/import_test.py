@@ -140,7 +140,7 @@ class ImportTest(History):
                 self.assertEqual((str(self.value("p/A")), self.value("p/B"), self.value("p/C")),
                                  ("1", "x\ny", "Z\u00fcrich"))
             told = self.problem(self.bring(file.encode("latin-1"), query), 400)["detail"]
-            self.assertRegex(told, "line [34]: .*UTF-8")
+            self.assertRegex(told, "line [34], column [0-9]+: .*UTF-8")
 
     def test_yaml_unprintable(self):
         """Each character that YAML has no place for comes back; others read it as well."""

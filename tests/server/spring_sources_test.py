@@ -295,7 +295,7 @@ class ImportTest(SpringCase):
                           ("a: [", "line 2"), ("a: 1\nb: \x1a", "line 2, column 4: control"),
                           ("spring.config.activate.onCloudPlatform: x", "on-cloud-platform")):
             self.assertIn(why, self.bring("bad", {"a.yml": text}, status=1))
-        for text, why in (("a=1\r\nb=C:\\users", "line 2: a \\u is malformed"),
+        for text, why in (("a=1\r\nb=C:\\users", "line 2, column 5: a \\u is malformed"),
                           ("a=1".encode("utf-16-le").decode(), "byte order mark")):
             self.assertIn(why, self.bring("bad", {"a.properties": text}, status=1))
 

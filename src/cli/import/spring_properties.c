@@ -4,6 +4,7 @@
 #include "cli/import/spring_int.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/properties/properties.h"
+#include "wire/text/text.h"
 
 struct properties_file {
     json_t *documents;
@@ -95,11 +96,13 @@ static void on_comment(json_t *documents, struct span line, bool follows_comment
 }
 
 /* Returns the number of the line on which `rest`, a suffix of the text, starts. */
-static size_t line_number(struct span text, struct span rest)
+static size_t last_line(struct span text)
 {
     size_t line = 1;
-    for (; text.len > rest.len; take_line(&text))
-        line++;
+    while (text.len) {
+        size_t before = text.len, taken = take_line(&text).len;
+        line += before > taken;
+    }
     return line;
 }
 
@@ -121,15 +124,21 @@ const char *spring_parse_properties(struct span text, size_t bytes_max, json_t *
             on_comment(documents, line, previous == first);
         } else if (content.len) {
             rest = start;
-            if (properties_parse_next(&rest, &name, &value) == PROPERTIES_BAD_ESCAPE)
+            if (properties_parse_next(&rest, &name, &value) == PROPERTIES_BAD_ESCAPE) {
                 f.fault = "a \\u is malformed; a backslash is written \\\\";
-            else
+                start = rest;
+            } else {
                 add_property(&f, buf_all(&name), buf_all(&value));
+            }
             take_line(&rest);
         }
         previous = first;
     }
     buf_close(&name);
     buf_close(&value);
-    return f.fault ? arena_format(arena, "line %zu: %s", line_number(text, start), f.fault) : NULL;
+    if (!f.fault)
+        return NULL;
+    struct span before = span_of(text.data, text.len - start.len);
+    return arena_format(arena, "line %zu, column %zu: %s", last_line(before),
+                        text_end_column(before), f.fault);
 }

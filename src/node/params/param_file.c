@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 #include "node/params/param_int.h"
+#include "wire/docfile/docfile.h"
 
 struct settings_file {
     struct params *params;
@@ -85,6 +86,15 @@ static enum err read_entry(struct settings_file *f, const struct yaml_item *entr
     return read_value(f, row, entry);
 }
 
+/* A line such as `a = "b: c"` is valid YAML, but no setting has "=" in its name. */
+static bool has_assignment(const struct yaml_item *root)
+{
+    for (const struct yaml_item *entry = root->first; entry; entry = entry->next)
+        if (entry->key.text.len && memchr(entry->key.text.data, '=', entry->key.text.len))
+            return true;
+    return false;
+}
+
 enum err param_file_load(const char *path, struct arena *arena, struct yaml_item *out, char *why,
                          size_t why_bytes)
 {
@@ -100,9 +110,17 @@ enum err param_file_load(const char *path, struct arena *arena, struct yaml_item
         fclose(file);
     if (!good)
         return ERR_BAD_REQUEST;
-    if (yaml_read_settings(span_of(text, len), arena, out, &error))
+    enum docfile_format format;
+    bool foreign =
+        docfile_format_of_path(path, &format) && format != DOCFILE_YAML && format != DOCFILE_JSON;
+    if (yaml_read_settings(span_of(text, len), arena, out, &error) &&
+        !(foreign && has_assignment(out)))
         return ERR_OK;
-    if (error.is_syntax)
+    if (foreign)
+        snprintf(why, why_bytes,
+                 "%.500s: the format %s is not supported for settings; use YAML or JSON", path,
+                 docfile_format_name(format));
+    else if (error.is_syntax)
         snprintf(why, why_bytes, "%.500s:%zu: not valid YAML at column %zu: %s", path, error.line,
                  error.column, error.why);
     else

@@ -166,31 +166,21 @@ static void add_variable(void *context, struct span name, struct span value)
         docfile_set(f->reader, node, NODE_STRING, buf_all(&f->value));
 }
 
-static const char *env_problem(enum err e)
-{
-    if (e == ERR_BODY_TOO_LARGE)
-        return "the variables of this file expand to more than 16 MiB";
-    if (e == ERR_REFERENCE_INVALID)
-        return "a default holds a variable, as in ${A:-${B}}, which shells and dotenv libraries "
-               "read differently; write the value itself";
-    return "is not NAME=value, a comment, or empty";
-}
-
 static enum err read_env(struct docfile_reader *r, struct docfile_node *root)
 {
     struct env_file f = { .reader = r, .root = root };
     struct buf scratch;
-    size_t line = 0;
+    struct dotenv_error error;
     buf_open(&scratch, r->arena->alloc);
     buf_open(&f.value, r->arena->alloc);
-    enum err e = dotenv_read(r->text, &scratch, add_variable, &f, &line);
+    enum err e = dotenv_read(r->text, &scratch, add_variable, &f, &error);
     buf_close(&scratch);
     buf_close(&f.value);
     if (r->out->why)
         return ERR_BODY_NOT_JSON;
     if (e != ERR_OK)
-        r->out->why = arena_format(r->arena, "line %zu: %s", line, env_problem(e));
-    return e == ERR_REFERENCE_INVALID ? ERR_BODY_NOT_JSON : e;
+        docfile_fail(r, error.at, "%s", error.why);
+    return e;
 }
 
 /* ---- .properties ---- */
@@ -208,7 +198,7 @@ static bool read_properties(struct docfile_reader *r, struct docfile_node *root)
         if (span_starts(rest, SPAN("\\\n")) || span_starts(rest, SPAN("\\\r")))
             docfile_fail(r, at, "this backslash continues an empty line; remove it");
         else if (properties_parse_next(&rest, &name, &value) == PROPERTIES_BAD_ESCAPE)
-            docfile_fail(r, at, "a \\u is malformed; a backslash is written \\\\");
+            docfile_fail(r, rest.data, "a \\u is malformed; a backslash is written \\\\");
         else if (span_is(buf_all(&name), "spring.config.activate.on-profile"))
             docfile_fail(r, at, "this file has Spring profiles; use `confman import spring`");
         else
@@ -448,7 +438,8 @@ static enum err decode(struct docfile_reader *r, struct span file, struct buf *r
     if (r->was_latin1 && !declared)
         r->out->warnings[r->out->n_warnings++] = "the file is not UTF-8, and is read as ISO 8859-1";
     if (text_normalize_file(file, room, &r->text, &why, &line) != ERR_OK) {
-        r->out->why = arena_format(r->arena, "line %zu: %s", line, why);
+        r->out->why =
+            arena_format(r->arena, "line %zu, column %zu: %s", line, text_end_column(r->text), why);
         return ERR_BODY_NOT_JSON;
     }
     if (!r->text.len)

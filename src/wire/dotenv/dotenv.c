@@ -7,14 +7,23 @@ enum { FIELDS = 4 }; /* of a name that has been read: where it and its value sta
 
 struct reading {
     struct span s;
-    size_t line;
+    const uint8_t *error_at;
+    const char *why;   /* the first error, or NULL */
     struct buf *out;   /* the value at hand */
     struct buf text;   /* names and values so far */
     struct buf fields; /* uint32_t[FIELDS] each, in a table by hash; a length of 0: free */
     size_t n, slots, grown;
     const uint8_t *unclosed; /* No "}" follows before this line end; NULL: not searched yet. */
-    bool nested;             /* A default holds a variable, so read_lines refuses the line. */
 };
+
+static bool fail(struct reading *r, const uint8_t *at, const char *why)
+{
+    if (!r->why) {
+        r->error_at = at;
+        r->why = why;
+    }
+    return false;
+}
 
 static bool blank(uint8_t c)
 {
@@ -159,7 +168,10 @@ static bool take_braces(struct reading *r)
     bool there = known(r, rest.len && !otherwise ? inner : name, &value);
     bool set = there && !(colon && !value.len);
     r->s = span_from(r->s, end + 1);
-    r->nested |= n && otherwise && has_variable(r, rest, !set);
+    if (n && otherwise && has_variable(r, rest, !set))
+        fail(r, inner.data - 2,
+             "a default holds a variable, as in ${A:-${B}}, which shells and dotenv libraries "
+             "read differently; write the value itself");
     if (set) {
         put_value(r, value);
     } else if (n && otherwise) {
@@ -200,7 +212,6 @@ static void take_escape(struct reading *r)
     uint8_t c = r->s.data[0];
     const char *at = c ? strchr(names, c) : NULL;
     r->s = span_from(r->s, 1);
-    r->line += c == '\n';
     if (c == '\n') /* the line goes on */
         return;
     if (!at)
@@ -211,10 +222,10 @@ static void take_escape(struct reading *r)
 /* Behind the opening quote; false: it is not closed. */
 static bool take_quoted(struct reading *r, uint8_t quote)
 {
+    const uint8_t *opening = r->s.data - 1;
     while (r->s.len && r->s.data[0] != quote) {
         uint8_t c = r->s.data[0];
         r->s = span_from(r->s, 1);
-        r->line += c == '\n';
         if (quote == '"' && c == '\\' && r->s.len)
             take_escape(r);
         else if (quote == '"' && c == '$')
@@ -223,7 +234,7 @@ static bool take_quoted(struct reading *r, uint8_t quote)
             put(r->out, c);
     }
     if (!r->s.len)
-        return false;
+        return fail(r, opening, "this quote is not closed");
     r->s = span_from(r->s, 1);
     return true;
 }
@@ -276,7 +287,7 @@ static bool line_ends(struct reading *r)
         r->s = span_from(r->s, end ? (size_t)(end - r->s.data) : r->s.len);
     }
     if (r->s.len && r->s.data[0] != '\n')
-        return false;
+        return fail(r, r->s.data, "only a comment may follow a quoted value");
     r->s = span_from(r->s, r->s.len > 0);
     return true;
 }
@@ -292,7 +303,9 @@ static bool take_line(struct reading *r, struct span *name)
     r->s = span_from(r->s, name->len);
     skip(r);
     if (!name->len || peek(r) != '=')
-        return false;
+        return fail(r, r->s.data,
+                    name->len ? "\"=\" must follow the name; a line is NAME=value"
+                              : "this is not NAME=value or a comment");
     r->s = span_from(r->s, 1);
     size_t before = r->s.len;
     skip(r);
@@ -302,22 +315,21 @@ static bool take_line(struct reading *r, struct span *name)
 
 static enum err read_lines(struct reading *r,
                            void (*each)(void *context, struct span name, struct span value),
-                           void *context, size_t *line)
+                           void *context)
 {
-    for (; r->s.len; r->line++) {
+    while (r->s.len) {
         struct span name;
-        *line = r->line;
         skip(r);
         if (!r->s.len || r->s.data[0] == '\n' || r->s.data[0] == '#') {
             (void)line_ends(r);
             continue;
         }
-        if (!take_line(r, &name))
+        if (!take_line(r, &name) || r->why)
             return ERR_BODY_NOT_JSON;
-        if (r->grown > DOTENV_GROWN_MAX)
+        if (r->grown > DOTENV_GROWN_MAX) {
+            fail(r, name.data, "the variables of this file expand to more than 16 MiB");
             return ERR_BODY_TOO_LARGE;
-        if (r->nested)
-            return ERR_REFERENCE_INVALID;
+        }
         remember(r, name, buf_all(r->out));
         each(context, name, buf_all(r->out));
     }
@@ -326,12 +338,13 @@ static enum err read_lines(struct reading *r,
 
 enum err dotenv_read(struct span text, struct buf *scratch,
                      void (*each)(void *context, struct span name, struct span value),
-                     void *context, size_t *line)
+                     void *context, struct dotenv_error *error)
 {
-    struct reading r = { .s = text, .line = 1, .out = scratch };
+    struct reading r = { .s = text, .out = scratch };
     buf_open(&r.text, scratch->alloc);
     buf_open(&r.fields, scratch->alloc);
-    enum err e = read_lines(&r, each, context, line);
+    enum err e = read_lines(&r, each, context);
+    *error = (struct dotenv_error){ r.error_at, r.why };
     buf_close(&r.text);
     buf_close(&r.fields);
     return e;

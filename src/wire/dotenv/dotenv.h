@@ -14,12 +14,16 @@
 
 enum { DOTENV_GROWN_MAX = 16 << 20 }; /* bytes of values that stand in others */
 
-/* Calls each for every line; value holds until it returns. *line says where it went wrong (from 1).
- * ERR_BODY_NOT_JSON: it is not as above; ERR_BODY_TOO_LARGE: values in one another are too long;
- * ERR_REFERENCE_INVALID: a default holds a variable, as in ${A:-${B}}. */
+struct dotenv_error {
+    const uint8_t *at; /* in the text, or at its end */
+    const char *why;
+};
+
+/* Calls `each` for every variable; the value is valid until it returns. Errors: ERR_BODY_NOT_JSON
+ * for the syntax, and ERR_BODY_TOO_LARGE if variables expand beyond DOTENV_GROWN_MAX. */
 enum err dotenv_read(struct span text, struct buf *scratch,
                      void (*each)(void *context, struct span name, struct span value),
-                     void *context, size_t *line) MUST_CHECK;
+                     void *context, struct dotenv_error *error) MUST_CHECK;
 
 /* Appends a line that sh reads as this very value, and so do dotenv libraries; without quotes,
  * which docker --env-file takes for the value's, where none are needed. No NUL. */

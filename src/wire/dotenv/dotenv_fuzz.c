@@ -21,11 +21,11 @@ static void write(void *context, struct span name, struct span value)
 static size_t read(struct span text, struct buf *out)
 {
     struct buf scratch;
-    size_t line;
+    struct dotenv_error error;
     buf_open(&scratch, out->alloc);
-    enum err e = dotenv_read(text, &scratch, write, out, &line);
+    enum err e = dotenv_read(text, &scratch, write, out, &error);
     buf_close(&scratch);
-    return e == ERR_OK ? 0 : line;
+    return e == ERR_OK ? 0 : (size_t)(error.at - text.data) + 1;
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

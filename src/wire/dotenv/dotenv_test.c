@@ -18,13 +18,16 @@ static void tell(void *context, struct span name, struct span value)
 static bool is(const char *text, const char *expected, size_t line)
 {
     struct buf scratch;
-    size_t at;
+    struct dotenv_error error;
+    size_t at = 1;
     alloc_heap(&heap);
     buf_open(&told, &heap);
     buf_open(&scratch, &heap);
-    enum err e = dotenv_read(span_text(text), &scratch, tell, &told, &at);
-    bool ok = span_is(buf_all(&told), expected) && (e == ERR_OK) == (line == 0) &&
-              (!line || at == line);
+    enum err e = dotenv_read(span_text(text), &scratch, tell, &told, &error);
+    for (const char *c = text; e != ERR_OK && c < (const char *)error.at; c++)
+        at += *c == '\n';
+    bool ok =
+        span_is(buf_all(&told), expected) && (e == ERR_OK) == (line == 0) && (!line || at == line);
     buf_close(&told);
     buf_close(&scratch);
     return ok && heap.used == 0;
@@ -41,8 +44,8 @@ TEST(dotenv_lines)
     EXPECT(is("export\tA=1", "[A|1]", 0));
     EXPECT(is("A=$B", "[A|$B]", 0));
     EXPECT(is("A='it'\\''s'\nB=\"x\"'y'", "[A|it's][B|xy]", 0));
-    EXPECT(is("A=\"C:\\dir \\`x\\` one\\\ntwo\"\nB=C:\\new", "[A|C:\\dir `x` onetwo][B|C:\\new]",
-              0));
+    EXPECT(
+        is("A=\"C:\\dir \\`x\\` one\\\ntwo\"\nB=C:\\new", "[A|C:\\dir `x` onetwo][B|C:\\new]", 0));
 }
 
 /* What sh makes of them (POSIX.1, Shell Command Language, 2.2 and 2.6.2). */

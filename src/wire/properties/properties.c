@@ -62,14 +62,17 @@ static bool parse_until(struct span *text, const char *ends, struct buf *out)
     uint8_t c;
     buf_reset(out);
     for (join_lines(text); !begins_with(*text, ends) && span_u8(text, &c); join_lines(text)) {
-        if (c != '\\')
+        const struct span from_here = span_of(text->data - 1, text->len + 1);
+        if (c != '\\') {
             buf_u8(out, c);
-        else if (!span_u8(text, &c))
+        } else if (!span_u8(text, &c)) {
             break;
-        else if (c != 'u')
+        } else if (c != 'u') {
             buf_u8(out, escapes[c] ? escapes[c] : c);
-        else if (!parse_unicode_escape(text, out))
+        } else if (!parse_unicode_escape(text, out)) {
+            *text = from_here;
             return false;
+        }
     }
     return true;
 }

@@ -4,7 +4,7 @@
 
 /* properties_parse_next consumes the next property from *text and overwrites name and value. It
  * returns PROPERTIES_BAD_ESCAPE for a \u without four hexadecimal digits, or for an unpaired
- * surrogate. */
+ * surrogate; *text then starts at that escape. */
 enum properties_result { PROPERTIES_PAIR, PROPERTIES_END, PROPERTIES_BAD_ESCAPE };
 enum properties_result properties_parse_next(struct span *text, struct buf *name,
                                              struct buf *value);

@@ -6,13 +6,15 @@
 
 /* ---- UTF-8 (RFC 3629) ---- */
 
-static enum err validate_utf8(struct span s, const char **why, size_t *line)
+static enum err validate_utf8(struct span *text, const char **why, size_t *line)
 {
+    struct span s = *text;
     *line = 1;
     while (s.len) {
         size_t n = utf8_decode(s, NULL);
         if (!n) {
             *why = "this is not UTF-8: save the file as UTF-8; it may be in a Windows code page";
+            text->len -= s.len;
             return ERR_BODY_NOT_JSON;
         }
         *line += s.data[0] == '\n' || (s.data[0] == '\r' && !(s.len > 1 && s.data[1] == '\n'));
@@ -75,13 +77,14 @@ enum err text_normalize_file(struct span in, struct buf *room, struct span *out,
     bool big = span_starts(in, span_of("\xfe\xff", 2));
     *out = span_starts(in, span_of("\xef\xbb\xbf", 3)) ? span_from(in, 3) : in;
     if (little || big) {
-        if (!from_utf16(span_from(in, 2), big, room, line)) {
+        bool valid = from_utf16(span_from(in, 2), big, room, line);
+        *out = buf_all(room);
+        if (!valid) {
             *why = "this begins as UTF-16, and is none: save the file as UTF-8";
             return ERR_BODY_NOT_JSON;
         }
-        *out = buf_all(room);
     }
-    enum err e = validate_utf8(*out, why, line);
+    enum err e = validate_utf8(out, why, line);
     if (e != ERR_OK || !needs_newline_conversion(*out))
         return e;
     /* May convert in place, which is safe because the output never overtakes the input. */
@@ -98,4 +101,12 @@ void text_locate(struct span text, size_t offset, size_t *line, size_t *column)
         *line += text.data[i] == '\n';
         *column = text.data[i] == '\n' ? 1 : *column + ((text.data[i] & 0xc0) != 0x80);
     }
+}
+
+size_t text_end_column(struct span text)
+{
+    size_t column = 1;
+    for (size_t i = text.len; i && text.data[i - 1] != '\n' && text.data[i - 1] != '\r'; i--)
+        column += (text.data[i - 1] & 0xc0) != 0x80;
+    return column;
 }

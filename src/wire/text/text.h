@@ -9,9 +9,12 @@
 
 /* Normalizes the file `in`. *out points into the input or into the scratch buffer. Returns
  * ERR_BODY_NOT_JSON if the encoding is not recognized, for example a Windows code page. *why is
- * then a static message, and *line is the first invalid line, counted from 1. */
+ * then a static message, *line is the first invalid line, counted from 1, and *out is the valid
+ * text before the error. */
 enum err text_normalize_file(struct span in, struct buf *scratch, struct span *out,
                              const char **why, size_t *line) MUST_CHECK;
 
 /* Finds the line and the column, in characters, of a byte of UTF-8 text. Both count from 1. */
 void text_locate(struct span text, size_t offset, size_t *line, size_t *column);
+/* Returns the column just after the text. */
+size_t text_end_column(struct span text);

@@ -75,17 +75,20 @@ bool yaml_read_settings(struct span file, struct arena *arena, struct yaml_item 
                                           .copied_bytes_max = YAML_COPY_BYTES };
     const char *why = "the file is larger than 1 MiB";
     struct buf room;
-    struct span text;
+    struct span text = SPAN_NONE;
     *out = (struct yaml_item){ .kind = YAML_ITEM_MAPPING };
     *error = (struct yaml_error){ .line = 1, .column = 1 };
     buf_open(&room, arena->alloc);
     buf_open(&s.scalars, arena->alloc);
     bool good = file.len <= YAML_SETTINGS_BYTES_MAX &&
                 text_normalize_file(file, &room, &text, &why, &error->line) == ERR_OK;
-    if (good)
+    if (good) {
         good = yaml_read_dialect(text, &dialect, arena->alloc, error);
-    else
+    } else {
+        error->column = text_end_column(text);
+        error->is_syntax = file.len <= YAML_SETTINGS_BYTES_MAX;
         snprintf(error->why, sizeof(error->why), "%s", why);
+    }
     buf_close(&s.scalars);
     buf_close(&room);
     return good;
