@@ -374,6 +374,45 @@ class Plans(DirectoryTest):
         self.cli("apply", "tree", "--plan", "plan.json")
         self.plan(status=0)
 
+    def test_a_saved_plan_is_for_one_cluster(self):
+        self.write(configs={"a": 1})
+        self.plan("--out", "plan.json")
+        with Node() as other:
+            self.assertIn("another cluster", self.attempt(
+                "apply", str(self.dir), "--plan", str(self.root / "plan.json"), node=other,
+                status=1).stderr)
+
+    def test_limits_hold_for_all_steps_together(self):
+        def quotas(lengths):
+            return {"a" * n: {"max_keys": 5} for n in lengths}
+
+        for fields, reason in (
+                (dict(prefix_quotas=quotas(range(1, 18))), "nested more than 16 deep"),
+                (dict(environments={"e%d" % i: {} for i in range(201)}), "200 environments"),
+                (dict(guards={"g%d" % i: {"approvals": 1} for i in range(1001)}), "1000 guards")):
+            self.write(**fields)
+            self.assertIn(reason, self.attempt("validate", "tree", status=2).stderr)
+        self.write(prefix_quotas=quotas(range(1, 16)))
+        self.cli("apply", "tree")
+        self.write(prefix_quotas=quotas((16, 17)))
+        self.assertIn("nested more than 16 deep", self.refused("apply", "tree", status=2))
+        self.write(owns={"prefix_quotas": ["a"]}, prefix_quotas=quotas((16, 17)))
+        self.cli("apply", "tree")
+
+    def test_an_undo_needs_permissions_of_its_own(self):
+        for line in ("role grant r app/ -e prod --verbs put", "user add ann:p", "user add root:p",
+                     "user grant-role ann r", "user grant-role root root",
+                     "quota set prefix confman/config/prod/ --max-keys 150", "auth enable"):
+            self.cli(*line.split())
+        self.write(owns={"configs": ["prod/app/*"]}, configs=numbered(200))
+        self.assertIn("you may not delete config prod/app/k000",
+                      self.plan("--user", "ann:p")["warnings"][-1])
+        errors = self.attempt("apply", "tree", "--user", "ann:p", status=PARTLY_APPLIED).stderr
+        self.assertEqual(errors.count("permission denied"), 1, errors)
+        self.cli(*"quota delete prefix confman/config/prod/ --user root:p".split())
+        self.write(configs=numbered(300))
+        self.assertEqual(self.plan("--user", "root:p")["warnings"], [])
+
     def test_a_filtered_list_is_an_error(self):
         self.set("app/a", 1)
         self.set("hidden", 1)
@@ -696,9 +735,15 @@ class Order(DirectoryTest):
         before = self.export("before")
         self.define(schemas={"z/": {"const": "b"}},
                     prod=dict(configs={"z/a": "b", **numbered(59, 2)}))
-        # Only the last step finds that the quotas are nested too deeply.
-        self.write("quotas.yaml", prefix_quotas={"x" * n: {"max_keys": 1} for n in range(1, 18)})
-        self.assertIn("were undone", self.attempt("apply", "tree", status=1).stderr)
+        # The last step fails, because someone else creates its guard first.
+        self.write("guards.yaml", guards={"late": {"approvals": 3}})
+        with Tripwire(self.node.port, b'"approvals":3',
+                      lambda: self.put("/v1/guards/late", {"approvals": 1})) as wire:
+            done = subprocess.run([confman_bin(), "apply", self.dir, "--endpoint", wire.endpoint],
+                                  capture_output=True, text=True, timeout=120, check=False)
+        self.assertEqual(done.returncode, 1, done.stderr)
+        self.assertIn("were undone", done.stderr)
+        self.cli("guard", "delete", "late")
         self.assertEqual(self.export("after"), before)
 
     def test_a_change_without_a_valid_order_is_refused_beforehand(self):
@@ -818,6 +863,14 @@ class Guards(DirectoryTest):
         self.assertNotIn("matches", self.attempt("plan", "tree", status=DRIFT).stdout)
         self.assertIn("rollout abort %d" % rollout, self.attempt("apply", "tree", status=1).stderr)
         self.cli("rollout", "abort", str(rollout))
+        self.plan(status=0)
+
+    def test_a_rollout_that_an_apply_has_ended_is_not_drift(self):
+        self.write(flags={"f": FLAG})
+        self.cli("apply", "tree")
+        self.write(flags={"f": dict(FLAG, defaultVariant="on")})
+        self.cli("apply", "tree", "--rollout")
+        self.cli("apply", "tree", "--now")
         self.plan(status=0)
 
     def test_a_rollout_that_cannot_start(self):

@@ -121,6 +121,11 @@ static enum outcome_of_write write_transaction(struct run *r, struct step step, 
         note_written(step, &items->items[i], &r->scratch);
     if (undo && step.n > 1) /* Its changes are tried one by one next. */
         return outcome;
+    if (undo && r->http_status == 403) { /* Once is enough; the summary names the objects. */
+        if (r->undo_denied)
+            return outcome;
+        r->undo_denied = true;
+    }
     if (r->http_status == 412)
         report_conflicts(r, step, answer);
     else
@@ -359,6 +364,9 @@ static const char *find_plan_mismatch(struct run *r, const struct jdoc *saved)
     const struct jdoc *changes = jdoc_get_typed(saved, "changes", JDOC_ARRAY);
     if (!changes || !jdoc_get_bool(saved, "valid"))
         return "is not a valid plan of confman plan --out";
+    if (!span_equal(jdoc_get_text(saved, "cluster_id"), r->cluster_id))
+        return jdoc_get(saved, "cluster_id") ? "was made for another cluster"
+                                             : "does not name its cluster";
     if (!span_equal(jdoc_get_text(saved, "directory_digest"),
                     directory_digest(&r->desired, r->arena)))
         return "is out of date: the directory has changed since";

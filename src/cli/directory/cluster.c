@@ -124,6 +124,23 @@ static void add_stored(struct run *r, const struct kind *kind, const struct pb_k
                          .revision = kv->mod_revision });
 }
 
+/* Closes the request, and resets the scratch arena. */
+static int call_grpc(struct run *r, const char *method, struct buf *request, struct span *response)
+{
+    int status = EXIT_UNREACHABLE;
+    r->http_status = 0;
+    for (int i = 0; connect_once(r); i++) {
+        (void)client_expect(r->client, i < RATE_RETRIES ? ERR_RATE_LIMITED : ERR_OK);
+        status = client_call(r->client, method, request, response);
+        if (!client_expect(r->client, ERR_OK))
+            break;
+        directory_pause();
+    }
+    buf_close(request);
+    arena_reset(&r->scratch);
+    return status;
+}
+
 static int call_range(struct run *r, const struct pb_range_request *m,
                       struct pb_range_response *out)
 {
@@ -131,17 +148,7 @@ static int call_range(struct run *r, const struct pb_range_request *m,
     struct buf request;
     buf_open(&request, &cli_heap);
     pb_range_request_encode(m, &request);
-    r->http_status = 0;
-    int status = EXIT_UNREACHABLE;
-    for (int i = 0; connect_once(r); i++) {
-        (void)client_expect(r->client, i < RATE_RETRIES ? ERR_RATE_LIMITED : ERR_OK);
-        status = client_call(r->client, "/etcdserverpb.KV/Range", &request, &response);
-        if (!client_expect(r->client, ERR_OK))
-            break;
-        directory_pause();
-    }
-    buf_close(&request);
-    arena_reset(&r->scratch);
+    int status = call_grpc(r, "/etcdserverpb.KV/Range", &request, &response);
     if (status == EXIT_DONE && (pb_range_response_decode(response, &r->scratch, out) != ERR_OK ||
                                 !out->header || (out->more && !out->n_kvs)))
         status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded");
@@ -347,6 +354,8 @@ int directory_read_quotas(struct run *r, struct selection s, struct objects *out
 static void add_rolling(struct run *r, const struct jdoc *rollout)
 {
     const struct jdoc *changes = jdoc_get_typed(rollout, "changes", JDOC_ARRAY);
+    if (jdoc_get_bool(rollout, "superseded")) /* Its values are no longer served. */
+        return;
     for (uint32_t i = 0; changes && i < changes->n; i++) {
         const struct jdoc *c = &changes->items[i];
         struct rolling x = { .kind = span_is(jdoc_get_text(c, "kind"), "flag") ? KIND(FLAG)
@@ -373,6 +382,25 @@ int directory_read_rollouts(struct run *r)
             return status;
         path = arena_format(r->arena, "/v1/rollouts?state=active&before=%lld", (long long)before);
     }
+}
+
+/* ---- the cluster's identity ---- */
+
+int directory_read_cluster_id(struct run *r)
+{
+    struct pb_member_list_response members = { 0 };
+    struct span response = SPAN_NONE;
+    struct buf request;
+    buf_open(&request, &cli_heap);
+    int status = call_grpc(r, "/etcdserverpb.Cluster/MemberList", &request, &response);
+    if (status != EXIT_DONE)
+        return status;
+    if (pb_member_list_response_decode(response, &r->scratch, &members) != ERR_OK ||
+        !members.header)
+        return cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded");
+    r->cluster_id =
+        arena_format_span(r->arena, "%llx", (unsigned long long)members.header->cluster_id);
+    return EXIT_DONE;
 }
 
 /* ---- all kinds ---- */

@@ -172,13 +172,14 @@ struct run {
     struct span error_code; /* of the last REST request, if it was refused */
 
     const struct jdoc *saved_plan; /* of apply --plan, or NULL */
-    struct span change_log;
+    struct span change_log, cluster_id;
     VEC(struct planned *) changes;
     VEC(struct step) steps;
     const char *disorder; /* why the steps cannot be applied in any order, or NULL */
     struct reaches reaches;
     const char *advice; /* how to get the changes past the guards, or NULL */
     size_t unchecked;   /* changes that the server can check only when they are applied */
+    bool undo_denied;   /* a request of the undo has been refused for lack of permission */
     bool forbidden;     /* the caller lacks the permission for a dry run */
 };
 
@@ -248,6 +249,7 @@ int directory_read_quotas(struct run *r, struct selection s, struct objects *out
 /* Fills r->current with what the directory owns or defines. */
 int directory_read_cluster(struct run *r);
 void directory_read_environments(struct run *r);
+int directory_read_cluster_id(struct run *r);
 int directory_read_rollouts(struct run *r); /* fills r->rolling */
 /* Reads one object as it is now. Its value is empty if it does not exist. */
 int directory_read_one(struct run *r, const struct kind *kind, struct span name,
@@ -283,6 +285,16 @@ void directory_check_undo(struct run *r);
 /* Warns of stored values that the apply keeps, and that violate a new schema. `survey` is the field
  * `values` of the schema's dry run. */
 void directory_check_stored(struct run *r, struct object *schema, const struct jdoc *survey);
+
+/* ---- limits.c ---- */
+
+/* Reports a change that exceeds a limit on the number of objects, or on the nesting of quotas. */
+void directory_check_limits(struct run *r);
+
+/* ---- permissions.c ---- */
+
+/* Warns if the caller lacks a permission that an undo of the steps needs. */
+void directory_check_undo_permissions(struct run *r);
 
 /* ---- quotas.c ---- */
 

@@ -102,6 +102,8 @@ int directory_prepare(struct run *r)
         status = directory_read_rollouts(r);
     if (status == EXIT_DONE)
         status = directory_read_cluster(r);
+    if (status == EXIT_DONE)
+        status = directory_read_cluster_id(r);
     if (status != EXIT_DONE)
         return status;
     directory_compare(r);
@@ -115,7 +117,8 @@ int directory_prepare(struct run *r)
         return directory_errors_status(r);
     directory_divide(r);
     directory_check_undo(r);
-    return EXIT_DONE;
+    directory_check_limits(r);
+    return directory_errors_status(r);
 }
 
 /* ---- requests ---- */
@@ -443,6 +446,8 @@ int directory_check_steps(struct run *r, bool as_draft)
         status = check_deletion_limits(&k);
     if (status == EXIT_DONE)
         status = check_deleted_roles(r);
+    if (status == EXIT_DONE)
+        directory_check_undo_permissions(r);
     VEC_CLOSE(&k.deleted, &cli_heap);
     VEC_CLOSE(&k.dependents.configs, &cli_heap);
     return status;
@@ -618,6 +623,7 @@ int directory_validate(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE) {
         directory_compare(&r); /* Without a cluster, every object counts as new. */
         directory_check(&r);
+        directory_check_limits(&r);
         status = directory_errors_status(&r);
     }
     for (size_t i = 0; i < r.warnings.n; i++)

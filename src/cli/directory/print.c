@@ -320,6 +320,7 @@ void directory_write_json(struct run *r, bool valid, struct jsonw *w)
     jsonw_put_bool(w, "atomic", r->steps.n <= 1);
     jsonw_put_number(w, "unchecked", (int64_t)(r->forbidden ? r->changes.n : r->unchecked));
     jsonw_put_text(w, "directory_digest", directory_digest(&r->desired, r->arena));
+    jsonw_put_text(w, "cluster_id", r->cluster_id);
     jsonw_put_text(w, "cluster_digest", directory_digest(&r->current, r->arena));
     put_reaches(w, &r->reaches);
     jsonw_put_array(w, "rollouts");

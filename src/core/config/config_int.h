@@ -17,7 +17,7 @@ size_t environment_chain_after(const struct kv *kv, const struct kv_txn *txn, st
 enum err environment_check_record(const struct kv *kv, const struct kv_txn *txn, struct span key,
                                   struct arena *arena, const char **detail) MUST_CHECK;
 /* Returns ERR_REFERRED if the transaction deletes this record and leaves an environment that has
- * it as its parent. *detail names the children that the caller may read, or all if world is NULL. */
+ * it as its parent. *detail names the children that the caller may read, or all without world. */
 enum err environment_check_deletion(const struct config_callbacks *world, const struct kv *kv,
                                     const struct kv_txn *txn, struct span key, struct arena *arena,
                                     const char **detail) MUST_CHECK;

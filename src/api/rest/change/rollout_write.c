@@ -16,6 +16,8 @@ static void head_write(struct jsonw *w, const struct rollout *r, int64_t now_ms)
     jsonw_put_time(w, "since", s->since_ms);
     if (rollout_stalled_ms(s, now_ms) >= ROLLOUT_OVERDUE_MS)
         jsonw_put_bool(w, "overdue", true);
+    if (r->overtaken.len)
+        jsonw_put_bool(w, "superseded", true);
     if (r->stopped)
         jsonw_put_bool(w, "stopped_here", true);
     jsonw_put_number(w, "wave", (int64_t)s->n_waves);

@@ -1,0 +1,106 @@
+/* Checks the limits on the number of objects and on the nesting of quotas. A dry run sees
+ * only one step, and so misses a limit that several steps exceed together. */
+#include "cli/directory/directory_int.h"
+#include "core/config/config.h"
+#include "core/limit/limit.h"
+
+static bool adds(const struct run *r, const struct kind *kind)
+{
+    for (size_t i = 0; i < r->changes.n; i++)
+        if (r->changes.items[i]->kind == kind && !r->changes.items[i]->before)
+            return true;
+    return false;
+}
+
+/* Appends the cluster's objects of a kind. If they cannot be listed, it appends the known ones. */
+static void read_existing(struct run *r, const struct kind *kind, struct objects *out)
+{
+    size_t n = out->n;
+    bool hushed = cli_hush(true);
+    bool listed =
+        r->client && kind->read(r, (struct selection){ kind, SPAN(""), true }, out) == EXIT_DONE;
+    cli_hush(hushed);
+    if (listed)
+        return;
+    out->n = n;
+    for (size_t i = 0; i < r->current.n; i++)
+        if (r->current.items[i].kind == kind)
+            objects_add(out, r->current.items[i]);
+}
+
+/* Counts the objects after each step. Without a cluster there are no steps, and only additions. */
+static void check_count(struct run *r, const struct kind *kind, size_t max)
+{
+    const struct step all = { r->changes.items, r->changes.n };
+    struct objects existing = { 0 };
+    if (!adds(r, kind))
+        return;
+    read_existing(r, kind, &existing);
+    size_t count = existing.n;
+    VEC_CLOSE(&existing, &cli_heap);
+    for (size_t i = 0; i < (r->steps.n ? r->steps.n : 1); i++) {
+        struct step step = r->steps.n ? r->steps.items[i] : all;
+        const struct object *added = NULL;
+        for (struct planned **c = step.changes; c < step.changes + step.n; c++) {
+            if ((*c)->kind != kind)
+                continue;
+            count = count + !(*c)->before - !(*c)->after;
+            added = (*c)->before ? added : (*c)->after;
+        }
+        if (!added || count <= max)
+            continue;
+        const char *text = arena_format(
+            &r->scratch, "there would be more than %zu %s; delete some first", max, kind->section);
+        directory_report(r, added, (struct defect){ .message = text });
+        return;
+    }
+}
+
+/* Only the names matter here. An invalid name is reported by the check of its object. */
+static bool simulate_quota(struct limit_table *table, const struct object *x, bool deletes)
+{
+    const struct limit_rule rule = {
+        .kind = x->kind == KIND(USER_QUOTA) ? LIMIT_USER : LIMIT_PREFIX, .name = x->name, .rate = 1
+    };
+    bool fresh;
+    if (limit_check(&rule) != ERR_OK)
+        return true;
+    enum err e =
+        deletes ? limit_delete(table, rule.kind, rule.name) : limit_set(table, &rule, &fresh);
+    return e != ERR_LIMITS_TOO_MANY;
+}
+
+static void check_quota_table(struct run *r)
+{
+    struct objects existing = { 0 };
+    if (!adds(r, KIND(PREFIX_QUOTA)) && !adds(r, KIND(USER_QUOTA)))
+        return;
+    struct limit_table *table = limit_open(&cli_heap);
+    read_existing(r, KIND(PREFIX_QUOTA), &existing);
+    read_existing(r, KIND(USER_QUOTA), &existing);
+    for (size_t i = 0; i < existing.n; i++)
+        (void)simulate_quota(table, &existing.items[i], false);
+    for (size_t i = 0; i < r->changes.n; i++) {
+        const struct planned *c = r->changes.items[i];
+        if ((c->kind != KIND(PREFIX_QUOTA) && c->kind != KIND(USER_QUOTA)) ||
+            simulate_quota(table, c->after ? c->after : c->before, !c->after))
+            continue;
+        const char *text =
+            limit_count(table) == LIMITS_MAX
+                ? arena_format(&r->scratch, "there would be more than %d quotas", LIMITS_MAX)
+                : arena_format(&r->scratch, "prefix quotas would be nested more than %d deep",
+                               LIMIT_DEPTH_MAX);
+        directory_report(r, c->after, (struct defect){ .message = text });
+        break;
+    }
+    limit_close(table);
+    VEC_CLOSE(&existing, &cli_heap);
+}
+
+void directory_check_limits(struct run *r)
+{
+    check_count(r, KIND(ENVIRONMENT), ENVIRONMENTS_MAX);
+    check_count(r, KIND(SCHEMA), RULES_MAX);
+    check_count(r, KIND(GUARD), RULES_MAX);
+    check_quota_table(r);
+}
