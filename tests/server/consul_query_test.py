@@ -3,6 +3,7 @@ import unittest
 import uuid
 
 import dns.rcode
+import pytest
 
 from lib.discovery import DiscoveryTest
 from lib.dns_client import addresses, ask
@@ -174,5 +175,57 @@ class FailoverTest(unittest.TestCase):
         self.assertEqual(result("home"), ("eu", 0, []))
         self.assertEqual([addresses(ask(eu.dns, name + ".query.consul"))
                           for name in ("list", "near", "home")], [["192.0.2.2"]] * 2 + [[]])
+        send(eu, "POST", "query", dict(Name="Meta", Service=dict(
+            Service="WEB", NodeMeta=dict(n="2"), Failover=dict(NearestN=2))))
+        self.assertEqual(addresses(ask(eu.dns, "mETA.Query.EU.Consul")), ["192.0.2.2"])
+        self.assertEqual(addresses(ask(eu.dns, "host-2.node.us.consul")), ["192.0.2.2"])
+        self.assertEqual(ask(eu.dns, "none.node.us.consul").rcode(), dns.rcode.SERVFAIL)
+        self.assertEqual(send(eu, "GET", "catalog/service/web?dc=us")[0]["Address"], "192.0.2.2")
+        self.assertEqual(send(eu, "GET", "catalog/nodes?dc=us"), send(us, "GET", "catalog/nodes"))
         self.assertEqual(send(us, "GET", "query"), [])
         self.assertEqual(ask(us.dns, "list.query.eu.consul").rcode(), dns.rcode.SERVFAIL)
+
+    @pytest.mark.soak
+    def test_nodes_of_another_region(self):
+        eu, us = self.enterContext(Federation(eu=1, us=1)).join()
+
+        def write(path, body):
+            self.assertEqual(request(us.consul, "PUT", "/v1/" + path, body).status, 200)
+
+        def read(region, path):
+            return request(region.consul, "GET", "/v1/" + path + "dc=us").json
+
+        def nodes(region, query=""):
+            fields = ("ID", "Node", "Address", "Datacenter", "TaggedAddresses", "NodeMeta")
+            return [[e[k] for k in fields] for e in read(region, "catalog/service/web?" + query)]
+
+        def lookup(name):
+            answer = ask(eu.dns, name + ".US.consul")
+            return addresses(answer) or dns.rcode.to_text(answer.rcode())
+
+        host = dict(instance(1), Node="Host-1", TaggedAddresses=dict(wan="192.0.2.99"))
+        write("catalog/register", host)
+        write("catalog/register", dict(instance(1, service="db"), Node="Host-1",
+                                       SkipNodeUpdate=True))
+        write("catalog/register", dict(Node="idle", Address="192.0.2.5"))
+        write("agent/service/register", dict(Name="web"))
+        self.assertEqual(len(nodes(us)), 2)
+        eventually(lambda: nodes(eu) == nodes(us) and read(eu, "catalog/service/db?"))
+        self.assertEqual([node[1] for node in nodes(eu, "node-meta=n:1&")], ["Host-1"])
+        for path in ("catalog/nodes?", "catalog/node/idle?", "catalog/node-services/Host-1?",
+                     "health/node/Host-1?", "health/state/any?", "catalog/service/consul?"):
+            self.assertEqual(read(eu, path), read(us, path), path)
+        self.assertEqual([lookup(name) for name in ("hOST-1.node", "idle.node", "consul.service")],
+                         [["192.0.2.1"], "SERVFAIL", "SERVFAIL"])
+        write("catalog/register", dict(host, Address="192.0.2.2"))
+        eventually(lambda: lookup("host-1.node") == ["192.0.2.2"])
+        write("catalog/deregister", dict(Node="Host-1", ServiceID="web"))
+        eventually(lambda: len(nodes(eu)) == 1)
+        self.assertEqual(lookup("host-1.node"), ["192.0.2.2"])
+        write("catalog/deregister", dict(Node="Host-1", ServiceID="db"))
+        write("catalog/register", dict(instance(2, service="db", ID="db2", Tags=["new"]),
+                                       Node="Host-1", Check=None))
+        eventually(lambda: read(eu, "catalog/service/db?tag=new&"))
+        self.assertEqual(lookup("host-1.node"), ["192.0.2.2"])
+        write("catalog/deregister", dict(Node="Host-1"))
+        eventually(lambda: lookup("host-1.node") == "SERVFAIL")

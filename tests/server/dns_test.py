@@ -100,6 +100,27 @@ class Questions(DnsTest):
         self.registry.drop("web", "10.0.0.5")
         self.assertEqual(addresses(ask(self.port, "web.svc")), ["10.0.0.6"])
 
+    def test_letter_case_does_not_matter(self):
+        self.registry.put("", "Db1.Example.com", "", address="10.0.1.1")
+        self.registry.put("Pg", "Db1.Example.com", address="Db1.Example.com.Node.Consul",
+                          tags=["Main.EU"])
+        for name in ("Db1.Example.com.node.consul", "Db1.Example.com.node.dc1.svc",
+                     "Pg.service.consul", "Main.EU.Pg.service.dc1.consul", "_Pg._tcp.svc"):
+            for spelled in (name, name.lower(), name.upper(), name.swapcase()):
+                answer = ask(self.port, spelled)
+                self.assertEqual(addresses(answer), ["10.0.1.1"], spelled)
+                self.assertEqual([str(part[0].name) for part in (answer.question, answer.answer)],
+                                 [spelled + "."] * 2)
+        self.assertEqual(texts(ask(self.port, "1.1.0.10.IN-ADDR.Arpa", "PTR").answer),
+                         ["1.1.0.10.IN-ADDR.Arpa. PTR Db1.Example.com.node.dc1.consul."])
+        twins = ("TWIN", "Twin", "twin")
+        for number, name in enumerate(twins):
+            self.registry.put("", name, "", address="10.0.2.%d" % number)
+        for number in (2, 1, 0):
+            self.assertEqual(addresses(ask(self.port, "tWIN.node.consul")), ["10.0.2.%d" % number])
+            self.registry.drop("", twins[number], "")
+        self.assertEqual(ask(self.port, "twin.node.consul").rcode(), dns.rcode.NXDOMAIN)
+
     def test_what_is_not_there(self):
         self.registry.put("ill", "10.0.0.5", status="critical")
         for name, kind, code in (("nope.service.consul", "A", dns.rcode.NXDOMAIN),

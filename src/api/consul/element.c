@@ -81,7 +81,9 @@ void element_write_node_id(struct telling *t, const char *name, const struct cat
 static void write_node_name(struct telling *t, const struct catalog_agent *a)
 {
     char name[CATALOG_NODE_NAME];
-    jsonw_put_text(&t->w, "Node", catalog_node_name(a, name));
+    /* In the copy of another region's catalog, only the node's record has a member's name. */
+    struct span member = a->itself && !a->named && !a->member ? node_record(t, a)->name : SPAN_NONE;
+    jsonw_put_text(&t->w, "Node", member.len ? member : catalog_node_name(a, name));
 }
 
 static bool has_tagged(const struct catalog_record *r, const char *name)

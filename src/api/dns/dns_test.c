@@ -240,7 +240,7 @@ TEST(zone_answers_for_nodes_and_itself)
           "0 aa; an 5.0.0.10.in-addr.arpa PTR ip-10-0-0-5.node.dc1.consul" },
         { DNS_PTR, "2.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.d.f.ip6.arpa",
           "0 aa; an 2.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.d.f.ip6.arpa "
-          "PTR fd000000000000000000000000000002.addr.dc1.consul" },
+          "PTR two.far.node.dc1.consul" },
         { DNS_PTR, "1.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.d.f.ip6.arpa",
           "0 aa; an 1.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.d.f.ip6.arpa "
           "PTR six.service.dc1.consul" },

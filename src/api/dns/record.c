@@ -135,13 +135,13 @@ struct span zone_build_address_name(const struct domain *d, const struct catalog
     return span_of(out, len + 5 + d->below_len);
 }
 
-/* Builds a name such as "web.service.dc1.consul". kind is the second label, in wire format. */
+/* Builds a name such as "web.service.dc1.consul". kind is the label after the name, in wire
+ * format. */
 static struct span build_name(const struct domain *d, struct span name, const char *kind,
                               const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {
     size_t len = 0, more = strlen(kind);
-    if (memchr(name.data, '.', name.len) ||
-        !dns_append_labels(name, out, DNS_LABEL_MAX + 1, &len) ||
+    if (!dns_append_labels(name, out, TARGET_BYTES, &len) ||
         len + more + d->below_len > TARGET_BYTES)
         return zone_build_address_name(d, a, out);
     memcpy(out + len, kind, more);
@@ -150,12 +150,22 @@ static struct span build_name(const struct domain *d, struct span name, const ch
 }
 
 /* Builds "ip-10-0-0-5.node.dc1.consul". Uses the addr form if the node's name is not a valid
- * label. */
+ * DNS name. */
 static struct span build_node_name(const struct domain *d, const struct catalog_agent *a,
                                    uint8_t out[TARGET_BYTES])
 {
     char text[CATALOG_NODE_NAME];
     return build_name(d, catalog_node_name(a, text), "\4node", &a->address, out);
+}
+
+/* A name with a dot would be read as a tag and a service, and one with an escape is not the
+ * service's name. Both get the addr form. */
+static struct span build_service_name(const struct domain *d, struct span key,
+                                      const struct catalog_address *a, uint8_t out[TARGET_BYTES])
+{
+    if (memchr(key.data, '.', key.len) || memchr(key.data, '%', key.len))
+        return zone_build_address_name(d, a, out);
+    return build_name(d, key, "\7service", a, out);
 }
 
 /* Returns a compression pointer to the domain within the question. */
@@ -200,7 +210,13 @@ void zone_put_ns_records(const struct lookup *l, enum dns_section section)
         return;
     dns_section(l->answer, section);
     for (uint32_t i = 0; i < n; i++) {
-        names[i] = build_node_name(l->domain, s->instances.items[i]->agent, bytes[i]);
+        const struct catalog_agent *a = s->instances.items[i]->agent;
+        char text[CATALOG_NODE_NAME];
+        struct span name = catalog_node_name(a, text);
+        /* A resolver that minimizes queries would get NXDOMAIN for the suffix of a dotted name. */
+        names[i] = memchr(name.data, '.', name.len)
+                       ? zone_build_address_name(l->domain, &a->address, bytes[i])
+                       : build_node_name(l->domain, a, bytes[i]);
         places[i] =
             dns_put_name_record(l->answer, domain_of(l), DNS_NS, uncompressed_name(names[i]));
     }
@@ -271,7 +287,7 @@ enum dns_code zone_lookup_reverse(struct lookup *l)
     if (!agent && (!i || (l->view->may && !l->view->may(l->view->context, i->service))))
         return DNS_REFUSED;
     struct span name = agent ? build_node_name(d, agent, bytes)
-                             : build_name(d, i->service->key, "\7service", &a, bytes);
+                             : build_service_name(d, i->service->key, &a, bytes);
     dns_put_name_record(l->answer, l->owner, DNS_PTR, uncompressed_name(name));
     return DNS_OK;
 }

@@ -346,6 +346,8 @@ enum dns_code zone_lookup_service(struct lookup *l, size_t n)
     char room[DNS_NAME_MAX];
     struct span name, tag;
     split(l, n, &name, &tag, room);
+    if (l->catalog != l->view->catalog && span_is(name, CATALOG_MEMBERS))
+        return DNS_SERVFAIL; /* Regions do not publish their members. */
     const struct catalog_service *s = find_service(l, name, tag, worst);
     if (!s || (l->view->may && !l->view->may(l->view->context, s)))
         return missing_service(l, n);

@@ -124,9 +124,11 @@ static enum dns_code lookup_node(struct lookup *l, size_t n)
 {
     char text[DNS_NAME_MAX];
     const struct catalog_agent *a =
-        catalog_node(l->catalog, SPAN(CATALOG_NS), zone_join_labels(l, n, text));
-    if (!a || !zone_is_host_visible(l, a))
-        return DNS_NXDOMAIN;
+        catalog_node_ignoring_case(l->catalog, SPAN(CATALOG_NS), zone_join_labels(l, n, text));
+    /* The copy of another region's catalog lacks some nodes, so it cannot deny a name. */
+    bool remote = l->catalog != l->view->catalog;
+    if (!a || !zone_is_host_visible(l, a) || (remote && !a->itself))
+        return remote ? DNS_SERVFAIL : DNS_NXDOMAIN;
     zone_put_node_records(l, a);
     return DNS_OK;
 }

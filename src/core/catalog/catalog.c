@@ -17,6 +17,12 @@ static int compare_agent(const void *key, const struct tree_node *node)
 {
     return span_compare(*(const struct span *)key, ((const struct catalog_agent *)node)->text);
 }
+static int compare_spelling(const void *key, const struct tree_node *node)
+{
+    struct span a = *(const struct span *)key, b = catalog_agent_of_spelling(node)->text;
+    int order = catalog_compare_ignoring_case(a, b);
+    return order ? order : span_compare(a, b);
+}
 static int compare_tombstone(const void *key, const struct tree_node *node)
 {
     const struct kv_version *a = key, *b = ((const struct catalog_tombstone *)node)->record;
@@ -27,6 +33,7 @@ static int compare_tombstone(const void *key, const struct tree_node *node)
 static const struct tree_type namespaces = { .compare = compare_ns };
 static const struct tree_type services = { .compare = compare_service };
 static const struct tree_type agents = { .compare = compare_agent };
+static const struct tree_type spellings = { .compare = compare_spelling };
 static const struct tree_type tombstones = { .compare = compare_tombstone };
 
 /* Allocates a zeroed struct of the given size, followed by a copy of name. */
@@ -54,6 +61,7 @@ struct catalog_ns *catalog_find_or_add_namespace(struct catalog *c, struct span 
     ns->name = copy;
     ns->services.type = &services;
     ns->agents.type = &agents;
+    ns->spellings.type = &spellings;
     tree_insert(&c->namespaces, &name, &ns->node);
     return ns;
 }
@@ -93,6 +101,8 @@ struct catalog_agent *catalog_find_or_add_agent(struct catalog *c, struct catalo
     a->ns = ns;
     a->named = !catalog_address_read(text, &a->address);
     tree_insert(&ns->agents, &text, &a->node);
+    if (a->named)
+        tree_insert(&ns->spellings, &text, &a->spelling);
     return a;
 }
 
@@ -101,6 +111,8 @@ void catalog_free_agent_if_unused(struct catalog *c, struct catalog_agent *a)
     if (a->instances.n || a->itself || a->member)
         return;
     tree_remove(&a->ns->agents, &a->text);
+    if (a->named)
+        tree_remove(&a->ns->spellings, &a->text);
     mem_free(c->alloc, a, sizeof(*a) + a->text.len);
 }
 

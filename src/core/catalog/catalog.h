@@ -218,6 +218,7 @@ struct catalog_service {
 
 struct catalog_agent {
     struct tree_node node;
+    struct tree_node spelling; /* in the namespace's `spellings`, if `named` is set */
     struct catalog_ns *ns;
     struct span text; /* the IP address or, if `named` is set, the node name that a client chose */
     bool named;
@@ -312,6 +313,10 @@ catalog_agent_namespace(const struct catalog_agent *a); /* the namespace as stor
 enum { CATALOG_NODE_NAME = 256 };
 struct span catalog_node_name(const struct catalog_agent *a, char out[CATALOG_NODE_NAME]);
 const struct catalog_agent *catalog_node(const struct catalog *c, struct span ns, struct span name);
+/* Like catalog_node, but ignores letter case, as DNS does. Of nodes whose names differ only in
+ * case, returns the last in byte order, which is the one in lower case if that exists. */
+const struct catalog_agent *catalog_node_ignoring_case(const struct catalog *c, struct span ns,
+                                                       struct span name);
 /* Returns the AGENT key component for a node name, whether or not the node exists. The name must
  * not contain a slash. */
 struct span catalog_agent_key_for_node(const struct catalog *c, struct span ns, struct span name,

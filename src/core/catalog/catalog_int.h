@@ -62,11 +62,19 @@ bool catalog_maintenance_read(struct span value, struct arena *arena, struct spa
 
 /* ---- the index ---- */
 
+int catalog_compare_ignoring_case(struct span a, struct span b);
+
+static inline const struct catalog_agent *catalog_agent_of_spelling(const struct tree_node *node)
+{
+    return (const void *)((const char *)node - offsetof(struct catalog_agent, spelling));
+}
+
 struct catalog_ns {
     struct tree_node node;
     struct span name;
     struct tree services, agents;
-    int64_t newest; /* highest revision of any instance key */
+    struct tree spellings; /* the named agents, ordered by their names in lower case first */
+    int64_t newest;        /* highest revision of any instance key */
     /* Revision reported for services that do not exist: that of the newest tombstone or hidden
      * instance. */
     int64_t missing;

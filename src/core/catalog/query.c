@@ -35,12 +35,17 @@ static uint8_t lower(uint8_t c)
     return c >= 'A' && c <= 'Z' ? (uint8_t)(c + 'a' - 'A') : c;
 }
 
+int catalog_compare_ignoring_case(struct span a, struct span b)
+{
+    for (size_t i = 0; i < a.len && i < b.len; i++)
+        if (lower(a.data[i]) != lower(b.data[i]))
+            return lower(a.data[i]) - lower(b.data[i]);
+    return (a.len > b.len) - (a.len < b.len);
+}
+
 static bool equal_ignoring_case(struct span a, struct span b)
 {
-    bool same = a.len == b.len;
-    for (size_t i = 0; same && i < a.len; i++)
-        same = lower(a.data[i]) == lower(b.data[i]);
-    return same;
+    return a.len == b.len && catalog_compare_ignoring_case(a, b) == 0;
 }
 
 bool catalog_has_tag(const struct catalog_instance *i, struct span tag)
@@ -203,6 +208,20 @@ const struct catalog_agent *catalog_node(const struct catalog *c, struct span ns
     const struct catalog_agent *a =
         catalog_agent(c, ns, span_of(text, catalog_address_text(&address, text)));
     return a && a->member && a->member->name.len ? NULL : a;
+}
+
+const struct catalog_agent *catalog_node_ignoring_case(const struct catalog *c, struct span ns,
+                                                       struct span name)
+{
+    const struct catalog_ns *in = named_ns(c, ns);
+    const struct tree_node *node = in ? in->spellings.root : NULL;
+    while (node) {
+        struct span text = catalog_agent_of_spelling(node)->text;
+        int order = catalog_compare_ignoring_case(name, text);
+        name = order == 0 ? text : name;
+        node = node->child[order >= 0];
+    }
+    return catalog_node(c, ns, name);
 }
 
 size_t catalog_find_instances_by_id(const struct catalog_agent *a, struct span id,

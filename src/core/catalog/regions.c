@@ -43,23 +43,38 @@ static struct span piece_key(const struct catalog_piece *p, uint32_t number, str
 
 /* ---- publishing ---- */
 
+static void write_entry(struct span agent, struct span id, enum catalog_status status,
+                        struct catalog_record *r, struct buf *out)
+{
+    struct buf record;
+    r->n_checks = 0;
+    buf_open(&record, out->alloc);
+    catalog_record_write(r, &record);
+    buf_sized(out, agent);
+    buf_sized(out, id);
+    buf_u8(out, (uint8_t)status);
+    buf_sized(out, buf_all(&record));
+    buf_close(&record);
+}
+
 static void write_instance(const struct catalog_instance *i, struct arena *scratch, struct buf *out)
 {
     struct catalog_record r, host;
-    struct buf record;
     catalog_read_instance(i, scratch, &r);
-    r.n_checks = 0;
-    if (!r.address.len && i->agent->named) { /* Other regions do not know the node's address. */
+    if (!r.address.len && i->agent->named) { /* Older releases do not read the node's address. */
         catalog_agent_read(i->agent, scratch, &host);
         r.address = host.address;
     }
-    buf_open(&record, out->alloc);
-    catalog_record_write(&r, &record);
-    buf_sized(out, i->agent->text);
-    buf_sized(out, catalog_instance_id(i));
-    buf_u8(out, (uint8_t)catalog_instance_status(i));
-    buf_sized(out, buf_all(&record));
-    buf_close(&record);
+    write_entry(i->agent->text, catalog_instance_id(i), catalog_instance_status(i), &r, out);
+}
+
+/* A node's health is part of the status of its instances. */
+static void write_node(const struct catalog_agent *a, struct arena *scratch, struct buf *out)
+{
+    struct catalog_record r;
+    catalog_agent_read(a, scratch, &r);
+    r.name = a->member ? a->member->name : SPAN_NONE;
+    write_entry(a->text, SPAN_NONE, CATALOG_PASSING, &r, out);
 }
 
 /* Returns the number of keys (pieces) over which the service is published, or 0 if it has no
@@ -73,8 +88,9 @@ static uint32_t count_pieces(const struct catalog_service *s, const struct kv *k
     uint32_t n = CATALOG_PIECES_MAX;
     for (uint32_t i = 0; s && i < s->instances.n; i++) {
         const struct kv_version *record = s->instances.items[i]->record;
+        const struct catalog_instance *node = s->instances.items[i]->agent->itself;
         instances += record != NULL;
-        bytes += record ? record->value_size : 0;
+        bytes += record ? record->value_size + (node ? node->record->value_size : 0) : 0;
     }
     while (n > 1 && instances <= (size_t)n / 2 * CATALOG_PIECE_INSTANCES &&
            bytes <= (size_t)n / 2 * CATALOG_PIECE_BYTES &&
@@ -84,22 +100,28 @@ static uint32_t count_pieces(const struct catalog_service *s, const struct kv *k
 }
 
 static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uint32_t n,
-                        struct alloc *alloc)
+                        struct arena *arena)
 {
+    const struct catalog_agent **last = ARENA_ARRAY(arena, const struct catalog_agent *, n);
     struct arena scratch;
-    arena_open(&scratch, alloc);
+    arena_open(&scratch, arena->alloc);
     for (uint32_t k = 0; k < n; k++) {
-        buf_open(&pieces[k], alloc);
+        buf_open(&pieces[k], arena->alloc);
         buf_u8(&pieces[k], PIECE_VERSION);
     }
-    for (uint32_t k = 0; k < s->instances.n; k++) {
-        const struct catalog_instance *i = s->instances.items[k];
-        struct span id = catalog_instance_id(i), agent = i->agent->text;
-        uint32_t hash = crc32c(crc32c(0, agent.data, agent.len), id.data, id.len);
-        if (i->record)
-            write_instance(i, &scratch, &pieces[hash & (n - 1)]);
-        arena_reset(&scratch);
-    }
+    for (int nodes = 0; nodes < 2; nodes++)
+        for (uint32_t k = 0; k < s->instances.n; k++) {
+            const struct catalog_instance *i = s->instances.items[k];
+            struct span id = catalog_instance_id(i), agent = i->agent->text;
+            uint32_t at = crc32c(crc32c(0, agent.data, agent.len), id.data, id.len) & (n - 1);
+            if (i->record && !nodes) {
+                write_instance(i, &scratch, &pieces[at]);
+            } else if (i->record && last[at] != i->agent) { /* The list is sorted by agent. */
+                write_node(i->agent, &scratch, &pieces[at]);
+                last[at] = i->agent;
+            }
+            arena_reset(&scratch);
+        }
     arena_close(&scratch);
 }
 
@@ -121,7 +143,7 @@ size_t catalog_build_publish_ops(const struct catalog *c, const struct kv *kv,
         return kv_count(kv, ops->del.key, ops->del.range_end) > 0;
     }
     struct buf *pieces = ARENA_ARRAY(arena, struct buf, n);
-    fill_pieces(s, pieces, n, arena->alloc);
+    fill_pieces(s, pieces, n, arena);
     while (n-- > 0) {
         struct span key = piece_key(of, n, arena), value = buf_all(&pieces[n]);
         const struct kv_version *old = kv_get(kv, key, 0);
@@ -149,8 +171,9 @@ void catalog_mirror_close(struct catalog_mirror *m)
 
 struct entry {
     /* key is the record's key in the local copy of the remote region's catalog. */
-    struct span key, record;
+    struct span key, record, agent;
     uint8_t status;
+    bool is_node;
 };
 
 static struct take entries_of(struct span piece, struct arena *arena)
@@ -164,8 +187,11 @@ static bool next_entry(struct take *f, const struct catalog_piece *p, struct ent
     struct span agent = take_bytes(f, CATALOG_ID_MAX), id = take_bytes(f, CATALOG_ID_MAX);
     out->status = take_byte(f, CATALOG_STATUSES - 1);
     out->record = take_bytes(f, 2 * CATALOG_RECORD_MAX);
-    out->key = catalog_build_key(CATALOG_SERVICES, p->ns, p->service, agent, id, f->arena);
-    return !f->bad && id.len;
+    out->agent = agent;
+    out->is_node = !id.len;
+    out->key = catalog_build_key(CATALOG_SERVICES, p->ns, id.len ? p->service : SPAN(""), agent, id,
+                                 f->arena);
+    return !f->bad;
 }
 
 /* Stores a remote instance with a single check that carries its health in its own region. The key's
@@ -188,6 +214,45 @@ static void put_entry(struct kv *kv, const struct entry *e, int64_t piece, struc
     buf_close(&value);
 }
 
+/* Writing a node raises the index of all its services, so an unchanged one is skipped. */
+static void put_node(struct kv *kv, const struct entry *e, int64_t revision, struct arena *arena)
+{
+    const struct kv_version *old = kv_get(kv, e->key, revision);
+    struct catalog_record r;
+    struct kv_put_result result;
+    if ((!old || !span_equal(kv_value(old), e->record)) &&
+        catalog_record_read(e->record, arena, &r) && !r.n_checks)
+        CHECK(kv_put(kv, &(struct kv_put){ .key = e->key, .value = e->record }, &result) == ERR_OK);
+}
+
+/* True if one of the instances that the index has for the node is left at this revision. */
+static bool node_is_used(const struct catalog_mirror *m, struct span ns, struct span agent,
+                         int64_t revision)
+{
+    const struct catalog_agent *a = catalog_find_agent_in_ns(m->catalog, ns, agent);
+    for (uint32_t i = 0; a && i < a->instances.n; i++)
+        if (kv_get(m->kv, kv_key(a->instances.items[i]->record), revision))
+            return true;
+    return false;
+}
+
+/* Call it after the piece's instances are updated, in the same transaction. */
+static void update_nodes(struct catalog_mirror *m, const struct catalog_piece *p,
+                         struct span before, struct span now, int64_t revision, struct arena *arena)
+{
+    struct kv_delete_result deleted;
+    struct entry e;
+    for (struct take f = entries_of(before, arena); next_entry(&f, p, &e);) {
+        struct kv_delete node = { .key = catalog_build_key(CATALOG_SERVICES, p->ns, SPAN(""),
+                                                           e.agent, SPAN(""), arena) };
+        if (!node_is_used(m, p->ns, e.agent, revision))
+            CHECK(kv_delete(m->kv, &node, arena, &deleted) == ERR_OK);
+    }
+    for (struct take f = entries_of(now, arena); next_entry(&f, p, &e);)
+        if (e.is_node)
+            put_node(m->kv, &e, revision, arena);
+}
+
 void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_piece *p,
                                  struct span before, struct span now, int64_t revision,
                                  struct arena *arena)
@@ -205,13 +270,14 @@ void catalog_mirror_apply_change(struct catalog_mirror *m, const struct catalog_
     CHECK(behind <= 0 || kv_skip(m->kv, behind) == ERR_OK);
     int64_t old = kv_revision(m->kv);
     kv_begin(m->kv, 0, SPAN(""));
-    for (struct take f = entries_of(now, arena); next_entry(&f, p, &e);)
+    for (struct take f = entries_of(now, arena); next_entry(&f, p, &e) && !e.is_node;)
         put_entry(m->kv, &e, piece, arena);
-    for (struct take f = entries_of(before, arena); next_entry(&f, p, &e);) {
+    for (struct take f = entries_of(before, arena); next_entry(&f, p, &e) && !e.is_node;) {
         const struct kv_version *v = kv_get(m->kv, e.key, old + 1);
         if (v && v->mod_revision <= old && kv_lease(v) == piece)
             CHECK(kv_delete(m->kv, &(struct kv_delete){ .key = e.key }, arena, &deleted) == ERR_OK);
     }
+    update_nodes(m, p, before, now, old + 1, arena);
     list.key.len = sizeof(CATALOG_LISTS) - 1 + p->ns.len;
     CHECK(kv_put(m->kv, &list, &listed) == ERR_OK);
     kv_end(m->kv, &changes, &n);

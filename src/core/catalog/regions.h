@@ -3,10 +3,13 @@
  * Each region publishes its services as keys "confman/catalog/REGION/NS/SERVICE/PIECE", which all
  * regions replicate. A piece holds about 64 instances, chosen by a hash of agent and ID, so a
  * change sends only one piece. The format of a piece must never change: a version byte, then for
- * each instance its agent, its ID, a status byte and its record without checks.
+ * each instance its agent, its ID, a status byte and its record without checks. The instances'
+ * nodes follow in the same form, with an empty ID, at which older releases stop reading. The record
+ * of a member's node has the member's name.
  *
  * A mirror unpacks one region's pieces into a private store with its own catalog, so every API
- * serves another region with the same code as the local one. This module does no I/O. */
+ * serves another region with the same code as the local one. It has only the nodes that run an
+ * instance, so it cannot tell that a node does not exist. This module does no I/O. */
 #pragma once
 #include "core/catalog/catalog.h"
 

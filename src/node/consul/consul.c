@@ -73,13 +73,27 @@ static bool is_remote(const struct consul_query *q)
            !span_equal(q->call.datacenter, regions_own_name(r));
 }
 
-/* True if the request's datacenter is reachable. Other regions' catalogs are read from a copy. */
+static bool names_service(enum consul_op op)
+{
+    return op == CONSUL_HEALTH_SERVICE || op == CONSUL_HEALTH_CHECKS ||
+           op == CONSUL_CATALOG_SERVICE;
+}
+
+/* The copy of another region's catalog has its instances and their nodes. It lacks its members,
+ * its other nodes, and the checks of nodes. */
+static bool copy_can_answer(const struct consul_call *c)
+{
+    return c->op == CONSUL_CATALOG_SERVICES ||
+           (names_service(c->op) && !http_is_word(c->name, CATALOG_MEMBERS));
+}
+
+/* True if this member can answer for the request's datacenter. */
 static bool datacenter_is_reachable(const struct consul_query *q)
 {
     const struct node *n = q->owner->node;
     struct span name = datacenter_of(q);
     if (is_remote(q))
-        return q->call.kind == CONSUL_STATE && !q->call.entry;
+        return copy_can_answer(&q->call);
     return span_is(name, n->params.datacenter) ||
            span_equal(name, regions_own_name(n->machine.regions));
 }
@@ -184,12 +198,6 @@ bool consul_result_changed(const struct consul_query *q, const struct catalog *c
         return consul_keys_have_changed(q);
     return c && (q->call.kind != CONSUL_STATE ||
                  consul_compute_response_index(&q->call, c) != q->call.index);
-}
-
-static bool names_service(enum consul_op op)
-{
-    return op == CONSUL_HEALTH_SERVICE || op == CONSUL_HEALTH_CHECKS ||
-           op == CONSUL_CATALOG_SERVICE;
 }
 
 static void wait_for_change(struct consul_query *q, int64_t wait_ms)
@@ -422,12 +430,14 @@ static void forward_to_datacenter(struct consul_query *q)
 {
     struct call *call = q->owner;
     int64_t wait_ms = q->call.blocks ? q->call.wait_ms + q->call.wait_ms / 16 : 0;
-    if ((q->call.op != CONSUL_KV && q->call.op != CONSUL_TXN) || call->from->relayed)
+    bool forwards =
+        q->call.op == CONSUL_KV || q->call.op == CONSUL_TXN || q->call.kind == CONSUL_STATE;
+    if (!forwards || call->from->relayed)
         refuse_datacenter(call, "No path to datacenter: only kv, txn and reads of the catalog "
                                 "reach another region; send this request to a member there");
     else if (!regions_upgraded(call->node->machine.regions))
-        refuse_datacenter(call, "No path to datacenter: kv and txn reach another region once all "
-                                "regions run cluster version 12");
+        refuse_datacenter(call, "No path to datacenter: this request reaches another region once "
+                                "all regions run cluster version 12");
     else
         call->node->subsystems.hooks->regions->consul(call, q->call.datacenter, wait_ms,
                                                       on_remote_response);
