@@ -280,11 +280,47 @@ class ImportTest(DiscoveryTest):
                   "named on.*db.test unless it resolves", "local on.*192.0.2.7 instead of loopback",
                   "script on.*--check-scripts", "broken on.*cannot read",
                   "failed on.*is critical.*deletes", "web on dev.*--probe-allow has that address$",
-                  'query q.*"west"')
+                  "web on dev.*127.0.0.1:80 accepts TCP", "node dev.*: web$", 'query q.*"west"')
         self.assertEqual(len(report["warnings"]), len(wanted), report["warnings"])
         for warning, pattern in zip(report["warnings"], wanted):
             self.assertRegex(warning, pattern)
         self.assertIn("warning: instance far on db-7", self.bring("--dry-run"))
+
+    def test_what_changes_with_the_agent_gets_a_warning(self):
+        s = self.source
+        for name, status, output in (
+                ("open", "passing", "HTTP GET http://192.0.2.7:80/health: 200 OK"),
+                ("local", "passing", "TCP connect localhost:80: Success"),
+                ("other", "passing", "TCP connect 192.0.2.7:8080: Success"),
+                ("slow", "warning", "TCP connect 192.0.2.7:80: Success")):
+            s.instance("h", "192.0.2.7", name, ("serfHealth", "passing"), (name, status))
+            s.paths["health/service/" + name][0]["Checks"][1]["Output"] = output
+        self.assertRegex("\n".join(self.report("--dry-run")["warnings"]),
+                         "^instance local on h.*loopback.*\ninstance other on h.*\n"
+                         "instance slow on h: its warning ends.*\n"
+                         "node h.*register again.*: open, local, other, slow$")
+
+    def test_odd_bytes_are_copied_or_reported(self):
+        s = self.source
+        keys = ["k", "k\0x", "k\n%00?#", "k/../\x7f"]
+        s.paths["kv/"] = [dict(Key=key, Flags=0, Value=b64(key)) for key in keys + ["k\ufffd", ""]]
+        s.instance("n", "192.0.2.7", "web", ("serfHealth", "passing"), Address="192.0.2.8\0x")
+        s.instance("n", "192.0.2.7", "db", ID="db\0x", Tags=["a\0b"])
+        s.paths["catalog/services"]["lost"] = s.paths["health/service/lost"] = []
+        s.paths["catalog/services"]["s\0x"] = []
+        report = self.report()
+        self.assertEqual(list(report["left_out"]), [
+            "key k\ufffd", "key ", "instance web on n", "service lost", "service s\\x00x"])
+        self.assertIn("k\\x00x", [change["name"] for change in report["changes"]])
+        self.assertEqual({e["Key"]: e["Value"] for e in self.must("GET", "kv/?recurse")},
+                         {key: b64(key) for key in keys})
+        [db] = self.must("GET", "catalog/service/db")
+        self.assertEqual((db["ServiceID"], db["ServiceTags"]), ("db\0x", ["a\0b"]))
+        self.assertEqual(self.report()["changes"], [])
+        as_configs = ("import", "consul", s.url, "--token", self.root)
+        self.assertIn("k\\x00x: a name must be", cli(self.node, *as_configs, status=1))
+        s.paths["kv/"] = [dict(Key=key, Flags=0, Value=b64("v")) for key in ("k", "k\ufffd")]
+        self.assertIn("k\ufffd: is left out", cli(self.node, *as_configs))
 
     def test_a_token_from_which_consul_hides_data_gets_a_warning(self):
         s = self.source

@@ -360,6 +360,13 @@ class FlagImportTest(ServerTest):
             self.assertIs(self.side("no", user), False)
             self.assertEqual(self.side("some", user), murmur3("some:" + user) % 100 + 1 <= 35)
 
+    def test_a_zero_byte_does_not_cut_a_name(self):
+        self.assertIn("its key goes on after a zero byte", self.bring("flagd", {"flags": [
+            {"key": "f\0x", "state": "ENABLED", "variants": {"a": 1}, "defaultVariant": "a"}]}, 1))
+        file = {"features": [{"name": "f\0x", "enabled": True, "strategies": []}]}
+        self.assertIn('"name" has a zero byte', self.flag(
+            "import", "-", "--format", "unleash", text=json.dumps(file), status=2))
+
     def test_what_is_not_known_is_left_out(self):
         """Each of these decides there who gets what."""
         rule = {"force": True, "range": [0, 0.1]}

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 
 from lib.issuer import Issuer
 from lib.node import confman_bin, confman_only, make_certificate, wait_until
+from lib.sink_targets import Web
 from lib.vault_servers import Client, Confman
 
 SELF = "auth/token/lookup-self"
@@ -374,7 +375,27 @@ class LevelTest(unittest.TestCase):
                          dict(plaintext=b64(b"m")))
 
 
+class OddVault(Web):
+    def answer(self, request, body):
+        data = {"sys/mounts": {"odd/": dict(type="kv"), "cut/": dict(type="kv", description="\0")},
+                "sys/auth": {},
+                "odd/?list=true": dict(keys=["k", "k\0x"]), "odd/k": dict(v="a\0b"),
+                "sys/policies/acl/?list=true": dict(keys=["cut"]),
+                "sys/policies/acl/cut": dict(policy='path "a" { capabilities = ["read"] }\0 x'),
+                }.get(request.path[len("/v1/"):])
+        return (404, dict(errors=[])) if data is None else (200, dict(data=data))
+
+
 class ImportTest(Case):
+    def test_zero_bytes_are_copied_or_reported(self):
+        done = subprocess.run(
+            [confman_bin(), "secret", "import", "--from-vault", self.enterContext(OddVault()).url,
+             "--endpoint", self.root.node.endpoint, "--user", "root:pw", "--output", "json"],
+            check=False, text=True, env=dict(VAULT_TOKEN="t"), capture_output=True)
+        self.assertEqual(list(json.loads(done.stdout)["left_behind"]),
+                         ["odd/k\\x00x", "sys/mounts/cut/", "sys/policies/acl/cut"], done)
+        self.assertEqual(self.root.read("odd/k"), dict(v="a\0b"))
+
     def test_repeated_import(self):
         """From another confman, which speaks Vault's API."""
         target = Confman()

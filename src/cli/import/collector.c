@@ -6,17 +6,26 @@
 #include "cli/output.h"
 #include "wire/protobuf/protobuf.h"
 
+const char *import_printable(struct arena *arena, struct span name)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    for (size_t i = 0; i < name.len; i++)
+        buf_span(&b, name.data[i] ? span_of(name.data + i, 1) : SPAN("\\x00"));
+    return arena_take_text(arena, &b);
+}
+
 bool collector_set_error(struct import_collector *h, struct span name, const char *why)
 {
     if (!h->fault.why[0])
-        sink_set_error(&h->fault, true, "%.200s: %s", arena_text(&h->arena, name), why);
+        sink_set_error(&h->fault, true, "%.200s: %s", import_printable(&h->arena, name), why);
     return false;
 }
 
 void collector_print_note(struct import_collector *h, struct span name, const char *text)
 {
     if (!h->quiet)
-        fprintf(stderr, "%s: %s\n", terminal_escape(arena_text(&h->arena, name)), text);
+        fprintf(stderr, "%s: %s\n", terminal_escape(import_printable(&h->arena, name)), text);
 }
 
 static struct span prefix_of(const struct import_collector *h)
@@ -47,9 +56,12 @@ static void add_value(struct import_collector *h, const char *format, struct spa
             json_object_set_new_nocheck(h->units, id, json_object());
         json_t *unit = json_object_get(h->units, id), *before = json_object_get(unit, key);
         h->bytes += name.len + value->len;
-        if (before && !json_equal(before, text))
+        bool cut = strlen(key) + prefix_of(h).len != name.len;
+        if (memchr(environment.data, 0, environment.len))
+            collector_set_error(h, environment, "an environment's name cannot have zero bytes");
+        else if (!cut && before && !json_equal(before, text))
             collector_set_error(h, name, "the source has two values for this name");
-        else if (strlen(key) + prefix_of(h).len != name.len || json_object_set(unit, key, text))
+        else if (cut || json_object_set(unit, key, text))
             collector_set_error(h, name, "a name must be UTF-8 without zero bytes");
         else if (h->bytes > IMPORT_BYTES_MAX)
             collector_set_error(h, SPAN("the source"),

@@ -102,7 +102,7 @@ const struct jdoc *move_list(const struct jdoc *object, const char *name)
 
 const char *move_text(struct move *m, const struct jdoc *object, const char *name)
 {
-    return arena_text(m->arena, jdoc_get_text(object, name));
+    return import_printable(m->arena, jdoc_get_text(object, name));
 }
 
 const char *move_escape(struct move *m, struct span text)
@@ -198,7 +198,18 @@ void move_plan(struct move *m, struct move_write w)
 
 static void plan_key(struct move *m, const struct jdoc *entry)
 {
-    const char *name = move_text(m, entry, "Key"), *path = move_escape(m, span_text(name));
+    struct span key = jdoc_get_text(entry, "Key");
+    const char *name = move_text(m, entry, "Key"), *path = move_escape(m, key);
+    struct move_write w = { "create",    "key", name,
+                            MOVE_CONSUL, "PUT", arena_format(m->arena, "/v1/kv/%s", path),
+                            SPAN_NONE };
+    struct consul_call call;
+    if (import_check_consul_key(key)) {
+        move_leave_out(m, "key", name, import_check_consul_key(key));
+        return;
+    }
+    if (!move_parse_write(m, &w, &call)) /* Reading such a key would stop the import. */
+        return;
     const struct jdoc *flags = jdoc_get_typed(entry, "Flags", JDOC_NUMBER);
     struct span value = jdoc_get_text(entry, "Value");
     const struct jdoc *found = move_read_target(m, MOVE_CONSUL, "/v1/kv/%s", path);
@@ -212,14 +223,14 @@ static void plan_key(struct move *m, const struct jdoc *entry)
         move_is_same(flags, jdoc_get(old, "Flags")))
         return;
     buf_open(&b, &cli_heap);
-    if (!flags || !base64_decode_any(value, &b))
-        collector_set_error(m->source, span_text(name), "its entry has an unexpected form");
-    else
-        move_plan(m,
-                  (struct move_write){
-                      old ? "update" : "create", "key", name, MOVE_CONSUL, "PUT",
-                      arena_format(m->arena, "/v1/kv/%s?flags=%.*s", path, SPAN_ARG(flags->text)),
-                      arena_copy(m->arena, buf_all(&b)) });
+    if (!flags || !base64_decode_any(value, &b)) {
+        collector_set_error(m->source, key, "its entry has an unexpected form");
+    } else {
+        w.action = old ? "update" : "create";
+        w.path = arena_format(m->arena, "%s?flags=%.*s", w.path, SPAN_ARG(flags->text));
+        w.body = arena_copy(m->arena, buf_all(&b));
+        move_plan(m, w);
+    }
     buf_close(&b);
 }
 

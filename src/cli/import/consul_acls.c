@@ -95,11 +95,10 @@ static size_t add_links(struct acls *x, struct token *t, const struct jdoc *hold
     }
     for (uint32_t i = 0; i < services->n; i++)
         if (applies(x, t, &services->items[i], "ServiceName"))
-            acl_add_service_identity(&t->acl,
-                                     span_text(move_text(m, &services->items[i], "ServiceName")));
+            acl_add_service_identity(&t->acl, jdoc_get_text(&services->items[i], "ServiceName"));
     for (uint32_t i = 0; i < nodes->n; i++)
         if (applies(x, t, &nodes->items[i], "NodeName"))
-            acl_add_node_identity(&t->acl, span_text(move_text(m, &nodes->items[i], "NodeName")));
+            acl_add_node_identity(&t->acl, jdoc_get_text(&nodes->items[i], "NodeName"));
     if (move_list(holder, "TemplatedPolicies")->n)
         t->fault = "it has a templated policy; link an ordinary policy or an identity instead";
     return (size_t)policies->n + services->n + nodes->n;

@@ -44,6 +44,7 @@ __attribute__((format(printf, 3, 4))) const struct jdoc *
 move_read_target(struct move *m, enum move_api api, const char *format, ...);
 /* Returns the array in that field, or an empty one. */
 const struct jdoc *move_list(const struct jdoc *object, const char *name);
+/* Returns a field for the report. It is not the exact text; see import_printable. */
 const char *move_text(struct move *m, const struct jdoc *object, const char *name);
 const char *move_escape(struct move *m, struct span text); /* for one segment of a path */
 bool move_is_same(const struct jdoc *a, const struct jdoc *b);

@@ -27,6 +27,14 @@ static bool is_special(struct span text)
     return catalog_address_read(text, &ip) && catalog_address_is_special(&ip);
 }
 
+static bool has_control(struct span text)
+{
+    for (size_t i = 0; i < text.len; i++)
+        if (text.data[i] < ' ' || text.data[i] == 127)
+            return true;
+    return false;
+}
+
 static bool has_check(const struct instance *i, const char *field, const char *value)
 {
     for (uint32_t k = 0; k < i->checks->n; k++)
@@ -52,6 +60,8 @@ static const char *find_obstacle(struct move *m, const struct instance *i)
 {
     if (jdoc_get_text(i->service, "Kind").len)
         return "it is a proxy or gateway of Consul's mesh";
+    if (has_control(i->address) || has_control(jdoc_get_text(i->service, "Address")))
+        return "its address has a control character";
     if (i->has_agent && !jdoc_get_count(i->service, "Port", 0))
         return "it has no port to check; register it from its host";
     if (i->has_agent && has_check(i, "Status", "critical"))
@@ -69,23 +79,26 @@ static const char *find_obstacle(struct move *m, const struct instance *i)
     return NULL;
 }
 
+static const char *endpoint_of(struct move *m, const struct instance *i)
+{
+    struct span host = jdoc_get_text(i->service, "Address");
+    host = host.len ? host : i->address;
+    bool ipv6 = host.len && memchr(host.data, ':', host.len);
+    return arena_format(m->arena, "%s%.*s%s:%lld", ipv6 ? "[" : "", SPAN_ARG(host), ipv6 ? "]" : "",
+                        (long long)jdoc_get_count(i->service, "Port", 0));
+}
+
 /* Only an agent knows the definitions of its checks, and a copied status would never change. Until
  * `confman agent` takes over the node, the members check its port. */
 static void write_port_check(struct move *m, struct jsonw *w, const struct instance *i)
 {
-    struct span host = jdoc_get_text(i->service, "Address");
-    host = host.len ? host : i->address;
-    bool ipv6 = memchr(host.data, ':', host.len) != NULL;
     jsonw_put_object(w, "Check");
     jsonw_put_text(w, "CheckID", ARENA_JOIN(m->arena, SPAN("service:"), i->id));
     jsonw_put_string(w, "Name", "Port of an imported instance");
     jsonw_put_text(w, "ServiceID", i->id);
     jsonw_put_string(w, "Status", has_check(i, "Status", "warning") ? "warning" : "passing");
     jsonw_put_object(w, "Definition");
-    jsonw_put_string(w, "TCP",
-                     arena_format(m->arena, "%s%.*s%s:%lld", ipv6 ? "[" : "", SPAN_ARG(host),
-                                  ipv6 ? "]" : "",
-                                  (long long)jdoc_get_count(i->service, "Port", 0)));
+    jsonw_put_string(w, "TCP", endpoint_of(m, i));
     jsonw_put_string(w, "Interval", "10s");
     jsonw_object_end(w);
     jsonw_object_end(w);
@@ -172,10 +185,71 @@ static void warn_about_check(struct move *m, const struct instance *i, const cha
         move_warn(m, "instance %s: check \"%.*s\" is critical%s", name, SPAN_ARG(c->id), removal);
 }
 
+/* True if the output of one of Consul's checks, such as "TCP connect 10.0.0.5:80: Success", shows
+ * that the endpoint accepts TCP connections. */
+static bool was_reached(struct move *m, const struct instance *i, const char *endpoint)
+{
+    static const char *const forms[][2] = { { "TCP connect ", ":" },
+                                            { "://", "/" },
+                                            { "://", ":" },
+                                            { "gRPC check ", "/" },
+                                            { "gRPC check ", ":" } };
+    for (size_t f = 0; f < sizeof(forms) / sizeof(*forms); f++) {
+        const char *sign = arena_format(m->arena, "%s%s%s", forms[f][0], endpoint, forms[f][1]);
+        for (uint32_t k = 0; k < i->checks->n; k++)
+            if (strstr(move_text(m, &i->checks->items[k], "Output"), sign))
+                return true;
+    }
+    return false;
+}
+
+static void warn_about_port_check(struct move *m, const struct instance *i, const char *name)
+{
+    const char *endpoint = endpoint_of(m, i);
+    if (!was_reached(m, i, endpoint))
+        move_warn(m,
+                  "instance %s: until confman agent runs there, it is critical unless %s accepts "
+                  "TCP from the members; a UDP or loopback-only service does not",
+                  name, endpoint);
+    if (has_check(i, "Status", "warning"))
+        move_warn(m,
+                  "instance %s: its warning ends, because only its port is checked until confman "
+                  "agent runs there",
+                  name);
+}
+
+/* Consul's catalog does not say whether an instance came from a file or from the agent's API. */
+static void warn_about_takeover(struct move *m, json_t *ids_by_node)
+{
+    const char *node;
+    json_t *ids;
+    json_object_foreach(ids_by_node, node, ids)
+    {
+        struct buf list;
+        buf_open(&list, &cli_heap);
+        for (size_t k = 0; k < json_array_size(ids); k++)
+            buf_format(&list, "%s%s", k ? ", " : "", json_string_value(json_array_get(ids, k)));
+        move_warn(m,
+                  "node %s: confman agent removes the instances that its files do not define; "
+                  "register again those that came through Consul's API, among: %s",
+                  node, arena_take_text(m->arena, &list));
+    }
+}
+
+static void note_for_takeover(struct move *m, const struct instance *i, json_t *ids_by_node)
+{
+    const char *node = import_printable(m->arena, i->node_name);
+    if (!json_object_get(ids_by_node, node))
+        json_object_set_new_nocheck(ids_by_node, node, json_array());
+    json_array_append_new(json_object_get(ids_by_node, node),
+                          json_string_nocheck(import_printable(m->arena, i->id)));
+}
+
 /* ---- planning ---- */
 
 /* An instance that exists is left alone, because its host may have registered it since. */
-static void plan_instance(struct move *m, const struct jdoc *entry, const struct jdoc *existing)
+static void plan_instance(struct move *m, const struct jdoc *entry, const struct jdoc *existing,
+                          json_t *ids_by_node)
 {
     struct instance i = { .node = jdoc_get(entry, "Node"),
                           .service = jdoc_get(entry, "Service"),
@@ -193,8 +267,8 @@ static void plan_instance(struct move *m, const struct jdoc *entry, const struct
         if (is_registered(&i, existing))
             return;
     }
-    const char *name =
-        arena_format(m->arena, "%.*s on %.*s", SPAN_ARG(i.id), SPAN_ARG(i.node_name));
+    const char *name = arena_format(m->arena, "%s on %s", import_printable(m->arena, i.id),
+                                    import_printable(m->arena, i.node_name));
     const char *obstacle = find_obstacle(m, &i);
     struct move_write w = { "create",
                             "instance",
@@ -211,22 +285,41 @@ static void plan_instance(struct move *m, const struct jdoc *entry, const struct
     move_plan(m, w);
     for (size_t k = 0; k < call.entry->n_checks; k++)
         warn_about_check(m, &i, name, &call.entry->checks[k]);
+    if (i.has_agent) {
+        warn_about_port_check(m, &i, name);
+        note_for_takeover(m, &i, ids_by_node);
+    }
 }
 
 void move_plan_services(struct move *m)
 {
     const struct jdoc *names = move_read_source(m, JDOC_OBJECT, "/v1/catalog/services?consistent");
+    json_t *ids_by_node = json_object();
     for (uint32_t s = 0; s < names->n; s++) {
         struct span name = names->items[s].name;
         if (span_is(name, CATALOG_MEMBERS))
             continue;
+        if (has_control(name)) {
+            move_leave_out(m, "service", import_printable(m->arena, name),
+                           "Consul refuses to look up a name with a control character");
+            continue;
+        }
         const struct jdoc *all = move_read_source(m, JDOC_ARRAY, "/v1/health/service/%s?consistent",
                                                   move_escape(m, name));
         const struct jdoc *existing = move_read_target(
             m, MOVE_CONSUL, "/v1/catalog/service/%s?consistent", move_escape(m, name));
         /* Consul's lookup ignores letter case, while its list has every spelling. */
-        for (uint32_t i = 0; i < all->n; i++)
-            if (span_equal(jdoc_get_text(jdoc_get(&all->items[i], "Service"), "Service"), name))
-                plan_instance(m, &all->items[i], existing);
+        bool found = false;
+        for (uint32_t i = 0; i < all->n; i++) {
+            if (!span_equal(jdoc_get_text(jdoc_get(&all->items[i], "Service"), "Service"), name))
+                continue;
+            found = true;
+            plan_instance(m, &all->items[i], existing, ids_by_node);
+        }
+        if (!found)
+            move_leave_out(m, "service", import_printable(m->arena, name),
+                           "Consul lists it, but returns no instance under that name");
     }
+    warn_about_takeover(m, ids_by_node);
+    json_decref(ids_by_node);
 }

@@ -137,6 +137,25 @@ int flag_heirs(json_t *flags, json_t *gone)
     return c.left_out;
 }
 
+/* Returns the name of a field that has a string with a zero byte, or NULL. */
+static const char *find_zero_byte(const json_t *v, const char *field)
+{
+    const char *name, *found = NULL;
+    json_t *one;
+    size_t i;
+    if (json_is_string(v) && strlen(json_string_value(v)) != json_string_length(v))
+        return field;
+    json_array_foreach(v, i, one)
+    {
+        found = found ? found : find_zero_byte(one, field);
+    }
+    json_object_foreach((json_t *)(uintptr_t)v, name, one)
+    {
+        found = found ? found : find_zero_byte(one, name);
+    }
+    return found;
+}
+
 /* ---- flagd ---- */
 
 /* What the set says of itself holds for each flag that does not say otherwise. */
@@ -184,6 +203,8 @@ static void take_flag(struct convert *c, const char *name, const json_t *flag)
     json_object_del(own, "$schema");
     if (!json_is_object(flag))
         convert_refuse(c, "it is not a JSON object");
+    else if (find_zero_byte(json_object_get(flag, "key"), "key"))
+        convert_refuse(c, "its key goes on after a zero byte");
     else if (missing)
         convert_refuse(c, "there is no shared rule \"%s\" in $evaluators", missing);
     else
@@ -241,6 +262,15 @@ int flag_convert(const char *format, const json_t *file, const json_t *known_rul
             EXIT_USAGE,
             "flag import: the file has no \"%s\", which an export of %s has; check --format",
             f->member ? f->member : "{", f->name);
+        return -1;
+    }
+    /* The other converters handle names, salts and operands as C strings. */
+    const char *field = f->convert == convert_flagd ? NULL : find_zero_byte(file, "");
+    if (field) {
+        cli_complain(EXIT_USAGE,
+                     "flag import: a field \"%s\" has a zero byte (\\u0000), which cannot be "
+                     "converted; remove it",
+                     field);
         return -1;
     }
     c.shared = json_object();

@@ -42,6 +42,8 @@ static bool expect(struct http_source *s, const struct jdoc *v, enum jdoc_type t
 
 static const char *text_of(struct http_source *s, const struct jdoc *v)
 {
+    if (v->type == JDOC_STRING && v->text.len && memchr(v->text.data, 0, v->text.len))
+        collector_set_error(s->h, v->text, "a name must be UTF-8 without zero bytes");
     return expect(s, v, JDOC_STRING) ? arena_text(&s->h->arena, v->text) : "";
 }
 
@@ -182,6 +184,13 @@ const struct jdoc *import_get_from_consul(struct import_collector *h, const char
     return !no_keys && expect(&s, answer, type) ? answer : &null_value;
 }
 
+const char *import_check_consul_key(struct span key)
+{
+    if (!key.len || !memmem(key.data, key.len, "\xef\xbf\xbd", 3))
+        return NULL;
+    return "its name has U+FFFD, which Consul lists in place of bytes that are not UTF-8";
+}
+
 void import_read_consul(struct import_collector *h)
 {
     struct http_source s = consul_source(h);
@@ -201,6 +210,10 @@ void import_read_consul(struct import_collector *h)
         buf_reset(&value);
         if (session->type == JDOC_STRING && session->text.len)
             collector_print_note(h, key, "is left out, because it is a lock");
+        else if (import_check_consul_key(key))
+            collector_print_note(
+                h, key,
+                arena_format(&h->arena, "is left out, because %s", import_check_consul_key(key)));
         else if (base64->type == JDOC_STRING && !base64_decode_any(base64->text, &value))
             collector_set_error(h, key, "its value is not base64");
         /* Skips Consul's folder entries. */
@@ -262,10 +275,11 @@ static void import_namespace(struct http_source *s, const struct apollo_cluster 
                                    p->app, name, p->app));
     }
     for (uint32_t i = 0; expect(s, values, JDOC_OBJECT) && i < values->n; i++) {
-        const char *key = arena_text(&h->arena, values->items[i].name);
-        const char *config = is_file ? base : arena_format(&h->arena, "%s/%s", base, key);
+        struct span config = span_text(base);
+        if (!is_file)
+            config = ARENA_JOIN(&h->arena, config, SPAN("/"), values->items[i].name);
         for (size_t k = 0; k < json_array_size(p->environments); k++)
-            collector_add_jdoc(h, jsonr_span(json_array_get(p->environments, k)), span_text(config),
+            collector_add_jdoc(h, jsonr_span(json_array_get(p->environments, k)), config,
                                &values->items[i]);
     }
 }

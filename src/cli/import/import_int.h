@@ -39,6 +39,8 @@ void collector_add_bytes(struct import_collector *h, struct span environment, st
 void collector_add_secret(struct import_collector *h, struct span environment, struct span name);
 void collector_add_flag(struct import_collector *h, struct span environment, struct span name,
                         struct span json);
+/* Returns a name for a message. A zero byte, which would end the text, is written as \x00. */
+const char *import_printable(struct arena *arena, struct span name);
 /* Prints a note about the named config to stderr, but only during the first pass over the
  * source. */
 void collector_print_note(struct import_collector *h, struct span name, const char *text);
@@ -61,6 +63,8 @@ const struct jdoc *import_get_from_consul(struct import_collector *h, const char
                                           enum jdoc_type type);
 /* The same for an object, but an error status is no error and gives JSON null. */
 const struct jdoc *import_try_consul(struct import_collector *h, const char *path);
+/* Returns why a key in Consul's list may not be the real name, or else NULL. */
+const char *import_check_consul_key(struct span key);
 /* Returns a warning if Consul may hide data from the token, or else NULL. */
 const char *import_check_consul_token(struct import_collector *h);
 int import_move_consul(struct import_collector *source); /* import consul URL --to ADDRESS */

@@ -10,6 +10,7 @@
 #include "cli/door.h"
 #include "cli/dry_run.h"
 #include "cli/import/import.h"
+#include "cli/import/import_int.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -182,7 +183,7 @@ static bool store(struct import *im, const char *kind, const char *path, json_t 
 static bool is_unset(const json_t *v)
 {
     const char *s = json_string_value(v);
-    return s ? !s[0] || !strcmp(s, "0s") || !strcmp(s, policy_default)
+    return s ? !json_string_length(v) || !strcmp(s, "0s") || !strcmp(s, policy_default)
              : !json_is_true(v) && !json_integer_value(v) && !json_array_size(v) &&
                    !json_object_size(v);
 }
@@ -233,7 +234,11 @@ static void each_in(struct import *im, const char *folder,
         struct arena scratch, *outer = im->arena;
         const char *name = json_string_value(json_array_get(names, i));
         arena_open(im->arena = &scratch, &cli_heap);
-        if (name && name[0])
+        struct span whole = jsonr_span(json_array_get(names, i));
+        if (name && strlen(name) != whole.len)
+            report_skipped(im, TEXT(im, "%s%s", folder, import_printable(im->arena, whole)),
+                           "its name has a zero byte");
+        else if (name && name[0])
             each(im, TEXT(im, "%s%s", folder, name));
         arena_close(&scratch);
         im->arena = outer;
@@ -247,11 +252,12 @@ static void copy_policy(struct import *im, const char *path)
     char why[POLICY_WHY_MAX];
     bool acl = strncmp(path, "sys/policies/acl/", strlen("sys/policies/acl/")) == 0;
     json_t *there = strcmp(path, "sys/policies/acl/root") ? read_or_skip(im, path) : NULL;
-    json_t *rules = (acl ? policy_parse_acl : policy_parse_password_policy)(
-        span_text(jsonr_get_string(there, "policy")), why);
+    json_t *rules = (acl ? policy_parse_acl
+                         : policy_parse_password_policy)(jsonr_get_text(there, "policy"), why);
     if (there && rules)
         sync_settings(im, "policies", path,
-                      json_pack("{ss}", "policy", jsonr_get_string(there, "policy")));
+                      json_pack("{ss%}", "policy", jsonr_get_string(there, "policy"),
+                                jsonr_get_text(there, "policy").len));
     else if (there)
         report_skipped(im, path, why);
     json_decref(rules);
@@ -418,8 +424,9 @@ static bool copy_mount(struct import *im, const char *path, const json_t *there,
 {
     json_t *config = json_pack("{snsnsnsn}", "default_lease_ttl", "max_lease_ttl", "token_type",
                                "listing_visibility");
-    json_t *body = json_pack("{ssssso}", "type", kind_of(there), "description",
-                             jsonr_get_string(there, "description"), "config", config);
+    json_t *body = json_pack("{ssss%so}", "type", kind_of(there), "description",
+                             jsonr_get_string(there, "description"),
+                             jsonr_get_text(there, "description").len, "config", config);
     bool same = !strcmp(kind_of(here), kind_of(there));
     json_object_update_existing(config, json_object_get(there, "config"));
     if (!here || (!same && !strcmp(path, "sys/mounts/secret/")))
