@@ -167,6 +167,25 @@ while os.path.exists(sys.argv[1]):
         finally:
             os.remove(hold)
 
+    def test_files_and_the_node_are_as_in_consul(self):
+        agent = self.agent(files={
+            "empty.json": "\n",
+            "a.hcl": 'service { name = "a"\n port = 0x5A\n weights { passing = 3 } }'})
+        agent.must("PUT", "agent/service/register", dict(Name="b", Weights=dict(Passing=3)))
+        self.wait_for_services("a", "b")
+        self.assertEqual([(s["Port"], s["Weights"]["Warning"]) for s in self.services().values()],
+                         [(90, 1), (0, 0)])
+        self.assertEqual(self.must("GET", "catalog/node/host-a")["Node"]["TaggedAddresses"],
+                         dict.fromkeys(("lan", "lan_ipv4", "wan", "wan_ipv4"), "127.0.0.1"))
+
+    @unittest.skipUnless(os.path.exists("/etc/services"), "ports have no names here")
+    def test_a_port_may_be_given_by_name(self):
+        agent = self.agent(start=False)
+        for name, port in (("a", "http-alt"), ("b", "no-such")):
+            agent.define(name + ".json",
+                         {"check": {"id": name, "tcp": "localhost:" + port, "interval": "1h"}})
+        self.assertRegex(agent.refusal(), "b.json:.*HOST:PORT")
+
     def test_what_is_not_supported_is_refused_with_its_place(self):
         agent = self.agent(start=False)
         for name, text, wanted in (
@@ -352,6 +371,17 @@ class HostTest(AgentTest):
         self.must("PUT", "catalog/deregister", {"Node": "host-a", "ServiceID": "web"})
         self.wait_for_services("web")
         agent.wait_for_log('service "stray" is removed from node "host-a"')
+
+    def test_deregistering_its_check_ends_maintenance(self):
+        for host in (self.agent(), self):
+            host.must("PUT", "agent/service/register", dict(Name="z"))
+            for path, check in (("service/maintenance/z", "_service_maintenance:z"),
+                                ("maintenance", "_node_maintenance")):
+                host.must("PUT", "agent/%s?enable=true" % path)
+                self.assertIn(check, host.must("GET", "agent/checks"))
+                host.must("PUT", "agent/check/deregister/" + check)
+                self.assertEqual(host.must("GET", "agent/checks"), {})
+        self.assertEqual(self.must("GET", "health/state/critical"), [])
 
     def test_a_renamed_service_keeps_its_checks_and_maintenance(self):
         agent = self.agent(args=["--sync-interval", "1h"])

@@ -1,4 +1,6 @@
 /* Runs the node's health checks, as Consul's agent/checks does. */
+#include <arpa/inet.h>
+#include <netdb.h>
 #include <stdio.h>
 #include <unistd.h>
 #include "agent/host/host_int.h"
@@ -30,14 +32,29 @@ struct check_run {
     struct buf output;
 };
 
-static bool read_target(const struct catalog_check *c, struct probe_target *target,
-                        struct probe_options *options)
+/* Replaces a port's name, as in "localhost:http-alt", with its number from /etc/services. */
+static struct span resolve_port(struct span target, enum probe_kind kind, struct arena *arena)
+{
+    if (kind != PROBE_TCP && kind != PROBE_UDP)
+        return target;
+    char *text = arena_text(arena, target), *colon = strrchr(text, ':');
+    if (!colon || colon[1] <= '9' || strlen(text) != target.len)
+        return target;
+    const struct servent *known = getservbyname(colon + 1, kind == PROBE_TCP ? "tcp" : "udp");
+    *colon = 0;
+    return known ? arena_format_span(arena, "%s:%u", text, ntohs((uint16_t)known->s_port)) : target;
+}
+
+/* The target may point into the arena. */
+static bool read_target(const struct catalog_check *c, struct arena *arena,
+                        struct probe_target *target, struct probe_options *options)
 {
     enum probe_kind kind;
     *options = (struct probe_options){
         .method = c->method, .body = c->body, .headers = c->headers, .n_headers = c->n_headers
     };
-    return probe_kind_read(c->type, &kind) && probe_target_read(kind, c->target, c->tls, target);
+    return probe_kind_read(c->type, &kind) &&
+           probe_target_read(kind, resolve_port(c->target, kind, arena), c->tls, target);
 }
 
 const char *check_error(const struct agent *a, const struct consul_definition *d, bool from_file)
@@ -53,7 +70,11 @@ const char *check_error(const struct agent *a, const struct consul_definition *d
         return option_flag(a->options, "enable-local-script-checks")
                    ? NULL
                    : "scripts are disabled; start the agent with --enable-local-script-checks";
-    if (!read_target(&d->check, &target, &options))
+    struct arena arena;
+    arena_open_small(&arena, &cli_heap);
+    bool valid = read_target(&d->check, &arena, &target, &options);
+    arena_close(&arena);
+    if (!valid)
         return span_is(d->check.type, "http")
                    ? "http must be a URL such as http://localhost:8080/health"
                    : "the target of a check must be HOST:PORT";
@@ -294,7 +315,11 @@ static void start_probe(struct check_run *r)
     static const char *const names[PROBE_KINDS] = { "HTTP", "TCP connect", "UDP", "gRPC",
                                                     "HTTP/2 ping" };
     const struct catalog_check *c = &r->entry->is.check;
-    CHECK(read_target(c, &r->target, &r->options) && r->target.kind < PROBE_SCRIPT);
+    if (!read_target(c, &r->arena, &r->target, &r->options)) {
+        fail(r, "the name of the port is no longer in /etc/services");
+        return;
+    }
+    CHECK(r->target.kind < PROBE_SCRIPT);
     buf_text(&r->output, names[r->target.kind]);
     if (r->target.kind == PROBE_HTTP)
         buf_format(&r->output, " %s", c->method.len ? arena_text(&r->arena, c->method) : "GET");

@@ -338,6 +338,13 @@ static struct span node_body(struct agent *a, bool whole)
     if (!whole)
         return end_body(a, w);
     jsonw_put_string(w, "Address", a->address);
+    bool ipv6 = strchr(a->address, ':') != NULL;
+    jsonw_put_object(w, "TaggedAddresses");
+    jsonw_put_string(w, "lan", a->address);
+    jsonw_put_string(w, ipv6 ? "lan_ipv6" : "lan_ipv4", a->address);
+    jsonw_put_string(w, "wan", a->address);
+    jsonw_put_string(w, ipv6 ? "wan_ipv6" : "wan_ipv4", a->address);
+    jsonw_object_end(w);
     jsonw_put_object(w, "NodeMeta");
     for (int i = 0; i < meta->n; i++) {
         size_t len = strcspn(meta->items[i], "=");

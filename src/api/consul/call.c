@@ -247,6 +247,24 @@ static bool read_id(struct reading *r)
                   r->call->op == CONSUL_SERVICE_DEREGISTER ? "service" : "check");
 }
 
+/* Maintenance is shown as a check, so deregistering that check ends it. */
+static bool read_check_id(struct reading *r)
+{
+    struct consul_call *c = r->call;
+    struct span prefix = SPAN("_service_maintenance:");
+    if (span_is(c->name, "_node_maintenance")) {
+        c->op = CONSUL_AGENT_MAINTENANCE;
+        c->name = SPAN_NONE;
+    } else if (span_starts(c->name, prefix) && c->name.len > prefix.len) {
+        c->op = CONSUL_SERVICE_MAINTENANCE;
+        c->name = span_from(c->name, prefix.len);
+    } else {
+        return read_id(r);
+    }
+    c->enable = false;
+    return true;
+}
+
 static bool read_maintenance(struct reading *r)
 {
     struct consul_call *c = r->call;

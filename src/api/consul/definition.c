@@ -147,6 +147,11 @@ static size_t line_at(struct span text, size_t place)
     return line;
 }
 
+static bool is_users_file(const struct source *s)
+{
+    return s->kind == CONSUL_JSON_FILE || s->kind == CONSUL_HCL_FILE;
+}
+
 static bool is_replaced(const struct jdoc *field, const struct extra *extras, size_t n)
 {
     if (is_named(field, "Token", NULL)) /* of any type, since the decoders ignore it */
@@ -156,6 +161,27 @@ static bool is_replaced(const struct jdoc *field, const struct extra *extras, si
             is_named(field, extras[i].name, NULL))
             return true;
     return false;
+}
+
+/* In Consul's files, a weight that is left out is 1. In its API, it is 0. */
+static void add_default_weights(struct jdoc *weights, struct arena *arena)
+{
+    static const char *const names[] = { "Passing", "Warning" };
+    struct jdoc all = { .type = JDOC_OBJECT, .name = weights->name, .mark = weights->mark };
+    all.items = ARENA_ARRAY(arena, struct jdoc, weights->n + 2);
+    for (uint32_t i = 0; i < weights->n; i++)
+        if (weights->items[i].type != JDOC_NULL)
+            all.items[all.n++] = weights->items[i];
+    for (size_t k = 0; k < 2; k++) {
+        bool given = false;
+        for (uint32_t i = 0; i < all.n; i++)
+            given = given || is_named(&all.items[i], names[k], NULL);
+        if (!given)
+            all.items[all.n++] = (struct jdoc){ .type = JDOC_NUMBER,
+                                                .name = span_text(names[k]),
+                                                .text = SPAN("1") };
+    }
+    *weights = all;
 }
 
 /* Appends the object as a definition, with the extra fields and without a service's checks. The
@@ -170,6 +196,10 @@ static bool add(struct source *s, enum consul_definition_kind kind, const struct
         if (!is_replaced(&v->items[i], extras, n) &&
             !(kind == CONSUL_IS_SERVICE && is_named(&v->items[i], "Check", "Checks")))
             copy.items[copy.n++] = v->items[i];
+    for (uint32_t i = 0; i < copy.n; i++)
+        if (is_users_file(s) && copy.items[i].type == JDOC_OBJECT &&
+            is_named(&copy.items[i], "Weights", NULL))
+            add_default_weights(&copy.items[i], s->r.arena);
     for (size_t i = 0; i < n; i++) {
         copy.items[copy.n++] = (struct jdoc){ .type = JDOC_STRING,
                                               .name = span_text(extras[i].name),
@@ -377,9 +407,19 @@ static bool parse_hcl(struct source *s, struct jdoc **out)
     return ok;
 }
 
+static bool is_blank(struct span text)
+{
+    for (size_t i = 0; i < text.len; i++)
+        if (!memchr(" \t\r\n", text.data[i], 4))
+            return false;
+    return true;
+}
+
 static bool read_source(struct source *s)
 {
     struct jdoc *root = NULL;
+    if (is_users_file(s) && is_blank(s->text))
+        return true;
     if (s->kind == CONSUL_HCL_FILE ? !parse_hcl(s, &root) : !parse_json(s, s->text, &root))
         return false;
     if (s->kind == CONSUL_SERVICE_BODY)

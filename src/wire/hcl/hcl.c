@@ -86,6 +86,23 @@ static json_t *read_literal(struct reader *r, struct span text, const char *why)
     return value;
 }
 
+/* Reads a number or a boolean. Unlike JSON, HCL also has hexadecimal integers. */
+static json_t *read_bare_value(struct reader *r)
+{
+    static const char digits[] = "0123456789abcdef";
+    struct span word = read_word(r);
+    json_int_t value = 0;
+    if (word.len < 3 || word.data[0] != '0' || (word.data[1] | 32) != 'x')
+        return read_literal(r, word, "expected a value");
+    for (size_t i = 2; i < word.len; i++) {
+        const char *digit = memchr(digits, word.data[i] | 32, 16);
+        if (!digit || value > INT64_MAX / 16)
+            return fail(r, NULL, "expected a hexadecimal number below 2^63");
+        value = value * 16 + (digit - digits);
+    }
+    return json_integer(value);
+}
+
 static json_t *read_string(struct reader *r)
 {
     size_t start = r->at++;
@@ -141,7 +158,7 @@ static json_t *read_value(struct reader *r, int depth)
         return read_body(r, depth + 1);
     if (next_is(r, "<<"))
         return read_heredoc(r);
-    return peek(r) == '"' ? read_string(r) : read_literal(r, read_word(r), "expected a value");
+    return peek(r) == '"' ? read_string(r) : read_bare_value(r);
 }
 
 /* Reads the labels and the body that follow a block's name. */
