@@ -305,6 +305,12 @@ class FlagImportTest(ServerTest):
                 {"contextName": "targetingKey", "operator": "IN", "values": ["u"]}]}]}]}, 1)
         self.assertEqual(said.count("is left out: it uses an attribute named targetingKey"), 4)
 
+    def test_an_attribute_reference_with_a_wrong_escape(self):
+        clause = {"op": "in", "values": ["u"], "attribute": "/~\u00e9", "contextKind": "user"}
+        self.assertIn("not a valid attribute reference", self.bring("launchdarkly", {"flags": {
+            "f": {"on": True, "variations": [False, True], "fallthrough": {"variation": 0},
+                  "rules": [{"variation": 1, "clauses": [clause]}]}}}, 1))
+
     def test_unleash(self):
         self.assertIn("hashed-twice is left out", self.bring("unleash", UNLEASH, 1))
         for user in filter(None, USERS):

@@ -159,10 +159,10 @@ static json_t *path_of(struct convert *c, const char *reference)
         json_array_append_new(names, json_stringn(name, n));
     }
     mem_free(&cli_heap, name, strlen(reference) + 1);
-    convert_check_attribute(c, json_string_value(json_array_get(names, 0)));
-    bool key = json_array_size(names) == 1 &&
-               strcmp(json_string_value(json_array_get(names, 0)), "key") == 0;
-    if (!key)
+    /* A wrong escape can leave a name that is not UTF-8, which the list lacks. */
+    const char *first = json_array_size(names) ? json_string_value(json_array_get(names, 0)) : "";
+    convert_check_attribute(c, first);
+    if (json_array_size(names) != 1 || strcmp(first, "key") != 0)
         return json_pack("{s:o}", "val", names);
     json_decref(names);
     return convert_var("key", "key");
