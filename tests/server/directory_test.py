@@ -479,13 +479,43 @@ class Plans(DirectoryTest):
         owns = {"environments": ["*"]}
         self.write(owns=owns, environments={"base": {}, "prod": {"parent": "eu"}})
         self.assertIn("parent eu is owned but not declared",
-                      self.refused("validate", "tree", status=2))
+                      self.refused("validate", "tree", status=0))
         self.assertIn("prod inherits from it", self.plan(status=1)["errors"][0])
         # The child is outside the directory, and the deletion is not in the first step.
         self.write(owns={"environments": ["eu"]}, configs=numbered(121))
         self.assertIn("prod inherits from it", self.refused("apply", "tree"))
         self.write(owns={"environments": ["eu"]})
         self.assertIn("prod inherits from it", self.cli("apply", "tree", "--force"))
+
+    def test_an_export_with_an_undeclared_parent_is_valid(self):
+        self.put("/v1/environments/prod", {"parent": "base"})
+        self.export("tree")
+        self.cli("validate", "tree")
+        self.plan(status=0)
+
+    def test_a_rollback_of_everything_restores_an_undeclared_parent(self):
+        for others in (0, 130):  # The second rollback is a batch.
+            self.put("/v1/environments/prod", {"parent": "base"})
+            before = self.export("before%d" % others)
+            revision = max(self.state()[0].values())
+            self.write(environments={"base": {"parent": "top"}}, configs=numbered(others))
+            self.cli("apply", "tree")
+            self.cli("rollback", str(revision), "--everything")
+            self.assertEqual(self.export("after%d" % others), before)
+
+    def test_an_undo_deletes_a_parent_only_if_its_children_are_older(self):
+        def interfere():
+            self.put("/v1/environments/new-child", {"parent": "new"})
+            self.put("/v1/guards/late", {"approvals": 1})
+
+        self.put("/v1/environments/old-child", {"parent": "old"})
+        self.write(environments={"new": {"parent": "top"}, "old": {"parent": "top"}},
+                   guards={"late": {"approvals": 3}})
+        with Tripwire(self.node.port, b'"approvals":3', interfere) as wire:
+            errors = self.attempt("apply", "tree", "--endpoint", wire.endpoint,
+                                  status=PARTLY_APPLIED).stderr
+        self.assertIn("not undone: environment new", errors)
+        self.assertIn("1 of 2 changes were undone", errors)
 
     def test_transactions_judge_environments_by_their_result(self):
         def send(*changes, path="/v1/txn"):

@@ -108,8 +108,7 @@ static enum outcome_of_write write_transaction(struct run *r, struct step step, 
     const struct jdoc *answer;
     /* Deleting what this apply has created needs no confirmation by the user. */
     const char *path = undo ? "/v1/txn?confirm=true" : "/v1/txn";
-    /* An environment can have had children before this apply gave it a record. */
-    if (undo && step.n == 1 && step.changes[0]->kind == KIND(ENVIRONMENT))
+    if (undo && step.n == 1 && directory_declares_existing_parent(r, step.changes[0]))
         path = "/v1/txn?confirm=true&force=true";
     path = directory_change_path(r, path);
     int status = directory_request(r, "POST", path, directory_txn_body(r, step, undo), &answer);

@@ -315,6 +315,9 @@ void directory_divide(struct run *r);
 /* The server checks this too, but a dry run of a later step cannot tell whether an earlier one
  * removes the child. */
 int directory_check_deleted_parents(struct run *r);
+/* True if the change gives a record to an environment that already had children. Its undo must be
+ * forced. */
+bool directory_declares_existing_parent(struct run *r, const struct planned *c);
 /* The configs whose references a change of a parent affects, as the server has named them. */
 struct dependents {
     struct objects configs; /* only their names */

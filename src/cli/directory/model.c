@@ -47,35 +47,25 @@ static bool defines_objects_in(const struct run *r, struct span name)
     return false;
 }
 
-/* Without a cluster, it is unknown whether the parent has a record that an apply would delete. An
- * export has objects in parents without a record, so that case is only a warning. */
-static void check_owned_parent(struct run *r, const struct object *x, struct span parent)
-{
-    const char *text =
-        arena_format(&r->scratch,
-                     "its parent %.*s is owned but not declared, so an apply would "
-                     "delete that environment's record; declare it under environments",
-                     SPAN_ARG(parent));
-    if (defines_objects_in(r, parent))
-        directory_warn(r, arena_format(&r->scratch, "%s: %s",
-                                       directory_label(x->kind, x->name, &r->scratch), text));
-    else
-        directory_report(r, x, (struct defect){ .message = text });
-}
-
-/* An environment needs no record, so a mistyped parent is valid. It just has nothing to inherit. */
+/* An environment needs no record, so a mistyped parent is valid. It just has nothing to inherit.
+ * Without a cluster, it is unknown whether an owned parent has a record to delete. */
 static void check_parent(struct model *m, const struct object *x, struct span parent)
 {
     struct run *r = m->run;
+    const char *problem;
     if (!parent.len || find_environment(m, parent))
         return;
     if (!r->client && directory_owns(r, KIND(ENVIRONMENT), parent))
-        check_owned_parent(r, x, parent);
+        problem =
+            "is owned but not declared; if the cluster declares it, apply refuses to delete it";
     else if (r->knows_environments && !objects_find(&r->environments, KIND(ENVIRONMENT), parent) &&
              !defines_objects_in(r, parent))
-        directory_warn(
-            r, arena_format(&r->scratch, "%s: its parent %.*s is not declared and has no configs",
-                            directory_label(x->kind, x->name, &r->scratch), SPAN_ARG(parent)));
+        problem = "is not declared and has no configs";
+    else
+        return;
+    directory_warn(r, arena_format(&r->scratch, "%s: its parent %.*s %s",
+                                   directory_label(x->kind, x->name, &r->scratch), SPAN_ARG(parent),
+                                   problem));
 }
 
 static void check_environment(struct model *m, const struct object *x)

@@ -36,6 +36,17 @@ int directory_check_deleted_parents(struct run *r)
     return refused ? EXIT_REFUSED : EXIT_DONE;
 }
 
+bool directory_declares_existing_parent(struct run *r, const struct planned *c)
+{
+    if (c->kind != KIND(ENVIRONMENT) || c->before)
+        return false;
+    for (size_t i = 0; i < r->environments.n; i++)
+        if (span_equal(environment_parse_parent(r->environments.items[i].value, &r->scratch),
+                       c->name))
+            return true;
+    return false;
+}
+
 static bool leaves_parent(struct run *r, struct step step)
 {
     for (size_t i = 0; i < step.n; i++) {

@@ -682,7 +682,8 @@ static void check_environment(struct validator *c, struct span key, bool deletes
     const struct kv_txn *txn = c->resolving.txn;
     const char *why;
     c->changes_environments = true;
-    if (c->consent->judged || (deletes && c->consent->forced))
+    /* A parent needs no record, and may have had none at the revision of a rollback. */
+    if (c->consent->judged || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
     enum err e = deletes ? environment_check_deletion(c->world, c->kv, txn, key, c->scratch, &why)
                          : environment_check_record(c->kv, txn, key, c->scratch, &why);

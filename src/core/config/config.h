@@ -168,6 +168,7 @@ struct config_write_options {
     bool now;       /* the caller bypasses an active rollout, or a guard that requires one */
     bool rollout;   /* the write comes from a rollout */
     bool accepted;  /* the flags were accepted before: a rollback, or the end of a rollout */
+    bool restores_all;    /* a rollback of everything, which restores every environment's parent */
     bool keeps_unchanged; /* a value is written even if the key already has it */
     int64_t approvals;    /* approvals of the draft being published */
 };
