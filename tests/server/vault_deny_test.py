@@ -78,6 +78,42 @@ class DenyTest(unittest.TestCase):
         self.root.write("sys/policy/bob", policy=rule(OPEN, "read"))
         self.assertEqual([over_rest(t) for t in tokens], [200, 200])
 
+    def test_a_policy_binds_a_role_in_any_letter_case(self):
+        parent = self.user("Shop")
+        tokens = (parent, parent.login("token/create"))
+        answer = self.root.ask("POST", "sys/policy/Shop", dict(policy=rule(HIDDEN, "deny")))[1]
+        self.assertIn('the role "Shop"', answer["warnings"][0])
+        for _ in "written", "deleted":
+            for token in tokens:
+                self.assertEqual((token.status(OPEN), token.status(HIDDEN)), (200, 403))
+                self.assertEqual(Client(self.root.node.port).ask(
+                    "GET", "me", None, {"Authorization": "Bearer " + token.token})[0], 401)
+            self.assertFalse(self.root.native(
+                "GET", "can-i?user=Shop&verb=read&kind=vault&resource=" + HIDDEN)["allowed"])
+            self.root.ask("DELETE", "sys/policy/Shop")
+
+    def test_a_token_can_name_a_role_with_capital_letters(self):
+        user = self.user("Crew")
+        login = self.root.approle("crew", token_policies="Crew")
+        tokens = [self.nobody.login("approle/login", **login),
+                  *(t.login("token/create", policies=["Crew"]) for t in (user, self.root))]
+        self.assertEqual([t.status(OPEN) for t in tokens], [200] * 3)
+        self.assertTrue(self.root.native(
+            "GET", "can-i?user=policy:crew&verb=read&kind=vault&resource=" + OPEN)["allowed"])
+        # A role that differs only in case is another role.
+        self.root.native("PUT", "roles/crew",
+                         grants=[dict(namespace="secret", prefix="", verbs=["reveal"])])
+        tokens.append(user.login("token/create", policies=["crew"]))
+        self.assertEqual([t.status("secret/data/other") for t in tokens], [403] * 4)
+
+    def test_a_token_role_disallows_a_name_in_any_letter_case(self):
+        user = self.user("Ops")
+        self.root.write("sys/policy/ops", policy=rule("auth/token/create/*", "update"))
+        self.root.write("auth/token/roles/no-ops", disallowed_policies="Ops")
+        status, answer = user.ask("POST", "auth/token/create/no-ops", {})
+        self.assertEqual(status, 400)
+        self.assertIn("disallowed", answer["errors"][0])
+
     def test_a_templated_deny_binds_orphans(self):
         self.root.write("sys/auth/people", type="userpass")
         accessor = self.root.read("sys/auth")["people/"]["accessor"]

@@ -13,14 +13,16 @@ static bool take_prefix(struct span *text, const char *prefix)
 
 static bool token_of_policies(struct vault_work *w, struct span list)
 {
-    w->caller.token = (struct bearer_token){ .chosen = true, .policies = list };
+    json_t *names = vault_autorelease(w, json_array());
     do {
-        struct auth_permissions unused;
-        const char *name = arena_text(w->arena, bearer_next(&list, ','));
-        if (!vault_policy(w, name) && auth_role_permissions(w->node->machine.auth, span_text(name),
-                                                            w->arena, &unused) != ERR_OK)
+        const char *name =
+            vault_spell_as_role(w, vault_lower(arena_text(w->arena, bearer_next(&list, ','))));
+        if (!vault_policy(w, name) && !vault_role_exists(w, name))
             return VAULT_FAIL(w, 404, "policy \"%s\" does not exist", name);
+        vault_insert(names, span_text(name));
     } while (list.len);
+    w->caller.token =
+        (struct bearer_token){ .chosen = true, .policies = vault_join_commas(w, names) };
     return true;
 }
 

@@ -121,7 +121,9 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
     json_t *policies = vault_autorelease(w, json_array()),
            *more = json_object_get(l->role, "alias_metadata");
     const char *mount = w->mount.path + strlen("auth/");
-    json_array_extend(policies, json_object_get(l->role, "token_policies"));
+    json_t *named = json_object_get(l->role, "token_policies");
+    for (size_t i = 0; i < json_array_size(named); i++)
+        vault_insert(policies, span_text(vault_spell_as_role(w, vault_item(named, i))));
     if (!jsonr_get_bool(l->role, "token_no_default_policy"))
         vault_insert(policies, SPAN("default"));
     t->chosen = true;
@@ -206,8 +208,9 @@ bool vault_any_glob_matches(json_t *patterns, const char *text)
     return false;
 }
 
-static bool role_lists_policy(json_t *role, bool allowed, const char *policy)
+static bool role_lists_policy(struct vault_work *w, json_t *role, bool allowed, const char *name)
 {
+    const char *policy = vault_lower(VAULT_TEXT(w, "%s", name));
     return vault_lists(json_object_get(role, allowed ? "allowed_policies" : "disallowed_policies"),
                        policy) ||
            vault_any_glob_matches(json_object_get(role, allowed ? "allowed_policies_glob"
@@ -227,12 +230,12 @@ static const char *check_grantable(struct vault_work *w, json_t *role, json_t *h
                                    const char *name)
 {
     bool is_default = strcmp(name, "default") == 0;
-    if (role_lists_policy(role, false, name))
+    if (role_lists_policy(w, role, false, name))
         return VAULT_TEXT(w, "token policy \"%s\" is disallowed by this role", name);
     if (strcmp(name, "root") == 0 && !vault_is_root(w, &w->caller.token))
         return "root tokens may not be created without parent token being root";
     if (role_has_allowlist(role))
-        return is_default || role_lists_policy(role, true, name)
+        return is_default || role_lists_policy(w, role, true, name)
                    ? NULL
                    : "token policies must be subset of the role's allowed policies";
     return w->sudo || vault_lists(held, name) || (is_default && !w->caller.token.chosen)
@@ -247,6 +250,20 @@ static void warn_if_unknown(struct vault_work *w, const char *name)
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
+/* Returns a requested name as the new token stores it. A caller that can only pass on what it holds
+ * gets its own spelling, and so never another role whose name differs only in case. */
+static const char *spell_name(struct vault_work *w, json_t *role, json_t *held, const char *name)
+{
+    if (vault_lists(held, name) || strcmp(name, "root") == 0 || strcmp(name, "default") == 0)
+        return name;
+    if (w->sudo || role_has_allowlist(role))
+        return vault_spell_as_role(w, name);
+    for (size_t i = 0; i < json_array_size(held); i++)
+        if (http_is_word(span_text(vault_item(held, i)), name))
+            return vault_item(held, i);
+    return name;
+}
+
 static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *parent = &w->caller.token;
@@ -257,7 +274,8 @@ static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_to
     if (!json_array_size(wanted))
         wanted = role_has_allowlist(role) ? json_object_get(role, "allowed_policies") : held;
     for (size_t i = 0; i < json_array_size(wanted); i++) {
-        const char *name = vault_item(wanted, i), *why = check_grantable(w, role, held, name);
+        const char *name = spell_name(w, role, held, vault_item(wanted, i));
+        const char *why = check_grantable(w, role, held, name);
         if (why)
             return VAULT_BAD(w, "%s", why);
         warn_if_unknown(w, name);

@@ -1,20 +1,32 @@
 /* sys/policies: ACL policies and password policies, stored as their source text. */
+#include <strings.h>
 #include "core/keys/keys.h"
 #include "node/vault/vault_int.h"
 
 #define POLICIES "confman/policy/"
 #define PASSWORD_POLICIES VAULT_RECORDS "password-policy/"
 
+/* As in Vault, policy names ignore case and are stored in lower case. Role names keep their case.
+ * Only a raw write can store a policy in another spelling. */
+static const struct kv_version *find_stored(struct vault_work *w, const char *prefix,
+                                            const char *name)
+{
+    char *key = VAULT_TEXT(w, "%s%s", prefix, name);
+    const struct kv_version *v = vault_store_get(w, key);
+    return v || !strpbrk(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") ? v
+                                                             : vault_store_get(w, vault_lower(key));
+}
+
 /* Returns the policy's text; data is NULL if the policy does not exist. "root" has no rules,
  * because only a user with the root role is root. */
 static struct span text_of(struct vault_work *w, const char *name)
 {
-    const struct kv_version *v = vault_store_get(w, VAULT_TEXT(w, POLICIES "%s", name));
-    if (strcmp(name, "root") == 0)
+    const struct kv_version *v = find_stored(w, POLICIES, name);
+    if (strcasecmp(name, "root") == 0)
         return SPAN("");
     if (v && vault_has_cluster_version(w))
         return kv_value(v);
-    return strcmp(name, "default") == 0 ? span_text(policy_default) : SPAN_NONE;
+    return strcasecmp(name, "default") == 0 ? span_text(policy_default) : SPAN_NONE;
 }
 
 static json_t *rules_of(struct vault_work *w, const char *what, const char *name, struct span text)
@@ -40,8 +52,7 @@ struct span vault_deleted_policy_text(struct vault_work *w, const char *name)
 {
     if (text_of(w, name).data)
         return SPAN_NONE;
-    const struct kv_version *v =
-        vault_store_get(w, VAULT_TEXT(w, KEYS_DELETED_POLICIES "%s", name));
+    const struct kv_version *v = find_stored(w, KEYS_DELETED_POLICIES, name);
     return v ? kv_value(v) : SPAN_NONE;
 }
 
@@ -64,8 +75,7 @@ bool vault_name_means_role(struct vault_work *w, const struct bearer_token *t, c
     for (struct span rest = t->unknown_names; rest.len;)
         if (span_is(bearer_next(&rest, ','), name))
             return false;
-    return !text_of(w, name).data &&
-           !vault_store_get(w, VAULT_TEXT(w, KEYS_DELETED_POLICIES "%s", name));
+    return !text_of(w, name).data && !find_stored(w, KEYS_DELETED_POLICIES, name);
 }
 
 bool vault_role_exists(struct vault_work *w, const char *name)
@@ -75,21 +85,45 @@ bool vault_role_exists(struct vault_work *w, const char *name)
            ERR_OK;
 }
 
+/* Counts the roles whose name is this policy name in some letter case, and returns one of them. */
+static size_t find_roles(struct vault_work *w, const char *name, const char **role)
+{
+    struct auth_names all;
+    struct arena scratch;
+    size_t n = 0;
+    arena_open(&scratch, w->arena->alloc);
+    auth_roles(w->node->machine.auth, &scratch, &all);
+    for (size_t i = 0; i < all.n; i++)
+        if (http_is_word(all.items[i], name) && !n++)
+            *role = arena_text(w->arena, all.items[i]);
+    arena_close(&scratch);
+    return n;
+}
+
+const char *vault_spell_as_role(struct vault_work *w, const char *name)
+{
+    const char *role = NULL;
+    if (!vault_name_means_role(w, &(struct bearer_token){ 0 }, name) || vault_role_exists(w, name))
+        return name;
+    return find_roles(w, name, &role) == 1 ? role : name;
+}
+
 /* Confman users are bound by the policies named after their roles, and only in this API. */
 static void warn_if_deny_cannot_bind(struct vault_work *w, const char *name, json_t *rules)
 {
+    const char *role = NULL;
     if (!policy_has_deny(rules))
         return;
     if (strcmp(name, "default") == 0)
         vault_warn(w, "A \"deny\" in the policy \"default\" does not bind confman users. To keep a "
                       "secret from them, remove it from the grants of their roles.");
-    else if (vault_role_exists(w, name))
+    else if (find_roles(w, name, &role))
         vault_warn(w, VAULT_TEXT(w,
                                  "A \"deny\" applies to Vault's API only, so confman's other APIs "
                                  "refuse the Vault tokens of users with the role \"%s\". With "
                                  "another credential, those users keep what their roles grant: "
                                  "remove the secret from those grants.",
-                                 name));
+                                 role));
 }
 
 bool vault_on_policies(struct vault_work *w)

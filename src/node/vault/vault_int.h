@@ -293,6 +293,9 @@ json_t *vault_deleted_policy(struct vault_work *w, const char *name);
 /* True if this name, among the token's policies, refers to the role of the same name. */
 bool vault_name_means_role(struct vault_work *w, const struct bearer_token *t, const char *name);
 bool vault_role_exists(struct vault_work *w, const char *name);
+/* Requests give policy names in lower case, but a token stores a role's name exactly. If no policy
+ * or role has this name, and just one role has it in another case, returns that role's name. */
+const char *vault_spell_as_role(struct vault_work *w, const char *name);
 
 /* ---- token.c, grant.c ---- */
 
