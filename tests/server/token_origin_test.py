@@ -263,7 +263,7 @@ class CertificateTest(Case):
 
     def test_client_certificate(self):
         self.start(tls=True)
-        self.root.native("PUT", "users/ann", roles=["app"])
+        self.set_password("ann")
         folder, now = pathlib.Path(self.root.folder), datetime.datetime.utcnow()
         key, day = ec.generate_private_key(ec.SECP256R1()), datetime.timedelta(days=1)
         name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "ann")])
@@ -282,6 +282,10 @@ class CertificateTest(Case):
         context.load_cert_chain(self.root.cert, self.root.node.key)
         self.enterContext(mock.patch("ssl.create_default_context", return_value=context))
         self.restart("--client-cert-auth", "--trusted-ca-file", folder / "ca.pem")
+        tokens = self.family_by(folder / "ann.pem", folder / "ann.key")
+        self.assert_valid(tokens, DAY)
+        self.set_password("ann", "another")
+        self.assert_revoked(tokens)
         tokens = self.family_by(folder / "ann.pem", folder / "ann.key")
         self.assert_valid(tokens, DAY)
         self.restart("--client-crl-file", folder / "crl.pem")

@@ -54,8 +54,8 @@ struct bearer_origin {
         BEARER_ORIGIN_PASSWORD,    /* password */
         BEARER_ORIGIN_SESSION,     /* password; id: the hash that a logout of it would record */
         BEARER_ORIGIN_JWT,         /* the same, for a signed token of ours or of an issuer */
-        BEARER_ORIGIN_MESH,        /* id: the certificate as PEM */
-        BEARER_ORIGIN_CERTIFICATE, /* id: the client certificate as DER */
+        BEARER_ORIGIN_MESH,        /* password; id: the certificate as PEM */
+        BEARER_ORIGIN_CERTIFICATE, /* password; id: the client certificate as DER */
         BEARER_ORIGIN_TOKEN,       /* id: the key of a Vault token; only tickets have this kind */
         BEARER_ORIGIN_KINDS,
     } kind;

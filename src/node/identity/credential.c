@@ -69,6 +69,7 @@ struct bearer_origin credential_describe_caller(struct call *call, struct span t
         o.kind = call->from->mesh ? BEARER_ORIGIN_MESH : BEARER_ORIGIN_CERTIFICATE;
         o.id = arena_copy(&call->arena, buf_all(&call->from->certificate));
         o.ends_ms = certificate_end_ms(n, &o);
+        o.password = password_fingerprint(n, login_connection_user(call), &call->arena);
     } else if (c->basic) {
         o = credential_describe_password(n, principal_name(c->who), &call->arena);
     } else if (span_starts(token, SPAN(BEARER_PREFIX))) {
@@ -130,7 +131,8 @@ int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t)
 {
     const struct bearer_origin *o = &t->origin;
     bool session = o->kind == BEARER_ORIGIN_SESSION || o->kind == BEARER_ORIGIN_JWT;
-    if ((session || o->kind == BEARER_ORIGIN_PASSWORD) &&
+    /* A certificate's origin has a fingerprint only if the user had a password at that time. */
+    if ((session || o->kind == BEARER_ORIGIN_PASSWORD || o->password.len) &&
         !span_equal(o->password, password_fingerprint(n, t->user, &n->turn)))
         return BEARER_ENDED;
     int64_t end_ms = bearer_sooner(o->ends_ms, account_end_ms(n, t));

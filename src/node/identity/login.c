@@ -479,7 +479,7 @@ static void reauthenticate(struct call *call)
     c->err = authenticate(call, c->said, false);
 }
 
-static struct span connection_user(const struct call *call)
+struct span login_connection_user(const struct call *call)
 {
     bool counts =
         call->caller.certificate && (call->node->params.client_cert_auth || call->from->mesh);
@@ -496,7 +496,7 @@ enum err login_check_body_size(const struct call *call, size_t bytes)
         return ERR_OK;
     if (c->err != ERR_OK)
         return c->err;
-    return connection_user(call).len ? ERR_OK : ERR_USER_EMPTY;
+    return login_connection_user(call).len ? ERR_OK : ERR_USER_EMPTY;
 }
 
 /* False if the user was deleted, or got a new password, after the credential was verified. */
@@ -570,7 +570,7 @@ enum err login_set_request_author(struct call *call, struct request *r)
         return c->err;
     }
     if (!c->who && c->err == ERR_OK)
-        r->author = connection_user(call);
+        r->author = login_connection_user(call);
     /* This request cancels a stuck membership change. Without a quorum no read index would arrive,
      * so the credential is not rechecked. */
     if (reconfigure_undoes_pending_change(n, r) && read_barrier_is_unnecessary(n))
