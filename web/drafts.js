@@ -299,7 +299,7 @@ function drawDraft(view, d, changed) {
     ],
     footer: [
       owns && action("Delete…", remove, "is deleted", "quiet"),
-      live && reviews && action("Reject", () => say("reject"), "is rejected"),
+      live && (reviews || owns) && action("Reject", () => say("reject"), "is rejected"),
       approves && action("Approve", () => say("approve"), "has your approval", !ready && "primary"),
       live &&
         able("publish") &&

@@ -422,7 +422,8 @@ class Steps:
         verb = "propose" if action == "comment" else "approve"
         user = self.user(verb, draft.items)
         intent = self.on_draft(user, draft,
-                               user.may_all(verb, draft.items) or user.may_review(draft.items))
+                               user.may_all(verb, draft.items) or user.may_review(draft.items) or
+                               action == "reject" and user is draft.author)
         if self.http(intent, "POST", f"/v1/drafts/{draft.id}:{action}", dict(text="seen")).ok:
             draft.rejected |= action == "reject"
             if action == "approve":

@@ -107,11 +107,12 @@ class GuardAuthorityTest(unittest.TestCase):
         author, writer = (self.user(name, {self.base: "write"}) for name in ("author", "writer"))
         reviewer = self.user("reviewer", {self.base: "write", self.prod: "approve"})
         draft = {"title": "t", "changes": [{"key": "k", "environment": self.base, "value": 2}]}
-        for deleter in (author, reviewer):
+        for deleter in ("root", reviewer):
             path = "/v1/drafts/%d" % self.call(author, "POST", "/v1/drafts", draft)["id"]
             self.call("root", "POST", path + ":reject", {"text": "no"})
             self.call(writer, "DELETE", path, status=403)
             self.call(writer, "PUT", path, draft, 403)
+            self.call(author, "DELETE", path, status=409)
             self.assertEqual(self.call(author, "GET", path)["state"], "rejected")
             self.call(deleter, "DELETE", path)
 

@@ -254,6 +254,41 @@ class CallsTest(Base):
         self.call("bob", "GET", "/v1/rollouts")
 
 
+class DraftTest(Base):
+    def propose(self, user):
+        draft = self.call(user, "POST", "/v1/drafts?$E", dict(changes=[dict(key=user, value=1)]))
+        return "/v1/drafts/%d" % draft["id"]
+
+    def test_reviews_survive_the_author(self):
+        self.user("reviewer", configs(self.env, "approve"))
+        for verb in "propose", "write":
+            self.user(verb, configs(self.env, verb))
+            for action in "reject", "approve", "comment":
+                path = self.propose(verb)
+                self.call("root", "POST", path + ":" + action, dict(text="seen"))
+                self.call(verb, "DELETE", path, status=409)
+                self.call(verb, "PUT", path + "?$E", dict(changes=[dict(key=verb, value=2)]))
+                self.call(verb, "DELETE", path, status=409)
+                self.assertEqual(self.call("root", "GET", path)["reviews"][0]["text"], "seen")
+                self.call("reviewer", "DELETE", path)
+            path = self.propose(verb)
+            self.call("root", "POST", path + ":publish", {})
+            self.call(verb, "DELETE", path, status=409)
+            self.call("root", "DELETE", path)
+
+    def test_an_author_withdraws_a_draft(self):
+        for user in "ann", "bob":
+            self.user(user, configs(self.env, "propose"))
+        path = self.propose("ann")
+        self.call("ann", "POST", path + ":comment", dict(text="a typo"))
+        self.call("ann", "DELETE", path)
+        path = self.propose("ann")
+        self.call("root", "POST", path + ":approve", {})
+        self.call("ann", "POST", path + ":approve", {}, 403)
+        self.call("bob", "POST", path + ":reject", {}, 403)
+        self.assertEqual(self.call("ann", "POST", path + ":reject", {})["state"], "rejected")
+
+
 class DiscoveryTest(Base):
     def consul(self, user, path, body=None, status=200, method="PUT"):
         token = self.call(None, "POST", "/v1/login", dict(user=user, password="pw"))["token"]

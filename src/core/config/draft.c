@@ -357,7 +357,7 @@ static void check_share(struct change_set *c, const struct kv *kv, struct arena 
         share_of_keys_is_used_up(c->world, kv, keys_prefix(KEYS_DRAFT), DRAFT_KEYS_MAX, arena))
         add_error(c, ERR_DRAFTS,
                   "the remaining room for drafts and comments is kept for other users: delete some "
-                  "of your drafts");
+                  "of your drafts, or have an approver delete them");
 }
 
 static void propose(struct change_set *c, const struct draft *old, const struct kv *kv,
@@ -415,6 +415,17 @@ static void add_approvals_error(struct change_set *c, const struct draft *d, siz
                            note));
 }
 
+static void require_no_new_events(struct change_set *c, const struct draft *d, const struct kv *kv,
+                                  struct arena *arena)
+{
+    CHECK(c->n_guards < CHANGE_GUARDS_MAX);
+    c->guards[c->n_guards++] = (struct kv_compare){ .key = draft_key(arena, d->id, "/0"),
+                                                    .range_end = draft_key(arena, d->id, "/:"),
+                                                    .target = KV_IF_MOD,
+                                                    .result = KV_IF_LESS,
+                                                    .number = kv_revision(kv) + 1 };
+}
+
 /* If a large draft leaves no room for one compare per approval, one range covers all events. */
 static void require_approvals_unchanged(struct change_set *c, const struct draft *d,
                                         const struct kv *kv, const struct draft_event **approvals,
@@ -426,12 +437,7 @@ static void require_approvals_unchanged(struct change_set *c, const struct draft
             add_compare(c, arena_copy(arena, kv_key(approvals[i]->stands)), approvals[i]->stands);
         return;
     }
-    CHECK(c->n_guards < CHANGE_GUARDS_MAX);
-    c->guards[c->n_guards++] = (struct kv_compare){ .key = draft_key(arena, d->id, "/0"),
-                                                    .range_end = draft_key(arena, d->id, "/:"),
-                                                    .target = KV_IF_MOD,
-                                                    .result = KV_IF_LESS,
-                                                    .number = kv_revision(kv) + 1 };
+    require_no_new_events(c, d, kv, arena);
 }
 
 /* Checks the approvals, and adds compares so that they still exist when the transaction is applied.
@@ -541,13 +547,24 @@ static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
     add_put(c, due_key(arena, c->draft->at_ms, d->id), &b, arena);
 }
 
+/* False for root, and while authentication is disabled. */
+static bool caller_is_ordinary_author(const struct change_set *c, const struct draft *d,
+                                      const struct kv *kv)
+{
+    struct span user = share_limited_user(c->world);
+    return user.len && span_equal(user, kv_author(kv, d->record));
+}
+
 static void review(struct change_set *c, struct draft *d, const struct kv *kv, bool good,
                    struct arena *arena)
 {
     draft_parse_changes(c, d, arena);
     if (d->state != DRAFT_OPEN && d->state != DRAFT_FAILED && d->state != DRAFT_SCHEDULED)
         add_error(c, ERR_DRAFT_STATE, "it is published or rejected already");
-    add_error_if_failed(c, draft_authorize_reviewer(c, kv, arena));
+    bool withdraws = !good && caller_is_ordinary_author(c, d, kv) &&
+                     draft_authorize_propose(c, SPAN_NONE) == ERR_OK;
+    if (!withdraws)
+        add_error_if_failed(c, draft_authorize_reviewer(c, kv, arena));
     struct span dependencies = SPAN_NONE;
     if (good && !c->n_faults && c->world->approval_digests) {
         dependencies = draft_dependencies_digest(c, kv, arena);
@@ -581,6 +598,25 @@ static void cancel(struct change_set *c, const struct draft *d, struct arena *ar
     require_draft_unchanged(c, d, arena);
     add_delete(c, due_key(arena, d->at_ms, d->id));
     add_delete(c, draft_key(arena, d->id, "/state"));
+}
+
+/* An author cannot erase a decision, or what others wrote about the draft. */
+static void check_author_may_delete(struct change_set *c, struct draft *d, const struct kv *kv,
+                                    struct arena *arena)
+{
+    bool reviewed = false;
+    draft_load_events(kv, d, arena);
+    for (size_t i = 0; i < d->n_events; i++)
+        reviewed = reviewed || !span_equal(d->events[i].by, kv_author(kv, d->record));
+    if (d->state == DRAFT_PUBLISHED || d->state == DRAFT_REJECTED)
+        add_error(c, ERR_DRAFT_STATE,
+                  "it is published or rejected, so its author cannot delete it: ask another user "
+                  "who can approve it");
+    else if (reviewed)
+        add_error(c, ERR_DRAFT_STATE,
+                  "it has reviews or comments of other users, so its author cannot delete it: "
+                  "withdraw it with confman draft reject");
+    require_no_new_events(c, d, kv, arena);
 }
 
 static void remove_draft(struct change_set *c, const struct draft *d, struct arena *arena)
@@ -629,6 +665,8 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
         break;
     case DRAFT_DELETE:
         add_error_if_failed(c, draft_authorize_edit(c, kv, d, arena));
+        if (!c->n_faults && caller_is_ordinary_author(c, d, kv))
+            check_author_may_delete(c, d, kv, arena);
         remove_draft(c, d, arena);
         break;
     case DRAFT_LIST:
