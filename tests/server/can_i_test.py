@@ -17,6 +17,7 @@ ROLES = {
     **{verb: dict(grants=[dict(environment="prod", prefix="", verbs=[verb])])
        for verb in (*CONFIG_VERBS, "override")},
     "base": dict(grants=[dict(environment="default", prefix="", verbs=["write"])]),
+    "base-read": dict(grants=[dict(environment="default", prefix="", verbs=["read"])]),
     **{"secret-" + verb: dict(grants=[dict(namespace="secret", prefix="db/", verbs=[verb])])
        for verb in ("reveal", "write", "admin")},
     **{"service-" + verb: dict(grants=[dict(services="default", prefix="web", verbs=[verb])])
@@ -26,7 +27,8 @@ ROLES = {
        for right in ("read", "write", "readwrite")},
 }
 USERS = {**{"u-" + role: [role] for role in ROLES if role != "override"}, "u-none": [],
-         "u-both": ["put", "delete", "keys-read"], "u-override": ["put", "override"]}
+         "u-both": ["put", "delete", "keys-read"], "u-override": ["put", "override"],
+         "u-base-override": ["base", "override"], "u-waves": ["approve", "base-read"]}
 CONFIG_USERS = dict(config=("root", "u-none", "u-both", "service:on", "service:off",
                             *("u-" + verb for verb in CONFIG_VERBS)),
                     flag=("u-read", "u-put", "u-publish", "u-admin"))
@@ -223,9 +225,26 @@ class CanI(unittest.TestCase):
                 "confman/draft/x", "confman/service/default/web/x", "confman/policy/x")
         self.compare(itertools.product(users, ("read", "put", "delete"), keys), attempt, kind="key")
         self.assertEqual(self.ask("u-write", "put", keys[2], kind="key")["names"], ["strict"])
-        for user in ("u-write", "u-override"):
-            self.assertEqual(self.ask(user, "override", "strict", environment="prod")["allowed"],
-                             attempt(user, "put", keys[2]))
+        for environment in "prod", "default":
+            self.compare(itertools.product(("u-write", "u-override", "u-base", "u-base-override"),
+                                           ["override"], ("raw", "strict")),
+                         lambda user, _, key, e=environment: attempt(
+                             user, "put", f"confman/config/{e}/{key}"), environment=environment)
+
+    def test_approving_the_waves_of_an_inherited_flag(self):
+        name, flag = "staged-waves", dict(state="ENABLED", variants=dict(a=0, b=1))
+        self.must("POST", "/v3/kv/put", dict(key=b64("confman/flag/default/" + name),
+                                             value=b64(json.dumps(dict(flag, defaultVariant="a")))))
+        path = "/v1/rollouts/%d" % self.must("POST", "/v1/rollouts", dict(
+            changes=[dict(kind="flag", key=name, value=dict(flag, defaultVariant="b"))],
+            gates=[dict(person=1)]))["id"]
+        for user, allowed, reason in (("u-waves", True, "but not for drafts"),
+                                      ("u-base", False, "but not for the waves")):
+            answer = self.ask(user, "approve", name, kind="flag")
+            self.assertTrue(answer["allowed"], answer)
+            self.assertIn(reason, answer["reason"])
+            self.assertEqual(self.send(user, "POST", path + ":approve", {})[0] != 403, allowed)
+        self.assertFalse(self.ask("u-waves", "approve", "unguarded", kind="flag")["allowed"])
 
     def test_vault_paths(self):
         port = self.node.vault_port

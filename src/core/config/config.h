@@ -778,9 +778,15 @@ enum err draft_not_found_error(const struct change_set *c, struct arena *arena) 
  * machine_permits. */
 enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
                               struct arena *arena) MUST_CHECK;
-/* Checks that the caller can propose, approve or publish a draft that changes only this key. */
+/* Checks that the caller can propose, approve or publish a draft that changes only this key.
+ * Approving the waves of a required rollout also counts as DRAFT_APPROVE. */
 enum err draft_authorize_key(const struct config_callbacks *world, const struct kv *kv,
                              enum draft_verb verb, struct span key, struct arena *arena) MUST_CHECK;
+/* Whether the caller can approve the waves of the rollout that guards require for this key. */
+enum wave_approval { WAVES_UNGUARDED, WAVES_ALLOWED, WAVES_REFUSED };
+enum wave_approval rollout_approval_of_key(const struct config_callbacks *world,
+                                           const struct kv *kv, struct span key,
+                                           struct arena *arena);
 /* True if the caller's approval would count for a draft that changes only this key. */
 bool draft_approval_counts(const struct config_callbacks *world, const struct kv *kv,
                            struct span key, struct arena *arena);

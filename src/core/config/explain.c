@@ -11,6 +11,8 @@ enum err draft_authorize_key(const struct config_callbacks *world, const struct 
     enum err e = draft_authorize_read(&c, SPAN_NONE, arena);
     if (e != ERR_OK)
         return e;
+    if (verb == DRAFT_APPROVE && rollout_approval_of_key(world, kv, key, arena) == WAVES_ALLOWED)
+        return ERR_OK;
     if (verb == DRAFT_APPROVE)
         return draft_authorize_reviewer(&c, kv, arena);
     CHECK(verb == DRAFT_PROPOSE || verb == DRAFT_PUBLISH);
@@ -25,6 +27,20 @@ bool draft_approval_counts(const struct config_callbacks *world, const struct kv
     *change_set_add_item(&c, arena) = (struct change){ .key = key };
     struct guard_demands demands = guard_find_demands(&c, kv, GUARD_APPROVALS, arena);
     return !demands.over && draft_authorize_review(&demands.keys, SPAN_NONE) == ERR_OK;
+}
+
+enum wave_approval rollout_approval_of_key(const struct config_callbacks *world,
+                                           const struct kv *kv, struct span key,
+                                           struct arena *arena)
+{
+    struct change_set c = { .world = world };
+    *change_set_add_item(&c, arena) = (struct change){ .key = key };
+    struct guard_demands demands = guard_find_demands(&c, kv, GUARD_ROLLOUT, arena);
+    if (!demands.guarded)
+        return WAVES_UNGUARDED;
+    return !demands.over && draft_authorize_review(&demands.keys, SPAN_NONE) == ERR_OK
+               ? WAVES_ALLOWED
+               : WAVES_REFUSED;
 }
 
 bool guard_find_refusing_raw(const struct config_callbacks *world, const struct kv *kv,

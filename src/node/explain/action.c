@@ -64,16 +64,6 @@ static void add_read(struct explanation *x, struct request read)
         x->action.scope = x->query->scope;
 }
 
-static void add_override(struct explanation *x)
-{
-    struct keys_buffer from, to;
-    bool found =
-        keys_get_permission_range(KEYS_OVERRIDE, x->action.key, SPAN_NONE, UINT32_MAX, &from, &to);
-    CHECK(found);
-    add_resource(x, call_key(CALL_DELETE, arena_copy(x->arena, from.key)));
-    add_resource(x, call_key(CALL_PUT, x->action.key))->plain = true;
-}
-
 static enum err build_config(struct explanation *x, const char **detail)
 {
     const struct can_i_query *q = x->query;
@@ -96,7 +86,7 @@ static enum err build_config(struct explanation *x, const char **detail)
     if (includes(x, "read"))
         add_read(x, read);
     if (span_is(q->verb, "override"))
-        add_override(x);
+        add_resource(x, call_key(CALL_PUT, a->key))->plain = true;
     if (includes(x, "put"))
         e = add_rest(x, "put", detail);
     return e == ERR_OK && includes(x, "delete") ? add_rest(x, "delete", detail) : e;

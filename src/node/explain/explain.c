@@ -31,12 +31,6 @@ static enum err explain_action(struct explanation *x, const char **detail)
         return e;
     if (auth_enabled(x->node->machine.auth))
         explain_roles(x);
-    else if (span_is(q->verb, "override"))
-        x->result = (struct can_i_result){
-            .decided_by = "authentication",
-            .reason = "nobody can override a guard while authentication is disabled",
-            .remedy = "change the guard, or run confman auth enable"
-        };
     else
         x->result = (struct can_i_result){ .allowed = true,
                                            .decided_by = "authentication",

@@ -12,7 +12,7 @@ static const char *remedy_for(enum err e)
                "approve make it with --now";
     if (e == ERR_GUARD_RAW)
         return "use confman config or confman flag instead of a raw write; in an emergency, root "
-               "can grant the verb override";
+               "can grant the verb override in the guarded environments";
     return "ask root to check the guards: confman guard list";
 }
 
@@ -33,19 +33,34 @@ static void refuse(struct explanation *x, enum err e, const struct span *name, c
     };
 }
 
+static void add_note(struct explanation *x, const char *note)
+{
+    x->result.reason = arena_format(x->arena, "%s%s", x->result.reason, note);
+}
+
 static void check_raw(struct explanation *x, const struct request *r, struct arena *scratch)
 {
     const struct kv *kv = x->node->machine.kv;
     struct span name;
-    if (!guard_raw_write_needs_check(kv, r, scratch))
-        return;
     struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, scratch);
     if (!auth_enabled(x->node->machine.auth))
         user.permits = NULL; /* nobody can override a guard */
-    if (guard_check_raw_write(&user, kv, r, scratch) != GUARD_RAW_REFUSED)
+    enum guard_raw_verdict verdict = guard_raw_write_needs_check(kv, r, scratch)
+                                         ? guard_check_raw_write(&user, kv, r, scratch)
+                                         : GUARD_RAW_ALLOWED;
+    if (verdict != GUARD_RAW_REFUSED) {
+        if (span_is(x->query->verb, "override"))
+            add_note(x, verdict == GUARD_RAW_OVERRIDDEN
+                            ? ", and the user may override the guards that refuse raw writes"
+                            : ", and no guard refuses raw writes, so nothing is overridden");
         return;
-    bool named = guard_find_refusing_raw(x->caller, kv, x->query->resource, scratch, &name);
+    }
+    struct span key = x->query->kind == CAN_I_KEY ? x->query->resource : x->action.key;
+    bool named = guard_find_refusing_raw(x->caller, kv, key, scratch, &name);
     refuse(x, ERR_GUARD_RAW, named ? &name : NULL, "it has refuse_raw");
+    if (!user.permits)
+        x->result.remedy =
+            "change the guard: nobody can override it while authentication is disabled";
 }
 
 static void check_change(struct explanation *x, struct kv_op op, int64_t approvals)
@@ -70,7 +85,14 @@ static void check_approval(struct explanation *x)
     if (!auth_enabled(x->node->machine.auth))
         return;
     struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, x->arena);
-    if (draft_approval_counts(&user, x->node->machine.kv, x->action.key, x->arena))
+    const struct kv *kv = x->node->machine.kv;
+    bool drafts = draft_approval_counts(&user, kv, x->action.key, x->arena);
+    enum wave_approval waves = rollout_approval_of_key(&user, kv, x->action.key, x->arena);
+    if (drafts && waves == WAVES_REFUSED)
+        add_note(x, ", for drafts, but not for the waves of the rollout that a guard requires");
+    if (!drafts && waves == WAVES_ALLOWED)
+        add_note(x, ", for the waves of the rollout that a guard requires, but not for drafts");
+    if (drafts || waves == WAVES_ALLOWED)
         return;
     refuse(x, ERR_GUARD_APPROVALS, NULL,
            "the change reaches guarded values that the user may not approve, so the approval "
@@ -98,8 +120,7 @@ void explain_guards(struct explanation *x)
         check_change(x, (struct kv_op){ .type = KV_OP_PUT, .put = { .key = a->key } },
                      GUARD_APPROVALS_MAX);
         if (x->result.allowed)
-            x->result.reason = arena_format(
-                x->arena, "%s, for a draft that has all required approvals", x->result.reason);
+            add_note(x, ", for a draft that has all required approvals");
     }
     if (a->on_draft && a->draft == DRAFT_APPROVE)
         check_approval(x);
@@ -108,7 +129,7 @@ void explain_guards(struct explanation *x)
     arena_open(&scratch, x->arena->alloc);
     for (size_t i = 0; i < a->n_requests && x->result.allowed; i++) {
         const struct request *r = &a->requests[i];
-        if (x->query->kind == CAN_I_KEY)
+        if (x->query->kind == CAN_I_KEY || span_is(x->query->verb, "override"))
             check_raw(x, r, &scratch);
         else if (r->type == REQUEST_TXN && r->txn.n_success)
             check_change(x, r->txn.success[0], 0);
