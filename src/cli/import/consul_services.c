@@ -140,7 +140,9 @@ static struct span encode_registration(struct move *m, const struct instance *i)
 static const char *predict_failure(struct move *m, const struct instance *i,
                                    const struct catalog_check *c)
 {
-    struct probe_options options = { c->method, c->body, c->headers, c->n_headers };
+    struct probe_options options = {
+        .method = c->method, .body = c->body, .headers = c->headers, .n_headers = c->n_headers
+    };
     struct span own = jdoc_get_text(i->service, "Address");
     struct catalog_address ip;
     struct probe_target t;

@@ -94,6 +94,9 @@ struct catalog_check {
     struct span target;
     /* server_name is the TLS name to verify; if empty, the target's host is used. */
     struct span method, body, server_name;
+    /* The IP address of the client that defined the check, or CATALOG_SOURCE_ROOT. Empty if members
+     * do not probe the check, or if a release before cluster version 16 stored it. */
+    struct span source;
     const struct span *headers; /* "Name: value" */
     size_t n_headers;
     /* tls turns on TLS for probe kinds whose target has no URL scheme, such as "tcp". */
@@ -117,6 +120,7 @@ struct catalog_check {
     /* If held is CATALOG_UNCONFIRMED, the ID of the member that must confirm the failure. */
     uint64_t second;
 };
+#define CATALOG_SOURCE_ROOT "root"
 /* An HTTP check whose URL ends in this fragment follows no redirects. */
 #define CATALOG_NO_REDIRECTS "#no-redirects"
 bool catalog_check_follows_redirects(const struct catalog_check *c);

@@ -140,7 +140,7 @@ static bool read_probe_options(const struct jdoc *v, struct arena *arena, struct
 {
     return text_of(v, "method", &out->method) && text_of(v, "body", &out->body) &&
            text_of(v, "server_name", &out->server_name) && bool_of(v, "tls", &out->tls) &&
-           bool_of(v, "skip_verify", &out->skip_verify) &&
+           bool_of(v, "skip_verify", &out->skip_verify) && text_of(v, "source", &out->source) &&
            uint16_of(v, "failures", 0, &out->failures) &&
            uint16_of(v, "warnings", 0, &out->warnings) &&
            uint16_of(v, "successes", 0, &out->successes) &&
@@ -371,6 +371,7 @@ static void probe_options_put(struct writer *o, const struct catalog_check *c)
     text_put(o, "method", c->method);
     text_put(o, "body", c->body);
     text_put(o, "server_name", c->server_name);
+    text_put(o, "source", c->source);
     texts_put(o, "headers", c->headers, c->n_headers);
     bool_put(o, "tls", c->tls);
     bool_put(o, "skip_verify", c->skip_verify);

@@ -101,7 +101,10 @@ static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *sa
     buf_open(&body, t->alloc);
     enum probe_verdict v =
         probe_http_evaluate(buf_all(&t->in), &status, &redirect->location, &body);
-    if (status.len) {
+    if (status.len && t->words->status_only) {
+        buf_span(says, status);
+        buf_text(says, " " PROBE_WITHHELD);
+    } else if (status.len) {
         buf_span(says, status);
         buf_text(says, " Output: ");
         buf_span(says, buf_all(&body));
@@ -121,7 +124,7 @@ enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct bu
     if (t->target->kind == PROBE_HTTP)
         return evaluate_http(t, says, redirect);
     if (t->rpc)
-        return probe_rpc_get_result(t->rpc, says);
+        return probe_rpc_get_result(t->rpc, t->words->status_only, says);
     buf_text(says, t->passes ? "Success" : "the answer is not HTTP/2");
     return t->passes ? PROBE_PASSES : PROBE_FAILS;
 }

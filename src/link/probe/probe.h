@@ -50,11 +50,14 @@ struct probe_target {
  * whose target has no scheme. */
 bool probe_target_read(enum probe_kind kind, struct span text, bool tls, struct probe_target *out);
 
+#define PROBE_WITHHELD "(response not shown: another host registered this check; see probe-allow)"
+
 struct probe_options {
     struct span method;         /* HTTP; empty means GET */
     struct span body;           /* HTTP, UDP */
     const struct span *headers; /* HTTP: "Name: value" */
     size_t n_headers;
+    bool status_only; /* the output leaves out the HTTP body and the gRPC message */
 };
 /* Returns an error message if the request cannot be sent, or NULL if it is valid. */
 const char *probe_options_error(const struct probe_options *w);

@@ -24,4 +24,5 @@ struct probe_rpc *probe_rpc_open(struct alloc *alloc, const struct probe_target 
                                  struct buf *out);
 void probe_rpc_close(struct probe_rpc *r);
 bool probe_rpc_receive(struct probe_rpc *r, struct span in, struct buf *out);
-enum probe_verdict probe_rpc_get_result(const struct probe_rpc *r, struct buf *check_output);
+enum probe_verdict probe_rpc_get_result(const struct probe_rpc *r, bool status_only,
+                                        struct buf *check_output);

@@ -116,7 +116,8 @@ bool probe_rpc_receive(struct probe_rpc *r, struct span in, struct buf *out)
     return r->over || !sound;
 }
 
-enum probe_verdict probe_rpc_get_result(const struct probe_rpc *r, struct buf *says)
+enum probe_verdict probe_rpc_get_result(const struct probe_rpc *r, bool status_only,
+                                        struct buf *says)
 {
     static const char *const states[] = { "UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN" };
     if (r->code == 0 && r->serving == 1) {
@@ -125,7 +126,7 @@ enum probe_verdict probe_rpc_get_result(const struct probe_rpc *r, struct buf *s
     }
     if (r->code > 0) {
         buf_format(says, "status %d: ", r->code);
-        buf_span(says, buf_all(&r->text));
+        buf_span(says, status_only ? SPAN(PROBE_WITHHELD) : buf_all(&r->text));
     } else if (r->code == 0 && r->serving >= 0) {
         buf_format(says, "it is %s", r->serving < 4 ? states[r->serving] : "in a state not known");
     } else if (r->http > 0 && r->http != 200) {

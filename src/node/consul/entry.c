@@ -439,6 +439,9 @@ void consul_handle_catalog_write(struct call *call)
         deregister(call);
         return;
     }
+    registry_set_check_source(call, q->call.record.checks, q->call.record.n_checks);
+    for (size_t i = 0; i < q->call.entry->n_checks; i++)
+        registry_set_check_source(call, &q->call.entry->checks[i].check, 1);
     bool known = catalog_address_read(q->entering->agent, &ip);
     struct span address = q->call.entry->facts.address;
     if (!known && call->node->machine.level < MACHINE_LEVEL_CHECKS) {

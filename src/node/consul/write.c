@@ -58,8 +58,8 @@ static void on_written(struct call *call, enum err e)
 
 void consul_write(struct call *call)
 {
-    const struct consul_query *q = consul_of(call);
-    const struct consul_call *c = &q->call;
+    struct consul_query *q = consul_of(call);
+    struct consul_call *c = &q->call;
     struct catalog_write ask = { .op = rows[row_of(c->op)].ask,
                                  .ns = c->name_space,
                                  .agent = q->agent,
@@ -92,5 +92,7 @@ void consul_write(struct call *call)
     }
     if (c->status.len)
         CHECK(catalog_status_read(c->status, &ask.status));
+    registry_set_check_source(call, c->record.checks, c->record.n_checks);
+    registry_set_check_source(call, &c->check, 1);
     registry_write(call, &ask, on_written);
 }

@@ -157,13 +157,14 @@ static void dial_redirect(void *context)
 {
     struct probe *p = context;
     const char *why = probe_resolve_target(p);
+    /* After a failure, status_only still refers to the host that sent the redirect. */
+    struct span to = p->words.status_only ? SPAN("another address") : p->target.authority;
     if (p->resolving)
         loop_timer_set(p->node->loop, &p->lookup,
                        loop_now_ms(p->node->loop) + PROBE_LOOKUP_POLL_MS);
     else if (why)
         probe_finish(p, CATALOG_CRITICAL, false,
-                     ARENA_JOIN(&p->arena, SPAN("redirect to "), p->target.authority, SPAN(": "),
-                                span_text(why)));
+                     ARENA_JOIN(&p->arena, SPAN("redirect to "), to, SPAN(": "), span_text(why)));
     else
         dial(p);
 }

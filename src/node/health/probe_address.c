@@ -160,6 +160,21 @@ static const char *find_port_address(const struct probe_owner *o, struct catalog
     return usable || may_probe_home(o) ? NULL : "members do not look at such an address";
 }
 
+/* A client chooses the address of its instance and of its node freely, so neither shows that the
+ * client may read what the address responds. The address that it called from does. */
+static bool may_show_response(const struct probe *p, const struct catalog_address *a)
+{
+    struct catalog_address source;
+    uint8_t bytes[16];
+    if (!auth_enabled(p->node->machine.auth) || span_is(p->check->source, CATALOG_SOURCE_ROOT))
+        return true;
+    if (catalog_address_read(p->check->source, &source) &&
+        (same(a, &source) || (is_loopback(&source) && means_this_host(a))))
+        return true;
+    networks_encode_address(a, bytes);
+    return networks_contain(&p->node->state.health->probed, bytes);
+}
+
 const char *probe_resolve_target(struct probe *p)
 {
     struct catalog_address a;
@@ -170,6 +185,7 @@ const char *probe_resolve_target(struct probe *p)
         why = "this is a port of a member, and none of an instance";
     if (why)
         return why;
+    p->words.status_only = !p->found.look && !may_show_response(p, &a);
     size_t len = catalog_address_text(&a, text);
     snprintf(p->address.host, sizeof(p->address.host), "%.*s", (int)len, text);
     snprintf(p->address.port, sizeof(p->address.port), "%u", p->target.port);

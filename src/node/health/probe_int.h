@@ -44,8 +44,8 @@ void probe_finish(struct probe *p, enum catalog_status status, bool no_response,
 
 /* Sets p->owner, which stays valid when the instance changes. */
 void probe_read_owner(struct probe *p, const struct catalog_instance *i);
-/* Sets p->address to the address of p->target. Returns NULL, or the reason why the target cannot be
- * probed; sets p->resolving if that reason is temporary. */
+/* Sets p->address to the address of p->target, and p->words.status_only. Returns NULL, or the
+ * reason why it cannot be probed; sets p->resolving if that reason is temporary. */
 const char *probe_resolve_target(struct probe *p);
 /* True if the instance's own addresses include *a, which a check gives literally or, with
  * `name`, as a host name. Replaces an address that means "this host" by the instance's host. */

@@ -54,3 +54,15 @@ const char *registry_validate_checks(struct node *n, const struct catalog_record
         why = registry_validate_check(n, &r->checks[i]);
     return why;
 }
+
+void registry_set_check_source(struct call *call, struct catalog_check *checks, size_t n)
+{
+    for (struct catalog_check *c = checks; n--; c++) {
+        if (!c->target.len)
+            continue;
+        if (call_authorize(call, call_key(CALL_ADMIN, SPAN_NONE)) == ERR_OK)
+            c->source = SPAN(CATALOG_SOURCE_ROOT);
+        else if (!call->from->relayed)
+            c->source = registry_caller_host(call, &call->http);
+    }
+}

@@ -74,6 +74,9 @@ void registry_update(struct call *call, const struct catalog_write *write, regis
  * local caller, or the one that a trusted proxy reports (--trusted-proxies). Allocated in the
  * call's arena. */
 struct span registry_caller_host(struct call *call, const struct http_request *r);
+/* Records in new checks who defines them, which decides whether their output may show a response.
+ * The caller must have been authenticated. */
+void registry_set_check_source(struct call *call, struct catalog_check *checks, size_t n);
 
 /* ---- for node/health ---- */
 

@@ -164,6 +164,7 @@ static void write_begin(struct call_request *request)
                                  .text = s->text };
     if (s->verb == SERVICE_HEARTBEAT)
         ask.check_id = heartbeat_of(call);
+    registry_set_check_source(call, s->record.checks, s->record.n_checks);
     if (s->verb == SERVICE_REGISTER)
         registry_update(call, &ask, choose_replacement, reset_ttl_check);
     else
