@@ -20,7 +20,7 @@ struct span enroll_admitted_peer(const struct kv_version *admission)
 
 static bool is_running(const struct node *n, uint64_t id)
 {
-    return id == n->header.member_id || peers_connected(n, id);
+    return id == n->header.member_id || replica_member_responds(n, id);
 }
 
 /* Ignores a scheme, which members that etcd's clients added have in their address. */

@@ -30,12 +30,12 @@ static struct trusted_cas read_trusted_cas(struct enroll_call *c)
 
 /* A restore ends all tokens, because they may have been used or revoked since the backup. The end
  * of a CA ends its tokens. That is decided by the stored record, since a caller can alter a pin. */
-static bool is_expired(const struct node *n, struct trusted_cas cas,
+static bool is_revoked(const struct node *n, struct trusted_cas cas,
                        const struct enroll_stored_token *t)
 {
     bool trusted = t->ca_fingerprint.len && (span_equal(t->ca_fingerprint, cas.current) ||
                                              span_equal(t->ca_fingerprint, cas.previous));
-    return !trusted || enroll_now_s(n) >= t->until_s || t->cluster != n->header.cluster_id;
+    return !trusted || t->cluster != n->header.cluster_id;
 }
 
 enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *out)
@@ -53,7 +53,11 @@ enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *
         return enroll_refuse(c, ERR_JOIN_TOKEN,
                              "the join token is unknown or was revoked; get a new one with "
                              "confman join-token create");
-    if (is_expired(n, read_trusted_cas(c), out))
+    if (is_revoked(n, read_trusted_cas(c), out))
+        return enroll_refuse(c, ERR_JOIN_TOKEN,
+                             "the join token was revoked by a CA rotation or a recovery of the "
+                             "cluster; get a new one with confman join-token create");
+    if (enroll_now_s(n) >= out->until_s)
         return enroll_refuse(c, ERR_JOIN_TOKEN,
                              "the join token has expired; get a new one with confman join-token "
                              "create");
@@ -61,11 +65,12 @@ enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *
 }
 
 static void write_token(struct enroll_call *c, struct span id, const struct enroll_stored_token *t,
-                        bool expired)
+                        bool revoked)
 {
-    const char *state = t->used >= t->uses ? "used" : "valid";
-    if (t->used < t->uses && expired)
-        state = "expired";
+    const char *state = t->used >= t->uses                    ? "used"
+                        : enroll_now_s(c->node) >= t->until_s ? "expired"
+                        : revoked                             ? "revoked"
+                                                              : "valid";
     jsonw_put_text(&c->w, "id", id);
     jsonw_put_string(&c->w, "state", state);
     jsonw_put_number(&c->w, "uses", t->uses);
@@ -87,7 +92,7 @@ enum err enroll_list_tokens(struct enroll_call *c)
             continue;
         jsonw_object(&c->w);
         write_token(c, span_from(kv_key(found.items[i]), keys_prefix(KEYS_CLUSTER_TOKEN).len), &t,
-                    is_expired(c->node, cas, &t));
+                    is_revoked(c->node, cas, &t));
         jsonw_object_end(&c->w);
     }
     jsonw_array_end(&c->w);

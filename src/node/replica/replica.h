@@ -64,6 +64,9 @@ bool replica_is_caught_up(struct node *n);
 bool replica_is_stalled(const struct node *n);
 /* The same for any member, as far as it has reported in the last seconds. */
 bool replica_member_is_stalled(const struct node *n, uint64_t id);
+/* True if another member has answered in the last seconds. A frozen process stays connected, but
+ * does not answer. */
+bool replica_member_responds(const struct node *n, uint64_t id);
 /* Returns how many entries the leader has committed that are not applied here. */
 uint64_t replica_lag(const struct node *n);
 /* True once this member has caught up with a leader since it started. */

@@ -38,6 +38,11 @@ static const struct member_vitals *answer_of(const struct node *n, uint64_t id, 
     return NULL;
 }
 
+bool replica_member_responds(const struct node *n, uint64_t id)
+{
+    return peers_connected(n, id) && (!can_be_asked(n, id) || answer_of(n, id, FITNESS_VALID_MS));
+}
+
 /* ---- the clock ---- */
 
 bool replica_clock_is_trusted(const struct node *n)
