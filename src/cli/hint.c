@@ -17,6 +17,9 @@ static const struct {
     { "certificate required", "the server asks for a certificate: give --cert and --key, or "
                               "check that the port is not its peer port" },
     { " mismatch", "the server's certificate is for another name or address; use one that it has" },
+    { "certificate has expired",
+      "the server's certificate or its CA has expired, or this machine's clock is wrong. See "
+      "docs/runbooks/expired-ca.md, or docs/runbooks/sealed.md if the member is sealed" },
     { "certificate verify failed",
       "--cacert FILE must be the authority that signed the server's certificate; a context's CA "
       "is used only for the endpoints that confman context list shows" },

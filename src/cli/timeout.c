@@ -22,9 +22,11 @@ int timeout_explain(const struct options *o, const char *endpoint, bool logging_
                  "each other. `confman status` shows which are down",
                  endpoint);
     if (logging_in)
-        return cli_complain(EXIT_UNREACHABLE,
-                            "logging in with a password needs a leader, so the request was not "
-                            "sent. Stale reads still work with an earlier login or --token");
+        return cli_complain(
+            EXIT_UNREACHABLE,
+            "logging in with a password needs a leader, so the request was not "
+            "sent. Stale reads still work with an earlier login or --token. The steps "
+            "in docs/runbooks/lost-quorum.md need no login");
     if (dry_run_is_active())
         return cli_complain(EXIT_UNREACHABLE, "nothing was changed");
     if (o->verb && o->verb->effect != VERB_READS)

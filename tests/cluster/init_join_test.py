@@ -3,18 +3,22 @@ import base64
 import glob
 import json
 import os
+import pathlib
 import shutil
+import signal
 import socket
 import ssl
 import subprocess
 import unittest
+from unittest import mock
 
 import pytest
 
 from lib.machines import PASSWORD, Site
-from lib.node import confman_only, free_port, wait_until
+from lib.node import ROOT, confman_only, free_port, wait_until
 
-NEW_CERTIFICATE = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30"
+P256 = "-newkey ec -pkeyopt ec_paramgen_curve:P-256"
+NEW_CERTIFICATE = "openssl req -x509 %s -nodes -days 30" % P256
 
 
 def signers(machine):
@@ -22,7 +26,8 @@ def signers(machine):
 
 
 def make_certificate(folder, name, more=""):
-    subprocess.run((NEW_CERTIFICATE + " -subj /CN={0} -keyout {0}.key -out {0}.pem ".format(name)
+    start = NEW_CERTIFICATE.replace(P256, "") if "-newkey" in more else NEW_CERTIFICATE
+    subprocess.run((start + " -subj /CN={0} -keyout {0}.key -out {0}.pem ".format(name)
                     + more).split(), cwd=folder, check=True, capture_output=True)
     return os.path.join(folder, name + ".pem"), os.path.join(folder, name + ".key")
 
@@ -80,6 +85,12 @@ class ThreeMembers(unittest.TestCase):
         new = site.machine("c")
         token = a.token()
         self.assertIn("is running", new.join(token, "--replace", "c", status=1).stderr)
+        probe, spare = site.machine("d"), a.json("join-token", "create")
+        c.process.send_signal(signal.SIGSTOP)   # It keeps its connections.
+        wait_until(lambda: probe.join(spare["token"], "--replace", "c", "--server", a.endpoint,
+                                      status=None).returncode == 0, 30, "c counts as down")
+        a.root("join-token", "revoke", spare["id"])
+        c.process.send_signal(signal.SIGCONT)
         c.stop()
         new.peer_port = c.peer_port
         wait_until(lambda: a.voters() == list("ab"), 30, "c is seen to be down")
@@ -179,6 +190,20 @@ class OneMember(unittest.TestCase):
         machine.join(self.first.token())
         self.assertEqual(sorted(os.listdir(machine.dir)), ["confman.yaml", "seal.key", "tls"])
 
+    def test_a_ca_that_tls_cannot_use_is_refused(self):
+        folder, before = self.site.folder, self.first.json("ca", "status")["ca"]
+        make_certificate(folder, "issuer")
+        for reason, more in (("key too small", "-newkey rsa:1024"),
+                             ("too weak", "-sha1 -CA issuer.pem -CAkey issuer.key"),
+                             ("curve", "-pkeyopt ec_paramgen_curve:secp256k1")):
+            certificate, key = make_certificate(folder, "weak", more)
+            words = ("--ca-cert", certificate, "--ca-key", key)
+            self.assertIn(reason, self.first.root("ca", "rotate", *words, status=1).stderr)
+        self.assertEqual(self.first.json("ca", "status")["ca"], before)
+        new = self.site.machine("new")
+        self.assertIn("TLS does not work", new.run("init", *new.options(*words), status=1).stderr)
+        self.assertEqual(os.listdir(new.home), [])
+
     def test_keys_stay_private(self):
         first, token = self.first, self.first.token()
         files = [path for path in glob.glob(first.dir + "/**", recursive=True)
@@ -219,6 +244,69 @@ class OneMember(unittest.TestCase):
 @confman_only
 @pytest.mark.soak
 class Outages(unittest.TestCase):
+    def test_a_rotation_waits_until_every_member_uses_its_certificate(self):
+        site = self.enterContext(Site())
+        a, b = map(site.machine, "ab")
+        a.init()
+        b.join(a.start().token())
+        unused = a.json("join-token", "create")
+        trust = shutil.copy(b.path("tls/ca.pem"), b.home)
+        own = shutil.copy(b.path("tls/member.pem"), b.home)
+        b.start("--cert-file", own, "--key-file", own)
+        wait_until(lambda: signers(a) == ["current"] * 2, 30, "both report")
+
+        def await_finding(title):
+            wait_until(lambda: title in a.root("doctor", status=None).stdout
+                       and None in signers(a), 30, title)
+            self.assertEqual(b.metric("confman_certificate_renewal_failing"), 1)
+            self.assertIn("(b) has no certificate", a.root("ca", "finish", status=1).stderr)
+
+        def repair():
+            shutil.copy(b.path("tls/member.pem"), own)
+            wait_until(lambda: signers(a) == ["current"] * 2, 30, "b uses the new certificate")
+
+        a.root("ca", "rotate")
+        await_finding("b cannot renew its certificate")
+        repair()
+        shutil.copy(trust, own)         # It has no key.
+        await_finding("b cannot load its changed TLS files")
+        self.assertEqual(b.metric("confman_tls_reload_failing"), 1)
+        repair()
+        self.assertEqual(b.metric("confman_tls_reload_failing"), 0)
+        a.root("ca", "finish")
+        self.assertIn((unused["id"], "revoked"),
+                      [(t["id"], t["state"]) for t in a.json("join-token", "list")["tokens"]])
+
+    def test_a_backup_with_a_weak_ca_is_refused(self):
+        site = self.enterContext(Site())
+        a, new = site.machine("a"), site.machine("new")
+        lenient, backup = os.path.join(site.folder, "weak.cnf"), os.path.join(site.folder, "backup")
+        page = pathlib.Path(ROOT, "docs/runbooks/expired-ca.md").read_text(encoding="utf-8")
+        pathlib.Path(lenient).write_text(page.split("```")[-2].removeprefix("ini"), "utf-8")
+        ca, key = make_certificate(site.folder, "weak", "-newkey rsa:1024")
+        with mock.patch.dict(os.environ, OPENSSL_CONF=lenient):
+            a.init("--ca-cert", ca, "--ca-key", key)
+            a.start().root("snapshot", "save", backup)
+            a.root("ca", "rotate")
+            wait_until(lambda: signers(a) == ["current"], 30, "a new certificate")
+            a.stop()
+        a.start().root("ca", "finish")
+        seal = a.path("seal.key")
+        for words in (("snapshot", "verify", backup, "--seal-key-file", seal),
+                      ("init", *new.options("--restore", backup, "--seal-key", seal))):
+            self.assertIn("ca key too small", new.run(*words, status=1).stderr)
+        self.assertEqual(os.listdir(new.home), [])
+
+    def test_a_full_store_rotates_its_ca(self):
+        a = self.enterContext(Site()).machine("a")
+        a.init("--set", "quota-backend-bytes=200000")
+        a.start()
+        wait_until(lambda: "space exceeded" in a.root("put", "k", "v" * 100000, status=None).stderr,
+                   30, "the store is full")
+        a.root("ca", "rotate")
+        wait_until(lambda: signers(a) == ["current"], 30, "the new certificate is recorded")
+        a.root("ca", "finish")
+
     def test_an_expired_certificate_and_a_lost_quorum(self):
         site = self.enterContext(Site())
         a, b, c = map(site.machine, "abc")

@@ -29,6 +29,10 @@ REUSING = ("runbooks/lost-member.md", "Reuse a machine")
 REGIONS = ("start/production.md", "A second region")
 CERTIFICATES = ("start/production.md", "Certificates")
 LOST_QUORUM = ("runbooks/lost-quorum.md", "Steps")
+NO_QUORUM = ("runbooks/lost-quorum.md", "The quorum is lost")
+NO_LOGIN = ("runbooks/README.md", "Without a login")
+SEALED = ("runbooks/sealed.md", "A member is sealed")
+EXPIRED_CA = ("runbooks/expired-ca.md", "It has expired")
 LOST_CLUSTER = ("runbooks/lost-cluster.md", "Steps")
 LOST_PASSWORD = ("runbooks/root-password.md", "Steps")
 BACKUPS = ("operate/backup.md", "Take a backup")
@@ -55,8 +59,8 @@ class Production(unittest.TestCase):
         self.set_up_cluster(one, two, three)
         seal_key = shutil.copy(one.member / "seal.key", network.folder)
         self.replace_member(two, four, survivors=(one, three))
-        ca = self.rotate_ca(one, three, four)
-        self.recover_quorum(four, lost=(one, three))
+        self.rotate_ca(one, three, four)
+        ca = self.recover_quorum(four, lost=(one, three))
         self.restore_backup(two, seal_key, lost=(four, one, three))
         two.run("curl --silent --show-error --fail --noproxy '*' --cacert %s "
                 "https://host3:2379/health" % ca)
@@ -98,7 +102,6 @@ class Production(unittest.TestCase):
         self.assert_has_secret(new)
 
     def rotate_ca(self, host, *others):
-        """Returns the file with the new CA."""
         former = shutil.copy(host.member / "tls/ca.pem", host.home / "former.pem")
         *rotate, finish = manual.commands(*CERTIFICATES, "rotate")
         self.log_in(host)
@@ -116,21 +119,31 @@ class Production(unittest.TestCase):
         self.wait(lambda: host.run(request % (former, others[0].name), status=None).returncode
                   == 60, "the former CA is no longer enough")
         self.assert_healthy(others[0], host, *others)
-        return host.home / "ca.pem"
 
     def recover_quorum(self, survivor, lost):
+        """Also replaces the CA as if it had expired. Returns the file with the new one."""
         self.log_in(survivor)
         for host in lost:
             host.stop(signal.SIGKILL)
         self.wait(lambda: "--force-new-cluster" in survivor.run("confman doctor", None).stdout,
                   "doctor says how to recover")
+        survivor.run("confman logout --timeout 1s", None)   # There is no leader for a new login.
+        self.assertIn("lost-quorum.md", survivor.run("confman doctor", status=1).stdout)
+        for page in (NO_LOGIN, SEALED, NO_QUORUM):
+            self.assertIn("\nleader: 0\n", self.follow(survivor, manual.commands(*page, "curl")))
+        self.assertRegex(self.follow(survivor, manual.commands(*LOST_QUORUM, "curl")),
+                         r"_last_term [1-9]\d*\n.*_last_index [1-9]")
         self.follow(survivor, manual.commands(*LOST_QUORUM, "--force-new-cluster"))
         survivor.stop(signal.SIGINT)
-        self.follow(survivor, manual.commands(*LOST_QUORUM, "systemctl start"))
+        start, log_in, create_token = manual.commands(*LOST_QUORUM, "systemctl start")
+        self.follow(survivor, [start, *manual.commands(*EXPIRED_CA, "rotate"), log_in])
+        self.wait(lambda: "waits_for" not in self.ask(survivor, "ca status"), "a new certificate")
+        self.follow(survivor, [*manual.commands(*CERTIFICATES, "rotate")[1:], create_token])
         self.empty(*lost)
         self.join(*lost)
         self.assert_healthy(lost[0], survivor, *lost)
         self.assert_has_secret(lost[0])
+        return survivor.home / "ca.pem"
 
     def restore_backup(self, new, seal_key, lost):
         self.log_in(lost[0])
@@ -184,7 +197,10 @@ class Production(unittest.TestCase):
             host.systemctl(command.removeprefix("systemctl "))
         elif command.startswith("confman server "):
             host.start(command)
-        elif command == "confman login":   # The file stands in for the terminal.
+        elif command.startswith("curl "):
+            return host.run(command, no_proxy="*").stdout
+        elif command == "confman login" or "--user root" in command:
+            # The file stands in for the terminal.
             return host.run(command, CONFMAN_PASSWORD_FILE=str(self.password_file)).stdout
         else:   # assert_healthy examines what doctor finds.
             return host.run(command, status=None if command == "confman doctor" else 0).stdout

@@ -59,7 +59,8 @@ static json_t *report_only(const char *reason)
                      "members", "findings", "check", "writes", "severity", "error", "title", reason,
                      "action",
                      "Check that most members run, and try another one with --endpoint. Without a "
-                     "quorum, use a client certificate or an earlier login: passwords need one.",
+                     "quorum nobody can log in with a password; the steps in "
+                     "docs/runbooks/lost-quorum.md need no login.",
                      "not_checked", "checks", "everything else", "reason",
                      "the server refused the request", "passed");
 }
@@ -80,7 +81,7 @@ static int run_doctor(const struct options *o, struct arena *arena)
     } while (health_try_other_member(c, &report));
     bool unsupported = client_http_status(c) == 404;
     client_close(c);
-    const char *reason = report || status == EXIT_USAGE ? NULL : health_ask_anonymously(o, arena);
+    const char *reason = report ? NULL : health_ask_anonymously(o, arena);
     if (reason)
         report = report_only(reason);
     if (!report)

@@ -14,6 +14,7 @@
 #include "core/enroll/enroll.h"
 #include "io/cipher/cipher.h"
 #include "io/process/process.h"
+#include "io/tls/tls.h"
 
 enum {
     POLL_MS = 20,
@@ -303,7 +304,7 @@ static int restore_backup(const struct init *x)
     if (run_child(x, restore) != EXIT_DONE)
         return report_log(x, "the backup cannot be restored");
     if (verified != EXIT_DONE)
-        (void)report_log(x, "warning: some records of the backup cannot be decrypted");
+        (void)report_log(x, "warning: some records of the backup cannot be used");
     else
         relay_warnings(x);
     return EXIT_DONE;
@@ -344,6 +345,25 @@ static int unseal_with_shares(struct init *x)
                                    "enough of the shares that were current when it was made");
 }
 
+static int try_certificate(struct init *x)
+{
+    char why[TLS_WHY_MAX];
+    struct buf member, trusted;
+    buf_open(&member, &cli_heap);
+    buf_open(&trusted, &cli_heap);
+    int status = door_file(setup_path(&x->setup, "tls/" ENROLL_MEMBER_FILE), &member);
+    if (status == EXIT_DONE)
+        status = door_file(setup_path(&x->setup, "tls/" ENROLL_TRUST_FILE), &trusted);
+    if (status == EXIT_DONE && !tls_try_certificate(buf_all(&member), buf_all(&trusted), why))
+        status = cli_complain(EXIT_REFUSED,
+                              "init: TLS does not work with the backup's CA (%s), so the member "
+                              "would not start; see docs/runbooks/expired-ca.md",
+                              why);
+    buf_close_wiped(&member);
+    buf_close(&trusted);
+    return status;
+}
+
 static int resume_cluster(struct init *x)
 {
     json_t *trust;
@@ -357,7 +377,8 @@ static int resume_cluster(struct init *x)
                           "did not create, or from a removed region. Use confman snapshot restore");
     if (x->shares.len && unseal_with_shares(x) != EXIT_DONE)
         return EXIT_REFUSED;
-    return await(x, has_certificate, "the member's certificate was not written");
+    status = await(x, has_certificate, "the member's certificate was not written");
+    return status == EXIT_DONE ? try_certificate(x) : status;
 }
 
 static int read_shares(struct init *x)

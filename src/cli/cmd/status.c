@@ -143,7 +143,7 @@ static int run_status(const struct options *o, struct arena *arena)
         fetch_live_bytes(c, &r.db_size_in_use);
     client_close(c);
     if (status != EXIT_DONE) {
-        const char *reason = status == EXIT_USAGE ? NULL : health_ask_anonymously(o, arena);
+        const char *reason = health_ask_anonymously(o, arena);
         return reason ? fail_unwritable(reason) : status;
     }
     if (report && !o->json && terminal_stdout_is_tty())

@@ -42,6 +42,15 @@ void tls_context_close(struct tls_context *c);
  * connections opened from now on follow them. ERR_BAD_REQUEST with the reason: they cannot be
  * used, all stays as it was, and the next change is tried. */
 enum err tls_context_refresh(struct tls_context *c, bool *again, char *why) MUST_CHECK;
+/* True from a refresh that failed until one that succeeds. c may be NULL. */
+bool tls_context_is_outdated(const struct tls_context *c);
+
+/* Loads `member` (a key and its certificate chain) and `trusted`, both PEM, into a server and a
+ * client, which then verify each other in a handshake. Validity periods are ignored. Returns false
+ * with the reason, TLS_WHY_MAX bytes. */
+bool tls_try_certificate(struct span member, struct span trusted, char *why);
+/* True if common TLS clients support the key of every certificate in this PEM text. */
+bool tls_clients_support(struct span certificates);
 
 /* Server: also asks for certificates of the mesh's roots (PEM), without demanding one. One whose
  * issuer has this organization passes the handshake unverified, because the handshake runs on

@@ -269,7 +269,7 @@ static enum err set_versions(SSL_CTX *ctx, const struct tls_options *o, char *wh
 
 /* OpenSSL loads DSA keys and keys on any curve, but clients offer neither (RFC 8446 4.2.3), so
  * every handshake would fail. */
-static bool is_usable_key(const EVP_PKEY *key)
+bool tls_is_usable_key(const EVP_PKEY *key)
 {
     char curve[64] = "";
     if (!EVP_PKEY_is_a(key, "EC"))
@@ -286,7 +286,7 @@ static enum err load_own(SSL_CTX *ctx, const struct tls_options *o, char *why)
         return tls_refuse("private key", o->key_file, why);
     if (given(o->key_file) && SSL_CTX_check_private_key(ctx) != 1)
         return tls_refuse("private key does not fit the certificate:", o->key_file, why);
-    if (given(o->key_file) && !is_usable_key(SSL_CTX_get0_privatekey(ctx))) {
+    if (given(o->key_file) && !tls_is_usable_key(SSL_CTX_get0_privatekey(ctx))) {
         ERR_clear_error();
         snprintf(why, TLS_WHY_MAX,
                  "private key %.120s: TLS clients do not support its type or curve; use RSA, "
@@ -456,6 +456,7 @@ enum err tls_context_refresh(struct tls_context *c, bool *again, char *why)
         return ERR_OK;
     memcpy(c->stamps, stamps, sizeof(stamps));
     enum err e = make(&c->o, &ctx, why);
+    c->outdated = e != ERR_OK;
     if (e != ERR_OK)
         return e;
     SSL_CTX_free(c->ctx);
@@ -463,4 +464,9 @@ enum err tls_context_refresh(struct tls_context *c, bool *again, char *why)
     tls_context_find_expiry(c);
     *again = true;
     return ERR_OK;
+}
+
+bool tls_context_is_outdated(const struct tls_context *c)
+{
+    return c && c->outdated;
 }

@@ -11,6 +11,7 @@ struct tls_context {
     struct tls_options o;             /* our own copies */
     STACK_OF(X509_NAME) * mesh_roots; /* NULL: there is no mesh */
     int64_t end_s, ca_end_s;
+    bool outdated; /* the files have changed, and cannot be used */
     /* When the files were read; zeros: there is none. */
     struct stamp {
         struct timespec changed;
@@ -22,6 +23,7 @@ struct tls_context {
 void tls_context_find_expiry(struct tls_context *c); /* sets end_s and ca_end_s */
 void tls_mesh_ask(struct tls_context *c, SSL *ssl);  /* of a server's new connection */
 bool tls_mesh_pem(X509 *cert, struct buf *out);      /* false: it is not of the mesh */
+bool tls_is_usable_key(const EVP_PKEY *key);
 void tls_resume_open(SSL_CTX *ctx); /* a server's: which sessions may be taken up again */
 
 /* A text of OpenSSL's last error; ERR_BAD_REQUEST. */

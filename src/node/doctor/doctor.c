@@ -56,7 +56,7 @@ static struct peer_region_alarm to_frame(const struct region_alarm *a, uint64_t 
 
 static void send_facts(struct node *n, uint64_t to, uint64_t id)
 {
-    struct peer_frame f = { .type = PEER_REGION_ALARM };
+    struct peer_frame f = { .type = PEER_REGION_ALARM }, fault = { .type = PEER_TLS_FAULT };
     struct region_status regions;
     region_status(n, &n->turn, &regions);
     for (size_t i = 0; i < regions.n_alarms; i++) {
@@ -64,8 +64,11 @@ static void send_facts(struct node *n, uint64_t to, uint64_t id)
         peers_send(n, to, &f);
     }
     f.type = PEER_FACTS;
-    facts_collect(n, &n->state.doctor->history, &f.facts);
-    f.facts.id = id;
+    facts_collect(n, &n->state.doctor->history, &f.facts, &fault.tls_fault);
+    f.facts.id = fault.tls_fault.id = id;
+    if ((fault.tls_fault.reload || fault.tls_fault.renewal) &&
+        peers_protocol_version(n, to) >= peer_since(PEER_TLS_FAULT))
+        peers_send(n, to, &fault);
     peers_send(n, to, &f);
 }
 
@@ -112,6 +115,13 @@ static void add_facts(struct survey *s, uint64_t from, const struct peer_facts *
     }
 }
 
+static void add_tls_fault(struct survey *s, uint64_t from, const struct peer_tls_fault *fault)
+{
+    for (size_t i = 0; i < s->cluster.n_members; i++)
+        if (s->cluster.members[i].id == from)
+            s->cluster.members[i].tls_fault = *fault;
+}
+
 static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     struct survey *s;
@@ -121,7 +131,10 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
         add_region_alarm(s, &f->region_alarm);
     else if (f->type == PEER_FACTS && (s = find_survey(n, f->facts.id)) != NULL)
         add_facts(s, from, &f->facts);
-    return f->type == PEER_FACTS_ASK || f->type == PEER_REGION_ALARM || f->type == PEER_FACTS;
+    else if (f->type == PEER_TLS_FAULT && (s = find_survey(n, f->tls_fault.id)) != NULL)
+        add_tls_fault(s, from, &f->tls_fault);
+    return f->type == PEER_TLS_FAULT || f->type == PEER_FACTS_ASK || f->type == PEER_REGION_ALARM ||
+           f->type == PEER_FACTS;
 }
 
 static void finish_waiting(void *context)
@@ -283,7 +296,7 @@ static void respond(struct survey *s)
     struct doctor_member *self = &c->members[c->self - c->members];
     struct doctor_report report;
     struct http_answer answer;
-    facts_collect(n, &n->state.doctor->history, &self->facts);
+    facts_collect(n, &n->state.doctor->history, &self->facts, &self->tls_fault);
     self->reported = true;
     self->state = DOCTOR_UP;
     self->version = self->facts.version;

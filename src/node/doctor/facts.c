@@ -31,7 +31,8 @@ static void set_certificates(const struct gauges *g, struct peer_facts *f)
     f->peer_ca_end_s = (int64_t)g->peer_ca_end_seconds;
 }
 
-void facts_collect(struct node *n, const struct facts_history *h, struct peer_facts *out)
+void facts_collect(struct node *n, const struct facts_history *h, struct peer_facts *out,
+                   struct peer_tls_fault *fault)
 {
     struct facts_counters now = read_counters(n);
     uint64_t syncs = now.syncs - h->older.syncs;
@@ -66,6 +67,8 @@ void facts_collect(struct node *n, const struct facts_history *h, struct peer_fa
     if (syncs >= SYNCS_MIN)
         out->sync_ms = (uint64_t)((now.sync_seconds - h->older.sync_seconds) * 1000) / syncs;
     set_certificates(&g, out);
+    *fault = (struct peer_tls_fault){ .reload = g.tls_reload_failing != 0,
+                                      .renewal = g.certificate_renewal_failing != 0 };
 }
 
 const struct doctor_sink *facts_list_sinks(struct node *n, struct arena *arena, size_t *count)

@@ -20,5 +20,6 @@ struct facts_history {
 
 /* Samples the counters, and logs certificates that are about to expire. Call it every second. */
 void facts_tick(struct node *n, struct facts_history *h);
-void facts_collect(struct node *n, const struct facts_history *h, struct peer_facts *out);
+void facts_collect(struct node *n, const struct facts_history *h, struct peer_facts *out,
+                   struct peer_tls_fault *fault);
 const struct doctor_sink *facts_list_sinks(struct node *n, struct arena *arena, size_t *count);

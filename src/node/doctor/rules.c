@@ -132,7 +132,7 @@ static void check_quorum(struct doctor_report *r)
             v.reachable < v.needed ? "quorum" : "working leader", c->self->name, v.reachable, v.all,
             v.needed);
     f->action = v.reachable < v.needed
-                    ? "First run confman status with --endpoint at each other member: if one has a "
+                    ? "First check /health/ready on each other member: if one has a "
                       "quorum, this member is only cut off, so repair its network. Otherwise start "
                       "the members that are down. "
                       "Only if no member has a quorum and the others are lost for good, start one "
@@ -322,6 +322,14 @@ static const char *advise_on_certificate(struct doctor_report *r, const struct d
 static void check_certificates(struct doctor_report *r, const struct doctor_member *m)
 {
     struct doctor_certificate all[DOCTOR_CERTIFICATE_KINDS];
+    if (m->tls_fault.reload)
+        add(r, DOCTOR_CERTIFICATES, DOCTOR_ERROR, m, "%s cannot load its changed TLS files",
+            m->name)
+            ->action = "It still uses the previous ones, and would not start again. Its log names "
+                       "the file; repair that before you restart the member.";
+    else if (m->tls_fault.renewal)
+        add(r, DOCTOR_CERTIFICATES, DOCTOR_WARNING, m, "%s cannot renew its certificate", m->name)
+            ->action = "Its log says why. If the member is sealed, unseal it.";
     doctor_list_certificates(&m->facts, all);
     for (const struct doctor_certificate *x = all; x < all + DOCTOR_CERTIFICATE_KINDS; x++) {
         int64_t now_s = r->cluster->now_ms / 1000;

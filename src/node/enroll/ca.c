@@ -71,6 +71,21 @@ enum err enroll_issue(struct node *n, const struct enroll_ca *ca, struct span cs
     return out->len ? ERR_OK : ERR_BAD_REQUEST;
 }
 
+/* Issues a member's certificate, and tries it in a handshake. Returns NULL, or why it fails. */
+static const char *try_ca(const struct enroll_ca *ca, struct span ca_key, struct arena *arena)
+{
+    char *why = arena_alloc(arena, TLS_WHY_MAX);
+    struct span key = x509_generate_key(arena);
+    /* The trial ignores validity periods, so this certificate is never valid. */
+    struct x509_cert_spec spec = { .kind = X509_KIND_MEMBER,
+                                   .request = x509_create_csr(key, arena),
+                                   .hosts = "localhost",
+                                   .signer = ca->certificate,
+                                   .signer_key = ca_key };
+    struct span member = ARENA_JOIN(arena, key, x509_issue_cert(&spec, arena), enroll_ca_chain(ca));
+    return tls_try_certificate(member, enroll_trusted_cas(ca, arena), why) ? NULL : why;
+}
+
 static bool verify_record(struct node *n, struct span name, struct span value, size_t *opened)
 {
     struct enroll_ca ca;
@@ -87,6 +102,19 @@ static bool verify_record(struct node *n, struct span name, struct span value, s
 void enroll_verify_ca_key(struct node *n, struct secrets_tally *tally)
 {
     secrets_verify_prefix(n, keys_prefix(KEYS_CLUSTER_CA), verify_record, tally);
+}
+
+const char *enroll_try_stored_ca(struct node *n)
+{
+    struct enroll_ca ca;
+    struct buf key;
+    const char *why = NULL;
+    buf_open(&key, &n->alloc);
+    if (enroll_read_ca(n, &ca) == ERR_OK &&
+        lockbox_decrypt(n, KEY_AAD, ca.sealed_key, &key) == ERR_OK)
+        why = try_ca(&ca, buf_all(&key), &n->turn);
+    buf_close_wiped(&key);
+    return why;
 }
 
 /* ---- reading ---- */
@@ -158,8 +186,8 @@ static const char *find_outdated_machine(struct node *n, struct span fingerprint
         if (!read_member_certificate(n, m->id, &has) ||
             !span_equal(has.ca_fingerprint, fingerprint))
             return arena_format(&n->turn,
-                                "member %llx (%.*s) has no certificate of the new CA yet; start "
-                                "or unseal it, or remove it, and try again",
+                                "member %llx (%.*s) has no certificate of the new CA in use; "
+                                "start, unseal or remove it, or see confman doctor",
                                 (unsigned long long)m->id, SPAN_ARG(m->info.name));
     for (size_t i = 0; i < admissions.n; i++)
         if (enroll_read_admission(n, admissions.items[i], &a))
@@ -238,6 +266,14 @@ static enum err prepare_ca(struct enroll_call *c, struct new_ca *out)
     const char *why = x509_verify_member(out->sample, ca, ca);
     if (why)
         return enroll_refuse(c, ERR_BAD_REQUEST, "the CA cannot sign member certificates: %s", why);
+    why = tls_clients_support(ca) ? try_ca(&out->record, out->key, arena)
+                                  : "clients do not support the type or curve of a key";
+    if (why)
+        return enroll_refuse(c, ERR_BAD_REQUEST,
+                             "TLS does not work with this CA (%s); it and its issuers need RSA "
+                             "keys of 2048 bits or more, or P-256, P-384 or P-521, and signatures "
+                             "with SHA-256 or stronger",
+                             why);
     c->waits = lockbox_ensure_key(c->request.call, &e);
     if (c->waits || e != ERR_OK)
         return e;
@@ -327,6 +363,8 @@ static enum err link_to_former_ca(struct enroll_call *c, const struct enroll_ca 
         return e;
     ca->cross_certificate = x509_cross_sign(ca->certificate, ca->previous, key, &c->arena);
     const char *why = x509_verify_member(fresh->sample, ca->cross_certificate, ca->previous);
+    if (!why)
+        why = try_ca(ca, fresh->key, &c->arena);
     if (!why)
         return ERR_OK;
     return enroll_refuse(c, ERR_CLUSTER_CA_STATE,

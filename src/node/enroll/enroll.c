@@ -34,12 +34,12 @@ const char *enroll_path(struct node *n, const char *file)
     return arena_format(&n->turn, "%s/%s", n->params.managed_tls_dir, file);
 }
 
-struct span enroll_read_file(struct node *n, const char *file, struct arena *arena)
+struct span enroll_read_path(const char *path, struct arena *arena)
 {
     struct file *f;
     struct span text = SPAN_NONE;
     uint64_t size;
-    if (file_open(enroll_path(n, file), FILE_CACHED, &f) != ERR_OK)
+    if (file_open(path, FILE_CACHED, &f) != ERR_OK)
         return text;
     if (file_size(f, &size) == ERR_OK && size && size <= FILE_BYTES_MAX) {
         void *data = arena_alloc(arena, size);
@@ -48,6 +48,11 @@ struct span enroll_read_file(struct node *n, const char *file, struct arena *are
     }
     file_close(f);
     return text;
+}
+
+struct span enroll_read_file(struct node *n, const char *file, struct arena *arena)
+{
+    return enroll_read_path(enroll_path(n, file), arena);
 }
 
 static bool on_open(struct node *n)
@@ -92,7 +97,7 @@ static void on_tick(struct node *n)
 static void measure(struct node *n, struct gauges *g)
 {
     struct enroll_ca ca;
-    g->certificate_renewal_failing = n->state.enroll->failing;
+    g->certificate_renewal_failing = n->state.enroll->failing || n->state.enroll->reload_failing;
     g->cluster_ca_rotating = enroll_read_ca(n, &ca) == ERR_OK && ca.previous.len;
 }
 

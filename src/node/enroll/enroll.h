@@ -16,3 +16,6 @@ extern const struct subsystem enroll_subsystem;
 void enroll_handle_rest(struct call *call);
 /* Decrypts the CA's key in a state that was loaded from a backup. */
 void enroll_verify_ca_key(struct node *n, struct secrets_tally *tally);
+/* Returns why TLS rejects the certificates of the stored CA. Returns NULL if it accepts them, or
+ * if there is no CA whose key can be decrypted. */
+const char *enroll_try_stored_ca(struct node *n);

@@ -9,6 +9,7 @@
 #include "core/region/table.h"
 #include "core/txn/txn.h"
 #include "io/password/password.h"
+#include "io/tls/tls.h"
 #include "io/x509/x509.h"
 #include "node/call/pipeline.h"
 #include "node/config/config.h"
@@ -27,6 +28,7 @@ struct enroll {
     int64_t check_ms;    /* time of the next check */
     int64_t logged_ms;   /* when a failure was last logged */
     bool failing;
+    bool reload_failing; /* a listener cannot load its changed files */
 
     /* The membership change for a joined machine that has started. There is one at a time. */
     struct reconfigure *change;
@@ -74,7 +76,9 @@ struct span enroll_member_key(struct node *n, uint64_t id);
 struct kv_range_result enroll_list(struct node *n, enum keys_name prefix);
 /* The path of a file in --managed-tls-dir. */
 const char *enroll_path(struct node *n, const char *file);
-/* Reads such a file. The result is empty if it cannot be read. */
+/* Reads a file. The result is empty if it cannot be read. */
+struct span enroll_read_path(const char *path, struct arena *arena);
+/* The same for a file in --managed-tls-dir. */
 struct span enroll_read_file(struct node *n, const char *file, struct arena *arena);
 
 /* ---- rest.c ---- */

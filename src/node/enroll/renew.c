@@ -7,6 +7,7 @@
  * after its certificate expired while it was down. */
 #include "io/file/file.h"
 #include "io/tcp/tcp.h"
+#include "node/call/call.h"
 #include "node/enroll/enroll_int.h"
 
 enum { CHECK_MS_MAX = 60000, CHECKS_PER_TTL = 10, LOG_INTERVAL_MS = 600000 };
@@ -76,16 +77,21 @@ static bool has_chain(struct renewal *r, struct span file)
     return file.len >= chain.len && span_equal(span_from(file, file.len - chain.len), chain);
 }
 
-static bool renew(struct renewal *r, const char *hosts)
+/* A certificate that does not work never replaces an existing one, with which the member can
+ * still restart. */
+static bool renew(struct renewal *r, const char *hosts, bool replaces)
 {
+    char why[TLS_WHY_MAX];
     struct span key = x509_generate_key(&r->arena), certificate;
     enum err e = enroll_issue(r->node, &r->ca, x509_create_csr(key, &r->arena), hosts, &r->arena,
                               &certificate);
     if (e != ERR_OK)
         return fail(r, e == ERR_BAD_REQUEST ? "a host in --managed-tls-hosts is not valid"
                                             : err_text(e));
-    if (!replace_file(r, ENROLL_MEMBER_FILE,
-                      ARENA_JOIN(&r->arena, key, certificate, enroll_ca_chain(&r->ca))))
+    struct span file = ARENA_JOIN(&r->arena, key, certificate, enroll_ca_chain(&r->ca));
+    if (replaces && !tls_try_certificate(file, enroll_trusted_cas(&r->ca, &r->arena), why))
+        return fail(r, arena_format(&r->arena, "TLS rejects the new certificate: %s", why));
+    if (!replace_file(r, ENROLL_MEMBER_FILE, file))
         return false;
     r->node->metrics.certificate_renewals++;
     slog(SLOG_INFO, "renewed this member's certificate", "hosts=%s", slog_quote(hosts));
@@ -132,6 +138,36 @@ static bool report(struct renewal *r, int64_t until_s)
     return false;
 }
 
+/* Without a record, this member does not count as current, so a rotation cannot be finished. */
+static void withdraw_report(struct node *n)
+{
+    struct txn t = { .arena = &n->turn };
+    struct span key = enroll_member_key(n, n->header.member_id);
+    if (!kv_get(n->machine.kv, key, 0))
+        return;
+    txn_if_unchanged(&t, n->machine.kv, key);
+    txn_delete(&t, key, SPAN_NONE);
+    if (replica_propose_txn(n, &t) == ERR_OK)
+        node_request_iteration(n);
+}
+
+/* The settings may name other files than the managed one, such as a copy of it. */
+static bool check_configured_files(struct renewal *r)
+{
+    const struct params *p = &r->node->params;
+    const char *const paths[] = { p->cert_file, p->peer_cert_file, p->peer_client_cert_file };
+    struct x509_cert_info info;
+    for (size_t i = 0; r->ca.previous.len && i < sizeof(paths) / sizeof(*paths); i++) {
+        struct span file = enroll_read_path(paths[i], &r->arena);
+        if (file.len && x509_parse_cert(file, r->ca.previous, &r->arena, &info) &&
+            !x509_parse_cert(file, r->ca.certificate, &r->arena, &info))
+            return fail(r,
+                        arena_format(&r->arena, "%s has a certificate of the former CA; replace it",
+                                     paths[i]));
+    }
+    return true;
+}
+
 /* Returns true if there is nothing more to do until the next periodic check. */
 static bool update_files(struct renewal *r)
 {
@@ -144,15 +180,19 @@ static bool update_files(struct renewal *r)
     bool due = !ours || expires_soon(r, &info) || !x509_covers_hosts(file, hosts);
     if (!n->state.enroll->current) {
         if (ours && due)
-            renew(r, hosts);
+            renew(r, hosts, true);
         return false;
     }
-    if (!span_equal(enroll_read_file(n, ENROLL_TRUST_FILE, &r->arena), trusted) &&
-        !replace_file(r, ENROLL_TRUST_FILE, trusted))
+    bool new_trust = !span_equal(enroll_read_file(n, ENROLL_TRUST_FILE, &r->arena), trusted);
+    if (new_trust && !replace_file(r, ENROLL_TRUST_FILE, trusted))
         return false;
-    /* A new certificate is reported by the next check, when the listeners have loaded it. */
-    if (due && renew(r, hosts))
+    /* New files are reported by the next check, when the listeners have tried to load them. */
+    if ((due && renew(r, hosts, file.len != 0)) || new_trust)
         return false;
+    if (n->state.enroll->reload_failing || (ours && !check_configured_files(r))) {
+        withdraw_report(n);
+        return false;
+    }
     return ours && report(r, info.until_s) && !due;
 }
 
@@ -185,6 +225,7 @@ void enroll_renew_if_due(struct node *n)
 {
     struct enroll *s = n->state.enroll;
     struct renewal r = { .node = n };
+    struct gauges listeners = { 0 };
     struct alloc wiping;
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_CLUSTER_CA), 0);
     int64_t now = loop_now_ms(n->loop), pause = n->params.managed_tls_ttl_s * 1000 / CHECKS_PER_TTL;
@@ -195,7 +236,9 @@ void enroll_renew_if_due(struct node *n)
         r.why = "this region was removed, so it no longer has the cluster CA";
         record_outcome(&r);
     }
-    if (!v || (v->mod_revision == s->ca_revision && now < s->check_ms))
+    listen_measure_certificates(n, &listeners);
+    s->reload_failing = listeners.tls_reload_failing != 0;
+    if (!v || (v->mod_revision == s->ca_revision && now < s->check_ms && !s->reload_failing))
         return;
     s->ca_revision = v->mod_revision;
     s->check_ms = now;

@@ -260,6 +260,8 @@ static void measure_cluster(struct node *n, struct gauges *g)
     g->proposals_committed = g->raft_commit_index;
     g->proposals_applied = (double)n->machine.applied_index;
     g->raft_last_index = (double)raft_last_index(n->state.replica->raft);
+    g->raft_last_term =
+        (double)raft_term_at(n->state.replica->raft, raft_last_index(n->state.replica->raft));
     g->raft_lag_max = (double)cluster_max_follower_lag(n);
 }
 

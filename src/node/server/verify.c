@@ -63,6 +63,14 @@ static int verify_secrets(struct node *n, const char *file, struct span shares)
                  tally.failed);
         return fail(DAMAGED, file, text);
     }
+    const char *rejected = enroll_try_stored_ca(n);
+    if (rejected) {
+        snprintf(text, sizeof(text),
+                 "restores, but TLS does not work with its cluster CA (%s); see "
+                 "docs/runbooks/expired-ca.md",
+                 rejected);
+        return fail(DAMAGED, file, text);
+    }
     printf("%s restores, and all that its seal protects can be decrypted.\n", file);
     return VERIFIED;
 }
