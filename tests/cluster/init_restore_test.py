@@ -40,7 +40,7 @@ class Recovery(unittest.TestCase):
         a.start()
         a.root("put", "k", "v", "--endpoint", a.endpoint, "--cacert", old.path("tls/ca.pem"),
                "--user", "root")
-        self.assertIn("expired", site.machine("late").join(
+        self.assertIn("was revoked", site.machine("late").join(
             token, "--server", "localhost:%d" % a.port, status=1).stderr)
         b = self.grow(a, "b")
 

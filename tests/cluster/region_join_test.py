@@ -85,7 +85,7 @@ class RegionsByToken(unittest.TestCase):
         eu.root("ca", "finish")
         self.assertEqual(post_token(eu, former_token), 403)
         self.assertEqual({t["state"] for t in eu.json("join-token", "list")["tokens"]},
-                         {"expired", "used"})
+                         {"revoked", "used"})
         wait_until(lambda: not succeeds(us2, "get", "k", "--endpoint", us2.endpoint, "--cacert",
                                         old_ca, "--user", "root"), WAIT_S, "the old CA ends in us")
         eu.stop()
