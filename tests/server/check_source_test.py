@@ -1,8 +1,11 @@
 """A check shows a response only from an address that its registrant may read."""
+import concurrent.futures
 import http.server
 import subprocess
 import threading
 import unittest
+
+import grpc
 
 from lib.consul import consul_node
 from lib.discovery import Request
@@ -35,6 +38,12 @@ class Target(http.server.ThreadingHTTPServer):
         self.server_port = self.socket.getsockname()[1]
 
 
+class FailingRpc(grpc.GenericRpcHandler):
+    def service(self, details):
+        return grpc.unary_unary_rpc_method_handler(
+            lambda _, context: context.abort(grpc.StatusCode.INTERNAL, BODY))
+
+
 @confman_only
 class CheckSourceTest(unittest.TestCase):
     def call(self, user, method, path, body=None):
@@ -56,7 +65,9 @@ class CheckSourceTest(unittest.TestCase):
         self.node = consul_node(args=["--bcrypt-cost", "4", "--probe-allow", "10.9.1.0/24"])
         self.enterContext(self.node)
         self.call(None, "PUT", "/v1/roles/web", dict(
-            grants=[dict(services="default", prefix="web/", verbs=["write"])]))
+            grants=[dict(services="default", prefix="web/", verbs=["write"])],
+            permissions=[dict(right="readwrite", prefix="confman/%s/default//" % kind)
+                         for kind in ("service", "health", "maintenance")]))
         for user in "root", "web":
             self.call(None, "PUT", "/v1/users/" + user, dict(roles=[user]))
             self.call(None, "POST", "/v1/users/%s?action=password" % user, dict(password="pw"))
@@ -88,6 +99,13 @@ class CheckSourceTest(unittest.TestCase):
                 Service=dict(service, Service="web"),
                 Check=dict(CheckID=name, Name=name, ServiceID=name, Definition=check)))
 
+    def register_on_node(self, user, name, address, check=None):
+        """The node and its instance have one name. Without a check, the stored one stays."""
+        self.consul(user, "PUT", "catalog/register", dict(
+            Node=name, Address=address, Service=dict(ID=name, Service="web"),
+            Check=check and dict(CheckID=name, Name=name, ServiceID=name,
+                                 Definition=dict(check, Interval="100ms"))))
+
     def outputs(self):
         checks = self.consul("web", "GET", "health/checks/web")
         return all(c["Output"] for c in checks) and {c["ServiceID"]: c["Output"] for c in checks}
@@ -112,3 +130,34 @@ class CheckSourceTest(unittest.TestCase):
         for name, output in expected.items():
             self.assertIn(output, outputs[name], name)
             self.assertEqual(BODY in outputs[name], output == shown, name)
+        self.check_grpc_messages()
+        self.check_addresses_that_root_did_not_choose(port)
+
+    def wait_for_output(self, name, text):
+        def output():
+            now = (self.outputs() or {}).get(name, "")
+            return text in now and now
+        return wait_until(output, SECONDS, "the output of %s has %r" % (name, text))
+
+    def check_grpc_messages(self):
+        server = grpc.server(concurrent.futures.ThreadPoolExecutor(2), handlers=[FailingRpc()])
+        target = "%s:%d" % (OTHER, server.add_insecure_port(OTHER + ":0"))
+        server.start()
+        for user in "root", "web":
+            self.consul(user, "PUT", "agent/service/register", dict(
+                ID="rpc-" + user, Name="web", Address=OTHER,
+                Check=dict(GRPC=target, Interval="100ms")))
+            output = self.wait_for_output("rpc-" + user, "status 13")
+            self.assertEqual(BODY in output, user == "root", output)
+        server.stop(None)
+
+    def check_addresses_that_root_did_not_choose(self, port):
+        url = "http://%%s:%d/%%s" % port
+        self.register_on_node("root", "moved", "10.9.0.3", dict(HTTP=url % ("localhost", "")))
+        self.register_on_node("root", "stays", OTHER, dict(HTTP=url % (OTHER, "to/" + OTHER)))
+        self.register("agent", "root", "led", "127.0.0.1", url % ("127.0.0.1", "to/" + OTHER))
+        self.register_on_node("web", "moved", OTHER)
+        self.consul("web", "PUT", "agent/service/register",
+                    dict(ID="led", Name="web", Address=OTHER))
+        for name in "moved", "led", "stays":
+            self.assertEqual(BODY in self.wait_for_output(name, "200 OK"), name == "stays", name)

@@ -50,7 +50,7 @@ struct probe_target {
  * whose target has no scheme. */
 bool probe_target_read(enum probe_kind kind, struct span text, bool tls, struct probe_target *out);
 
-#define PROBE_WITHHELD "(response not shown: another host registered this check; see probe-allow)"
+#define PROBE_WITHHELD "(response not shown: probe-allow does not name this address)"
 
 struct probe_options {
     struct span method;         /* HTTP; empty means GET */

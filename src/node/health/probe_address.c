@@ -78,7 +78,9 @@ void probe_read_owner(struct probe *p, const struct catalog_instance *i)
 {
     const struct catalog_agent *agent = i->agent;
     struct probe_owner *o = &p->owner;
-    *o = (struct probe_owner){ .home = agent->address, .registered = i->address };
+    *o = (struct probe_owner){ .home = agent->address,
+                               .registered = i->address,
+                               .is_named = agent->named };
     if (o->home.host == CATALOG_HOST_NAME) {
         struct catalog_record node;
         catalog_agent_read(agent, &p->node->turn, &node);
@@ -160,13 +162,25 @@ static const char *find_port_address(const struct probe_owner *o, struct catalog
     return usable || may_probe_home(o) ? NULL : "members do not look at such an address";
 }
 
+/* Other users can change the addresses of root's instance and node, and the check stays. So root
+ * chose neither the target of a redirect, nor what "localhost" means on a named node. */
+static bool target_was_chosen_by_root(const struct probe *p)
+{
+    struct catalog_address literal;
+    struct span host = p->target.host;
+    bool own_host = !host.len || span_is(host, "localhost") ||
+                    (catalog_address_read(host, &literal) && means_this_host(&literal));
+    return span_is(p->check->source, CATALOG_SOURCE_ROOT) && !p->moves &&
+           !(own_host && p->owner.is_named);
+}
+
 /* A client chooses the address of its instance and of its node freely, so neither shows that the
  * client may read what the address responds. The address that it called from does. */
 static bool may_show_response(const struct probe *p, const struct catalog_address *a)
 {
     struct catalog_address source;
     uint8_t bytes[16];
-    if (!auth_enabled(p->node->machine.auth) || span_is(p->check->source, CATALOG_SOURCE_ROOT))
+    if (!auth_enabled(p->node->machine.auth) || same(a, &p->root_choice))
         return true;
     if (catalog_address_read(p->check->source, &source) &&
         (same(a, &source) || (is_loopback(&source) && means_this_host(a))))
@@ -185,6 +199,8 @@ const char *probe_resolve_target(struct probe *p)
         why = "this is a port of a member, and none of an instance";
     if (why)
         return why;
+    if (target_was_chosen_by_root(p))
+        p->root_choice = a;
     p->words.status_only = !p->found.look && !may_show_response(p, &a);
     size_t len = catalog_address_text(&a, text);
     snprintf(p->address.host, sizeof(p->address.host), "%.*s", (int)len, text);

@@ -15,6 +15,7 @@ struct probe_owner {
     /* True if `home` may be probed even if it is loopback or otherwise special. */
     bool trusts_home;
     bool is_local; /* `home` is this member's host */
+    bool is_named; /* `home` belongs to a named node, so a later registration can change it */
 };
 
 struct probe {
@@ -27,6 +28,7 @@ struct probe {
     struct probe_options words;
     struct probe_owner owner;
     struct tcp_address address;
+    struct catalog_address root_choice; /* the address that root's check names; else zeroed */
     struct arena arena;
     struct loop_timer timer;
     struct loop_timer lookup;    /* polls for the address of a redirect's host */
