@@ -288,6 +288,19 @@ class DraftTest(Base):
         self.call("bob", "POST", path + ":reject", {}, 403)
         self.assertEqual(self.call("ann", "POST", path + ":reject", {})["state"], "rejected")
 
+    def test_withdrawals_neither_replace_nor_crowd_out_reviews(self):
+        self.user("eve", configs(self.env, "propose"))
+        token = self.call(None, "POST", "/v1/login", dict(user="eve", password="pw"))["token"]
+        eve = dict(authorization="Bearer " + token)
+        path = self.propose("eve")
+        self.call("root", "POST", path + ":reject", dict(text="no"))
+        self.call("eve", "POST", path + ":reject", {}, 409)
+        for status in [200] * 100 + [409]:
+            self.call(None, "PUT", path + "?$E", dict(changes=[dict(key="eve", value=2)]), **eve)
+            self.call(None, "POST", path + ":reject", {}, status, **eve)
+        reviews = self.call("root", "POST", path + ":reject", dict(text="still no"))["reviews"]
+        self.assertEqual([r["text"] for r in reviews if r.get("text")], ["no", "still no"])
+
 
 class DiscoveryTest(Base):
     def consul(self, user, path, body=None, status=200, method="PUT"):

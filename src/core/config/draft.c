@@ -360,6 +360,16 @@ static void check_share(struct change_set *c, const struct kv *kv, struct arena 
                   "of your drafts, or have an approver delete them");
 }
 
+static void check_share_of_events(struct change_set *c, const struct draft *d, const struct kv *kv,
+                                  struct arena *arena)
+{
+    check_share(c, kv, arena);
+    if (!c->n_faults && share_of_keys_is_used_up(c->world, kv, draft_key(arena, d->id, "/"),
+                                                 DRAFT_EVENTS_MAX, arena))
+        add_error(c, ERR_DRAFT_STATE,
+                  "its remaining comments and reviews are kept for other users");
+}
+
 static void propose(struct change_set *c, const struct draft *old, const struct kv *kv,
                     struct arena *arena, struct outcome *out)
 {
@@ -563,7 +573,9 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
         add_error(c, ERR_DRAFT_STATE, "it is published or rejected already");
     bool withdraws = !good && caller_is_ordinary_author(c, d, kv) &&
                      draft_authorize_propose(c, SPAN_NONE) == ERR_OK;
-    if (!withdraws)
+    if (withdraws) /* An edit reopens the draft, so its author can repeat this. */
+        check_share_of_events(c, d, kv, arena);
+    else
         add_error_if_failed(c, draft_authorize_reviewer(c, kv, arena));
     struct span dependencies = SPAN_NONE;
     if (good && !c->n_faults && c->world->approval_digests) {
@@ -637,11 +649,7 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
     switch (c->draft->verb) {
     case DRAFT_COMMENT:
         comment(c, d, kv, arena);
-        check_share(c, kv, arena);
-        if (!c->n_faults && share_of_keys_is_used_up(c->world, kv, draft_key(arena, d->id, "/"),
-                                                     DRAFT_EVENTS_MAX, arena))
-            add_error(c, ERR_DRAFT_STATE,
-                      "its remaining comments and reviews are kept for other users");
+        check_share_of_events(c, d, kv, arena);
         draft_load_events(kv, d, arena);
         events = d->n_events;
         require_draft_unchanged(c, d, arena);
