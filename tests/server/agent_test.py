@@ -383,6 +383,12 @@ class HostTest(AgentTest):
                 self.assertEqual(host.must("GET", "agent/checks"), {})
         self.assertEqual(self.must("GET", "health/state/critical"), [])
 
+    def test_a_check_with_the_id_of_a_maintenance_can_be_deregistered(self):
+        for id in "_node_maintenance", "_service_maintenance:none":
+            self.must("PUT", "agent/check/register", dict(ID=id, Name="own", TTL="1h"))
+            self.must("PUT", "agent/check/deregister/" + id)
+            self.assertEqual(self.must("GET", "agent/checks"), {})
+
     def test_a_renamed_service_keeps_its_checks_and_maintenance(self):
         agent = self.agent(args=["--sync-interval", "1h"])
         agent.must("PUT", "agent/service/register", TTL_SERVICE)

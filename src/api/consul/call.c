@@ -251,7 +251,7 @@ static bool read_id(struct reading *r)
 static bool read_check_id(struct reading *r)
 {
     struct consul_call *c = r->call;
-    struct span prefix = SPAN("_service_maintenance:");
+    struct span prefix = SPAN("_service_maintenance:"), id = c->name;
     if (span_is(c->name, "_node_maintenance")) {
         c->op = CONSUL_AGENT_MAINTENANCE;
         c->name = SPAN_NONE;
@@ -262,6 +262,7 @@ static bool read_check_id(struct reading *r)
         return read_id(r);
     }
     c->enable = false;
+    c->maintenance_check = id;
     return true;
 }
 

@@ -100,11 +100,12 @@ struct consul_call {
     /* Fields for writes. */
     bool enable;
     struct span reason;
-    struct span status, output;   /* the status and output that a TTL check's heartbeat reports */
-    struct span id;               /* ID of the instance to register */
-    struct catalog_record record; /* the registration; all its checks have IDs */
-    bool replaces_checks;         /* remove existing checks that the record omits */
-    struct catalog_check check;   /* a check that is registered on its own */
+    struct span maintenance_check; /* the check's ID, if its deregistration ends a maintenance */
+    struct span status, output;    /* the status and output that a TTL check's heartbeat reports */
+    struct span id;                /* ID of the instance to register */
+    struct catalog_record record;  /* the registration; all its checks have IDs */
+    bool replaces_checks;          /* remove existing checks that the record omits */
+    struct catalog_check check;    /* a check that is registered on its own */
     /* ID of the instance that the separately registered check belongs to; empty for a node
      * check. */
     struct span service_id;

@@ -56,10 +56,27 @@ static void on_written(struct call *call, enum err e)
     consul_respond(call, &a);
 }
 
+/* Members accept a check that has the ID of a maintenance. Deregistering that ID removes it. */
+static void prefer_stored_check(struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    const struct catalog *catalog = registry_catalog(n);
+    struct consul_call *c = &q->call;
+    size_t at;
+    if (!c->maintenance_check.len || !catalog)
+        return;
+    const struct catalog_agent *a = catalog_agent(catalog, c->name_space, q->agent);
+    if (a && catalog_find_check(catalog, a, c->maintenance_check, &at, &n->turn)) {
+        c->op = CONSUL_CHECK_DEREGISTER;
+        c->name = c->maintenance_check;
+    }
+}
+
 void consul_write(struct call *call)
 {
     struct consul_query *q = consul_of(call);
     struct consul_call *c = &q->call;
+    prefer_stored_check(q);
     struct catalog_write ask = { .op = rows[row_of(c->op)].ask,
                                  .ns = c->name_space,
                                  .agent = q->agent,
