@@ -94,7 +94,9 @@ static bool reject_connect(struct reading *r, const struct jdoc *v, void *into)
         sidecar = sidecar || (consul_name_matches(v->items[i].name, "SidecarService") &&
                               v->items[i].type != JDOC_NULL);
     return (is_empty(v) && !sidecar) ||
-           refuse(r, 400, "Invalid Connect: the service mesh is not offered here");
+           refuse(r, 400,
+                  "Invalid Connect: Consul's mesh is not supported; remove the connect settings, "
+                  "and see confman sidecar --help");
 }
 
 static const struct member service_members[] = {
