@@ -3,6 +3,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include "base/siphash.h"
+#include "core/mount/mount.h"
 #include "core/region/typed.h"
 #include "wire/json/json.h"
 
@@ -57,6 +58,8 @@ static bool takes_effect(const struct region_state *s, const struct entry *lost,
     if (!regions_upgraded(s->table) || lost->space == REGION_PART)
         return false;
     if (s->cascade_rules && lost->space == REGION_KEY && span_is(lost->key, KEYS_DISABLED_STORE))
+        return true;
+    if (s->mount_rules && lost->space == REGION_KEY && mount_key_is_bookkeeping(lost->key))
         return true;
     if (revocation_keeps_secret_change(s, lost, won))
         return true;

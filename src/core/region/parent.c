@@ -2,11 +2,11 @@
  * that node/vault/mount.c and node/vault/approle.c use. */
 #include "core/region/parent.h"
 #include "base/format.h"
+#include "core/mount/mount.h"
 #include "core/region/grant.h"
 #include "core/secret/secret.h"
 #include "wire/json/json.h"
 
-#define STORES "confman/vault/store/"
 #define DATA "confman/vault/data/"
 #define SECRET_IDS "confman/vault/secret-id/"
 #define BUILT_IN_APPROLE "auth:approle"
@@ -20,8 +20,8 @@ static const struct place {
     enum naming naming;
     const char *store; /* for BUILT_IN */
 } places[] = {
-    { STORES, IN_KEY, NULL },
-    { "confman/mount/", IN_RECORD, NULL },
+    { MOUNT_STORES, IN_KEY, NULL },
+    { MOUNT_RECORDS, IN_RECORD, NULL },
     { "confman/vault/accessor/", IN_VALUE, NULL },
     { DATA, IN_KEY, NULL },
     { SECRET_IDS, IN_KEY, NULL },
@@ -77,7 +77,7 @@ static struct span store_of(struct span key, struct span value, struct arena *ar
 
 static struct parent mount_of(struct span store, struct arena *arena)
 {
-    return (struct parent){ ARENA_JOIN(arena, SPAN(STORES), store), GRANT_CONTENTS };
+    return (struct parent){ ARENA_JOIN(arena, SPAN(MOUNT_STORES), store), GRANT_CONTENTS };
 }
 
 /* Returns what precedes the names of a store's roles in their keys. */
@@ -159,5 +159,5 @@ bool parent_was_disabled(const struct region_state *s, const struct entry *e, st
 
 bool parent_is_store(struct span key)
 {
-    return span_starts(key, SPAN(STORES));
+    return span_starts(key, SPAN(MOUNT_STORES));
 }

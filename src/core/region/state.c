@@ -74,6 +74,11 @@ void region_set_cascade_rules(struct region_state *s, bool enabled)
     s->cascade_rules = enabled;
 }
 
+void region_set_mount_rules(struct region_state *s, bool enabled)
+{
+    s->mount_rules = enabled;
+}
+
 void region_set_revocation_rules(struct region_state *s, bool enabled)
 {
     s->revocation_rules = enabled;

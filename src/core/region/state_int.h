@@ -114,6 +114,7 @@ struct region_state {
     bool recovery_rules;   /* see region_set_recovery_rules */
     bool revocation_rules; /* see region_set_revocation_rules */
     bool cascade_rules;    /* see region_set_cascade_rules */
+    bool mount_rules;      /* see region_set_mount_rules */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;

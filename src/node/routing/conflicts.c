@@ -1,10 +1,13 @@
 /* /v1/conflicts: writes that lost against a concurrent write of another region. A caller can list
  * the conflicts of keys that it may read, and restore or discard those of keys that it may
  * write. */
+#include "base/format.h"
 #include "core/keys/keys.h"
+#include "core/mount/mount.h"
 #include "core/secret/secret.h"
 #include "core/txn/txn.h"
 #include "node/routing/routing_int.h"
+#include "wire/jdoc/jdoc.h"
 
 enum { SCAN_MAX = 2000 }; /* conflicts examined for one page */
 
@@ -291,14 +294,92 @@ static const char *secret_restore_objection(struct call *call, const struct regi
     return NULL;
 }
 
+static bool is_mount_record(const struct region_conflict *c)
+{
+    return c->space == REGION_KEY && span_starts(c->key, SPAN(MOUNT_RECORDS));
+}
+
+/* Returns why a mount's record cannot be restored even with force, or NULL. */
+static const char *mount_restore_refusal(struct call *call, const struct region_conflict *c)
+{
+    if (!is_mount_record(c))
+        return NULL;
+    struct mount_table table = mount_table_read(call->node->machine.kv, &call->arena);
+    const struct mount *lost = mount_decode(c->key, c->value, &call->arena);
+    const struct mount *other =
+        c->lost.deleted ? mount_at(&table, span_text(lost->path)) : mount_in_the_way(&table, lost);
+    return other ? arena_format(&call->arena,
+                                "restoring this write would displace the mount %s/: make the "
+                                "change with Vault's API if you want it, and discard the conflict",
+                                mount_name(other, &call->arena))
+                 : NULL;
+}
+
+/* Returns why restoring a mount's record needs force, or NULL. The UUID determines the accessor,
+ * and the options the version of the KV API. */
+static const char *mount_restore_objection(struct call *call, const struct region_conflict *c)
+{
+    const struct kv_version *v = kv_get(call->node->machine.kv, c->key, 0);
+    struct jdoc *now, *lost;
+    struct jdoc_fault fault;
+    if (!v || jdoc_read(kv_value(v), &call->arena, &now, &fault) != ERR_OK ||
+        jdoc_read(c->value, &call->arena, &lost, &fault) != ERR_OK ||
+        !span_equal(jdoc_get_text(now, "store"), jdoc_get_text(lost, "store")))
+        return NULL;
+    bool same = span_equal(jdoc_get_text(now, "uuid"), jdoc_get_text(lost, "uuid")) &&
+                span_equal(jdoc_get_text(jdoc_get(now, "options"), "version"),
+                           jdoc_get_text(jdoc_get(lost, "options"), "version"));
+    return same ? NULL
+                : "restoring this write would change the accessor or the KV version of a mount; "
+                  "review it, and use force to restore it";
+}
+
+/* Writes the keys that go with every change of a mount's record. */
+static void add_mount_bookkeeping(struct call *call, const struct region_conflict *c, struct txn *t)
+{
+    const struct mount *m = mount_decode(c->key, c->value, &call->arena);
+    struct span store = ARENA_JOIN(&call->arena, SPAN(MOUNT_STORES), span_text(m->store));
+    txn_if_unchanged(t, call->node->machine.kv, SPAN(MOUNT_TABLE_VERSION));
+    t->ops[t->n_ops++] =
+        (struct kv_op){ .type = KV_OP_PUT,
+                        .put = { .key = SPAN(MOUNT_TABLE_VERSION), .value = c->key } };
+    t->ops[t->n_ops++] =
+        (struct kv_op){ .type = KV_OP_PUT, .put = { .key = store, .value = span_text(m->path) } };
+}
+
+static void write_loser(struct call *call, const struct region_conflict *c)
+{
+    const struct kv *kv = call->node->machine.kv;
+    const struct kv_version *now = kv_get(kv, c->key, 0);
+    struct span value =
+        now ? region_restorable_value(c->key, c->value, kv_value(now), &call->arena) : c->value;
+    struct txn *t = ARENA_NEW(&call->arena, struct txn);
+    t->arena = &call->arena;
+    txn_if_unchanged(t, kv, c->key);
+    if (c->lost.deleted)
+        txn_delete(t, c->key, SPAN_NONE);
+    else
+        t->ops[t->n_ops++] =
+            (struct kv_op){ .type = KV_OP_PUT,
+                            .put = { .key = c->key, .value = value, .type = c->type } };
+    if (is_mount_record(c) && !c->lost.deleted)
+        add_mount_bookkeeping(call, c, t);
+    call->rest->request = txn_to_request(t, false); /* schemas and guards apply as for any write */
+    call_dispatch(call, &call->rest->request, SPAN_NONE);
+}
+
 static void restore(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;
     struct region_place place = region_place(m->regions, c->key);
-    struct txn *t = ARENA_NEW(&call->arena, struct txn);
-    const char *objection = call->rest->regions->force ? NULL : secret_restore_objection(call, c);
+    const char *refusal = mount_restore_refusal(call, c);
+    const char *objection = call->rest->regions->force ? NULL
+                            : is_mount_record(c)       ? mount_restore_objection(call, c)
+                                                       : secret_restore_objection(call, c);
     if (c->space != REGION_KEY) {
         call_refuse_http(call, ERR_BAD_REQUEST, "users and roles are not kept: change them again");
+    } else if (mount_key_is_bookkeeping(c->key)) {
+        discard(call, (struct conflict *)call->work); /* restoring the record writes such keys */
     } else if (!call->rest->regions->force && region_restore_may_undo_revocation(c)) {
         call_refuse_http(call, ERR_PRECONDITION,
                          "restoring this write may bring back a credential, permission or key that "
@@ -309,25 +390,14 @@ static void restore(struct call *call, const struct region_conflict *c)
     } else if (conflict_is_of_live_ring(call, c)) {
         if (conflict_ring_can_merge(call, c))
             discard(call, (struct conflict *)call->work);
+    } else if (refusal) {
+        call_refuse_http(call, ERR_PRECONDITION, refusal);
     } else if (!call->rest->regions->force && !winner_is_current(m, c)) {
         refuse_superseded(call);
     } else if (objection) {
         call_refuse_http(call, ERR_PRECONDITION, objection);
     } else {
-        const struct kv_version *now = kv_get(m->kv, c->key, 0);
-        struct span value =
-            now ? region_restorable_value(c->key, c->value, kv_value(now), &call->arena) : c->value;
-        t->arena = &call->arena;
-        txn_if_unchanged(t, m->kv, c->key);
-        if (c->lost.deleted)
-            txn_delete(t, c->key, SPAN_NONE);
-        else
-            t->ops[t->n_ops++] =
-                (struct kv_op){ .type = KV_OP_PUT,
-                                .put = { .key = c->key, .value = value, .type = c->type } };
-        call->rest->request =
-            txn_to_request(t, false); /* schemas and guards apply as for any write */
-        call_dispatch(call, &call->rest->request, SPAN_NONE);
+        write_loser(call, c);
     }
 }
 

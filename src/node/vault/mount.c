@@ -3,20 +3,18 @@
  * A mount is the record "confman/mount/PATH/". Without a record, transit/, auth/approle/ and
  * auth/userpass/ are built in, and any other first path segment is a KV version 2 mount of the
  * namespace with that name. A mount's data is kept under its storage name ("store"), so a remount
- * rewrites only one record. A key under STORES marks a storage name as in use, which hides the
- * built-in mount of that name. core/region/parent.c lists the keys that belong to a mount. */
+ * rewrites only one record. A storage name that is in use hides the built-in mount of that name.
+ * core/mount decides which records are in effect, and core/region/parent.c lists the keys that
+ * belong to a mount. */
 #include "base/version.h"
 #include "core/keys/keys.h"
 #include "node/vault/vault_int.h"
-
-#define MOUNTS "confman/mount/"
-#define STORES VAULT_RECORDS "store/"
-#define TABLE_VERSION VAULT_RECORDS "mounts" /* written by every change, to serialize changes */
 
 enum {
     MOUNT_PATH_MAX = 128,
     STORE_STEM_MAX = SECRET_NAMESPACE_MAX - 9,
     OTHER_ACCESSORS_MAX = TXN_MAX / 2, /* leaves room for the rest of the transaction */
+    DUPLICATES_MAX = 4,                /* records that a change removes besides the mount's own */
 };
 
 static const struct kind {
@@ -47,11 +45,6 @@ static const struct kind *kind_of(const char *type)
     return k;
 }
 
-static bool is_auth(const char *path)
-{
-    return strncmp(path, "auth/", 5) == 0;
-}
-
 static bool is_kv(const struct vault_mount *m)
 {
     return m->engine == VAULT_ENGINE_KV1 || m->engine == VAULT_ENGINE_KV2;
@@ -59,7 +52,7 @@ static bool is_kv(const struct vault_mount *m)
 
 static const char *record_key(struct vault_work *w, const char *path)
 {
-    return VAULT_TEXT(w, MOUNTS "%s/", path);
+    return VAULT_TEXT(w, MOUNT_RECORDS "%s/", path);
 }
 
 static const char *store_of(struct vault_work *w, const char *path)
@@ -70,9 +63,35 @@ static const char *store_of(struct vault_work *w, const char *path)
     return store;
 }
 
-static bool store_is_taken(struct vault_work *w, const char *store)
+/* Returns the mounts that have records. Every request needs them, so they are cached. */
+static const struct mount_table *recorded_mounts(struct vault_work *w)
 {
-    return vault_has_cluster_version(w) && vault_store_get(w, VAULT_TEXT(w, STORES "%s", store));
+    struct vault_state *s = vault_state(w->node);
+    if (!s->mounts_valid) {
+        arena_reset(&s->mounts_arena);
+        s->mounts = mount_table_read_records(w->node->machine.kv, &s->mounts_arena);
+        s->mounts_valid = true;
+    }
+    return &s->mounts;
+}
+
+static const struct mount_table *all_mounts(struct vault_work *w)
+{
+    if (!w->all_mounts.n_buckets)
+        w->all_mounts = mount_table_read(w->node->machine.kv, w->arena);
+    return &w->all_mounts;
+}
+
+static bool built_in_is_hidden(struct vault_work *w, const char *path, const char *store)
+{
+    return vault_has_cluster_version(w) &&
+           mount_built_in_is_hidden(recorded_mounts(w), w->node->machine.kv, path, store, w->arena);
+}
+
+static bool is_displaced_name(const char *path)
+{
+    return span_starts(span_text(path + (mount_is_auth(path) ? 5 : 0)),
+                       SPAN(MOUNT_DISPLACED_PREFIX));
 }
 
 /* ---- lookup ---- */
@@ -90,28 +109,30 @@ static void from_record(struct vault_work *w, const char *path, json_t *record,
 
 static void find_built_in(struct vault_work *w, const char *path, struct vault_mount *m)
 {
-    size_t skip = is_auth(path) ? 5 : 0;
+    size_t skip = mount_is_auth(path) ? 5 : 0;
     struct span first = span_of(path, skip + strcspn(path + skip, "/"));
     const struct kind *k = kinds;
     while (k->engine && !(first.len && span_is(first, k->path)))
         k++;
     if (!k->engine && secret_namespace_good(first) && !span_is(first, "auth") &&
-        !span_is(first, "identity") && !span_starts(first, SPAN("auth:")))
+        !span_is(first, "identity") && !span_starts(first, SPAN("auth:")) &&
+        !is_displaced_name(path))
         k = kind_of("kv");
     *m = (struct vault_mount){ k->engine, arena_text(w->arena, first), .type = k->type };
     m->store = store_of(w, m->path);
-    if (!k->fixed && store_is_taken(w, m->store))
+    if (!k->fixed && built_in_is_hidden(w, m->path, m->store))
         m->engine = VAULT_ENGINE_NONE;
 }
 
 const char *vault_mount_find(struct vault_work *w, const char *path, struct vault_mount *out)
 {
-    char key[sizeof(MOUNTS) + MOUNT_PATH_MAX + 2] = MOUNTS, *to = key + strlen(MOUNTS);
     json_t *record = NULL;
     size_t len = 0, end = strncmp(path, "sys/", 4) == 0 ? 0 : strlen(path);
     for (; !record && len <= end && len <= MOUNT_PATH_MAX; len++) {
-        to[len] = path[len] ? path[len] : '/';
-        record = to[len] == '/' ? vault_read_record(w, key) : NULL;
+        const struct mount *m =
+            path[len] && path[len] != '/' ? NULL : mount_at(recorded_mounts(w), span_of(path, len));
+        if (m && m->state == MOUNT_LIVE)
+            record = vault_read_record(w, record_key(w, m->path));
     }
     if (record)
         from_record(w, arena_text(w->arena, span_of(path, len - 1)), record, out);
@@ -191,9 +212,37 @@ static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
     return record;
 }
 
+/* A displaced mount without a record gets the default settings, and keeps its accessor. */
+static void from_displaced(struct vault_work *w, const struct mount *d, struct vault_mount *m)
+{
+    const char *name = mount_name(d, w->arena);
+    json_t *record = d->recorded ? vault_read_record(w, record_key(w, d->path)) : NULL;
+    if (!record) {
+        *m = (struct vault_mount){ kind_of(d->type)->engine, name, d->store, d->type, NULL };
+        record = record_of(w, m);
+        if (d->uuid[0])
+            vault_set(
+                record, "uuid",
+                vault_make_uuid(w, VAULT_TEXT(w, "%s%s", d->uuid, vault_sha256_hex(w, name))));
+    }
+    from_record(w, name, record, m);
+}
+
+/* Like find_exactly, but also finds a displaced mount by its name. */
+static bool find_listed(struct vault_work *w, const char *path, struct vault_mount *out)
+{
+    for (const struct mount *d = is_displaced_name(path) ? all_mounts(w)->first : NULL; d;
+         d = d->next)
+        if (d->state == MOUNT_DISPLACED && strcmp(mount_name(d, w->arena), path) == 0) {
+            from_displaced(w, d, out);
+            return out->engine;
+        }
+    return find_exactly(w, path, out);
+}
+
 const char *vault_mount_accessor(struct vault_work *w, const struct vault_mount *m)
 {
-    return VAULT_TEXT(w, "%s%s_%.8s", is_auth(m->path) ? "auth_" : "", m->type,
+    return VAULT_TEXT(w, "%s%s_%.8s", mount_is_auth(m->path) ? "auth_" : "", m->type,
                       m->record ? jsonr_get_string(m->record, "uuid")
                                 : vault_sha256_hex(w, m->path));
 }
@@ -207,10 +256,21 @@ static json_t *config_of(const struct vault_mount *m, bool effective)
         vault_set_number(config, "default_lease_ttl", vault_mount_ttl_s(m, false));
         vault_set_number(config, "max_lease_ttl", vault_mount_ttl_s(m, true));
     }
-    if (!is_auth(m->path))
+    if (!mount_is_auth(m->path))
         json_object_del(config, "token_type");
     json_object_set(config, "listing_visibility", json_object_get(m->record, "listing_visibility"));
     return config;
+}
+
+/* Adds the paths that another home gave this mount, and that are not in effect. */
+static void add_lost_paths(struct vault_work *w, const struct vault_mount *m, json_t *out)
+{
+    json_t *paths = vault_autorelease(w, json_array());
+    for (const struct mount *x = NULL; (x = mount_next_of_store(recorded_mounts(w), m->store, x));)
+        if (x->state != MOUNT_LIVE && strcmp(x->type, m->type) == 0)
+            vault_insert(paths, span_text(VAULT_TEXT(w, "%s/", x->path)));
+    if (json_array_size(paths))
+        json_object_set(out, "confman_lost_paths", paths);
 }
 
 static json_t *describe(struct vault_work *w, const struct vault_mount *m, bool effective)
@@ -226,24 +286,38 @@ static json_t *describe(struct vault_work *w, const struct vault_mount *m, bool 
         vault_set(out, "deprecation_status", "supported");
     if (is_kv(m) && strcmp(m->store, m->path) != 0)
         vault_set(out, "confman_namespace", m->store);
+    add_lost_paths(w, m, out);
     return out;
+}
+
+static void describe_displaced(struct vault_work *w, bool auth, json_t *out)
+{
+    for (const struct mount *d = all_mounts(w)->first; d; d = d->next) {
+        struct vault_mount m;
+        if (d->state != MOUNT_DISPLACED || mount_is_auth(d->path) != auth)
+            continue;
+        from_displaced(w, d, &m);
+        json_t *one = describe(w, &m, false);
+        vault_set(one, "description", "lost its path to another mount; move it to use it");
+        json_object_set_new_nocheck(out, VAULT_TEXT(w, "%s/", m.path + (auth ? 5 : 0)), one);
+    }
 }
 
 /* Describes all auth methods or all secrets engines. If visible is set, includes only the mounts
  * that the caller has some permission on. */
 static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
 {
-    json_t *paths = vault_names(w, MOUNTS, true), *out = json_object();
-    if (!auth && w->unproven == ERR_OK) {
-        json_array_extend(paths, vault_names(w, SECRET_SETTINGS, true));
-        json_array_extend(paths, vault_names(w, SECRET_SEAL "/", true));
-    }
+    json_t *paths = vault_names(w, MOUNT_RECORDS, true), *out = json_object();
+    bool namespaces = !auth && w->unproven == ERR_OK;
+    for (const struct mount *m = namespaces ? all_mounts(w)->first : NULL; m; m = m->next)
+        if (!m->recorded && m->state == MOUNT_LIVE)
+            json_array_append_new(paths, vault_json(span_text(m->path)));
     for (const struct kind *k = kinds; k->path[0]; k++)
         json_array_append_new(paths, json_string(k->path));
     for (size_t i = 0; i < json_array_size(paths); i++) {
         struct vault_mount m;
-        if (is_auth(vault_item(paths, i)) != auth || !find_exactly(w, vault_item(paths, i), &m) ||
-            !vault_mount_exists(w, &m))
+        if (mount_is_auth(vault_item(paths, i)) != auth ||
+            !find_exactly(w, vault_item(paths, i), &m) || !vault_mount_exists(w, &m))
             continue;
         const char *name = VAULT_TEXT(w, "%s/", m.path + (auth ? 5 : 0));
         if (!visible || vault_mount_is_visible(w, &m))
@@ -252,6 +326,8 @@ static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
             json_object_set_new(out, name,
                                 vault_fields_show("type:s description:s options:o", m.record));
     }
+    if (!visible)
+        describe_displaced(w, auth, out);
     return out;
 }
 
@@ -279,7 +355,7 @@ bool vault_on_ui_mount(struct vault_work *w)
                           "policies grant access to path \"%s/\"",
                           w->names.name);
     vault_respond_data(w, describe(w, &m, true));
-    vault_set(w->out.data, "path", VAULT_TEXT(w, "%s/", m.path + (is_auth(m.path) ? 5 : 0)));
+    vault_set(w->out.data, "path", VAULT_TEXT(w, "%s/", m.path + (mount_is_auth(m.path) ? 5 : 0)));
     return true;
 }
 
@@ -312,6 +388,16 @@ static void ensure_namespace(struct vault_work *w, const char *name)
     vault_put(w, key, vault_keep(w->arena, &b));
 }
 
+/* Removes the records of a mount, except the one at the path `kept`. */
+static void remove_records(struct vault_work *w, const struct vault_mount *m, const char *kept)
+{
+    size_t duplicates = 0;
+    for (const struct mount *x = NULL; (x = mount_next_of_store(recorded_mounts(w), m->store, x));)
+        if (strcmp(x->type, m->type) == 0 && strcmp(x->path, kept) != 0 &&
+            (x->state != MOUNT_DUPLICATE || duplicates++ < DUPLICATES_MAX))
+            vault_remove(w, record_key(w, x->path));
+}
+
 static bool save_mount(struct vault_work *w, const char *path, json_t *record)
 {
     struct vault_mount m;
@@ -324,11 +410,12 @@ static bool save_mount(struct vault_work *w, const char *path, json_t *record)
         m.engine == VAULT_ENGINE_KV2 && !strcmp(m.store, path) && !description_of(&m)[0] &&
         vault_asks_nothing(json_object_get(w->in, "config")))
         return true;
-    if (is_auth(path))
+    if (mount_is_auth(path))
         vault_put(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, &m)),
                   span_text(m.store));
-    vault_put(w, VAULT_TEXT(w, STORES "%s", m.store), span_text(path));
-    vault_put(w, TABLE_VERSION, span_text(vault_make_uuid(w, NULL)));
+    remove_records(w, &m, path);
+    vault_put(w, VAULT_TEXT(w, MOUNT_STORES "%s", m.store), span_text(path));
+    vault_put(w, MOUNT_TABLE_VERSION, span_text(vault_make_uuid(w, NULL)));
     return vault_save_record(w, record_key(w, path), record);
 }
 
@@ -364,20 +451,37 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
         !vault_autorelease(w, json_string(path)))
         return VAULT_BAD(w, "the path of a mount is a text of 1 to %d bytes", MOUNT_PATH_MAX);
     if (kind_of(m.type)->fixed || span_is(first, "identity") || !strcmp(path, "auth") ||
-        (!strcmp(m.path, "auth/userpass") && !same))
+        is_displaced_name(path) || (!strcmp(m.path, "auth/userpass") && !same))
         return VAULT_BAD(w, "cannot mount \"%s/\"", path);
-    if (m.record || (!same && has_data(w, &m)) || vault_count_keys(w, record_key(w, path)))
-        return VAULT_BAD(w, "path is already in use at %s/", m.path + (is_auth(path) ? 5 : 0));
-    return vault_count_keys(w, MOUNTS) < SECRET_NAMESPACES_MAX ||
+    const struct mount *other = mount_overlapping(recorded_mounts(w), path);
+    if (other && other->state == MOUNT_DISPLACED && !m.record)
+        return VAULT_BAD(w, "path is already in use at %s/; move or disable %s/ first", other->path,
+                         mount_name(other, w->arena));
+    if (other || (!same && has_data(w, &m)))
+        return VAULT_BAD(w, "path is already in use at %s/",
+                         m.path + (mount_is_auth(path) ? 5 : 0));
+    return vault_count_keys(w, MOUNT_RECORDS) < SECRET_NAMESPACES_MAX ||
            VAULT_BAD(w, "there are at most %d mounts", SECRET_NAMESPACES_MAX);
+}
+
+/* A new mount adopts the data of a live built-in mount, but never that of a displaced one. */
+static bool store_is_taken(struct vault_work *w, const char *path, const char *store)
+{
+    bool displaced = false, live = false;
+    for (const struct mount *x = NULL; (x = mount_next_of_store(all_mounts(w), store, x));) {
+        displaced = displaced || x->state == MOUNT_DISPLACED;
+        live = live || x->state == MOUNT_LIVE;
+    }
+    return (displaced && !live) || built_in_is_hidden(w, path, store);
 }
 
 static const char *new_store(struct vault_work *w, const char *path, const char *uuid)
 {
     const char *store = store_of(w, path);
     bool nested = strchr(path, '/');
-    if (strlen(store) <= SECRET_NAMESPACE_MAX && !store_is_taken(w, store) &&
-        !(nested && namespace_exists(w, store)) && is_auth(path) == !strncmp(store, "auth:", 5))
+    if (strlen(store) <= SECRET_NAMESPACE_MAX && !store_is_taken(w, path, store) &&
+        !(nested && namespace_exists(w, store)) &&
+        mount_is_auth(path) == !strncmp(store, "auth:", 5))
         return store;
     return VAULT_TEXT(w, "%s-%.8s", strlen(store) <= STORE_STEM_MAX ? store : "mount", uuid);
 }
@@ -406,7 +510,7 @@ static bool enable(struct vault_work *w, const char *path)
     struct vault_mount m;
     if (!type[0])
         return VAULT_BAD(w, "backend type must be specified as a string");
-    if (!k->engine || k->fixed || (k->engine >= VAULT_ENGINE_TOKEN) != is_auth(path))
+    if (!k->engine || k->fixed || (k->engine >= VAULT_ENGINE_TOKEN) != mount_is_auth(path))
         return VAULT_BAD(w, "plugin not found in the catalog: %.100s", type);
     if (!tuning)
         return VAULT_BAD(w, "config: %s", why);
@@ -423,7 +527,7 @@ static bool enable(struct vault_work *w, const char *path)
     if (!w->by_policy && !is_kv(&m))
         return vault_check_err(w, ERR_PERMISSION_DENIED);
     /* A home of an older release keeps what another home wrote below a disabled auth method. */
-    if (is_auth(path) && !is_built_in_auth(m.store) && w->node->machine.regions)
+    if (mount_is_auth(path) && !is_built_in_auth(m.store) && w->node->machine.regions)
         remove_credentials(w, m.store);
     return path_is_free(w, path, m.engine) && save_mount(w, path, record);
 }
@@ -432,20 +536,50 @@ static bool enable(struct vault_work *w, const char *path)
 static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
 {
     const char *own = vault_mount_accessor(w, m);
+    struct span of_type = span_text(VAULT_TEXT(w, "auth_%s_", m->type));
     json_t *all = vault_names(w, BEARER_MOUNTS, true);
     vault_remove(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", own));
     for (size_t i = 0, n = 0; i < json_array_size(all) && n < OTHER_ACCESSORS_MAX; i++) {
         const char *key = VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_item(all, i));
         const struct kv_version *v = vault_store_get(w, key);
-        if (!v || !span_is(kv_value(v), m->store) || !strcmp(vault_item(all, i), own))
+        if (!v || !span_is(kv_value(v), m->store) || !strcmp(vault_item(all, i), own) ||
+            !span_starts(span_text(vault_item(all, i)), of_type))
             continue;
         vault_remove(w, key);
         n++;
     }
 }
 
+/* Returns an auth method that has the same roles or users as m, or NULL. With `placed`, it must be
+ * live or have a record. */
+static const struct mount *sharing_roles(struct vault_work *w, const struct vault_mount *m,
+                                         bool placed)
+{
+    const struct mount *x = NULL;
+    while ((x = mount_next_of_store(all_mounts(w), m->store, x)))
+        if (mount_shares_roles(x, m->type, m->store) &&
+            (!placed || x->recorded || x->state == MOUNT_LIVE))
+            break;
+    return x;
+}
+
+/* Removes the keys that belong to a store, whatever the type of its mount. */
+static void remove_store(struct vault_work *w, const struct vault_mount *m)
+{
+    if (mount_is_auth(m->path))
+        remove_credentials(w, m->store);
+    else
+        vault_remove_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", m->store));
+    if (w->node->machine.regions)
+        vault_put(w, KEYS_DISABLED_STORE, span_text(m->store));
+    vault_remove(w, VAULT_TEXT(w, MOUNT_STORES "%s", m->store));
+}
+
+/* Two homes may have given one store to mounts of different types. What they have in common is then
+ * removed with the last of them. */
 static bool disable(struct vault_work *w, const struct vault_mount *m)
 {
+    bool shared = mount_sharing_store(all_mounts(w), m->type, m->store);
     const char *prefix = vault_mount_prefix(w, m),
                *ring = VAULT_TEXT(w, SECRET_SEAL "/%s", m->store);
     if (kind_of(m->type)->fixed)
@@ -453,11 +587,11 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (!w->by_policy && !(is_kv(m) && vault_roles_allow(w, &w->caller.token, prefix, true) &&
                            vault_roles_allow(w, &w->caller.token, ring, true)))
         return vault_check_err(w, ERR_PERMISSION_DENIED);
-    if (!is_auth(m->path) && !seal_is_unsealed(w->node))
+    if (!mount_is_auth(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
-    vault_remove_prefix(w, prefix);
-    if (!is_auth(m->path))
-        vault_remove_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", m->store));
+    vault_guard_key(w, MOUNT_TABLE_VERSION);
+    if (!sharing_roles(w, m, false))
+        vault_remove_prefix(w, prefix);
     if (m->engine == VAULT_ENGINE_TRANSIT)
         vault_destroy_kept_keys(w, prefix);
     if (is_kv(m)) {
@@ -467,19 +601,16 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
         vault_remove(w, ring);
         vault_remove(w, VAULT_TEXT(w, SECRET_SETTINGS "%s", m->store));
     }
-    if (is_auth(m->path)) {
-        remove_credentials(w, m->store);
+    if (mount_is_auth(m->path))
         remove_accessors(w, m);
-    }
     /* Tokens of a built-in auth method may have no mount accessor, so a marker key is written to
      * revoke them. */
     if (is_built_in_auth(m->store))
         vault_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
                   span_text(vault_make_uuid(w, NULL)));
-    if (w->node->machine.regions)
-        vault_put(w, KEYS_DISABLED_STORE, span_text(m->store));
-    vault_remove(w, VAULT_TEXT(w, STORES "%s", m->store));
-    vault_remove(w, record_key(w, m->path));
+    if (!shared)
+        remove_store(w, m);
+    remove_records(w, m, "");
     return true;
 }
 
@@ -488,8 +619,8 @@ bool vault_on_mount(struct vault_work *w)
     bool auth = w->route->op == VAULT_AUTH;
     const char *path = VAULT_TEXT(w, "%s%s", auth ? "auth/" : "", w->names.name);
     struct vault_mount m;
-    bool found = find_exactly(w, path, &m), there = found && vault_mount_exists(w, &m);
-    if (w->request.method != VAULT_GET && auth != is_auth(path))
+    bool found = find_listed(w, path, &m), there = found && vault_mount_exists(w, &m);
+    if (w->request.method != VAULT_GET && auth != mount_is_auth(path))
         return VAULT_BAD(w, "auth methods are enabled and disabled at sys/auth");
     if (w->request.method == VAULT_POST)
         return enable(w, path);
@@ -513,6 +644,11 @@ bool vault_on_tune(struct vault_work *w)
     json_t *record = record_of(w, &m);
     if (w->request.method == VAULT_POST && m.engine <= VAULT_ENGINE_CUBBYHOLE)
         return VAULT_BAD(w, "cannot tune \"%s/\"", path);
+    /* Tuning gives a built-in mount a record, which must not displace another. */
+    const struct mount *below = m.record ? NULL : mount_overlapping(recorded_mounts(w), path);
+    if (w->request.method == VAULT_POST && below)
+        return VAULT_BAD(w, "cannot tune \"%s/\": move the mount %s/ first", path,
+                         mount_name(below, w->arena));
     if (w->request.method == VAULT_POST)
         return apply_tuning(w, record, w->in) && save_mount(w, path, record);
     w->out.repeated = vault_respond_data(w, config_of(&m, true));
@@ -537,14 +673,18 @@ bool vault_on_remount(struct vault_work *w)
     const char *to = without_slashes(w, jsonr_get_string(w->in, "to")),
                *id = vault_make_uuid(w, NULL);
     struct vault_mount m;
-    if (!find_exactly(w, from, &m) || !vault_mount_exists(w, &m))
+    if (!find_listed(w, from, &m) || !vault_mount_exists(w, &m))
         return VAULT_BAD(w, "no matching mount at \"%.200s/\"", from);
-    if (kind_of(m.type)->fixed || is_auth(from) != is_auth(to) || !strcmp(from, to))
+    if (kind_of(m.type)->fixed || mount_is_auth(from) != mount_is_auth(to) || !strcmp(from, to))
         return VAULT_BAD(w, "cannot remount \"%s/\" to \"%.200s/\"", from, to);
+    const struct mount *other = is_displaced_name(from) ? sharing_roles(w, &m, true) : NULL;
+    if (other)
+        return VAULT_BAD(w, "%s/ shares its roles and users with %s/; disable one of them", from,
+                         mount_name(other, w->arena));
     json_t *record = record_of(w, &m);
     vault_set(record, "migration_id", id);
     vault_set(record, "moved_from", from);
-    vault_remove(w, record_key(w, from));
+    vault_guard_mount(w, &m);
     w->out.repeated = vault_respond_data(w, json_pack("{ss}", "migration_id", id));
     if (is_kv(&m))
         vault_warn(w, VAULT_TEXT(w,
@@ -556,9 +696,10 @@ bool vault_on_remount(struct vault_work *w)
 
 bool vault_on_remount_status(struct vault_work *w)
 {
-    json_t *paths = vault_names(w, MOUNTS, true);
+    json_t *paths = vault_names(w, MOUNT_RECORDS, true);
     for (size_t i = 0; i < json_array_size(paths); i++) {
-        json_t *record = vault_read_record(w, VAULT_TEXT(w, MOUNTS "%s", vault_item(paths, i)));
+        json_t *record =
+            vault_read_record(w, VAULT_TEXT(w, MOUNT_RECORDS "%s", vault_item(paths, i)));
         if (vault_is(record, "migration_id", w->names.name))
             return vault_respond_data(
                 w, json_pack("{sss{ss+ssss}}", "migration_id", w->names.name, "migration_info",

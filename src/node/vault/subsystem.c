@@ -25,6 +25,7 @@ static bool open(struct node *n)
         s->lanes[lane] = thread_pool_open(&n->alloc, n->loop, "confman-vault", THREAD_NORMAL,
                                           VAULT_LANE_THREADS);
     buf_open(&s->swept, &n->alloc);
+    arena_open_small(&s->mounts_arena, &n->alloc);
     return true;
 }
 
@@ -39,6 +40,7 @@ static void end(struct node *n)
     json_decref(s->allowances);
     json_decref(s->key_sets);
     buf_close(&s->swept);
+    arena_close(&s->mounts_arena);
     token_counts_close(&s->tokens);
     mem_free(&n->alloc, s, sizeof(*s));
     n->state.vault = NULL;
@@ -47,11 +49,20 @@ static void end(struct node *n)
 static void changed(struct node *n, const struct machine_done *d)
 {
     token_counts_apply_changes(&n->state.vault->tokens, d->own, d->n_own);
+    for (size_t i = 0; i < d->n_own; i++)
+        if (span_starts(kv_key(d->own[i].now), SPAN(MOUNT_RECORDS)))
+            n->state.vault->mounts_valid = false;
+}
+
+static void installed(struct node *n)
+{
+    n->state.vault->mounts_valid = false;
 }
 
 static void dropped(struct node *n)
 {
     token_counts_reset(&n->state.vault->tokens);
+    n->state.vault->mounts_valid = false;
 }
 
 /* A command that is applied in steps reports its changes when it is complete. */
@@ -73,6 +84,7 @@ const struct subsystem vault_subsystem = { .name = "vault",
                                            .end = end,
                                            .changed = changed,
                                            .dropped = dropped,
+                                           .installed = installed,
                                            .step = step,
                                            .tick = tick,
                                            .serves = "vault",

@@ -239,6 +239,7 @@ void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *
     w->txn = &t;
     w->pool = json_array();
     w->out = (struct vault_answer){ 0 };
+    w->all_mounts = (struct mount_table){ 0 };
     w->waits = w->delegated = false;
     w->stepped = NULL;
     w->new_token = NULL;

@@ -15,6 +15,7 @@
 #include <stdatomic.h>
 #include "api/rest/rest.h"
 #include "base/check.h"
+#include "core/mount/mount.h"
 #include "core/txn/txn.h"
 #include "node/call/pipeline.h"
 #include "node/config/config.h"
@@ -50,7 +51,10 @@ enum { VAULT_LANE_THREADS = 4 };
 
 struct vault_state {
     struct token_counts tokens;
-    struct prng prng; /* jitter for retries */
+    struct prng prng;          /* jitter for retries */
+    struct mount_table mounts; /* cache of the mounts that have records */
+    struct arena mounts_arena;
+    bool mounts_valid;
     /* The remaining fields are set up by the first call of vault_state. */
     json_t *records, *policies; /* parse caches, keyed by source text */
     size_t cached_bytes;
@@ -119,6 +123,7 @@ struct vault_work {
 
     /* The remaining fields are reset each time the request's handler runs. */
     struct vault_mount mount;
+    struct mount_table all_mounts; /* read on demand */
     const struct vault_route *route;
     struct vault_names names;
     const char *key; /* store key of the secret, role or transit key that the path names */

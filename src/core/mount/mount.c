@@ -1,0 +1,309 @@
+/* Derives the mount table; see mount.h. */
+#include "core/mount/mount.h"
+#include <string.h>
+#include "base/format.h"
+#include "base/hash.h"
+#include "core/bearer/bearer.h"
+#include "core/secret/secret.h"
+#include "wire/json/json.h"
+
+bool mount_is_auth(const char *path)
+{
+    return strncmp(path, "auth/", 5) == 0;
+}
+
+const char *mount_name(const struct mount *m, struct arena *arena)
+{
+    if (m->state != MOUNT_DISPLACED)
+        return m->path;
+    return arena_format(arena, "%s" MOUNT_DISPLACED_PREFIX "%s:%s",
+                        mount_is_auth(m->path) ? "auth/" : "", m->type, m->store);
+}
+
+bool mount_key_is_bookkeeping(struct span key)
+{
+    return span_is(key, MOUNT_TABLE_VERSION) || span_starts(key, SPAN(MOUNT_STORES));
+}
+
+struct mount *mount_decode(struct span key, struct span value, struct arena *arena)
+{
+    struct span path = span_from(key, strlen(MOUNT_RECORDS));
+    struct mount *m = ARENA_NEW(arena, struct mount);
+    char why[JSONR_WHY_MAX];
+    json_t *record;
+    if (!value.len || jsonr_read(value, &record, why) != ERR_OK)
+        record = NULL;
+    path.len -= path.len && path.data[path.len - 1] == '/';
+    m->path = arena_text(arena, path);
+    m->type = arena_text(arena, jsonr_get_text(record, "type"));
+    m->store = arena_text(arena, jsonr_get_text(record, "store"));
+    m->uuid = arena_text(arena, jsonr_get_text(record, "uuid"));
+    m->recorded = true;
+    json_decref(record);
+    return m;
+}
+
+/* ---- lookup ---- */
+
+static size_t bucket_of(const struct mount_table *t, struct span name)
+{
+    return hash_bytes(name, 0) % t->n_buckets;
+}
+
+static struct mount *find_at(const struct mount_table *t, struct span path)
+{
+    struct mount *m = t->by_path[bucket_of(t, path)];
+    while (m && !span_is(path, m->path))
+        m = m->next_by_path;
+    return m && m->state != MOUNT_DUPLICATE ? m : NULL;
+}
+
+const struct mount *mount_at(const struct mount_table *t, struct span path)
+{
+    return find_at(t, path);
+}
+
+const struct mount *mount_next_of_store(const struct mount_table *t, const char *store,
+                                        const struct mount *after)
+{
+    const struct mount *m =
+        after ? after->next_by_store : t->by_store[bucket_of(t, span_text(store))];
+    while (m && strcmp(m->store, store) != 0)
+        m = m->next_by_store;
+    return store[0] ? m : NULL;
+}
+
+const struct mount *mount_sharing_store(const struct mount_table *t, const char *type,
+                                        const char *store)
+{
+    const struct mount *m = NULL;
+    while ((m = mount_next_of_store(t, store, m)))
+        if (m->state != MOUNT_DUPLICATE && strcmp(m->type, type) != 0)
+            break;
+    return m;
+}
+
+/* The built-in AppRole mount has a prefix of its own. */
+bool mount_shares_roles(const struct mount *m, const char *type, const char *store)
+{
+    return m->state != MOUNT_DUPLICATE && mount_is_auth(m->path) && !strcmp(m->store, store) &&
+           strcmp(m->type, type) != 0 &&
+           (strcmp(store, "auth:approle") != 0 ||
+            (strcmp(m->type, "approle") != 0 && strcmp(type, "approle") != 0));
+}
+
+static bool is_at_or_below(const char *path, const char *top)
+{
+    size_t len = strlen(top);
+    return strncmp(path, top, len) == 0 && (!path[len] || path[len] == '/');
+}
+
+static bool overlaps(const char *a, const char *b)
+{
+    return is_at_or_below(a, b) || is_at_or_below(b, a);
+}
+
+const struct mount *mount_overlapping(const struct mount_table *t, const char *path)
+{
+    const struct mount *m = t->first;
+    while (m && !(m->recorded && m->state != MOUNT_DUPLICATE && overlaps(m->path, path)))
+        m = m->next;
+    return m;
+}
+
+bool mount_built_in_is_hidden(const struct mount_table *t, const struct kv *kv, const char *path,
+                              const char *store, struct arena *arena)
+{
+    for (const struct mount *m = NULL; (m = mount_next_of_store(t, store, m));)
+        if (m->recorded)
+            return true;
+    return mount_at(t, span_text(path)) ||
+           kv_get(kv, ARENA_JOIN(arena, SPAN(MOUNT_STORES), span_text(store)), 0);
+}
+
+static bool is_in_the_way(const struct mount *m, const struct mount *r)
+{
+    bool same_store = strcmp(m->store, r->store) == 0;
+    bool has_path = m->recorded || m->state == MOUNT_LIVE;
+    if (same_store && strcmp(m->type, r->type) == 0)
+        return has_path && strcmp(m->path, r->path) != 0;
+    if (has_path && overlaps(m->path, r->path))
+        return true;
+    /* A record hides the built-in mount of its store. */
+    return (same_store && has_path && !m->recorded) || mount_shares_roles(m, r->type, r->store);
+}
+
+const struct mount *mount_in_the_way(const struct mount_table *t, const struct mount *r)
+{
+    const struct mount *m = t->first;
+    while (m && (m->state == MOUNT_DUPLICATE || !is_in_the_way(m, r)))
+        m = m->next;
+    return m;
+}
+
+/* ---- records ---- */
+
+struct reader {
+    struct mount_table table;
+    const struct kv *kv;
+    struct arena *arena;
+    struct span prefix; /* of the keys that are being scanned */
+    struct span found;
+};
+
+static void add(struct mount_table *t, struct mount *m)
+{
+    struct mount **of_store = &t->by_store[bucket_of(t, span_text(m->store))];
+    struct mount **of_path = &t->by_path[bucket_of(t, span_text(m->path))];
+    m->next = t->first;
+    m->next_by_store = *of_store;
+    t->first = *of_store = m;
+    if (m->recorded) {
+        m->next_by_path = *of_path;
+        *of_path = m;
+    }
+}
+
+static bool add_record(void *context, struct span key, const struct kv_version *v)
+{
+    struct reader *r = context;
+    if (!span_starts(key, SPAN(MOUNT_RECORDS)))
+        return false;
+    if (v && key.data[key.len - 1] == '/') {
+        struct mount *m = mount_decode(key, kv_value(v), r->arena);
+        m->era = kv_version(v) / KV_ERA_VERSIONS;
+        add(&r->table, m);
+    }
+    return true;
+}
+
+/* Within one era, a path wins against the paths below it. */
+static bool wins(const struct mount *a, const struct mount *b)
+{
+    return a->era != b->era ? a->era > b->era : strcmp(a->path, b->path) < 0;
+}
+
+static void mark_duplicate(const struct mount_table *t, struct mount *m)
+{
+    for (const struct mount *x = NULL; (x = mount_next_of_store(t, m->store, x));)
+        if (strcmp(x->type, m->type) == 0 && wins(x, m))
+            m->state = MOUNT_DUPLICATE;
+}
+
+/* A record loses even to one that is displaced itself. Removing a record therefore never displaces
+ * a live one. */
+static void mark_displaced(const struct mount_table *t, struct mount *m)
+{
+    for (const char *slash = m->path; (slash = strchr(slash, '/')); slash++) {
+        struct mount *above = find_at(t, span_of(m->path, (size_t)(slash - m->path)));
+        if (above)
+            (wins(above, m) ? m : above)->state = MOUNT_DISPLACED;
+    }
+    for (const struct mount *x = NULL; (x = mount_next_of_store(t, m->store, x));)
+        if (mount_shares_roles(x, m->type, m->store) && wins(x, m))
+            m->state = MOUNT_DISPLACED;
+}
+
+static size_t count_keys(const struct kv *kv, const char *prefix, struct arena *arena)
+{
+    return (size_t)kv_count(kv, span_text(prefix), kv_prefix_end(span_text(prefix), arena));
+}
+
+static struct mount_table read_records(const struct kv *kv, size_t others, struct arena *arena)
+{
+    size_t n = count_keys(kv, MOUNT_RECORDS, arena) + others + 1;
+    struct reader r = { .table = { .by_path = ARENA_ARRAY(arena, struct mount *, n),
+                                   .by_store = ARENA_ARRAY(arena, struct mount *, n),
+                                   .n_buckets = n },
+                        .arena = arena };
+    kv_scan(kv, SPAN(MOUNT_RECORDS), 0, add_record, &r);
+    for (struct mount *m = r.table.first; m; m = m->next)
+        mark_duplicate(&r.table, m);
+    for (struct mount *m = r.table.first; m; m = m->next)
+        if (m->state != MOUNT_DUPLICATE)
+            mark_displaced(&r.table, m);
+    return r.table;
+}
+
+struct mount_table mount_table_read_records(const struct kv *kv, struct arena *arena)
+{
+    return read_records(kv, 0, arena);
+}
+
+/* ---- mounts without a record ---- */
+
+/* Adds a mount unless the table has it. `path` is that of the built-in mount, if it is one. */
+static void add_unrecorded(struct reader *r, const char *type, const char *store, const char *path,
+                           const char *uuid)
+{
+    for (const struct mount *x = NULL; (x = mount_next_of_store(&r->table, store, x));)
+        if (strcmp(x->type, type) == 0)
+            return;
+    struct mount *m = ARENA_NEW(r->arena, struct mount);
+    *m = (struct mount){ .path = path, .type = type, .store = store, .uuid = uuid };
+    if (!path)
+        m->path = uuid[0] ? "auth/" : "";
+    if (!path || mount_built_in_is_hidden(&r->table, r->kv, path, store, r->arena))
+        m->state = MOUNT_DISPLACED;
+    add(&r->table, m);
+}
+
+/* An accessor has the form auth_TYPE_UUID, and its value is the store. */
+static bool add_accessor(void *context, struct span key, const struct kv_version *v)
+{
+    struct reader *r = context;
+    if (!span_starts(key, SPAN(BEARER_MOUNTS "auth_")))
+        return false;
+    struct span uuid = span_from(key, strlen(BEARER_MOUNTS "auth_"));
+    struct span type = bearer_next(&uuid, '_');
+    if (v && uuid.len && kv_value(v).len)
+        add_unrecorded(r, arena_text(r->arena, type), arena_text(r->arena, kv_value(v)), NULL,
+                       arena_text(r->arena, uuid));
+    return true;
+}
+
+static bool find_first(void *context, struct span key, const struct kv_version *v)
+{
+    struct reader *r = context;
+    if (v && span_starts(key, r->prefix))
+        r->found = arena_copy(r->arena, key);
+    return !v;
+}
+
+/* Adds a secrets engine for each store that is named by the path segment after the prefix. */
+static void add_engines(struct reader *r, const char *type, const char *prefix)
+{
+    r->prefix = span_text(prefix);
+    for (struct span from = r->prefix;;) {
+        r->found = SPAN_NONE;
+        kv_scan(r->kv, from, 0, find_first, r);
+        if (!r->found.len)
+            return;
+        struct span rest = span_from(r->found, r->prefix.len), name = bearer_next(&rest, '/');
+        const char *store = arena_text(r->arena, name);
+        if (name.len && !span_starts(name, SPAN("auth:")))
+            add_unrecorded(r, type, store, strcmp(type, "kv") ? NULL : store, "");
+        from = r->found.len > r->prefix.len + name.len
+                   ? ARENA_JOIN(r->arena, r->prefix, name, SPAN("0")) /* follows the slash */
+                   : ARENA_JOIN(r->arena, r->found, span_of("", 1));
+    }
+}
+
+struct mount_table mount_table_read(const struct kv *kv, struct arena *arena)
+{
+    struct reader r = { .table = read_records(kv, count_keys(kv, SECRET_SEAL "/", arena), arena),
+                        .kv = kv,
+                        .arena = arena };
+    add_engines(&r, "kv", SECRET_SETTINGS);
+    add_engines(&r, "kv", SECRET_SEAL "/");
+    add_engines(&r, "kv", SECRET_ROOT);
+    add_engines(&r, "transit", SECRET_TRANSIT "~");
+    if (kv_count(kv, SPAN(SECRET_TRANSIT), SPAN(SECRET_TRANSIT "~")))
+        add_unrecorded(&r, "transit", "transit", "transit", "");
+    if (count_keys(kv, BEARER_ROLES, arena))
+        add_unrecorded(&r, "approle", "auth:approle", "auth/approle", "");
+    if (count_keys(kv, "confman/vault/data/auth:userpass/role/", arena))
+        add_unrecorded(&r, "userpass", "auth:userpass", "auth/userpass", "");
+    kv_scan(kv, SPAN(BEARER_MOUNTS "auth_"), 0, add_accessor, &r);
+    return r.table;
+}
