@@ -218,7 +218,8 @@ static const char *prepare_reads(struct vault_work *w, const struct vault_key *k
                                  const struct operation *b, json_t *in, struct item *it)
 {
     int64_t version = it->reads.version;
-    const char *why = prepare_use(w, k, in, it->by_hmac, &it->reads);
+    const char *why = check_supported(w, b, k->type, in, it->by_hmac);
+    why = why ? why : prepare_use(w, k, in, it->by_hmac, &it->reads);
     for (size_t i = 0; i < b->kept.n; i++) {
         const struct vault_key *kept = &b->kept.items[i];
         struct key_use u = { .version = version };
@@ -235,6 +236,16 @@ static const char *prepare_reads(struct vault_work *w, const struct vault_key *k
         }
     }
     return why;
+}
+
+/* True if a key that another home region wrote has a type that supports the operation. */
+static bool kept_key_supports(struct vault_work *w, const struct operation *b, json_t *in,
+                              bool by_hmac)
+{
+    for (size_t i = 0; i < b->kept.n; i++)
+        if (!check_supported(w, b, b->kept.items[i].type, in, by_hmac))
+            return true;
+    return false;
 }
 
 static int64_t newest_version(const struct vault_key *k, const struct operation *b)
@@ -302,7 +313,8 @@ static const char *prepare(struct vault_work *w, const struct vault_key *k,
     it->by_hmac = b->op == VAULT_TRANSIT_HMAC ||
                   (b->op == VAULT_TRANSIT_VERIFY && jsonr_get_string(in, "hmac")[0]);
     const char *why = check_supported(w, b, b->type, in, it->by_hmac);
-    why = why ? why : prepare_input(w, in, it);
+    if (!why || (only_reads && kept_key_supports(w, b, in, it->by_hmac)))
+        why = prepare_input(w, in, it);
     if (!why && (only_reads || b->op == VAULT_TRANSIT_REWRAP))
         why = prepare_proof(w, k, b, in, it);
     if (why || only_reads)
@@ -487,6 +499,14 @@ static bool respond_results(struct vault_work *w, const struct operation *b, str
     return vault_respond_data(w, json_pack("{sO}", "batch_results", all));
 }
 
+static bool has_asymmetric_key(const struct operation *b)
+{
+    bool found = b->type->family >= CRYPTO_ED25519;
+    for (size_t i = 0; i < b->kept.n; i++)
+        found = found || b->kept.items[i].type->family >= CRYPTO_ED25519;
+    return found;
+}
+
 bool vault_on_transit(struct vault_work *w)
 {
     struct vault_key k;
@@ -507,7 +527,7 @@ bool vault_on_transit(struct vault_work *w)
         b->items[i].error = prepare(w, &k, b, json_array_get(items, i), &b->items[i]);
     if (w->err != ERR_OK || !versions_fit(w, b) || !count_encryptions(w, &k, b))
         return false;
-    if (k.type->family >= CRYPTO_ED25519)
+    if (has_asymmetric_key(b))
         return vault_job(w, VAULT_LANE_CRYPTO, compute, w->state = b);
     buf_open(&results, w->arena->alloc);
     compute(b, &results);
