@@ -109,14 +109,48 @@ static bool save_role(struct vault_work *w, const struct role *r)
                                         : save_binary(w, r);
 }
 
+static struct role load_if_has_id(struct vault_work *w, const char *name, const char *id)
+{
+    struct role r = load_role(w, name);
+    if (!crypto_equal(span_text(jsonr_get_string(r.record, "role_id")), span_text(id)))
+        r.record = NULL;
+    return r;
+}
+
+struct role_search {
+    struct vault_work *work;
+    const char *id;
+    struct span prefix, member; /* the "role_id" member as JSON, to avoid parsing each role */
+    struct role found;
+};
+
+static bool visit_role(void *context, struct span key, const struct kv_version *v)
+{
+    struct role_search *s = context;
+    if (!span_starts(key, s->prefix))
+        return false;
+    if (v && v->value_size &&
+        memmem(kv_value(v).data, v->value_size, s->member.data, s->member.len))
+        s->found = load_if_has_id(s->work,
+                                  arena_text(s->work->arena, span_from(key, s->prefix.len)), s->id);
+    return !s->found.record;
+}
+
+/* The index of role IDs is only a hint. A role and its index entry are separate keys, so after two
+ * home regions have written, one may have won and the other lost. A miss then takes a scan. */
 static struct role find_by_id(struct vault_work *w, const char *id)
 {
     const struct kv_version *v = vault_store_get(w, vault_record_key(w, "role-id", id));
     const char *dot = strchr(id, '.');
-    struct role r = load_role(w, v ? arena_text(w->arena, kv_value(v)) : dot ? dot + 1 : "");
-    if (!crypto_equal(span_text(jsonr_get_string(r.record, "role_id")), span_text(id)))
-        r.record = NULL;
-    return r;
+    const char *name = v ? arena_text(w->arena, kv_value(v)) : dot ? dot + 1 : "";
+    struct role_search s = { w, id, .found = load_if_has_id(w, name, id) };
+    if (s.found.record || !id[0] || !w->node->machine.regions)
+        return s.found;
+    struct span text = vault_encode_json(w, vault_autorelease(w, vault_json(span_text(id))));
+    s.member = ARENA_JOIN(w->arena, SPAN("\"role_id\":"), text);
+    s.prefix = span_text(vault_mount_prefix(w, &w->mount));
+    kv_scan(w->node->machine.kv, s.prefix, 0, visit_role, &s);
+    return s.found;
 }
 
 /* ---- secret IDs in the store ---- */
@@ -233,14 +267,16 @@ static bool update_role_id(struct vault_work *w, const struct role *r, const cha
     const char *id = jsonr_get_string(r->record, "role_id");
     if (!id[0] || strlen(id) > ROLE_ID_MAX)
         return VAULT_BAD(w, "a role_id has 1 to %d bytes", ROLE_ID_MAX);
-    if (strcmp(id, before) == 0)
+    const char *index_key = vault_record_key(w, "role-id", id);
+    bool same = strcmp(id, before) == 0;
+    if (same && vault_store_get(w, index_key))
         return true;
-    if (find_by_id(w, id).record)
+    if (!same && find_by_id(w, id).record)
         return VAULT_BAD(w, "role_id already in use");
-    if (before[0])
+    if (!same && before[0])
         vault_remove(w, vault_record_key(w, "role-id", before));
     if (!id_names_role(id, r->name))
-        vault_put(w, vault_record_key(w, "role-id", id), span_text(r->name));
+        vault_put(w, index_key, span_text(r->name));
     return true;
 }
 

@@ -12,11 +12,19 @@ static bool load_reviewer(struct vault_work *w, struct vault_key *k)
     return vault_key_load(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/reviewer", w->mount.store), k);
 }
 
+/* The config says if it has no reviewer. One that is stored all the same belongs to a config that
+ * another home region wrote, and may be meant for another API server. */
+static bool has_reviewer(json_t *config, const struct vault_key *reviewer)
+{
+    return reviewer->latest && !jsonr_get_bool(config, "no_reviewer");
+}
+
 static bool save_reviewer(struct vault_work *w, struct vault_key *k)
 {
     const char *token = jsonr_get_string(w->in, "token_reviewer_jwt");
     struct vault_material m = { .key = span_of(token, strcspn(token, " \r\n")) };
     if (!m.key.len) {
+        json_object_set_new(w->in, "no_reviewer", json_true());
         vault_remove(w, k->at);
         return true;
     }
@@ -45,7 +53,8 @@ bool vault_on_kubernetes_config(struct vault_work *w)
         json_t *out = vault_fields_show(
             VAULT_TEXT(w, "%s " VAULT_KUBERNETES_CONFIG_UNSET, w->route->fields), stored);
         json_object_del(out, "token_reviewer_jwt");
-        json_object_set_new(out, "token_reviewer_jwt_set", json_boolean(reviewer.latest));
+        json_object_set_new(out, "token_reviewer_jwt_set",
+                            json_boolean(has_reviewer(stored, &reviewer)));
         return vault_respond_data(w, out);
     }
     if (vault_is(w->in, "kubernetes_host", "") || !fetch_allows(review_url(w, w->in)))
@@ -131,7 +140,8 @@ static bool request_review(struct vault_work *w, json_t *config, json_t *role,
     struct vault_material m = { .key = span_text(jwt) };
     struct vault_key reviewer;
     if (!load_reviewer(w, &reviewer) ||
-        (reviewer.latest && vault_key_decrypt_material(w, &reviewer, reviewer.latest, &m)))
+        (has_reviewer(config, &reviewer) &&
+         vault_key_decrypt_material(w, &reviewer, reviewer.latest, &m)))
         return false;
     if (!vault_is(role, "audience", ""))
         json_object_set_new(spec, "audiences",
@@ -141,7 +151,7 @@ static bool request_review(struct vault_work *w, json_t *config, json_t *role,
         VAULT_TEXT(w, "Authorization: Bearer %s", arena_text(w->arena, m.key));
     if (local && !ca[0] && access(OWN_ACCOUNT "ca.crt", R_OK) == 0)
         f->request.ca_file = OWN_ACCOUNT "ca.crt";
-    f->token_file = local && !reviewer.latest ? OWN_ACCOUNT "token" : NULL;
+    f->token_file = local && !has_reviewer(config, &reviewer) ? OWN_ACCOUNT "token" : NULL;
     return vault_fetch(w, f, review_url(w, config), ca);
 }
 
