@@ -7,7 +7,7 @@ import unittest
 import pytest
 
 from lib.node import confman_only
-from lib.region_secrets import vault
+from lib.region_secrets import TEXT, vault
 from lib.regions import Federation, eventually
 
 pytestmark = pytest.mark.check
@@ -214,6 +214,71 @@ class TwoHomes(unittest.TestCase):
         accessors = self.us.cli("get", "confman/vault/accessor/", "--prefix")
         self.assertIn("auth:other", accessors)
         self.assertNotIn("auth:twice", accessors)
+
+    def test_narrowed_token_role_stays_narrow(self):
+        role = "auth/token/roles/deploy"
+        self.call(self.eu, role, allowed_policies="app,admin")
+        with self.two_homes():
+            self.call(self.eu, role, allowed_policies="app", token_num_uses=5)
+            self.call(self.us, role, renewable=False)
+        data = self.call(self.ap, role, "GET")["data"]
+        self.assertEqual([data[f] for f in ("allowed_policies", "token_num_uses", "renewable")],
+                         [["app"], 5, False])
+        self.assertEqual(vault(self.ap, "auth/token/create/deploy", policies=["admin"]).status, 400)
+        self.call(self.us, role, allowed_policies="app,admin")
+        self.all.settle()
+        self.call(self.ap, "auth/token/create/deploy", policies=["admin"])
+
+    def test_reported_role_id_logs_in(self):
+        def login(role_id):
+            return vault(self.ap, "auth/ids/login", role_id=role_id).status
+
+        self.call(self.eu, "sys/auth/ids", type="approle")
+        for name in "abc":
+            self.call(self.eu, "auth/ids/role/" + name, role_id=name + "-old", bind_secret_id=False,
+                      token_bound_cidrs="127.0.0.0/8")
+        with self.two_homes():
+            self.call(self.eu, "auth/ids/role/a/role-id", role_id="a-new")
+            self.call(self.us, "auth/ids/role/a", token_ttl="1h")
+            self.call(self.eu, "auth/ids/role/b/role-id", role_id="b-lost")
+            self.call(self.us, "auth/ids/role/b/role-id", role_id="b-new")
+            # The new home's deletion of this index entry wins.
+            self.call(self.eu, "auth/ids/role/c/role-id", role_id="shared")
+            self.call(self.us, "auth/ids/role/d", role_id="shared")
+            self.call(self.us, "auth/ids/role/d", "DELETE")
+        for name, role_id in dict(a="a-new", b="b-new", c="shared").items():
+            reported = self.call(self.ap, "auth/ids/role/%s/role-id" % name, "GET")["data"]
+            self.assertEqual((reported["role_id"], login(role_id)), (role_id, 200))
+        self.assertEqual([login(i) for i in ("a-old", "b-old", "b-lost", "c-old")], [400] * 4)
+        self.assertEqual(vault(self.us, "auth/ids/role/e", role_id="shared").status, 400)
+
+    def test_reviewer_token_belongs_to_its_config(self):
+        self.call(self.eu, "sys/auth/pods", type="kubernetes")
+        with self.two_homes():
+            self.call(self.eu, "auth/pods/config", kubernetes_host="https://127.0.0.1:1",
+                      token_reviewer_jwt="for the first server")
+            self.call(self.us, "auth/pods/config", kubernetes_host="https://127.0.0.1:2")
+        data = self.call(self.ap, "auth/pods/config", "GET")["data"]
+        self.assertEqual((data["kubernetes_host"], data["token_reviewer_jwt_set"]),
+                         ("https://127.0.0.1:2", False))
+
+    def test_transit_keys_of_different_types(self):
+        self.call(self.eu, "sys/mounts/typed", type="transit")
+        with self.two_homes():
+            for key, old, new in (("e", "aes256-gcm96", "ed25519"),
+                                  ("s", "ed25519", "aes256-gcm96")):
+                self.call(self.eu, "typed/keys/" + key, type=old)
+                self.call(self.us, "typed/keys/" + key, type=new)
+            ciphertext = self.call(self.eu, "typed/encrypt/e", plaintext=TEXT)["data"]["ciphertext"]
+            signature = self.call(self.eu, "typed/sign/s", input=TEXT)["data"]["signature"]
+        self.assertEqual(self.call(self.ap, "typed/decrypt/e", ciphertext=ciphertext)["data"],
+                         dict(plaintext=TEXT))
+        for text, valid in ((TEXT, True), ("AAAA", False)):
+            self.assertEqual(self.call(self.ap, "typed/verify/s", input=text, signature=signature)
+                             ["data"], dict(valid=valid))
+        for path, body in (("encrypt/e", dict(plaintext=TEXT)), ("sign/s", dict(input=TEXT)),
+                           ("rewrap/e", dict(ciphertext=ciphertext))):
+            self.assertEqual(vault(self.us, "typed/" + path, **body).status, 400, path)
 
     def test_conflicts_of_all_regions(self):
         keys = ["carts/%d" % i for i in range(4)]

@@ -8,10 +8,12 @@
  * If an entry has a grant whose marker its writer had not seen, the home writes the entry again
  * without the grant. That is an ordinary write, so regions converge whatever the order of
  * arrival. The marker of a deleted Vault mount or AppRole also applies to the keys below it
- * (parent.h), which the home then deletes. */
+ * (parent.h), which the home then deletes. A marker may also hold a restriction of a Vault role
+ * (restriction.h), which the home applies. */
 #include "base/format.h"
 #include "core/region/grant.h"
 #include "core/region/parent.h"
+#include "core/region/restriction.h"
 
 enum { MARKER_BYTES_MAX = 256 << 10 }; /* of the markers in one record, beyond the first */
 
@@ -19,7 +21,7 @@ enum { MARKER_BYTES_MAX = 256 << 10 }; /* of the markers in one record, beyond t
 enum { REGRANTED = 0x80 };
 
 /* A marker's key is the prefix, the entry's space and sized key, the grant's id, the revoking
- * region's origin, and the new password hash, if any. */
+ * region's origin, and the new password hash or the restriction, if any. */
 struct marker {
     uint8_t space;
     struct span key; /* empty for the deletion of a role, which applies to all users */
@@ -51,6 +53,12 @@ static bool marker_read(const struct non_kv_item *x, struct marker *out)
     take_id(&in);
     out->replacement = in.rest;
     return !in.bad;
+}
+
+static bool is_restriction(const struct region_state *s, const struct marker *m)
+{
+    struct entry e = { .space = m->space, .key = m->key };
+    return s->restriction_rules && restriction_is_in_marker(&e, m->replacement);
 }
 
 static void write_marker_prefix(uint8_t space, struct span key, struct buf *out)
@@ -144,6 +152,27 @@ static void on_grant_changed(void *context, uint64_t id, bool revoked, struct sp
                    &(struct marker){ .space = REGION_USER, .grant = grant_of_role(c->entry->key) });
 }
 
+/* A restriction's id is the write's timestamp with its high byte first, so that an entry's
+ * restrictions are applied, and replicated again, in the order of their writes. A write that
+ * lifts one keeps its marker, because the rest of the restriction must survive an expulsion. */
+static void note_restrictions(struct region_state *s, const struct entry *before,
+                              const struct entry *after, struct arena *arena)
+{
+    struct items found = { 0 };
+    struct marker m;
+    find_markers(s, after->space, after->key, NULL, &found);
+    for (size_t i = 0; i < found.list.n; i++)
+        if (marker_read(found.list.items[i], &m) && is_restriction(s, &m) &&
+            restriction_is_violated(after, m.replacement, s->alloc) &&
+            !restriction_is_violated(before, m.replacement, s->alloc))
+            add_marker(s, &(struct marker){ m.space | REGRANTED, m.key, m.grant, SPAN_NONE });
+    VEC_CLOSE(&found.list, s->alloc);
+    m = (struct marker){ after->space, after->key, __builtin_bswap64(after->hlc),
+                         restriction_of_write(before, after, arena) };
+    if (m.replacement.len)
+        add_marker(s, &m);
+}
+
 /* This marker goes first, so that it is in the same record as the deletions that it covers. */
 static void add_parent_marker(struct region_state *s, struct parent p)
 {
@@ -163,6 +192,8 @@ void revocation_note_change(struct region_state *s, const struct entry *before,
     arena_open_small(&arena, s->alloc);
     grants_compare(before, after, s->cascade_rules, &arena, on_grant_changed,
                    &(struct change){ s, after });
+    if (s->restriction_rules)
+        note_restrictions(s, before, after, &arena);
     if (s->cascade_rules && is_secret(after) && before->there == THERE_VALUE &&
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
@@ -301,18 +332,26 @@ bool revocation_deletes_child(const struct region_state *s, const struct entry *
 }
 
 /* The name of a deleted Vault policy must stay reserved, or its tokens would get the permissions of
- * a role with that name. The write that reserved it may have been discarded in an expulsion. */
-static void reserve_policy_name(struct region_state *s, const struct entry *deletion)
+ * a role with that name. The reserving key holds the policy's last text, which keeps restricting
+ * them (node/vault/policy.c). The deleting region's own write of that key may have been discarded
+ * in an expulsion, or have an older text. */
+static void reserve_policy_name(struct region_state *s, const struct entry *deletion,
+                                struct span last_text)
 {
     struct span name = span_from(deletion->key, keys_prefix(KEYS_POLICY).len);
     struct entry e = { .key = ARENA_JOIN(&s->out, SPAN(KEYS_DELETED_POLICIES), name),
                        .there = THERE_VALUE,
+                       .value = s->restriction_rules ? last_text : SPAN_NONE,
                        .time_ms = deletion->time_ms,
                        .author = deletion->author };
-    if (kv_get(s->kv, e.key, 0))
-        return;
-    struct kv_counts counts =
-        kv_counts_next((struct kv_counts){ 0 }, regions_version_era(s->table, e.key));
+    struct kv_counts counts = { 0 };
+    if (kv_get(s->kv, e.key, 0)) {
+        struct entry old = entry_find(s, REGION_KEY, e.key);
+        if (!s->restriction_rules || (!old.fate && span_equal(old.value, last_text)))
+            return;
+        counts = (struct kv_counts){ old.count, old.version };
+    }
+    counts = kv_counts_next(counts, regions_version_era(s->table, e.key));
     e.count = counts.number;
     e.version = counts.version;
     write_stamp_next(s, AUTH_GROUP, write_next_timestamp(s), &e);
@@ -335,12 +374,20 @@ static void overwrite(struct region_state *s, const struct entry *lost, struct e
     next->time_ms = cause->time_ms;
     next->author = cause->author;
     if (lost->space == REGION_KEY && keys_find_reserved_prefix(lost->key) == KEYS_POLICY)
-        reserve_policy_name(s, next);
+        reserve_policy_name(s, next, lost->value);
     write_stamp_next(s, AUTH_GROUP, write_next_timestamp(s), next);
     revocation_note_change(s, lost, next);
     entry_store(s, AUTH_GROUP, next);
     struct region_op op = write_op_of(next);
     revocation_write_record(s, next->hlc, &op, 1, &about);
+}
+
+/* True if nothing is left of a secret that was removed, except for the settings it had then. */
+static bool is_removed_secret(const struct region_state *s, const struct entry *e,
+                              const struct map *revoked, struct arena *arena)
+{
+    return s->cascade_rules && revoked->n && is_secret(e) && !grants_exist(e, arena) &&
+           map_get(revoked, grant_of_secret_settings(e, arena));
 }
 
 /* Removes from e the grants that its own markers revoke, and returns true if there were any.
@@ -353,6 +400,7 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
     struct items markers = { 0 };
     struct map revoked;
     struct marker m;
+    bool restricted = false;
     if (grants_are_tracked(e->space, e->key))
         find_markers_for(s, e, &markers);
     if (!markers.list.n)
@@ -365,21 +413,25 @@ static bool remove_revoked(const struct region_state *s, struct entry *e,
             (marker.fate ? !foresee || marker.fate != FATE_REVIEW
                          : !applies(s, e, &marker, m.grant, before)))
             continue;
+        if (is_restriction(s, &m)) {
+            if (!restriction_apply(e, m.replacement, arena))
+                continue;
+            restricted = true;
+        }
         replacements[i] = m.replacement;
         map_set(&revoked, m.grant, &replacements[i]);
         *cause = marker.hlc > cause->hlc ? marker : *cause;
     }
     e->time_ms = revoked.n ? cause->time_ms : e->time_ms;
     bool changed = revoked.n && grants_remove(e, &revoked, s->cascade_rules, arena);
-    if (s->cascade_rules && revoked.n && is_secret(e) && !grants_exist(e, arena) &&
-        map_get(&revoked, grant_of_secret_settings(e, arena))) {
+    if (is_removed_secret(s, e, &revoked, arena)) {
         e->there = THERE_DELETED;
         e->value = SPAN_NONE;
         changed = true;
     }
     map_close(&revoked);
     VEC_CLOSE(&markers.list, s->alloc);
-    return changed;
+    return changed || restricted;
 }
 
 bool revocation_keeps_secret_change(const struct region_state *s, const struct entry *lost,
@@ -475,6 +527,12 @@ static bool is_home(const struct region_state *s)
     return regions_upgraded(s->table) && (may == REGION_WRITABLE || may == REGION_DRAINED);
 }
 
+static bool has_grant(const struct region_state *s, const struct entry *e, const struct marker *m)
+{
+    return is_restriction(s, m) ? restriction_is_violated(e, m->replacement, s->alloc)
+                                : grants_include(e, m->grant, s->cascade_rules, s->alloc);
+}
+
 /* The writer of e may have dropped a marker that is not stable here yet, and then granted again
  * without leaving one of its own. Adds that marker, while the writer's vector is that of e. */
 static void note_received_grants(struct region_state *s, const struct entry *e)
@@ -486,8 +544,7 @@ static void note_received_grants(struct region_state *s, const struct entry *e)
     for (size_t i = 0; i < markers.list.n; i++) {
         struct entry marker = entry_from_non_kv_item(s, markers.list.items[i]);
         if ((marker.origin != e->origin && !entry_is_in_vector(&marker, seen)) ||
-            !marker_read(markers.list.items[i], &m) ||
-            !grants_include(e, m.grant, s->cascade_rules, s->alloc))
+            !marker_read(markers.list.items[i], &m) || !has_grant(s, e, &m))
             continue;
         struct marker again = { e->space | REGRANTED, e->key, m.grant, SPAN_NONE };
         marker = (struct entry){ .key = marker_name(s, &again, e->origin), .time_ms = e->time_ms };
@@ -537,7 +594,8 @@ void revocation_on_record(struct region_state *s, uint64_t origin, const struct 
 }
 
 /* A region whose disk was rolled back also discards records that the others have applied. They may
- * have enabled such a record's mount again, and a new marker would delete all that it holds. */
+ * have enabled such a record's mount again, and a new marker would delete all that it holds.
+ * They may also have lifted its restriction. */
 bool revocation_outlives_record(const struct region_state *s, struct span marker)
 {
     struct entry e = entry_find(s, REGION_KEY, marker);
@@ -545,7 +603,8 @@ bool revocation_outlives_record(const struct region_state *s, struct span marker
     if (e.fate != FATE_REVIEW)
         return false;
     const struct non_kv_item *x = non_kv_item_find(s, REGION_KEY, marker);
-    if (!s->cascade_rules || !x || !marker_read(x, &m) || m.grant != GRANT_CONTENTS)
+    if (!s->cascade_rules || !x || !marker_read(x, &m) ||
+        (m.grant != GRANT_CONTENTS && !is_restriction(s, &m)))
         return true;
     const struct region_ended *end =
         region_find_retired_origin(state_table(s), AUTH_GROUP, e.origin);

@@ -79,6 +79,11 @@ void region_set_mount_rules(struct region_state *s, bool enabled)
     s->mount_rules = enabled;
 }
 
+void region_set_restriction_rules(struct region_state *s, bool enabled)
+{
+    s->restriction_rules = enabled;
+}
+
 void region_set_revocation_rules(struct region_state *s, bool enabled)
 {
     s->revocation_rules = enabled;

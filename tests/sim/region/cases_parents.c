@@ -1,5 +1,6 @@
 /* Directed cases in which one home deletes a Vault mount or an AppRole while another home writes
- * below it. */
+ * below it, or narrows a role or deletes a policy that the other home changes. */
+#include "base/format.h"
 #include "core/keys/keys.h"
 #include "sim.h"
 
@@ -222,9 +223,86 @@ static void mount_enabled_again_survives_old_disk(void)
     HOLDS(has(C, MOUNT) && has(C, ROLES "a") && data_equal());
 }
 
+static bool holds(int i, const char *key, const char *value)
+{
+    const struct kv_version *v = kv_get(world.sites[i].machine.kv, span_text(key), 0);
+    return v && span_is(kv_value(v), value);
+}
+
+static const char *role_of(int subject, int max_ttl, const char *more)
+{
+    return arena_format(&world.arena, "{\"bound_subject\":\"%d\",\"token_max_ttl\":%d%s}", subject,
+                        max_ttl, more);
+}
+
+static void narrowed_role_stays_narrow(void)
+{
+    set_up();
+    for (int round = 0; round < ARRIVALS; round++) {
+        store(A, ROLES "ci", role_of(0, 90, ""));
+        settle();
+        split();
+        for (int subject = 1; subject <= 5; subject++)
+            store(A, ROLES "ci", role_of(subject, 30, ""));
+        run(TICK_MS);
+        store(B, ROLES "ci", role_of(0, 90, ",\"token_type\":\"batch\""));
+        reconnect(round);
+        HOLDS(holds(C, ROLES "ci", role_of(5, 30, ",\"token_type\":\"batch\"")));
+        return_home();
+    }
+}
+
+/* C is away, so the markers are kept while the homes widen the role again. */
+static void widened_role_survives_moves(void)
+{
+    set_up();
+    isolate(C);
+    for (int round = 0; round < 4; round++) {
+        int home = round % 2 ? B : A, next = A + B - home;
+        store(home, ROLES "ci", role_of(1, 30, ""));
+        run(1000);
+        HOLDS(!move_home(next, OWN, next));
+        store(next, ROLES "ci", role_of(0, 90, ""));
+        run(1000);
+        HOLDS(!move_home(home, OWN, home));
+        run(1000);
+        HOLDS(!move_home(next, OWN, next));
+        run(1000);
+        HOLDS(holds(next, ROLES "ci", role_of(0, 90, "")));
+    }
+    settle();
+    HOLDS(holds(C, ROLES "ci", role_of(0, 90, "")));
+}
+
+/* From the second round on, the key of the deleted policy exists, with an older text. */
+static void deleted_policy_keeps_its_last_text(void)
+{
+    set_up();
+    for (int round = ARRIVALS; round-- > 0;) {
+        const char *last = arena_format(&world.arena, "deny %d", round);
+        store(A, OWN "policy/p", "first");
+        settle();
+        split();
+        store(A, KEYS_DELETED_POLICIES "p", "first");
+        commit(A, (struct kv_op[]){ deletion(OWN "policy/p") }, 1);
+        run(TICK_MS);
+        store(B, OWN "policy/p", last);
+        reconnect(round);
+        HOLDS(!has(C, OWN "policy/p") && holds(C, KEYS_DELETED_POLICIES "p", last));
+        return_home();
+    }
+}
+
 const struct directed directed_parents[] = {
-    CASE(disabled_mount_loses_new_keys),         CASE(deleted_role_loses_new_secret_ids),
-    CASE(mount_enabled_again_keeps_its_keys),    CASE(mount_enabled_again_survives_moves),
-    CASE(copied_name_disables_nothing),          CASE(mount_enabled_again_survives_restamp),
-    CASE(mount_enabled_again_survives_old_disk), { NULL, NULL },
+    CASE(disabled_mount_loses_new_keys),
+    CASE(deleted_role_loses_new_secret_ids),
+    CASE(mount_enabled_again_keeps_its_keys),
+    CASE(mount_enabled_again_survives_moves),
+    CASE(copied_name_disables_nothing),
+    CASE(mount_enabled_again_survives_restamp),
+    CASE(mount_enabled_again_survives_old_disk),
+    CASE(narrowed_role_stays_narrow),
+    CASE(widened_role_survives_moves),
+    CASE(deleted_policy_keeps_its_last_text),
+    { NULL, NULL },
 };

@@ -1,0 +1,350 @@
+/* Finds and repeats the changes that narrow a Vault login record (restriction.h). Each field has
+ * one rule, which repeats a change on any value. A write narrows a field if that rule changes the
+ * field's old value.
+ *
+ * The rules are part of the state machine: changing the table takes a new cluster version. */
+#include "core/region/restriction.h"
+#include "wire/json/json.h"
+
+struct field;
+
+/* The change of one field. A missing value is NULL. */
+struct change {
+    const struct field *field;
+    json_t *record; /* the record that the change is repeated on */
+    json_t *old, *new;
+};
+
+/* Returns a new reference to the value that replaces `current`, or NULL to remove the field. */
+typedef json_t *rule(const struct change *c, json_t *current);
+
+struct field {
+    const char *name;
+    rule *repeat;
+    const char *nothing; /* of a list that must not become empty: an item that allows nothing */
+    const char *partner; /* of a token role's allowlist: its other half */
+    int64_t zero;        /* of a number: what 0 stands for */
+    const char *strict;  /* of a choice: its stricter value */
+    const char *unset;   /* of a choice: its default */
+};
+
+/* ---- lists ---- */
+
+static bool has_item(json_t *list, json_t *item)
+{
+    for (size_t i = 0; i < json_array_size(list); i++)
+        if (json_equal(json_array_get(list, i), item))
+            return true;
+    return false;
+}
+
+/* Returns `list` without the items that the change removed. */
+static json_t *without_removed(const struct change *c, json_t *list)
+{
+    json_t *kept = json_array();
+    for (size_t i = 0; i < json_array_size(list); i++) {
+        json_t *item = json_array_get(list, i);
+        if (!has_item(c->old, item) || has_item(c->new, item))
+            json_array_append(kept, item);
+    }
+    return kept;
+}
+
+static void append_added(const struct change *c, json_t *list)
+{
+    for (size_t i = 0; i < json_array_size(c->new); i++) {
+        json_t *item = json_array_get(c->new, i);
+        if (!has_item(c->old, item) && !has_item(list, item))
+            json_array_append(list, item);
+    }
+}
+
+/* A list of what may log in. The items that replaced the removed ones take their place. */
+static json_t *repeat_allowed(const struct change *c, json_t *current)
+{
+    if (c->field->nothing && !json_array_size(current))
+        return json_incref(json_array_size(c->new) ? c->new : current);
+    json_t *kept = without_removed(c, current);
+    if (json_array_size(kept) == json_array_size(current)) {
+        json_decref(kept);
+        return json_incref(current);
+    }
+    append_added(c, kept);
+    if (c->field->nothing && !json_array_size(kept))
+        json_array_append_new(kept, json_string(c->field->nothing));
+    return kept;
+}
+
+/* The same, for a list that allows everything if it is empty. */
+static json_t *repeat_bound(const struct change *c, json_t *current)
+{
+    return json_array_size(c->new) ? repeat_allowed(c, current) : json_incref(current);
+}
+
+/* A token role's allowlist grants its policies to the caller, so none is ever added. Without an
+ * allowlist, the role would pass on all the caller's policies. */
+static json_t *repeat_policies(const struct change *c, json_t *current)
+{
+    json_t *kept = without_removed(c, current);
+    bool alone = !json_array_size(json_object_get(c->record, c->field->partner));
+    if (alone && !json_array_size(kept) && (json_array_size(current) || json_array_size(c->new)))
+        json_array_append_new(kept, json_string("default"));
+    if (json_array_size(kept) || json_array_size(current))
+        return kept;
+    json_decref(kept);
+    return json_incref(current);
+}
+
+static json_t *repeat_disallowed(const struct change *c, json_t *current)
+{
+    json_t *all = json_array();
+    json_array_extend(all, current);
+    append_added(c, all);
+    if (json_array_size(all))
+        return all;
+    json_decref(all);
+    return json_incref(current);
+}
+
+/* ---- objects ---- */
+
+static json_t *as_list(json_t *value)
+{
+    return json_is_array(value) ? json_incref(value) : json_pack("[O*]", value);
+}
+
+static json_t *repeat_claim(const struct change *c, const char *name, json_t *current)
+{
+    struct change claim = { c->field, c->record, as_list(json_object_get(c->old, name)),
+                            as_list(json_object_get(c->new, name)) };
+    json_t *list = as_list(current), *result = repeat_allowed(&claim, list);
+    json_t *out = json_incref(result == list ? current : result);
+    json_decref(result);
+    json_decref(list);
+    json_decref(claim.old);
+    json_decref(claim.new);
+    return out;
+}
+
+/* A claim that is missing may have any value, and one with an empty list matches none. */
+static json_t *repeat_claims(const struct change *c, json_t *current)
+{
+    json_t *all = json_is_object(current) ? json_copy(current) : json_object(), *wanted;
+    const char *name;
+    json_object_foreach(c->new, name, wanted)
+    {
+        json_t *bound = json_object_get(current, name);
+        if (!json_equal(wanted, json_object_get(c->old, name)))
+            json_object_set_new(all, name,
+                                bound ? repeat_claim(c, name, bound) : json_incref(wanted));
+    }
+    if (json_object_size(all))
+        return all;
+    json_decref(all);
+    return json_incref(current);
+}
+
+/* An object whose members each grant something. */
+static json_t *repeat_members(const struct change *c, json_t *current)
+{
+    json_t *all = json_copy(current), *old;
+    const char *name;
+    json_object_foreach(c->old, name, old)
+    {
+        json_t *new = json_object_get(c->new, name);
+        if (!new)
+            json_object_del(all, name);
+        else if (json_equal(old, json_object_get(all, name)))
+            json_object_set(all, name, new);
+    }
+    return all;
+}
+
+/* ---- single values ---- */
+
+/* A text that a login must match, unless it is empty. */
+static json_t *repeat_text(const struct change *c, json_t *current)
+{
+    bool replaced = !json_string_length(current) || json_equal(current, c->old);
+    return json_incref(replaced && json_string_length(c->new) ? c->new : current);
+}
+
+static int64_t effective_number(const struct field *f, json_t *value)
+{
+    return json_integer_value(value) ? json_integer_value(value) : f->zero;
+}
+
+static json_t *repeat_limit(const struct change *c, json_t *current)
+{
+    bool lower = effective_number(c->field, c->new) < effective_number(c->field, current);
+    return json_incref(lower ? c->new : current);
+}
+
+/* 0 stands for the mount's default, which is unknown here. */
+static json_t *repeat_default_ttl(const struct change *c, json_t *current)
+{
+    return json_integer_value(c->new) ? repeat_limit(c, current) : json_incref(current);
+}
+
+static bool is_strict(const struct field *f, json_t *value)
+{
+    const char *text = json_is_string(value)     ? json_string_value(value)
+                       : !json_is_boolean(value) ? f->unset
+                       : json_is_true(value)     ? "true"
+                                                 : "false";
+    return strcmp(text, f->strict) == 0;
+}
+
+static json_t *repeat_choice(const struct change *c, json_t *current)
+{
+    bool stricter = is_strict(c->field, c->new) && !is_strict(c->field, current);
+    return json_incref(stricter ? c->new : current);
+}
+
+/* The fields of api/vault/path.def that grant or restrict. "token_policies" and the password are
+ * grants (grant.c). docs/concepts/regions.md lists the fields that have no rule. */
+static const struct field fields[] = {
+    { "token_bound_cidrs", repeat_bound, .nothing = "0.0.0.0/32" },
+    { "token_ttl", repeat_default_ttl, .zero = 0 },
+    { "token_max_ttl", repeat_limit, .zero = INT64_MAX },
+    { "token_explicit_max_ttl", repeat_limit, .zero = INT64_MAX },
+    { "token_num_uses", repeat_limit, .zero = INT64_MAX },
+    { "token_period", repeat_limit, .zero = 0 }, /* only a periodic token can live forever */
+    { "token_no_default_policy", repeat_choice, .strict = "true", .unset = "false" },
+    { "alias_metadata", .repeat = repeat_members },
+
+    { "allowed_policies", repeat_policies, .partner = "allowed_policies_glob" },
+    { "allowed_policies_glob", repeat_policies, .partner = "allowed_policies" },
+    { "disallowed_policies", .repeat = repeat_disallowed },
+    { "disallowed_policies_glob", .repeat = repeat_disallowed },
+    { "orphan", repeat_choice, .strict = "false", .unset = "false" },
+    { "renewable", repeat_choice, .strict = "false", .unset = "true" },
+
+    { "role_id", .repeat = repeat_text },
+    { "as_user", repeat_choice, .strict = "false", .unset = "false" },
+    { "bind_secret_id", repeat_choice, .strict = "true", .unset = "true" },
+    { "secret_id_bound_cidrs", repeat_bound, .nothing = "0.0.0.0/32" },
+    { "secret_id_num_uses", repeat_limit, .zero = INT64_MAX },
+    { "secret_id_ttl", repeat_limit, .zero = INT64_MAX },
+    { "secret_ids", .repeat = repeat_members },
+
+    { "bound_subject", .repeat = repeat_text },
+    { "bound_audiences", repeat_allowed, .nothing = "(none)" },
+    { "bound_claims", .repeat = repeat_claims },
+    { "bound_claims_type", repeat_choice, .strict = "string", .unset = "string" },
+    { "claim_mappings", .repeat = repeat_members },
+    { "clock_skew_leeway", repeat_limit, .zero = 60 },
+    { "expiration_leeway", repeat_limit, .zero = 150 },
+    { "not_before_leeway", repeat_limit, .zero = 150 },
+    { "bound_issuer", .repeat = repeat_text },
+    { "jwt_validation_pubkeys", .repeat = repeat_allowed },
+    { "jwt_supported_algs", repeat_bound, .nothing = "(none)" },
+
+    { "bound_service_account_names", .repeat = repeat_allowed },
+    { "bound_service_account_namespaces", .repeat = repeat_allowed },
+    { "audience", .repeat = repeat_text },
+    { "issuer", .repeat = repeat_text },
+    { "disable_iss_validation", repeat_choice, .strict = "false", .unset = "true" },
+    { "pem_keys", repeat_bound, .nothing = "(none)" },
+};
+enum { FIELDS = sizeof(fields) / sizeof(*fields) };
+
+/* ---- records ---- */
+
+static bool is_login_record(const struct entry *e)
+{
+    return e->space == REGION_KEY && (span_starts(e->key, keys_prefix(KEYS_APPROLE)) ||
+                                      span_starts(e->key, SPAN("confman/vault/data/")));
+}
+
+static json_t *read_object(struct span text)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *object;
+    return span_starts(text, SPAN("{")) && jsonr_read(text, &object, why) == ERR_OK ? object : NULL;
+}
+
+static json_t *read_record(const struct entry *e)
+{
+    return e->there == THERE_VALUE && is_login_record(e) ? read_object(e->value) : NULL;
+}
+
+static struct span encode(json_t *object, struct arena *arena)
+{
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    jsonr_write(object, &b);
+    return arena_take(arena, &b);
+}
+
+static bool is_same(json_t *a, json_t *b)
+{
+    return a == b || json_equal(a, b);
+}
+
+/* Returns true if the record has changed. */
+static bool repeat(const struct change *c)
+{
+    json_t *current = json_object_get(c->record, c->field->name);
+    json_t *next = c->field->repeat(c, current);
+    bool changed = !is_same(current, next);
+    if (changed && next)
+        json_object_set(c->record, c->field->name, next);
+    else if (changed)
+        json_object_del(c->record, c->field->name);
+    json_decref(next);
+    return changed;
+}
+
+struct span restriction_of_write(const struct entry *before, const struct entry *after,
+                                 struct arena *arena)
+{
+    json_t *was = read_record(before), *is = was ? read_record(after) : NULL, *found = NULL;
+    for (const struct field *f = fields; is && f < fields + FIELDS; f++) {
+        struct change c = { f, NULL, json_object_get(was, f->name), json_object_get(is, f->name) };
+        if (is_same(c.old, c.new))
+            continue;
+        c.record = json_copy(was);
+        if (repeat(&c)) {
+            found = found ? found : json_object();
+            json_object_set_new(found, f->name, json_pack("{sO*sO*}", "old", c.old, "new", c.new));
+        }
+        json_decref(c.record);
+    }
+    struct span restriction = found ? encode(found, arena) : SPAN_NONE;
+    json_decref(found);
+    json_decref(was);
+    json_decref(is);
+    return restriction;
+}
+
+bool restriction_is_in_marker(const struct entry *e, struct span text)
+{
+    return is_login_record(e) && span_starts(text, SPAN("{"));
+}
+
+bool restriction_apply(struct entry *e, struct span restriction, struct arena *arena)
+{
+    json_t *record = read_record(e), *changes = record ? read_object(restriction) : NULL;
+    bool changed = false;
+    for (const struct field *f = fields; changes && f < fields + FIELDS; f++) {
+        json_t *one = json_object_get(changes, f->name);
+        struct change c = { f, record, json_object_get(one, "old"), json_object_get(one, "new") };
+        changed = (one && repeat(&c)) || changed;
+    }
+    if (changed)
+        e->value = encode(record, arena);
+    json_decref(changes);
+    json_decref(record);
+    return changed;
+}
+
+bool restriction_is_violated(const struct entry *e, struct span restriction, struct alloc *alloc)
+{
+    struct entry copy = *e;
+    struct arena arena;
+    arena_open_small(&arena, alloc);
+    bool violated = restriction_apply(&copy, restriction, &arena);
+    arena_close(&arena);
+    return violated;
+}

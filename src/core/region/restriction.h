@@ -1,0 +1,20 @@
+/* restriction: what a write took away from a role, user or config of a Vault auth method.
+ *
+ * Most fields of such a record cannot be listed as grants (grant.h): an empty list of networks
+ * allows every address, and a limit is a number. So a write that narrows such fields gets one
+ * revocation marker, which holds their old and new values as a JSON object:
+ *
+ *     {"FIELD": {"old": VALUE, "new": VALUE}}
+ *
+ * The home repeats that change on a record whose writer had not seen the marker. */
+#pragma once
+#include "core/region/state_int.h"
+
+/* Returns the restriction of a write, in the arena, or an empty span if it narrows nothing. */
+struct span restriction_of_write(const struct entry *before, const struct entry *after,
+                                 struct arena *arena);
+/* True if `text`, the end of one of e's markers, is a restriction and not a password hash. */
+bool restriction_is_in_marker(const struct entry *e, struct span text);
+/* Applies the restriction to e's value, and returns true if that changed it. */
+bool restriction_apply(struct entry *e, struct span restriction, struct arena *arena);
+bool restriction_is_violated(const struct entry *e, struct span restriction, struct alloc *alloc);

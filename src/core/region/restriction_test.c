@@ -1,0 +1,122 @@
+#include "core/region/restriction.h"
+#include "base/test.h"
+#include "base/format.h"
+#include "wire/json/json.h"
+
+/* One home changed a record from `before` to `after`, and another one wrote `other`. The records
+ * are the members of a JSON object, with ' for ". */
+struct merge {
+    const char *before, *after, *other, *wanted;
+};
+
+static struct entry entry_of(const char *key, const char *members, struct arena *arena)
+{
+    char *text = arena_format(arena, "{%s}", members);
+    for (char *c = text; *c; c++)
+        *c = *c == '\'' ? '"' : *c;
+    return (struct entry){ .key = span_text(key), .there = THERE_VALUE, .value = span_text(text) };
+}
+
+static bool merges_at(const char *key, const struct merge *m)
+{
+    static struct alloc heap;
+    struct arena arena;
+    alloc_heap(&heap);
+    jsonr_use(&heap);
+    arena_open(&arena, &heap);
+    struct entry before = entry_of(key, m->before, &arena), after = entry_of(key, m->after, &arena);
+    struct entry e = entry_of(key, m->other, &arena);
+    struct span restriction = restriction_of_write(&before, &after, &arena);
+    bool changed = restriction_apply(&e, restriction, &arena);
+    bool good = span_equal(e.value, entry_of(key, m->wanted, &arena).value) &&
+                changed == (strcmp(m->other, m->wanted) != 0) &&
+                !restriction_is_violated(&e, restriction, &heap) &&
+                !restriction_is_violated(&after, restriction, &heap);
+    arena_close(&arena);
+    return good && !heap.used;
+}
+
+static bool merges(const char *before, const char *after, const char *other, const char *wanted)
+{
+    return merges_at("confman/vault/data/m/role/r",
+                     &(struct merge){ before, after, other, wanted });
+}
+
+/* True if the change reaches a record that the other home left as it was. */
+static bool wins(const char *before, const char *after)
+{
+    return merges(before, after, before, after);
+}
+
+static bool loses(const char *before, const char *after)
+{
+    return merges(before, after, before, before);
+}
+
+#define ALLOWED(items) "'allowed_policies':[" items "]"
+#define GLOBS ",'allowed_policies_glob':['x*']"
+#define DENIED(items) "'disallowed_policies':[" items "]"
+
+TEST(region_restriction_policies_of_token_roles)
+{
+    EXPECT(merges(ALLOWED("'a','b'"), ALLOWED("'a'"), ALLOWED("'a','b','c'"), ALLOWED("'a','c'")));
+    EXPECT(merges(ALLOWED("'a','b'"), ALLOWED("'a'"), ALLOWED("'b'"), ALLOWED("'default'")));
+    EXPECT(merges(ALLOWED("'a'"), ALLOWED("'b'"), ALLOWED("'a'"), ALLOWED("'default'")));
+    EXPECT(merges("", ALLOWED("'a'"), "", ALLOWED("'default'")));
+    EXPECT(wins(ALLOWED("'a'") GLOBS, ALLOWED("") GLOBS));
+    EXPECT(loses(ALLOWED("'a'"), ALLOWED("'a','b'") GLOBS));
+    EXPECT(merges("", DENIED("'a'"), DENIED("'b'"), DENIED("'b','a'")));
+    EXPECT(loses(DENIED("'a'"), DENIED("")));
+}
+
+#define CIDRS(items) "'token_bound_cidrs':[" items "]"
+#define AUDIENCES(items) "'bound_audiences':[" items "]"
+#define NAMES(items) "'bound_service_account_names':[" items "]"
+
+TEST(region_restriction_never_leaves_a_list_that_allows_everything)
+{
+    EXPECT(wins("", CIDRS("'a'")) && wins(CIDRS("'a'"), CIDRS("'b'")));
+    EXPECT(loses(CIDRS("'a'"), CIDRS("")) && loses(CIDRS("'a'"), CIDRS("'a','b'")));
+    EXPECT(merges(CIDRS("'a','b'"), CIDRS("'a'"), CIDRS(""), CIDRS("'a'")));
+    EXPECT(merges(CIDRS("'a','b'"), CIDRS("'a'"), CIDRS("'b'"), CIDRS("'0.0.0.0/32'")));
+    EXPECT(merges(AUDIENCES("'a'"), AUDIENCES(""), AUDIENCES("'a'"), AUDIENCES("'(none)'")));
+    EXPECT(merges(NAMES("'*'"), NAMES("'a'"), NAMES("'*','b'"), NAMES("'b','a'")));
+    EXPECT(merges(NAMES("'a','b'"), NAMES("'a'"), NAMES("'b'"), NAMES("")));
+}
+
+#define CLAIMS(members) "'bound_claims':{" members "}"
+
+TEST(region_restriction_claims)
+{
+    EXPECT(merges("", CLAIMS("'a':1"), CLAIMS("'b':2"), CLAIMS("'b':2,'a':1")));
+    EXPECT(
+        merges(CLAIMS("'a':[1,2]"), CLAIMS("'a':1"), CLAIMS("'a':[1,2,3]"), CLAIMS("'a':[1,3]")));
+    EXPECT(merges(CLAIMS("'a':[1,2]"), CLAIMS("'a':1"), CLAIMS("'a':2"), CLAIMS("'a':[]")));
+    EXPECT(loses(CLAIMS("'a':1,'b':2"), CLAIMS("'a':[1,2]")));
+    EXPECT(wins("'bound_claims_type':'glob'", "'bound_claims_type':'string'"));
+}
+
+TEST(region_restriction_single_values)
+{
+    EXPECT(wins("", "'token_max_ttl':60") && loses("'token_max_ttl':60", "'token_max_ttl':0"));
+    EXPECT(merges("", "'token_num_uses':5", "'token_num_uses':3", "'token_num_uses':3"));
+    EXPECT(wins("'token_ttl':60", "'token_ttl':30") && loses("", "'token_ttl':30"));
+    EXPECT(loses("'token_ttl':60", "'token_ttl':0"));
+    EXPECT(wins("'token_period':60", "'token_period':0") && loses("", "'token_period':60"));
+    EXPECT(wins("", "'clock_skew_leeway':-1") && loses("", "'clock_skew_leeway':90"));
+    EXPECT(wins("", "'renewable':false") && loses("", "'orphan':true"));
+    EXPECT(wins("'as_user':true", "") && wins("'bind_secret_id':false", "'bind_secret_id':true"));
+    EXPECT(wins("", "'bound_subject':'a'") && loses("'bound_subject':'a'", "'bound_subject':''"));
+    EXPECT(merges("'role_id':'a'", "'role_id':'b'", "'role_id':'c'", "'role_id':'c'"));
+    EXPECT(merges("'secret_ids':{'a':2}", "'secret_ids':{}", "'secret_ids':{'a':1}",
+                  "'secret_ids':{}"));
+}
+
+TEST(region_restriction_ignores_other_keys_and_broken_records)
+{
+    const char *two = "'secret_id_num_uses':2";
+    EXPECT(merges_at("confman/vault/secret-id/m/r/h",
+                     &(struct merge){ two, "'secret_id_num_uses':1", two, two }));
+    EXPECT(merges("", "'renewable':false", "]", "]") && loses("]", "'renewable':false"));
+    EXPECT(merges("'secret_ids':{'a':1}", "'secret_ids':7", "'secret_ids':3", "'secret_ids':3"));
+}
