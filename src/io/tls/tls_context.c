@@ -348,7 +348,7 @@ static enum err load_trusted(SSL_CTX *ctx, const struct tls_options *o, char *wh
     return ERR_OK;
 }
 
-static enum err make(const struct tls_options *o, SSL_CTX **out, char *why)
+static SSL_CTX *new_context(const struct tls_options *o)
 {
     SSL_CTX *ctx = SSL_CTX_new(o->client ? TLS_client_method() : TLS_server_method());
     CHECK(ctx != NULL);
@@ -365,6 +365,23 @@ static enum err make(const struct tls_options *o, SSL_CTX **out, char *why)
     /* Without one, a client that shows a certificate could not resume its session. */
     CHECK(SSL_CTX_set_session_id_context(ctx, protocols, sizeof(protocols)) == 1);
     ERR_clear_error();
+    return ctx;
+}
+
+SSL_CTX *tls_new_mutual_context(bool client)
+{
+    struct tls_options o = { .client = client };
+    char why[TLS_WHY_MAX];
+    SSL_CTX *ctx = new_context(&o);
+    CHECK(set_versions(ctx, &o, why) == ERR_OK && set_rules(ctx, &o, why) == ERR_OK);
+    trust(ctx);
+    SSL_CTX_set_verify(ctx, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, verify);
+    return ctx;
+}
+
+static enum err make(const struct tls_options *o, SSL_CTX **out, char *why)
+{
+    SSL_CTX *ctx = new_context(o);
     enum err e = set_versions(ctx, o, why);
     if (e == ERR_OK && given(o->ciphers))
         e = set_ciphers(ctx, o->ciphers, why);

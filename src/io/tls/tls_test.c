@@ -2,6 +2,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
 #include "base/check.h"
@@ -111,6 +112,35 @@ TEST(tls_files_are_read_again_when_they_change)
     tls_context_close(server);
     tls_context_close(client);
     remove_files();
+}
+
+static size_t read_text(const char *path, char *out, size_t size)
+{
+    FILE *f = fopen(path, "r");
+    CHECK(f != NULL);
+    size_t len = fread(out, 1, size, f);
+    CHECK(fclose(f) == 0);
+    return len;
+}
+
+TEST(tls_trial_needs_no_files)
+{
+    char why[TLS_WHY_MAX], own[4096], other[2048];
+    struct rlimit usual;
+    EXPECT(make_files());
+    size_t cert_len = read_text(cert, own, sizeof(own));
+    size_t key_len = read_text(key, own + cert_len, sizeof(own) - cert_len);
+    struct span member = span_of(own, cert_len + key_len), trusted = span_of(own, cert_len);
+    struct span stranger = span_of(other, read_text(other_cert, other, sizeof(other)));
+    remove_files();
+    CHECK(getrlimit(RLIMIT_NOFILE, &usual) == 0);
+    CHECK(setrlimit(RLIMIT_NOFILE, &(struct rlimit){ 0, usual.rlim_max }) == 0);
+    bool works = tls_try_certificate(member, trusted, why);
+    CHECK(setrlimit(RLIMIT_NOFILE, &usual) == 0);
+    EXPECT(works);
+    EXPECT(!tls_try_certificate(member, stranger, why));
+    EXPECT(!tls_try_certificate(member, SPAN_NONE, why));
+    EXPECT(!tls_try_certificate(trusted, trusted, why)); /* there is no key */
 }
 
 /* A server that asks for the client's certificate, which is `cert`, with more rules. */

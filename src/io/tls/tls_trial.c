@@ -1,31 +1,57 @@
-/* Tries a member's certificate out before it is used, with the code that the listeners run. */
-#include <errno.h>
+/* Tries a member's certificate out before it is used, with the listeners' default settings. It
+ * uses no files, so it also works without /proc or a writable directory. */
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include <stdio.h>
-#include <string.h>
-#include <sys/mman.h>
-#include <unistd.h>
 #include "base/check.h"
 #include "io/tls/tls_int.h"
 
 enum { FLIGHTS_MAX = 8 };
 
-struct memory_file {
-    int fd;
-    char path[32];
-};
-
-static bool open_memory_file(struct memory_file *f, struct span text)
+static BIO *open_text(struct span text)
 {
-    f->fd = memfd_create("tls-trial", MFD_CLOEXEC);
-    snprintf(f->path, sizeof(f->path), "/proc/self/fd/%d", f->fd);
-    return f->fd >= 0 && write(f->fd, text.data, text.len) == (ssize_t)text.len;
+    BIO *pem = BIO_new_mem_buf(text.len ? (const void *)text.data : "", (int)text.len);
+    CHECK(pem != NULL);
+    return pem;
 }
 
-static enum err shake_hands(struct tls_context *const contexts[2], char *why)
+static int add_to_chain(SSL_CTX *ctx, X509 *cert)
 {
-    struct tls *ends[2] = { tls_open(contexts[0], NULL), tls_open(contexts[1], NULL) };
+    return SSL_CTX_get0_certificate(ctx) ? (int)SSL_CTX_add1_chain_cert(ctx, cert)
+                                         : SSL_CTX_use_certificate(ctx, cert);
+}
+
+static int add_to_trusted(SSL_CTX *ctx, X509 *cert)
+{
+    return X509_STORE_add_cert(SSL_CTX_get_cert_store(ctx), cert);
+}
+
+static bool load_certificates(SSL_CTX *ctx, struct span text, int (*add)(SSL_CTX *, X509 *))
+{
+    BIO *pem = open_text(text);
+    bool good = true;
+    for (X509 *one; good && (one = PEM_read_bio_X509(pem, NULL, NULL, NULL)) != NULL;
+         X509_free(one))
+        good = add(ctx, one) == 1;
+    if (good)
+        ERR_clear_error(); /* OpenSSL reports the end of the PEM text as an error */
+    BIO_free(pem);
+    return good;
+}
+
+static bool load_key(SSL_CTX *ctx, struct span text)
+{
+    BIO *pem = open_text(text);
+    EVP_PKEY *key = PEM_read_bio_PrivateKey(pem, NULL, NULL, NULL);
+    bool good = key && SSL_CTX_use_PrivateKey(ctx, key) == 1 && SSL_CTX_check_private_key(ctx) == 1;
+    EVP_PKEY_free(key);
+    BIO_free(pem);
+    return good;
+}
+
+static enum err shake_hands(struct tls_context contexts[2], char *why)
+{
+    struct tls *ends[2] = { tls_open(&contexts[0], NULL), tls_open(&contexts[1], NULL) };
     struct alloc heap;
     struct buf wires[2], plain;
     enum err e = ERR_OK;
@@ -53,46 +79,31 @@ static enum err shake_hands(struct tls_context *const contexts[2], char *why)
     return e;
 }
 
-static enum err try_files(const char *member, const char *trusted, char *why)
-{
-    struct tls_options o = { .cert_file = member, .key_file = member, .ca_file = trusted };
-    struct tls_context *contexts[2] = { 0 };
-    enum err e = ERR_OK;
-    for (int i = 0; e == ERR_OK && i < 2; i++) {
-        o.client = i == 0;
-        e = tls_context_open(&o, &contexts[i], why);
-        if (e == ERR_OK)
-            CHECK(X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(contexts[i]->ctx),
-                                              X509_V_FLAG_NO_CHECK_TIME) == 1);
-    }
-    const char *reason = e == ERR_OK ? NULL : strstr(why, ": ");
-    if (reason) /* the file's name means nothing to the reader */
-        memmove(why, reason + 2, strlen(reason + 2) + 1);
-    if (e == ERR_OK)
-        e = shake_hands(contexts, why);
-    for (int i = 0; i < 2; i++)
-        if (contexts[i])
-            tls_context_close(contexts[i]);
-    return e;
-}
-
 bool tls_try_certificate(struct span member, struct span trusted, char *why)
 {
-    struct memory_file files[2] = { { .fd = -1 }, { .fd = -1 } };
-    bool good = open_memory_file(&files[0], member) && open_memory_file(&files[1], trusted);
-    if (!good)
-        snprintf(why, TLS_WHY_MAX, "no temporary file can be created: %s", strerror(errno));
-    good = good && try_files(files[0].path, files[1].path, why) == ERR_OK;
+    struct tls_context contexts[2] = { { .o.client = true }, { .o.ask = true } };
+    bool good = true;
+    for (int i = 0; good && i < 2; i++) {
+        SSL_CTX *ctx = contexts[i].ctx = tls_new_mutual_context(contexts[i].o.client);
+        CHECK(X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(ctx), X509_V_FLAG_NO_CHECK_TIME) == 1);
+        good = load_certificates(ctx, member, add_to_chain) && load_key(ctx, member) &&
+               load_certificates(ctx, trusted, add_to_trusted);
+    }
+    if (!good) {
+        const char *reason = ERR_reason_error_string(ERR_peek_error());
+        snprintf(why, TLS_WHY_MAX, "%s", reason ? reason : "the certificate cannot be loaded");
+        ERR_clear_error();
+    }
+    good = good && shake_hands(contexts, why) == ERR_OK;
     for (int i = 0; i < 2; i++)
-        if (files[i].fd >= 0)
-            close(files[i].fd);
+        SSL_CTX_free(contexts[i].ctx);
     return good;
 }
 
 bool tls_clients_support(struct span certificates)
 {
-    BIO *pem = BIO_new_mem_buf(certificates.data, (int)certificates.len);
-    bool good = pem != NULL;
+    BIO *pem = open_text(certificates);
+    bool good = true;
     for (X509 *one; good && (one = PEM_read_bio_X509(pem, NULL, NULL, NULL)) != NULL;
          X509_free(one))
         good = X509_get0_pubkey(one) && tls_is_usable_key(X509_get0_pubkey(one));
