@@ -257,7 +257,7 @@ class Outages(unittest.TestCase):
 
         def await_finding(title):
             wait_until(lambda: title in a.root("doctor", status=None).stdout
-                       and None in signers(a), 30, title)
+                       and set(signers(a)) == {"current", None}, 30, title)
             self.assertEqual(b.metric("confman_certificate_renewal_failing"), 1)
             self.assertIn("(b) has no certificate", a.root("ca", "finish", status=1).stderr)
 

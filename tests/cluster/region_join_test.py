@@ -55,8 +55,17 @@ class RegionsByToken(unittest.TestCase):
         token = eu.token("--region", "us", "--this-region", "eu")
         self.assertEqual(json.loads(us.join(token, "--json").stdout)["region"], "us")
         self.assertEqual(regions(eu), {})   # a machine that has not started changes nothing
-        us.start()
+        own = shutil.copy(us.path("tls/member.pem"), us.home)
+        us.start("--cert-file", own, "--key-file", own)
         self.assertIn("from-eu", us.root("secret", "get", "s").stdout)
+
+        # A TLS file that cannot be reloaded does not take the region out of service.
+        shutil.copy(us.path("tls/ca.pem"), own)     # It has no key.
+        wait_until(lambda: "signed_by" not in us.json("ca", "status")["members"][0], WAIT_S,
+                   "the member no longer counts as current")
+        self.assertIsNotNone(us.probe("/health/ready"))
+        shutil.copy(us.path("tls/member.pem"), own)
+
         us.root("config", "set", "greeting", "hello")
         self.assertIn("hello", eu.root("config", "get", "greeting").stdout)
         self.assertIn("already a region named us",

@@ -138,15 +138,19 @@ static bool report(struct renewal *r, int64_t until_s)
     return false;
 }
 
-/* Without a record, this member does not count as current, so a rotation cannot be finished. */
+/* With an empty record, this member does not count as current, so a rotation cannot be finished.
+ * The key stays, because a region without any such key counts as not yet added. */
 static void withdraw_report(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
     struct span key = enroll_member_key(n, n->header.member_id);
-    if (!kv_get(n->machine.kv, key, 0))
+    const struct kv_version *stored = kv_get(n->machine.kv, key, 0);
+    struct buf empty;
+    if (!stored || !kv_value(stored).len)
         return;
+    buf_open(&empty, &n->alloc);
     txn_if_unchanged(&t, n->machine.kv, key);
-    txn_delete(&t, key, SPAN_NONE);
+    txn_put(&t, key, &empty);
     if (replica_propose_txn(n, &t) == ERR_OK)
         node_request_iteration(n);
 }
