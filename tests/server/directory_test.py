@@ -975,6 +975,26 @@ class LostOutput(DirectoryTest):
         self.assertEqual(self.configs(), {"b": 1})
 
 
+class UndoOfPolicies(DirectoryTest):
+    def test_added_policies_leave_no_trace(self):
+        def keys():
+            words = self.cli("get", "confman/", "--prefix", "--keys-only").split()
+            return {key: self.cli("get", key) for key in words if "polic" in key}
+
+        path = "/v1/vault/sys/policies/acl/deleted"
+        deny = POLICY.replace("read", "deny")
+        self.put(path, {"policy": deny})
+        self.assertEqual(self.http("DELETE", path).status, 200)
+        before = keys()
+        self.assertEqual(list(before), ["confman/vault/deleted-policy/deleted"])
+        self.write(policies={"default": POLICY, "deleted": POLICY, "new": deny},
+                   user_quotas={"u": {"rate": 77777}})
+        with Tripwire(self.node.port, b"77777", lambda: None, loses_response=True) as wire:
+            errors = self.attempt("apply", "tree", "--endpoint", wire.endpoint, status=1).stderr
+        self.assertIn("all 4 applied changes were undone", errors)
+        self.assertEqual(keys(), before)
+
+
 class Undo(DirectoryTest):
     """The apply changes a schema, 300 configs in three transactions, and four other objects."""
 

@@ -61,6 +61,13 @@ static enum outcome_of_write write_object(struct run *r, struct planned *c, bool
         cli_complain(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
         return WRITE_REFUSED;
     }
+    /* Vault's route would keep the restrictions of the added policy in force, in place of those of
+     * an earlier deleted policy of that name. */
+    if (undo && c->kind == KIND(POLICY) && !to.len) {
+        int deleted = directory_delete_stored(r, c->kind, c->name);
+        c->written = deleted != EXIT_DONE;
+        return outcome_of(r, deleted);
+    }
     const char *path = directory_path(c->kind, c->name, &r->scratch);
     if (c->kind->versioned)
         path = arena_format(&r->scratch, "%s?version=%lld", path, (long long)version);

@@ -179,6 +179,21 @@ int directory_read_stored(struct run *r, struct selection s, struct objects *out
     }
 }
 
+int directory_delete_stored(struct run *r, const struct kind *kind, struct span name)
+{
+    const struct pb_delete_range_request m = {
+        .key = ARENA_JOIN(&r->scratch, span_text(kind->stored), name),
+    };
+    struct span response;
+    struct buf request;
+    buf_open(&request, &cli_heap);
+    pb_delete_range_request_encode(&m, &request);
+    int status = call_grpc(r, "/etcdserverpb.KV/DeleteRange", &request, &response);
+    if (status == EXIT_UNREACHABLE)
+        directory_disconnect(r);
+    return status;
+}
+
 /* ---- configs ---- */
 
 static int add_config(struct run *r, struct span environment, const struct jdoc *item,

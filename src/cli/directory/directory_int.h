@@ -243,6 +243,8 @@ int directory_print_refusal(struct run *r, int status); /* returns status */
 void directory_disconnect(struct run *r);
 void directory_pause(void); /* before a request is repeated */
 int directory_read_stored(struct run *r, struct selection s, struct objects *out);
+/* Deletes the object's key through etcd's API, without the side effects of the kind's own route. */
+int directory_delete_stored(struct run *r, const struct kind *kind, struct span name);
 int directory_read_configs(struct run *r, struct selection s, struct objects *out);
 int directory_read_roles(struct run *r, struct selection s, struct objects *out);
 int directory_read_quotas(struct run *r, struct selection s, struct objects *out);
