@@ -291,6 +291,31 @@ class FlagImportTest(ServerTest):
                              ("a", False), ("", True), (False, True)):
             self.assertIs(self.side("other", "u", groups=groups), want, groups)
 
+    def test_launchdarkly_bucket_by(self):
+        def flag(*weights, **rollout):
+            shares = [{"variation": i, "weight": weight} for i, weight in enumerate(weights)]
+            return {"on": True, "variations": ["a", "b", "c"], "offVariation": 2, "fallthrough": {
+                "rollout": {"bucketBy": "org", "seed": 7, "variations": shares, **rollout}}}
+
+        self.bring("launchdarkly", {"flags": {
+            "tiny": flag(1, 99999), "zero": flag(0, 1, 99999),
+            "path": flag(1, 99999, bucketBy="/org/id", contextKind="user")}})
+        for context in ({}, *({"org": org} for org in (None, True, False, 1.5, [], ["x"], {}))):
+            self.assertEqual([self.side(name, "u", **context) for name in ("tiny", "zero", "path")],
+                             ["a", "b", "a"], context)
+        for org in ("x", "", 0, 12):
+            self.assertEqual(self.side("tiny", "u", org=org), "b", org)
+            self.assertEqual(self.side("path", "u", org={"id": org}), "b", org)
+
+    def test_launchdarkly_contains_compares_only_strings(self):
+        clause = {"attribute": "x", "op": "contains", "values": ["a", 1, None]}
+        self.bring("launchdarkly", {"flags": {"has": {
+            "on": True, "offVariation": 0, "variations": [False, True],
+            "fallthrough": {"variation": 0}, "rules": [{"clauses": [clause], "variation": 1}]}}})
+        for x, want in (("bab", True), ([1, "ab"], True), ([["a"]], False), ("1", False),
+                        (None, False)):
+            self.assertIs(self.side("has", "u", x=x), want, x)
+
     def test_reserved_attribute_names(self):
         rules = [{"variation": 1, "clauses": [{"op": "in", "values": ["u"], **clause}]}
                  for clause in ({"attribute": "targetingKey"},

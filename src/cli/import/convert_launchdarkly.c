@@ -18,12 +18,27 @@ static bool of_users(const json_t *v, const char *member)
     return !*kind || strcmp(kind, "user") == 0;
 }
 
+static json_t *attribute_of(struct convert *c, const json_t *part, const char *name);
+
+/* JSONLogic has no type tests, but only a value of the target type survives a conversion. These
+ * functions take the reference to v. The test for a number throws for some other types. */
+static json_t *is_string(json_t *v)
+{
+    return json_pack("{s:[{s:[O]}, o]}", "===", "cat", v, v);
+}
+
+static json_t *is_integer(json_t *v)
+{
+    return json_pack("{s:[{s:[{s:[O]}, O]}, {s:[{s:[o, i]}, i]}]}", "and", "===", "+", v, v,
+                     "===", "%", v, 1, 0);
+}
+
 static json_t *split(struct convert *c, const json_t *flag, const json_t *rollout)
 {
     json_t *entries = json_array(), *one, *shares = json_object_get(rollout, "variations");
     const char *by = jsonr_get_string(rollout, "bucketBy");
     const json_t *seed = json_object_get(rollout, "seed");
-    size_t i, n = json_array_size(shares);
+    size_t i, n = json_array_size(shares), first = 0;
     json_int_t sum = 0;
     char digits[32];
     snprintf(digits, sizeof(digits), "%lld", (long long)json_integer_value(seed));
@@ -38,13 +53,12 @@ static json_t *split(struct convert *c, const json_t *flag, const json_t *rollou
     /* There, experiments do not look at bucketBy. */
     bool by_key = !*by || strcmp(by, "key") == 0 ||
                   strcmp(jsonr_get_string(rollout, "kind"), "experiment") == 0;
-    if (!by_key) {
-        convert_check_attribute(c, by);
-        json_array_append_new(entries, convert_var(by, "key"));
-    }
+    if (!by_key)
+        json_array_append_new(entries, attribute_of(c, rollout, by));
     json_array_foreach(shares, i, one)
     {
         json_int_t weight = jsonr_get_integer(one, "weight");
+        first = sum > 0 ? first : i;
         sum += weight;
         if (i + 1 == n && sum < SHARES)
             weight += SHARES - sum; /* the last one gets what is left */
@@ -56,14 +70,11 @@ static json_t *split(struct convert *c, const json_t *flag, const json_t *rollou
     json_t *fractional = json_pack("{s:o}", "fractional", entries);
     if (by_key || n == 0)
         return fractional;
-    json_t *first = variant_of(c, json_object_get(json_array_get(shares, 0), "variation"));
-    /* Who has neither a text nor a whole number there is in the first share. */
-    json_t *v = convert_var(by, "key");
-    json_t *text = json_pack("{s:[{s:[O]}, O]}", "===", "cat", v, v);
-    json_t *whole = json_pack("{s:[{s:[O, i]}, i]}", "===", "%", v, 1, 0);
-    json_decref(v);
-    return json_pack("{s:[{s:[{s:[o, o]}, b]}, o, o?]}", "if", "try", "or", text, whole, 0,
-                     fractional, first);
+    /* Without a string or an integer, the bucket is 0: the first share that is not empty. */
+    json_t *fallback = variant_of(c, json_object_get(json_array_get(shares, first), "variation"));
+    return json_pack("{s:[{s:[{s:[o, o]}, b]}, o, o?]}", "if", "try", "or",
+                     is_string(attribute_of(c, rollout, by)),
+                     is_integer(attribute_of(c, rollout, by)), 0, fractional, fallback);
 }
 
 static json_t *served(struct convert *c, const json_t *flag, const json_t *v)
@@ -92,8 +103,11 @@ static json_t *compare(struct convert *c, const char *op, const json_t *value)
         { "semVerGreaterThan", NULL, ">" },
     };
     json_t *one = (json_t *)(uintptr_t)value;
-    if (strcmp(op, "contains") == 0)
-        return json_pack("{s:[O, {s:s}]}", "in", one, "var", "");
+    if (strcmp(op, "contains") == 0) /* "in" would also search lists, and convert numbers. */
+        return json_is_string(one)
+                   ? json_pack("{s:[o, {s:[O, {s:s}]}]}", "and",
+                               is_string(json_pack("{s:s}", "var", "")), "in", one, "var", "")
+                   : json_false();
     for (size_t i = 0; i < sizeof(ops) / sizeof(ops[0]); i++) {
         if (strcmp(ops[i].theirs, op) != 0)
             continue;
@@ -151,7 +165,7 @@ static json_t *path_of(struct convert *c, const char *reference)
             name[n++] = letter;
         }
         if (!n || wrong)
-            convert_refuse(c, "a clause uses \"%s\", which is not a valid attribute reference",
+            convert_refuse(c, "it uses \"%s\", which is not a valid attribute reference",
                            reference);
         else if (digits && json_array_size(names))
             convert_refuse(c, "it uses \"%s\", whose numeric part would be read as a list index",
@@ -169,16 +183,15 @@ static json_t *path_of(struct convert *c, const char *reference)
 }
 
 /* Returns a rule for the attribute's value, which is null if the context lacks it. */
-static json_t *attribute_of(struct convert *c, const json_t *clause)
+static json_t *attribute_of(struct convert *c, const json_t *part, const char *name)
 {
-    const char *name = jsonr_get_string(clause, "attribute");
     if (!*name)
         convert_refuse(c, "a clause has no attribute");
     convert_check_attribute(c, name);
     if (strcmp(name, "kind") == 0) /* of the context: all are users here */
         return json_string("user");
-    json_t *value = convert_has(clause, "contextKind") && name[0] == '/' ? path_of(c, name)
-                                                                         : convert_var(name, "key");
+    json_t *value = convert_has(part, "contextKind") && name[0] == '/' ? path_of(c, name)
+                                                                       : convert_var(name, "key");
     return strcmp(name, "anonymous") == 0 ? json_pack("{s:[o, b]}", "??", value, 0) : value;
 }
 
@@ -204,11 +217,12 @@ static json_t *clause_of(struct convert *c, const json_t *clause)
         json_array_append_new(list, compare(c, op, value));
     }
     json_t *items = json_pack("{s:[{s:[o]}, {s:[{s:s}, n]}]}", "filter", "merge",
-                              attribute_of(c, clause), "!==", "var", "");
+                              attribute_of(c, clause, attribute), "!==", "var", "");
     json_t *some = json_pack("{s:[o, o]}", "some", items, convert_any("or", list));
     if (!negate)
         return some;
-    return json_pack("{s:[{s:[o, n]}, {s:[o]}]}", "and", "!==", attribute_of(c, clause), "!", some);
+    return json_pack("{s:[{s:[o, n]}, {s:[o]}]}", "and", "!==", attribute_of(c, clause, attribute),
+                     "!", some);
 }
 
 static json_t *clauses_of(struct convert *c, const json_t *rule)
