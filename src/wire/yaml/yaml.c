@@ -627,6 +627,24 @@ static enum err limit_directives(struct reading *r, struct span text)
     return ERR_OK;
 }
 
+/* libyaml follows YAML 1.1, where these characters end a line. In YAML 1.2 they are text. */
+static enum err refuse_old_line_breaks(struct reading *r, struct span text)
+{
+    for (size_t i = 0; i < text.len; i++) {
+        char why[YAML_WHY_MAX];
+        uint32_t c;
+        if (text.data[i] < 0xc2 || !utf8_decode(span_from(text, i), &c) ||
+            (c != 0x85 && c != 0x2028 && c != 0x2029))
+            continue;
+        snprintf(why, sizeof(why),
+                 "YAML 1.1 and 1.2 read U+%04X differently; remove it, or write \\u%04x in double "
+                 "quotes",
+                 c, c);
+        return refuse(r, mark_at(text, i), why);
+    }
+    return ERR_OK;
+}
+
 static enum err convert(struct reading *r, struct span text, struct buf *json)
 {
     yaml_parser_t parser;
@@ -637,6 +655,8 @@ static enum err convert(struct reading *r, struct span text, struct buf *json)
     if (text.len && text.data[0] >= 0xfe)
         return refuse(r, mark_at(text, 0), "this is not UTF-8");
     enum err e = limit_directives(r, text);
+    if (e == ERR_OK && !r->dialect)
+        e = refuse_old_line_breaks(r, text);
     if (e != ERR_OK)
         return e;
     if (!yaml_parser_initialize(&parser))

@@ -42,6 +42,14 @@ TEST(yaml_refusals)
     EXPECT(is("!!binary 'not base64!'", NULL) && is("!!set {a}", NULL));
 }
 
+TEST(yaml_line_breaks_of_version_1_1)
+{
+    EXPECT(is("a: \"x\xc2\x85y\"", NULL) && strstr(why, "line 1, column 6: "));
+    EXPECT(is("a: x\xe2\x80\xa8 y", NULL) && is("# x\xe2\x80\xa9y: 1", NULL));
+    EXPECT(is("\"x\\u0085\\u2028 y\"", "\"x\xc2\x85\xe2\x80\xa8 y\""));
+    EXPECT(is("\xc3\x85", "\"\xc3\x85\""));
+}
+
 TEST(yaml_aliases_and_merges)
 {
     EXPECT(is("[&x 1, *x, &x [&x 2], *x]", "[1,1,[2],2]"));
