@@ -223,6 +223,11 @@ class RoundTrip(DirectoryTest):
         self.cli("apply", "tree")
         self.assertEqual(self.configs(), {})
 
+    def test_an_export_as_json_is_announced(self):
+        self.set("a", {"k" * 2000: 1})
+        self.assertIn("configs/prod.json is written as JSON",
+                      self.attempt("export", "--dir", "tree", status=0).stderr)
+
     def test_a_partial_export_owns_only_its_part(self):
         self.set("app/a", 1)
         self.set("other", 1)
@@ -286,10 +291,13 @@ class Files(DirectoryTest):
         for name in (".git", "README.md"):
             self.write("submodule/" + name, "text")
             self.assertIn("tree/submodule is empty", self.refused("apply", "tree", status=2))
-        for text in ("", "\n", " \r\n", "\ufeff", "# nothing\n", "---\n", "null\n"):
+        for text in ("", "\n", " \r\n", "\ufeff", "# nothing\n", "---\n", "null\n",
+                     "environment: prod\n", "environment: prod\nconfigs:\n",
+                     "environment: prod\nflags: {}\nconfigs:\n"):
             self.write("submodule/made.yaml", text)
             self.assertIn("made.yaml is empty", self.refused("apply", "tree", status=2))
         self.write("submodule/made.yaml", "{}\n")
+        self.write("submodule/none.yaml", configs={})
         self.cli("apply", "tree")
         self.assertEqual(self.configs(), {})
 
@@ -578,6 +586,20 @@ class Reports(DirectoryTest):
         self.write(configs=numbered(121, "x"))
         self.assertRegex(self.attempt("plan", "tree", status=DRIFT).stdout,
                          r"an undo cannot restore .*\(configs: 1\).* prod/app/k000")
+
+    def test_old_values_that_exceed_a_guard_or_quota(self):
+        self.write(configs=numbered(130, "a long value"))
+        self.cli("apply", "tree")
+        self.put("/v1/guards/app/", {"max_value_bytes": 5})
+        self.put("/v1/quotas/prefix/confman/config/prod/", {"max_bytes": 100})
+        self.write(configs=numbered(130, "x"), guards={"late": {"approvals": 3}})
+        self.assertRegex("\n".join(self.plan()["warnings"]),
+                         "exceed max_bytes of prefix quota .*\n.*max_value_bytes of guard app/")
+        with Tripwire(self.node.port, b'"approvals":3',
+                      lambda: self.put("/v1/guards/late", {"approvals": 1})) as wire:
+            errors = self.attempt("apply", "tree", "--endpoint", wire.endpoint,
+                                  status=PARTLY_APPLIED).stderr
+        self.assertLess(len(errors.splitlines()), 40, errors)
 
     def test_steps_that_exceed_a_quota(self):
         self.set("app/old", 1)
@@ -1071,6 +1093,8 @@ class Undo(DirectoryTest):
         errors = self.apply(b'"app/k280"', interfere, PARTLY_APPLIED)
         self.assertIn("not undone: config prod/app/k007\n", errors)
         self.assertEqual(self.configs(), {**numbered(200), "gone": 1, "app/k007": "theirs"})
+        items = self.http("GET", "/v1/config?limit=1000&environment=prod").json["items"]
+        self.assertLess(len({item["revision"] for item in items}), 20, "too many transactions")
 
     def test_a_role_that_has_changed_is_not_overwritten(self):
         theirs = {"permissions": [{"right": "read", "key": "k"}]}

@@ -110,6 +110,16 @@ static void report_conflicts(struct run *r, struct step step, const struct jdoc 
                              label_of(r, step.changes[i]));
 }
 
+/* An undo prints each kind of refusal once. Its summary names the objects. */
+static bool repeats_refusal(struct run *r)
+{
+    for (size_t i = 0; i < r->undo_refusals.n; i++)
+        if (span_equal(r->undo_refusals.items[i], r->error_code))
+            return true;
+    VEC_PUSH(&r->undo_refusals, &cli_heap, r->error_code);
+    return false;
+}
+
 static enum outcome_of_write write_transaction(struct run *r, struct step step, bool undo)
 {
     const struct jdoc *answer;
@@ -125,13 +135,10 @@ static enum outcome_of_write write_transaction(struct run *r, struct step step, 
         step.changes[i]->written = false;
     for (uint32_t i = 0; status == EXIT_DONE && !undo && items && i < items->n; i++)
         note_written(step, &items->items[i], &r->scratch);
-    if (undo && step.n > 1) /* Its changes are tried one by one next. */
+    if (undo && step.n > 1) /* Its halves are tried next. */
         return outcome;
-    if (undo && r->http_status == 403) { /* Once is enough; the summary names the objects. */
-        if (r->undo_denied)
-            return outcome;
-        r->undo_denied = true;
-    }
+    if (undo && status == EXIT_REFUSED && repeats_refusal(r))
+        return outcome;
     if (r->http_status == 412)
         report_conflicts(r, step, answer);
     else
@@ -216,10 +223,11 @@ static bool undo_step(struct run *r, struct step step)
     }
     if (outcome != WRITE_REFUSED || step.n == 1)
         return outcome != WRITE_UNKNOWN;
-    for (size_t i = step.n; i-- > 0;)
-        if (!undo_step(r, (struct step){ step.changes + i, 1 }))
-            return false;
-    return true;
+    /* Halving finds a refused change in a few requests. It also suits a transaction that is only
+     * too large: a deletion makes the server read more keys than the creation did. */
+    size_t half = step.n / 2;
+    return undo_step(r, (struct step){ step.changes + half, step.n - half }) &&
+           undo_step(r, (struct step){ step.changes, half });
 }
 
 /* The transactions come last, because the old values need the old schemas, guards and quotas. */

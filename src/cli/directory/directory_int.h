@@ -165,7 +165,7 @@ struct run {
     struct objects
         schemas; /* all of the cluster, if there are several steps and they can be read */
     VEC(struct rolling) rolling; /* of what the directory owns or defines */
-    const char *empty_path;      /* a file without a value or a folder without files to read */
+    const char *empty_path;      /* a file or field without a value, or a folder without files */
 
     struct client *client;
     int http_status;
@@ -179,8 +179,8 @@ struct run {
     struct reaches reaches;
     const char *advice; /* how to get the changes past the guards, or NULL */
     size_t unchecked;   /* changes that the server can check only when they are applied */
-    bool undo_denied;   /* a request of the undo has been refused for lack of permission */
-    bool forbidden;     /* the caller lacks the permission for a dry run */
+    VEC(struct span) undo_refusals; /* the error codes that the undo has printed */
+    bool forbidden;                 /* the caller lacks the permission for a dry run */
 };
 
 /* ---- object.c ---- */
@@ -301,6 +301,8 @@ void directory_check_undo_permissions(struct run *r);
 /* ---- quotas.c ---- */
 
 int directory_check_quotas(struct run *r);
+/* Warns if a guard's size limit would refuse an old value that an undo has to restore. */
+void directory_check_undo_sizes(struct run *r);
 
 /* ---- flags.c ---- */
 

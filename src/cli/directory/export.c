@@ -113,6 +113,10 @@ static int write_document(struct run *r, const char *stem, struct span json)
         yaml_text_write_field(root->items[i].name, &root->items[i], 0, &b);
     bool is_yaml = reads_back(buf_all(&b), DOCFILE_YAML, json);
     if (!is_yaml) {
+        cli_complain(EXIT_DONE,
+                     "%s.json is written as JSON, because YAML cannot hold one of its values, such "
+                     "as one with a very long field name or very deep nesting",
+                     stem);
         buf_reset(&b);
         jsonw_indent(json, 2, &b);
         buf_u8(&b, '\n');

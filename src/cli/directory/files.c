@@ -162,6 +162,9 @@ static void read_field(struct loader *l, const struct jdoc *field, bool is_manif
     if (kind) {
         if (field->type != JDOC_NULL)
             read_section(l, kind, field);
+        else
+            l->run->empty_path =
+                arena_format(l->run->arena, "the field %s of %s", kind->section, l->file->path);
     } else if (span_is(field->name, "environment")) {
         if (field->type != JDOC_STRING || !environment_name_is_valid(field->text))
             refuse(l, field, ENVIRONMENT_RULE "; quote it if it looks like a number");
@@ -219,7 +222,8 @@ static void read_document(struct loader *l, struct source_file *file, enum docfi
         file->text = arena_copy(r->arena, file->text);
     buf_close(&room);
     l->file = file;
-    if (doc.root->type == JDOC_NULL && !is_manifest)
+    bool only_header = jdoc_get(doc.root, "environment") && doc.root->n == 1;
+    if ((doc.root->type == JDOC_NULL || only_header) && !is_manifest)
         r->empty_path = file->path;
     if (doc.n_respelled)
         check_numbers(l);

@@ -25,6 +25,7 @@ void directory_close(struct run *r)
         VEC_CLOSE(&r->changes.items[i]->reaches, &cli_heap);
     VEC_CLOSE(&r->changes, &cli_heap);
     VEC_CLOSE(&r->warnings, &cli_heap);
+    VEC_CLOSE(&r->undo_refusals, &cli_heap);
     VEC_CLOSE(&r->rolling, &cli_heap);
     VEC_CLOSE(&r->steps, &cli_heap);
     VEC_CLOSE(&r->reaches, &cli_heap);

@@ -448,6 +448,8 @@ int directory_check_steps(struct run *r, bool as_draft)
         status = check_deleted_roles(r);
     if (status == EXIT_DONE)
         directory_check_undo_permissions(r);
+    if (status == EXIT_DONE)
+        directory_check_undo_sizes(r);
     VEC_CLOSE(&k.deleted, &cli_heap);
     VEC_CLOSE(&k.dependents.configs, &cli_heap);
     return status;

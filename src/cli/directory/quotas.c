@@ -1,4 +1,5 @@
-/* Checks that all steps of an apply fit into the quotas. A dry run sees only one step. */
+/* Checks that all steps of an apply fit into the quotas, since a dry run sees only one step. Warns
+ * if their undo would exceed a quota or a guard's size limit. */
 #include "cli/directory/directory_int.h"
 #include "core/kv/kv.h"
 
@@ -41,9 +42,11 @@ static int check_quota(struct run *r, const struct jdoc *quota, struct arena *ar
         int64_t max = jdoc_get_count(quota, limits[k], 0),
                 used = jdoc_get_count(quota, units[k], 0);
         int64_t peak = 0;
+        bool blocks_undo = false;
         for (size_t i = 0; max && i < r->steps.n; i++) {
             struct usage growth = find_growth(r->steps.items[i], prefix, arena);
             int64_t more = k ? growth.bytes : growth.keys;
+            blocks_undo = blocks_undo || (more < 0 && used > max && i + 1 < r->steps.n);
             used += more;
             peak = more > 0 && used > peak ? used : peak;
         }
@@ -53,6 +56,11 @@ static int check_quota(struct run *r, const struct jdoc *quota, struct arena *ar
                                 directory_label(KIND(PREFIX_QUOTA), prefix, arena), (long long)max,
                                 used > max ? "raise the quota in a separate apply first"
                                            : "deletions come last, so apply them first");
+        if (blocks_undo)
+            directory_warn(
+                r, arena_format(
+                       arena, "an undo cannot restore all old values, because they exceed %s of %s",
+                       limits[k], directory_label(KIND(PREFIX_QUOTA), prefix, arena)));
     }
     return EXIT_DONE;
 }
@@ -83,4 +91,38 @@ int directory_check_quotas(struct run *r)
             status = check_quota(r, &quotas->items[i], &arena);
     arena_close(&arena);
     return status;
+}
+
+/* Returns a config below the guard whose old value is larger than the limit, or NULL. */
+static const struct planned *find_oversized(struct run *r, const struct reach *x, int64_t max)
+{
+    size_t n = r->changes.n - r->steps.items[r->steps.n - 1].n;
+    for (size_t i = 0; i < n; i++) {
+        const struct planned *c = r->changes.items[i];
+        struct span environment, key = directory_split_name(c->kind, c->name, &environment);
+        arena_reset(&r->scratch);
+        if (c->kind == KIND(CONFIG) && span_equal(environment, x->environment) &&
+            span_starts(key, x->guard) && directory_ends_schema_name(key, x->guard.len) &&
+            stored_bytes(c->before, SPAN_NONE, &r->scratch) > max)
+            return c;
+    }
+    return NULL;
+}
+
+void directory_check_undo_sizes(struct run *r)
+{
+    for (size_t i = 0; r->steps.n > 1 && i < r->reaches.n; i++) {
+        const struct reach *x = &r->reaches.items[i];
+        const struct object *guard =
+            x->guarded && !x->hidden ? directory_read_other(r, KIND(GUARD), x->guard) : NULL;
+        const struct jdoc *limits = guard ? directory_parse(guard->value, &r->scratch) : NULL;
+        int64_t max = jdoc_get_count(limits, "max_value_bytes", -1);
+        const struct planned *c = max < 0 ? NULL : find_oversized(r, x, max);
+        if (c)
+            directory_warn(r, arena_format(&r->scratch,
+                                           "an undo cannot restore old values that exceed "
+                                           "max_value_bytes of %s, such as that of %s",
+                                           directory_label(KIND(GUARD), x->guard, &r->scratch),
+                                           directory_label(c->kind, c->name, &r->scratch)));
+    }
 }
