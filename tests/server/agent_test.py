@@ -410,6 +410,95 @@ class HostTest(AgentTest):
         self.wait_for_checks({"service:shop": "passing", "_node_maintenance": "critical"})
 
 
+class MaintenanceTest(AgentTest):
+    MARKS = {"_service_maintenance:web": "critical", "_node_maintenance": "critical"}
+
+    def set_in_cluster(self, on):
+        self.must("PUT", "/v1/maintenance",
+                  {"instance_id": "default/web/host-a/web", "on": on, "reason": "disk"})
+        headers = {"X-Confman-Node": "host-a", "X-Consul-Token": getattr(self, "root", None) or ""}
+        self.assertEqual(request(self.node.consul_port, "PUT",
+                                 "/v1/agent/maintenance?enable=%s" % on, None, headers).status, 200)
+
+    def sync(self, agent, token=None):
+        """Returns after a whole comparison, and after the marks that it may have sent."""
+        self.must("PUT", "catalog/register", {"Node": "host-a", "SkipNodeUpdate": True,
+                                              "Check": {"Name": "stray"}})
+        agent.must("PUT", "agent/reload", token=token)
+        wait_until(lambda: "stray" not in self.checks(), SECONDS, "a comparison")
+
+    def test_it_survives_a_restart_without_a_data_directory(self):
+        agent = self.agent(files={**WEB, "db.json": {"service": {"name": "db"}}})
+        self.wait_for_services("web", "db")
+        agent.must("PUT", "session/create")
+        self.set_in_cluster(True)
+        agent.stop()
+        self.assertEqual((list(self.services()), self.checks()["serfHealth"]["Status"]),
+                         (["web"], "critical"))
+        wait_until(lambda: not self.must("GET", "session/list"), SECONDS, "the session ends")
+        self.sync(agent.start())
+        self.wait_for_checks(self.MARKS)
+        self.set_in_cluster(False)
+        agent.stop()
+        self.assertIsNone(self.must("GET", "catalog/node/host-a"))
+
+    def test_the_cluster_ends_what_the_agent_has_set(self):
+        agent = self.agent(start=False, files=WEB)
+        agent.args += ["--data-dir", os.path.join(agent.folder, "data")]
+        agent.start()
+        for stop in (None, signal.SIGTERM, signal.SIGKILL):
+            for path in ("service/maintenance/web", "maintenance"):
+                agent.must("PUT", "agent/%s?enable=true" % path)
+            if stop:
+                agent.stop(stop)
+            self.set_in_cluster(False)
+            if stop:
+                agent.start()
+            self.assertEqual(agent.must("GET", "agent/checks"), {})
+            self.sync(agent)
+            self.assertEqual(list(self.checks()), ["serfHealth"], stop)
+
+    def test_it_returns_with_a_lost_service_or_node(self):
+        agent = self.agent(files=WEB)
+        self.wait_for_services("web")
+        self.set_in_cluster(True)
+        self.sync(agent)
+        for lost in ({"ServiceID": "web"}, {}):
+            self.must("PUT", "catalog/deregister", {"Node": "host-a", **lost})
+            agent.must("PUT", "agent/reload")
+            self.wait_for_checks(self.MARKS)
+            self.assertEqual(self.checks()["_service_maintenance:web"]["Notes"], "disk")
+
+    def test_it_survives_a_new_name_in_the_file(self):
+        agent = self.agent(files=WEB)
+        self.wait_for_services("web")
+        self.set_in_cluster(True)
+        agent.stop()
+        agent.define("web.json", {"service": {"id": "web", "name": "www"}})
+        self.sync(agent.start())
+        self.wait_for_checks(self.MARKS)
+        self.assertEqual(self.checks()["_service_maintenance:web"]["ServiceName"], "www")
+
+    def test_a_service_that_the_agents_token_cannot_read(self):
+        self.enable_auth()
+        token = self.add_reader("agent")
+        self.must("PUT", "/v1/roles/agent", {"permissions": [
+            {"right": "readwrite", "prefix": "confman/%s/default//" % kind}
+            for kind in ("service", "health", "maintenance")]})
+        agent = self.agent(start=False,
+                           files={"a.json": {"service": {"name": "web", "token": self.root}}})
+        agent.args += ["--token-file", agent.write("token", token)]
+        agent.start()
+        self.wait_for_services("web")
+        self.set_in_cluster(True)
+        agent.stop()
+        self.sync(agent.start(), token)
+        self.wait_for_checks(self.MARKS)
+        self.set_in_cluster(False)
+        self.sync(agent, token)
+        self.assertEqual(list(self.checks()), ["serfHealth"])
+
+
 class AddressNameTest(AgentTest):
     args = ("--trusted-proxies", "127.0.0.1")
 

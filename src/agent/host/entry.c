@@ -296,7 +296,7 @@ bool entries_load_saved(struct agent *a)
         if (!entry_get(a, d->kind, d->id) &&
             (!d->service_id.len || entry_get(a, CONSUL_IS_SERVICE, d->service_id)) &&
             (d->kind != CONSUL_IS_CHECK || !check_error(a, d, false)))
-            entry_put(a, d, false);
+            entry_put(a, d, false)->unsent = d->kind != CONSUL_IS_MAINTENANCE;
     }
     arena_close(&arena);
     return ok;

@@ -133,9 +133,11 @@ void agent_dns_close(struct agent *a);
 /* ---- local.c: reads of this host's services and checks ---- */
 
 /* `members_answer` is the body of a member's answer to the same request without a filter, in JSON.
- * It may be empty if the token owns all entries. */
+ * It may be empty if the token owns all entries. If it is `current`, its maintenance state counts
+ * instead of the agent's copy. */
 void local_answer(struct agent *a, const struct consul_call *c, struct span token,
-                  struct span members_answer, struct arena *arena, struct http_answer *out);
+                  struct span members_answer, bool current, struct arena *arena,
+                  struct http_answer *out);
 bool local_is_all_owned(const struct agent *a, struct span token);
 
 /* ---- entry.c: the node's services, checks and maintenance marks ---- */
@@ -151,10 +153,11 @@ struct agent_entry {
     bool complained; /* The refusal is logged. */
     int64_t sent_ms;
     uint64_t listed; /* of a service: the hash of how the cluster listed it; 0 if not yet */
-    /* Of a service that the agent's token may be unable to see: its checks are to be listed once
-     * with its own token. */
-    bool list_due, checks_listed;
-    bool foreign; /* Its removal must distinguish a refusal from an entry that does not exist. */
+    /* Of a service that the agent's token may be unable to see: its checks are to be listed with
+     * its own token, unless the agent's has `seen` the service. */
+    bool list_due, seen;
+    bool unlisted; /* of a mark: the last list of the node's checks lacked it */
+    bool foreign;  /* Its removal must distinguish a refusal from an entry that does not exist. */
 
     enum catalog_status status;
     struct buf output;
@@ -188,6 +191,21 @@ bool entries_load_saved(struct agent *a);
 bool entries_save(struct agent *a);
 bool agent_read_file(const char *path, struct arena *arena, struct span *out); /* sets errno */
 
+/* ---- maintenance.c: the copy of the cluster's maintenance state ---- */
+
+struct jdoc;
+/* Returns the mark of a service, or of the node if the ID is empty; or NULL. */
+struct agent_entry *maintenance_of(const struct agent *a, struct span service_id);
+bool maintenance_is_in_cluster(const struct agent *a); /* of the node or any service */
+/* Takes the answer to health/node. Call maintenance_settle_services afterwards. */
+void maintenance_compare_node(struct agent *a, const struct jdoc *checks);
+/* An unlisted mark has ended if its service is in `services`, and was lost with it otherwise. NULL
+ * stands for all services. Skips the services whose list is due. */
+void maintenance_settle_services(struct agent *a, const struct jdoc *services);
+/* Takes the answer to agent/checks with the service's own token. */
+void maintenance_compare_service(struct agent *a, struct span service_id,
+                                 const struct jdoc *checks);
+
 /* ---- check.c ---- */
 
 /* Returns why the agent cannot run the check, or NULL. */
@@ -203,6 +221,7 @@ enum sync_step {
     STEP_ADDRESS,
     STEP_SELF,
     STEP_LOCK,
+    STEP_MAINTENANCE,
     STEP_NODE,
     STEP_HOST_CHECK,
     STEP_ALIVE,
@@ -224,9 +243,10 @@ struct agent_sync {
     bool clients_turn;                /* Clients' writes and the agent's own alternate. */
     enum consul_definition_kind kind; /* of the entry in flight */
     struct span id;
-    bool removes, left;
-    bool warned;    /* that the agent's token cannot read services */
-    char why[1024]; /* of the last failure */
+    bool removes;
+    bool leaving, left; /* `leaving`: the maintenance state was read for the last time */
+    bool warned;        /* that the agent's token cannot read services */
+    char why[1024];     /* of the last failure */
 };
 
 void sync_start(struct agent *a);

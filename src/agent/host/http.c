@@ -155,10 +155,10 @@ static void free_request(void *context)
     mem_free(&cli_heap, q, sizeof(*q));
 }
 
-static void respond_locally(struct api_request *q, struct span members_answer)
+static void respond_locally(struct api_request *q, struct span members_answer, bool current)
 {
     struct http_answer out;
-    local_answer(q->client->agent, &q->call, q->token, members_answer, &q->arena, &out);
+    local_answer(q->client->agent, &q->call, q->token, members_answer, current, &q->arena, &out);
     respond(q->client, out.status, out.headers, out.header_count, out.body);
     free_request(q);
 }
@@ -192,7 +192,7 @@ static bool respond_from_cache(struct api_request *q)
         if (span_sized(&body, SIZE_MAX, &kept[i]) && kept[i].len)
             http_answer_add_header(&out, kept_headers[i], kept[i]);
     if (q->local) {
-        respond_locally(q, body);
+        respond_locally(q, body, false);
         return true;
     }
     (void)number_digits(kept[KEPT_INDEX], &index);
@@ -224,7 +224,7 @@ static bool respond_without_member(struct api_request *q)
         return true;
     if (!q->local || !local_is_all_owned(q->client->agent, q->token))
         return false;
-    respond_locally(q, SPAN_NONE);
+    respond_locally(q, SPAN_NONE, false);
     return true;
 }
 
@@ -236,7 +236,7 @@ static void on_response(struct exchange *x, const struct http1_response *r)
     if (r)
         remember(q, r);
     if (r && q->local && is_result(r)) {
-        respond_locally(q, r->body);
+        respond_locally(q, r->body, r->status != 404);
         return;
     }
     if (r) {

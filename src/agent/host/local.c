@@ -26,7 +26,7 @@ bool local_is_all_owned(const struct agent *a, struct span token)
     return true;
 }
 
-static void add_entries(struct local_read *l, struct span token)
+static void add_entries(struct local_read *l, struct span token, bool current)
 {
     for (size_t i = 0; i < l->agent->entries.n; i++) {
         const struct agent_entry *e = l->agent->entries.items[i];
@@ -34,7 +34,7 @@ static void add_entries(struct local_read *l, struct span token)
                                          is_owned(e, token) };
         if (e->is.kind != CONSUL_IS_CHECK)
             item.status = e->is.kind == CONSUL_IS_SERVICE ? CATALOG_PASSING : CATALOG_MAINTENANCE;
-        if (!e->gone)
+        if (!e->gone && !(current && e->is.kind == CONSUL_IS_MAINTENANCE && !e->unsent))
             VEC_PUSH(&l->items, &cli_heap, item);
     }
 }
@@ -133,11 +133,12 @@ static void reveal_checks(struct local_read *l)
 }
 
 void local_answer(struct agent *a, const struct consul_call *c, struct span token,
-                  struct span members_answer, struct arena *arena, struct http_answer *out)
+                  struct span members_answer, bool current, struct arena *arena,
+                  struct http_answer *out)
 {
     struct local_read l = { .agent = a, .arena = arena };
     struct buf body, pretty;
-    add_entries(&l, token);
+    add_entries(&l, token, current);
     take_answer(&l, c->op, members_answer);
     reveal_checks(&l);
     struct consul_host host = { a->node, span_text(a->address), a->datacenter, l.items.items,

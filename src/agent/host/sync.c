@@ -19,6 +19,8 @@ enum {
 };
 
 #define ALIVE_PATH "agent/check/update/" CONSUL_HOST_CHECK
+#define NODE_CHECKS_PATH "health/node/"
+#define LEFT_BODY "{\"Status\":\"critical\",\"Output\":\"Agent has stopped\"}"
 #define ALIVE_BODY "{\"Status\":\"passing\",\"Output\":\"Agent alive and reachable\"}"
 
 static void proceed(void *context);
@@ -38,7 +40,7 @@ void sync_send(struct agent *a, const char *method, struct span path, struct spa
         .done = done, .context = a, .timeout_ms = AGENT_REQUEST_MS, .repeatable = true
     };
     /* Before the first heartbeat, nothing else notices a member that hangs. */
-    if (!a->joined && s->step <= STEP_LOCK)
+    if (!a->joined && s->step <= STEP_MAINTENANCE)
         s->exchange.timeout_ms = exchange_connect_ms(a);
     struct span headers = exchange_node_headers(a, token, &s->arena);
     /* To learn its address, the agent asks as a host that has no agent. */
@@ -235,23 +237,22 @@ static void compare_service(struct agent_entry *e, const struct jdoc *listed)
     e->unsent =
         e->unsent || !listed || (e->listed && e->listed != hash && !e->is.service.tag_override);
     e->listed = hash;
-    e->checks_listed = e->checks_listed || listed;
-    e->list_due = !e->checks_listed && e->is.token.len;
+    e->seen = e->seen || listed;
+    e->list_due = !e->seen && e->is.token.len;
 }
 
 static void compare_check(struct agent_entry *e, const struct jdoc *listed)
 {
     e->unsent =
         e->unsent || !listed || !span_equal(jdoc_get_text(listed, "ServiceID"), e->is.service_id);
-    if (e->is.kind == CONSUL_IS_CHECK)
-        e->status_unsent =
-            e->status_unsent || loop_now_ms(e->agent->loop) - e->sent_ms > STATUS_REPEAT_MS ||
-            !span_is(jdoc_get_text(listed, "Status"), catalog_status_text(e->status)) ||
-            !span_equal(jdoc_get_text(listed, "Output"), buf_all(&e->output));
+    e->status_unsent = e->status_unsent ||
+                       loop_now_ms(e->agent->loop) - e->sent_ms > STATUS_REPEAT_MS ||
+                       !span_is(jdoc_get_text(listed, "Status"), catalog_status_text(e->status)) ||
+                       !span_equal(jdoc_get_text(listed, "Output"), buf_all(&e->output));
 }
 
-/* Maintenance that the agent does not know of is an operator's, and stays. Another check is removed
- * with the token of its service, because the agent's may not be allowed to. */
+/* A check is removed with the token of its service, because the agent's may not be allowed to.
+ * Maintenance stays. */
 static void remove_foreign_check(struct agent *a, const struct jdoc *listed)
 {
     const struct agent_entry *service =
@@ -265,7 +266,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
 {
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_entry *e = a->entries.items[i];
-        if (!e->gone && (e->is.kind == CONSUL_IS_SERVICE) == services)
+        if (!e->gone && e->is.kind == (services ? CONSUL_IS_SERVICE : CONSUL_IS_CHECK))
             (services ? compare_service : compare_check)(e, jdoc_member(list, e->is.id));
         e->refused = false;
     }
@@ -274,6 +275,18 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
             entry_remove_foreign(a, CONSUL_IS_SERVICE, list->items[i].name, SPAN_NONE);
         else
             remove_foreign_check(a, &list->items[i]);
+    if (services)
+        maintenance_settle_services(a, list);
+}
+
+/* Returns the body of a successful response if it is JSON of this type, or else NULL. */
+static const struct jdoc *read_body(struct agent *a, const struct http1_response *r, bool array)
+{
+    struct jdoc_fault fault;
+    struct jdoc *doc;
+    bool ok =
+        r && r->status == 200 && jdoc_read_large(r->body, &a->sync.arena, &doc, &fault) == ERR_OK;
+    return ok && doc->type == (array ? JDOC_ARRAY : JDOC_OBJECT) ? doc : NULL;
 }
 
 /* Returns the reason why the comparison cannot go on, or NULL. May change the next step. */
@@ -281,9 +294,8 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
                                       enum sync_step *next)
 {
     struct agent_sync *s = &a->sync;
-    struct jdoc_fault fault;
-    struct jdoc *doc;
-    if (s->step != STEP_ADDRESS && !http1_response_header(r, CONSUL_QUORUM_HEADER).len)
+    if (s->step != STEP_ADDRESS && s->step != STEP_MAINTENANCE &&
+        !http1_response_header(r, CONSUL_QUORUM_HEADER).len)
         return "the server is not a confman member of cluster version 14 or later";
     if (s->step == STEP_ALIVE) {
         AGENT_LOG("node \"%.*s\" is registered at %s", SPAN_ARG(a->node), a->address);
@@ -292,8 +304,8 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
     }
     if (s->step >= STEP_NODE && s->step <= STEP_ALIVE)
         return NULL;
-    if (jdoc_read_large(r->body, &s->arena, &doc, &fault) != ERR_OK ||
-        doc->type != (s->step == STEP_LOCK ? JDOC_ARRAY : JDOC_OBJECT))
+    const struct jdoc *doc = read_body(a, r, s->step == STEP_LOCK || s->step == STEP_MAINTENANCE);
+    if (!doc)
         return "the member's answer is not the expected JSON";
     if (s->step == STEP_SELF && is_shared_node(a, doc)) {
         take_own_node(a);
@@ -304,7 +316,10 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
         return lock_node(a, doc);
     if (s->step <= STEP_SELF)
         return s->step == STEP_SELF ? read_self(a, doc) : read_address(a, doc);
-    compare_list(a, doc, s->step == STEP_SERVICES);
+    if (s->step == STEP_MAINTENANCE)
+        maintenance_compare_node(a, doc);
+    else
+        compare_list(a, doc, s->step == STEP_SERVICES);
     return NULL;
 }
 
@@ -312,7 +327,8 @@ static void on_step(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
     struct agent_sync *s = &a->sync;
-    enum sync_step next = s->step == STEP_LOCK && !s->node_unsent ? STEP_SERVICES : s->step + 1;
+    enum sync_step next =
+        s->step == STEP_MAINTENANCE && !s->node_unsent ? STEP_SERVICES : s->step + 1;
     const char *why = r && r->status == 200 ? take_step_response(a, r, &next) : reason_of(a, x, r);
     if (why && r && strncmp(why, s->why, sizeof(s->why) - 1) != 0)
         AGENT_LOG("cannot register node \"%.*s\": %s", SPAN_ARG(a->node), why);
@@ -357,10 +373,11 @@ static struct span node_body(struct agent *a, bool whole)
 
 static void send_step(struct agent *a)
 {
-    static const char *const paths[STEP_NONE] = { "agent/self",           "agent/self",
-                                                  "status/peers",         "catalog/register",
-                                                  "agent/check/register", (ALIVE_PATH),
-                                                  "agent/services",       "agent/checks" };
+    static const char *const paths[STEP_NONE] = { "agent/self",       "agent/self",
+                                                  "status/peers",     NODE_CHECKS_PATH,
+                                                  "catalog/register", "agent/check/register",
+                                                  (ALIVE_PATH),       "agent/services",
+                                                  "agent/checks" };
     enum sync_step step = a->sync.step;
     struct span body = step == STEP_NODE    ? node_body(a, true)
                        : step == STEP_ALIVE ? SPAN(ALIVE_BODY)
@@ -370,7 +387,8 @@ static void send_step(struct agent *a)
                                  "{\"ID\":\"" CONSUL_HOST_CHECK "\",\"Name\":\"Serf Health "
                                  "Status\",\"TTL\":\"%lldms\"}",
                                  (long long)a->ttl_ms);
-    sync_send(a, body.len ? "PUT" : "GET", span_text(paths[step]), a->token, body, on_step);
+    struct span path = sync_path(a, paths[step], step == STEP_MAINTENANCE ? a->node : SPAN_NONE);
+    sync_send(a, body.len ? "PUT" : "GET", path, a->token, body, on_step);
 }
 
 /* ---- sending entries ---- */
@@ -416,19 +434,16 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
     e->unsent = e->unsent || !done;
 }
 
-/* Finds the checks that an import or an earlier run has left on a service. */
+/* Finds a service's maintenance, and the checks that an import or an earlier run has left on it. */
 static void on_checks_listed(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
     struct agent_entry *e = entry_get(a, CONSUL_IS_SERVICE, a->sync.id);
-    struct jdoc_fault fault;
-    struct jdoc *list;
+    const struct jdoc *list = read_body(a, r, false);
     sync_wake(a);
-    if (!e || !r || r->status != 200 ||
-        jdoc_read_large(r->body, &a->sync.arena, &list, &fault) != ERR_OK ||
-        list->type != JDOC_OBJECT)
+    if (!e || !list)
         return; /* The next comparison tries again. */
-    e->checks_listed = true;
+    maintenance_compare_service(a, e->is.id, list);
     for (uint32_t i = 0; i < list->n; i++) {
         if (!span_equal(jdoc_get_text(&list->items[i], "ServiceID"), e->is.id))
             continue;
@@ -491,7 +506,7 @@ static void send_entry(struct agent_entry *e)
         return;
     }
     if (e->is.kind == CONSUL_IS_MAINTENANCE) {
-        path = sync_maintenance_path(a, e->is.service_id, !e->gone, e->is.check.notes);
+        path = sync_maintenance_path(a, e->is.service_id, true, e->is.check.notes);
     } else if (e->foreign) {
         path = SPAN("catalog/deregister");
         body = removal_body(e);
@@ -538,31 +553,73 @@ static struct agent_entry *next_entry(const struct agent *a)
 static void on_left(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
-    if (!r || r->status != 200)
+    if (!r || r->status != 200 || !a->sync.left)
         AGENT_LOG("cannot deregister the node, which will turn critical: %s", reason_of(a, x, r));
+    else if (maintenance_is_in_cluster(a))
+        AGENT_LOG("node \"%.*s\" stays in the catalog as critical, to keep its maintenance state",
+                  SPAN_ARG(a->node));
     else
         AGENT_LOG("node \"%.*s\" is deregistered, with its services and sessions",
                   SPAN_ARG(a->node));
     loop_stop(a->loop);
 }
 
-/* Services with a token of their own go first, because the agent's may not be allowed to remove
- * them. The entries are not saved after this. */
+static void on_last_checks(struct exchange *x, const struct http1_response *r)
+{
+    struct agent *a = x->context;
+    const struct jdoc *checks = read_body(a, r, true);
+    if (!checks) {
+        on_left(x, r);
+        a->sync.left = true;
+        return;
+    }
+    for (size_t i = 0; i < a->entries.n; i++) {
+        struct agent_entry *e = a->entries.items[i];
+        e->list_due = e->is.kind == CONSUL_IS_SERVICE && !e->seen && e->is.token.len;
+    }
+    maintenance_compare_node(a, checks);
+    maintenance_settle_services(a, NULL);
+    sync_wake(a);
+}
+
+/* Returns the next service to list or to deregister, or NULL. All lists come first, because they
+ * save the entries. A service with a token of its own is deregistered separately, because the
+ * agent's token may not be allowed to remove it. */
+static struct agent_entry *next_to_leave(const struct agent *a, bool node_stays)
+{
+    for (size_t i = 0; i < a->entries.n; i++)
+        if (a->entries.items[i]->list_due && !a->entries.items[i]->gone)
+            return a->entries.items[i];
+    for (size_t i = 0; i < a->entries.n; i++) {
+        struct agent_entry *e = a->entries.items[i];
+        if (e->is.kind == CONSUL_IS_SERVICE && (node_stays || e->is.token.len) &&
+            !(e->gone && e->refused) && !maintenance_of(a, e->is.id))
+            return e;
+    }
+    return NULL;
+}
+
+/* Deregistration ends maintenance, so whatever is in maintenance stays, on a critical node. */
 static void leave(struct agent *a)
 {
-    for (size_t i = 0; a->joined && a->reachable && i < a->entries.n; i++) {
-        struct agent_entry *e = a->entries.items[i];
-        if (e->is.kind == CONSUL_IS_SERVICE && e->is.token.len && !(e->gone && e->refused)) {
-            entry_remove(e);
-            send_entry(e);
-            return;
-        }
-    }
-    a->sync.left = true;
-    if (a->joined)
-        sync_send(a, "PUT", SPAN("catalog/deregister"), a->token, node_body(a, false), on_left);
-    else
+    bool stays = maintenance_is_in_cluster(a);
+    struct agent_entry *e = a->reachable ? next_to_leave(a, stays) : NULL;
+    if (!a->joined) {
+        a->sync.left = true;
         loop_stop(a->loop);
+    } else if (!a->sync.leaving) {
+        a->sync.leaving = true;
+        sync_send(a, "GET", sync_path(a, NODE_CHECKS_PATH, a->node), a->token, SPAN_NONE,
+                  on_last_checks);
+    } else if (e) {
+        if (!e->list_due)
+            entry_remove(e);
+        send_entry(e);
+    } else {
+        a->sync.left = true;
+        sync_send(a, "PUT", stays ? SPAN(ALIVE_PATH) : SPAN("catalog/deregister"), a->token,
+                  stays ? SPAN(LEFT_BODY) : node_body(a, false), on_left);
+    }
 }
 
 static void proceed(void *context)
