@@ -123,8 +123,28 @@ class ConsulTest(unittest.TestCase):
         self.assertEqual(waiting.result().json[0]["Service"]["Tags"], ["b"])
 
     def test_an_index_from_elsewhere_does_not_wait(self):
-        answer = self.get("health/service/none?wait=5m&index=99999999999")
-        self.assertLess(int(answer.headers["x-consul-index"]), 99999999999)
+        for index in (99999999999, 2 ** 63 - 1, 2 ** 64 - 1):
+            answer = self.get("health/service/none?wait=5m&index=%d" % index)
+            self.assertLess(int(answer.headers["x-consul-index"]), 2 ** 63 - 1)
+
+    def test_an_index_from_elsewhere_only_rises(self):
+        def index(answer):
+            return int(answer.headers["x-consul-index"])
+        for i, path in enumerate(("health/service/rises0", "catalog/services")):
+            plain = self.get(path)
+            ahead = self.get("%s?wait=5m&index=%d" % (path, index(plain) + 300))
+            self.assertGreater(index(ahead), index(plain) + 300)
+            self.assertEqual((ahead.json, index(self.get(path))), (plain.json, index(plain)))
+            self.assertEqual(index(self.get("%s?wait=10ms&index=%d" % (path, index(ahead)))),
+                             index(ahead))
+            waiting = self.wait_for(path, ahead)
+            self.assertRaises(AssertionError, waiting.result, 0.3)
+            self.register("rises%d" % i)
+            changed = waiting.result()
+            self.assertGreater(index(changed), index(ahead))
+            self.assertEqual(changed.json, self.get(path).json)
+            again = self.get("%s?wait=5m&index=%d" % (path, index(changed) + 1))
+            self.assertGreater(index(again), index(changed) + 1)
 
     def test_one_instance_is_asked_for_by_its_hash(self):
         self.register("hashed")

@@ -168,6 +168,22 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
                                span_text(words[is_remote(q) ? CONSUL_STALE : q->call.consistency]));
 }
 
+/* A client's index can be above this member's: it comes from provisional writes at another member,
+ * from a member that is further ahead, or from before a restore. Some clients ignore an answer
+ * unless its index rises, so such a client gets the member's index plus a multiple of INDEX_STEP.
+ * The remainder still identifies the result, so no member has to remember the client. */
+#define INDEX_STEP UINT64_C(1000000000000)
+
+/* Returns the first of index, index + INDEX_STEP, ... that is not below the client's. It equals the
+ * client's if the result is unchanged. */
+static uint64_t index_for_client(const struct consul_query *q, const struct catalog *c)
+{
+    uint64_t index = consul_compute_response_index(&q->call, c);
+    if (q->call.index <= index || q->call.index > INT64_MAX - INDEX_STEP)
+        return index;
+    return index + (q->call.index - index + INDEX_STEP - 1) / INDEX_STEP * INDEX_STEP;
+}
+
 static void respond_from_catalog(struct consul_query *q, const struct catalog *c)
 {
     struct http_answer a;
@@ -186,7 +202,7 @@ static void respond_from_catalog(struct consul_query *q, const struct catalog *c
     http_answer_add_header(&a, "vary", SPAN("accept-encoding"));
     if (zipped)
         http_answer_add_header(&a, "content-encoding", SPAN("gzip"));
-    consul_add_meta_headers(q, consul_compute_response_index(&q->call, c), &a);
+    consul_add_meta_headers(q, index_for_client(q, c), &a);
     consul_respond(q->owner, &a);
 }
 
@@ -196,8 +212,7 @@ bool consul_result_changed(const struct consul_query *q, const struct catalog *c
 {
     if (q->call.kind == CONSUL_KEYS)
         return consul_keys_have_changed(q);
-    return c && (q->call.kind != CONSUL_STATE ||
-                 consul_compute_response_index(&q->call, c) != q->call.index);
+    return c && (q->call.kind != CONSUL_STATE || index_for_client(q, c) != q->call.index);
 }
 
 static void wait_for_change(struct consul_query *q, int64_t wait_ms)
@@ -212,18 +227,19 @@ static void wait_for_change(struct consul_query *q, int64_t wait_ms)
                 service ? catalog_escape_name(q->call.name, turn) : SPAN_NONE, wait_ms);
 }
 
-/* An index above this member's comes from another member or from before a restore. Such a query
- * waits only briefly, since the client treats a lower index as a change. */
+/* If the client has seen a later result than this member has, the member gets a moment to catch
+ * up. */
 static void read_catalog(struct consul_query *q, const struct catalog *c)
 {
-    uint64_t index = consul_compute_response_index(&q->call, c);
+    uint64_t index = index_for_client(q, c);
+    bool behind = index < q->call.index || index % INDEX_STEP < q->call.index % INDEX_STEP;
     int64_t wait_ms =
         q->call.wait_ms + q->call.wait_ms / 16 *
                               (int64_t)(prng_below(&q->owner->node->state.consul->prng, 256)) / 256;
-    if (!q->call.blocks || q->request.timed_out || q->call.index < index)
+    if (!q->call.blocks || q->request.timed_out || (index != q->call.index && !behind))
         respond_from_catalog(q, c);
     else
-        wait_for_change(q, q->call.index > index ? CONSUL_CATCH_UP_MS : wait_ms);
+        wait_for_change(q, behind ? CONSUL_CATCH_UP_MS : wait_ms);
 }
 
 /* ---- agent endpoints ---- */
