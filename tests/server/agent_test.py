@@ -574,6 +574,11 @@ class ProxyTest(AgentTest):
                              403)
             for path in writes:
                 self.assertNotEqual(agent.call("PUT", path, None, token)[0], 200, path)
+        for path, unknown in (("service/deregister/web", 404), ("check/pass/service:shop", 500),
+                              ("service/maintenance/web?enable=true", 404),
+                              ("check/deregister/service:shop", 404)):
+            self.assertEqual([agent.call("PUT", "agent/" + path, None, token)[0]
+                              for token in (reader, nobody)], [403, unknown], path)
         self.assertEqual(len(agent.must("GET", "health/service/web", token=reader)), 1)
         self.assertEqual(len(agent.must("GET", "catalog/service/web?token=" + reader)), 1)
         self.assertEqual(sorted(self.services()), ["shop", "web"])

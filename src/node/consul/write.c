@@ -36,6 +36,23 @@ static size_t row_of(enum consul_op op)
     return i;
 }
 
+/* True if the instance or node that the write is for exists, and the caller may read it. */
+static bool may_read_target(struct consul_query *q, struct span id)
+{
+    struct node *n = q->owner->node;
+    const struct catalog *catalog = registry_catalog(n);
+    struct catalog_write ask = { .op = rows[row_of(q->call.op)].ask,
+                                 .ns = q->call.name_space,
+                                 .agent = q->agent,
+                                 .id = id,
+                                 .check_id = id,
+                                 .check = &q->call.check };
+    size_t at;
+    const struct catalog_instance *i =
+        catalog ? catalog_find_write_target(catalog, &ask, &at, &n->turn) : NULL;
+    return i && i->record && call_allows(&q->request, call_key(CALL_READ, kv_key(i->record)));
+}
+
 static void on_written(struct call *call, enum err e)
 {
     const struct consul_call *c = &consul_of(call)->call;
@@ -45,8 +62,9 @@ static void on_written(struct call *call, enum err e)
     if (e == ERR_OK) {
         consul_empty_response(&a);
     } else if (e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND ||
-               (e == ERR_PERMISSION_DENIED && id.len && c->op != CONSUL_SERVICE_REGISTER)) {
-        /* A caller without write permission must not learn whether the instance exists. */
+               (e == ERR_PERMISSION_DENIED && id.len && c->op != CONSUL_SERVICE_REGISTER &&
+                !may_read_target(consul_of(call), id))) {
+        /* A caller without read permission must not learn whether the instance exists. */
         consul_format_response(&call->arena, rows[row].unknown, &a, "%s%.*s%s", rows[row].before,
                                (int)id.len, (const char *)id.data, rows[row].behind);
     } else {
