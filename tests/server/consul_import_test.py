@@ -286,6 +286,17 @@ class ImportTest(DiscoveryTest):
             self.assertRegex(warning, pattern)
         self.assertIn("warning: instance far on db-7", self.bring("--dry-run"))
 
+    def test_a_template_that_takes_over_a_name_gets_a_warning(self):
+        def query(name, near="", **more):
+            return dict(ID=str(uuid.uuid4()), Name=name, Service=dict(Service="db", Near=near),
+                        **more)
+        template = dict(Type="name_prefix_match")
+        self.source.paths["query"] = [
+            query("Geo-db", "_agent"), query("g", Template=template), query("other", "_agent"),
+            query("geo-", Template=template), query("geo-web")]
+        warning, = self.report("--dry-run")["warnings"]
+        self.assertRegex(warning, 'query Geo-db: .*template "geo-"')
+
     def test_what_changes_with_the_agent_gets_a_warning(self):
         s = self.source
         for name, status, output in (

@@ -279,12 +279,57 @@ static void plan_query(struct move *m, const struct jdoc *query, const struct jd
                       w.name, SPAN_ARG(failover->items[i].text));
 }
 
+static bool is_left_out(struct move *m, const struct jdoc *query)
+{
+    return json_object_get(m->left_out,
+                           arena_format(m->arena, "query %s", move_text(m, query, "Name")));
+}
+
+/* A name without a query goes to the template with the longest prefix of it. Returns that, if it is
+ * in the list and longer than `best`; or else `best`. */
+static const struct jdoc *find_template(struct move *m, const struct jdoc *list, bool imported,
+                                        struct span name, const struct jdoc *best)
+{
+    for (uint32_t i = 0; i < list->n; i++) {
+        const struct jdoc *query = &list->items[i];
+        struct span prefix = jdoc_get_text(query, "Name");
+        if (jdoc_get_text(jdoc_get(query, "Template"), "Type").len &&
+            !(imported && is_left_out(m, query)) &&
+            span_starts(catalog_escape_name(name, m->arena),
+                        catalog_escape_name(prefix, m->arena)) &&
+            (!best || prefix.len > jdoc_get_text(best, "Name").len))
+            best = query;
+    }
+    return best;
+}
+
+static void warn_of_template(struct move *m, const struct jdoc *query, const struct jdoc *all,
+                             const struct jdoc *existing)
+{
+    struct span name = jdoc_get_text(query, "Name");
+    if (!name.len || !is_left_out(m, query))
+        return;
+    for (uint32_t i = 0; i < existing->n; i++)
+        if (span_equal(catalog_escape_name(jdoc_get_text(&existing->items[i], "Name"), m->arena),
+                       catalog_escape_name(name, m->arena)))
+            return;
+    const struct jdoc *found =
+        find_template(m, all, true, name, find_template(m, existing, false, name, NULL));
+    if (found)
+        move_warn(m,
+                  "query %.*s: it is left out, so the template \"%s\" answers its name, possibly "
+                  "with other instances",
+                  SPAN_ARG(name), move_text(m, found, "Name"));
+}
+
 static void plan_queries(struct move *m)
 {
     const struct jdoc *all = move_read_source(m, JDOC_ARRAY, "/v1/query?consistent");
     const struct jdoc *existing = all->n ? move_read_target(m, MOVE_CONSUL, "/v1/query") : all;
     for (uint32_t i = 0; i < all->n; i++)
         plan_query(m, &all->items[i], existing);
+    for (uint32_t i = 0; i < all->n; i++)
+        warn_of_template(m, &all->items[i], all, existing);
 }
 
 static const struct part {
