@@ -1,9 +1,13 @@
 """Consul's keys and sessions need a quorum; stale reads and the catalog do not."""
+import contextlib
+import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from lib.cluster import Cluster
-from lib.node import free_port
+from lib.node import free_port, wait_until
 from lib.web import curl
 
 
@@ -39,3 +43,43 @@ class QuorumTest(unittest.TestCase):
             for path in ("kv/a?stale", blocking + "&stale&wait=10ms", "session/list?stale",
                          "catalog/services", "health/service/consul", "event/list"):
                 self.assertEqual(ask(path).status, 200, path)
+
+    @pytest.mark.soak
+    def test_the_index_rises_when_a_client_leaves_provisional_writes_behind(self):
+        cluster = Cluster(3)
+        for member in cluster.members.values():
+            member.consul_port = free_port()
+            member.args = ["--listen-consul", "127.0.0.1:%d" % member.consul_port]
+        with cluster:
+            alone, *others = cluster.members.values()
+
+            def register(id):
+                answer = curl("http://127.0.0.1:%d/v1/agent/service/register" % alone.consul_port,
+                              "-X", "PUT", body=b'{"Name": "web", "ID": "%s"}' % id)
+                self.assertEqual(answer.status, 200)
+
+            def watch(member, index):
+                answer = curl("http://127.0.0.1:%d/v1/catalog/service/web?wait=300ms&index=%d" % (
+                    member.consul_port, index))
+                return int(answer.headers["x-consul-index"]), [i["ServiceID"] for i in answer.json]
+
+            register(b"1")
+            for member in others:
+                self.assertEqual(watch(member, 0)[1], ["1"])
+            for member in others:
+                member.kill()
+            register(b"2")
+            seen, ids = watch(alone, 0)
+            self.assertEqual(ids, ["1", "2"])
+            alone.kill()
+            for member in others:
+                member.start()
+
+            def serves():
+                with contextlib.suppress(subprocess.CalledProcessError, KeyError):  # starting
+                    return all(watch(m, 0)[1] == ["1"] for m in others)
+
+            wait_until(serves, 60, "the catalog")
+            index, ids = watch(others[0], seen)
+            self.assertEqual((index > seen, ids), (True, ["1"]))
+            self.assertEqual(watch(others[1], index), (index, ["1"]))
