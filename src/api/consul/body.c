@@ -96,7 +96,7 @@ static bool reject_connect(struct reading *r, const struct jdoc *v, void *into)
     return (is_empty(v) && !sidecar) ||
            refuse(r, 400,
                   "Invalid Connect: Consul's mesh is not supported; remove the connect settings, "
-                  "and see confman sidecar --help");
+                  "and see confman mesh --help");
 }
 
 static const struct member service_members[] = {
