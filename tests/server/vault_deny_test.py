@@ -122,6 +122,18 @@ class DenyTest(unittest.TestCase):
         self.root.write("auth/people/users/hidden", password="pw", token_policies="app,own")
         self.assert_descendants_bound(self.nobody.login("people/login/hidden", password="pw"))
 
+    def test_can_i_fills_templates_from_an_approle(self):
+        self.root.write("sys/auth/apps", type="approle")
+        name = "{{identity.entity.aliases.%s.metadata.role_name}}" % (
+            self.root.read("sys/auth")["apps/"]["accessor"])
+        self.root.write("sys/policy/named", policy=rule("secret/data/app/" + name, "read"))
+        login = self.root.approle("open", "apps", token_policies="named")
+        token = self.nobody.login("apps/login", **login)
+        for path, status in (OPEN, 200), (HIDDEN, 403):
+            answer = self.root.native(
+                "GET", "can-i?user=approle:apps/open&verb=read&kind=vault&resource=" + path)
+            self.assertEqual((token.status(path), answer["allowed"]), (status, status == 200))
+
     def test_a_template_without_a_value_keeps_its_deny(self):
         self.root.write("sys/policy/cat", policy=rule("secret/data/+/x/+/key", "read") + rule(
             "secret/data/app/x/exact/key", "read") + rule(

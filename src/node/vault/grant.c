@@ -151,6 +151,7 @@ static void bind_to_mount(struct vault_work *w, struct bearer_token *t)
 
 void vault_login_preview(struct vault_work *w, const struct vault_login *l, struct bearer_token *t)
 {
+    t->meta = vault_encode_json(w, l->meta);
     if (l->user)
         t->user = span_text(l->user);
     else
