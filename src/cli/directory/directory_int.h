@@ -316,8 +316,8 @@ void directory_divide(struct run *r);
 
 /* ---- parents.c ---- */
 
-/* The server checks this too, but a dry run of a later step cannot tell whether an earlier one
- * removes the child. */
+/* Refuses the deletion of a parent environment that is in use. The server checks this too, but each
+ * dry run covers only one step, and an earlier step may delete the child. */
 int directory_check_deleted_parents(struct run *r);
 /* True if the change gives a record to an environment that already had children. Its undo must be
  * forced. */

@@ -1,4 +1,5 @@
 /* Plans the registration of Consul's service instances through catalog/register. */
+#include "base/text.h"
 #include "cli/import/consul_int.h"
 #include "cli/output.h"
 #include "core/catalog/catalog.h"
@@ -27,14 +28,6 @@ static bool is_special(struct span text)
     return catalog_address_read(text, &ip) && catalog_address_is_special(&ip);
 }
 
-static bool has_control(struct span text)
-{
-    for (size_t i = 0; i < text.len; i++)
-        if (text.data[i] < ' ' || text.data[i] == 127)
-            return true;
-    return false;
-}
-
 static bool has_check(const struct instance *i, const char *field, const char *value)
 {
     for (uint32_t k = 0; k < i->checks->n; k++)
@@ -60,7 +53,7 @@ static const char *find_obstacle(struct move *m, const struct instance *i)
 {
     if (jdoc_get_text(i->service, "Kind").len)
         return "it is a proxy or gateway of Consul's mesh";
-    if (has_control(i->address) || has_control(jdoc_get_text(i->service, "Address")))
+    if (ascii_has_control(i->address) || ascii_has_control(jdoc_get_text(i->service, "Address")))
         return "its address has a control character";
     if (i->has_agent && !jdoc_get_count(i->service, "Port", 0))
         return "it has no port to check; register it from its host";
@@ -301,7 +294,7 @@ void move_plan_services(struct move *m)
         struct span name = names->items[s].name;
         if (span_is(name, CATALOG_MEMBERS))
             continue;
-        if (has_control(name)) {
+        if (ascii_has_control(name)) {
             move_leave_out(m, "service", import_printable(m->arena, name),
                            "Consul refuses to look up a name with a control character");
             continue;

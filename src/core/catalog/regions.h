@@ -8,8 +8,8 @@
  * of a member's node has the member's name.
  *
  * A mirror unpacks one region's pieces into a private store with its own catalog, so every API
- * serves another region with the same code as the local one. It has only the nodes that run an
- * instance, so it cannot tell that a node does not exist. This module does no I/O. */
+ * serves another region with the same code as the local one. It contains only nodes that have
+ * an instance, so a node that is missing from it may still exist. This module does no I/O. */
 #pragma once
 #include "core/catalog/catalog.h"
 

@@ -176,7 +176,8 @@ static struct span *names_after(const struct kv *kv, const struct kv_txn *txn, s
     struct kv_range_result r;
     enum err e = kv_range(kv, &all, arena, &r);
     CHECK(e == ERR_OK);
-    size_t room = r.n + ENVIRONMENTS_MAX + 1; /* enough to see that there are too many */
+    /* The list may be truncated, but only after it has exceeded ENVIRONMENTS_MAX. */
+    size_t room = r.n + ENVIRONMENTS_MAX + 1;
     struct span *names = ARENA_ARRAY(arena, struct span, room);
     struct found any;
     bool written;

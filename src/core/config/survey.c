@@ -129,7 +129,6 @@ static void load_declared(struct surveyor *s)
 {
     struct kv_range all = environment_records_range(s->arena);
     struct kv_range_result found;
-    all.limit = ENVIRONMENTS_MAX;
     enum err e = kv_range(s->kv, &all, s->arena, &found);
     CHECK(e == ERR_OK);
     s->out->complete = s->out->complete && !found.more;

@@ -1,6 +1,7 @@
 /* Parses the target of a health check, as clients specify it, and the locations of redirects. */
 #include "base/check.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "link/probe/probe_int.h"
 #include "wire/http/http.h"
 
@@ -36,14 +37,6 @@ static bool is_plain(struct span s)
         if (s.data[i] <= ' ' || s.data[i] >= 127)
             return false;
     return true;
-}
-
-static bool has_control(struct span s)
-{
-    for (size_t i = 0; i < s.len; i++)
-        if (s.data[i] < ' ' || s.data[i] == 127)
-            return true;
-    return false;
 }
 
 /* Returns the length of the text up to and including the last c, or 0 if it has none. */
@@ -100,7 +93,7 @@ static bool has_scheme(struct span url, const char *scheme)
 static bool url_read(struct span text, struct probe_target *out)
 {
     out->tls = has_scheme(text, "https://");
-    if (has_control(text) || (!out->tls && !has_scheme(text, "http://")))
+    if (ascii_has_control(text) || (!out->tls && !has_scheme(text, "http://")))
         return false;
     struct span rest = span_from(text, out->tls ? 8 : 7);
     size_t end = length_until(rest, "/?#"), fragment = length_until(rest, "#");
@@ -180,7 +173,7 @@ bool probe_follow_redirect(const struct probe_redirect *r, struct arena *arena,
 {
     struct probe_target to = *target;
     struct span url = r->location;
-    if (url.len > PROBE_TARGET_MAX || has_control(url))
+    if (url.len > PROBE_TARGET_MAX || ascii_has_control(url))
         return false;
     if (span_starts(url, SPAN("//")))
         url = ARENA_JOIN(arena, target->tls ? SPAN("https:") : SPAN("http:"), url);

@@ -1,6 +1,7 @@
 /* A recursive descent parser that converts HCL to a jansson tree. */
 #include "wire/hcl/hcl.h"
 #include <stdio.h>
+#include "base/text.h"
 
 struct reader {
     struct span text;
@@ -89,18 +90,13 @@ static json_t *read_literal(struct reader *r, struct span text, const char *why)
 /* Reads a number or a boolean. Unlike JSON, HCL also has hexadecimal integers. */
 static json_t *read_bare_value(struct reader *r)
 {
-    static const char digits[] = "0123456789abcdef";
     struct span word = read_word(r);
-    json_int_t value = 0;
+    uint64_t value;
     if (word.len < 3 || word.data[0] != '0' || (word.data[1] | 32) != 'x')
         return read_literal(r, word, "expected a value");
-    for (size_t i = 2; i < word.len; i++) {
-        const char *digit = memchr(digits, word.data[i] | 32, 16);
-        if (!digit || value > INT64_MAX / 16)
-            return fail(r, NULL, "expected a hexadecimal number below 2^63");
-        value = value * 16 + (digit - digits);
-    }
-    return json_integer(value);
+    if (!hex_parse_u64(span_from(word, 2), &value) || value > INT64_MAX)
+        return fail(r, NULL, "expected a hexadecimal number below 2^63");
+    return json_integer((json_int_t)value);
 }
 
 static json_t *read_string(struct reader *r)
