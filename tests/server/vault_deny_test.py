@@ -123,15 +123,15 @@ class DenyTest(unittest.TestCase):
         self.assert_descendants_bound(self.nobody.login("people/login/hidden", password="pw"))
 
     def test_can_i_fills_templates_from_an_approle(self):
-        self.root.write("sys/auth/apps", type="approle")
+        self.root.write("sys/auth/previews", type="approle")
         name = "{{identity.entity.aliases.%s.metadata.role_name}}" % (
-            self.root.read("sys/auth")["apps/"]["accessor"])
+            self.root.read("sys/auth")["previews/"]["accessor"])
         self.root.write("sys/policy/named", policy=rule("secret/data/app/" + name, "read"))
-        login = self.root.approle("open", "apps", token_policies="named")
-        token = self.nobody.login("apps/login", **login)
+        login = self.root.approle("open", "previews", token_policies="named")
+        token = self.nobody.login("previews/login", **login)
         for path, status in (OPEN, 200), (HIDDEN, 403):
             answer = self.root.native(
-                "GET", "can-i?user=approle:apps/open&verb=read&kind=vault&resource=" + path)
+                "GET", "can-i?user=approle:previews/open&verb=read&kind=vault&resource=" + path)
             self.assertEqual((token.status(path), answer["allowed"]), (status, status == 200))
 
     def test_a_template_without_a_value_keeps_its_deny(self):
