@@ -4,6 +4,7 @@
  *
  * The rules are part of the state machine: changing the table takes a new cluster version. */
 #include "core/region/restriction.h"
+#include "base/siphash.h"
 #include "wire/json/json.h"
 
 struct field;
@@ -30,33 +31,82 @@ struct field {
 
 /* ---- lists ---- */
 
-static bool has_item(json_t *list, json_t *item)
+/* Equal values have equal hashes, whatever the order of an object's fields. */
+static uint64_t hash_value(json_t *value)
 {
-    for (size_t i = 0; i < json_array_size(list); i++)
-        if (json_equal(json_array_get(list, i), item))
+    struct siphash_key key = { json_typeof(value), (uint64_t)json_integer_value(value) };
+    double real = json_real_value(value) == 0 ? 0 : json_real_value(value); /* -0 equals 0 */
+    const char *name;
+    json_t *field;
+    for (size_t i = 0; i < json_array_size(value); i++)
+        key.high = siphash(key, span_of(&(uint64_t){ hash_value(json_array_get(value, i)) }, 8),
+                           SPAN_NONE);
+    json_object_foreach(value, name, field)
+    {
+        key.high +=
+            siphash((struct siphash_key){ hash_value(field), 0 }, span_text(name), SPAN_NONE);
+    }
+    return siphash(key, span_of(json_string_value(value), json_string_length(value)),
+                   span_of(&real, sizeof(real)));
+}
+
+/* A set is an object that maps a hash to the items that have it. A list of claims can have tens of
+ * thousands of items, so comparing each pair would stall the state machine. */
+static bool set_has(json_t *set, json_t *item)
+{
+    uint64_t hash = hash_value(item);
+    json_t *bucket = json_object_getn(set, (const char *)&hash, sizeof(hash));
+    for (size_t i = 0; i < json_array_size(bucket); i++)
+        if (json_equal(json_array_get(bucket, i), item))
             return true;
     return false;
+}
+
+/* Returns false if the set already has the item. */
+static bool set_add(json_t *set, json_t *item)
+{
+    if (set_has(set, item))
+        return false;
+    uint64_t hash = hash_value(item);
+    json_t *bucket = json_object_getn(set, (const char *)&hash, sizeof(hash));
+    if (!bucket)
+        json_object_setn_new_nocheck(set, (const char *)&hash, sizeof(hash), bucket = json_array());
+    json_array_append(bucket, item);
+    return true;
+}
+
+static json_t *set_of(json_t *list)
+{
+    json_t *set = json_object();
+    for (size_t i = 0; i < json_array_size(list); i++)
+        set_add(set, json_array_get(list, i));
+    return set;
 }
 
 /* Returns `list` without the items that the change removed. */
 static json_t *without_removed(const struct change *c, json_t *list)
 {
-    json_t *kept = json_array();
+    json_t *kept = json_array(), *old = set_of(c->old), *new = set_of(c->new);
     for (size_t i = 0; i < json_array_size(list); i++) {
         json_t *item = json_array_get(list, i);
-        if (!has_item(c->old, item) || has_item(c->new, item))
+        if (!set_has(old, item) || set_has(new, item))
             json_array_append(kept, item);
     }
+    json_decref(old);
+    json_decref(new);
     return kept;
 }
 
 static void append_added(const struct change *c, json_t *list)
 {
+    json_t *old = set_of(c->old), *listed = set_of(list);
     for (size_t i = 0; i < json_array_size(c->new); i++) {
         json_t *item = json_array_get(c->new, i);
-        if (!has_item(c->old, item) && !has_item(list, item))
+        if (!set_has(old, item) && set_add(listed, item))
             json_array_append(list, item);
     }
+    json_decref(old);
+    json_decref(listed);
 }
 
 /* A list of what may log in. The items that replaced the removed ones take their place. */

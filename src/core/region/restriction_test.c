@@ -1,4 +1,5 @@
 #include "core/region/restriction.h"
+#include <stdio.h>
 #include "base/test.h"
 #include "base/format.h"
 #include "wire/json/json.h"
@@ -94,6 +95,26 @@ TEST(region_restriction_claims)
     EXPECT(merges(CLAIMS("'a':[1,2]"), CLAIMS("'a':1"), CLAIMS("'a':2"), CLAIMS("'a':[]")));
     EXPECT(loses(CLAIMS("'a':1,'b':2"), CLAIMS("'a':[1,2]")));
     EXPECT(wins("'bound_claims_type':'glob'", "'bound_claims_type':'string'"));
+}
+
+TEST(region_restriction_compares_claims_by_value)
+{
+    EXPECT(merges(CLAIMS("'a':[{'x':1,'y':[2]},0.0,1]"), CLAIMS("'a':[1]"),
+                  CLAIMS("'a':[{'y':[2],'x':1},-0.0,1,'1']"), CLAIMS("'a':[1,'1']")));
+}
+
+/* Comparing each pair of items would take many minutes. */
+TEST(region_restriction_long_lists)
+{
+    enum { ITEMS = 50000 };
+    static char lists[2][ITEMS * 8 + 32];
+    for (int k = 0; k < 2; k++) {
+        size_t len = (size_t)sprintf(lists[k], "'bound_claims':{'a':[0");
+        for (int i = 1; i < ITEMS; i++)
+            len += (size_t)sprintf(lists[k] + len, ",%d", k * ITEMS + i);
+        sprintf(lists[k] + len, "]}");
+    }
+    EXPECT(wins(lists[0], lists[1]));
 }
 
 TEST(region_restriction_single_values)
