@@ -464,9 +464,7 @@ static enum err apply_region(struct apply *a)
                     a->machine->level >= MACHINE_LEVEL_JOINING;
     region_set_revocation_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_REVOCATIONS);
     region_set_cascade_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_CASCADE);
-    region_set_mount_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_MOUNTS);
-    region_set_restriction_rules(a->machine->region,
-                                 a->machine->level >= MACHINE_LEVEL_RESTRICTIONS);
+    region_set_vault_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_VAULT_MERGE);
     region_set_recovery_rules(a->machine->region, a->machine->level >= MACHINE_LEVEL_RECOVERY);
     struct region_done done = region_execute_command(a->machine->region, &a->request->region,
                                                      a->command->now_ms, a->arena);

@@ -77,9 +77,7 @@ enum {
     MACHINE_LEVEL_VITALS = 13,      /* all members report their clocks */
     MACHINE_LEVEL_DIGESTS = 15,     /* the REST version of a replicated key depends on its value */
     MACHINE_LEVEL_CASCADE = 15,     /* see region_set_cascade_rules */
-    MACHINE_LEVEL_MOUNTS = 16,      /* see region_set_mount_rules */
-
-    MACHINE_LEVEL_RESTRICTIONS = 16, /* see region_set_restriction_rules */
+    MACHINE_LEVEL_VAULT_MERGE = 16, /* see region_set_vault_rules */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

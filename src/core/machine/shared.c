@@ -71,7 +71,7 @@ enum err shared_keys_validate_request(struct machine *m, struct request *r, enum
     struct region_verdict v;
     region_command_begin(m->region);
     region_set_cascade_rules(m->region, m->level >= MACHINE_LEVEL_CASCADE);
-    region_set_restriction_rules(m->region, m->level >= MACHINE_LEVEL_RESTRICTIONS);
+    region_set_vault_rules(m->region, m->level >= MACHINE_LEVEL_VAULT_MERGE);
     if (err)
         return err;
     if (r->id && region_find_request_revision(m->region, r->id))

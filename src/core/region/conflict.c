@@ -59,7 +59,7 @@ static bool takes_effect(const struct region_state *s, const struct entry *lost,
         return false;
     if (s->cascade_rules && lost->space == REGION_KEY && span_is(lost->key, KEYS_DISABLED_STORE))
         return true;
-    if (s->mount_rules && lost->space == REGION_KEY && mount_key_is_bookkeeping(lost->key))
+    if (s->vault_rules && lost->space == REGION_KEY && mount_key_is_bookkeeping(lost->key))
         return true;
     if (revocation_keeps_secret_change(s, lost, won))
         return true;

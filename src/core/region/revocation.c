@@ -58,7 +58,7 @@ static bool marker_read(const struct non_kv_item *x, struct marker *out)
 static bool is_restriction(const struct region_state *s, const struct marker *m)
 {
     struct entry e = { .space = m->space, .key = m->key };
-    return s->restriction_rules && restriction_is_in_marker(&e, m->replacement);
+    return s->vault_rules && restriction_is_in_marker(&e, m->replacement);
 }
 
 static void write_marker_prefix(uint8_t space, struct span key, struct buf *out)
@@ -192,7 +192,7 @@ void revocation_note_change(struct region_state *s, const struct entry *before,
     arena_open_small(&arena, s->alloc);
     grants_compare(before, after, s->cascade_rules, &arena, on_grant_changed,
                    &(struct change){ s, after });
-    if (s->restriction_rules)
+    if (s->vault_rules)
         note_restrictions(s, before, after, &arena);
     if (s->cascade_rules && is_secret(after) && before->there == THERE_VALUE &&
         after->there == THERE_DELETED)
@@ -341,13 +341,13 @@ static void reserve_policy_name(struct region_state *s, const struct entry *dele
     struct span name = span_from(deletion->key, keys_prefix(KEYS_POLICY).len);
     struct entry e = { .key = ARENA_JOIN(&s->out, SPAN(KEYS_DELETED_POLICIES), name),
                        .there = THERE_VALUE,
-                       .value = s->restriction_rules ? last_text : SPAN_NONE,
+                       .value = s->vault_rules ? last_text : SPAN_NONE,
                        .time_ms = deletion->time_ms,
                        .author = deletion->author };
     struct kv_counts counts = { 0 };
     if (kv_get(s->kv, e.key, 0)) {
         struct entry old = entry_find(s, REGION_KEY, e.key);
-        if (!s->restriction_rules || (!old.fate && span_equal(old.value, last_text)))
+        if (!s->vault_rules || (!old.fate && span_equal(old.value, last_text)))
             return;
         counts = (struct kv_counts){ old.count, old.version };
     }

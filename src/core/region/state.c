@@ -74,14 +74,9 @@ void region_set_cascade_rules(struct region_state *s, bool enabled)
     s->cascade_rules = enabled;
 }
 
-void region_set_mount_rules(struct region_state *s, bool enabled)
+void region_set_vault_rules(struct region_state *s, bool enabled)
 {
-    s->mount_rules = enabled;
-}
-
-void region_set_restriction_rules(struct region_state *s, bool enabled)
-{
-    s->restriction_rules = enabled;
+    s->vault_rules = enabled;
 }
 
 void region_set_revocation_rules(struct region_state *s, bool enabled)

@@ -29,13 +29,10 @@ void region_set_revocation_rules(struct region_state *s, bool enabled);
  * AppRole revokes what another home wrote below it. The deletion of a secret's version is a
  * revocation too. Call before each command that may write shared keys. */
 void region_set_cascade_rules(struct region_state *s, bool enabled);
-/* Enables the rule that members below MACHINE_LEVEL_MOUNTS lack: the bookkeeping keys of the Vault
- * mount table get no conflicts. Call before each region_execute_command. */
-void region_set_mount_rules(struct region_state *s, bool enabled);
-/* Enables the rules that members below MACHINE_LEVEL_RESTRICTIONS lack. Narrowing a Vault role is a
- * revocation (restriction.h), and a revoked Vault policy leaves its last text. Call before each
- * command that may write shared keys. */
-void region_set_restriction_rules(struct region_state *s, bool enabled);
+/* Enables the rules that members below MACHINE_LEVEL_VAULT_MERGE lack. Narrowing a Vault role is a
+ * revocation (restriction.h), a revoked Vault policy leaves its last text, and the bookkeeping keys
+ * of the mount table get no conflicts. Call before each command that may write shared keys. */
+void region_set_vault_rules(struct region_state *s, bool enabled);
 
 struct region_done {
     enum err err;    /* on error, nothing has changed */

@@ -111,11 +111,10 @@ struct region_state {
     int64_t settled_revision;
 
     /* State of the command that is being applied. */
-    bool recovery_rules;    /* see region_set_recovery_rules */
-    bool revocation_rules;  /* see region_set_revocation_rules */
-    bool cascade_rules;     /* see region_set_cascade_rules */
-    bool mount_rules;       /* see region_set_mount_rules */
-    bool restriction_rules; /* see region_set_restriction_rules */
+    bool recovery_rules;   /* see region_set_recovery_rules */
+    bool revocation_rules; /* see region_set_revocation_rules */
+    bool cascade_rules;    /* see region_set_cascade_rules */
+    bool vault_rules;      /* see region_set_vault_rules */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;
