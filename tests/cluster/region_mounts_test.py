@@ -332,6 +332,13 @@ class TwoHomes(Homes):
         call(self.eu, "top/data/x", data=dict(v=1))
         self.assertEqual(vault(self.eu, "sys/mounts/top/tune", description="x").status, 400)
 
+    def test_a_reviewer_token_is_no_transit_mount(self):
+        path = "auth/" + "k" * 70
+        call(self.eu, "sys/" + path, type="kubernetes")
+        call(self.eu, path + "/config", kubernetes_host="https://127.0.0.1:1",
+             token_reviewer_jwt="token")
+        self.assertNotIn(b"displaced:", vault(self.eu, "sys/mounts", "GET").body)
+
     def test_random_operations(self):
         Run(self, 0).play()
 

@@ -270,6 +270,14 @@ static bool find_first(void *context, struct span key, const struct kv_version *
     return !v;
 }
 
+/* An auth method keeps its own credentials as transit keys. The store of one with a long path does
+ * not begin with "auth:". */
+static bool is_auth_store(const struct mount_table *t, const char *store)
+{
+    const struct mount *m = mount_next_of_store(t, store, NULL);
+    return strncmp(store, "auth:", 5) == 0 || (m && mount_is_auth(m->path));
+}
+
 /* Adds a secrets engine for each store that is named by the path segment after the prefix. */
 static void add_engines(struct reader *r, const char *type, const char *prefix)
 {
@@ -281,7 +289,7 @@ static void add_engines(struct reader *r, const char *type, const char *prefix)
             return;
         struct span rest = span_from(r->found, r->prefix.len), name = bearer_next(&rest, '/');
         const char *store = arena_text(r->arena, name);
-        if (name.len && !span_starts(name, SPAN("auth:")))
+        if (name.len && !is_auth_store(&r->table, store))
             add_unrecorded(r, type, store, strcmp(type, "kv") ? NULL : store, "");
         from = r->found.len > r->prefix.len + name.len
                    ? ARENA_JOIN(r->arena, r->prefix, name, SPAN("0")) /* follows the slash */
@@ -294,16 +302,16 @@ struct mount_table mount_table_read(const struct kv *kv, struct arena *arena)
     struct reader r = { .table = read_records(kv, count_keys(kv, SECRET_SEAL "/", arena), arena),
                         .kv = kv,
                         .arena = arena };
+    if (count_keys(kv, BEARER_ROLES, arena))
+        add_unrecorded(&r, "approle", "auth:approle", "auth/approle", "");
+    if (count_keys(kv, "confman/vault/data/auth:userpass/role/", arena))
+        add_unrecorded(&r, "userpass", "auth:userpass", "auth/userpass", "");
+    kv_scan(kv, SPAN(BEARER_MOUNTS "auth_"), 0, add_accessor, &r);
     add_engines(&r, "kv", SECRET_SETTINGS);
     add_engines(&r, "kv", SECRET_SEAL "/");
     add_engines(&r, "kv", SECRET_ROOT);
     add_engines(&r, "transit", SECRET_TRANSIT "~");
     if (kv_count(kv, SPAN(SECRET_TRANSIT), SPAN(SECRET_TRANSIT "~")))
         add_unrecorded(&r, "transit", "transit", "transit", "");
-    if (count_keys(kv, BEARER_ROLES, arena))
-        add_unrecorded(&r, "approle", "auth:approle", "auth/approle", "");
-    if (count_keys(kv, "confman/vault/data/auth:userpass/role/", arena))
-        add_unrecorded(&r, "userpass", "auth:userpass", "auth/userpass", "");
-    kv_scan(kv, SPAN(BEARER_MOUNTS "auth_"), 0, add_accessor, &r);
     return r.table;
 }
