@@ -215,6 +215,19 @@ class TwoHomes(unittest.TestCase):
         self.assertIn("auth:other", accessors)
         self.assertNotIn("auth:twice", accessors)
 
+    def test_restored_auth_method_issues_valid_tokens(self):
+        self.call(self.eu, "sys/auth/gone", type="userpass")
+        with self.two_homes():
+            self.call(self.eu, "sys/auth/gone/tune", description="tuned")
+            self.call(self.us, "sys/auth/gone", "DELETE")
+        record, accessor = sorted(self.conflicts(), key=lambda c: c["key"])
+        self.us.cli("region", "restore", record["id"], "--force")
+        self.call(self.us, "auth/gone/users/ann", password="secret")
+        token = self.call(self.us, "auth/gone/login/ann", password="secret")["auth"]["client_token"]
+        self.call(self.us, "auth/token/lookup", token=token)
+        self.all.settle()
+        self.us.cli("region", "restore", accessor["id"])
+
     def test_narrowed_token_role_stays_narrow(self):
         role = "auth/token/roles/deploy"
         self.call(self.eu, role, allowed_policies="app,admin")

@@ -25,6 +25,16 @@ bool mount_key_is_bookkeeping(struct span key)
     return span_is(key, MOUNT_TABLE_VERSION) || span_starts(key, SPAN(MOUNT_STORES));
 }
 
+bool mount_key_is_accessor(struct span key)
+{
+    return span_starts(key, SPAN(BEARER_MOUNTS));
+}
+
+struct span mount_accessor_key(const struct mount *m, struct arena *arena)
+{
+    return span_text(arena_format(arena, BEARER_MOUNTS "auth_%s_%.8s", m->type, m->uuid));
+}
+
 struct mount *mount_decode(struct span key, struct span value, struct arena *arena)
 {
     struct span path = span_from(key, strlen(MOUNT_RECORDS));

@@ -69,3 +69,6 @@ struct mount *mount_decode(struct span key, struct span value, struct arena *are
 const struct mount *mount_in_the_way(const struct mount_table *t, const struct mount *r);
 /* True for the keys that only support the records, and hold nothing that a user wrote. */
 bool mount_key_is_bookkeeping(struct span key);
+/* Each enabled auth method has a key that is named by its accessor and holds its store. */
+struct span mount_accessor_key(const struct mount *m, struct arena *arena);
+bool mount_key_is_accessor(struct span key);

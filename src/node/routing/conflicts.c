@@ -345,6 +345,17 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
                         .put = { .key = SPAN(MOUNT_TABLE_VERSION), .value = c->key } };
     t->ops[t->n_ops++] =
         (struct kv_op){ .type = KV_OP_PUT, .put = { .key = store, .value = span_text(m->path) } };
+    if (mount_is_auth(m->path)) /* the method's tokens are valid only while this key exists */
+        t->ops[t->n_ops++] = (struct kv_op){ .type = KV_OP_PUT,
+                                             .put = { .key = mount_accessor_key(m, &call->arena),
+                                                      .value = span_text(m->store) } };
+}
+
+/* True if the conflict's key is one that restoring a mount's record writes, or has written. */
+static bool is_restored_with_mount(const struct kv *kv, const struct region_conflict *c)
+{
+    return mount_key_is_bookkeeping(c->key) ||
+           (mount_key_is_accessor(c->key) && !c->lost.deleted && kv_get(kv, c->key, 0));
 }
 
 static void write_loser(struct call *call, const struct region_conflict *c)
@@ -378,8 +389,8 @@ static void restore(struct call *call, const struct region_conflict *c)
                                                        : secret_restore_objection(call, c);
     if (c->space != REGION_KEY) {
         call_refuse_http(call, ERR_BAD_REQUEST, "users and roles are not kept: change them again");
-    } else if (mount_key_is_bookkeeping(c->key)) {
-        discard(call, (struct conflict *)call->work); /* restoring the record writes such keys */
+    } else if (is_restored_with_mount(m->kv, c)) {
+        discard(call, (struct conflict *)call->work);
     } else if (!call->rest->regions->force && region_restore_may_undo_revocation(c)) {
         call_refuse_http(call, ERR_PRECONDITION,
                          "restoring this write may bring back a credential, permission or key that "
