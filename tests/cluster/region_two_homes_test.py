@@ -250,6 +250,8 @@ class TwoHomes(unittest.TestCase):
         for name in "abc":
             self.call(self.eu, "auth/ids/role/" + name, role_id=name + "-old", bind_secret_id=False,
                       token_bound_cidrs="127.0.0.0/8")
+        self.all.settle()
+        self.assertEqual(login("shared"), 400)  # The miss must not be remembered.
         with self.two_homes():
             self.call(self.eu, "auth/ids/role/a/role-id", role_id="a-new")
             self.call(self.us, "auth/ids/role/a", token_ttl="1h")

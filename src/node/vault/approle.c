@@ -3,6 +3,7 @@
  * A role is a JSON record, and each secret ID is a separate key named by its hash. Below cluster
  * version 8, a role is stored as a struct bearer_role that embeds its secret IDs. When such a role
  * is converted to JSON, they stay in its "secret_ids" field. */
+#include "base/hash.h"
 #include "node/vault/vault_int.h"
 
 #define NO_ACCESSOR "failed to find accessor entry for secret_id_accessor: \"%.100s\""
@@ -136,8 +137,49 @@ static bool visit_role(void *context, struct span key, const struct kv_version *
     return !s->found.record;
 }
 
+struct filter_scan {
+    struct vault_state *state;
+    struct span prefix;
+    uint64_t seed;
+};
+
+/* Hashes the start of a JSON string, from after its opening quote up to the next quote. */
+static uint64_t hash_role_id(struct span text, uint64_t seed)
+{
+    const uint8_t *quote = memchr(text.data, '"', text.len);
+    return hash_bytes(span_of(text.data, quote ? (size_t)(quote - text.data) : text.len), seed);
+}
+
+static bool add_to_filter(void *context, struct span key, const struct kv_version *v)
+{
+    const struct filter_scan *s = context;
+    const struct span start = SPAN("\"role_id\":\"");
+    if (!span_starts(key, s->prefix))
+        return false;
+    struct span rest = v ? kv_value(v) : SPAN_NONE;
+    for (const uint8_t *at;
+         rest.len && (at = memmem(rest.data, rest.len, start.data, start.len));) {
+        rest = span_from(rest, (size_t)(at - rest.data) + start.len);
+        map_set(&s->state->role_ids, hash_role_id(rest, s->seed), s->state);
+    }
+    return true;
+}
+
+/* False if no role below the prefix has this role ID, which is given as JSON. Anyone can try to log
+ * in, so a wrong ID must not cost a scan. The filter is built once after each change of roles. */
+static bool filter_has(struct vault_state *state, const struct kv *kv, struct span prefix,
+                       struct span id)
+{
+    struct filter_scan s = { state, prefix, hash_bytes(prefix, state->role_ids_seed) };
+    if (!map_get(&state->role_ids, s.seed)) {
+        kv_scan(kv, prefix, 0, add_to_filter, &s);
+        map_set(&state->role_ids, s.seed, state);
+    }
+    return id.len && map_get(&state->role_ids, hash_role_id(span_from(id, 1), s.seed));
+}
+
 /* The index of role IDs is only a hint. A role and its index entry are separate keys, so after two
- * home regions have written, one may have won and the other lost. A miss then takes a scan. */
+ * home regions have written, one may have won and the other lost. Such a role takes a scan. */
 static struct role find_by_id(struct vault_work *w, const char *id)
 {
     const struct kv_version *v = vault_store_get(w, vault_record_key(w, "role-id", id));
@@ -149,7 +191,10 @@ static struct role find_by_id(struct vault_work *w, const char *id)
     struct span text = vault_encode_json(w, vault_autorelease(w, vault_json(span_text(id))));
     s.member = ARENA_JOIN(w->arena, SPAN("\"role_id\":"), text);
     s.prefix = span_text(vault_mount_prefix(w, &w->mount));
-    kv_scan(w->node->machine.kv, s.prefix, 0, visit_role, &s);
+    /* A write of a role would invalidate the filter at once. */
+    if (w->route->op != VAULT_APPROLE_LOGIN ||
+        filter_has(vault_state(w->node), w->node->machine.kv, s.prefix, text))
+        kv_scan(w->node->machine.kv, s.prefix, 0, visit_role, &s);
     return s.found;
 }
 

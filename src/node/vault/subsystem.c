@@ -26,6 +26,8 @@ static bool open(struct node *n)
                                           VAULT_LANE_THREADS);
     buf_open(&s->swept, &n->alloc);
     arena_open_small(&s->mounts_arena, &n->alloc);
+    map_open(&s->role_ids, &n->alloc);
+    s->role_ids_seed = loop_random();
     return true;
 }
 
@@ -41,28 +43,40 @@ static void end(struct node *n)
     json_decref(s->key_sets);
     buf_close(&s->swept);
     arena_close(&s->mounts_arena);
+    map_close(&s->role_ids);
     token_counts_close(&s->tokens);
     mem_free(&n->alloc, s, sizeof(*s));
     n->state.vault = NULL;
 }
 
+static void forget_role_ids(struct node *n)
+{
+    map_close(&n->state.vault->role_ids);
+    map_open(&n->state.vault->role_ids, &n->alloc);
+}
+
 static void changed(struct node *n, const struct machine_done *d)
 {
     token_counts_apply_changes(&n->state.vault->tokens, d->own, d->n_own);
-    for (size_t i = 0; i < d->n_own; i++)
-        if (span_starts(kv_key(d->own[i].now), SPAN(MOUNT_RECORDS)))
+    for (size_t i = 0; i < d->n_own; i++) {
+        struct span key = kv_key(d->own[i].now);
+        if (span_starts(key, SPAN(MOUNT_RECORDS)))
             n->state.vault->mounts_valid = false;
+        if (span_starts(key, SPAN(BEARER_ROLES)) || span_starts(key, SPAN(VAULT_RECORDS "data/")))
+            forget_role_ids(n);
+    }
 }
 
-static void installed(struct node *n)
+static void forget_caches(struct node *n)
 {
     n->state.vault->mounts_valid = false;
+    forget_role_ids(n);
 }
 
 static void dropped(struct node *n)
 {
     token_counts_reset(&n->state.vault->tokens);
-    n->state.vault->mounts_valid = false;
+    forget_caches(n);
 }
 
 /* A command that is applied in steps reports its changes when it is complete. */
@@ -84,7 +98,7 @@ const struct subsystem vault_subsystem = { .name = "vault",
                                            .end = end,
                                            .changed = changed,
                                            .dropped = dropped,
-                                           .installed = installed,
+                                           .installed = forget_caches,
                                            .step = step,
                                            .tick = tick,
                                            .serves = "vault",

@@ -15,6 +15,7 @@
 #include <stdatomic.h>
 #include "api/rest/rest.h"
 #include "base/check.h"
+#include "base/map.h"
 #include "core/mount/mount.h"
 #include "core/txn/txn.h"
 #include "node/call/pipeline.h"
@@ -55,6 +56,8 @@ struct vault_state {
     struct mount_table mounts; /* cache of the mounts that have records */
     struct arena mounts_arena;
     bool mounts_valid;
+    struct map role_ids; /* hashes of the scanned AppRole mounts and of their role IDs */
+    uint64_t role_ids_seed;
     /* The remaining fields are set up by the first call of vault_state. */
     json_t *records, *policies; /* parse caches, keyed by source text */
     size_t cached_bytes;
