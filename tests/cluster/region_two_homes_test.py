@@ -2,6 +2,7 @@
 lists the conflicts of all regions."""
 import contextlib
 import json
+import time
 import unittest
 
 import pytest
@@ -294,6 +295,16 @@ class TwoHomes(unittest.TestCase):
         for path, body in (("encrypt/e", dict(plaintext=TEXT)), ("sign/s", dict(input=TEXT)),
                            ("rewrap/e", dict(ciphertext=ciphertext))):
             self.assertEqual(vault(self.us, "typed/" + path, **body).status, 400, path)
+
+    def test_schedule_does_not_publish_the_other_homes_edit(self):
+        draft = self.eu.do("POST", "drafts", dict(changes=[dict(key="due", value="seen")])).json
+        path = "drafts/%d" % draft["id"]
+        with self.two_homes():
+            self.eu.do("PUT", path, dict(changes=[dict(key="due", value="unseen")]))
+            at = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 5))
+            self.us.do("POST", path + ":schedule", dict(at=at))
+        eventually(lambda: self.us.get(path)["state"] != "scheduled")
+        self.assertNotIn(b"unseen", self.us.ask("GET", "config/due").body)
 
     def test_conflicts_of_all_regions(self):
         keys = ["carts/%d" % i for i in range(4)]

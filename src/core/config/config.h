@@ -751,6 +751,7 @@ struct draft {
     const struct jdoc *changes, *base;
     enum draft_state state;
     int64_t at_ms;              /* scheduled publication time */
+    int64_t scheduled_edit;     /* the edit that was scheduled; 0 if an older release did it */
     struct draft_event *events; /* filled in by draft_load_events */
     size_t n_events;
 };

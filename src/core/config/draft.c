@@ -79,6 +79,7 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
             out->state = s;
     if (state) {
         out->at_ms = jdoc_get_count(state, "at_ms", 0);
+        out->scheduled_edit = jdoc_get_count(state, "edit", 0);
         out->why = jdoc_get_text(state, "why");
     }
     return jdoc_is(out->changes, JDOC_ARRAY) && jdoc_is(out->base, JDOC_ARRAY) &&
@@ -231,6 +232,8 @@ static void put_state(struct change_set *c, const struct draft *d, enum draft_st
     jsonw_object(&w);
     jsonw_put_text(&w, "state", draft_state_name(state));
     jsonw_put_number_if_set(&w, "at_ms", at_ms);
+    if (state == DRAFT_SCHEDULED)
+        jsonw_put_number(&w, "edit", kv_version(d->record));
     jsonw_put_text_if_set(&w, "why", why);
     jsonw_object_end(&w);
     /* A transaction cannot both delete and put the entry of an unchanged schedule. */
@@ -779,8 +782,10 @@ const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *k
         d.state != DRAFT_SCHEDULED || d.at_ms != at_ms)
         return "there is no draft that is scheduled for this time";
     /* Edits through this API reset the state. A record that is newer than its state was written
-     * through another API, so the user who scheduled the draft has not seen it. */
-    if (draft_key_is_newer(d.record, d.state_key))
+     * through another API, so the user who scheduled the draft has not seen it. An edit by another
+     * home region may be older than the state, but has a different number. */
+    if (draft_key_is_newer(d.record, d.state_key) ||
+        (d.scheduled_edit && d.scheduled_edit != kv_version(d.record)))
         return "it was edited after it was scheduled";
     *author = kv_author(kv, d.state_key);
     publish(c, &d, kv, arena);
