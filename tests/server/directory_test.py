@@ -743,6 +743,22 @@ class Order(DirectoryTest):
         self.apply({"base": None, **{"child%d" % i: "base" for i in range(61)}})
         self.assertEqual(self.apply()["base"], 2)
 
+    def test_steps_that_the_server_finds_too_large_are_split(self):
+        """The server looks each key up in every child, and can watch only 1,024 keys."""
+        children = {"child%d" % i: "base" for i in range(20)}
+        self.apply(children, base=dict(configs=numbered(180)))
+        self.apply(children, base=dict(configs=numbered(60)), other=dict(configs=many(60, 1)))
+        self.define(children, other=dict(configs=many(60, 1)))
+        self.assertFalse(self.plan()["atomic"])
+        self.assertIn("fewer configs", self.refused("apply", "tree", "--draft"))
+        self.cli("apply", "tree")
+        self.assertEqual(self.configs("base"), {})
+
+    def test_a_step_is_split_after_earlier_steps_have_made_it_too_large(self):
+        self.apply(base=dict(configs=numbered(60)))
+        self.apply({"child%d" % i: "base" for i in range(60)})
+        self.assertEqual(self.configs("base"), {})
+
     def test_a_shared_rule_is_removed_after_its_flags(self):
         self.apply(prod=dict(shared_rules=rules("beta"), flags=many(61, ruled("beta"))))
         steps = self.apply(prod=dict(shared_rules=rules("staff"), flags={"new": ruled("staff")}))

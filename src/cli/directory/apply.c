@@ -135,7 +135,7 @@ static enum outcome_of_write write_transaction(struct run *r, struct step step, 
         step.changes[i]->written = false;
     for (uint32_t i = 0; status == EXIT_DONE && !undo && items && i < items->n; i++)
         note_written(step, &items->items[i], &r->scratch);
-    if (undo && step.n > 1) /* Its halves are tried next. */
+    if (undo ? step.n > 1 : directory_must_split(r, step)) /* Its halves are tried next. */
         return outcome;
     if (undo && status == EXIT_REFUSED && repeats_refusal(r))
         return outcome;
@@ -225,7 +225,7 @@ static bool undo_step(struct run *r, struct step step)
         return outcome != WRITE_UNKNOWN;
     /* Halving finds a refused change in a few requests. It also suits a transaction that is only
      * too large: a deletion makes the server read more keys than the creation did. */
-    size_t half = step.n / 2;
+    size_t cut = directory_find_cut(step), half = cut ? cut : step.n / 2;
     return undo_step(r, (struct step){ step.changes + half, step.n - half }) &&
            undo_step(r, (struct step){ step.changes, half });
 }
@@ -323,11 +323,16 @@ static int compare_again(struct run *r)
 static int write_all(struct run *r)
 {
     catch_signals();
-    for (size_t i = 0; i < r->steps.n; i++) {
+    r->keeps_steps |= r->steps.n == 1; /* The plan was shown as atomic. */
+    for (size_t i = 0; i < r->steps.n;) {
         if (interrupted)
             return undo(r, i, WRITE_DONE);
         enum outcome_of_write outcome = write_step(r, r->steps.items[i], false);
-        if (outcome != WRITE_DONE)
+        if (outcome == WRITE_DONE)
+            i++;
+        else if (directory_must_split(r, r->steps.items[i]))
+            directory_split_step(r, i); /* Its dry run did not see the earlier steps. */
+        else
             return undo(r, i, outcome);
     }
     return compare_again(r);
@@ -467,6 +472,7 @@ static int apply(struct run *r)
         status = check_rollouts(r);
     if (status == EXIT_DONE && proposal)
         status = check_proposal(r);
+    r->keeps_steps = proposal || jdoc_get_bool(r->saved_plan, "atomic");
     if (status == EXIT_DONE)
         status = directory_print_refusal(r, directory_check_steps(r, proposal != NULL));
     if (status == EXIT_DONE)

@@ -175,6 +175,7 @@ struct run {
     struct span change_log, cluster_id;
     VEC(struct planned *) changes;
     VEC(struct step) steps;
+    bool keeps_steps;     /* no step may be split, such as because atomicity was promised */
     const char *disorder; /* why the steps cannot be applied in any order, or NULL */
     struct reaches reaches;
     const char *advice; /* how to get the changes past the guards, or NULL */
@@ -313,6 +314,12 @@ void directory_check_flags(struct run *r);
 
 /* Sorts r->changes and fills r->steps. Warns, or sets r->disorder, if a step breaks a value. */
 void directory_divide(struct run *r);
+/* Returns an index near the middle that separates no changes that belong together, or 0. */
+size_t directory_find_cut(struct step step);
+/* True if the last request may have been refused for the size of the step, which can be split. */
+bool directory_must_split(const struct run *r, struct step step);
+/* Replaces step i by two, unless its changes prove to belong together. It may send requests. */
+void directory_split_step(struct run *r, size_t i);
 
 /* ---- parents.c ---- */
 

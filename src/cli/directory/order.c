@@ -306,3 +306,41 @@ void directory_divide(struct run *r)
         VEC_PUSH(&r->steps, &cli_heap, ((struct step){ changes + i, n }));
     }
 }
+
+/* ---- steps that are too large for the server ---- */
+
+size_t directory_find_cut(struct step step)
+{
+    size_t cut = 0;
+    for (size_t i = 1; i < step.n && (!cut || i <= step.n / 2); i++)
+        cut = step.changes[i]->joins_previous ? cut : i;
+    return cut;
+}
+
+/* The server's limits depend on its settings, and on environments and configs that the directory
+ * does not describe, so count_fitting is only an estimate. */
+bool directory_must_split(const struct run *r, struct step step)
+{
+    bool too_large = r->http_status == 413 ? !span_is(r->error_code, "guard_size")
+                                           : span_is(r->error_code, "reference_limit") ||
+                                                 span_is(r->error_code, "schema_steps");
+    return too_large && !r->keeps_steps && directory_find_cut(step);
+}
+
+void directory_split_step(struct run *r, size_t i)
+{
+    struct step step = r->steps.items[i];
+    if (r->steps.n == 1 && !step.changes[0]->ordered) {
+        directory_read_schemas(r);
+        directory_check_undo(r);
+    }
+    if (!step.changes[0]->ordered) /* A single transaction needed no order. */
+        find_order(r, step, false);
+    size_t cut = directory_find_cut(step);
+    if (!cut)
+        return;
+    VEC_PUSH(&r->steps, &cli_heap, step);
+    memmove(r->steps.items + i + 1, r->steps.items + i, (r->steps.n - 1 - i) * sizeof(step));
+    r->steps.items[i].n = cut;
+    r->steps.items[i + 1] = (struct step){ step.changes + cut, step.n - cut };
+}

@@ -324,6 +324,8 @@ static int check_transaction(struct checker *k, struct step step, bool is_first)
     const struct jdoc *answer;
     bool deletes = false;
     int status = dry_run(k, step, "", &answer);
+    if (directory_must_split(r, step))
+        return status;
     read_reaches(r, answer, &r->reaches);
     directory_note_dependents(r, step, answer, &k->dependents);
     /* Another parent can take values away from an environment too. */
@@ -344,6 +346,21 @@ static int check_transaction(struct checker *k, struct step step, bool is_first)
     if (deletes)
         read_reaches(r, answer, &k->deleted);
     return status;
+}
+
+/* Splits step i for as long as the server refuses it for its size. */
+static int check_and_split(struct checker *k, size_t i)
+{
+    struct run *r = k->run;
+    const size_t unchecked = r->unchecked, deleting_steps = k->deleting_steps;
+    for (;;) {
+        int status = check_transaction(k, r->steps.items[i], i == 0);
+        if (status != EXIT_REFUSED || !directory_must_split(r, r->steps.items[i]))
+            return status;
+        directory_split_step(r, i);
+        r->unchecked = unchecked;
+        k->deleting_steps = deleting_steps;
+    }
 }
 
 static int check_write(struct run *r, const struct planned *c)
@@ -370,7 +387,7 @@ static int check_write(struct run *r, const struct planned *c)
 static int check_deletion_limits(const struct checker *k)
 {
     struct run *r = k->run;
-    if (k->deleting_steps < 2 || option_flag(&r->options, "confirm"))
+    if (r->steps.n < 2 || option_flag(&r->options, "confirm"))
         return EXIT_DONE;
     for (size_t i = 0; i < k->deleted.n; i++) {
         const struct reach *x = &k->deleted.items[i];
@@ -383,6 +400,9 @@ static int check_deletion_limits(const struct checker *k)
             !jdoc_get(jdoc_get(answer, "guard"), "max_deleted_percent"))
             continue;
         r->http_status = 0;
+        r->keeps_steps = true; /* A later split would evade the limit too. */
+        if (k->deleting_steps < 2)
+            return EXIT_DONE;
         return cli_complain(EXIT_REFUSED,
                             "the deletions take several steps, and may exceed the limit of %s in "
                             "environment %.*s; check them, and add --confirm",
@@ -433,10 +453,9 @@ int directory_check_steps(struct run *r, bool as_draft)
         if (r->changes.items[i]->before)
             status = directory_load_version(r, r->changes.items[i]->before);
     for (size_t i = 0; status == EXIT_DONE && i < r->steps.n; i++) {
-        struct step step = r->steps.items[i];
-        status = step.changes[0]->kind->txn_kind ? check_transaction(&k, step, i == 0)
-                                                 : check_write(r, step.changes[0]);
-        directory_explain_quota(r, step);
+        const struct planned *first = r->steps.items[i].changes[0];
+        status = first->kind->txn_kind ? check_and_split(&k, i) : check_write(r, first);
+        directory_explain_quota(r, r->steps.items[i]);
     }
     if (status == EXIT_DONE)
         status = directory_check_dependents(r, &k.dependents);
@@ -483,8 +502,8 @@ const char *directory_find_obstacle(struct run *r, bool rollout)
     if (r->steps.n <= 1)
         return NULL;
     return arena_format(r->arena,
-                        "these %zu changes do not fit into one %s, which takes 120, or 60 with a "
-                        "change log or commit, and 1.4 MB",
+                        "these %zu changes do not fit into one %s, which takes at most 120, or 60 "
+                        "with a change log or commit, and 1.4 MB",
                         r->changes.n, proposal);
 }
 
