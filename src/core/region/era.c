@@ -59,21 +59,48 @@ static uint64_t rank_of(const struct region_table *t, struct span name)
     return rank % ERA_RANKS;
 }
 
+/* Returns the rule of a key that only its prefix's home writes, if all regions know eras. */
+static const struct region_rule *rule_with_eras(const struct regions *r, struct span key)
+{
+    const struct region_rule *rule = table_find_rule(r, key);
+    if (!rule || rule->kind != REGION_HOME || !regions_upgraded(r))
+        return NULL;
+    int row = keys_find_reserved_prefix(key);
+    return row < 0 || keys_rows[row].region == KEYS_REGION_HOME ? rule : NULL;
+}
+
 /* A write arrives after the takeovers and the table that its writer knew. So a home's era is above
  * that of every other home whose writes it has, and the rank separates homes that do not know of
  * each other. The epoch keeps the era rising when an expelled region's takeovers are discarded. */
 int64_t regions_version_era(const struct regions *r, struct span key)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
-    const struct region_rule *rule = table_find_rule(r, key);
-    if (!rule || rule->kind != REGION_HOME || !regions_upgraded(r) ||
-        !count_takeovers(r, marker_name(rule->prefix, bytes)))
-        return 0;
-    int row = keys_find_reserved_prefix(key);
-    if (row >= 0 && keys_rows[row].region != KEYS_REGION_HOME)
+    const struct region_rule *rule = rule_with_eras(r, key);
+    if (!rule || !count_takeovers(r, marker_name(rule->prefix, bytes)))
         return 0;
     const struct region_table *t = &r->now.table;
     uint64_t era = (t->epoch + count_takeovers(r, rule->prefix)) * ERA_RANKS +
                    rank_of(t, regions_get_home(r, rule).region);
     return era < ERA_MAX ? (int64_t)era : ERA_MAX;
+}
+
+/* The switch to the new origin has raised the epoch, so the era is one that neither history used. */
+void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms)
+{
+    const struct regions *r = s->table;
+    const struct region_rule *rule = e->space == REGION_KEY ? rule_with_eras(r, e->key) : NULL;
+    if (!rule || !span_equal(regions_get_home(r, rule).region, regions_own_name(r)))
+        return;
+    if (!regions_version_era(r, e->key)) {
+        struct region_op op = era_mark_forced_move(r, rule->prefix, &s->out);
+        struct region_write_info about = { .time_ms = now_ms };
+        receive_apply_home_op(
+            s, &op, write_record(s, rule->group, write_next_timestamp(s), &op, 1, &about));
+    }
+    if (e->there != THERE_VALUE)
+        return;
+    struct kv_counts next =
+        kv_counts_next((struct kv_counts){ e->count, e->version }, regions_version_era(r, e->key));
+    e->count = next.number;
+    e->version = next.version;
 }

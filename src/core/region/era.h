@@ -2,7 +2,10 @@
  *
  * Once a prefix has been moved by force, its home takes versions from a range that no other home
  * uses. The number of that range is the era. A key's first write in an era jumps into the range,
- * and later writes count on from there. Without a forced move the era is 0, and nothing jumps. */
+ * and later writes count on from there. Without a forced move the era is 0, and nothing jumps.
+ *
+ * A home that wrote after its disk was rolled back has two histories, like two homes. So it marks
+ * the prefix as moved by force when it replicates those writes again. */
 #pragma once
 #include <stdint.h>
 #include "base/span.h"

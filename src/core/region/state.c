@@ -79,6 +79,11 @@ void region_set_vault_rules(struct region_state *s, bool enabled)
     s->vault_rules = enabled;
 }
 
+void region_set_fork_eras(struct region_state *s, bool enabled)
+{
+    s->fork_eras = enabled;
+}
+
 void region_set_revocation_rules(struct region_state *s, bool enabled)
 {
     s->revocation_rules = enabled;

@@ -115,6 +115,7 @@ struct region_state {
     bool revocation_rules; /* see region_set_revocation_rules */
     bool cascade_rules;    /* see region_set_cascade_rules */
     bool vault_rules;      /* see region_set_vault_rules */
+    bool fork_eras;        /* see region_set_fork_eras */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;
@@ -318,6 +319,8 @@ void write_reissued_entry(struct region_state *s, uint8_t space, struct span key
 /* Returns the operation that records a forced move of the prefix to this region. */
 struct region_op era_mark_forced_move(const struct regions *r, struct span prefix,
                                       struct arena *arena);
+/* Moves an entry that is replicated again after a fork into a new era, if this is its home. */
+void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms);
 
 /* ---- revocation.c ---- */
 

@@ -108,6 +108,27 @@ static void versions_after_forced_moves(void)
     versions_of_three_homes("h/", "h/k");
 }
 
+/* The home's disk is rolled back, and it writes before it hears of its earlier writes. */
+static void versions_after_rollback_of_home(void)
+{
+    struct numbers used = { 0 };
+    federate(2);
+    for (int round = 0; round < 2; round++) {
+        write_unique(A, CONFIG, &used);
+        settle();
+        site_backup(A);
+        for (int i = 0; i < 3; i++)
+            write_unique(A, CONFIG, &used);
+        settle();
+        isolate(A);
+        site_set_back(A, false);
+        store(A, CONFIG, SPAN("unaware"));
+        settle();
+        HOLDS(span_is(kv_value(get(B, CONFIG)), "unaware"));
+        HOLDS(kv_number(get(B, CONFIG)) > used.list[used.n - 1]);
+    }
+}
+
 static void versions_after_deletion_and_split(void)
 {
     struct numbers used = { 0 };
@@ -531,6 +552,7 @@ static void restored_backups_cause_no_conflicts(void)
 const struct directed directed_homes[] = {
     CASE(versions_without_force),
     CASE(versions_after_forced_moves),
+    CASE(versions_after_rollback_of_home),
     CASE(versions_after_deletion_and_split),
     CASE(old_home_revokes),
     CASE(new_home_revokes),
