@@ -232,9 +232,13 @@ const char *spring_parse_yaml(struct span text, size_t bytes_max, json_t *docume
                               struct arena *arena)
 {
     struct reader r = { .documents = documents, .arena = arena, .bytes_max = bytes_max };
-    const struct yaml_dialect dialect = {
-        write_key, write_value, take_document, &r, .merges = true, .copied_bytes_max = bytes_max
-    };
+    const struct yaml_dialect dialect = { write_key,
+                                          write_value,
+                                          take_document,
+                                          &r,
+                                          .merges = true,
+                                          .old_line_breaks = true,
+                                          .copied_bytes_max = bytes_max };
     struct yaml_error error;
     bool good = yaml_read_dialect(text, &dialect, arena->alloc, &error);
     for (size_t i = 0; i < TEXT; i++)

@@ -137,6 +137,7 @@ TEST(param_files)
         { "%YAML 1.1\n---\nauto-tls: on\nbackup-keep: !!int 5\n--- null\n", NULL },
         { "name: a\ncors: b: c\n", ":2: not valid YAML at column 8: " },
         { "name: a\ncors: \x01\n", ":2: not valid YAML at column 7: " },
+        { "# old\xe2\x80\xa8name: a\n", "read U+2028 differently" },
         { "- name\n", "must consist of \"name: value\" lines" },
         { "name\n", "must consist of \"name: value\" lines" },
         { "name: &x a\nlisten: *x\n---\n", NULL },

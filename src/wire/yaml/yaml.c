@@ -655,7 +655,7 @@ static enum err convert(struct reading *r, struct span text, struct buf *json)
     if (text.len && text.data[0] >= 0xfe)
         return refuse(r, mark_at(text, 0), "this is not UTF-8");
     enum err e = limit_directives(r, text);
-    if (e == ERR_OK && !r->dialect)
+    if (e == ERR_OK && !(r->dialect && r->dialect->old_line_breaks))
         e = refuse_old_line_breaks(r, text);
     if (e != ERR_OK)
         return e;

@@ -60,6 +60,7 @@ struct yaml_dialect {
     const char *(*take_document)(void *context, struct span json); /* always an object */
     void *context;
     bool merges;             /* if false, << is an ordinary key */
+    bool old_line_breaks;    /* U+0085, U+2028 and U+2029 end a line; if false, they are refused */
     size_t copied_bytes_max; /* by anchors, aliases and merges */
 };
 
