@@ -523,6 +523,7 @@ class Plans(DirectoryTest):
             errors = self.attempt("apply", "tree", "--endpoint", wire.endpoint,
                                   status=PARTLY_APPLIED).stderr
         self.assertIn("not undone: environment new", errors)
+        self.assertIn("guard late was changed by someone else", errors)
         self.assertIn("1 of 2 changes were undone", errors)
 
     def test_transactions_judge_environments_by_their_result(self):
@@ -586,6 +587,13 @@ class Reports(DirectoryTest):
         self.write(configs=numbered(121, "x"))
         self.assertRegex(self.attempt("plan", "tree", status=DRIFT).stdout,
                          r"an undo cannot restore .*\(configs: 1\).* prod/app/k000")
+
+    def test_a_lost_response_with_nothing_to_undo(self):
+        self.write(configs={"app/only": 1})
+        with Tripwire(self.node.port, b'"app/only"', lambda: self.set("app/only", 2),
+                      loses_response=True) as wire:
+            done = self.attempt("apply", "tree", "--endpoint", wire.endpoint, status=PARTLY_APPLIED)
+        self.assertNotIn("undone", done.stderr)
 
     def test_old_values_that_exceed_a_guard_or_quota(self):
         self.write(configs=numbered(130, "a long value"))
@@ -899,10 +907,13 @@ class Guards(DirectoryTest):
         self.assertIn("cannot change roles", self.refused("apply", "tree", "--draft"))
         self.write(configs={"app/a": 1})
         self.refused("apply", "tree", "--draft", "--dry-run", status=0)
+        self.cli("apply", "tree", "--draft")
         os.environ["GITHUB_SHA"] = "abc"
         draft = str(json.loads(self.cli("apply", "tree", "--draft", "--json"))["draft"])
         self.assertEqual(self.configs(), {})
         self.assertEqual(self.http("GET", "/v1/drafts/" + draft).json["change_log"], "commit abc")
+        self.assertEqual({item["title"] for item in self.http("GET", "/v1/drafts").json["items"]},
+                         {"Change config prod/app/a", "commit abc"})
         self.cli("draft", "approve", draft)
         self.cli("draft", "publish", draft)
         self.plan(status=0)

@@ -77,6 +77,8 @@ static enum outcome_of_write write_object(struct run *r, struct planned *c, bool
     if (status == EXIT_DONE) {
         c->written = !undo;
         c->written_version = to.len ? jdoc_get_count(answer, "version", 0) : 0;
+    } else if (r->http_status == 412) {
+        cli_complain(status, "%s was changed by someone else", label_of(r, c));
     } else if (status == EXIT_REFUSED) {
         cli_complain(status, "%s is refused:", label_of(r, c));
         (void)directory_print_refusal(r, status);
@@ -273,6 +275,9 @@ static int undo(struct run *r, size_t failed, enum outcome_of_write outcome)
     if (!certain)
         cli_complain(EXIT_REFUSED, "step %zu got no definite response, and may have been applied",
                      failed + 1);
+    if (!written && !certain)
+        return cli_complain(EXIT_PARTLY_APPLIED, "the directory may be partly applied; confman "
+                                                 "plan shows the present state");
     if (left || !certain)
         return cli_complain(EXIT_PARTLY_APPLIED,
                             "the directory may be partly applied: %zu of %zu changes were undone; "
@@ -370,8 +375,10 @@ static int propose(struct run *r, const char *proposal, int64_t *id)
     const struct jdoc *answer;
     const char *path =
         arena_format(&r->scratch, "/v1/%ss%s", proposal, r->options.dry_run ? "?dry_run=true" : "");
-    int status = directory_request(r, "POST", directory_change_path(r, path),
-                                   directory_txn_body(r, r->steps.items[0], false), &answer);
+    struct step step = r->steps.items[0];
+    struct span body = option_flag(&r->options, "draft") ? directory_draft_body(r, step)
+                                                         : directory_txn_body(r, step, false);
+    int status = directory_request(r, "POST", directory_change_path(r, path), body, &answer);
     *id = r->options.dry_run ? 0 : jdoc_get_count(answer, "id", 0);
     return directory_print_refusal(r, status);
 }

@@ -360,6 +360,7 @@ void directory_explain_quota(struct run *r, struct step step);
 const char *directory_change_path(struct run *r, const char *path);
 /* Returns the body of a transaction, a draft or a rollout. */
 struct span directory_txn_body(struct run *r, struct step step, bool undo);
+struct span directory_draft_body(struct run *r, struct step step); /* also has a title */
 struct span directory_digest(const struct objects *list, struct arena *arena);
 
 /* ---- print.c ---- */

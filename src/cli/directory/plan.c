@@ -135,7 +135,7 @@ const char *directory_change_path(struct run *r, const char *path)
     return arena_take_text(&r->scratch, &b);
 }
 
-struct span directory_txn_body(struct run *r, struct step step, bool undo)
+static struct span encode_changes(struct run *r, struct step step, bool undo, struct span title)
 {
     struct span log = r->change_log;
     struct buf b;
@@ -144,6 +144,7 @@ struct span directory_txn_body(struct run *r, struct step step, bool undo)
         log = utf8_truncate(ARENA_JOIN(&r->scratch, SPAN("undo of: "), log), CHANGE_LOG_MAX);
     buf_open(&b, &cli_heap);
     jsonw_object(&w);
+    jsonw_put_text_if_set(&w, "title", title);
     jsonw_put_text_if_set(&w, "change_log", log);
     jsonw_put_array(&w, "changes");
     for (size_t i = 0; i < step.n; i++) {
@@ -156,6 +157,22 @@ struct span directory_txn_body(struct run *r, struct step step, bool undo)
     jsonw_array_end(&w);
     jsonw_object_end(&w);
     return arena_take(&r->scratch, &b);
+}
+
+struct span directory_txn_body(struct run *r, struct step step, bool undo)
+{
+    return encode_changes(r, step, undo, SPAN_NONE);
+}
+
+struct span directory_draft_body(struct run *r, struct step step)
+{
+    const char *first = directory_label(step.changes[0]->kind, step.changes[0]->name, &r->scratch);
+    struct span title = r->change_log;
+    if (!title.len && step.n > 1)
+        title = arena_format_span(&r->scratch, "Change %s and %zu more", first, step.n - 1);
+    else if (!title.len)
+        title = arena_format_span(&r->scratch, "Change %s", first);
+    return encode_changes(r, step, false, utf8_truncate(title, DRAFT_TITLE_MAX));
 }
 
 void directory_explain_quota(struct run *r, struct step step)
