@@ -53,7 +53,8 @@ enum {
     ROLLOUT_LABELS_MAX = 32,
     ROLLOUT_LABEL_MAX = 128, /* bytes in a label's name or value */
     ROLLOUT_WHY_MAX = 400,
-    ROLLOUT_SHARE_SCALE = 10000, /* 100%; shares are in hundredths of a percent */
+    ROLLOUT_REASON_INTERVAL_MS = 10000, /* minimum time between two reasons of the same hold */
+    ROLLOUT_SHARE_SCALE = 10000,        /* 100%; shares are in hundredths of a percent */
     /* A gate (a check between waves) that has no result for this long puts the rollout on hold. */
     ROLLOUT_PENDING_MAX_MS = 30000,
     /* Time for the clients of a failed member to reconnect elsewhere. */
@@ -566,7 +567,8 @@ struct rollout_inputs {
 bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_state *m,
                                 const struct rollout_inputs *f, struct arena *arena,
                                 struct rollout_state *next);
-/* Holds the rollout for the given gate and reason. Returns false if that gate already holds it. */
+/* Holds the rollout for the given gate and reason. Returns false if that gate already holds it and
+ * the stored reason needs no update yet. */
 bool rollout_hold_for_gate(struct rollout_state *s, const char *gate, struct span why,
                            int64_t wall_ms);
 /* rollout_gate_poll_is_due returns true if a query or hook gate should be polled now, and

@@ -190,6 +190,21 @@ TEST(rollout_is_undone_after_a_week_on_hold)
     EXPECT(step(1) == ROLLOUT_UNDONE);
 }
 
+TEST(rollout_the_reason_of_a_hold_follows_its_gate)
+{
+    setup(HALF, 2);
+    step(1);
+    census.silent = SPAN("n0");
+    EXPECT(step(1) == ROLLOUT_HELD);
+    struct rollout_state first = r.state;
+    census.silent = SPAN("n1");
+    EXPECT(step(1) == ROLLOUT_HELD && r.state.n_log == first.n_log);
+    step(ROLLOUT_REASON_INTERVAL_MS);
+    EXPECT(span_is(r.state.why, "clients: member n1 does not report its clients"));
+    step(ROLLOUT_REASON_INTERVAL_MS);
+    EXPECT(r.state.n_log == first.n_log + 1 && r.state.since_ms == first.since_ms);
+}
+
 TEST(rollout_hosts_stay_inside_the_string_of_a_query)
 {
     struct buf b;

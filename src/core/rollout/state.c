@@ -136,10 +136,18 @@ void rollout_enter_phase(struct rollout_state *s, enum rollout_phase phase,
     log_event(s, event);
 }
 
+/* A reason can contain a measurement that changes with every poll, so updates are spaced out. */
+static bool reason_needs_update(const struct rollout_state *s, struct span why, int64_t wall_ms)
+{
+    int64_t logged_ms = s->n_log ? s->log[s->n_log - 1].at_ms : 0;
+    return !span_equal(s->why, why) &&
+           (wall_ms < logged_ms || wall_ms - logged_ms >= ROLLOUT_REASON_INTERVAL_MS);
+}
+
 bool rollout_hold_for_gate(struct rollout_state *s, const char *gate, struct span why,
                            int64_t wall_ms)
 {
-    if (s->phase == ROLLOUT_HELD && span_is(s->gate, gate))
+    if (s->phase == ROLLOUT_HELD && span_is(s->gate, gate) && !reason_needs_update(s, why, wall_ms))
         return false;
     rollout_enter_phase(
         s, ROLLOUT_HELD,
