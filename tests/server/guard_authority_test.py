@@ -116,6 +116,21 @@ class GuardAuthorityTest(unittest.TestCase):
             self.assertEqual(self.call(author, "GET", path)["state"], "rejected")
             self.call(deleter, "DELETE", path)
 
+    def test_an_edit_keeps_a_rejection(self):
+        self.guard(approvals=1)
+        author = self.user("author", {self.prod: "propose", self.other: "write"})
+        writer = self.user("writer", {self.other: "write"})
+        reviewer = self.user("reviewer", {self.prod: "approve", self.other: "approve"})
+        first, second = ({"changes": [{"key": "k", "environment": environment, "value": 2}]}
+                         for environment in (self.prod, self.other))
+        for deleter in ("root", reviewer):
+            path = "/v1/drafts/%d" % self.call(author, "POST", "/v1/drafts", first)["id"]
+            self.call(reviewer, "POST", path + ":reject", {"text": "no"})
+            for editor, other in ((author, writer), (writer, author)):
+                self.call(editor, "PUT", path, second)
+                self.call(other, "DELETE", path, status=409)
+            self.call(deleter, "DELETE", path)
+
     def test_schemas_of_a_guarded_one(self):
         outsider = self.user("outsider", {self.base: "admin"})
         admin = self.user("admin", {self.prod: "admin"})

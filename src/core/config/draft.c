@@ -620,7 +620,6 @@ static void check_author_may_delete(struct change_set *c, struct draft *d, const
                                     struct arena *arena)
 {
     bool reviewed = false;
-    draft_load_events(kv, d, arena);
     for (size_t i = 0; i < d->n_events; i++)
         reviewed = reviewed || !span_equal(d->events[i].by, kv_author(kv, d->record));
     if (d->state == DRAFT_PUBLISHED || d->state == DRAFT_REJECTED)
@@ -632,6 +631,34 @@ static void check_author_may_delete(struct change_set *c, struct draft *d, const
                   "it has reviews or comments of other users, so its author cannot delete it: "
                   "withdraw it with confman draft reject");
     require_no_new_events(c, d, kv, arena);
+}
+
+/* Permission to delete a draft comes from its present keys and author. An edit can replace both, so
+ * that permission says nothing about the edit that was rejected. */
+static void check_earlier_rejections(struct change_set *c, const struct draft *d,
+                                     const struct kv *kv)
+{
+    struct span user = share_limited_user(c->world);
+    for (size_t i = 0; i < d->n_events && !c->n_faults; i++) {
+        const struct draft_event *v = &d->events[i];
+        if (span_is(v->type, "reject") && v->edit != kv_version(d->record) &&
+            !span_equal(v->by, user) && !span_equal(v->by, kv_author(kv, d->record)))
+            add_error(c, ERR_DRAFT_STATE,
+                      "another user rejected an earlier edit of it, so only that user or root can "
+                      "delete it: close it with confman draft reject");
+    }
+}
+
+static void check_may_delete(struct change_set *c, struct draft *d, const struct kv *kv,
+                             struct arena *arena)
+{
+    add_error_if_failed(c, draft_authorize_edit(c, kv, d, arena));
+    if (c->n_faults || !share_limited_user(c->world).len)
+        return;
+    draft_load_events(kv, d, arena);
+    if (caller_is_ordinary_author(c, d, kv))
+        check_author_may_delete(c, d, kv, arena);
+    check_earlier_rejections(c, d, kv);
 }
 
 static void remove_draft(struct change_set *c, const struct draft *d, struct arena *arena)
@@ -675,9 +702,7 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
         cancel(c, d, arena);
         break;
     case DRAFT_DELETE:
-        add_error_if_failed(c, draft_authorize_edit(c, kv, d, arena));
-        if (!c->n_faults && caller_is_ordinary_author(c, d, kv))
-            check_author_may_delete(c, d, kv, arena);
+        check_may_delete(c, d, kv, arena);
         remove_draft(c, d, arena);
         break;
     case DRAFT_LIST:
