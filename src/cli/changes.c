@@ -71,19 +71,23 @@ static void print_item(const json_t *item)
     }
 }
 
-static void print_reached_guard(FILE *to, const json_t *guard)
+static void print_reached_guard(FILE *to, const json_t *guard, bool waived)
 {
     const char *name = json_string_value(json_object_get(guard, "name"));
     if (name)
         fprintf(to, "  guard \"%s\"", terminal_escape(name));
     else
         fputs("  a guard of keys that you cannot read", to);
+    if (waived) {
+        fputs(", which does not delay switching a flag off\n", to);
+        return;
+    }
     if (jsonr_get_integer(guard, "approvals"))
         fprintf(to, ", approvals: %lld", jsonr_get_integer(guard, "approvals"));
     fputs(jsonr_get_bool(guard, "rollout") ? ", requires a rollout\n" : "\n", to);
 }
 
-void print_reach(FILE *to, const json_t *answer)
+void print_whole_reach(FILE *to, const json_t *answer)
 {
     const json_t *all = json_object_get(answer, "reaches"), *one, *x;
     size_t i, k;
@@ -91,13 +95,15 @@ void print_reach(FILE *to, const json_t *answer)
     {
         const json_t *guards = json_object_get(one, "guards");
         const json_t *dependents = json_object_get(one, "dependents");
-        if (json_array_size(all) == 1 && !json_array_size(guards) && !json_array_size(dependents))
-            return; /* the list of changes already shows this */
         fprintf(to, "reaches environment %s\n",
                 terminal_escape(jsonr_get_string(one, "environment")));
         json_array_foreach(guards, k, x)
         {
-            print_reached_guard(to, x);
+            print_reached_guard(to, x, false);
+        }
+        json_array_foreach(json_object_get(one, "waived_guards"), k, x)
+        {
+            print_reached_guard(to, x, true);
         }
         json_array_foreach(dependents, k, x)
         {
@@ -105,6 +111,15 @@ void print_reach(FILE *to, const json_t *answer)
                     terminal_escape(jsonr_get_string(x, "key")));
         }
     }
+}
+
+void print_reach(FILE *to, const json_t *answer)
+{
+    const json_t *all = json_object_get(answer, "reaches"), *first = json_array_get(all, 0);
+    if (json_array_size(all) > 1 || json_array_size(json_object_get(first, "guards")) ||
+        json_object_get(first, "waived_guards") ||
+        json_array_size(json_object_get(first, "dependents")))
+        print_whole_reach(to, answer);
 }
 
 void print_changes(const json_t *answer)

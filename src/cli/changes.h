@@ -5,6 +5,8 @@
 
 void print_changes(const json_t *answer); /* prints the response's items as text */
 /* Prints the environments and guards that a dry run or a refused change reaches. */
+void print_whole_reach(FILE *to, const json_t *answer);
+/* The same, but prints nothing if a list of the changes already shows all of it. */
 void print_reach(FILE *to, const json_t *answer);
 /* Sends a write that may take more than one transaction, and prints its progress and result. */
 int change_many(const struct options *o, struct buf *path, struct span body);

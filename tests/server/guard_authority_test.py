@@ -131,6 +131,14 @@ class GuardAuthorityTest(unittest.TestCase):
                 self.call(other, "DELETE", path, status=409)
             self.call(deleter, "DELETE", path)
 
+    def test_refused_proposal_names_the_verb(self):
+        user = self.user("writer", {self.prod: "write", "default": "read"})
+        for change, needed in (
+                ({"kind": "environment", "key": self.prod, "value": {}}, "admin in environment "
+                 + self.prod), ({"key": "k", "value": 1}, "propose in environment default")):
+            refusal = self.call(user, "POST", "/v1/drafts", {"changes": [change]}, 403)
+            self.assertIn(needed, refusal["detail"])
+
     def test_schemas_of_a_guarded_one(self):
         outsider = self.user("outsider", {self.base: "admin"})
         admin = self.user("admin", {self.prod: "admin"})

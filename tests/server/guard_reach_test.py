@@ -55,7 +55,8 @@ class ReachTest(CommandTest):
         self.assertIn('guard "pay/"', self.attempt("environment", "set", "prod", status=1).stderr)
         self.expect(200, "PUT", "/v1/environments/base", {"parent": "default"})
         before = self.state()
-        self.cli("environment", "set", "prod", "--parent", "base", "--dry-run")
+        for name, text in (("prod", "reaches no environment"), ("dev", "reaches environment dev")):
+            self.assertIn(text, self.cli("environment", "set", name, "--parent=base", "--dry-run"))
         self.cli("environment", "delete", "base", "--dry-run")
         self.assertEqual(self.state(), before)
         self.cli("environment", "set", "prod", "--parent", "base")
@@ -94,6 +95,8 @@ class ReachTest(CommandTest):
         self.assertIn({"kind": "flag", "key": "pay-new"}, refusal["reaches"][0]["dependents"])
         self.expect(409, "PUT", "/v1/flags/base",
                     dict(FLAG, state="DISABLED", defaultVariant="off"))
+        self.assertIn('guard "pay-", which does not delay',
+                      self.cli("flag", "disable", "base", "--dry-run"))
         self.cli("flag", "disable", "base")
         self.cli("flag", "disable", "pay-old", "--environment", "prod")
         self.expect(409, "PUT", "/v1/flags/base", FLAG)

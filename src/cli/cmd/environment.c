@@ -27,6 +27,17 @@ static void print(const json_t *answer)
         fputs("confman: there are more environments than are listed\n", stderr);
 }
 
+/* Only the response to a dry run has the field "reaches". */
+static void print_affected(const json_t *answer)
+{
+    const json_t *reaches = json_object_get(answer, "reaches");
+    print_whole_reach(stdout, answer);
+    if (jsonr_get_bool(answer, "reaches_truncated"))
+        puts("the change is too large to list everything that it affects");
+    else if (reaches && !json_array_size(reaches))
+        puts("reaches no environment: no config or flag that you can read would change");
+}
+
 static void set_body(const struct options *o, struct buf *body)
 {
     struct jsonw w;
@@ -67,7 +78,7 @@ static int run_environment(const struct options *o, struct arena *arena)
         print(answer);
     else if (status == EXIT_DONE && !o->json)
         puts(option_flag_if_declared(o, "dry-run") ? "would be changed" : "OK");
-    print_reach(stdout, answer);
+    print_affected(answer);
     json_decref(answer);
     buf_close(&path);
     buf_close(&body);

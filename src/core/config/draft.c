@@ -373,6 +373,38 @@ static void check_share_of_events(struct change_set *c, const struct draft *d, c
                   "its remaining comments and reviews are kept for other users");
 }
 
+/* Names the first change that the caller is not allowed to propose, and the verb that it needs. */
+static void check_may_propose(struct change_set *c, struct arena *arena)
+{
+    struct change_set one = *c;
+    for (size_t i = 0; i < c->n; i++) {
+        enum link_kind kind;
+        struct span environment, name, key = c->items[i].key;
+        one.items = &c->items[i];
+        one.n = 1;
+        enum err e = draft_authorize_propose(&one, SPAN_NONE);
+        if (e == ERR_OK)
+            continue;
+        const char *verb = NULL;
+        if (span_starts(key, keys_prefix(KEYS_ENV))) {
+            environment = span_from(key, keys_prefix(KEYS_ENV).len);
+            verb = "admin";
+        } else if (link_parse_store_key(key, &kind, &environment, &name)) {
+            verb = kind == LINK_RULE ? "admin" : "propose";
+        }
+        if (!verb) {
+            add_error_if_failed(c, e);
+            return;
+        }
+        change_error(c, e, c->items[i].pointer,
+                     arena_format(arena,
+                                  "permission denied: proposing this change needs the verb %s in "
+                                  "environment %.*s",
+                                  verb, SPAN_ARG(environment)));
+        return;
+    }
+}
+
 static void propose(struct change_set *c, const struct draft *old, const struct kv *kv,
                     struct arena *arena, struct outcome *out)
 {
@@ -381,7 +413,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     int64_t id = old ? old->id : next_number(kv, 0, arena);
     all.range_end = kv_prefix_end(all.key, arena);
     change_set_parse_items(c, arena);
-    add_error_if_failed(c, draft_authorize_propose(c, SPAN_NONE));
+    check_may_propose(c, arena);
     if (!c->n && !c->n_faults)
         add_error(c, ERR_BAD_REQUEST, "a draft wants something to change");
     enum err e = kv_range(kv, &all, arena, &r);

@@ -254,8 +254,10 @@ bool guard_walk_next(struct guard_walk *w)
 {
     struct impact *m = w->impact;
     const struct impact_value *v = w->value;
-    if (v->kind == LINK_RULE || v->change == IMPACT_KILL || (!v->change && !v->direct) ||
-        (!w->at && rewrites_switched_off_flag(v, w->arena)))
+    if (v->kind == LINK_RULE || (!v->change && !v->direct))
+        return false;
+    if (!w->at &&
+        w->waived != (v->change == IMPACT_KILL || rewrites_switched_off_flag(v, w->arena)))
         return false;
     struct parsed_guard *p = w->at ? w->at->outer : guards_of(m, v, w->arena);
     for (; p && !m->over; p = p->outer) {

@@ -14,7 +14,7 @@ struct reached_guard {
 
 struct reached_environment {
     bool reached, visible;
-    struct reached_guard *guards;
+    struct reached_guard *guards, *waived;
     const struct impact_value *dependents[DEPENDENTS_LISTED_MAX];
     size_t n_dependents;
     bool more_dependents;
@@ -31,7 +31,7 @@ bool guard_name_is_visible(const struct impact *m, const struct guard_walk *w)
 static void add_guard(struct reached_environment *e, const struct guard_walk *w, bool visible,
                       struct arena *arena)
 {
-    struct reached_guard **at = &e->guards;
+    struct reached_guard **at = w->waived ? &e->waived : &e->guards;
     while (*at && !span_equal((*at)->name, w->name)) {
         impact_charge(w->impact, 8);
         at = &(*at)->next;
@@ -46,12 +46,14 @@ static void add_guard(struct reached_environment *e, const struct guard_walk *w,
 static void add_value(struct impact *m, struct reached_environment *e, const struct impact_value *v,
                       struct arena *arena, struct arena *scratch)
 {
-    struct guard_walk w = { .impact = m, .value = v, .arena = scratch };
     bool readable = impact_is_readable(m, v, scratch);
     e->reached = true;
     e->visible = e->visible || readable || v->direct;
-    while (guard_walk_next(&w))
-        add_guard(e, &w, guard_name_is_visible(m, &w), arena);
+    for (int waived = 0; waived < 2; waived++) {
+        struct guard_walk w = { .impact = m, .value = v, .arena = scratch, .waived = waived };
+        while (guard_walk_next(&w))
+            add_guard(e, &w, guard_name_is_visible(m, &w), arena);
+    }
     if (!v->dependent || !readable)
         return;
     if (e->n_dependents < DEPENDENTS_LISTED_MAX)
@@ -70,15 +72,22 @@ static void write_guard(struct jsonw *w, const struct reached_guard *g)
     jsonw_object_end(w);
 }
 
+static void write_guards(struct jsonw *w, const char *field, const struct reached_guard *g)
+{
+    jsonw_put_array(w, field);
+    for (; g; g = g->next)
+        write_guard(w, g);
+    jsonw_array_end(w);
+}
+
 static void write_environment(struct jsonw *w, struct span name,
                               const struct reached_environment *e)
 {
     jsonw_object(w);
     jsonw_put_text(w, "environment", name);
-    jsonw_put_array(w, "guards");
-    for (const struct reached_guard *g = e->guards; g; g = g->next)
-        write_guard(w, g);
-    jsonw_array_end(w);
+    write_guards(w, "guards", e->guards);
+    if (e->waived)
+        write_guards(w, "waived_guards", e->waived);
     jsonw_put_array(w, "dependents");
     for (size_t i = 0; i < e->n_dependents; i++) {
         jsonw_object(w);

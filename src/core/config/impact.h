@@ -142,6 +142,8 @@ struct guard_walk {
     struct impact *impact;
     const struct impact_value *value;
     struct arena *arena;
+    /* Set to get, instead, the guards that do not apply because the change is a kill switch. */
+    bool waived;
     const struct parsed_guard *at;
     struct span name;
     struct guard guard; /* the current guard; its pointers point into the impact's arena */
