@@ -196,6 +196,7 @@ function guardForm(text, stored, names, edited) {
         "fieldset",
         {},
         h("legend", {}, "Environments; none means all"),
+        h("p", { class: "hint" }, "Spring Cloud Config clients also read the environment default."),
         h(
           "div",
           { class: "checks" },

@@ -69,6 +69,14 @@ class ReachTest(CommandTest):
         self.expect(200, "POST", f"/v1/drafts/{draft['id']}:publish", {})
         self.expect(404, "GET", "/v1/config/pay/a?environment=prod")
 
+    def test_a_guard_for_spring(self):
+        self.expect(200, "PUT", "/v1/environments/prod", {})
+        for environments, status in ((["prod"], 200), (["prod", "default"], 409)):
+            guard = json.dumps({"approvals": 1, "environments": environments})
+            notes = self.attempt("guard", "set", "", "-", status=0, text=guard).stderr
+            self.assertEqual("Spring" in notes, status == 200)
+            self.put(status, "application/timeout", status)
+
     def test_schemas_hold_for_resolved_values(self):
         self.put(200, "n", "ok")
         self.put(200, "m", "too long")

@@ -54,6 +54,25 @@ static void note_gaps(const json_t *answer)
         fputs("note: this guard does not cover flags; \"flags\": true includes them\n", stderr);
 }
 
+/* Spring's clients also read the profile "default", whatever their environment inherits from. */
+static void note_spring(const char *name, const json_t *guard)
+{
+    const json_t *environments = json_object_get(guard, "environments"), *one;
+    const json_t *rollout = json_object_get(guard, "rollout");
+    bool reviews = jsonr_get_integer(guard, "approvals") || (rollout && !json_is_false(rollout));
+    bool covers_default = !environments;
+    size_t i;
+    json_array_foreach(environments, i, one)
+    {
+        covers_default = covers_default || span_is(jsonr_span(one), "default");
+    }
+    if (reviews && !covers_default && (!*name || strchr(name, '/')))
+        fputs("note: Spring Cloud Config clients also read environment default, even without "
+              "inheritance; if you have any, add default to \"environments\" and guard "
+              "application/ too\n",
+              stderr);
+}
+
 /* Points out names that may not be what was meant, since the guard would then protect nothing. */
 static void note_names(const struct options *o, const json_t *guard)
 {
@@ -155,6 +174,7 @@ static int set(const struct options *o, struct arena *arena)
         const json_t *values = json_object_get(answer, "values");
         puts("OK");
         note_gaps(answer);
+        note_spring(o->args[1], json_object_get(answer, "guard"));
         note_names(o, json_object_get(answer, "guard"));
         if (values)
             print_values(values);

@@ -610,6 +610,10 @@ void import_read_spring(struct import_collector *h)
             add_numbers(&r, profile, application, own);
         }
     }
+    if (!h->fault.why[0] && json_object_size(r.values) > (json_object_get(r.values, BASE) ? 1 : 0))
+        collector_print_note(h, SPAN(BASE),
+                             "Spring's clients read it with every profile, so a profile's guards "
+                             "should also list default, and cover application/");
     VEC_CLOSE(&r.files, &cli_heap);
     json_decref(r.stems);
     json_decref(r.profiles);
