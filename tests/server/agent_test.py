@@ -536,6 +536,10 @@ class ProxyTest(AgentTest):
             self.assertEqual([request.headers[h] for h in ("x-cache", "x-consul-knownleader")],
                              ["HIT", "false"])
             self.assertTrue(request.headers["age"].isdigit())
+        raised = str(int(index) + 10 ** 12)
+        request = agent.send("GET", "health/service/web?wait=100ms&index=" + raised)
+        self.assertEqual((request.result(), request.headers.get_all("x-consul-index")),
+                         (answers[0], [raised]))
         for path in (*paths[2:], "health/service/shop", "health/service/web?index=%s0" % index):
             status, text = agent.call("GET", path)
             self.assertEqual((status, "No known Consul servers" in text), (500, True), path)

@@ -127,6 +127,17 @@ class ConsulTest(unittest.TestCase):
             answer = self.get("health/service/none?wait=5m&index=%d" % index)
             self.assertLess(int(answer.headers["x-consul-index"]), 2 ** 63 - 1)
 
+    def test_changes_do_not_delay_the_answer_to_an_index_from_elsewhere(self):
+        for path, change in (("health/service/busy", lambda n: self.register("busy", n)),
+                             ("kv/busy", lambda n: self.client.kv.put("busy", str(n)))):
+            waiting = Waiting(lambda: self.get(path + "?index=99999999999"))
+            for n in range(1, 100):
+                change(n)
+                waiting.join(0.05)
+                if not waiting.is_alive():
+                    break
+            self.assertFalse(waiting.is_alive(), path)
+
     def test_an_index_from_elsewhere_only_rises(self):
         def index(answer):
             return int(answer.headers["x-consul-index"])

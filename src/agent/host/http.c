@@ -189,21 +189,29 @@ static bool respond_from_cache(struct api_request *q)
         return false;
     struct http_answer out = { .status = (int)status };
     for (size_t i = 0; i < KEPT_HEADERS; i++)
-        if (span_sized(&body, SIZE_MAX, &kept[i]) && kept[i].len)
-            http_answer_add_header(&out, kept_headers[i], kept[i]);
+        if (!span_sized(&body, SIZE_MAX, &kept[i]))
+            return false;
     if (q->local) {
         respond_locally(q, body, false);
         return true;
     }
     (void)number_digits(kept[KEPT_INDEX], &index);
-    if (index && index < q->call.index)
-        return false; /* The client has seen a newer answer. */
+    if (index && index < q->call.index) {
+        if (q->call.kind == CONSUL_STATE)
+            index = consul_index_for_client(index, q->call.index);
+        if (consul_index_is_behind(index, q->call.index))
+            return false;
+        kept[KEPT_INDEX] = arena_format_span(&q->arena, "%llu", (unsigned long long)index);
+    }
     bool unchanged = (index && index == q->call.index) ||
                      (q->call.hash.len && span_equal(q->call.hash, kept[KEPT_HASH]));
     if (unchanged && loop_now_ms(a->loop) < q->deadline_ms) {
         agent_set_timer(a, &q->hold, HOLD_STEP_MS, end_hold, q);
         return true;
     }
+    for (size_t i = 0; i < KEPT_HEADERS; i++)
+        if (kept[i].len)
+            http_answer_add_header(&out, kept_headers[i], kept[i]);
     http_answer_add_header(&out, "x-cache", SPAN("HIT"));
     http_answer_add_header(&out, "age",
                            arena_format_span(&q->arena, "%lld", (long long)age_ms / 1000));

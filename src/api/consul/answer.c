@@ -713,6 +713,24 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
     return catalog_query_index(catalog, c->name_space, service ? c->name : SPAN_NONE, r);
 }
 
+/* A client's index can be above this member's: it comes from provisional writes at another member,
+ * from a member that is further ahead, or from before a restore. Some clients ignore an answer
+ * unless its index rises, so such a client gets the member's index plus a multiple of INDEX_STEP.
+ * The remainder still identifies the result, so no member has to remember the client. */
+#define INDEX_STEP UINT64_C(1000000000000)
+
+uint64_t consul_index_for_client(uint64_t index, uint64_t clients)
+{
+    if (clients <= index || clients > INT64_MAX - INDEX_STEP)
+        return index;
+    return index + (clients - index + INDEX_STEP - 1) / INDEX_STEP * INDEX_STEP;
+}
+
+bool consul_index_is_behind(uint64_t index, uint64_t clients)
+{
+    return index < clients || index % INDEX_STEP < clients % INDEX_STEP;
+}
+
 void answer_with(struct telling *t, void (*write)(struct telling *t), struct buf *body)
 {
     struct arena *arena = t->arena;

@@ -167,6 +167,11 @@ struct consul_view {
 
 /* Returns the X-Consul-Index of a response. It changes whenever the response may have changed. */
 uint64_t consul_compute_response_index(const struct consul_call *c, const struct catalog *catalog);
+/* Returns the first of index, index + 10^12, ... that is not below the client's. It equals the
+ * client's if the result is unchanged. */
+uint64_t consul_index_for_client(uint64_t index, uint64_t clients);
+/* Takes a result of consul_index_for_client. True if the client has seen a later result. */
+bool consul_index_is_behind(uint64_t index, uint64_t clients);
 /* Writes the response to a read into body. *out points into body. */
 void consul_write_read_response(const struct consul_call *c, const struct consul_view *view,
                                 struct buf *body, struct arena *arena, struct http_answer *out);

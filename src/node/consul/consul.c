@@ -168,20 +168,9 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
                                span_text(words[is_remote(q) ? CONSUL_STALE : q->call.consistency]));
 }
 
-/* A client's index can be above this member's: it comes from provisional writes at another member,
- * from a member that is further ahead, or from before a restore. Some clients ignore an answer
- * unless its index rises, so such a client gets the member's index plus a multiple of INDEX_STEP.
- * The remainder still identifies the result, so no member has to remember the client. */
-#define INDEX_STEP UINT64_C(1000000000000)
-
-/* Returns the first of index, index + INDEX_STEP, ... that is not below the client's. It equals the
- * client's if the result is unchanged. */
 static uint64_t index_for_client(const struct consul_query *q, const struct catalog *c)
 {
-    uint64_t index = consul_compute_response_index(&q->call, c);
-    if (q->call.index <= index || q->call.index > INT64_MAX - INDEX_STEP)
-        return index;
-    return index + (q->call.index - index + INDEX_STEP - 1) / INDEX_STEP * INDEX_STEP;
+    return consul_index_for_client(consul_compute_response_index(&q->call, c), q->call.index);
 }
 
 static void respond_from_catalog(struct consul_query *q, const struct catalog *c)
@@ -232,14 +221,16 @@ static void wait_for_change(struct consul_query *q, int64_t wait_ms)
 static void read_catalog(struct consul_query *q, const struct catalog *c)
 {
     uint64_t index = index_for_client(q, c);
-    bool behind = index < q->call.index || index % INDEX_STEP < q->call.index % INDEX_STEP;
+    bool behind = consul_index_is_behind(index, q->call.index);
     int64_t wait_ms =
         q->call.wait_ms + q->call.wait_ms / 16 *
                               (int64_t)(prng_below(&q->owner->node->state.consul->prng, 256)) / 256;
-    if (!q->call.blocks || q->request.timed_out || (index != q->call.index && !behind))
+    if (behind)
+        wait_ms = consul_remaining_catch_up_ms(q);
+    if (!q->call.blocks || q->request.timed_out || (behind ? wait_ms <= 0 : index != q->call.index))
         respond_from_catalog(q, c);
     else
-        wait_for_change(q, behind ? CONSUL_CATCH_UP_MS : wait_ms);
+        wait_for_change(q, wait_ms);
 }
 
 /* ---- agent endpoints ---- */

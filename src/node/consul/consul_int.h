@@ -102,6 +102,8 @@ void consul_wait(struct consul_query *q, enum consul_topic_kind kind, struct spa
                  struct span name, int64_t wait_ms);
 /* Returns what is left of the client's wait time, for a query that may wake without a result. */
 int64_t consul_remaining_wait_ms(struct consul_query *q);
+/* Likewise for the time that a member gets to reach the client's index. A query uses only one. */
+int64_t consul_remaining_catch_up_ms(struct consul_query *q);
 /* True if the key (CONSUL_OF_KEY), or any key with that prefix, was deleted after revision `since`.
  * Also true if that is no longer known. */
 bool consul_was_deleted(struct node *n, enum consul_topic_kind kind, struct span key,

@@ -193,13 +193,13 @@ static void read_keys(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
-    if (!q->call.blocks || q->request.timed_out || (!ahead && consul_keys_have_changed(q)) ||
-        is_stale_miss(q))
+    int64_t wait_ms = ahead ? consul_remaining_catch_up_ms(q) : q->call.wait_ms;
+    if (!q->call.blocks || q->request.timed_out ||
+        (ahead ? wait_ms <= 0 : consul_keys_have_changed(q)) || is_stale_miss(q))
         respond_to_read(q);
     else
         consul_wait(q, is_tree(q) ? CONSUL_OF_TREE : CONSUL_OF_KEY, SPAN_NONE,
-                    is_empty_prefix(q) ? parent_folder_of(q) : store_key_of(q),
-                    ahead ? CONSUL_CATCH_UP_MS : q->call.wait_ms);
+                    is_empty_prefix(q) ? parent_folder_of(q) : store_key_of(q), wait_ms);
 }
 
 /* ---- writing ---- */

@@ -93,12 +93,22 @@ void consul_wait(struct consul_query *q, enum consul_topic_kind about, struct sp
     call_wait(&q->request, wait_ms > 0 ? wait_ms : 1);
 }
 
-int64_t consul_remaining_wait_ms(struct consul_query *q)
+static int64_t remaining_ms(struct consul_query *q, int64_t total_ms)
 {
     int64_t now_ms = loop_now_ms(q->owner->node->loop);
     if (!q->deadline_ms)
-        q->deadline_ms = now_ms + q->call.wait_ms;
+        q->deadline_ms = now_ms + total_ms;
     return q->deadline_ms - now_ms;
+}
+
+int64_t consul_remaining_wait_ms(struct consul_query *q)
+{
+    return remaining_ms(q, q->call.wait_ms);
+}
+
+int64_t consul_remaining_catch_up_ms(struct consul_query *q)
+{
+    return remaining_ms(q, CONSUL_CATCH_UP_MS);
 }
 
 /* ---- deletions ---- */
