@@ -413,9 +413,9 @@ class HostTest(AgentTest):
 class MaintenanceTest(AgentTest):
     MARKS = {"_service_maintenance:web": "critical", "_node_maintenance": "critical"}
 
-    def set_in_cluster(self, on):
+    def set_in_cluster(self, on, reason="disk", service="web"):
         self.must("PUT", "/v1/maintenance",
-                  {"instance_id": "default/web/host-a/web", "on": on, "reason": "disk"})
+                  {"instance_id": "default/%s/host-a/web" % service, "on": on, "reason": reason})
         headers = {"X-Confman-Node": "host-a", "X-Consul-Token": getattr(self, "root", None) or ""}
         self.assertEqual(request(self.node.consul_port, "PUT",
                                  "/v1/agent/maintenance?enable=%s" % on, None, headers).status, 200)
@@ -461,13 +461,13 @@ class MaintenanceTest(AgentTest):
     def test_it_returns_with_a_lost_service_or_node(self):
         agent = self.agent(files=WEB)
         self.wait_for_services("web")
-        self.set_in_cluster(True)
+        self.set_in_cluster(True, "disk" + "\u00e9" * 30000)
         self.sync(agent)
         for lost in ({"ServiceID": "web"}, {}):
             self.must("PUT", "catalog/deregister", {"Node": "host-a", **lost})
             agent.must("PUT", "agent/reload")
             self.wait_for_checks(self.MARKS)
-            self.assertEqual(self.checks()["_service_maintenance:web"]["Notes"], "disk")
+            self.assertEqual(self.checks()["_service_maintenance:web"]["Notes"][:4], "disk")
 
     def test_it_survives_a_new_name_in_the_file(self):
         agent = self.agent(files=WEB)
@@ -478,6 +478,27 @@ class MaintenanceTest(AgentTest):
         self.sync(agent.start())
         self.wait_for_checks(self.MARKS)
         self.assertEqual(self.checks()["_service_maintenance:web"]["ServiceName"], "www")
+
+    def test_a_reload_with_a_new_name_keeps_the_clusters_state(self):
+        agent = self.agent(files=WEB)
+        self.wait_for_services("web")
+        for on, old, new in (True, "web", "www"), (False, "www", "web"):
+            self.set_in_cluster(on, service=old)
+            agent.define("web.json", {"service": {"id": "web", "name": new}})
+            agent.must("PUT", "agent/reload")
+            wait_until(lambda: self.must("GET", "catalog/service/" + new), SECONDS, "the new name")
+            self.sync(agent)
+            self.wait_for_checks(self.MARKS if on else {})
+
+    def test_the_newest_state_counts_while_no_member_answers(self):
+        agent = self.agent(files=WEB)
+        self.wait_for_services("web")
+        self.set_in_cluster(True)
+        self.sync(agent)
+        self.set_in_cluster(False)
+        agent.must("GET", "agent/health/service/id/web")
+        self.lose_the_member(agent)
+        agent.must("GET", "agent/health/service/id/web")
 
     def test_a_service_that_the_agents_token_cannot_read(self):
         self.enable_auth()
@@ -752,8 +773,12 @@ class OwnEndpointsTest(AgentTest):
         agent = self.agent()
         agent.must("PUT", "agent/service/register", TTL_SERVICE)
         self.assertEqual(self.health(agent), (200, "passing"))
+        agent.must("PUT", "agent/service/maintenance/shop?enable=true")
+        self.assertEqual(self.health(agent), (503, "maintenance"))
+        agent.must("PUT", "agent/service/maintenance/shop?enable=false")
         self.assertEqual(agent.call("GET", "kv/missing?stale")[0], 404)
         self.lose_the_member(agent)
+        self.assertEqual(self.health(agent), (200, "passing"))
         self.assertEqual(agent.call("GET", "kv/missing?stale")[0], 404)
         agent.must("PUT", "agent/check/fail/service:shop?note=down")
         self.assertEqual(self.health(agent), (503, "critical"))

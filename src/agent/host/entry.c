@@ -76,11 +76,14 @@ struct agent_entry *entry_put(struct agent *a, const struct consul_definition *d
         buf_span(&e->output, buf_all(&old->output));
     }
     e->status_unsent = old && d->kind == CONSUL_IS_CHECK;
-    /* Under another name it is a new instance to the members, without checks or maintenance. */
+    /* Under another name it is a new instance to the members, without checks or maintenance.
+     * After a reload, the next comparison finds out whether there is maintenance to send. */
     bool renamed = old && !span_equal(old->is.service.name, e->is.service.name);
     for (size_t i = 0; renamed && i < a->entries.n; i++)
-        if (entry_belongs_to(a->entries.items[i], e->is.id))
+        if (entry_belongs_to(a->entries.items[i], e->is.id) &&
+            !(from_file && a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE))
             a->entries.items[i]->unsent = true;
+    a->sync.renamed = a->sync.renamed || (renamed && from_file);
     if (old)
         entry_free(old);
     if (d->kind == CONSUL_IS_CHECK)

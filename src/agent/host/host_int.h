@@ -134,7 +134,7 @@ void agent_dns_close(struct agent *a);
 
 /* `members_answer` is the body of a member's answer to the same request without a filter, in JSON.
  * It may be empty if the token owns all entries. If it is `current`, its maintenance state counts
- * instead of the agent's copy. */
+ * instead of the agent's copy; otherwise only the copy counts. */
 void local_answer(struct agent *a, const struct consul_call *c, struct span token,
                   struct span members_answer, bool current, struct arena *arena,
                   struct http_answer *out);
@@ -239,8 +239,10 @@ struct agent_sync {
     bool node_refused; /* The last comparison failed for a reason that time does not cure. */
     int lock_fd;       /* keeps other agents of this host off the node; may be -1 */
     uint64_t lock_key;
-    bool paused;                      /* until the next comparison */
-    bool clients_turn;                /* Clients' writes and the agent's own alternate. */
+    uint64_t marks_version; /* Rises with each update of the marks, to date cached answers. */
+    bool renamed;           /* A file has renamed a service since the last comparison began. */
+    bool paused;            /* until the next comparison */
+    bool clients_turn;      /* Clients' writes and the agent's own alternate. */
     enum consul_definition_kind kind; /* of the entry in flight */
     struct span id;
     bool removes;

@@ -126,6 +126,7 @@ static void remember(struct api_request *q, const struct http1_response *r)
     buf_open(&b, &cli_heap);
     if (is_result(r) && r->body.len < a->cache.bytes_max) {
         buf_varint(&b, (uint64_t)r->status);
+        buf_varint(&b, a->sync.marks_version);
         for (size_t i = 0; i < KEPT_HEADERS; i++)
             buf_sized(&b, http1_response_header(r, kept_headers[i]));
         buf_span(&b, r->body);
@@ -182,17 +183,17 @@ static bool respond_from_cache(struct api_request *q)
 {
     struct agent *a = q->client->agent;
     struct span body, kept[KEPT_HEADERS];
-    uint64_t index = 0, status;
+    uint64_t index = 0, status, marks_version;
     int64_t age_ms;
     if (!q->key.len || !agent_cache_get(a, q->key, &body, &age_ms) || is_too_old(q, age_ms) ||
-        !span_varint(&body, &status))
+        !span_varint(&body, &status) || !span_varint(&body, &marks_version))
         return false;
     struct http_answer out = { .status = (int)status };
     for (size_t i = 0; i < KEPT_HEADERS; i++)
         if (!span_sized(&body, SIZE_MAX, &kept[i]))
             return false;
     if (q->local) {
-        respond_locally(q, body, false);
+        respond_locally(q, body, status != 404 && marks_version == a->sync.marks_version);
         return true;
     }
     (void)number_digits(kept[KEPT_INDEX], &index);

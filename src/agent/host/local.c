@@ -10,6 +10,7 @@ struct local_read {
     struct arena *arena;
     VEC(struct consul_host_item) items;
     bool node_visible;
+    bool current; /* The member's answer is newer than the agent's marks. */
 };
 
 /* A token may see what it has registered. */
@@ -26,7 +27,7 @@ bool local_is_all_owned(const struct agent *a, struct span token)
     return true;
 }
 
-static void add_entries(struct local_read *l, struct span token, bool current)
+static void add_entries(struct local_read *l, struct span token)
 {
     for (size_t i = 0; i < l->agent->entries.n; i++) {
         const struct agent_entry *e = l->agent->entries.items[i];
@@ -34,7 +35,7 @@ static void add_entries(struct local_read *l, struct span token, bool current)
                                          is_owned(e, token) };
         if (e->is.kind != CONSUL_IS_CHECK)
             item.status = e->is.kind == CONSUL_IS_SERVICE ? CATALOG_PASSING : CATALOG_MAINTENANCE;
-        if (!e->gone && !(current && e->is.kind == CONSUL_IS_MAINTENANCE && !e->unsent))
+        if (!e->gone && !(l->current && e->is.kind == CONSUL_IS_MAINTENANCE && !e->unsent))
             VEC_PUSH(&l->items, &cli_heap, item);
     }
 }
@@ -80,7 +81,7 @@ static void take_check(struct local_read *l, const struct jdoc *listed)
     l->node_visible = l->node_visible || !service_id.len;
     (void)take_service(l, listed, "ServiceID", "ServiceTags");
     if (!(span_is(id, "_node_maintenance") || span_starts(id, SPAN("_service_maintenance:"))) ||
-        find(l, CONSUL_IS_MAINTENANCE, id))
+        !l->current || find(l, CONSUL_IS_MAINTENANCE, id))
         return;
     struct consul_definition *mark = ARENA_NEW(l->arena, struct consul_definition);
     consul_define_maintenance(service_id, jdoc_get_text(listed, "Notes"), SPAN_NONE, l->arena,
@@ -94,7 +95,7 @@ static void take_health(struct local_read *l, const struct jdoc *listed)
     const struct jdoc *checks = jdoc_get_typed(listed, "Checks", JDOC_ARRAY);
     struct consul_host_item *service = take_service(l, jdoc_get(listed, "Service"), "ID", "Tags");
     /* The caller may be unable to see the node's maintenance. */
-    if (service && span_is(jdoc_get_text(listed, "AggregatedStatus"), "maintenance"))
+    if (service && l->current && span_is(jdoc_get_text(listed, "AggregatedStatus"), "maintenance"))
         service->status = CATALOG_MAINTENANCE;
     for (uint32_t i = 0; checks && i < checks->n; i++)
         take_check(l, &checks->items[i]);
@@ -136,9 +137,9 @@ void local_answer(struct agent *a, const struct consul_call *c, struct span toke
                   struct span members_answer, bool current, struct arena *arena,
                   struct http_answer *out)
 {
-    struct local_read l = { .agent = a, .arena = arena };
+    struct local_read l = { .agent = a, .arena = arena, .current = current };
     struct buf body, pretty;
-    add_entries(&l, token, current);
+    add_entries(&l, token);
     take_answer(&l, c->op, members_answer);
     reveal_checks(&l);
     struct consul_host host = { a->node, span_text(a->address), a->datacenter, l.items.items,

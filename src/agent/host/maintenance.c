@@ -50,6 +50,7 @@ static bool is_mark(const struct jdoc *check)
 void maintenance_compare_node(struct agent *a, const struct jdoc *checks)
 {
     bool known = false;
+    a->sync.marks_version++;
     for (uint32_t i = 0; i < checks->n; i++)
         known = known || span_is(jdoc_get_text(&checks->items[i], "CheckID"), CONSUL_HOST_CHECK);
     for (size_t i = 0; i < a->entries.n; i++) {

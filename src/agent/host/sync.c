@@ -16,6 +16,7 @@ enum {
     /* A status is repeated long before the TTL that the members know of runs out. */
     STATUS_REPEAT_MS = CONSUL_AGENT_CHECK_TTL_S * 1000 / 24,
     REASON_MAX = 300,
+    RESTORED_REASON_MAX = 2000, /* A maintenance reason is sent in the URL. */
 };
 
 #define ALIVE_PATH "agent/check/update/" CONSUL_HOST_CHECK
@@ -141,6 +142,7 @@ static void begin_comparison(void *context)
         sync_compare_in(a, AGENT_RETRY_MS);
         return;
     }
+    a->sync.renamed = false;
     a->sync.step = a->address[0] ? STEP_SELF : STEP_ADDRESS;
     sync_wake(a);
 }
@@ -506,7 +508,8 @@ static void send_entry(struct agent_entry *e)
         return;
     }
     if (e->is.kind == CONSUL_IS_MAINTENANCE) {
-        path = sync_maintenance_path(a, e->is.service_id, true, e->is.check.notes);
+        path = sync_maintenance_path(a, e->is.service_id, true,
+                                     utf8_truncate(e->is.check.notes, RESTORED_REASON_MAX));
     } else if (e->foreign) {
         path = SPAN("catalog/deregister");
         body = removal_body(e);
@@ -634,7 +637,8 @@ static void proceed(void *context)
         leave(a);
         return;
     }
-    struct agent_entry *e = a->joined && !s->paused && s->step == STEP_NONE ? next_entry(a) : NULL;
+    bool sends = a->joined && !s->paused && !s->renamed && s->step == STEP_NONE;
+    struct agent_entry *e = sends ? next_entry(a) : NULL;
     bool own = e || s->step != STEP_NONE;
     s->clients_turn = !s->clients_turn;
     if (a->writes && (s->clients_turn || !own))

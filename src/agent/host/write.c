@@ -103,6 +103,9 @@ static void apply_maintenance(struct client_write *w)
 {
     struct consul_definition d;
     consul_define_maintenance(w->call.name, w->call.reason, w->token, &w->arena, &d);
+    /* The marks now count as newer than cached answers, so the other marks are updated too. */
+    w->agent->sync.marks_version++;
+    sync_compare_in(w->agent, 0);
     if (!w->call.enable)
         remove_entry(entry_get_any(w->agent, CONSUL_IS_MAINTENANCE, d.id), true);
     else if (!d.service_id.len || target_of(w))
