@@ -504,10 +504,10 @@ class MaintenanceTest(AgentTest):
         self.enable_auth()
         token = self.add_reader("agent")
         self.must("PUT", "/v1/roles/agent", {"permissions": [
-            {"right": "readwrite", "prefix": "confman/%s/default//" % kind}
+            {"right": "readwrite", "prefix": "confman/%s/default//host-a/" % kind}
             for kind in ("service", "health", "maintenance")]})
-        agent = self.agent(start=False,
-                           files={"a.json": {"service": {"name": "web", "token": self.root}}})
+        agent = self.agent(start=False, files={"a.json": {"service": {
+            "name": "web", "token": self.root, "enable_tag_override": True}}})
         agent.args += ["--token-file", agent.write("token", token)]
         agent.start()
         self.wait_for_services("web")
@@ -515,9 +515,20 @@ class MaintenanceTest(AgentTest):
         agent.stop()
         self.sync(agent.start(), token)
         self.wait_for_checks(self.MARKS)
+        self.must("PUT", "catalog/deregister", {"Node": "host-a", "ServiceID": "web"})
+        self.sync(agent, token)
+        self.wait_for_checks(self.MARKS)
         self.set_in_cluster(False)
+        self.must("PUT", "catalog/register", {"Node": "host-a", "SkipNodeUpdate": True, "Service": {
+            "Service": "web", "Tags": ["primary"], "EnableTagOverride": True}})
+        log = agent.log()
         self.sync(agent, token)
         self.assertEqual(list(self.checks()), ["serfHealth"])
+        self.assertEqual(self.services()["web"]["Tags"], ["primary"])
+        self.assertNotIn("is registered", agent.log()[len(log):])
+        self.assertEqual(agent.log().count("cannot read service"), 1)
+        self.assertEqual([n["Node"] for n in self.must("GET", "catalog/nodes", token=token)],
+                         ["host-a"])
 
 
 class AddressNameTest(AgentTest):

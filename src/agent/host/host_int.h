@@ -153,9 +153,10 @@ struct agent_entry {
     bool complained; /* The refusal is logged. */
     int64_t sent_ms;
     uint64_t listed; /* of a service: the hash of how the cluster listed it; 0 if not yet */
-    /* Of a service that the agent's token may be unable to see: its checks are to be listed with
-     * its own token, unless the agent's has `seen` the service. */
-    bool list_due, seen;
+    /* A service that the agent's token has not `seen` in the last comparison may be lost, or
+     * hidden from that token. It is read with its own token, and then its checks are. */
+    enum { LIST_NOTHING, LIST_SERVICE, LIST_CHECKS } list_due;
+    bool seen;
     bool unlisted; /* of a mark: the last list of the node's checks lacked it */
     bool foreign;  /* Its removal must distinguish a refusal from an entry that does not exist. */
 

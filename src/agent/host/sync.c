@@ -239,8 +239,6 @@ static void compare_service(struct agent_entry *e, const struct jdoc *listed)
     e->unsent =
         e->unsent || !listed || (e->listed && e->listed != hash && !e->is.service.tag_override);
     e->listed = hash;
-    e->seen = e->seen || listed;
-    e->list_due = !e->seen && e->is.token.len;
 }
 
 static void compare_check(struct agent_entry *e, const struct jdoc *listed)
@@ -264,13 +262,28 @@ static void remove_foreign_check(struct agent *a, const struct jdoc *listed)
                              service ? service->is.token : SPAN_NONE);
 }
 
+/* Returns true if the comparison of a service or check is left to the service's own token. */
+static bool defer_comparison(struct agent_entry *e, const struct jdoc *listed)
+{
+    if (e->is.kind == CONSUL_IS_SERVICE) {
+        e->seen = listed != NULL;
+        e->list_due = !listed && e->is.token.len ? LIST_SERVICE : LIST_NOTHING;
+        return e->list_due;
+    }
+    const struct agent_entry *service = entry_get(e->agent, CONSUL_IS_SERVICE, e->is.service_id);
+    return service && service->list_due;
+}
+
 static void compare_list(struct agent *a, const struct jdoc *list, bool services)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_entry *e = a->entries.items[i];
-        if (!e->gone && e->is.kind == (services ? CONSUL_IS_SERVICE : CONSUL_IS_CHECK))
-            (services ? compare_service : compare_check)(e, jdoc_member(list, e->is.id));
         e->refused = false;
+        if (e->gone || e->is.kind != (services ? CONSUL_IS_SERVICE : CONSUL_IS_CHECK))
+            continue;
+        const struct jdoc *listed = jdoc_member(list, e->is.id);
+        if (!defer_comparison(e, listed))
+            (services ? compare_service : compare_check)(e, listed);
     }
     for (uint32_t i = 0; i < list->n; i++)
         if (services)
@@ -436,6 +449,34 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
     e->unsent = e->unsent || !done;
 }
 
+static void on_service_listed(struct exchange *x, const struct http1_response *r)
+{
+    struct agent *a = x->context;
+    struct agent_entry *e = entry_get(a, CONSUL_IS_SERVICE, a->sync.id);
+    const struct jdoc *listed = read_body(a, r, false);
+    sync_wake(a);
+    if (!e)
+        return;
+    if (listed) {
+        compare_service(e, listed);
+        e->list_due = LIST_CHECKS;
+        if (!a->sync.warned)
+            AGENT_LOG("the agent's token cannot read service \"%.*s\", so services that are no "
+                      "longer defined may stay registered; grant it read and write on services",
+                      SPAN_ARG(e->is.id));
+        a->sync.warned = true;
+    } else if (!r || r->status >= 429) {
+        a->sync.paused = !r;
+        sync_compare_in(a, r ? REFUSED_RETRY_MS : AGENT_RETRY_MS);
+    } else {
+        e->unsent = true;
+        /* A refused token, unlike a 404, does not show that the maintenance was lost. */
+        for (size_t i = 0; r->status == 404 && i < a->entries.n; i++)
+            if (entry_belongs_to(a->entries.items[i], e->is.id))
+                a->entries.items[i]->unsent = true;
+    }
+}
+
 /* Finds a service's maintenance, and the checks that an import or an earlier run has left on it. */
 static void on_checks_listed(struct exchange *x, const struct http1_response *r)
 {
@@ -446,16 +487,23 @@ static void on_checks_listed(struct exchange *x, const struct http1_response *r)
     if (!e || !list)
         return; /* The next comparison tries again. */
     maintenance_compare_service(a, e->is.id, list);
-    for (uint32_t i = 0; i < list->n; i++) {
-        if (!span_equal(jdoc_get_text(&list->items[i], "ServiceID"), e->is.id))
-            continue;
-        remove_foreign_check(a, &list->items[i]);
-        if (!a->sync.warned)
-            AGENT_LOG("the agent's token cannot read service \"%.*s\", so services that are no "
-                      "longer defined may stay registered; grant it read and write on services",
-                      SPAN_ARG(e->is.id));
-        a->sync.warned = true;
+    for (size_t i = 0; i < a->entries.n; i++) {
+        struct agent_entry *check = a->entries.items[i];
+        if (check->is.kind == CONSUL_IS_CHECK && entry_belongs_to(check, e->is.id))
+            compare_check(check, jdoc_member(list, check->is.id));
     }
+    for (uint32_t i = 0; i < list->n; i++)
+        if (span_equal(jdoc_get_text(&list->items[i], "ServiceID"), e->is.id))
+            remove_foreign_check(a, &list->items[i]);
+}
+
+static void send_list(struct agent_entry *e)
+{
+    struct agent *a = e->agent;
+    bool checks = e->list_due == LIST_CHECKS;
+    e->list_due = LIST_NOTHING;
+    sync_send(a, "GET", checks ? SPAN("agent/checks") : sync_path(a, "agent/service/", e->is.id),
+              e->is.token, SPAN_NONE, checks ? on_checks_listed : on_service_listed);
 }
 
 /* Unlike the agent endpoints, catalog/deregister does not answer a refusal with "unknown". */
@@ -503,8 +551,7 @@ static void send_entry(struct agent_entry *e)
     a->sync.id = arena_copy(&a->sync.arena, e->is.id);
     a->sync.removes = e->gone;
     if (e->list_due && !e->gone) {
-        e->list_due = false;
-        sync_send(a, "GET", SPAN("agent/checks"), e->is.token, SPAN_NONE, on_checks_listed);
+        send_list(e);
         return;
     }
     if (e->is.kind == CONSUL_IS_MAINTENANCE) {
@@ -540,8 +587,8 @@ static struct agent_entry *next_entry(const struct agent *a)
     int best_rank = 0;
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_entry *e = a->entries.items[i];
-        int rank = e->gone ? 3 : e->unsent ? ranks[e->is.kind] : 3;
-        if (e->refused || !(e->gone || e->unsent || e->status_unsent))
+        int rank = e->gone ? 3 : e->unsent || e->list_due ? ranks[e->is.kind] : 3;
+        if (e->refused || !(e->gone || e->unsent || e->status_unsent || e->list_due))
             continue;
         if (!best || rank < best_rank || (rank == best_rank && e->sent_ms < best->sent_ms)) {
             best = e;
@@ -578,7 +625,8 @@ static void on_last_checks(struct exchange *x, const struct http1_response *r)
     }
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_entry *e = a->entries.items[i];
-        e->list_due = e->is.kind == CONSUL_IS_SERVICE && !e->seen && e->is.token.len;
+        bool hidden = e->is.kind == CONSUL_IS_SERVICE && !e->seen && e->is.token.len;
+        e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
     maintenance_compare_node(a, checks);
     maintenance_settle_services(a, NULL);

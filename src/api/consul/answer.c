@@ -11,14 +11,25 @@
 
 /* ---- agent endpoints: the instances that the caller's host registered ---- */
 
+static bool may_read_record(const struct telling *t, const struct catalog_instance *i)
+{
+    const struct consul_view *v = t->view;
+    return i && i->record && v->may_read_record &&
+           v->may_read_record(v->context, kv_key(i->record));
+}
+
+/* A permission on this node alone is enough, such as that of an agent's imported token. */
+static bool may_read_node_itself(const struct telling *t, const struct catalog_agent *a)
+{
+    return element_may_read_service(t, SPAN_NONE) || may_read_record(t, a->itself);
+}
+
 /* Excludes a member's built-in instance, hidden instances, and those that the caller is not
  * allowed to read. A permission on the instance alone is enough, unlike in lookups. */
 static bool is_visible(const struct telling *t, const struct catalog_instance *i)
 {
-    const struct consul_view *v = t->view;
     return i->record && !i->hidden &&
-           (element_may_read_service(t, i->service->key) ||
-            (v->may_read_record && v->may_read_record(v->context, kv_key(i->record))));
+           (element_may_read_service(t, i->service->key) || may_read_record(t, i));
 }
 
 static const struct catalog_agent *caller_agent(const struct telling *t)
@@ -49,7 +60,7 @@ static void answer_agent_checks(struct telling *t)
     const struct catalog_agent *a = caller_agent(t);
     t->named = t->filters = true;
     jsonw_object(&t->w);
-    if (a && element_may_read_service(t, SPAN_NONE))
+    if (a && may_read_node_itself(t, a))
         element_write_agent_checks(t, a, false);
     for (uint32_t i = 0; a && i < a->instances.n && element_within_budget(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
@@ -430,7 +441,7 @@ static void answer_services(struct telling *t)
 static bool can_read_node(const struct telling *t, const struct catalog_agent *a)
 {
     const struct catalog_service *last = NULL;
-    if (!t->view->may_read || element_may_read_service(t, SPAN_NONE))
+    if (may_read_node_itself(t, a))
         return true;
     for (uint32_t i = 0; i < a->instances.n; i++) {
         const struct catalog_service *s = a->instances.items[i]->service;
