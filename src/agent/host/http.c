@@ -178,6 +178,18 @@ static void end_hold(void *context)
                                             (long long)(left_ms > 0 ? left_ms : 1)));
 }
 
+/* Raises a cached index as a member would. Returns false if the client has seen a newer answer. */
+static bool adapt_index(struct api_request *q, struct span *text, uint64_t *index)
+{
+    (void)number_digits(*text, index);
+    if (!*index || *index >= q->call.index)
+        return true;
+    if (q->call.kind == CONSUL_STATE)
+        *index = consul_index_for_client(*index, q->call.index);
+    *text = arena_format_span(&q->arena, "%llu", (unsigned long long)*index);
+    return !consul_index_is_behind(*index, q->call.index);
+}
+
 /* Returns true if the request is answered, or is a blocking query that now waits for a member. */
 static bool respond_from_cache(struct api_request *q)
 {
@@ -196,14 +208,8 @@ static bool respond_from_cache(struct api_request *q)
         respond_locally(q, body, status != 404 && marks_version == a->sync.marks_version);
         return true;
     }
-    (void)number_digits(kept[KEPT_INDEX], &index);
-    if (index && index < q->call.index) {
-        if (q->call.kind == CONSUL_STATE)
-            index = consul_index_for_client(index, q->call.index);
-        if (consul_index_is_behind(index, q->call.index))
-            return false;
-        kept[KEPT_INDEX] = arena_format_span(&q->arena, "%llu", (unsigned long long)index);
-    }
+    if (!adapt_index(q, &kept[KEPT_INDEX], &index))
+        return false;
     bool unchanged = (index && index == q->call.index) ||
                      (q->call.hash.len && span_equal(q->call.hash, kept[KEPT_HASH]));
     if (unchanged && loop_now_ms(a->loop) < q->deadline_ms) {
