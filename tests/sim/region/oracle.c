@@ -363,6 +363,21 @@ void settle(void)
     MUST(at_rest(), "P2, P8, P16");
 }
 
+/* True if a deletion's record was discarded with its expelled region, and a later write of the key
+ * had seen no value from before the deletion. The other regions then had nothing to delete. */
+static bool deleted_nothing_shared(const struct write *deletion, const struct write *later, int key)
+{
+    for (int i = 0; i < world.n_sites; i++)
+        if (site_in(i, deletion->group) &&
+            region_vector_get(region_applied_vector(site_state(i), deletion->group),
+                              deletion->origin) >= deletion->number)
+            return false;
+    for (const struct write *w = world.writes; w < deletion; w++)
+        if (op_on(w, key) >= 0 && set_has(&later->saw, (int)(w - world.writes)))
+            return false;
+    return true;
+}
+
 static bool accounted_for(int index, int op, const struct write_set *conflicts)
 {
     const struct write *w = &world.writes[index];
@@ -377,7 +392,8 @@ static bool accounted_for(int index, int op, const struct write_set *conflicts)
         int at = other == w ? -1 : op_on(other, key);
         bool agrees = at >= 0 && w->deletes[op] && other->deletes[at] &&
                       !set_has(&w->saw, (int)(other - world.writes));
-        bool follows = at >= 0 && w->deletes[op] && w->forgotten && other > w;
+        bool follows = at >= 0 && w->deletes[op] && other > w &&
+                       (w->forgotten || deleted_nothing_shared(w, other, key));
         if (agrees || follows || (at >= 0 && set_has(&other->saw, index)))
             return true;
     }
