@@ -607,10 +607,17 @@ static void accept_begin(struct region *r, struct region_task_run *t)
 static void restamp_wait(struct region *r, struct region_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
-    if (regions_own_origin(table) != t->origin && !regions_renewal_reason(table))
-        set_step(r, t, await_adoption);
-    else
+    const struct region_state *s = r->n->machine.region;
+    if (regions_own_origin(table) == t->origin || regions_renewal_reason(table)) {
         explain_awaited_region(r, t);
+    } else if (region_skew_wait_ms(s, region_last_hlc(s),
+                                   loop_wall_ms(r->n->loop) + REGION_AHEAD_MS)) {
+        EXPLAIN(t, "the writes still have future timestamps, because some region did not report "
+                   "what it has applied. Run this again when all regions are up");
+        end_task(t, ERR_REGION_PENDING);
+    } else {
+        set_step(r, t, await_adoption);
+    }
 }
 
 static void restamp_begin(struct region *r, struct region_task_run *t)

@@ -154,6 +154,12 @@ static void one_tick(void)
     run(TICK_MS);
 }
 
+static bool stamps_are_ahead(int i)
+{
+    const struct region_state *s = site_state(i);
+    return region_skew_wait_ms(s, region_last_hlc(s), site_wall_ms(i)) > 0;
+}
+
 static void recover(enum disaster disaster, int victim)
 {
     heal();
@@ -165,6 +171,9 @@ static void recover(enum disaster disaster, int victim)
             world.sites[i].skew_ms = 0;
             respond(disaster, victim, i);
         }
+        /* A restamp keeps the future timestamps if the other regions' heartbeats were cut off. */
+        if (disaster == RESTAMP && round == 50 && stamps_are_ahead(victim))
+            site_command(victim, (struct region_command){ .kind = REGION_DO_RESTAMP });
         run(1000);
     }
     settle();
