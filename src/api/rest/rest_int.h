@@ -140,7 +140,7 @@ bool flag_refusal(const struct flag_call *f, enum err e, const char *detail, str
 struct span flag_refetch(int64_t revision, struct arena *arena);
 
 /* The detail of ERR_PRECONDITION that comes with a version. */
-#define VERSION_NOW "the member version is what it has now; 0: there is none"
+#define VERSION_NOW "the field \"version\" has the current version, or 0 if there is none"
 /* Returns the version that REST shows for a plain key; 0 if v is NULL. */
 int64_t rest_key_version(const struct rest_call *c, const struct kv_version *v);
 /* An ETag; from: the environment that it is inherited from, or none. */
