@@ -306,6 +306,39 @@ class TwoHomes(unittest.TestCase):
         eventually(lambda: self.us.get(path)["state"] != "scheduled")
         self.assertNotIn(b"unseen", self.us.ask("GET", "config/due").body)
 
+    def test_homes_give_out_different_ids(self):
+        def post_in_both(path, body):
+            """IDs follow the revision, so both homes first get the same one."""
+            def pad(region):
+                return region.do("PUT", "keys/pad", "x").json["revision"]
+            last = max(map(pad, homes)) + 1
+            for region in homes:
+                while pad(region) < last:
+                    pass
+            return [r.do("POST", path, body(r.name)).json for r in homes]
+
+        def change(name):
+            return dict(changes=[dict(key="id/" + name, value=1)])
+
+        homes = self.eu, self.us
+        shared = "drafts/%d" % self.eu.do("POST", "drafts", change("shared")).json["id"]
+        with self.two_homes():
+            old, new = post_in_both("drafts", change)
+            self.eu.do("POST", "drafts/%d:publish" % old["id"], {})
+            post_in_both(shared + ":comment", lambda name: dict(text=name))
+            rollouts = post_in_both("rollouts?force=true", lambda name: change("rolled/" + name))
+            batches = post_in_both("import?format=json",
+                                   lambda name: {"%s%d" % (name, i): i for i in range(200)})
+        self.assertEqual(self.ap.get("drafts/%d" % new["id"])["state"], "open")
+        self.assertEqual([c["text"] for c in self.ap.get(shared)["reviews"]], ["eu", "us"])
+        self.assertNotEqual(batches[0]["batch"], batches[1]["batch"])
+        self.ap.cli("draft", "publish", str(new["id"]))
+        for rollout in rollouts:
+            self.ap.cli("rollout", "abort", str(rollout["id"]))
+        self.ap.do("POST", "rollback", dict(batch=batches[1]["batch"]))
+        self.assertEqual([self.us.ask("GET", "config/%s0" % r.name).status for r in homes],
+                         [200, 404])
+
     def test_conflicts_of_all_regions(self):
         keys = ["carts/%d" % i for i in range(4)]
         with self.all.without(self.eu):

@@ -6,7 +6,8 @@
 /* Maximum changes per step. A transaction could hold more, but would delay other requests for
  * longer. */
 enum { STEP_CHANGES = 40 };
-enum { FORMAT = 1, DELETES = 0xff, ID_DIGITS = 10, STEP_DIGITS = 6 };
+enum { FORMAT = 1, DELETES = 0xff, ID_DIGITS = 10, STEP_DIGITS = 6, IDS_PER_ERA = 10000 };
+#define ID_BASE_END INT64_C(9000000000) /* keeps IDs within ID_DIGITS */
 
 /* ---- keys ---- */
 
@@ -104,10 +105,12 @@ size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct aren
     return n;
 }
 
-int64_t batch_next_id(const struct kv *kv, struct arena *arena)
+int64_t batch_next_id(const struct config_callbacks *world, const struct kv *kv,
+                      struct arena *arena)
 {
     struct batch newest;
-    int64_t id = batch_list(kv, 0, 1, arena, &newest) ? newest.id + 1 : 1;
+    int64_t base = config_id_base(world, IDS_PER_ERA) % ID_BASE_END;
+    int64_t id = (batch_list(kv, 0, 1, arena, &newest) && newest.id > base ? newest.id : base) + 1;
     /* Skips heads that exist but cannot be parsed. */
     while (kv_get(kv, key_of(BATCH_HEAD, id, -1, arena), 0))
         id++;

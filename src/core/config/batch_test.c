@@ -54,9 +54,10 @@ static bool store(struct batch *b, bool deletes)
         items[i] = (struct change){
             .key = key_at(i), .value = SPAN("v"), .type = KV_STRING, .deletes = deletes
         };
-    *b = (struct batch){
-        .id = batch_next_id(kv, &arena), .kind = SPAN("import"), .log = SPAN("why"), .changes = MANY
-    };
+    *b = (struct batch){ .id = batch_next_id(&(struct config_callbacks){ 0 }, kv, &arena),
+                         .kind = SPAN("import"),
+                         .log = SPAN("why"),
+                         .changes = MANY };
     batch_build_put_head_txn(b, &arena, &txn);
     bool good = write(&txn, "ann");
     int64_t revision = kv_revision(kv);
@@ -85,7 +86,8 @@ TEST(batch_is_written_step_by_step)
     }
     EXPECT(steps > MANY / CHANGES_MAX);
     EXPECT(batch_changes_remaining(kv, b.id, &arena) == 0 && kv_get(kv, key_at(MANY - 1), 0));
-    EXPECT(kv_count(kv, key_at(0), key_at(MANY)) == MANY && batch_next_id(kv, &arena) == 2);
+    EXPECT(kv_count(kv, key_at(0), key_at(MANY)) == MANY &&
+           batch_next_id(&(struct config_callbacks){ 0 }, kv, &arena) == 2);
     batch_build_delete_txn(&b, &arena, &txn);
     EXPECT(write(&txn, "ann") && !batch_find(kv, 1, &arena, &b));
     EXPECT(teardown());

@@ -144,6 +144,8 @@ struct config_callbacks {
     /* True if several regions may write the plain key, so that its REST version depends on its
      * value (api/rest/config/key.c). May be NULL. */
     bool (*has_many_writers)(void *context, struct span key);
+    /* Returns the era in which this region writes configs (core/region/era.h). May be NULL. */
+    int64_t (*era)(void *context);
     /* Callbacks for references to external sources of values (Vault, environment variables).
      * `provides` returns true if the name in "${name:...}" is a source configured on this member;
      * it is NULL if there are none. `provided` fetches the value, which the caller must wipe: a
@@ -155,6 +157,13 @@ struct config_callbacks {
     int64_t (*watchers)(void *context, struct span key);
     void *context;
 };
+
+/* Returns the number above which new IDs lie, if each era has `per_era` of them. After a forced
+ * move, this keeps two homes from storing different drafts, rollouts or batches under one ID. */
+static inline int64_t config_id_base(const struct config_callbacks *world, int64_t per_era)
+{
+    return world->era ? world->era(world->context) * per_era : 0;
+}
 
 struct config_write_options {
     /* True if the write is one step of a batch that was validated in advance, so its references may
@@ -560,7 +569,8 @@ bool batch_find(const struct kv *kv, int64_t id, struct arena *arena, struct bat
  * count. */
 size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct arena *arena,
                   struct batch *out);
-int64_t batch_next_id(const struct kv *kv, struct arena *arena);
+int64_t batch_next_id(const struct config_callbacks *world, const struct kv *kv,
+                      struct arena *arena);
 /* Returns the number of changes still to be written. */
 int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena);
 struct span batch_state_name(enum batch_state state);

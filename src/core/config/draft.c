@@ -153,12 +153,14 @@ bool draft_key_is_newer(const struct kv_version *a, const struct kv_version *b)
 }
 
 /* Returns a new draft id (if draft is 0) or a new event number for that draft. This is normally the
- * next revision. After another region with lower revisions becomes the home region, it is the
- * highest existing number plus one. */
-static int64_t next_number(const struct kv *kv, int64_t draft, struct arena *arena)
+ * next revision, in the range of the era. After another region with lower revisions becomes the
+ * home region, it is the highest existing number plus one. */
+static int64_t next_number(const struct change_set *c, const struct kv *kv, int64_t draft,
+                           struct arena *arena)
 {
     struct span end = draft ? draft_key(arena, draft, "/:") : draft_key(arena, NUMBER_END, "");
-    int64_t low = kv_revision(kv) + 1, high = NUMBER_END;
+    int64_t low = config_id_base(c->world, KV_ERA_VERSIONS) + kv_revision(kv) + 1,
+            high = NUMBER_END;
     for (int64_t at = low; low < high; at = low + (high - low) / 2) {
         if (kv_count(kv, draft ? event_key(arena, draft, at) : draft_key(arena, at, ""), end))
             low = at + 1;
@@ -245,7 +247,7 @@ static void put_state(struct change_set *c, const struct draft *d, enum draft_st
 static void put_event(struct change_set *c, const struct draft *d, const struct kv *kv,
                       const char *type, struct span dependencies, struct arena *arena)
 {
-    struct span key = event_key(arena, d->id, next_number(kv, d->id, arena));
+    struct span key = event_key(arena, d->id, next_number(c, kv, d->id, arena));
     struct buf b;
     struct jsonw w;
     buf_open(&b, arena->alloc);
@@ -410,7 +412,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
 {
     struct kv_range all = { .key = keys_prefix(KEYS_DRAFT), .count_only = true };
     struct kv_range_result r;
-    int64_t id = old ? old->id : next_number(kv, 0, arena);
+    int64_t id = old ? old->id : next_number(c, kv, 0, arena);
     all.range_end = kv_prefix_end(all.key, arena);
     change_set_parse_items(c, arena);
     check_may_propose(c, arena);

@@ -272,8 +272,9 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
     struct change_set *c = s->set;
     struct kv_range_result all = rollout_list_state_records(kv, 0, arena);
     int64_t last = all.n ? rollout_id_from_state_key(all.items[all.n - 1]) : 0;
+    int64_t base = config_id_base(c->world, KV_ERA_VERSIONS) + kv_revision(kv);
     struct kv_txn guards;
-    s->rollout = (struct rollout){ .id = (last > kv_revision(kv) ? last : kv_revision(kv)) + 1 };
+    s->rollout = (struct rollout){ .id = (last > base ? last : base) + 1 };
     rollout_plan_set_defaults(&s->rollout.plan);
     c->consent->rollout = true;
     if (!read_items(s, kv, arena, out) || !plan_changes(s, arena, out) ||

@@ -1,6 +1,7 @@
 /* Validates REST writes before they are proposed, and retries a write if the rules that it was
  * validated against changed before it was applied. */
 #include "base/check.h"
+#include "core/region/era.h"
 #include "core/txn/txn.h"
 #include "node/call/admit.h"
 #include "node/call/call_int.h"
@@ -84,6 +85,12 @@ static bool has_many_writers(void *context, struct span key)
     return machine_key_has_many_writers(&call->node->machine, key);
 }
 
+static int64_t config_era(void *context)
+{
+    const struct call *call = context;
+    return regions_version_era(call->node->machine.regions, keys_prefix(KEYS_CONFIG));
+}
+
 /* Names the caller as `permits` does, so that the two cannot disagree. */
 static uint64_t list_state(void *context)
 {
@@ -102,6 +109,7 @@ void call_prepare_rest(struct call *call)
                                         .secret = read_secret,
                                         .registered = is_registered,
                                         .has_many_writers = has_many_writers,
+                                        .era = config_era,
                                         .provides = has_provider,
                                         .provided = read_from_provider,
                                         .watchers = count_watchers,

@@ -291,7 +291,7 @@ static void begin_store(struct large *x)
     const struct change_set *c = rest->change;
     struct kv_txn txn;
     struct span kind = c->import ? SPAN("import") : c->undoes ? SPAN("undo") : SPAN("rollback");
-    x->batch = (struct batch){ .id = batch_next_id(n->machine.kv, &n->turn),
+    x->batch = (struct batch){ .id = batch_next_id(rest->world, n->machine.kv, &n->turn),
                                .state = BATCH_STORING,
                                .kind = kind,
                                .environment = c->undoes ? SPAN_NONE : c->environment,
