@@ -162,6 +162,35 @@ class ImportTest(DiscoveryTest):
         self.assertEqual(agent.must("GET", "agent/services", token=node), {})
         self.assertEqual(self.finds(web, "web"), 0)
 
+    def test_a_token_of_one_service_uses_every_agent_endpoint(self):
+        s = self.source
+        policy = s.policy("web", 'service "web" { policy = "write" }')
+        web = s.token("web", policy)
+        both = s.token("both", policy, NodeIdentities=[dict(NodeName="host", Datacenter="dc1")])
+        self.bring()
+        agent = Agent("127.0.0.1:%d" % self.node.consul_port, "host", ["--node-meta", "a=b"], {
+            "all.json": {"check": {"name": "disk", "ttl": "1h", "status": "passing"}, "services": [
+                {"name": name, "check": {"ttl": "1h", "status": "passing"}}
+                for name in ("web", "db")]}})
+        self.addCleanup(agent.close)
+        agent.args += ["--token-file", agent.write("token", self.root)]
+        agent.start()
+        wait_until(lambda: len(self.must("GET", "health/node/host")) == 4, SECONDS, "the checks")
+        for path in ("service/", "health/service/id/", "health/service/name/"):
+            self.assertEqual([agent.call("GET", "agent/" + path + name, token=web)[0]
+                              for name in ("web", "db")], [200, 404], path)
+        for token, checks in ((web, ["service:web"]), (both, ["disk", "service:web"])):
+            [health] = agent.must("GET", "agent/health/service/name/web", token=token)
+            self.assertEqual([c["CheckID"] for c in health["Checks"]], checks)
+            self.assertEqual(list(agent.must("GET", "agent/checks", token=token)), checks)
+        host = agent.must("GET", "agent/self", token=web)
+        self.assertEqual((host["Member"]["Addr"], host["Member"]["Status"], host["Meta"]),
+                         ("127.0.0.1", 1, {}))
+        agent.must("PUT", "agent/check/register", dict(Name="c", TTL="1h", ServiceID="web"), web)
+        for path in ("check/warn/service:web", "check/deregister/c",
+                     "service/maintenance/web?enable=true", "service/deregister/web"):
+            agent.must("PUT", "agent/" + path, token=web)
+
     def test_consuls_settings_count(self):
         s = self.source
         s.config.update(ACLResolverSettings=dict(ACLDefaultPolicy="allow"),

@@ -24,12 +24,25 @@ static bool may_read_node_itself(const struct telling *t, const struct catalog_a
     return element_may_read_service(t, SPAN_NONE) || may_read_record(t, a->itself);
 }
 
-/* Excludes a member's built-in instance, hidden instances, and those that the caller is not
- * allowed to read. A permission on the instance alone is enough, unlike in lookups. */
+/* Decides for every endpoint below agent/ whether the caller may read an instance. A permission on
+ * the instance alone is enough, unlike in lookups. */
+static bool may_read_instance(const struct telling *t, const struct catalog_instance *i)
+{
+    return !i->hidden && (element_may_read_service(t, i->service->key) || may_read_record(t, i));
+}
+
+static bool may_read_any_instance(const struct telling *t, const struct catalog_agent *a)
+{
+    for (uint32_t i = 0; i < a->instances.n; i++)
+        if (may_read_instance(t, a->instances.items[i]))
+            return true;
+    return false;
+}
+
+/* Also excludes a member's built-in instance, which has no record. */
 static bool is_visible(const struct telling *t, const struct catalog_instance *i)
 {
-    return i->record && !i->hidden &&
-           (element_may_read_service(t, i->service->key) || may_read_record(t, i));
+    return i->record && may_read_instance(t, i);
 }
 
 static const struct catalog_agent *caller_agent(const struct telling *t)
@@ -116,7 +129,7 @@ static void write_instance_health(struct telling *t, const struct catalog_instan
     jsonw_name(&t->w, "Service");
     element_write_service(t, &s, true);
     jsonw_put_array(&t->w, "Checks");
-    if (element_may_read_service(t, i->service->key))
+    if (element_may_read_service(t, i->service->key) || may_read_node_itself(t, s.agent))
         element_write_agent_checks(t, s.agent, false);
     element_write_instance_checks(t, &s);
     jsonw_array_end(&t->w);
@@ -182,11 +195,9 @@ static void answer_health_name(struct telling *t)
     size_t n = 0;
     t->untyped = true;
     jsonw_array(&t->w);
-    for (uint32_t i = 0; a && s && element_may_read_service(t, s->key) && i < a->instances.n &&
-                         element_within_budget(t);
-         i++) {
+    for (uint32_t i = 0; a && s && i < a->instances.n && element_within_budget(t); i++) {
         const struct catalog_instance *one = a->instances.items[i];
-        if (one->service != s || one->hidden)
+        if (one->service != s || !may_read_instance(t, one))
             continue;
         write_instance_health(t, one);
         worst = catalog_instance_status(one) > worst ? catalog_instance_status(one) : worst;
@@ -645,7 +656,9 @@ static void answer_self(struct telling *t)
     struct span agent = server ? host.place.address : v->agent;
     const struct catalog_agent *a = catalog_agent(v->catalog, SPAN(CATALOG_NS), agent);
     struct catalog_record node = { .address = agent };
-    if (a && can_read_node(t, a))
+    /* A caller that may read only an instance gets the host's address and state, but no Meta. */
+    bool readable = a && can_read_node(t, a);
+    if (readable || (a && may_read_any_instance(t, a)))
         catalog_agent_read(a, t->arena, &node);
     if (!server) {
         const struct catalog_check *heartbeat = element_find_host_check(&node);
@@ -672,7 +685,7 @@ static void answer_self(struct telling *t)
     jsonw_name(&t->w, "Member");
     write_member(t, m, agent, server);
     element_write_empty_object(t, "Stats");
-    element_write_meta(t, "Meta", &node);
+    element_write_meta(t, "Meta", readable ? &node : &(struct catalog_record){ 0 });
     jsonw_object_end(&t->w);
 }
 
