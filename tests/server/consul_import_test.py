@@ -79,8 +79,13 @@ class ImportTest(DiscoveryTest):
         s.paths["acl/role/r"] = dict(Policies=[narrow])
         token = s.token("t", wide, far, Roles=[dict(ID="r")])
         legacy = s.token("old", Rules='key "a/r" { policy = "read" }')
+        s.paths["acl/auth-methods"] = [dict(Name="k8s")]
+        s.paths["acl/binding-rules"] = [dict(ID="b", AuthMethod="k8s")]
+        s.paths["connect/intentions"] = [dict(SourceName="web", DestinationName="db")]
         said = self.bring()
-        self.assertIn("left out: rule operator of policy wide", said)
+        for item in ("rule operator of policy wide", "auth method k8s", "binding rule b of k8s",
+                     "intention web to db"):
+            self.assertIn("left out: " + item, said)
         self.assertEqual({key: self.rights(token, key) for key in (
             "a", "a/x", "a/ro", "a/rox", "a/no/x", "a/no/but", "a/no/butx", "a/no0")}, {
             "a": "", "a/x": "rw", "a/ro": "r", "a/rox": "rw", "a/no/x": "", "a/no/but": "rw",

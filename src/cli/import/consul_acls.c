@@ -391,9 +391,35 @@ static bool read_settings(struct acls *x)
     return true;
 }
 
+/* Reports what has no counterpart here. Consul refuses these requests if it lacks the feature, or
+ * if the feature is off. Intentions can exist without ACLs. */
+static void report_unsupported(struct move *m)
+{
+    static const struct {
+        const char *path, *kind, *name_field, *joint, *other_field, *why;
+    } lists[] = {
+        { "/v1/acl/auth-methods", "auth method", "Name", "", "",
+          "there is no /v1/acl/login; give its clients a service account's key" },
+        { "/v1/acl/binding-rules", "binding rule", "ID", " of ", "AuthMethod",
+          "there is no /v1/acl/login; grant roles to its clients' service accounts" },
+        { "/v1/connect/intentions", "intention", "SourceName", " to ", "DestinationName",
+          "Connect is not supported; write a rule for confman's mesh" },
+    };
+    for (size_t k = 0; k < sizeof(lists) / sizeof(*lists) && !move_has_failed(m); k++) {
+        const struct jdoc *all = import_try_consul(m->source, lists[k].path);
+        for (uint32_t i = 0; all->type == JDOC_ARRAY && i < all->n; i++) {
+            const char *name =
+                arena_format(m->arena, "%s%s%s", move_text(m, &all->items[i], lists[k].name_field),
+                             lists[k].joint, move_text(m, &all->items[i], lists[k].other_field));
+            move_leave_out(m, lists[k].kind, name, lists[k].why);
+        }
+    }
+}
+
 void move_plan_acls(struct move *m)
 {
     struct acls x = { .m = m };
+    report_unsupported(m);
     if (!read_settings(&x))
         return;
     const struct jdoc *all = move_read_source(m, JDOC_ARRAY, "/v1/acl/tokens?consistent");
