@@ -128,7 +128,7 @@ class DefinitionsTest(AgentTest):
         def script(name, *args, **more):
             return {"name": name, "args": args, "interval": "100ms", "timeout": "5m", **more}
         agent = self.agent(start=False, files={"scripts.json": {"checks": [
-            script("ok", "echo", "$HOME; a b"), script("warns", "sh", "-c", "exit 1"),
+            script("ok", "echo", "$HOME; a b"), script("warns", "sh", "-c", "seq 9999; exit 1"),
             script("missing", "/no/such/program", status="passing"),
             script("hangs", "sleep", "600", timeout="100ms", status="passing"),
             script("chatty", "yes", timeout="100ms", status="passing"),
@@ -141,6 +141,7 @@ class DefinitionsTest(AgentTest):
                               "hangs": "critical", "chatty": "critical", "patient": "passing",
                               "line": "passing"})
         wait_until(lambda: self.checks()["ok"]["Output"] == "$HOME; a b\n", SECONDS, "the output")
+        self.assertRegex(self.checks()["warns"]["Output"], r"(?s)^\.\.\.\n.{3900,}\n9999\n$")
         for check in ({"Args": ["true"]}, {"Script": "true"}, {"script_args": ["true", "x"]}):
             check = {"Name": "remote", "Interval": "1s", **check}
             for path, body in (("check", check), ("service", {"Name": "s", "Checks": [check]})):

@@ -174,8 +174,8 @@ static bool read_output(struct check_run *r)
 {
     uint8_t bytes[4096];
     long got = process_ask_read(r->output_fd, bytes, sizeof(bytes));
-    if (got > 0 && r->output.len < CATALOG_OUTPUT_MAX)
-        buf_put(&r->output, bytes, (size_t)got);
+    if (got > 0)
+        probe_append_script_output(&r->output, span_of(bytes, (size_t)got));
     return got != 0;
 }
 

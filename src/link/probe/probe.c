@@ -1,6 +1,7 @@
 /* Runs the protocol exchange of one health check and evaluates the result; see probe.h. */
 #include "link/probe/probe_int.h"
 #include "base/check.h"
+#include "base/text.h"
 
 struct probe_exchange {
     struct alloc *alloc;
@@ -127,4 +128,18 @@ enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct bu
         return probe_rpc_get_result(t->rpc, t->words->status_only, says);
     buf_text(says, t->passes ? "Success" : "the answer is not HTTP/2");
     return t->passes ? PROBE_PASSES : PROBE_FAILS;
+}
+
+/* ---- scripts ---- */
+
+void probe_append_script_output(struct buf *output, struct span more)
+{
+    const struct span mark = SPAN("...\n");
+    buf_span(output, more);
+    if (output->len <= PROBE_SCRIPT_OUTPUT_MAX)
+        return;
+    /* The cut moves back by up to UTF8_BYTES_MAX - 1 bytes, to the start of a character. */
+    size_t cut = output->len - PROBE_SCRIPT_OUTPUT_MAX + mark.len + UTF8_BYTES_MAX - 1;
+    buf_consume(output, utf8_truncate(buf_all(output), cut).len - mark.len);
+    memcpy(output->data, mark.data, mark.len);
 }

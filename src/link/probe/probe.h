@@ -89,3 +89,10 @@ bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool end_o
  * until the check is closed. */
 enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct buf *check_output,
                                              struct probe_redirect *redirect);
+
+/* ---- scripts ---- */
+
+/* Less than a check stores, to leave room for the script's name or a note about a timeout. */
+enum { PROBE_SCRIPT_OUTPUT_MAX = 4000 };
+/* Appends to a script's output. If that gets too long, "..." replaces its start. */
+void probe_append_script_output(struct buf *output, struct span more);

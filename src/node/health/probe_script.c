@@ -36,8 +36,7 @@ static void read_output(struct probe *p)
     for (int i = 0; i < SCRIPT_READS_MAX; i++) {
         if ((got = process_ask_read(s->output, bytes, sizeof(bytes))) <= 0)
             break;
-        size_t room = PROBE_ANSWER_MAX - s->says.len;
-        buf_put(&s->says, bytes, (size_t)got < room ? (size_t)got : room);
+        probe_append_script_output(&s->says, span_of(bytes, (size_t)got));
     }
     if (got == 0)
         loop_change(p->node->loop, s->output, 0);
