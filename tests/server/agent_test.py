@@ -557,8 +557,9 @@ class ProxyTest(AgentTest):
         before = [agent.send("GET", path) for path in paths]
         answers = [request.result() for request in before]
         self.assertIsNone(before[0].headers["x-cache"])
+        names = ("web.service.consul", "host-a.node.consul")
         for tcp in (False, True):
-            self.assertEqual(addresses(ask(port, "web.service.consul", tcp=tcp)), ["127.0.0.1"])
+            self.assertEqual(addresses(ask(port, names[tcp], tcp=tcp)), ["127.0.0.1"])
         self.lose_the_member(agent)
         index = before[0].headers["x-consul-index"]
         waits = agent.send("GET", "health/service/web?index=" + index)
@@ -577,7 +578,8 @@ class ProxyTest(AgentTest):
             status, text = agent.call("GET", path)
             self.assertEqual((status, "No known Consul servers" in text), (500, True), path)
         for tcp in (False, True):
-            self.assertEqual(addresses(ask(port, "WEB.service.consul", tcp=tcp)), ["127.0.0.1"])
+            for name in names:
+                self.assertEqual(addresses(ask(port, name.upper(), tcp=tcp)), ["127.0.0.1"])
         self.assertEqual(ask(port, "shop.service.consul").rcode(), dns.rcode.SERVFAIL)
         agent.must("PUT", "agent/check/fail/service:shop")
         self.assertEqual(agent.call("PUT", "agent/service/register", {"Name": "new"})[0], 500)

@@ -8,6 +8,7 @@ enum {
     /* The last member gets longer, because a member may be waiting for its recursors. */
     DNS_LAST_ATTEMPT_MS = 4000,
     DNS_FLAG_RESPONSE = 0x80,
+    DNS_FLAG_TRUNCATED = 0x02,
     DNS_CODE_MASK = 15,
 };
 
@@ -17,7 +18,8 @@ struct dns_query {
     struct agent_client *client; /* NULL for UDP */
     struct udp_sender sender;
     struct arena arena;
-    struct span message, key;
+    struct span message;
+    struct span key, other_key; /* in the cache, for this transport and for the other one */
     struct dns_question question;
     uint16_t id; /* that the member sees */
     size_t server, tried;
@@ -99,11 +101,24 @@ static void respond_with_code(struct dns_query *q, enum dns_code code)
     respond(q, span_of(bytes, dns_finish_response(&answer, code)));
 }
 
+/* Finds the newest reply. One that came over the other transport must be complete, and must fit. */
+static bool find_cached(struct dns_query *q, struct span *reply)
+{
+    struct span other;
+    int64_t age_ms, other_age_ms;
+    bool found = agent_cache_get(q->agent, q->key, reply, &age_ms);
+    if (!agent_cache_get(q->agent, q->other_key, &other, &other_age_ms) ||
+        (other.data[2] & DNS_FLAG_TRUNCATED) || (!q->client && other.len > q->question.offered))
+        return found;
+    if (!found || other_age_ms < age_ms)
+        *reply = other;
+    return true;
+}
+
 static bool respond_from_cache(struct dns_query *q)
 {
     struct span reply;
-    int64_t age_ms;
-    if (!agent_cache_get(q->agent, q->key, &reply, &age_ms))
+    if (!find_cached(q, &reply))
         return false;
     q->agent->metrics.cached_answers++;
     respond(q, reply);
@@ -144,6 +159,8 @@ static void on_reply(struct dns_query *q, struct span reply)
     }
     bool keeps = (code == DNS_OK || code == DNS_NXDOMAIN) && has_question(q, reply);
     agent_cache_put(q->agent, q->key, keeps ? reply : SPAN_NONE);
+    if (!keeps)
+        agent_cache_put(q->agent, q->other_key, SPAN_NONE);
     respond(q, reply);
 }
 
@@ -171,8 +188,7 @@ static void attempt(struct dns_query *q)
     struct link_options o = { a->dns_servers.items[q->server].address, .datagram = !q->client,
                               .to_member = true };
     struct span cached;
-    int64_t age_ms;
-    bool last = q->tried + 1 == a->dns_servers.n && !agent_cache_get(a, q->key, &cached, &age_ms);
+    bool last = q->tried + 1 == a->dns_servers.n && !find_cached(q, &cached);
     buf_reset(&q->in);
     q->id = (uint16_t)loop_random();
     q->link = agent_link_open(a, &o, on_event, q);
@@ -180,13 +196,13 @@ static void attempt(struct dns_query *q)
 }
 
 /* Holds everything that a member's reply depends on. */
-static struct span key_of(struct dns_query *q)
+static struct span key_of(struct dns_query *q, bool tcp)
 {
     const struct dns_question *d = &q->question;
     struct buf b;
     buf_open(&b, &cli_heap);
-    buf_format(&b, "dns %d %u %u %u %d %d %zu ", q->client != NULL, d->flags, d->type, d->class,
-               d->edns, d->dnssec, d->offered);
+    buf_format(&b, "dns %d %u %u %u %d %d %zu ", tcp, d->flags, d->type, d->class, d->edns,
+               d->dnssec, d->offered);
     buf_sized(&b, d->subnet);
     for (size_t i = 0; i < d->name.len; i++)
         buf_u8(&b, http_lower(d->name.data[i]));
@@ -221,7 +237,8 @@ static void start(struct dns_query *q)
         respond_with_code(q, q->question.code);
         return;
     }
-    q->key = key_of(q);
+    q->key = key_of(q, q->client != NULL);
+    q->other_key = key_of(q, !q->client);
     if (!a->reachable && respond_from_cache(q))
         return;
     if (a->n_queries <= AGENT_CLIENTS_MAX) {
