@@ -216,7 +216,8 @@ class AutoJoinTest(unittest.TestCase):
     def test_bad_settings(self):
         pod, = self.pods("a")
         for args, message in ((["--auto-join"], "it needs initial-cluster"),
-                              (["--initial-root-password-file", "/nowhere"], "cannot open")):
+                              (["--initial-root-password-file", "/nowhere"],
+                               'cannot use initial-root-password-file" error="cannot open')):
             done = subprocess.run(pod.command() + args, capture_output=True, text=True, check=False)
             self.assertEqual(done.returncode, 1)
             self.assertIn(message, done.stderr)

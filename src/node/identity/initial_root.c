@@ -35,9 +35,8 @@ bool initial_root_read_password(struct node *n)
         /* No client is served yet, so the time that this takes delays nobody. */
         password_hash(span_text(password), (int)n->params.bcrypt_cost, salt, root->hash);
     } else {
-        slog(SLOG_ERROR,
-             "initial-root-password-file must have a password of 1 to 72 bytes in its first line",
-             "error=%s", slog_quote(why));
+        slog(SLOG_ERROR, "cannot use initial-root-password-file", "error=%s password_bytes_max=%d",
+             slog_quote(why), PASSWORD_BYTES_MAX);
     }
     password_wipe(password, sizeof(password));
     return good;
