@@ -318,7 +318,7 @@ static enum err open_inode(const char *path, enum file_mode mode, size_t *inode)
         return ERR_OK;
     }
     CHECK(disk.n_inodes < INODES_MAX); /* one that is truncated is as good as a new one */
-    disk.inodes[*inode = disk.n_inodes++] = (struct inode){ NULL };
+    disk.inodes[ *inode = disk.n_inodes++] = (struct inode){ NULL };
     change("", base(path), *inode);
     return ERR_OK;
 }
@@ -460,6 +460,11 @@ enum err file_list(const char *path, void (*each)(void *, const char *), void *c
     for (size_t i = 0; i < disk.now.n && e == ERR_OK; i++)
         each(context, disk.now.items[i].text);
     return e;
+}
+
+bool file_same_file_system(const char *a, const char *b)
+{
+    return a && b;
 }
 
 uint64_t file_free_bytes(const char *path)

@@ -1,6 +1,7 @@
 """Scheduled backups: written by one member, pruned, restored, and missed loudly."""
 import glob
 import os
+import shutil
 import subprocess
 import tempfile
 import unittest
@@ -90,3 +91,27 @@ class BackupTest(unittest.TestCase):
             os.remove(blocker)
             await_backups(node, 1)
             wait_until(lambda: not metric(node, "confman_backup_overdue"), SECONDS, "its end")
+
+    def test_backups_leave_space_for_the_member(self):
+        mount = ["mount", "-t", "tmpfs", "-o", "size=400m", "tmpfs", self.top]
+        if os.geteuid() or subprocess.run(mount, capture_output=True, check=False).returncode:
+            self.skipTest("no right to mount a small disk")
+        self.addCleanup(run, "umount", "-l", self.top)
+
+        def leave_100_mib(path):
+            run("fallocate", "-l", str(shutil.disk_usage(self.top).free - (100 << 20)), path)
+
+        with Node(args=self.args("3600") + ["--data-dir", self.top + "/data"]) as node:
+            first = wait_until(lambda: glob.glob(self.folder + "/*.snap"), SECONDS, "a backup")[0]
+            wait_until(lambda: metric(node, "confman_backups_total"), SECONDS, "its end")
+            old = first.rsplit("-", 1)[0] + "-20200101T000000Z.snap"
+            leave_100_mib(old)
+            wait_until(lambda: self.files() == [first], SECONDS, "the old backup makes way")
+            node.stop()
+            os.rename(first, old)
+            leave_100_mib(self.top + "/other")
+            node.start()
+            wait_until(lambda: metric(node, "confman_backup_overdue"), SECONDS, "the alarm")
+            self.assertIn("move backup-dir to another disk", node.log_tail())
+            self.assertEqual(self.files(), [old])
+            self.assertGreater(metric(node, "confman_backups_failed_total"), 0)

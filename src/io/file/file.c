@@ -240,3 +240,9 @@ uint64_t file_free_bytes(const char *path)
         return 0;
     return (uint64_t)s.f_bavail * s.f_frsize;
 }
+
+bool file_same_file_system(const char *a, const char *b)
+{
+    struct stat x, y;
+    return stat(a, &x) == 0 && stat(b, &y) == 0 && x.st_dev == y.st_dev;
+}

@@ -42,6 +42,7 @@ enum err file_remove(const char *path) MUST_CHECK; /* also an empty directory */
 enum err file_list(const char *path, void (*each)(void *context, const char *name),
                    void *context) MUST_CHECK;
 uint64_t file_free_bytes(const char *path);
+bool file_same_file_system(const char *a, const char *b); /* false if either is missing */
 
 const char *
 file_why(void); /* of this thread's last failure: "write data/log/1.seg: No space left" */

@@ -1,13 +1,20 @@
 /* Scheduled backups. The leader writes one when the newest in its folder is an interval old.
  *
  * The folder is the only record, so a restart or a new leader needs no other state. It has a thread
- * of its own: a network mount that hangs must not hold up checkpoints. */
+ * of its own: a network mount that hangs must not hold up checkpoints.
+ *
+ * On the disk of the data directory, the member's needs come first: old backups are deleted early,
+ * and a new one is skipped if that is not enough. */
 #include <stdio.h>
+#include "io/file/file.h"
 #include "node/call/backup_folder.h"
 #include "node/call/download.h"
 #include "node/call/call_int.h"
 
-enum { BACKUP_SCAN_S = 60 }; /* maximum time between folder scans; also the retry delay */
+enum {
+    BACKUP_SCAN_S = 60, /* maximum time between folder scans; also the retry delay */
+    BACKUP_LEAVES_BYTES = 2 * LOG_SEGMENT_BYTES, /* free for the log, in addition to a checkpoint */
+};
 
 struct backups {
     struct job job;
@@ -16,10 +23,13 @@ struct backups {
     int64_t look_ms, began_ms;
     int64_t newest_s;
     bool busy, failed;
+    bool skipped; /* the last attempt failed for lack of space */
     /* Arguments and results of the running job. */
     struct backup_folder folder;
     struct storage_source source;
-    int64_t now_s, found_s;
+    int64_t now_s, found_s, interval_s;
+    uint64_t wanted_bytes; /* of free space on the data directory's disk */
+    size_t deleted;        /* backups that were deleted to get it */
     enum err err;
 };
 
@@ -35,6 +45,7 @@ static void finish_attempt(struct backups *b)
     int64_t wait_s = n->params.backup_interval_s;
     b->busy = false;
     b->failed = b->err != ERR_OK;
+    b->skipped = b->err == ERR_DISK_FULL;
     if (!b->failed)
         wait_s -= b->now_s - b->newest_s;
     b->look_ms = b->began_ms + 1000 * (wait_s < BACKUP_SCAN_S ? wait_s : BACKUP_SCAN_S);
@@ -77,48 +88,83 @@ static void on_checkpoint(struct node *n, struct storage_source *source)
     }
 }
 
+static void log_deletions(struct backups *b)
+{
+    if (b->deleted)
+        slog(SLOG_WARN,
+             "the disk is short of space: deleted the oldest backups early; enlarge the disk, "
+             "lower backup-keep, or move backup-dir to another disk",
+             "deleted=%zu backup_dir=%s", b->deleted, slog_quote(b->folder.dir));
+    b->deleted = 0;
+}
+
 static void scan_run(struct job *job)
 {
     struct backups *b = (struct backups *)job;
     b->err = backup_folder_find_newest(&b->folder, b->now_s, &b->found_s);
+    if (b->err == ERR_OK && b->now_s - b->found_s >= b->interval_s)
+        b->err = backup_folder_make_room(&b->folder, b->now_s, b->wanted_bytes,
+                                         b->folder.keep != SIZE_MAX, &b->deleted);
 }
 
 static void scan_done(struct job *job)
 {
     struct backups *b = (struct backups *)job;
-    if (b->err == ERR_OK)
-        b->newest_s = b->found_s;
-    if (b->err == ERR_OK && b->now_s - b->newest_s >= b->node->params.backup_interval_s)
+    log_deletions(b);
+    b->newest_s = b->found_s;
+    if (b->err == ERR_OK && b->now_s - b->newest_s >= b->interval_s)
         download_open_checkpoint(b->node, on_checkpoint);
     else
         finish_attempt(b);
 }
 
+static void trim_run(struct job *job)
+{
+    struct backups *b = (struct backups *)job;
+    /* If this is not enough, the member reports its full disk anyway. */
+    (void)!backup_folder_make_room(&b->folder, b->now_s, b->wanted_bytes, true, &b->deleted);
+}
+
+static void trim_done(struct job *job)
+{
+    struct backups *b = (struct backups *)job;
+    log_deletions(b);
+    b->busy = false;
+}
+
+/* Followers trim too, because the store keeps growing beside the backups of a former leader. The
+ * store's memory use is an upper limit on the size of a checkpoint, and so of a backup. */
 static void backups_tick(struct node *n)
 {
     struct backups *b = n->state.serve->backups;
-    if (!b || b->busy || n->state.stopping || !replica_is_established_leader(n) ||
-        loop_now_ms(n->loop) < b->look_ms)
+    if (!b || b->busy || n->state.stopping)
+        return;
+    uint64_t size = n->mem.store->used, member_bytes = size + BACKUP_LEAVES_BYTES;
+    bool scans = replica_is_established_leader(n) && loop_now_ms(n->loop) >= b->look_ms;
+    if (!scans && file_free_bytes(n->params.data_dir) >= member_bytes)
         return;
     b->busy = true;
     b->began_ms = loop_now_ms(n->loop);
     b->now_s = loop_wall_ms(n->loop) / 1000;
+    b->found_s = b->newest_s; /* in case the scan fails */
+    b->interval_s = n->params.backup_interval_s;
+    b->wanted_bytes = member_bytes + (scans ? size : 0);
     /* A backup with a doubtful date is better than none, but it must not displace a good one. */
     b->folder.keep = replica_clock_is_trusted(n) ? (size_t)n->params.backup_keep : SIZE_MAX;
-    submit(b, scan_run, scan_done);
+    submit(b, scans ? scan_run : trim_run, scans ? scan_done : trim_done);
 }
 
 /* ---- the overdue alarm ---- */
 
 /* True if the newest backup is older than two intervals. A new leader reports that only after its
- * own attempt has failed or hung. */
+ * own attempt has failed or hung. A lack of space is reported at once, because it does not pass. */
 static bool is_overdue(const struct backups *b)
 {
     const struct node *n = b->node;
     int64_t interval_s = n->params.backup_interval_s;
     bool hangs = b->busy && loop_now_ms(n->loop) - b->began_ms > 1000 * interval_s;
     return replica_is_leader(n) && (b->failed || hangs) &&
-           loop_wall_ms(n->loop) / 1000 - b->newest_s > 2 * interval_s;
+           (b->skipped || loop_wall_ms(n->loop) / 1000 - b->newest_s > 2 * interval_s);
 }
 
 static void measure(struct node *n, struct gauges *g)
@@ -144,6 +190,7 @@ static bool start_backups(struct node *n)
     struct backups *b = n->state.serve->backups = mem_zero(&n->alloc, sizeof(*b));
     b->node = n;
     b->folder.dir = n->params.backup_dir;
+    b->folder.data_dir = n->params.data_dir;
     b->folder.cluster = n->header.cluster_id;
     b->worker = thread_open(&n->alloc, n->loop, "confman-backup", THREAD_BACKGROUND);
     return true;

@@ -62,16 +62,23 @@ static int newest_first(const void *a, const void *b)
     return (x < y) - (x > y);
 }
 
+/* Lists the files, newest first. The caller closes l->times, also after an error. */
+static enum err list_files(struct listing *l)
+{
+    alloc_heap(&l->alloc);
+    enum err e = file_list(l->folder->dir, collect_backup_time, l);
+    if (l->times.n)
+        qsort(l->times.items, l->times.n, sizeof(*l->times.items), newest_first);
+    return e;
+}
+
 /* Deletes all but the newest `keep` files with the given suffix. */
 static enum err prune(struct backup_folder *f, const char *suffix, int64_t until_s, size_t keep,
                       int64_t *newest_s)
 {
     struct listing l = { .folder = f, .suffix = suffix, .until_s = until_s };
     char path[STORAGE_PATH_MAX];
-    alloc_heap(&l.alloc);
-    enum err e = file_list(f->dir, collect_backup_time, &l);
-    if (l.times.n)
-        qsort(l.times.items, l.times.n, sizeof(*l.times.items), newest_first);
+    enum err e = list_files(&l);
     if (newest_s && e == ERR_OK)
         *newest_s = l.times.n ? l.times.items[0] : 0;
     for (size_t i = keep; i < l.times.n && e == ERR_OK; i++) {
@@ -90,6 +97,50 @@ enum err backup_folder_find_newest(struct backup_folder *f, int64_t now_s, int64
     enum err e = file_make_dir(f->dir);
     return e == ERR_OK ? prune(f, COMPLETE_SUFFIX, now_s, SIZE_MAX, out)
                        : restore_dir_format_system_error(e, f->why);
+}
+
+/* ---- leaving space for the member ---- */
+
+static uint64_t size_of(const char *path)
+{
+    struct file *file;
+    uint64_t size = 0;
+    if (file_open(path, FILE_CACHED, &file) != ERR_OK)
+        return 0;
+    enum err e = file_size(file, &size);
+    file_close(file);
+    return e == ERR_OK ? size : 0;
+}
+
+/* Adds up the sizes of the deleted files, because some file systems report freed space late. */
+enum err backup_folder_make_room(struct backup_folder *f, int64_t now_s, uint64_t wanted_bytes,
+                                 bool may_delete, size_t *deleted)
+{
+    struct listing l = { .folder = f, .suffix = COMPLETE_SUFFIX, .until_s = now_s };
+    char path[STORAGE_PATH_MAX];
+    if (file_free_bytes(f->data_dir) >= wanted_bytes || !file_same_file_system(f->dir, f->data_dir))
+        return ERR_OK;
+    enum err e = prune(f, PARTIAL_SUFFIX, now_s, 0, NULL);
+    if (e != ERR_OK)
+        return e;
+    uint64_t free_bytes = file_free_bytes(f->data_dir);
+    e = list_files(&l);
+    while (e == ERR_OK && may_delete && l.times.n > 1 && free_bytes < wanted_bytes) {
+        path_of(f, l.times.items[--l.times.n], COMPLETE_SUFFIX, path);
+        free_bytes += size_of(path);
+        e = file_remove(path);
+        *deleted += e == ERR_OK;
+    }
+    VEC_CLOSE(&l.times, &l.alloc);
+    if (e != ERR_OK)
+        return restore_dir_format_system_error(e, f->why);
+    if (free_bytes >= wanted_bytes)
+        return ERR_OK;
+    snprintf(f->why, sizeof(f->why),
+             "the data directory's disk has %llu MiB free, but a backup there needs %llu MiB so "
+             "that the member keeps enough; free space, or move backup-dir to another disk",
+             (unsigned long long)(free_bytes >> 20), (unsigned long long)(wanted_bytes >> 20) + 1);
+    return ERR_DISK_FULL;
 }
 
 /* ---- adding a backup ---- */

@@ -495,9 +495,11 @@ static void check_backups(struct doctor_report *r)
                                2 * (double)f->backup_interval_s;
     }
     if (known && leader->facts.backup_overdue)
-        add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader, "The backup is overdue")->action =
-            arena_format(r->arena, "Check --backup-dir on %s. Its log says why the backup failed.",
-                         leader->name);
+        add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader, "The backup is overdue")
+            ->action = arena_format(
+            r->arena,
+            "Check --backup-dir and the free disk space on %s. Its log says why the backup failed.",
+            leader->name);
     else if (any && known && !has_backups(&leader->facts))
         add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader,
             "No backups are written, because the leader %s has no backup directory", leader->name)

@@ -624,6 +624,11 @@ enum err file_list(const char *path, void (*each)(void *, const char *), void *c
     return e;
 }
 
+bool file_same_file_system(const char *a, const char *b)
+{
+    return a && b;
+}
+
 uint64_t file_free_bytes(const char *path)
 {
     struct disk *d = here();
