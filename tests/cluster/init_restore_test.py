@@ -13,9 +13,9 @@ pytestmark = pytest.mark.check
 
 @confman_only
 class Recovery(unittest.TestCase):
-    def grow(self, first, name):
+    def grow(self, first, name, token=None):
         new = first.site.machine(name)
-        new.join(first.token())
+        new.join(token or first.token())
         new.start()
         wait_until(lambda: first.voters() == sorted([first.name, name]), 60, name + " votes")
         self.assertIn("kept", new.root("secret", "get", "s").stdout)
@@ -55,6 +55,22 @@ class Recovery(unittest.TestCase):
         self.assertEqual(copy.start().metric("confman_test_copy"), 1)
         self.assertIn("test copy", copy.root("join-token", "create", "--region", "us",
                                              "--this-region", "eu", status=1).stderr)
+
+    def test_snapshot_restore_of_one_member_and_then_a_join(self):
+        site = self.enterContext(Site())
+        a, backup = site.machine("a"), site.folder + "/backup.snap"
+        a.init()
+        a.start().root("secret", "put", "s", "k=kept")
+        a.root("snapshot", "save", backup)
+        a.stop()
+        shutil.rmtree(a.path("data"))
+        a.run("snapshot", "restore", backup, "--data-dir", a.path("data"))
+
+        token, early = a.start("--advertise-peer=").token(), site.machine("early")
+        self.assertIn("no peer address", early.join(token, status=1).stderr)
+        self.assertFalse(os.path.exists(early.dir))
+        a.stop()
+        self.grow(a.start(), "b", token)
 
     def test_a_region_from_a_backup_that_is_older_than_the_seal_key(self):
         site = self.enterContext(Site())

@@ -62,8 +62,10 @@ static enum err find_replaced(struct enroll_call *c, uint64_t *out)
 static enum err check_members(struct enroll_call *c, struct span peer, uint64_t replaced)
 {
     const struct cluster *cluster = replica_cluster(c->node);
+    bool reachable = false;
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
         bool same_address = has_address(m, peer);
+        reachable = reachable || (m->id != replaced && m->info.peer_url.len);
         if (m->id != replaced && (same_address || span_equal(m->info.name, c->args->name)))
             return enroll_refuse(c, ERR_JOIN_CONFLICT,
                                  "member %.*s at %.*s already has this %s; choose another, or if "
@@ -71,6 +73,10 @@ static enum err check_members(struct enroll_call *c, struct span peer, uint64_t 
                                  SPAN_ARG(m->info.name), SPAN_ARG(m->info.peer_url),
                                  same_address ? "address" : "name", (unsigned long long)m->id);
     }
+    if (!reachable || !c->node->params.listen_peers[0])
+        return enroll_refuse(c, ERR_JOIN_CONFLICT,
+                             "the cluster has no peer address that a new member could reach; "
+                             "restart its member with --advertise-peer HOST:PORT");
     if (cluster->n == RAFT_MEMBERS_MAX && !replaced)
         return enroll_refuse(c, ERR_JOIN_CONFLICT, "the cluster has %d members, which is the limit",
                              RAFT_MEMBERS_MAX);

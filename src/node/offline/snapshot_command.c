@@ -228,7 +228,7 @@ static void print_next_step(const struct params *p, size_t count)
     else
         printf("This is a new cluster of one member.\n"
                "For several members, restore each one with --name and --initial-cluster, or start "
-               "this one and use `confman member add`.\n");
+               "this one with --advertise-peer and use `confman join` or `confman member add`.\n");
 }
 
 static void print_token_warning(const struct machine *m)

@@ -168,6 +168,11 @@ static bool merge_report(struct node *n, struct member *m)
         m->info.incarnation = t->incarnation;
         news = true;
     }
+    /* A sole member has no address if it was restored or first started without one. */
+    if (n->state.replica->cluster.alone && !m->info.peer_url.len && n->params.advertise_peer[0]) {
+        m->info.peer_url = span_text(n->state.replica->peer_url);
+        news = true;
+    }
     /* A member's incarnation (the random id of its data directory) is recorded only once. A peer
      * with another incarnation is refused when it connects. */
     if (!t->about || t->incarnation != m->info.incarnation)
