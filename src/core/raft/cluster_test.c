@@ -28,7 +28,11 @@ static void open(struct one *o, size_t members, int64_t lease_ms)
 {
     struct raft_member m[MEMBERS];
     struct raft_start s = {
-        .self = ME, .members = m, .n_members = members, .random = 1, .lease_ms = lease_ms,
+        .self = ME,
+        .members = m,
+        .n_members = members,
+        .random = 1,
+        .lease_ms = lease_ms,
         .keep_bytes = keep_bytes,
     };
     for (size_t i = 0; i < members; i++)
@@ -266,4 +270,52 @@ TEST(raft_keeps_what_one_who_catches_up_needs)
     o.now_ms += RAFT_ELECTION_MS + 1; /* and nothing for one that is not heard of */
     EXPECT(write_some(&o, 200) && raft_term_at(o.raft, raft_last_index(o.raft) - 110) == 0);
     EXPECT(close(&o));
+}
+
+/* Member 3 rejects the append after `index`, and has only the first entry. */
+static bool reject(struct one *o, uint64_t index, uint64_t round)
+{
+    return hear(o, (struct raft_message){ .type = RAFT_APPEND_REPLY,
+                                          .from = 3,
+                                          .term = 2,
+                                          .rejected = index,
+                                          .index = 1,
+                                          .index_term = 1,
+                                          .round = round });
+}
+
+static uint64_t match_of(const struct one *o, uint64_t id)
+{
+    struct raft_progress p;
+    return raft_progress(o->raft, id, &p) ? p.match : UINT64_MAX;
+}
+
+TEST(raft_resends_entries_that_a_follower_lost)
+{
+    struct one o;
+    keep_bytes = 1 << 20;
+    EXPECT(lead(&o, 3, 0));
+    keep_bytes = 0;
+    EXPECT(write_some(&o, 3) && timeout(&o));
+    uint64_t round = round_sent(&o);
+    /* This rejection may have been sent before the acknowledgement. */
+    EXPECT(acknowledge(&o, 3, 5, 0) && reject(&o, 5, round));
+    EXPECT(!o.up.lost.peer && o.up.n_messages == 0 && match_of(&o, 3) == 5);
+    EXPECT(timeout(&o) && reject(&o, 5, ++round));
+    EXPECT(o.up.lost.peer == 3 && o.up.lost.acknowledged == 5 && match_of(&o, 3) == 0);
+    EXPECT(o.up.commit_index == 5 && o.up.n_messages == 1 && o.up.messages[0].index == 1);
+    EXPECT(reject(&o, 5, round) && !o.up.lost.peer && o.up.n_messages == 0); /* a duplicate */
+    EXPECT(acknowledge(&o, 3, 1, round) && o.up.n_messages == 1);
+    EXPECT(o.up.messages[0].index == 1 && o.up.messages[0].n_entries == 4);
+    EXPECT(acknowledge(&o, 3, 5, round) && reject(&o, 5, round));
+    EXPECT(!o.up.lost.peer && match_of(&o, 3) == 5 && close(&o));
+}
+
+TEST(raft_sends_a_snapshot_if_the_lost_entries_are_gone)
+{
+    struct one o;
+    EXPECT(lead(&o, 3, 0) && write_some(&o, 3) && acknowledge(&o, 3, 5, 0) && write_some(&o, 1));
+    EXPECT(acknowledge(&o, 3, 6, 0) && raft_term_at(o.raft, 2) == 0 && timeout(&o));
+    EXPECT(reject(&o, 6, round_sent(&o)) && o.up.lost.peer == 3);
+    EXPECT(o.up.n_snapshots == 1 && o.up.snapshots[0] == 3 && close(&o));
 }

@@ -365,8 +365,8 @@ static enum err snapshot(struct raft *r, const struct raft_event *event)
     /* Failed: the next heartbeat asks again. Its acknowledgement may also have come first. */
     if (!event->snapshot.index || p->mode != PEER_SNAPSHOT)
         return ERR_OK;
-    if (event->snapshot.index > p->match && event->snapshot.index <= r->commit)
-        p->match = event->snapshot.index;
+    if (event->snapshot.index <= r->commit)
+        raise_match(r, p, event->snapshot.index);
     probe(r, p, p->match + 1);
     p->due = true;
     return ERR_OK;

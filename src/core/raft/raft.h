@@ -194,6 +194,11 @@ struct raft_update {
     const uint64_t *snapshots; /* followers for which the entries are gone: send them a checkpoint;
                                  * told once, then RAFT_SNAPSHOT is awaited */
     size_t n_snapshots;
+    /* A follower turned out to lack entries that it had acknowledged. They are sent again. */
+    struct {
+        uint64_t peer;         /* 0: none */
+        uint64_t acknowledged; /* the highest index that it had acknowledged */
+    } lost;
     int64_t timeout_ms; /* when to send TIMEOUT, INT64_MAX: never */
 };
 

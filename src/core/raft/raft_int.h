@@ -41,11 +41,12 @@ struct peer {
     unsigned votes;
     bool granted, refused; /* answers to our campaign; our own when it is on disk */
     enum peer_mode mode;
-    bool due;            /* a message even if there is no entry */
-    bool snapshot_asked; /* and its end is awaited */
-    uint64_t match;      /* everything up to here is on its disk */
-    uint64_t next;       /* the entry to send next */
-    uint64_t round;      /* newest that it has answered */
+    bool due;             /* a message even if there is no entry */
+    bool snapshot_asked;  /* and its end is awaited */
+    uint64_t match;       /* everything up to here is on its disk */
+    uint64_t match_round; /* our round when match last rose */
+    uint64_t next;        /* the entry to send next */
+    uint64_t round;       /* newest that it has answered */
     int64_t heard_ms;
     struct in_flight *flight; /* a ring of RAFT_INFLIGHT_MESSAGES; NULL before it is used */
     size_t flight_head, flight_n, flight_bytes;
@@ -156,6 +157,7 @@ void acknowledge(struct raft *r, bool always);
 void advance_commit(struct raft *r);
 void on_heartbeat_timeout(struct raft *r);
 void probe(struct raft *r, struct peer *p, uint64_t next);
+void raise_match(struct raft *r, struct peer *p, uint64_t index);
 void send_all(struct raft *r);
 enum err on_read(struct raft *r, uint64_t id);
 void release_reads(struct raft *r);

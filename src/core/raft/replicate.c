@@ -379,8 +379,36 @@ void on_append(struct raft *r, const struct raft_message *m)
 
 /* ---- the leader hears back ---- */
 
+void raise_match(struct raft *r, struct peer *p, uint64_t index)
+{
+    if (index <= p->match)
+        return;
+    p->match = index;
+    p->match_round = r->round;
+}
+
+/* Raft assumes that a disk keeps what was synced, so a rejection at or below the match index is
+ * normally a delayed message. But one that answers a round which began after we received the
+ * acknowledgement was sent after it. The follower's log was then damaged or reverted. */
+static bool has_lost_entries(const struct peer *p, const struct raft_message *m)
+{
+    return m->rejected <= p->match && m->round > p->match_round;
+}
+
+/* Forgets what the follower has, as a new leader does. A lower match index is always safe: it only
+ * delays commits, and the commit index never falls. */
+static void forget_match(struct raft *r, struct peer *p, uint64_t rejected_index)
+{
+    r->out->lost.peer = p->id;
+    r->out->lost.acknowledged = p->match;
+    p->match = 0;
+    probe(r, p, rejected_index + 1);
+}
+
 static void rejected(struct raft *r, struct peer *p, const struct raft_message *m)
 {
+    if (has_lost_entries(p, m))
+        forget_match(r, p, m->rejected);
     if (m->rejected <= p->match || p->mode == PEER_SNAPSHOT)
         return; /* an old one */
     if (p->mode == PEER_REPLICATE) {
@@ -403,8 +431,7 @@ static void accepted(struct raft *r, struct peer *p, uint64_t index)
 {
     if (index > last_index(r))
         return;
-    if (index > p->match)
-        p->match = index;
+    raise_match(r, p, index);
     flight_free(p, p->match);
     if (p->next <= p->match)
         p->next = p->match + 1;

@@ -103,6 +103,12 @@ void cluster_on_raft_update(struct node *n, const struct raft_update *u)
     send_messages(n, u);
     for (size_t i = 0; i < u->n_snapshots; i++)
         transfer_start_sending_snapshot(n, u->snapshots[i]);
+    if (u->lost.peer)
+        slog(SLOG_WARN,
+             "a member has lost log entries that it had acknowledged, and gets them again; its "
+             "disk lost synced writes, or its data directory was reverted to an older copy",
+             "member=%llx acknowledged_index=%llu", (unsigned long long)u->lost.peer,
+             (unsigned long long)u->lost.acknowledged);
     if (u->leader != c->leader) {
         c->leader = u->leader;
         c->news = c->tell = true;

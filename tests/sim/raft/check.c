@@ -396,6 +396,8 @@ void check_update(struct world *w, struct node *n, const struct raft_update *u)
         violated(w, n, "changes its vote of term %d", (int)u->term);
     if (n->disk.term > u->term)
         violated(w, n, "is in term %d, and its disk in %d", (int)u->term, (int)n->disk.term);
+    if (u->lost.peer) /* these disks keep what was synced */
+        violated(w, n, "takes a delayed rejection by %d for lost entries", (int)u->lost.peer);
     n->term = u->term;
     n->vote = u->vote;
     n->role = u->role;
