@@ -67,6 +67,7 @@ class Restore(unittest.TestCase):
                    "--from-snapshot": self.etcd_backup}
             output = confman(*verb, *(own.get(a, b) for a, b in zip([None] + words, words)))
             self.assertIn("member %s of a new cluster of 3 members" % m.name, output)
+            self.assertIn("use a new --initial-cluster-token", output)
         cluster.start()
         confman("config", "set", "shared", "new", "--endpoint", cluster.members[1].endpoint)
         for m in cluster.members.values():

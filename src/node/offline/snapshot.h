@@ -22,7 +22,7 @@ enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info
 
 struct snapshot_restore {
     const char *dir;          /* must be absent or empty (restore_dir_check) */
-    uint64_t cluster, member; /* new ids that were never used */
+    uint64_t cluster, member; /* differ from those of the backup */
     struct span members;      /* the new membership, from raft_members_encode */
     uint64_t salt, incarnation;
     uint32_t segment_bytes; /* LOG_SEGMENT_BYTES, except in tests */

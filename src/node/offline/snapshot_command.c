@@ -229,6 +229,10 @@ static void print_next_step(const struct params *p, size_t count)
         printf("This is a new cluster of one member.\n"
                "For several members, restore each one with --name and --initial-cluster, or start "
                "this one with --advertise-peer and use `confman join` or `confman member add`.\n");
+    if (p->initial_cluster[0])
+        printf("The same backup and options always give the same IDs. For each further restore of "
+               "this backup,\nuse a new --initial-cluster-token, or members of the earlier restore "
+               "can stop the new ones.\n");
 }
 
 static void print_token_warning(const struct machine *m)

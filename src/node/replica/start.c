@@ -28,8 +28,10 @@ static void on_refused(struct node *n, uint64_t id, unsigned reason, struct span
          reason == PEER_REFUSED_REMOVED
              ? "this member was removed from the cluster: it stops"
              : "this data directory is not the one that the member began with: remove the member "
-               "and add it again (confman member remove, confman member add)",
-         "member=%llx", (unsigned long long)n->header.member_id);
+               "and add it again (confman member remove, confman member add). If a backup was "
+               "restored twice, stop the members of the earlier restore instead",
+         "member=%llx refused_by=%llx", (unsigned long long)n->header.member_id,
+         (unsigned long long)id);
     n->state.replica->banned(n);
 }
 
