@@ -50,9 +50,19 @@ static bool nothing_lost(const struct entry *lost, const struct entry *won)
            span_equal(lost->value, won->value);
 }
 
+/* True if the source of a comparison lacks records that this region has. One of them may hold the
+ * value that a discarded deletion removed, and bring it back later. */
+static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
+                                   const struct entry *lost)
+{
+    const struct group *g = &s->groups[group];
+    return s->rewind_rules && lost->fate && g->comparison &&
+           !region_vector_covers(&g->theirs, &g->applied);
+}
+
 /* True if the lost write has its effect all the same: the winner is equal, or a revocation marker
  * carries the change. Older releases record these conflicts, and members must agree. */
-static bool takes_effect(const struct region_state *s, const struct entry *lost,
+static bool takes_effect(const struct region_state *s, uint32_t group, const struct entry *lost,
                          const struct entry *won)
 {
     if (!regions_upgraded(s->table) || lost->space == REGION_PART)
@@ -64,7 +74,8 @@ static bool takes_effect(const struct region_state *s, const struct entry *lost,
     if (revocation_keeps_secret_change(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
-        return won->there != THERE_VALUE || entry_is_marker(lost) || revocation_deletes(s, lost) ||
+        return (won->there != THERE_VALUE && !deletion_may_be_undone(s, group, lost)) ||
+               entry_is_marker(lost) || revocation_deletes(s, lost) ||
                revocation_deletes_child(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
@@ -78,7 +89,8 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
     struct jsonw w;
     struct entry write = *lost;
     uint64_t hash = siphash((struct siphash_key){ lost->space, 0 }, lost->key, SPAN_NONE);
-    if (nothing_lost(lost, won) || keyring_keep_loser(s, lost, won) || takes_effect(s, lost, won) ||
+    if (nothing_lost(lost, won) || keyring_keep_loser(s, lost, won) ||
+        takes_effect(s, group, lost, won) ||
         (lost->space == REGION_PART && !crdt_part_to_conflict(s, &write, won)))
         return;
     lost = &write;

@@ -79,9 +79,9 @@ void region_set_vault_rules(struct region_state *s, bool enabled)
     s->vault_rules = enabled;
 }
 
-void region_set_fork_eras(struct region_state *s, bool enabled)
+void region_set_rewind_rules(struct region_state *s, bool enabled)
 {
-    s->fork_eras = enabled;
+    s->rewind_rules = enabled;
 }
 
 void region_set_revocation_rules(struct region_state *s, bool enabled)

@@ -33,9 +33,10 @@ void region_set_cascade_rules(struct region_state *s, bool enabled);
  * revocation (restriction.h), a revoked Vault policy leaves its last text, and the bookkeeping keys
  * of the mount table get no conflicts. Call before each command that may write shared keys. */
 void region_set_vault_rules(struct region_state *s, bool enabled);
-/* Enables the rule that members below MACHINE_LEVEL_FORK_ERAS lack. A home that wrote after its disk
- * was rolled back renumbers those writes (era.h). Call before each region_execute_command. */
-void region_set_fork_eras(struct region_state *s, bool enabled);
+/* Enables the rules that members below MACHINE_LEVEL_REWINDS lack. A home that wrote after its disk
+ * was rolled back renumbers those writes (era.h). A discarded deletion is a conflict if the value
+ * may come back. Call before each region_execute_command. */
+void region_set_rewind_rules(struct region_state *s, bool enabled);
 
 struct region_done {
     enum err err;    /* on error, nothing has changed */

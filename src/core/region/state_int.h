@@ -115,7 +115,7 @@ struct region_state {
     bool revocation_rules; /* see region_set_revocation_rules */
     bool cascade_rules;    /* see region_set_cascade_rules */
     bool vault_rules;      /* see region_set_vault_rules */
-    bool fork_eras;        /* see region_set_fork_eras */
+    bool rewind_rules;     /* see region_set_fork_eras */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;

@@ -228,7 +228,7 @@ void write_reissued_entry(struct region_state *s, uint8_t space, struct span key
         return;
     else if (r->renewing == REGION_END_RESTAMPED)
         e.hlc = write_next_timestamp(s);
-    else if (r->renewing == REGION_END_FORKED && s->fork_eras)
+    else if (r->renewing == REGION_END_FORKED && s->rewind_rules)
         era_renumber_forked_write(s, &e, now_ms);
     write_stamp_next(s, group, e.hlc, &e);
     struct region_op op = write_op_of(&e);

@@ -63,6 +63,30 @@ static void set_back_without_hashes(void)
     removed_and_set_back(8, false);
 }
 
+/* C rejoins through B, which still lacks the value that C deleted. */
+static void deletion_meets_a_lagging_source(void)
+{
+    federate(3);
+    world.links[A][B].slow = world.links[C][B].slow = true;
+    int value = put(A, "r/k");
+    UNTIL(shown(C, "r/k") == value);
+    isolate(C);
+    int deletion = put(C, "-r/k");
+    HOLDS(!remove_region(A, C, true));
+    run(4000);
+    mend(A, C);
+    mend(B, C);
+    world.links[C][B].slow = true;
+    UNTIL(regions_removal_reason(site_table(C)));
+    HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    UNTIL(!regions_removal_reason(site_table(C)));
+    isolate(A);
+    run(8000);
+    HOLDS(shown(B, "r/k") < 0 && has_conflict(C, deletion, "expelled"));
+    settle();
+    region_sync_schedule_repair(world.sites[C].sync, SPAN_NONE);
+}
+
 /* Without a rollback, a write that the others received and replaced is no conflict. */
 static void removed_with_unstable_writes(void)
 {
@@ -496,6 +520,7 @@ const struct directed directed_repair[] = {
     CASE(source_lost_after_an_older_record),
     CASE(restamp_after_all_clocks_were_ahead),
     CASE(repair_reaches_a_wrong_value),
+    CASE(deletion_meets_a_lagging_source),
     CASE(repair_reaches_a_missing_key),
     CASE(repair_reaches_a_wrong_type),
     CASE(conflicts_stay_in_a_region_that_left),

@@ -364,7 +364,7 @@ void settle(void)
 }
 
 /* True if a deletion's record was discarded with its expelled region, and a later write of the key
- * had seen no value from before the deletion. The other regions then had nothing to delete. */
+ * had seen no live value from before the deletion. The other regions then had nothing to delete. */
 static bool deleted_nothing_shared(const struct write *deletion, const struct write *later, int key)
 {
     for (int i = 0; i < world.n_sites; i++)
@@ -372,10 +372,11 @@ static bool deleted_nothing_shared(const struct write *deletion, const struct wr
             region_vector_get(region_applied_vector(site_state(i), deletion->group),
                               deletion->origin) >= deletion->number)
             return false;
+    bool live = false;
     for (const struct write *w = world.writes; w < deletion; w++)
         if (op_on(w, key) >= 0 && set_has(&later->saw, (int)(w - world.writes)))
-            return false;
-    return true;
+            live = !w->deletes[op_on(w, key)];
+    return !live;
 }
 
 static bool accounted_for(int index, int op, const struct write_set *conflicts)
