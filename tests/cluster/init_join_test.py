@@ -297,7 +297,7 @@ class Outages(unittest.TestCase):
             self.assertIn("ca key too small", new.run(*words, status=1).stderr)
         self.assertEqual(os.listdir(new.home), [])
 
-    def test_a_full_store_rotates_its_ca(self):
+    def test_a_full_store_rotates_its_ca_and_admits_a_member(self):
         a = self.enterContext(Site()).machine("a")
         a.init("--set", "quota-backend-bytes=200000")
         a.start()
@@ -306,6 +306,10 @@ class Outages(unittest.TestCase):
         a.root("ca", "rotate")
         wait_until(lambda: signers(a) == ["current"], 30, "the new certificate is recorded")
         a.root("ca", "finish")
+        b = a.site.machine("b")
+        b.join(a.token())
+        b.start()
+        wait_until(lambda: a.voters() == ["a", "b"], 60, "b votes")
 
     def test_an_expired_certificate_and_a_lost_quorum(self):
         site = self.enterContext(Site())

@@ -24,6 +24,7 @@ struct join {
     struct span token, fingerprint, key, csr;
     const char *endpoints;
     bool may_be_recorded; /* the cluster may have accepted this key */
+    bool was_refused;     /* a member has given a reason, so the cluster runs */
     json_t *answer;
 };
 
@@ -158,6 +159,7 @@ static int send_request(struct join *j, const char *endpoint)
     client_close(c);
     if (status == EXIT_REFUSED) {
         bool final = jsonr_get_integer(answer, "status") < 500;
+        j->was_refused = true;
         status = cli_complain(final ? EXIT_REFUSED : EXIT_UNREACHABLE, "join: %s: %s", endpoint,
                               jsonr_get_string(answer, "detail"));
     }
@@ -181,8 +183,10 @@ static int ask_cluster(struct join *j)
     }
     if (status != EXIT_UNREACHABLE)
         return status;
-    return cli_complain(status, "join: no member has accepted the request. Check that the cluster "
-                                "runs, and run the same command again; --server names a member");
+    return cli_complain(status,
+                        "join: no member has accepted the request. %s, and run the same command "
+                        "again; --server names a member",
+                        j->was_refused ? "Remove the cause above" : "Check that the cluster runs");
 }
 
 /* Returns the addresses of the members after `first`, separated by commas. */

@@ -137,6 +137,8 @@ static const struct rule {
     { KEYS_SERVICES, always, RESERVE_UPKEEP, true },
     { KEYS_CATALOG, always, RESERVE_UPKEEP, true },
     { KEYS_PROBES, always, RESERVE_UPKEEP, true },
+    { KEYS_CLUSTER_TOKEN, always, RESERVE_UPKEEP, false },
+    { KEYS_CLUSTER_JOIN, always, RESERVE_UPKEEP, false },
     { KEYS_CLUSTER_MEMBER, always, RESERVE_UPKEEP, true },
     { KEYS_CLUSTER_REGION, always, RESERVE_UPKEEP, true },
     { KEYS_KV, releases_lock, RESERVE_UPKEEP, false },
