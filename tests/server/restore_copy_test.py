@@ -91,6 +91,7 @@ class Copy(unittest.TestCase):
         self.enterContext(copy)
         wait_until(lambda: b"calls no region" in curl(copy.url + "/v1/regions").body, SECONDS,
                    "the copy says why it has no connection")
+        wait_until(lambda: "so it stays on standby" in copy.log_tail(), SECONDS, "the alarm")
         self.assertNotIn(b"duplicate", curl(us.url + "/v1/regions").body)
 
     def test_a_copy_and_verify_open_a_transit_seal(self):

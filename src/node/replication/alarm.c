@@ -45,7 +45,10 @@ void alarms_raise(struct region *r, enum alarm_kind kind, struct span region, co
     va_start(args, format);
     buf_vformat(&a->text, format, args);
     va_end(args);
-    buf_format(&a->text, ". %s", kinds[kind].advice);
+    bool expected = kind == TROUBLE_STANDBY && node_is_copy(r->n);
+    buf_format(&a->text, ". %s",
+               expected ? "A test copy contacts no region, so it stays on standby"
+                        : kinds[kind].advice);
     if (is_new)
         slog(SLOG_ERROR, "region alarm", "kind=%s region=%s text=%s", kinds[kind].name, a->region,
              slog_quote(arena_text(&r->n->turn, buf_all(&a->text))));
