@@ -45,6 +45,7 @@ class Verify(unittest.TestCase):
                        env={**os.environ, "TMPDIR": scratch})
         self.assertEqual(done.returncode, status, done)
         self.assertRegex(done.stdout + done.stderr, words)
+        self.assertNotIn("read without that check", done.stderr)
         self.assertEqual(os.listdir(scratch), [])
 
     def test_all_kinds_of_encrypted_data_are_opened(self):

@@ -52,8 +52,7 @@ static enum err check_hash(const struct database *d, struct span *file, char *wh
     uint8_t hash[HASH_BYTES];
     if (file->len % SECTOR != HASH_BYTES) {
         if (!d->bare)
-            fprintf(stderr, "%s: has no checksum behind it; what it has is taken as it is\n",
-                    d->path);
+            fprintf(stderr, "%s: has no checksum, so it is read without that check\n", d->path);
         return ERR_OK;
     }
     file->len -= HASH_BYTES;

@@ -45,10 +45,9 @@ enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info
                             : e;
 }
 
-enum err snapshot_read_any(const char *file, struct machine *m, bool skip_hash,
-                           struct snapshot_info *out, char *why)
+static enum err read_any(struct database d, struct machine *m, struct snapshot_info *out, char *why)
 {
-    struct database d = { .path = file, .skip_hash = skip_hash };
+    const char *file = d.path;
     if (!database_is_etcd(file))
         return snapshot_read(file, m, out, why);
     enum err e = database_load_etcd_file(&d, m, why);
@@ -56,6 +55,12 @@ enum err snapshot_read_any(const char *file, struct machine *m, bool skip_hash,
     if (e == ERR_OK)
         database_warn_of_omissions(file, m);
     return e;
+}
+
+enum err snapshot_read_any(const char *file, struct machine *m, bool skip_hash,
+                           struct snapshot_info *out, char *why)
+{
+    return read_any((struct database){ .path = file, .skip_hash = skip_hash }, m, out, why);
 }
 
 /* ---- restoring ---- */
@@ -188,7 +193,8 @@ enum err snapshot_rehearse_restore(const char *file, struct machine *m, char *wh
     char dir[STORAGE_PATH_MAX], part[STORAGE_PATH_MAX], reason[STORAGE_WHY_MAX];
     const char *base = getenv("TMPDIR");
     struct snapshot_info info;
-    enum err e = snapshot_read_any(file, m, false, &info, why);
+    /* `bare` omits the note that a file without a checksum is accepted; it is refused below. */
+    enum err e = read_any((struct database){ .path = file, .bare = true }, m, &info, why);
     if (e != ERR_OK)
         return e;
     if (!info.pieces && info.size_bytes % BBOLT_PAGE_BYTES != DATABASE_HASH_BYTES)
