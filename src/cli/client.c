@@ -44,6 +44,7 @@ struct client {
     bool came;
     bool logging_in;
     bool dry_run;        /* The response is marked as that of a dry run. */
+    bool sent_write;     /* The last REST request was sent, and is neither a GET nor a dry run. */
     int http;            /* status; 0: none yet */
     char request_id[64]; /* of the HTTP response; empty if it has none */
     const char *untried; /* the endpoints that follow this one */
@@ -869,6 +870,8 @@ static int exchange(struct client *c, const char *method, const char *path, stru
                     struct span *answer)
 {
     int status = begin_http(c, method, path, !body.len);
+    c->sent_write = status == EXIT_DONE && strcmp(method, "GET") != 0 &&
+                    !strstr(path, "dry_run=") && !dry_run_is_active();
     if (status != EXIT_DONE)
         return status;
     if (body.len)
@@ -922,6 +925,13 @@ int client_http(struct client *c, const char *method, const char *path, struct s
     if (c->http >= 300)
         return c->options->quiet ? EXIT_REFUSED : complain_of_problem(c, answer);
     return action == DRY_RUN_SEND ? EXIT_DONE : dry_run_report_response(*answer);
+}
+
+bool client_write_is_uncertain(const struct client *c, int status)
+{
+    if (!c->sent_write || status == EXIT_DONE)
+        return false;
+    return status == EXIT_UNREACHABLE || leader_may_commit_http(c->http, buf_all(&c->in));
 }
 
 int client_report_refusal(const struct client *c)

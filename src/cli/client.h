@@ -52,6 +52,9 @@ int client_follow(struct client *c, const char *path, int (*take)(void *, struct
 int client_http(struct client *c, const char *method, const char *path, struct span body,
                 struct span *answer);
 
+/* True if the last client_http was a write that may take effect although it ended with `status`. */
+bool client_write_is_uncertain(const struct client *c, int status);
+
 /* Prints the error response that client_http has withheld because of o->quiet. */
 int client_report_refusal(const struct client *c);
 

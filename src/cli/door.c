@@ -51,21 +51,27 @@ int door_text(const struct options *o, const char *method, struct buf *path, str
     return status;
 }
 
+enum { PRINT_ANSWER = 1, REPORT_UNCERTAIN = 2 };
+
 static int read_answer(const struct options *o, const char *method, struct buf *path,
-                       struct span body, bool print, json_t **out)
+                       struct span body, unsigned flags, json_t **out)
 {
     char why[JSONR_WHY_MAX];
     struct span answer = SPAN_NONE;
     struct client *c;
     int status = request(o, method, path, body, &c, &answer);
     *out = NULL;
-    if (status == EXIT_DONE && print)
+    if (status == EXIT_DONE && flags & PRINT_ANSWER)
         printf("%.*s\n", SPAN_ARG(answer));
     else if (status == EXIT_DONE && answer.len && jsonr_read_exact(answer, out, why) != ERR_OK)
         status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded; check "
                                                 "that --endpoint names a confman server");
     else if (status == EXIT_REFUSED && o->quiet && jsonr_read_exact(answer, out, why) != ERR_OK)
         *out = NULL;
+    if (c && flags & REPORT_UNCERTAIN && client_write_is_uncertain(c, status))
+        status = cli_complain(EXIT_PARTLY_APPLIED,
+                              "there was no definite response, so the changes may have been "
+                              "applied; check with --dry-run and confman batch list");
     if (c)
         client_close(c);
     return status;
@@ -82,7 +88,7 @@ void note_filtered_list(void)
 int door_ask(const struct options *o, const char *method, struct buf *path, struct span body,
              json_t **out)
 {
-    int status = read_answer(o, method, path, body, o->json, out);
+    int status = read_answer(o, method, path, body, o->json ? PRINT_ANSWER : 0, out);
     if (jsonr_get_bool(*out, "filtered"))
         note_filtered_list();
     return status;
@@ -91,7 +97,13 @@ int door_ask(const struct options *o, const char *method, struct buf *path, stru
 int door_read(const struct options *o, const char *method, struct buf *path, struct span body,
               json_t **out)
 {
-    return read_answer(o, method, path, body, false, out);
+    return read_answer(o, method, path, body, 0, out);
+}
+
+int door_write(const struct options *o, struct buf *path, struct span body, bool print,
+               json_t **out)
+{
+    return read_answer(o, "POST", path, body, REPORT_UNCERTAIN | (print ? PRINT_ANSWER : 0), out);
 }
 
 json_t *door_try(const struct options *o, const char *method, struct buf *path, struct span body)

@@ -87,3 +87,21 @@ bool leader_refused_http(const char *method, int status, struct span body)
     json_decref(problem);
     return refused;
 }
+
+/* Status 501 and 507 are refusals, and so is a 503 of confman that is not about a lost leader. Any
+ * other 5xx, such as a gateway's, does not show how far the request got. */
+bool leader_may_commit_http(int status, struct span body)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *problem = NULL;
+    if (status < 500 || status == 501 || status == 507)
+        return false;
+    if (status != 503 || jsonr_read(body, &problem, why) != ERR_OK)
+        return true;
+    const char *code = jsonr_get_string(problem, "code");
+    enum err e = err_from_code(code);
+    bool refused = strcmp(err_code(e), code) == 0 && e != ERR_NO_LEADER && e != ERR_STOPPED &&
+                   e != ERR_LEADER_CHANGED;
+    json_decref(problem);
+    return !refused;
+}

@@ -23,3 +23,5 @@ bool leader_find_endpoint(const struct options *o, const char **list, char one[T
 /* True if the response is "no leader" and proves that the request changed nothing. */
 bool leader_refused_grpc(const char *path, struct span status_text);
 bool leader_refused_http(const char *method, int status, struct span body);
+/* True if a REST write with this error response may still be committed, or has been. */
+bool leader_may_commit_http(int status, struct span body);

@@ -52,10 +52,10 @@ def numbered(n, value=1):
 
 class Tripwire:
     """Relays connections to a server. A client sends each change twice, in a dry run and for real.
-    At the second `marker`, this calls `action` before it relays the request."""
+    At `marker` number `count`, this calls `action` before it relays the request."""
 
-    def __init__(self, port, marker, action, loses_response=False):
-        self.port, self.marker, self.action = port, marker, action
+    def __init__(self, port, marker, action, loses_response=False, count=2):
+        self.port, self.marker, self.action, self.count = port, marker, action, count
         self.loses_response = loses_response
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.endpoint = "127.0.0.1:%d" % self.listener.getsockname()[1]
@@ -87,7 +87,7 @@ class Tripwire:
             try:
                 data = ready.recv(1 << 20)
                 sent += data if ready in clients else b""
-                if not tripped and sent.count(self.marker) >= 2:
+                if not tripped and sent.count(self.marker) >= self.count:
                     tripped, doomed = True, self.loses_response and peers[ready]
                     self.action()
                 if ready is doomed and b'{"' in data:
@@ -594,6 +594,21 @@ class Reports(DirectoryTest):
                       loses_response=True) as wire:
             done = self.attempt("apply", "tree", "--endpoint", wire.endpoint, status=PARTLY_APPLIED)
         self.assertNotIn("undone", done.stderr)
+
+    def test_a_lost_response_of_a_single_write(self):
+        self.put("/v1/flags/lost?environment=prod", FLAG)
+        self.write(flags={"lost": dict(FLAG, defaultVariant="on")})
+        (self.root / "a.yaml").write_text("lost: 1")
+        (self.root / "b.json").write_text('[{"key": "lost", "value": 2}]')
+        for marker, words, text in (
+                (b'"defaultVariant"', ("apply", "tree", "--draft"), "the draft may exist"),
+                (b'"defaultVariant"', ("apply", "tree", "--rollout"), "the rollout may exist"),
+                (b"lost", ("import", "a.yaml"), "may have been applied"),
+                (b"lost", ("apply", "b.json"), "may have been applied")):
+            with Tripwire(self.node.port, marker, lambda: None, loses_response=True,
+                          count=2 if "tree" in words else 1) as wire:
+                done = self.attempt(*words, "--endpoint", wire.endpoint, status=PARTLY_APPLIED)
+            self.assertIn(text, done.stderr)
 
     def test_old_values_that_exceed_a_guard_or_quota(self):
         self.write(configs=numbered(130, "a long value"))

@@ -67,7 +67,7 @@ static int send_txn(const struct options *o, struct span body, struct arena *are
     path_query(&path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
     path_query(&path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
     path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
-    int status = door_ask(o, "POST", &path, body, &a);
+    int status = door_write(o, &path, body, o->json, &a);
     if (status == EXIT_DONE && a)
         print_answer(a);
     json_decref(a);

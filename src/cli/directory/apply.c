@@ -380,7 +380,12 @@ static int propose(struct run *r, const char *proposal, int64_t *id)
                                                          : directory_txn_body(r, step, false);
     int status = directory_request(r, "POST", directory_change_path(r, path), body, &answer);
     *id = r->options.dry_run ? 0 : jdoc_get_count(answer, "id", 0);
-    return directory_print_refusal(r, status);
+    (void)directory_print_refusal(r, status);
+    return r->uncertain ? cli_complain(EXIT_PARTLY_APPLIED,
+                                       "there was no definite response, so the %s may exist; see "
+                                       "confman %s list before you apply again",
+                                       proposal, proposal)
+                        : status;
 }
 
 /* ---- the command ---- */

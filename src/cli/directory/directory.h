@@ -7,8 +7,7 @@
 #include "cli/options.h"
 
 enum {
-    EXIT_DRIFT = 4,          /* the cluster differs from the directory */
-    EXIT_PARTLY_APPLIED = 5, /* an apply failed, and could not be undone completely */
+    EXIT_DRIFT = 4, /* the cluster differs from the directory */
 };
 
 int directory_export(const struct options *o, struct arena *arena);

@@ -170,6 +170,7 @@ struct run {
     struct client *client;
     int http_status;
     struct span error_code; /* of the last REST request, if it was refused */
+    bool uncertain;         /* that request was a write, and may take effect although it failed */
 
     const struct jdoc *saved_plan; /* of apply --plan, or NULL */
     struct span change_log, cluster_id;
