@@ -1,4 +1,5 @@
 """Files in every format that `confman import` reads, and YAML or comments where JSON is read."""
+import base64
 import configparser
 import json
 import os
@@ -143,7 +144,10 @@ class FileFormatsTest(History):
 
     def test_placeholders_as_text(self):
         value = "${DB_HOST:localhost} $${x}"
-        for name, text in (("a.properties", "a=" + value), ("a.yaml", "a: " + value)):
+        binary = base64.b64encode(value.encode()).decode()
+        configmap = dict(apiVersion="v1", kind="ConfigMap", binaryData=dict(a=binary))
+        for name, text in (("a.properties", "a=" + value), ("a.yaml", "a: " + value),
+                           ("b.yaml", "a: !!binary " + binary), ("c.json", json.dumps(configmap))):
             self.assertIn("--references-as-text", self.bring(name, text, status=1))
             self.bring(name, text, "--references-as-text")
             self.assertEqual(self.call("GET", "/v1/export?format=env&prefix=" + self.name("f/"))

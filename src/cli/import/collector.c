@@ -72,16 +72,21 @@ static void add_value(struct import_collector *h, const char *format, struct spa
     arena_reset(&h->scratch);
 }
 
+static void escape_references(struct span text, struct buf *out)
+{
+    for (size_t i = 0; i < text.len; i++) {
+        if (span_starts(span_from(text, i), SPAN("${")))
+            buf_u8(out, '$');
+        buf_u8(out, text.data[i]);
+    }
+}
+
 static void write_value(const struct jdoc *v, struct buf *out)
 {
     if (v->type == JDOC_STRING) {
         struct buf escaped;
         buf_open(&escaped, &cli_heap);
-        for (size_t i = 0; i < v->text.len; i++) {
-            if (span_starts(span_from(v->text, i), SPAN("${")))
-                buf_u8(&escaped, '$');
-            buf_u8(&escaped, v->text.data[i]);
-        }
+        escape_references(v->text, &escaped);
         jdoc_write_text(buf_all(&escaped), out);
         buf_close(&escaped);
     } else if (v->type == JDOC_ARRAY || v->type == JDOC_OBJECT) {
@@ -125,8 +130,18 @@ void collector_add_json(struct import_collector *h, struct span environment, str
 void collector_add_bytes(struct import_collector *h, struct span environment, struct span name,
                          struct span base64)
 {
-    struct buf b;
+    struct buf b, escaped;
     buf_open(&b, &cli_heap);
+    buf_open(&escaped, &cli_heap);
+    /* A binary value that is valid UTF-8 is resolved like a string. */
+    if (base64_decode(base64, false, &b) && utf8_valid(buf_all(&b))) {
+        escape_references(buf_all(&b), &escaped);
+        buf_reset(&b);
+        base64_encode(buf_all(&escaped), false, &b);
+        base64 = arena_copy(&h->scratch, buf_all(&b));
+    }
+    buf_close(&escaped);
+    buf_reset(&b);
     buf_text(&b, "{\"$bytes\":");
     jdoc_write_text(base64, &b);
     buf_u8(&b, '}');

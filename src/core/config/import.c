@@ -71,6 +71,22 @@ static struct span pointer_of(const struct importer *i, const struct jdoc *v)
     return arena_take(i->arena, &b);
 }
 
+/* A binary value that is valid UTF-8 is resolved like a string. The file's reader has escaped the
+ * strings, but has seen this value only in base64. */
+static struct span escape_references(struct span bytes, struct arena *arena)
+{
+    struct buf b;
+    if (!resolve_has_references(bytes) || !utf8_valid(bytes))
+        return bytes;
+    buf_open(&b, arena->alloc);
+    for (size_t i = 0; i < bytes.len; i++) {
+        if (span_starts(span_from(bytes, i), SPAN("${")))
+            buf_u8(&b, '$');
+        buf_u8(&b, bytes.data[i]);
+    }
+    return arena_take(arena, &b);
+}
+
 static void import_value(struct importer *i, const struct jdoc *v)
 {
     static const struct jdoc of_bytes = { .type = JDOC_STRING,
@@ -88,6 +104,8 @@ static void import_value(struct importer *i, const struct jdoc *v)
         detail = NULL;
     if (detail)
         change_error(c, ERR_BAD_REQUEST, x->pointer, detail);
+    else if (bytes && i->m->references_as_text)
+        x->value = escape_references(x->value, i->arena);
     x->key = config_key(i->arena, c->environment, name);
 }
 
