@@ -239,6 +239,13 @@ class RoundTrip(DirectoryTest):
 
 
 class Files(DirectoryTest):
+    def test_a_key_that_is_not_utf8_is_not_exported(self):
+        self.put("/v1/config/a%FF?environment=prod", {"value": 1})
+        self.assertIn("not UTF-8", self.attempt("export", "-e", "prod", status=1).stderr)
+        self.assertIn("not UTF-8", self.attempt("export", "--dir", "out", status=1).stderr)
+        self.set("a\ufffd", 1)
+        self.assertIn("not UTF-8", self.attempt("export", "--dir", "out", status=1).stderr)
+
     def test_errors_have_positions(self):
         self.write(owns={"configs": ["prod/*"], "environments": ["prod"]})
         head = "environment: prod\nconfigs:\n"

@@ -187,6 +187,15 @@ class FileFormatsTest(History):
         self.assertIn("line 3, column 3: a default holds a variable",
                       self.bring(".env", "A=1\nC=c\nB=${A:-${C}}\n", status=1))
 
+    def test_replace_refuses_a_file_that_defines_nothing(self):
+        self.bring("a.env", "A=1")
+        for name in ("a.env", "a.yaml", "a.properties", "a.toml", "a.ini"):
+            self.bring(name, "# A=1\n", status=1)
+        self.bring("a.yaml", "apiVersion: v1\nkind: ConfigMap\n", status=1)
+        self.assertEqual(self.stored(), dict(A="1"))
+        self.bring("a.yaml", "{}")
+        self.assertEqual(self.stored(), {})
+
     def test_configmap(self):
         whole = dict(apiVersion="v1", kind="ConfigMap", metadata=dict(name="web"),
                      data={"port": "80", "app.conf": "a\nb\n"}, binaryData=dict(logo="/wA="))

@@ -161,6 +161,12 @@ class ImportTest(SpringCase):
                           "t.second": 2})
         self.assertEqual(found["t.inner[0].meta[a.b]"], "x")
 
+    def test_values_that_lose_their_spelling(self):
+        text = self.bring("spelling", {"shop.yml": "a: 010\nb: +49123\nc: NO\nd: [8, True, '010']"})
+        self.assertEqual(re.findall(r"shop.yml: warning: line (.*), as in", text),
+                         ["1: 010 is read as 8", "2: +49123 is read as 49123",
+                          "3: NO is read as false"])
+
     def test_properties(self):
         said = self.bring("text", {"shop.yml": "a: 1", "shop-prod.properties": PROPERTIES_FILE,
                                    "shop-dev.properties": "a=\xc3\xbc"})

@@ -440,6 +440,25 @@ static int read_selected(struct run *r, const struct object *x, bool is_prefix)
     return status;
 }
 
+/* A REST list has U+FFFD in place of bytes that are not UTF-8. Such a name differs from a real one
+ * in that it cannot be read, or is listed twice. */
+static int check_encoding(struct run *r, size_t i)
+{
+    const struct object *x = &r->current.items[i];
+    struct object stored = *x;
+    int status = EXIT_DONE;
+    bool valid = utf8_valid(x->name);
+    if (valid && x->name.len && memmem(x->name.data, x->name.len, "\xef\xbf\xbd", 3)) {
+        status = directory_read_one(r, x->kind, x->name, &stored);
+        valid = stored.value.len && !(i && object_compare(x - 1, x) == 0);
+    }
+    return status == EXIT_DONE && !valid
+               ? cli_complain(EXIT_REFUSED,
+                              "%s has a name that is not UTF-8; rename it, or leave it out",
+                              directory_label(x->kind, x->name, r->arena))
+               : status;
+}
+
 int directory_read_cluster(struct run *r)
 {
     int status = connect_once(r) ? EXIT_DONE : EXIT_UNREACHABLE;
@@ -451,6 +470,8 @@ int directory_read_cluster(struct run *r)
         if (!directory_owns(r, r->desired.items[i].kind, r->desired.items[i].name))
             status = read_selected(r, &r->desired.items[i], false);
     objects_sort(&r->current);
+    for (size_t i = 0; status == EXIT_DONE && i < r->current.n; i++)
+        status = check_encoding(r, i);
     return status;
 }
 

@@ -440,6 +440,7 @@ static const char *parse_file(struct repository *r, const struct source_file *f,
 {
     struct arena *arena = &r->h->scratch;
     const char *fault = NULL, *why;
+    json_t *warnings = json_array();
     struct buf file, room;
     struct span text = SPAN_NONE;
     size_t line;
@@ -459,7 +460,11 @@ static const char *parse_file(struct repository *r, const struct source_file *f,
     if (!fault)
         fault = f->extension == PROPERTIES
                     ? spring_parse_properties(text, SPRING_FILE_BYTES_MAX, documents, arena)
-                    : spring_parse_yaml(text, SPRING_FILE_BYTES_MAX, documents, arena);
+                    : spring_parse_yaml(text, SPRING_FILE_BYTES_MAX, documents, warnings, arena);
+    for (size_t i = 0; !fault && i < json_array_size(warnings); i++)
+        collector_print_note(r->h, span_text(f->path),
+                             json_string_value(json_array_get(warnings, i)));
+    json_decref(warnings);
     buf_close(&file);
     buf_close(&room);
     return fault;

@@ -48,9 +48,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
             text.len += utf8_encode(data[i], to);
         }
     for (int yaml = 0; yaml < 2; yaml++) {
-        json_t *documents = json_array();
-        const char *fault = (yaml ? spring_parse_yaml : spring_parse_properties)(
-            buf_all(&text), FUZZ_BYTES_MAX, documents, &arena);
+        json_t *documents = json_array(), *warnings = json_array();
+        const char *fault =
+            yaml ? spring_parse_yaml(buf_all(&text), FUZZ_BYTES_MAX, documents, warnings, &arena)
+                 : spring_parse_properties(buf_all(&text), FUZZ_BYTES_MAX, documents, &arena);
+        json_decref(warnings);
         for (size_t i = 0; !fault && i < json_array_size(documents); i++)
             check_document(json_array_get(documents, i), &arena);
         json_decref(documents);

@@ -30,7 +30,8 @@ static const char *const patterns[TEXT] = {
 };
 
 struct reader {
-    json_t *documents;
+    json_t *documents, *warnings;
+    size_t n_respelled;
     regex_t types[TEXT];
     bool compiled[TEXT];
     struct arena *arena;
@@ -138,11 +139,24 @@ static enum scalar_type type_of(struct reader *r, const struct yaml_scalar *s)
     return type;
 }
 
+static void warn_if_respelled(struct reader *r, const struct yaml_scalar *s, struct span json)
+{
+    const char *text = (const char *)s->text.data;
+    if (json.len == s->text.len && strncasecmp(text, (const char *)json.data, json.len) == 0)
+        return;
+    if (++r->n_respelled <= DOCFILE_WARNINGS_MAX)
+        json_array_append_new(r->warnings,
+                              json_sprintf("warning: line %zu: %.40s is read as %.*s, as in "
+                                           "Spring; quote it to keep it as text",
+                                           s->line, text, SPAN_ARG(utf8_truncate(json, 40))));
+}
+
 static const char *write_value(void *context, const struct yaml_scalar *s, struct buf *out)
 {
     const char *text = (const char *)s->text.data;
     char digits[NUMBER_BYTES_MAX + 1];
     enum scalar_type type = type_of(context, s);
+    size_t start = out->len;
     if (s->tag)
         return UNKNOWN_TAG;
     if (type == YES || type == NO)
@@ -153,6 +167,8 @@ static const char *write_value(void *context, const struct yaml_scalar *s, struc
         jdoc_write_text(type == TEXT ? s->text : SPAN_NONE, out);
     else if (!write_integer(without_underscores(text, digits), out))
         return "this number exceeds 64 bits; quote it, or write it in decimal";
+    if (type != TEXT && type != NOTHING)
+        warn_if_respelled(context, s, span_from(buf_all(out), start));
     return NULL;
 }
 
@@ -229,9 +245,11 @@ static const char *take_document(void *context, struct span json)
 }
 
 const char *spring_parse_yaml(struct span text, size_t bytes_max, json_t *documents,
-                              struct arena *arena)
+                              json_t *warnings, struct arena *arena)
 {
-    struct reader r = { .documents = documents, .arena = arena, .bytes_max = bytes_max };
+    struct reader r = {
+        .documents = documents, .warnings = warnings, .arena = arena, .bytes_max = bytes_max
+    };
     const struct yaml_dialect dialect = { write_key,
                                           write_value,
                                           take_document,
@@ -241,6 +259,9 @@ const char *spring_parse_yaml(struct span text, size_t bytes_max, json_t *docume
                                           .copied_bytes_max = bytes_max };
     struct yaml_error error;
     bool good = yaml_read_dialect(text, &dialect, arena->alloc, &error);
+    if (r.n_respelled > DOCFILE_WARNINGS_MAX)
+        json_array_append_new(warnings, json_sprintf("warning: %zu more values lose their spelling",
+                                                     r.n_respelled - DOCFILE_WARNINGS_MAX));
     for (size_t i = 0; i < TEXT; i++)
         if (r.compiled[i])
             regfree(&r.types[i]);

@@ -5,6 +5,9 @@
 
 enum { FIELDS = 4 }; /* of a name that has been read: where it and its value stand, their lengths */
 
+#define READ_DIFFERENTLY                                                                           \
+    " is read differently by shells and dotenv libraries; put the value in single quotes"
+
 struct reading {
     struct span s;
     const uint8_t *error_at;
@@ -186,6 +189,12 @@ static bool take_braces(struct reading *r)
     return true;
 }
 
+static bool starts_with_variable(const struct reading *r, struct span text)
+{
+    struct span value;
+    return known(r, span_of(text.data, variable_length(text)), &value);
+}
+
 /* Behind "$". */
 static void take_dollar(struct reading *r)
 {
@@ -196,6 +205,8 @@ static void take_dollar(struct reading *r)
         if (take_braces(r))
             return;
         r->s = before;
+    } else if (peek(r) == '$' && starts_with_variable(r, span_from(r->s, 1))) {
+        fail(r, r->s.data - 1, "$$ before a variable" READ_DIFFERENTLY);
     } else if (known(r, span_of(r->s.data, n), &value)) {
         r->s = span_from(r->s, n);
         put_value(r, value);
@@ -248,6 +259,8 @@ static void take_bare(struct reading *r, bool spaced)
         uint8_t c = r->s.data[0];
         r->s = span_from(r->s, 1);
         spaced = blank(c);
+        if (c == '\\' && peek(r) == '$')
+            fail(r, r->s.data - 1, "\\$ outside quotes" READ_DIFFERENTLY);
         if (c == '$')
             take_dollar(r);
         else

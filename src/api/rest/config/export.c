@@ -370,6 +370,11 @@ static enum err export_config(struct rest_export *x, const struct kv *kv,
 {
     struct span key = name_of(x->call, v), value;
     struct buf plain;
+    if (x->call->format != FORMAT_ENV && !utf8_valid(key)) {
+        x->detail = arena_format(x->arena, "%s: this key is not UTF-8; rename it, or export less",
+                                 arena_text(arena, key));
+        return ERR_CONFLICT;
+    }
     if (x->call->format == FORMAT_JSON) {
         write_json(x->call, v, x->n == 0, out);
     } else if (x->call->format == FORMAT_YAML) {
