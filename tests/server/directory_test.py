@@ -239,6 +239,13 @@ class RoundTrip(DirectoryTest):
 
 
 class Files(DirectoryTest):
+    def test_messages_name_what_is_missing(self):
+        self.assertIn("environment prdo not found",
+                      self.attempt("export", "--dir", "out", "-e", "prdo", status=1).stderr)
+        self.write(roles={"r": {"grants": [{"prefix": "app/", "verbs": ["read"]}]}})
+        self.assertIn("exactly one of environment",
+                      self.attempt("validate", "tree", status=2).stderr)
+
     def test_a_key_that_is_not_utf8_is_not_exported(self):
         self.put("/v1/config/a%FF?environment=prod", {"value": 1})
         self.assertIn("not UTF-8", self.attempt("export", "-e", "prod", status=1).stderr)
@@ -868,7 +875,7 @@ class Guards(DirectoryTest):
     def test_a_guard_holds_for_the_apply_that_removes_it(self):
         self.put("/v1/guards/app/k150", {"approvals": 1})
         self.write(owns={"guards": ["*"]}, configs=numbered(200))
-        self.assertIn("asks for approvals", self.attempt("plan", "tree", status=DRIFT).stdout)
+        self.assertIn("asks for approvals", self.plan(status=1)["errors"][0])
         self.assertIn("needs a draft", self.refused("apply", "tree"))
         self.assertIn("cannot change guards", self.refused("apply", "tree", "--draft"))
 
@@ -884,8 +891,8 @@ class Guards(DirectoryTest):
                 (dict(configs={"app/a": 1}), "(with|add) --draft"),
                 (dict(flags={"f": dict(FLAG, defaultVariant="on")}), "(with|add) --rollout")):
             self.write(**fields)
-            for text in (self.attempt("plan", "tree", status=DRIFT).stdout,
-                         self.attempt("apply", "tree", status=1).stderr):
+            plan = self.attempt("plan", "tree", status=1 if "split" in advice else DRIFT)
+            for text in (plan.stderr or plan.stdout, self.attempt("apply", "tree", status=1).stderr):
                 self.assertRegex(text.splitlines()[-1], advice)
         self.write(flags={"f2": dict(FLAG, state="DISABLED")})
         self.assertNotIn("A guard", self.attempt("plan", "tree", status=DRIFT).stdout)
@@ -895,11 +902,11 @@ class Guards(DirectoryTest):
         self.put("/v1/schemas/app/", {"maximum": 50})
         self.put("/v1/guards/app/k059", {"approvals": 1})
         self.write(configs={"app/k059": 200}, schemas={"app/": {"maximum": 500}})
-        plan = self.plan()
+        plan = self.plan(status=1)
         reaches = [{"environment": "prod",
                     "guards": [{"name": "app/k059", "approvals": 1, "rollout": False}]}]
         self.assertEqual((plan["reaches"], plan["changes"][1]["reaches"]), (reaches, reaches))
-        self.assertIn("cannot change schemas", self.attempt("plan", "tree", status=DRIFT).stdout)
+        self.assertIn("cannot change schemas", plan["errors"][0])
         self.assertIn("needs a draft", self.refused("apply", "tree"))
         # These are more errors than the server lists.
         self.write(configs=numbered(60, 200), schemas={"app/": {"maximum": 500}})

@@ -245,6 +245,20 @@ static int check_names(struct run *r)
     return EXIT_DONE;
 }
 
+/* An export of a mistyped environment would look like that of an empty one. */
+static int check_environment(struct run *r)
+{
+    const char *name = option_text(&r->options, "environment");
+    if (!name || r->current.n || strcmp(name, "default") == 0)
+        return EXIT_DONE;
+    directory_read_environments(r);
+    if (!r->knows_environments ||
+        objects_find(&r->environments, KIND(ENVIRONMENT), span_text(name)))
+        return EXIT_DONE;
+    return cli_complain(EXIT_REFUSED, "environment %s not found; see confman environment list",
+                        name);
+}
+
 /* The manifest comes last. Without it, an incomplete export cannot be applied. */
 int directory_export(const struct options *o, struct arena *arena)
 {
@@ -258,6 +272,8 @@ int directory_export(const struct options *o, struct arena *arena)
         status = directory_read_cluster(&r);
     if (status == EXIT_DONE)
         status = check_names(&r);
+    if (status == EXIT_DONE)
+        status = check_environment(&r);
     if (status == EXIT_DONE)
         status = make_folder(folder);
     if (status == EXIT_DONE)

@@ -393,7 +393,8 @@ static int check_write(struct run *r, const struct planned *c)
                      prefix[0] ? "" : "?dry_run=true");
     int status = directory_request(r, c->after ? "PUT" : "DELETE", path,
                                    c->after ? c->after->value : SPAN_NONE, &answer);
-    if (status == EXIT_REFUSED && r->http_status != 403)
+    bool is_apply = strcmp(r->options.of->name, "apply") == 0; /* plan accepts a 403 */
+    if (status == EXIT_REFUSED && (r->http_status != 403 || is_apply))
         cli_complain(status, "%s is refused:", directory_label(c->kind, c->name, &r->scratch));
     if (status == EXIT_DONE && c->kind == KIND(SCHEMA) && c->after)
         directory_check_stored(r, c->after, jdoc_get(answer, "values"));
@@ -541,7 +542,21 @@ const char *directory_explain_obstacle(struct run *r, bool rollout)
                         SPAN_ARG(jdoc_get_text(answer, "detail")));
 }
 
-static const char *advise(struct run *r)
+/* Checks the steps as a plain apply does, without adding the findings to the plan. */
+static bool lacks_approvals(struct run *r)
+{
+    const size_t unchecked = r->unchecked, warnings = r->warnings.n;
+    bool hushed = cli_hush(true);
+    int status = directory_check_steps(r, false);
+    cli_hush(hushed);
+    r->unchecked = unchecked;
+    r->warnings.n = warnings;
+    return status == EXIT_REFUSED && span_is(r->error_code, "guard_approvals");
+}
+
+/* Sets r->advice. Refuses changes that need a draft and cannot form one, since no apply can make
+ * them. A rollout differs in that --now bypasses it. */
+static int advise(struct run *r)
 {
     const struct checker plain = { .run = r };
     const struct jdoc *answer;
@@ -553,12 +568,15 @@ static const char *advise(struct run *r)
     /* A guard lets some changes pass, such as switching a flag off. */
     if ((!draft && !rollout) ||
         (r->steps.n == 1 && dry_run(&plain, r->steps.items[0], "", &answer) == EXIT_DONE))
-        return NULL;
+        return EXIT_DONE;
     const char *demand = draft ? "A guard asks for approvals" : "A guard requires a rollout";
     const char *obstacle = directory_explain_obstacle(r, !draft);
-    return obstacle
-               ? arena_format(r->arena, "%s, but %s", demand, obstacle)
-               : arena_format(r->arena, "%s: apply with --%s", demand, draft ? "draft" : "rollout");
+    if (draft && obstacle && lacks_approvals(r))
+        return cli_complain(EXIT_REFUSED, "a guard asks for approvals, but %s", obstacle);
+    r->advice = obstacle ? arena_format(r->arena, "%s, but %s", demand, obstacle)
+                         : arena_format(r->arena, "%s: apply with --%s", demand,
+                                        draft ? "draft" : "rollout");
+    return EXIT_DONE;
 }
 
 /* ---- saved plans ---- */
@@ -622,6 +640,10 @@ static int plan(struct run *r)
         r->forbidden = status == EXIT_REFUSED && r->http_status == 403;
         status = r->forbidden ? EXIT_DONE : directory_print_refusal(r, status);
     }
+    if (status == EXIT_DONE && !r->forbidden) {
+        find_reach_of_each(r);
+        status = advise(r);
+    }
     cli_record(NULL);
     r->messages = arena_take(r->arena, &messages);
     if (!prepared) {
@@ -629,10 +651,6 @@ static int plan(struct run *r)
         return status;
     }
     bool valid = status == EXIT_DONE;
-    if (valid && !r->forbidden) {
-        find_reach_of_each(r);
-        r->advice = advise(r);
-    }
     if (o->json)
         (void)write_plan(r, valid, NULL);
     else if (option_flag(o, "markdown"))
