@@ -34,7 +34,6 @@ DOCUMENTED = {
     **dict.fromkeys(("audit_non_hmac_request_keys", "audit_non_hmac_response_keys",
                      "passthrough_request_headers", "allowed_response_headers"), lambda _: ABSENT),
     **dict.fromkeys(("created_by", "deleted_by", "last_updated_by"), lambda _: None),
-    "allowed_entity_aliases": lambda value: value or None,
     "options": lambda value: value or {},
 }
 

@@ -77,6 +77,7 @@ class TerraformTest(unittest.TestCase):
             "auth/a/role/r": dict(bind_secret_id=True),
             "auth/u/users/u": dict(password="pw"),
             "auth/token/roles/r": {},
+            "auth/token/roles/empty": dict(allowed_entity_aliases=[]),
             "auth/j/config": dict(jwt_validation_pubkeys=[self.public_key]),
             "auth/j/role/r": dict(role_type="jwt", user_claim="sub", bound_subject="s"),
             "auth/k/config": dict(kubernetes_host=self.kubernetes,

@@ -409,6 +409,9 @@ bool vault_on_token_role(struct vault_work *w)
         return false;
     const char *suffix = jsonr_get_string(role, "path_suffix");
     vault_set(role, "name", w->names.name);
+    /* Only an empty value gets here. Vault returns null until the field is written. */
+    if (json_object_get(w->given, "allowed_entity_aliases"))
+        json_object_set_new(role, "allowed_entity_aliases", json_array());
     return (!suffix[0] || vault_check_name(w, suffix)) && vault_check_role(w, role) &&
            vault_save_record(w, w->key, role);
 }
