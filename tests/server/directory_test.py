@@ -892,7 +892,8 @@ class Guards(DirectoryTest):
                 (dict(flags={"f": dict(FLAG, defaultVariant="on")}), "(with|add) --rollout")):
             self.write(**fields)
             plan = self.attempt("plan", "tree", status=1 if "split" in advice else DRIFT)
-            for text in (plan.stderr or plan.stdout, self.attempt("apply", "tree", status=1).stderr):
+            for text in (plan.stderr or plan.stdout,
+                         self.attempt("apply", "tree", status=1).stderr):
                 self.assertRegex(text.splitlines()[-1], advice)
         self.write(flags={"f2": dict(FLAG, state="DISABLED")})
         self.assertNotIn("A guard", self.attempt("plan", "tree", status=DRIFT).stdout)
