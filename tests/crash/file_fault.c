@@ -318,7 +318,7 @@ static enum err open_inode(const char *path, enum file_mode mode, size_t *inode)
         return ERR_OK;
     }
     CHECK(disk.n_inodes < INODES_MAX); /* one that is truncated is as good as a new one */
-    disk.inodes[ *inode = disk.n_inodes++] = (struct inode){ NULL };
+    disk.inodes[*inode = disk.n_inodes++] = (struct inode){ NULL };
     change("", base(path), *inode);
     return ERR_OK;
 }
