@@ -57,6 +57,13 @@ class GuardAuthorityTest(unittest.TestCase):
                            ("txn", {"success": [{"request_range": key}]})):
             self.call(user, "POST", "/v3/kv/" + verb, body, status)
 
+    def test_an_override_needs_no_read_above(self):
+        user = self.user("ci", {self.prod: "publish"})
+        self.call("root", "PUT", "/v1/flags/f?environment=" + self.base, OFF)
+        change = {"kind": "flag", "key": "f", "environment": self.prod, "value": {"percentage": 5}}
+        draft = self.call(user, "POST", "/v1/drafts", {"changes": [change]})
+        self.call(user, "POST", f"/v1/drafts/{draft['id']}:publish", {})
+
     def test_environments_named_like_kinds(self):
         for kind in ("config", "flag", "flagset"):
             with self.subTest(kind):

@@ -63,6 +63,26 @@ class LateGuardTest(unittest.TestCase):
             self.assertEqual("rollout start --draft" in str(answer), bool(code), answer)
             self.assertEqual(self.call("GET", path)["state"], "open" if code else "scheduled")
 
+    def test_a_kill_switch_in_an_ancestor_stops_a_draft(self):
+        off = dict(ON, state="DISABLED")
+        self.call("PUT", "flags/launch?environment=next", ON)
+        self.call("PUT", "environments/live", {"parent": "base"})
+        override = {"kind": "flag", "key": "launch", "environment": "live", "value": ON}
+        parent = {"kind": "environment", "key": "live", "value": {"parent": "next"}}
+
+        def write(value):
+            self.call("POST", "txn", {"changes": [dict(override, environment="base", value=value)]})
+        for change, before in ((override, FLAG), (override, off), (parent, FLAG), (parent, off)):
+            write(before)
+            path = "drafts/%d" % self.call("POST", "drafts", {"changes": [change]})["id"]
+            self.call("POST", path + ":schedule", {"at": "2099-01-01T00:00:00Z"})
+            write(off)
+            self.assertEqual(len(self.call("GET", path)["conflicts"]), 1)
+            self.assertIn("switched off", str(self.call("POST", path + ":publish", {}, "conflict")))
+            self.call("POST", path + ":cancel", {})
+        self.call("PUT", path, {"changes": [override]})
+        self.call("POST", path + ":publish", {})
+
     def test_a_draft_that_deletes_too_much_cannot_be_scheduled(self):
         for key in "ab":
             self.call("PUT", "config/d/" + key, {"value": 1})

@@ -162,14 +162,18 @@ struct rewriter {
     struct change_set *scheduled; /* see draft_find_scheduled_flags; loaded on first use */
 };
 
-static bool is_scheduled(struct rewriter *r, const struct kv *kv, struct span key,
+static bool is_scheduled(struct rewriter *r, const struct kv *kv, const struct change *x,
                          struct arena *arena)
 {
     if (!r->scheduled)
         r->scheduled = draft_find_scheduled_flags(kv, arena);
-    for (size_t i = 0; i < r->scheduled->n; i++)
-        if (span_equal(r->scheduled->items[i].key, key))
+    for (size_t i = 0; i < r->scheduled->n; i++) {
+        const struct change *s = &r->scheduled->items[i];
+        bool is_prefix = s->key.data[s->key.len - 1] == '/'; /* all flags of an environment */
+        if ((is_prefix ? span_starts(x->key, s->key) : span_equal(x->key, s->key)) &&
+            !(s->before && draft_key_is_newer(x->before, s->before)))
             return true;
+    }
     return false;
 }
 
@@ -182,7 +186,7 @@ static bool must_rewrite(struct rewriter *r, const struct change_set *c, const s
         return false;
     return change_ends_rollout(c, x->key, x->value, arena) ||
            (r->when == REWRITE_FOR_DRAFTS && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
-            flagset_kills(x->value, arena) && is_scheduled(r, kv, x->key, arena));
+            flagset_kills(x->value, arena) && is_scheduled(r, kv, x, arena));
 }
 
 static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewrite when,

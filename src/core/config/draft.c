@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/number.h"
+#include "core/config/draft_conflicts.h"
 #include "core/config/impact.h"
 #include "core/config/share.h"
 #include "core/rollout/rollout.h"
@@ -462,15 +463,21 @@ static void add_approvals_error(struct change_set *c, const struct draft *d, siz
                            note));
 }
 
-static void require_no_new_events(struct change_set *c, const struct draft *d, const struct kv *kv,
-                                  struct arena *arena)
+static void require_no_writes(struct change_set *c, struct span from, struct span to,
+                              const struct kv *kv)
 {
     CHECK(c->n_guards < CHANGE_GUARDS_MAX);
-    c->guards[c->n_guards++] = (struct kv_compare){ .key = draft_key(arena, d->id, "/0"),
-                                                    .range_end = draft_key(arena, d->id, "/:"),
+    c->guards[c->n_guards++] = (struct kv_compare){ .key = from,
+                                                    .range_end = to,
                                                     .target = KV_IF_MOD,
                                                     .result = KV_IF_LESS,
                                                     .number = kv_revision(kv) + 1 };
+}
+
+static void require_no_new_events(struct change_set *c, const struct draft *d, const struct kv *kv,
+                                  struct arena *arena)
+{
+    require_no_writes(c, draft_key(arena, d->id, "/0"), draft_key(arena, d->id, "/:"), kv);
 }
 
 /* If a large draft leaves no room for one compare per approval, one range covers all events. */
@@ -478,7 +485,8 @@ static void require_approvals_unchanged(struct change_set *c, const struct draft
                                         const struct kv *kv, const struct draft_event **approvals,
                                         size_t n, struct arena *arena)
 {
-    size_t others = c->n + 2 /* the record and state */ + CONFIG_RULE_COMPARES + FENCE_COMPARES_MIN;
+    size_t others = c->n + c->n_guards + 2 /* the record and state */ + CONFIG_RULE_COMPARES +
+                    FENCE_COMPARES_MIN;
     if (others + n <= KV_OPS_MAX) {
         for (size_t i = 0; i < n; i++)
             add_compare(c, arena_copy(arena, kv_key(approvals[i]->stands)), approvals[i]->stands);
@@ -511,6 +519,24 @@ static void check_approvals(struct change_set *c, struct draft *d, const struct 
                                 given < (size_t)g.approvals ? given : (size_t)g.approvals, arena);
 }
 
+static void check_conflicts(struct change_set *c, const struct draft *d, const struct kv *kv,
+                            struct arena *arena)
+{
+    struct draft_conflicts found = draft_find_conflicts(c, d, kv, arena);
+    for (size_t i = 0; i < c->n; i++)
+        if (found.why[i])
+            change_error(c, ERR_CONFLICT, c->items[i].pointer, found.why[i]);
+    if (!found.first_replaced.len)
+        return;
+    /* A kill switch can be committed between this check and the draft's transaction. While guards
+     * exist, the fence detects that. Otherwise it takes a compare, which needs read permission. */
+    struct request read = { .type = REQUEST_RANGE };
+    read.range.key = found.first_replaced;
+    read.range.range_end = ARENA_JOIN(arena, found.last_replaced, SPAN("\0"));
+    if (!c->world->permits || c->world->permits(c->world->context, &read) == ERR_OK)
+        require_no_writes(c, read.range.key, read.range.range_end, kv);
+}
+
 /* Parses the items, and records an error for everything that prevents publishing the draft. */
 static void check_publishable(struct change_set *c, struct draft *d, const struct kv *kv,
                               struct arena *arena)
@@ -520,10 +546,7 @@ static void check_publishable(struct change_set *c, struct draft *d, const struc
     add_error_if_failed(c, draft_authorize_publish(c));
     if (d->state == DRAFT_PUBLISHED || d->state == DRAFT_REJECTED)
         add_error(c, ERR_DRAFT_STATE, "it is published, or rejected: it can be proposed anew");
-    for (size_t i = 0; i < c->n && i < d->base->n; i++)
-        if (draft_base_key_was_modified(d, i, kv, &c->items[i]))
-            change_error(c, ERR_CONFLICT, c->items[i].pointer,
-                         "it was changed since this was proposed");
+    check_conflicts(c, d, kv, arena);
     check_approvals(c, d, kv, arena);
 }
 
@@ -792,6 +815,18 @@ int64_t draft_scheduled_time_ms(const struct kv_version *due)
     return due_read(kv_key(due), &at_ms, &id) ? at_ms : 0;
 }
 
+/* Adds the flag `name`, or the prefix of all flags, in each ancestor of the environment. The
+ * item's `before` is the draft's record: a flag that is newer already conflicts with the draft. */
+static void add_inherited_flags(const struct kv *kv, const struct draft *d, struct span environment,
+                                struct span name, struct arena *arena, struct change_set *out)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    size_t levels = environment_load_chain(kv, environment, 0, arena, chain);
+    for (size_t i = 1; i < levels; i++)
+        *change_set_add_item(out, arena) =
+            (struct change){ .key = flagset_key(arena, chain[i], name), .before = d->record };
+}
+
 static void add_scheduled_flags(const struct kv *kv, const struct draft *d, struct arena *scratch,
                                 struct arena *arena, struct change_set *out)
 {
@@ -799,10 +834,18 @@ static void add_scheduled_flags(const struct kv *kv, const struct draft *d, stru
     draft_parse_changes(c, d, scratch);
     for (size_t i = 0; i < c->n && i < d->base->n; i++) {
         const struct change *x = &c->items[i];
-        if (span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
-            (x->deletes || !flagset_kills(x->value, scratch)) &&
-            !draft_base_key_was_modified(d, i, kv, x))
-            *change_set_add_item(out, arena) = (struct change){ .key = arena_copy(arena, x->key) };
+        struct span environment, name;
+        if (draft_base_key_was_modified(d, i, kv, x))
+            continue;
+        if (span_starts(x->key, keys_prefix(KEYS_ENV)))
+            add_inherited_flags(kv, d, span_from(x->key, keys_prefix(KEYS_ENV).len), SPAN_NONE,
+                                arena, out);
+        if (!span_starts(x->key, keys_prefix(KEYS_FLAG)) ||
+            (!x->deletes && flagset_kills(x->value, scratch)))
+            continue;
+        *change_set_add_item(out, arena) = (struct change){ .key = arena_copy(arena, x->key) };
+        if (!kv_get(kv, x->key, 0) && flagset_key_split(x->key, &environment, &name))
+            add_inherited_flags(kv, d, environment, name, arena, out);
     }
 }
 

@@ -2,6 +2,7 @@
 #include "api/rest/change/change.h"
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
+#include "core/config/draft_conflicts.h"
 
 /* What a list has of it too. */
 static void head_write(struct jsonw *w, const struct kv *kv, const struct draft *d)
@@ -63,11 +64,13 @@ static void approvals_write(struct jsonw *w, const struct change_set *c, const s
 }
 
 static void conflicts_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
-                            const struct draft *d)
+                            const struct draft *d, struct arena *arena)
 {
+    const char **why =
+        d->state == DRAFT_PUBLISHED ? NULL : draft_find_conflicts(c, d, kv, arena).why;
     jsonw_put_array(w, "conflicts");
-    for (size_t i = 0; i < c->n && i < d->base->n && d->state != DRAFT_PUBLISHED; i++) {
-        if (!draft_base_key_was_modified(d, i, kv, &c->items[i]))
+    for (size_t i = 0; why && i < c->n; i++) {
+        if (!why[i])
             continue;
         jsonw_object(w);
         change_name_write(w, c->items[i].key);
@@ -90,7 +93,7 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     events_write(w, d);
     jsonw_name(w, "changes");
     config_write_json(w, d->changes);
-    conflicts_write(w, &c, kv, d);
+    conflicts_write(w, &c, kv, d, arena);
     for (size_t i = 0; i < c.n; i++) /* if_version was asked for then, not now */
         c.items[i].has_version = c.items[i].must_exist = false;
     change_drop_unchanged(&c, kv, arena);

@@ -1,0 +1,60 @@
+/* Finds what keeps a draft from being published because it changed after the draft was proposed:
+ * one of the draft's own keys, or an inherited flag that was switched off. */
+#include "core/config/draft_conflicts.h"
+#include "core/config/impact.h"
+#include "core/flagset/flagset.h"
+
+/* Returns the impact of the items that can give an environment a flag from another key. */
+static const struct impact *impact_on_flags(const struct change_set *c, const struct kv *kv,
+                                            struct arena *arena)
+{
+    struct change_set *some = ARENA_NEW(arena, struct change_set);
+    some->world = c->world;
+    for (const struct change *x = c->items; x < c->items + c->n; x++)
+        if (span_starts(x->key, keys_prefix(KEYS_ENV)) ||
+            span_starts(x->key, keys_prefix(KEYS_FLAG)))
+            *change_set_add_item(some, arena) = *x;
+    return some->n ? impact_of_changes(some, kv, arena) : NULL;
+}
+
+/* True if an environment gets the flag from another key than before, and it is not switched off. */
+static bool replaces_flag(const struct impact_value *v, struct arena *arena)
+{
+    return v->kind == LINK_FLAG && v->source[IMPACT_BEFORE].len && v->source[IMPACT_AFTER].len &&
+           !span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) &&
+           !flagset_kills(v->stored[IMPACT_AFTER].value, arena);
+}
+
+static void add_replaced(struct draft_conflicts *all, struct span key, struct arena *arena)
+{
+    if (!all->first_replaced.len || span_compare(key, all->first_replaced) < 0)
+        all->first_replaced = arena_copy(arena, key);
+    if (span_compare(key, all->last_replaced) > 0)
+        all->last_replaced = arena_copy(arena, key);
+}
+
+struct draft_conflicts draft_find_conflicts(const struct change_set *c, const struct draft *d,
+                                            const struct kv *kv, struct arena *arena)
+{
+    struct draft_conflicts all = { .why = ARENA_ARRAY(arena, const char *, c->n + 1) };
+    struct arena scratch;
+    for (size_t i = 0; i < c->n && i < d->base->n; i++)
+        if (draft_base_key_was_modified(d, i, kv, &c->items[i]))
+            all.why[i] = "it was changed since this was proposed";
+    arena_open(&scratch, arena->alloc);
+    const struct impact *m = impact_on_flags(c, kv, &scratch);
+    for (const struct impact_value *v = m ? m->values : NULL; v; v = v->next) {
+        if (!replaces_flag(v, &scratch))
+            continue;
+        add_replaced(&all, v->source[IMPACT_BEFORE], arena);
+        const struct kv_version *old = kv_get(kv, v->source[IMPACT_BEFORE], 0);
+        if (!old || !draft_key_is_newer(old, d->record) || !flagset_kills(kv_value(old), &scratch))
+            continue;
+        for (size_t i = 0; i < c->n; i++)
+            if (!all.why[i] && span_equal(c->items[i].key, v->cause))
+                all.why[i] = "it would switch on an inherited flag that was switched off since "
+                             "this was proposed";
+    }
+    arena_close(&scratch);
+    return all;
+}

@@ -1,0 +1,13 @@
+/* draft_conflicts: finds the changes of a draft that conflict with writes since its proposal. */
+#pragma once
+#include "core/config/config.h"
+
+struct draft_conflicts {
+    const char **why; /* for each change, the reason for its conflict, or NULL */
+    /* The lowest and highest key of the flags that the draft replaces with others; may be empty. */
+    struct span first_replaced, last_replaced;
+};
+
+/* `c` must hold the draft's changes, in their original order. */
+struct draft_conflicts draft_find_conflicts(const struct change_set *c, const struct draft *d,
+                                            const struct kv *kv, struct arena *arena);
