@@ -46,6 +46,7 @@ class LateGuardTest(unittest.TestCase):
                 path, wave = self.change_guard_in_first_wave(name, before, dict(PLAN, **change))
                 held = self.until(path, lambda r, why=why: why in r.get("why", ""))
                 self.assertEqual(held["wave"], wave)
+                self.call("POST", path + ":next", {}, "rollout_state")
                 self.call("POST", path + ":abort", {})
 
     def test_a_plan_that_the_rollout_meets_lets_it_continue(self):

@@ -426,6 +426,16 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
     return why;
 }
 
+static const char *check_may_advance(const struct rollout *r, struct change_set *c,
+                                     const struct kv *kv, struct arena *arena)
+{
+    if (authorize_write(c, r->plan.draft > 0, arena) != ERR_OK)
+        return "the user who started it may no longer write its keys";
+    if (!load_values(r, c, kv, arena))
+        return "one of its new values is missing";
+    return check_reached_guards(r, c, kv, arena);
+}
+
 static const char *add_mixes(const struct rollout *r, const struct rollout_state *next,
                              const struct kv *kv, struct arena *arena, struct kv_txn *txn)
 {
@@ -453,12 +463,9 @@ const char *rollout_build_step_txn(const struct rollout *r, const struct rollout
     bool done = next->phase == ROLLOUT_DONE, opens = next->n_waves > r->state.n_waves;
     bool forward =
         done || opens || memcmp(next->bounds, r->state.bounds, sizeof(next->bounds)) != 0;
-    if (forward && authorize_write(c, r->plan.draft > 0, arena) != ERR_OK)
-        return "the user who started it may no longer write its keys";
-    if (forward) {
-        bool staged = load_values(r, c, kv, arena);
-        CHECK(staged); /* a rollout that lacks a new value is void and never gets here */
-        const char *why = check_reached_guards(r, c, kv, arena);
+    /* A skip is refused if the step that it asks for would be. */
+    if (forward || (next->skip && !r->state.skip)) {
+        const char *why = check_may_advance(r, c, kv, arena);
         if (why)
             return why;
     }

@@ -206,6 +206,9 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
         log_event(next, event);
         if (paused)
             return "it is paused: resume it first";
+        if (next->phase == ROLLOUT_HELD && span_is(next->gate, "write"))
+            return "its next step is refused, and that cannot be skipped: confman rollout status "
+                   "shows the reason";
         return lacks_approval(r) ? "the next wave needs an approval, which cannot be skipped"
                                  : NULL;
     case ROLLOUT_ABORT:
