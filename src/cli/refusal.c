@@ -193,6 +193,8 @@ void refusal_print_hint(const struct options *o, const char *code, const char *t
     const char *hint = hints[find_error(code, text)];
     if (strstr(text, "confirm_deletions="))
         hint = "add --confirm-deletions with that number to delete them";
+    if (strstr(text, "depend on a key that has a lease"))
+        hint = "write that key again without a lease";
     if (strstr(text, "no gRPC at this address"))
         hint = "--endpoint names a port for metrics or probes; give the port for clients";
     if (may_be_placeholder(o, find_error(code, text)))

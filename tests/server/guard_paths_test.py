@@ -140,7 +140,7 @@ class PathsTest(Base):
         self.assertIn(self.p + "n has a lease", str(refusal))
         self.put("g/a", "plain")
         self.guard("g/", refuse_raw=True)
-        self.put("g/a", "${%sn}" % self.p, code="guard_raw")
+        self.assertIn("lease", self.put("g/a", "${%sn}" % self.p, code="guard_raw")["detail"])
         self.put("n", "2")
         self.put("g/a", "${%sn}" % self.p)
         self.call("POST", "/v3/lease/revoke", {"ID": lease})

@@ -476,7 +476,7 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
             refuses = w.guard.refuse_raw;
         if (refuses && impact_adds_lease(&all, v, c->scratch))
             add_guard_error(c, &w, ERR_GUARD_RAW,
-                            "a guard refuses raw writes, and the value would depend on a key that "
+                            "its guard has refuse_raw, and the value would depend on a key that "
                             "has a lease: write that key without a lease first");
         arena_reset(c->scratch);
     }
@@ -888,4 +888,6 @@ void config_validate_request(const struct config_callbacks *world,
                 : e != ERR_OK ? OUTCOME_RULE_VIOLATED
                               : OUTCOME_PLANNED;
     out->err = may != ERR_OK ? may : e;
+    if (out->err == ERR_GUARD_RAW) /* the error's own text is about raw writes */
+        out->detail = "a guarded value cannot depend on a key that has a lease";
 }

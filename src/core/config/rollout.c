@@ -184,8 +184,9 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
             return refuse(out, ERR_ROLLOUT_INVALID,
                           key_error_message(
                               x->key,
-                              "a rollout cannot create or delete a flag; create it switched off "
-                              "in this environment first",
+                              "a rollout cannot create or delete a flag; first create it in this "
+                              "environment, as an unchanged copy if it is inherited, and switched "
+                              "off if it is new",
                               arena));
         if (other)
             return refuse(out, ERR_ROLLOUT_OVERLAPS,
