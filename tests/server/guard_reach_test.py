@@ -77,6 +77,14 @@ class ReachTest(CommandTest):
             self.assertEqual("Spring" in notes, status == 200)
             self.put(status, "application/timeout", status)
 
+    def test_notes_on_documents_and_waves(self):
+        each = {"flags": True, "rollout": {"waves": [{"each": "zone"}]}}
+        for name, guard, expected in (
+                ("app/db", {"approvals": 1}, ["documents"]), ("app/", {"approvals": 1}, []),
+                ("app/db/", {"rollout": True}, ["documents"]), ("app", each, ["flags alone"])):
+            notes = self.attempt("guard", "set", name, "-", status=0, text=json.dumps(guard)).stderr
+            self.assertEqual([x for x in ("documents", "flags alone") if x in notes], expected)
+
     def test_schemas_hold_for_resolved_values(self):
         self.put(200, "n", "ok")
         self.put(200, "m", "too long")

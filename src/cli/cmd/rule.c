@@ -54,19 +54,51 @@ static void note_gaps(const json_t *answer)
         fputs("note: this guard does not cover flags; \"flags\": true includes them\n", stderr);
 }
 
+static bool requires_review(const json_t *guard)
+{
+    const json_t *rollout = json_object_get(guard, "rollout");
+    return jsonr_get_integer(guard, "approvals") || (rollout && !json_is_false(rollout));
+}
+
+/* A document merges a JSON object with the keys below it, so keys outside the guard can set fields
+ * of the guarded part. */
+static void note_documents(const char *name, const json_t *guard)
+{
+    const char *slash = strchr(name, '/');
+    if (slash && slash[1] && requires_review(guard))
+        fprintf(stderr,
+                "note: documents merge a JSON object with the keys below it, so keys outside this "
+                "guard can set its fields; if applications read documents, guard all of %.*s\n",
+                (int)(slash + 1 - name), name);
+}
+
+static void note_flag_waves(const json_t *guard)
+{
+    const json_t *waves = json_object_get(json_object_get(guard, "rollout"), "waves"), *wave;
+    bool each = false;
+    size_t i;
+    json_array_foreach(waves, i, wave)
+    {
+        each = each || json_object_get(wave, "each");
+    }
+    if (each && jsonr_get_bool(guard, "flags"))
+        fputs(
+            "note: a rollout of flags alone cannot start with this plan, because \"each\" applies "
+            "only to configs; use \"where\" or \"percent\"\n",
+            stderr);
+}
+
 /* Spring's clients also read the profile "default", whatever their environment inherits from. */
 static void note_spring(const char *name, const json_t *guard)
 {
     const json_t *environments = json_object_get(guard, "environments"), *one;
-    const json_t *rollout = json_object_get(guard, "rollout");
-    bool reviews = jsonr_get_integer(guard, "approvals") || (rollout && !json_is_false(rollout));
     bool covers_default = !environments;
     size_t i;
     json_array_foreach(environments, i, one)
     {
         covers_default = covers_default || span_is(jsonr_span(one), "default");
     }
-    if (reviews && !covers_default && (!*name || strchr(name, '/')))
+    if (requires_review(guard) && !covers_default && (!*name || strchr(name, '/')))
         fputs("note: Spring Cloud Config clients also read environment default, even without "
               "inheritance; if you have any, add default to \"environments\" and guard "
               "application/ too\n",
@@ -175,6 +207,8 @@ static int set(const struct options *o, struct arena *arena)
         puts("OK");
         note_gaps(answer);
         note_spring(o->args[1], json_object_get(answer, "guard"));
+        note_documents(o->args[1], json_object_get(answer, "guard"));
+        note_flag_waves(json_object_get(answer, "guard"));
         note_names(o, json_object_get(answer, "guard"));
         if (values)
             print_values(values);
