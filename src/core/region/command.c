@@ -202,7 +202,7 @@ static enum err do_stable(struct execution *x)
         region_is_catching_up(s, x->c->group) || !region_vector_covers(&g->applied, &v))
         return ERR_REGION_PENDING;
     state_advance_stable_vector(s, x->c->group, &v);
-    state_drop_stable_tombstones(s, x->c->group);
+    state_drop_stable_tombstones(s, x->c->group, x->now_ms);
     state_forget_requests(s, x->now_ms - REGION_REQUEST_MS);
     return ERR_OK;
 }

@@ -1,9 +1,17 @@
 /* Holds the entries that are not in the key-value store: tombstones, users, roles and CRDT parts.
  * Compaction drops deletions from the store, so tombstones are kept here until every region has
- * them. A removed entry stays in its list while a pinned snapshot may still visit it. */
+ * them. A removed entry stays in its list while a pinned snapshot may still visit it.
+ *
+ * A removed region may be alive and have removed this one too. If this side then rejoins that one,
+ * its records since the split are discarded, and only their tombstones can make the deletions
+ * conflicts and the revocations win. So tombstones are held longer while a region is removed. */
 #include "core/region/state_int.h"
 
-enum { COLLECT_MAX = 20000 }; /* the most tombstones that one command drops */
+enum {
+    COLLECT_MAX = 20000,            /* the most tombstones that one command drops */
+    HOLD_MS = 7 * 24 * 3600 * 1000, /* as long as regions try to reach a removed one */
+    HOLD_MAX = 50000,               /* per list, for revocation markers and for other tombstones */
+};
 
 struct extra_name {
     uint8_t space;
@@ -106,6 +114,7 @@ void non_kv_item_remove(struct region_state *s, struct non_kv_item *x)
         return;
     tree_remove(tree_of(s, x), &(struct extra_name){ x->space, span_of(x->bytes, x->key_len) });
     s->tombstones -= !x->value_len;
+    s->held -= x->held;
     x->until = ++s->tick;
     VEC_PUSH(&s->ended, s->alloc, x);
 }
@@ -131,8 +140,8 @@ static void append(struct region_state *s, struct non_kv_item *x, const struct e
 bool non_kv_item_update(struct region_state *s, struct non_kv_item *x, const struct entry *e,
                         struct kv_stamp stamp)
 {
-    if (!x || x->until || s->pins.n || x->key_len != e->key.len || x->author_len != e->author.len ||
-        x->value_len != e->value.len)
+    if (!x || x->until || x->held || s->pins.n || x->key_len != e->key.len ||
+        x->author_len != e->author.len || x->value_len != e->value.len)
         return false;
     unlink_extra(s, x);
     append(s, x, e, stamp);
@@ -155,27 +164,79 @@ void non_kv_item_add(struct region_state *s, uint32_t group, const struct entry 
     s->tombstones += !x->value_len;
 }
 
-static void collect_tombstones(struct region_state *s, struct non_kv_item *x,
-                               const struct region_vector *stable, size_t *budget)
+/* ---- dropping tombstones ---- */
+
+/* True if a region was removed without its consent, and is not back. */
+static bool has_removed_region(const struct region_table *t)
 {
-    for (; x && *budget; x = x->next) {
+    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
+        if ((e->why == REGION_END_REMOVED || e->why == REGION_END_EXPELLED) &&
+            region_find(t, e->name) < 0)
+            return true;
+    return false;
+}
+
+static void count_as_held(struct region_state *s, struct non_kv_item *x)
+{
+    s->held += !x->held;
+    x->held = true;
+}
+
+void non_kv_item_count_if_held(struct region_state *s, struct non_kv_item *x)
+{
+    struct entry e = entry_from_non_kv_item(s, x);
+    const struct group *g = &s->groups[x->list == AUTH_LIST ? AUTH_GROUP : x->list];
+    if (!x->value_len && !e.fate && entry_is_in_vector(&e, &g->stable))
+        count_as_held(s, x);
+}
+
+static void note_forgotten(struct region_state *s, uint32_t group, const struct entry *e)
+{
+    struct row *row = state_find_stream(s, group, e->origin);
+    if (s->rewind_rules && row && e->number > row->forgotten)
+        row->forgotten = e->number;
+}
+
+struct collection {
+    uint32_t group;
+    bool holds;
+    int64_t now_ms;
+    size_t budget;
+};
+
+/* To hold the newest tombstones, the list is scanned from its end. Markers have a limit of their
+ * own, so that deletions of plain keys cannot displace them. */
+static void collect_tombstones(struct region_state *s, const struct group *list,
+                               struct collection *c)
+{
+    size_t markers = 0, others = 0;
+    for (struct non_kv_item *x = c->holds ? list->last : list->first; x && c->budget;
+         x = c->holds ? x->prev : x->next) {
         bool hidden = x->space & SPACE_HIDDEN;
         if (x->until || (x->value_len && !hidden))
             continue;
         struct entry e = entry_from_non_kv_item(s, x);
-        if (hidden || (!e.fate && entry_is_in_vector(&e, stable))) {
-            non_kv_item_remove(s, x);
-            --*budget;
+        if (!hidden) {
+            if (e.fate || !entry_is_in_vector(&e, &s->groups[c->group].stable))
+                continue;
+            size_t *n = entry_is_marker(&e) ? &markers : &others;
+            if (c->holds && c->now_ms - region_hlc_ms(e.hlc) < HOLD_MS && ++*n <= HOLD_MAX) {
+                count_as_held(s, x);
+                continue;
+            }
+            note_forgotten(s, c->group, &e);
         }
+        non_kv_item_remove(s, x);
+        c->budget--;
     }
 }
 
-void state_drop_stable_tombstones(struct region_state *s, uint32_t group)
+void state_drop_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms)
 {
-    struct group *g = &s->groups[group];
-    size_t budget = COLLECT_MAX;
-    collect_tombstones(s, g->first, &g->stable, &budget);
+    struct collection c = { group, s->rewind_rules && has_removed_region(state_table(s)), now_ms,
+                            COLLECT_MAX };
+    collect_tombstones(s, &s->groups[group], &c);
     if (group == AUTH_GROUP)
-        collect_tombstones(s, s->groups[AUTH_LIST].first, &g->stable, &budget);
-    g->unswept = budget == 0;
+        collect_tombstones(s, &s->groups[AUTH_LIST], &c);
+    s->groups[group].unswept = c.budget == 0;
 }

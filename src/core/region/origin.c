@@ -25,7 +25,9 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
             g->rows.items[kept++] = g->rows.items[i];
     g->rows.n = kept;
     uint32_t index = state_add_stream(s, group, origin);
+    uint64_t forgotten = s->rows.items[old].forgotten;
     s->rows.items[index].chain = to.chain;
+    s->rows.items[index].forgotten = forgotten < to.number ? forgotten : to.number;
     region_vector_close(&s->rows.items[old].seen, s->alloc);
     region_vector_set(&g->applied, s->alloc, origin, to.number);
     if (region_vector_get(&g->stable, origin) > to.number)
@@ -124,8 +126,11 @@ static void reconcile_row_with_table(struct region_state *s, struct row row,
 
 void origin_on_table_changed(struct region_state *s, struct before_table before)
 {
-    for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
+    for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         merge_abort_comparison(s, group);
+        /* A removed region may be back, so that tombstones need not be held any longer. */
+        s->groups[group].unswept |= s->rewind_rules;
+    }
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
             reconcile_row_with_table(s, s->rows.items[i], before);

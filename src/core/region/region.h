@@ -183,7 +183,7 @@ const struct region_vector *region_vector_seen_by(const struct region_state *s, 
 uint64_t region_last_hlc(const struct region_state *s);
 /* Returns the cluster id that the last command with one carried, or 0. */
 uint64_t region_cluster_id(const struct region_state *s);
-size_t region_tombstones(const struct region_state *s); /* number kept in memory */
+size_t region_tombstones(const struct region_state *s); /* those that wait for other regions */
 
 /* A record that the last command applied, whether written in this region or another. */
 struct region_written {

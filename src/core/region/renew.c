@@ -75,6 +75,24 @@ uint64_t region_sync_unverified_groups(const struct region_sync *y, struct span 
     return groups;
 }
 
+bool region_sync_would_lose_deletions(const struct region_sync *y, struct span gossip)
+{
+    const struct region_state *s = *y->state;
+    struct region_table t, next;
+    struct arena arena;
+    bool loses = false;
+    arena_open_small(&arena, y->alloc);
+    bool readable = s && regions_gossip_tables(gossip, &arena, &t, &next);
+    for (size_t i = 0; readable && !loses && i < s->rows.n; i++) {
+        const struct row *row = &s->rows.items[i];
+        const struct region_ended *e = region_find_retired_origin(&t, row->group, row->origin);
+        loses = !row->fate && region_find_origin(&t, row->origin) < 0 &&
+                row->forgotten > (e ? e->last : 0);
+    }
+    arena_close(&arena);
+    return loses;
+}
+
 /* ---- restamping ---- */
 
 /* True if some other region's last heartbeat covers the record, and so its timestamp. */

@@ -15,7 +15,7 @@ struct region_pin *region_state_save(struct region_state *s, struct buf *out)
         buf_u8(out, row->fate);
         buf_u64(out, row->origin);
         buf_u64(out, row->chain);
-        buf_varint(out, row->cut);
+        buf_varint(out, row->fate ? row->cut : row->forgotten);
         buf_varint(out, row->ahead.number);
         buf_u64(out, row->ahead.chain);
         region_vector_encode(&row->seen, out);
@@ -69,7 +69,7 @@ static void load_row(struct region_state *s, struct take *in)
     row.fate = take_byte(in, FATE_REISSUE);
     row.origin = take_id(in);
     row.chain = take_id(in);
-    row.cut = take_number(in);
+    *(row.fate ? &row.cut : &row.forgotten) = take_number(in);
     row.ahead.number = take_number(in);
     row.ahead.chain = take_id(in);
     load_vector(s, in, &row.seen);
@@ -127,6 +127,7 @@ enum err region_load_entries(struct region_state *s, struct span *bytes)
         const struct region_rule *rule = entry_rule(s, &e);
         non_kv_item_add(s, rule && rule->since ? rule->group : s->rows.items[row].group, &e,
                         (struct kv_stamp){ e.hlc, e.number << ROW_BITS | row });
+        non_kv_item_count_if_held(s, non_kv_item_find(s, e.space, e.key));
     }
     *bytes = in.rest;
     return ERR_OK;

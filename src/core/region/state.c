@@ -293,7 +293,7 @@ uint64_t region_cluster_id(const struct region_state *s)
 
 size_t region_tombstones(const struct region_state *s)
 {
-    return s ? s->tombstones : 0;
+    return s ? s->tombstones - s->held : 0;
 }
 
 uint64_t region_vector_reset_count(const struct region_state *s)

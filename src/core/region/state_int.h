@@ -44,6 +44,8 @@ struct row {
     struct region_vector seen;
     struct tail ahead; /* the furthest record whose writes were copied here by anti-entropy */
     uint64_t cut;      /* records after this number were discarded, if `fate` is nonzero */
+    /* The newest record whose tombstones this region has dropped, if `fate` is zero. */
+    uint64_t forgotten;
     uint32_t group;
     uint8_t fate;
 };
@@ -63,6 +65,7 @@ struct non_kv_item {
     uint32_t author_len;
     uint32_t value_len; /* 0 for a tombstone */
     uint8_t space, list;
+    bool held; /* counted in region_state.held */
     uint8_t bytes[];
 };
 
@@ -105,6 +108,7 @@ struct region_state {
     uint64_t tick;
     VEC(struct region_pin *) pins;
     VEC(struct non_kv_item *) ended; /* removed entries that an open snapshot may still visit */
+    size_t held; /* the tombstones that are kept only because a region was removed */
     struct region_counts counts;
     uint32_t repairs_asked; /* table positions of the regions that have asked for a repair */
     /* The store's revision before the unfinished anti-entropy comparisons began; 0 if unknown. */
@@ -115,7 +119,7 @@ struct region_state {
     bool revocation_rules; /* see region_set_revocation_rules */
     bool cascade_rules;    /* see region_set_cascade_rules */
     bool vault_rules;      /* see region_set_vault_rules */
-    bool rewind_rules;     /* see region_set_fork_eras */
+    bool rewind_rules;     /* see region_set_rewind_rules */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;
@@ -235,7 +239,9 @@ void non_kv_item_remove(struct region_state *s, struct non_kv_item *x); /* x may
 void non_kv_items_free_removed(struct region_state *s); /* does nothing while a snapshot is open */
 /* Drops a batch of the tombstones that every region of the group has, and of the hidden entries.
  * The group must not be catching up. */
-void state_drop_stable_tombstones(struct region_state *s, uint32_t group);
+void state_drop_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms);
+/* Restores region_state.held for an item that was loaded from a checkpoint. */
+void non_kv_item_count_if_held(struct region_state *s, struct non_kv_item *x);
 
 /* ---- hidden.c: entries that a comparison has overwritten ahead of the version vector ---- */
 

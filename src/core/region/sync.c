@@ -184,7 +184,7 @@ static void expel_silent(struct region_sync *y, const struct region_state *s)
     size_t n = 0;
     uint32_t silent = 0;
     bool news = false, first = true;
-    if (!y->set.tombstones_max || s->tombstones < y->set.tombstones_max)
+    if (!y->set.tombstones_max || region_tombstones(s) < y->set.tombstones_max)
         return;
     for (size_t i = 0; i < t->n_regions; i++) {
         const struct peer *p = sync_peer_find(y, t->regions[i].name);

@@ -87,6 +87,9 @@ void region_sync_on_stream_gone(struct region_sync *y, struct span region, uint3
  * applied here may differ from those that the other regions have under the same numbers. Returns a
  * bit for each group id in which the cumulative hashes do not rule that out. */
 uint64_t region_sync_unverified_groups(const struct region_sync *y, struct span gossip);
+/* True if adopting the table of the other side of a split would discard records whose tombstones
+ * are gone. Their deletions and revocations would be undone without a conflict. */
+bool region_sync_would_lose_deletions(const struct region_sync *y, struct span gossip);
 
 /* ---- operator requests ---- */
 

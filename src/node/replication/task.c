@@ -549,6 +549,13 @@ static void rejoin_begin(struct region *r, struct region_task_run *t)
         end_task(t, ERR_REGION_UNKNOWN);
         return;
     }
+    if (c && !t->task.force && region_sync_would_lose_deletions(r->sync, buf_all(&c->word))) {
+        EXPLAIN(t, "this region no longer remembers all that it deleted or revoked since the "
+                   "split, so users, permissions, secrets and keys may come back without a "
+                   "conflict. Export what you need to compare them, and add --force");
+        end_task(t, ERR_REGION_SPLIT);
+        return;
+    }
     if (t->task.region.len)
         region_sync_trust_source(r->sync, t->task.region);
     if (c) {

@@ -337,6 +337,64 @@ static void new_home_revokes(void)
     check_outcome(B);
 }
 
+/* A and B remove each other, and A is the side that will be given up. */
+static void remove_each_other(void)
+{
+    isolate(A);
+    HOLDS(!remove_region(B, A, true));
+    HOLDS(!change(A, (struct region_change){ .kind = REGION_CHANGE_REMOVE,
+                                             .force = true,
+                                             .name = site_name(B),
+                                             .names = (struct span[]){ site_name(C) },
+                                             .n_names = 1 }));
+    run(3000);
+}
+
+static struct span gossip_to_a(void)
+{
+    struct buf b;
+    buf_open(&b, &world.heap);
+    regions_gossip_encode(site_table(B), site_name(A), &b);
+    return arena_take(&world.arena, &b);
+}
+
+static void revokes_during_split(void)
+{
+    set_up();
+    put(A, "r/k");
+    settle();
+    remove_each_other();
+    revoke_all(A);
+    int deletion = put(A, "-r/k");
+    run(3000);
+    site_restart(A);
+    HOLDS(!region_tombstones(site_state(A)));
+    HOLDS(!region_sync_would_lose_deletions(world.sites[A].sync, gossip_to_a()));
+    HOLDS(!site_command(A, (struct region_command){
+                               .kind = REGION_DO_GOSSIP, .flag = true, .bytes = gossip_to_a() }));
+    HOLDS(!change(A, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    settle();
+    for (int i = A; i <= C; i++) {
+        check_users(i, false);
+        check_keys(i, false);
+    }
+    HOLDS(has_conflict(A, deletion, "expelled"));
+}
+
+static void split_outlasts_tombstones(void)
+{
+    set_up();
+    remove_each_other();
+    revoke_all(A);
+    world.sites[A].skew_ms = INT64_C(8) * 24 * 3600 * 1000;
+    run(3000);
+    store(A, CONFIG, SPAN("later"));
+    run(3000);
+    site_restart(A);
+    HOLDS(region_sync_would_lose_deletions(world.sites[A].sync, gossip_to_a()));
+    site_kill(A);
+}
+
 /* B gets the old home's writes by anti-entropy from C, where they have already lost. */
 static void through_third_region(int revoker)
 {
@@ -560,6 +618,8 @@ const struct directed directed_homes[] = {
     CASE(new_home_revokes_compared),
     CASE(expelled_home_revokes),
     CASE(expelled_home_creates_again),
+    CASE(revokes_during_split),
+    CASE(split_outlasts_tombstones),
     CASE(created_again_before_failover),
     CASE(granted_again_before_failover),
     CASE(random_homes),

@@ -315,9 +315,12 @@ static bool pair_equal(int i, int j, uint32_t group)
         struct region_entry x = region_entry(site_state(i), key),
                             y = region_entry(site_state(j), key);
         MUST(shown(i, world.keys[k]) == world.sites[i].disk.mirror[k] - 1, "P17");
+        /* While a region is removed, one region may hold a tombstone that another has dropped. */
+        bool stamps_differ =
+            (x.version || (x.hlc && y.hlc)) && (x.hlc != y.hlc || x.origin != y.origin);
         if (group_of(world.keys[k]) == group &&
-            (shown(i, world.keys[k]) != shown(j, world.keys[k]) || x.hlc != y.hlc ||
-             x.origin != y.origin || (x.version && kv_number(x.version) != kv_number(y.version)) ||
+            (shown(i, world.keys[k]) != shown(j, world.keys[k]) || stamps_differ ||
+             (x.version && kv_number(x.version) != kv_number(y.version)) ||
              !span_equal(region_place(site_table(i), key).home,
                          region_place(site_table(j), key).home))) {
             trace("%c and %c differ in %s", 'a' + i, 'a' + j, world.keys[k]);
