@@ -139,11 +139,11 @@ static enum err read_grant(struct reading *r, const json_t *value, struct grants
         place = one ? one : place;
         named += one != NULL;
     }
-    if (named != 1 && json_is_object(value) && access_has_only_fields(value, fields))
+    if (named != 1)
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "a grant needs exactly one of environment, namespace and services");
     /* Skipping a misspelled prefix would grant the whole environment. */
-    if (!json_is_string(place) || named != 1 || (prefix && !json_is_string(prefix)) ||
+    if (!json_is_string(place) || (prefix && !json_is_string(prefix)) ||
         !access_has_only_fields(value, fields))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "a grant is {environment, namespace or services, prefix, verbs}, and "
