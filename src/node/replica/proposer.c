@@ -157,6 +157,8 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
 
 enum err replica_propose_txn(struct node *n, const struct txn *t)
 {
+    if (replica_is_stalled(n) && !replica_is_leader(n))
+        return ERR_UNHEALTHY;
     struct request r = txn_to_request(t, true);
     enum err e = request_check(&r, &n->turn);
     return e == ERR_OK ? replica_propose(n, &r, NULL, 0) : e;

@@ -35,7 +35,8 @@ enum {
 enum err replica_propose(struct node *n, const struct request *r, struct waiter *t,
                          int64_t lease) MUST_CHECK;
 /* Proposes a transaction as the node itself, without a waiter. Returns the errors of
- * replica_propose. */
+ * replica_propose, or ERR_UNHEALTHY on a stalled follower: callers repeat a transaction until they
+ * see it applied, so such a member would fill the log of the others. */
 enum err replica_propose_txn(struct node *n, const struct txn *t) MUST_CHECK;
 /* Returns the error that the request would get now, without proposing it. Besides the errors of
  * replica_propose, this may be ERR_QUOTA_EXCEEDED or ERR_CORRUPT_CLUSTER. */
