@@ -598,6 +598,16 @@ static int prove(struct client *c)
     return status == EXIT_DONE ? take_token(c) : status;
 }
 
+int client_log_in(struct client *c)
+{
+    return prove(c);
+}
+
+const char *client_endpoint(const struct client *c)
+{
+    return c->endpoint;
+}
+
 bool client_expect(struct client *c, enum err e)
 {
     bool came = c->came;

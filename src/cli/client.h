@@ -12,7 +12,10 @@ struct client *client_open(const struct options *o);
 void client_close(struct client *c);
 /* The endpoint of a process that a member started: its standard input is the connection. */
 #define CLIENT_PARENT "parent:"
-bool client_answered(const struct client *c); /* true if the server ended the last call */
+bool client_answered(const struct client *c);        /* true if the server ended the last call */
+const char *client_endpoint(const struct client *c); /* the address that c is connected to */
+/* Logs in now, as the first call otherwise does. Returns an exit status. */
+int client_log_in(struct client *c);
 
 /* A member forgets password logins when it restarts, but the others still know them. Moves the
  * connection to the next endpoint that the stored login is for, or returns false and changes

@@ -5,8 +5,10 @@
 #include "base/backup_format.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/connection.h"
 #include "cli/dry_run.h"
 #include "cli/endpoints.h"
+#include "cli/leader.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -76,17 +78,69 @@ static int take_etcd(struct client *c, struct saving *s)
     return status;
 }
 
-static int save(const struct options *o, const char *path, const char *part)
+/* Returns the endpoints from the first ready member on, or all if none is ready. */
+static const char *skip_unready_endpoints(const struct options *o)
 {
+    char one[TCP_ADDRESS_MAX], page[READINESS_BYTES_MAX];
+    const char *all = connection_endpoints(o), *rest = all;
+    if (!strchr(all, ',') || endpoints_have_user_information(all))
+        return all;
+    for (const char *from = all; endpoints_next(&rest, one); from = rest) {
+        readiness_read(o, one, page);
+        if (span_starts(span_text(page), SPAN("ok\n")))
+            return from;
+    }
+    return all;
+}
+
+/* A member that has answered a linearizable read has applied every write acknowledged before. */
+static bool confirm_is_current(struct client *c)
+{
+    struct pb_range_request m = { .key = SPAN("health"), .count_only = true };
+    struct buf request;
+    struct span response;
+    buf_open(&request, &cli_heap);
+    pb_range_request_encode(&m, &request);
+    bool hushed = cli_hush(true);
+    int status = client_call(c, "/etcdserverpb.KV/Range", &request, &response);
+    cli_hush(hushed);
+    buf_close(&request);
+    return status == EXIT_DONE;
+}
+
+/* Connects to an up-to-date member if there is one. Any other will do, because a backup is most
+ * needed when the quorum is lost. The options must outlive *c, which may be NULL after an error. */
+static int connect_to_source(struct options *o, struct client **c, bool *current)
+{
+    const char *consistency = o->consistency;
+    o->endpoint = skip_unready_endpoints(o);
+    *c = client_open(o);
+    int status = *c ? client_log_in(*c) : EXIT_UNREACHABLE;
+    if (status != EXIT_DONE || leader_is_missing_at(o, client_endpoint(*c)))
+        return status;
+    o->consistency = NULL; /* it must not weaken the read */
+    *current = confirm_is_current(*c);
+    o->consistency = consistency;
+    if (client_answered(*c))
+        return EXIT_DONE;
+    client_close(*c); /* the read is still pending on this connection */
+    *c = client_open(o);
+    return *c ? EXIT_DONE : EXIT_UNREACHABLE;
+}
+
+static int save(struct options *o, const char *path, const char *part)
+{
+    struct client *c;
+    bool current = false;
     struct saving s = { .err = file_open(part, FILE_CREATE, &s.file) };
     if (s.err != ERR_OK)
         return cli_complain(EXIT_REFUSED,
                             "snapshot save: %s; choose a directory that exists and is writable",
                             file_why());
-    struct client *c = client_open(o);
-    int status = !c                       ? EXIT_UNREACHABLE
-                 : option_flag(o, "etcd") ? take_etcd(c, &s)
-                                          : client_download(c, "/v1/snapshot", take, &s);
+    int status = connect_to_source(o, &c, &current);
+    if (status == EXIT_DONE)
+        status = option_flag(o, "etcd") ? take_etcd(c, &s)
+                                        : client_download(c, "/v1/snapshot", take, &s);
     if (status == EXIT_DONE)
         s.err = keep(&s, part, path);
     if (s.err != ERR_OK)
@@ -94,10 +148,17 @@ static int save(const struct options *o, const char *path, const char *part)
     if (status != EXIT_DONE && file_remove(part) != ERR_OK)
         cli_complain(status, "%s", file_why());
     file_close(s.file);
+    if (status == EXIT_DONE && !current)
+        cli_complain(EXIT_DONE,
+                     "warning: the backup may lack acknowledged writes: the member at %s could not "
+                     "confirm with a quorum that it is up to date. If the cluster still accepts "
+                     "writes, save again from another member",
+                     client_endpoint(c));
     if (c)
         client_close(c);
     if (status == EXIT_DONE && o->json)
-        printf("{\"size_bytes\":%llu}\n", (unsigned long long)s.size_bytes);
+        printf("{\"size_bytes\":%llu,\"confirmed_current\":%s}\n", (unsigned long long)s.size_bytes,
+               current ? "true" : "false");
     else if (status == EXIT_DONE)
         printf("%s: %llu bytes\n", path, (unsigned long long)s.size_bytes);
     return status;

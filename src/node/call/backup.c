@@ -23,7 +23,8 @@ struct backups {
     int64_t look_ms, began_ms;
     int64_t newest_s;
     bool busy, failed;
-    bool skipped; /* the last attempt failed for lack of space */
+    bool skipped;     /* the last attempt failed for lack of space */
+    uint64_t barrier; /* the read barrier that a due backup waits for, or 0 */
     /* Arguments and results of the running job. */
     struct backup_folder folder;
     struct storage_source source;
@@ -112,10 +113,29 @@ static void scan_done(struct job *job)
     struct backups *b = (struct backups *)job;
     log_deletions(b);
     b->newest_s = b->found_s;
-    if (b->err == ERR_OK && b->now_s - b->newest_s >= b->interval_s)
-        download_open_checkpoint(b->node, on_checkpoint);
-    else
+    if (b->err == ERR_OK && b->now_s - b->newest_s >= b->interval_s) {
+        b->barrier = read_barrier_request(b->node);
+        node_request_iteration(b->node);
+    } else {
         finish_attempt(b);
+    }
+}
+
+/* A leader may be stalled or deposed without knowing it. Its old state must not become the newest
+ * backup, so a backup begins only after a read barrier. */
+static bool begin_when_current(struct node *n)
+{
+    struct backups *b = n->state.serve->backups;
+    if (!b || !b->barrier || n->state.stopping)
+        return false;
+    if (!replica_is_leader(n)) {
+        b->barrier = 0;
+        b->busy = false;
+    } else if (read_barrier_has_passed(n, b->barrier)) {
+        b->barrier = 0;
+        download_open_checkpoint(n, on_checkpoint);
+    }
+    return false;
 }
 
 static void trim_run(struct job *job)
@@ -216,6 +236,7 @@ const struct subsystem backups_subsystem = { .name = "backups",
                                              .begin = start_backups,
                                              .end = end_backups,
                                              .close = close_backups,
+                                             .iteration = begin_when_current,
                                              .tick = backups_tick,
                                              .measure = measure,
                                              .health = health };
