@@ -1,4 +1,5 @@
 """Members of a cluster whose disks or stores fill up."""
+import json
 import os
 import subprocess
 import time
@@ -7,6 +8,7 @@ import unittest
 import pytest
 
 from lib.cluster import Cluster
+from lib.command import run
 from lib.etcd_api import pb
 from lib.events import Events
 from lib.isolated import isolated
@@ -123,6 +125,20 @@ class FullDisks(unittest.TestCase):
                      "/v1/flags/checkout?max_staleness_ms=3600000"):
             self.assertEqual(ask(full, "GET", path).status, 200, path)
 
+    def the_command_line_knows_of_the_stall(self, full):
+        leader = self.cluster.leader()
+        await_event(lambda: "state=stalled" in run(leader.endpoint, leader.folder, "status").stdout,
+                    "status shows the stall")
+        done = run(leader.endpoint, leader.folder, "member", "lead", full.name)
+        self.assertIn("cannot lead, because it is stalled", done.stderr)
+        for endpoints, current in ((full.endpoint, False),
+                                   (full.endpoint + "," + leader.endpoint, True)):
+            done = run(endpoints, leader.folder, "snapshot", "save", leader.folder + "/backup",
+                       "--output", "json")
+            self.assertEqual(done.returncode, 0, done.stderr)
+            self.assertEqual(json.loads(done.stdout)["confirmed_current"], current)
+            self.assertEqual("may lack acknowledged writes" in done.stderr, not current)
+
     @isolated
     def test_full_disks(self):
         self.start()
@@ -130,6 +146,7 @@ class FullDisks(unittest.TestCase):
         self.all_disks_are_full()
         self.the_leader_hands_over(full)
         self.the_follower_stalls(full)
+        self.the_command_line_knows_of_the_stall(full)
         resize(full, ROOMY)
         await_event(full.ready, "the member is ready again")
         await_event(lambda: b"DISABLED" in evaluate(full).body, "it serves the flag as disabled")

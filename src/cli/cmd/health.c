@@ -66,10 +66,16 @@ const char *health_ask_anonymously(const struct options *o, struct arena *arena)
     return text;
 }
 
+const char *health_member_state(const json_t *member)
+{
+    const char *state = jsonr_get_string(member, "state");
+    return strcmp(state, "up") == 0 && jsonr_get_bool(member, "stalled") ? "stalled" : state;
+}
+
 void health_add_cells(struct table *t, const json_t *member)
 {
     static const char *const numbers[] = { "lag", "version", "disk_free_bytes" };
-    table_cell(t, "%s", jsonr_get_string(member, "state"));
+    table_cell(t, "%s", health_member_state(member));
     for (size_t i = 0; i < sizeof(numbers) / sizeof(*numbers); i++) {
         if (json_object_get(member, numbers[i]))
             table_cell(t, "%lld", jsonr_get_integer(member, numbers[i]));

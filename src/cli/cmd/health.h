@@ -14,6 +14,9 @@ bool health_try_other_member(struct client *c, json_t **report);
  * because a password cannot be verified without a quorum. */
 const char *health_ask_anonymously(const struct options *o, struct arena *arena);
 
+/* Returns the state of a member of the report, with "stalled" in place of "up" if it is stalled. */
+const char *health_member_state(const json_t *member);
+
 /* The columns that health_add_cells fills, from a member of the report or NULL. */
 /* clang-format off */
 #define HEALTH_COLUMNS                                                                             \

@@ -22,7 +22,7 @@ static void print_summary(const struct pb_status_response *r, const json_t *repo
 {
     const json_t *members = json_object_get(report, "members"), *m;
     size_t i, up = 0;
-    json_array_foreach(members, i, m) up += span_is(SPAN("up"), jsonr_get_string(m, "state"));
+    json_array_foreach(members, i, m) up += span_is(SPAN("up"), health_member_state(m));
     print_members(report);
     printf("\n%zu of %zu members are up; revision %lld, %.1f MB stored\n", up,
            json_array_size(members), jsonr_get_integer(report, "revision"),

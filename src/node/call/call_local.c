@@ -211,7 +211,7 @@ static void check_member_change(struct call *call, const struct request *r)
         call_answer_dry_run(call, "whether the other members are up to date and agree", NULL);
     else
         refuse_member_change(call, e,
-                             reconfigure_explain_refusal(call->node, e, &call->node->turn));
+                             reconfigure_explain_refusal(call->node, r, e, &call->node->turn));
 }
 
 void call_change_members(struct call *call, const struct request *r)

@@ -44,6 +44,8 @@ static void write_member(const struct doctor_report *r, const struct doctor_memb
     jsonw_put_string(w, "name", m->name);
     jsonw_put_string(w, "role", m->id == r->cluster->leader ? "leader" : role);
     jsonw_put_string(w, "state", states[m->state]);
+    if (m->stalled)
+        jsonw_put_bool(w, "stalled", true);
     jsonw_put_bool(w, "self", m == r->cluster->self);
     jsonw_put_string(w, "peer", m->peer);
     jsonw_put_string(w, "client", m->client);

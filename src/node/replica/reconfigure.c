@@ -3,6 +3,7 @@
 #include "node/replica/reconfigure.h"
 #include <stdio.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "io/tcp/tcp.h"
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
@@ -196,12 +197,19 @@ enum err reconfigure_check_quorum(const struct node *n, const struct raft_member
     return started > voters / 2 ? ERR_UNHEALTHY : ERR_MEMBER_NOT_ENOUGH;
 }
 
-const char *reconfigure_explain_refusal(const struct node *n, enum err e, struct arena *arena)
+const char *reconfigure_explain_refusal(const struct node *n, const struct request *r, enum err e,
+                                        struct arena *arena)
 {
     enum { TEXT_MAX = 700 };
     bool full = n->state.replica->cluster.n == RAFT_MEMBERS_MAX;
     if (e != ERR_UNHEALTHY && (e != ERR_MEMBER_NOT_ENOUGH || full))
         return NULL;
+    const char *unfit =
+        r->type == REQUEST_MOVE_LEADER ? vitals_why_would_hand_back(n, r->member.id) : NULL;
+    if (unfit)
+        return arena_format(
+            arena, "%s: member %llx cannot lead, because %s; repair it or choose another member",
+            err_text(e), (unsigned long long)r->member.id, unfit);
     char *text = ARENA_ARRAY(arena, char, TEXT_MAX);
     int named = 0, at = snprintf(text, TEXT_MAX, "%s: ", err_text(e));
     for (size_t i = 0; i < n->state.replica->cluster.n && named < NAMED_MAX; i++) {
@@ -315,7 +323,7 @@ static enum err check_new_leader(const struct node *n, uint64_t to)
         return ERR_NOT_LEADER;
     if (!m || !(m->votes & RAFT_VOTER))
         return ERR_BAD_TRANSFEREE;
-    return is_alive(n, to) ? ERR_OK : ERR_UNHEALTHY;
+    return is_alive(n, to) && !vitals_why_would_hand_back(n, to) ? ERR_OK : ERR_UNHEALTHY;
 }
 
 static enum err move_leader(struct node *n, uint64_t to)
@@ -423,7 +431,7 @@ static void finish_request(struct reconfigure *x)
     struct reconfigured r = { .type = x->request.type, .err = x->why, .member = x->member };
     if (x->why == ERR_OK)
         cluster_journal_member_change(x->node, &x->request, x->member, x->name);
-    r.why = reconfigure_explain_refusal(x->node, x->why, &x->arena);
+    r.why = reconfigure_explain_refusal(x->node, &x->request, x->why, &x->arena);
     if (r.why)
         slog(SLOG_WARN, "refused a change of the membership", "error=%s", slog_quote(r.why));
     if (x->done)

@@ -48,9 +48,10 @@ struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
 void reconfigure_cancel_callback(struct reconfigure *x);
 /* Checks a membership change or leadership transfer as far as this member can, and does nothing. */
 enum err reconfigure_check(struct node *n, const struct request *r) MUST_CHECK;
-/* A message that lists the voters that are down and says what to do, or NULL if e is not a refusal
- * to protect the quorum. */
-const char *reconfigure_explain_refusal(const struct node *n, enum err e, struct arena *arena);
+/* A message that names the voters that are down, or the member that cannot lead, and says what to
+ * do. Returns NULL if e is another refusal. */
+const char *reconfigure_explain_refusal(const struct node *n, const struct request *r, enum err e,
+                                        struct arena *arena);
 void reconfigure_advance_requests(struct node *n);
 void reconfigure_on_timer(void *context); /* only wakes up the event loop */
 void reconfigure_close(struct node *n);   /* frees all requests without answering them */

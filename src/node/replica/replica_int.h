@@ -262,6 +262,8 @@ void vitals_on_iteration(struct node *n);
 void vitals_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 bool vitals_clock_is_suspect(const struct node *n);
 bool vitals_is_fit_to_lead(const struct node *n);
+/* Returns why another member would not keep the leadership if it got it from this one, or NULL. */
+const char *vitals_why_would_hand_back(const struct node *n, uint64_t id);
 /* True if the other voters with full disks leave too few for a quorum. */
 bool vitals_quorum_lacks_disk(const struct node *n);
 

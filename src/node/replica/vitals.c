@@ -185,6 +185,16 @@ static const char *explain_hand_over(enum fitness own)
                : "the disk is full: another member is to lead";
 }
 
+const char *vitals_why_would_hand_back(const struct node *n, uint64_t id)
+{
+    const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
+    if (!v || v->fitness <= own_fitness(n) || v->fitness == UNFIT_STORE)
+        return NULL;
+    if (v->fitness == UNFIT_CLOCK)
+        return "its clock is wrong";
+    return v->fitness == UNFIT_STALLED ? "it is stalled" : "its disk is full";
+}
+
 /* Leadership moves only to a member that is better off, so it cannot go round in circles. The
  * leader waits one tick first, for answers that are newer than its own trouble. All members hold
  * the same data, so a full store is no reason to hand over. */
