@@ -388,6 +388,11 @@ class Alarms(Regions):
         self.assertIn("Authentication is on in us", alarm(eu, "auth"))
         us.cli("auth", "disable", "--user", "root:root")
         self.over(eu, "auth")
+        eu.cli("auth", "enable")
+        for path, body in (("sys/policies/acl/all", dict(policy='path "*" {policy="sudo"}')),
+                           ("auth/approle/role/all", dict(token_policies="all"))):
+            self.assertIn(b"authentication is off",
+                          request(us.vault, "POST", "/v1/" + path, body).body)
 
     def test_a_region_starts_with_another_seal_key(self):
         eu, us = self.regions(eu=1, us=1)

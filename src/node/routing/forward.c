@@ -339,9 +339,13 @@ static enum err admit(struct regional *x)
         return ERR_TOO_MANY_REQUESTS;
     if (!http_header_find(r, HOPS_HEADER, &value) || !number_read(value, &x->hops))
         return ERR_BAD_REQUEST;
+    bool sender_has_auth = http_header_find(r, AUTH_HEADER, &value) && span_is(value, "1");
     /* The sender relies on this region to check the caller's permissions. */
-    bool relies = http_header_find(r, AUTH_HEADER, &value) && span_is(value, "1");
-    return relies && !auth_enabled(n->machine.auth) ? ERR_HOME_OPEN : ERR_OK;
+    if (!auth_enabled(n->machine.auth))
+        return sender_has_auth ? ERR_HOME_OPEN : ERR_OK;
+    /* A command is the only request that the sender authorizes. Without authentication it has
+     * allowed everybody. */
+    return !sender_has_auth && span_is(r->method, METHOD_COMMAND) ? ERR_REGION_AUTH_OFF : ERR_OK;
 }
 
 static void run_consul_call(struct call *call, enum err refusal)
