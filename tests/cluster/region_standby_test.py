@@ -32,6 +32,11 @@ class Standby(unittest.TestCase):
             answer = region.ask("PUT", path, body)
             self.assertEqual(answer.status, 503)
             self.assertIn("on standby", answer.json["detail"])
+        for level in ("home", "bounded&max_staleness_ms=600000", "GLOBAL_QUORUM"):
+            answer = region.ask("GET", "config?consistency=" + level)
+            self.assertEqual(answer.status, 503)
+            self.assertIn("on standby", answer.json["detail"])
+        self.assertEqual(region.do("GET", "config").headers["x-confman-age-ms"], str(2**31 - 1))
         self.assertFalse(region.get("doctor")["writable"])
         self.assertIn("rejoin --force", region.cli("region", "rejoin", status=1))
         region.do("PUT", "keys/local", "v")

@@ -62,7 +62,7 @@ static void on_replication_progress(struct node *n)
 
 /* ---- responses ---- */
 
-static void reject_with_text(struct call *call, enum err e, const char *text)
+void routing_reject_with_text(struct call *call, enum err e, const char *text)
 {
     if (call->method)
         call_finish(call, err_grpc(e), text);
@@ -74,9 +74,11 @@ bool routing_reject_on_standby(struct call *call, enum err e)
 {
     if (!region_is_on_standby(call->node))
         return false;
-    reject_with_text(call, e,
-                     "this cluster is on standby for its region, and cannot write shared keys or "
-                     "reach their home: use another cluster, or see confman region status here");
+    routing_reject_with_text(
+        call, e,
+        "this cluster is on standby for its region, and cannot write shared keys or "
+        "read their current values: use another cluster, or see confman region "
+        "status here");
     return true;
 }
 
@@ -90,7 +92,7 @@ void routing_reject_call(struct call *call, enum err e, const char *format, ...)
     buf_vformat(&b, format, args);
     va_end(args);
     buf_text(&b, ")");
-    reject_with_text(call, e, arena_take_text(&call->arena, &b));
+    routing_reject_with_text(call, e, arena_take_text(&call->arena, &b));
 }
 
 struct jsonw *json_response_begin(struct call *call, struct json_answer *a)

@@ -40,6 +40,7 @@ static void classify(struct regional *x, struct span key, struct span range_end)
     x->key = HOME_KEY; /* prevents a copy of each key that a long-lived stream watches */
     x->groups = x->absent = 0;
     x->arriving = x->incomplete = x->unopened = x->homed_elsewhere = false;
+    x->homed_here = x->home_in_transit = false;
     session_track_key(x, key, range_end);
     x->key = SPAN_NONE;
 }
@@ -50,9 +51,16 @@ static bool table_is_outdated(const struct regional *x)
     return x->arriving || (!x->groups && !x->absent && session_has_newer_table(x->call));
 }
 
+static bool awaits_home(const struct regional *x)
+{
+    return session_level(x->call) == CONSISTENCY_HOME &&
+           (x->home_in_transit ||
+            (x->homed_here && region_home_lease(x->call->node) == REGION_LEASE_AWAITED));
+}
+
 static bool is_ready(struct regional *x)
 {
-    return !table_is_outdated(x) && session_is_caught_up(x);
+    return !table_is_outdated(x) && !awaits_home(x) && session_is_caught_up(x);
 }
 
 /* Returns false if the call has been rejected. */
@@ -63,6 +71,8 @@ static bool check(struct regional *x)
     else if (session_level(x->call) == CONSISTENCY_GLOBAL && (x->groups || x->absent))
         routing_reject_call(x->call, ERR_BAD_REQUEST,
                             "GLOBAL_QUORUM is not available for watches, xDS and flagd's API");
+    else if (x->home_in_transit && awaits_home(x))
+        call_end(x->call, ERR_REGION_MOVING);
     else
         return session_check_freshness(x);
     return false;

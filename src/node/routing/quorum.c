@@ -114,6 +114,9 @@ void quorum_begin_request(struct regional *x)
         call_end(call, ERR_QUORUM_KEYS);
         return;
     }
+    /* The only region of a group needs no vote, so no other region would stop a copy of it. */
+    if (routing_reject_on_standby(call, ERR_QUORUM_UNREACHABLE))
+        return;
     if (n->state.federation->n_forwarded >= CALLS_MAX) {
         call_end(call, ERR_TOO_MANY_REQUESTS);
         return;

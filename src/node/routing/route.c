@@ -84,7 +84,8 @@ static bool is_moving(const struct regional *x)
 static enum region_lease lease_for(const struct regional *x)
 {
     struct region_place place = place_of(x);
-    bool at_home = x->forwardable && place.kind == REGION_HOME && place.may == REGION_WRITABLE;
+    bool serves = place.may == REGION_WRITABLE || (place.may == REGION_DRAINED && x->reads);
+    bool at_home = x->forwardable && place.kind == REGION_HOME && serves;
     return at_home ? region_home_lease(x->call->node) : REGION_LEASE_HELD;
 }
 
@@ -362,6 +363,7 @@ static bool route_message(struct call *call, struct request *r, struct span byte
     x->unopened = probe.unopened;
     x->incomplete = probe.incomplete;
     x->homed_elsewhere = probe.homed_elsewhere;
+    x->homed_here = probe.homed_here;
     x->key = probe.key;
     x->reads = probe.reads;
     x->forwardable = probe.forwardable;

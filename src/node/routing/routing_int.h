@@ -56,6 +56,8 @@ struct regional {
     bool unopened;        /* touches a prefix whose existing keys have not all arrived */
     bool incomplete;      /* touches a prefix for which region_awaits_copy was true */
     bool homed_elsewhere; /* touches a key whose home is another region */
+    bool homed_here;      /* touches a key whose home is this region */
+    bool home_in_transit; /* touches a key whose home is moving, or is catching up here */
     bool anonymous;       /* the response must not have a session token */
     bool reads;
     struct local_read *local_read;
@@ -100,6 +102,8 @@ void routing_wait_until(struct regional *x, bool (*ready)(struct regional *x), i
 /* Ends a call of any API with the error's text, followed by the formatted detail in parentheses. */
 __attribute__((format(printf, 3, 4))) void routing_reject_call(struct call *call, enum err e,
                                                                const char *format, ...);
+/* Likewise, but the text replaces that of the error. */
+void routing_reject_with_text(struct call *call, enum err e, const char *text);
 /* A response whose body is one JSON object. */
 struct json_answer {
     struct buf body;

@@ -83,6 +83,10 @@ static bool track_one_key(struct regional *x, struct span key)
     x->unopened |= session_is_present(x->call) && awaits_existing_keys(x, place);
     x->incomplete |= region_awaits_copy(m->region, key);
     x->homed_elsewhere |= place.may == REGION_ELSEWHERE;
+    if (place.kind == REGION_HOME) {
+        x->homed_here |= place.may == REGION_WRITABLE || place.may == REGION_DRAINED;
+        x->home_in_transit |= place.may == REGION_MOVING || place.may == REGION_JOINING;
+    }
     return true;
 }
 
@@ -203,8 +207,16 @@ static uint64_t drop_lost(struct regional *x)
 
 /* ---- staleness ---- */
 
-/* Returns the largest staleness among the other regions of the groups that the call accesses, and
- * sets *worst to that region. If `only` names a region, the other regions are ignored. */
+/* A cluster that was restored or set back may lack writes that its own region has acknowledged. */
+static int64_t own_staleness_ms(const struct node *n, uint32_t group)
+{
+    bool incomplete = region_is_on_standby(n) || regions_renewal_reason(n->machine.regions) ||
+                      regions_is_joining(n->machine.regions, group);
+    return incomplete ? REGION_NEVER_MS : 0;
+}
+
+/* Returns the largest staleness among the regions of the groups that the call accesses, and sets
+ * *worst to that region. If `only` names a region, the other remote regions are ignored. */
 static int64_t staleness_ms(const struct regional *x, struct span only, struct span *worst)
 {
     const struct region_table *t = table_of(x);
@@ -213,10 +225,11 @@ static int64_t staleness_ms(const struct regional *x, struct span only, struct s
     for (size_t g = 0; t && g < t->n_groups; g++)
         for (size_t i = 0; x->groups >> g & 1 && i < t->n_regions; i++) {
             struct span name = t->regions[i].name;
-            if (!(t->groups[g].regions >> i & 1) || (only.len && !span_equal(only, name)) ||
-                span_equal(name, regions_own_name(n->machine.regions)))
+            bool own = span_equal(name, regions_own_name(n->machine.regions));
+            if (!(t->groups[g].regions >> i & 1) || (!own && only.len && !span_equal(only, name)))
                 continue;
-            int64_t ms = region_staleness_ms(n, name, t->groups[g].id);
+            int64_t ms = own ? own_staleness_ms(n, t->groups[g].id)
+                             : region_staleness_ms(n, name, t->groups[g].id);
             *worst = ms > most ? name : *worst;
             most = ms > most ? ms : most;
         }
@@ -234,6 +247,26 @@ static bool has_abandoned_copy(const struct regional *x, bool bounded)
 static bool misses_home(const struct regional *x)
 {
     return x->reads && x->homed_elsewhere && session_level(x->call) == CONSISTENCY_HOME;
+}
+
+/* True if another region may have taken over the home of the call's keys. */
+static bool home_is_fenced(const struct regional *x)
+{
+    return x->homed_here && region_home_lease(x->call->node) != REGION_LEASE_HELD;
+}
+
+/* Rejects a read that this cluster cannot serve for its region, or as the home, and returns true if
+ * it did. */
+static bool reject_without_authority(struct regional *x, bool bounded)
+{
+    bool home = x->reads && session_level(x->call) == CONSISTENCY_HOME;
+    if (x->groups && (home || bounded) &&
+        routing_reject_on_standby(x->call, home ? ERR_REGION_JOINING : ERR_REGION_STALE))
+        return true;
+    if (!home || !home_is_fenced(x))
+        return false;
+    call_end(x->call, ERR_REGION_FENCED);
+    return true;
 }
 
 bool session_check_freshness(struct regional *x)
@@ -256,10 +289,10 @@ bool session_check_freshness(struct regional *x)
         routing_reject_call(call, ERR_SESSION_LOST,
                             "transactions lost: %llu; go on with the new token",
                             (unsigned long long)lost);
-    else if (age > call->staleness_ms)
+    else if (age > call->staleness_ms && !region_is_on_standby(call->node))
         routing_reject_call(call, ERR_REGION_STALE, "writes of %.*s may be missing for %lld ms",
                             TEXT(worst), (long long)age);
-    else
+    else if (!reject_without_authority(x, bounded))
         return true;
     call->node->metrics.region_sessions_refused++;
     return false;
@@ -315,7 +348,8 @@ size_t session_build_headers(struct call *call, struct http_header *out)
                 worst = SPAN_NONE;
     struct span token = x->groups && !x->anonymous ? token_of(x) : SPAN_NONE;
     bool copy = x->reads && x->groups && !x->answerer.len;
-    int64_t age = copy ? staleness_ms(x, region_place(regions, x->key).home, &worst) : 0;
+    struct span home = copy && !home_is_fenced(x) ? region_place(regions, x->key).home : SPAN_NONE;
+    int64_t age = copy ? staleness_ms(x, home, &worst) : 0;
     int64_t own = call->tells_age ? replica_staleness_ms(call->node) : 0;
     char text[24];
     size_t n = 0;
