@@ -784,6 +784,20 @@ class Quorum(Regions):
             self.assertEqual(r.ask("PUT", self.KEY, "v", idempotency_key=key).json["code"],
                              "region_repeated")
 
+    def test_a_retry_does_not_confirm_a_write_that_lost(self):
+        eu, us = self.regions(eu=1, us=1)
+        lost, kept = ("config/%s?consistency=GLOBAL_QUORUM" % k for k in ("lost", "kept"))
+        with self.all.without(eu), ThreadPoolExecutor() as pool:
+            first = pool.map(lambda p: eu.ask("PUT", p, dict(value=1), idempotency_key="k").status,
+                             (lost, kept))
+            us.cli("region", "home", "confman/", "us", "--force")
+            us.do("PUT", "config/lost", dict(value=2))
+            self.assertEqual(list(first), [504, 504])
+        for r in eu, us:
+            self.assertIn("lost a conflict",
+                          r.ask("PUT", lost, dict(value=1), idempotency_key="k").json["detail"])
+            self.assertEqual(r.ask("PUT", kept, dict(value=1), idempotency_key="k").status, 409)
+
     def test_one_key_is_linearizable_while_links_are_cut(self):
         """Numbers are written in turn through all regions; no read may go back."""
         regions = self.regions(eu=1, us=1, ap=1)

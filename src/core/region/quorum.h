@@ -75,6 +75,11 @@ bool region_quorum_skipped_catch_up(const struct region_quorum *q);
 void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
                            struct span heads);
 
+/* True if a write of the request with this id may have been set aside as a conflict, because its
+ * home had been moved by force, its region had been expelled, or a revocation won. */
+bool region_request_may_have_lost(const struct region_state *s, const uint8_t *id,
+                                  struct arena *arena);
+
 /*
  * Returns true if another region's quorum poll can be answered now, and then appends this region's
  * replication positions to `out`.

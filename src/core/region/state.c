@@ -1,6 +1,8 @@
 /* The replication state of a region: opening and closing, per-stream state, remembered request ids,
  * and accessors. */
 #include "base/hash.h"
+#include "base/format.h"
+#include "core/region/quorum.h"
 #include "core/region/state_int.h"
 
 struct region_state *region_state_open(struct alloc *alloc, struct kv *kv, struct auth *auth,
@@ -208,10 +210,65 @@ void state_remember_request(struct region_state *s, struct span id, int64_t revi
     state_forget_requests(s, INT64_MIN);
 }
 
-int64_t region_find_request_revision(const struct region_state *s, const uint8_t *id)
+static const struct request_memo *find_request(const struct region_state *s, const uint8_t *id)
 {
     const struct request_memo *m = s ? map_get(&s->memos, memo_key(id)) : NULL;
-    return m && !memcmp(m->id, id, REGION_REQUEST_BYTES) ? m->revision : 0;
+    return m && !memcmp(m->id, id, REGION_REQUEST_BYTES) ? m : NULL;
+}
+
+int64_t region_find_request_revision(const struct region_state *s, const uint8_t *id)
+{
+    const struct request_memo *m = find_request(s, id);
+    return m ? m->revision : 0;
+}
+
+/* A conflict does not name its request, so it is recognized by the time of the write. Where the
+ * store still has the request's revision, that tells requests of one millisecond apart. */
+static bool may_be_conflict_of(const struct region_state *s, const struct request_memo *m,
+                               const struct kv_version *stored, struct arena *arena)
+{
+    struct region_conflict c;
+    const struct kv_version *v;
+    /* A write that lost to a concurrent one took effect first, and was then overwritten. */
+    if (region_conflict_decode(kv_value(stored), arena, &c) != ERR_OK ||
+        c.lost.time_ms != m->at_ms || span_is(c.why, "concurrent"))
+        return false;
+    return kv_create_revision(stored) == m->revision || c.space != REGION_KEY ||
+           kv_compact_revision(s->kv) >= m->revision ||
+           (kv_versions(s->kv, c.key, m->revision, &v, 1) && v->mod_revision == m->revision);
+}
+
+static bool has_conflict_at(const struct region_state *s, const struct request_memo *m,
+                            int64_t revision, struct arena *arena)
+{
+    /* Conflicts are sorted by the loser's timestamp. That comes from the leader's clock, and the
+     * time of a write from the clock of the member that proposed it. */
+    enum { SKEW_MS = 60000, PAGE = 1000 };
+    uint64_t first = m->at_ms > SKEW_MS ? region_hlc(m->at_ms - SKEW_MS) : 0;
+    struct span time = arena_format_span(arena, "%lld", (long long)m->at_ms);
+    struct kv_page page = { .next = arena_format_span(arena, "%.*s%016llx",
+                                                      SPAN_ARG(keys_prefix(KEYS_CONFLICT)),
+                                                      (unsigned long long)first) };
+    while (!page.over && kv_page(s->kv, page.next, keys_prefix_end(KEYS_CONFLICT), revision, PAGE,
+                                 arena, &page) == ERR_OK)
+        for (size_t i = 0; i < page.n; i++) {
+            /* Searching the line of JSON for the time is much cheaper than decoding it. */
+            struct span v = kv_value(page.items[i]);
+            const uint8_t *end = v.len ? memchr(v.data, '\n', v.len) : NULL;
+            if (end && memmem(v.data, (size_t)(end - v.data), time.data, time.len) &&
+                may_be_conflict_of(s, m, page.items[i], arena))
+                return true;
+        }
+    return false;
+}
+
+bool region_request_may_have_lost(const struct region_state *s, const uint8_t *id,
+                                  struct arena *arena)
+{
+    const struct request_memo *m = find_request(s, id);
+    /* The request's own revision may still have a conflict that was discarded since. */
+    return m && (has_conflict_at(s, m, kv_revision(s->kv), arena) ||
+                 has_conflict_at(s, m, m->revision, arena));
 }
 
 /* ---- accessors ---- */

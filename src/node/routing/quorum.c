@@ -63,10 +63,26 @@ static void finish(struct regional *x)
     work_pop(x->call, &x->quorum->work);
 }
 
+/* The response to a retry confirms the first attempt. A majority has that attempt's record by now,
+ * but it may have it only as a conflict. */
+static bool repeats_lost_write(const struct regional *x)
+{
+    struct call *call = x->call;
+    int repeated =
+        call->rest ? err_http(ERR_REGION_REPEATED) : RELAY_GRPC_OK + err_grpc(ERR_REGION_REPEATED);
+    return x->has_id && x->answer->status == repeated &&
+           region_request_may_have_lost(call->node->machine.region, x->id, &call->node->turn);
+}
+
 static void conclude(struct regional *x, enum region_quorum_step step)
 {
     finish(x);
-    if (step == REGION_QUORUM_DONE)
+    if (step == REGION_QUORUM_DONE && repeats_lost_write(x))
+        routing_reject_with_text(x->call, ERR_QUORUM_UNKNOWN,
+                                 "the write seems to have lost a conflict, and may have had no "
+                                 "effect: see confman region conflicts, read the key, and write it "
+                                 "again with a new idempotency key if needed");
+    else if (step == REGION_QUORUM_DONE)
         forward_send_response(x);
     else if (x->reads || step == REGION_QUORUM_UNREACHABLE)
         call_end(x->call, ERR_QUORUM_UNREACHABLE);
