@@ -62,11 +62,25 @@ static void propose(struct region *r, struct region_task_run *t, enum region_com
     set_step(r, t, next);
 }
 
+/* True until the homes of a removed region have a successor that accepts writes. */
+static bool awaits_new_home(const struct region *r)
+{
+    const struct region_table *table = region_active_table(r);
+    for (size_t i = 0; table && i < table->n_rules; i++) {
+        struct region_place place = region_place(r->n->machine.regions, table->rules[i].prefix);
+        if (place.may == REGION_MOVING ||
+            (place.may == REGION_ELSEWHERE && region_find(table, place.home) < 0))
+            return true;
+    }
+    return region_home_lease(r->n) == REGION_LEASE_AWAITED;
+}
+
 /* Waits until all regions have the table change, so that the operator's next command sees it in any
  * region. */
 static void await_adoption(struct region *r, struct region_task_run *t)
 {
-    bool settled = r->state != FEED_JOINING;
+    bool removes = t->task.change.kind == REGION_CHANGE_REMOVE;
+    bool settled = r->state != FEED_JOINING && !(removes && awaits_new_home(r));
     for (size_t i = 0; region_active_table(r) && i < region_active_table(r)->n_regions; i++) {
         const struct remote *x = remote_find(r, region_active_table(r)->regions[i].name);
         if (remote_is_alive(r, x) && (x->epoch < epoch_of(r) || x->state == FEED_JOINING)) {
