@@ -76,7 +76,13 @@ static int resolve_conflict(const struct options *o, const json_t *c, bool resto
 static bool restore_write(const struct options *o, const json_t *c, json_t *outcomes)
 {
     const json_t *key = json_object_get(c, "key");
-    if (!json_is_string(key) || strcmp(jsonr_get_string(c, "kind"), "key") != 0)
+    if (strcmp(jsonr_get_string(c, "kind"), "key") != 0) {
+        fputs("a conflict does not keep the lost state of a user or role: make the change again, "
+              "and discard the conflict\n",
+              stderr);
+        return false;
+    }
+    if (!json_is_string(key))
         return false;
     const json_t *earlier =
         json_object_getn(outcomes, json_string_value(key), json_string_length(key));

@@ -21,8 +21,12 @@ static void refuse_absent(struct call *call, struct span key)
     for (size_t i = 0; i < t->n_regions; i++)
         if (region_in_group(t, t->regions[i].name, place.group))
             buf_format(&names, "%s%.*s", names.len ? ", " : "", TEXT(t->regions[i].name));
-    routing_reject_call(call, ERR_REGION_ABSENT, "%.*s is kept in: %s", TEXT(place.rule),
-                        arena_text(&call->arena, buf_all(&names)));
+    if (names.len)
+        routing_reject_call(call, ERR_REGION_ABSENT, "%.*s is kept in: %s", TEXT(place.rule),
+                            arena_text(&call->arena, buf_all(&names)));
+    else
+        routing_reject_call(call, ERR_REGION_ABSENT, "all regions that kept %.*s were removed",
+                            TEXT(place.rule));
     buf_close(&names);
 }
 
