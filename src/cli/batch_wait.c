@@ -76,10 +76,7 @@ int change_request(const struct options *o, struct buf *path, struct span body, 
     patient.patient = true;
     path_query(path, "wait", waits || body.len > SMALL_BYTES ? "false" : NULL);
     int status = door_write(&patient, path, body, false, out);
-    if (status != EXIT_DONE || !json_object_get(*out, "state"))
-        return status;
-    status = batch_wait(o, out);
-    return status != EXIT_DONE && !*out ? EXIT_PARTLY_APPLIED : status; /* A poll has failed. */
+    return status == EXIT_DONE && json_object_get(*out, "state") ? batch_wait(o, out) : status;
 }
 
 void batch_print_result(const struct options *o, const json_t *a)

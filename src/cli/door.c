@@ -69,7 +69,7 @@ static int read_answer(const struct options *o, const char *method, struct buf *
     else if (status == EXIT_REFUSED && o->quiet && jsonr_read_exact(answer, out, why) != ERR_OK)
         *out = NULL;
     if (c && flags & REPORT_UNCERTAIN && client_write_is_uncertain(c, status))
-        status = cli_complain(EXIT_PARTLY_APPLIED,
+        status = cli_complain(EXIT_UNREACHABLE,
                               "there was no definite response, so the changes may have been "
                               "applied; check with --dry-run and confman batch list");
     if (c)

@@ -21,10 +21,8 @@ int door_ask(const struct options *o, const char *method, struct buf *path, stru
  * *out is the error response, provided that it is JSON. */
 int door_read(const struct options *o, const char *method, struct buf *path, struct span body,
               json_t **out);
-/* The exit status of a failed write of which all or part may be in effect. */
-enum { EXIT_PARTLY_APPLIED = 5 };
 /* Like door_read for a POST, or like door_ask with `print`. If the request gets no definite
- * response, it says so and returns EXIT_PARTLY_APPLIED. */
+ * response, it says so and returns EXIT_UNREACHABLE. */
 int door_write(const struct options *o, struct buf *path, struct span body, bool print,
                json_t **out);
 /* Like door_read, for an optional request: prints no error, and returns NULL on failure. */

@@ -621,7 +621,8 @@ class Reports(DirectoryTest):
                 (b"lost", ("apply", "b.json"), "may have been applied")):
             with Tripwire(self.node.port, marker, lambda: None, loses_response=True,
                           count=2 if "tree" in words else 1) as wire:
-                done = self.attempt(*words, "--endpoint", wire.endpoint, status=PARTLY_APPLIED)
+                done = self.attempt(*words, "--endpoint", wire.endpoint,
+                                    status=PARTLY_APPLIED if "tree" in words else 3)
             self.assertIn(text, done.stderr)
 
     def test_old_values_that_exceed_a_guard_or_quota(self):

@@ -7,7 +7,8 @@
 #include "cli/options.h"
 
 enum {
-    EXIT_DRIFT = 4, /* the cluster differs from the directory */
+    EXIT_DRIFT = 4,          /* the cluster differs from the directory */
+    EXIT_PARTLY_APPLIED = 5, /* an apply failed, and all or part of it may be in effect */
 };
 
 int directory_export(const struct options *o, struct arena *arena);
