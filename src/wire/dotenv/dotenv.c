@@ -195,6 +195,12 @@ static bool starts_with_variable(const struct reading *r, struct span text)
     return known(r, span_of(text.data, variable_length(text)), &value);
 }
 
+static bool starts_with_expansion(const struct reading *r)
+{
+    return span_starts(r->s, SPAN("${")) ||
+           (span_starts(r->s, SPAN("$")) && starts_with_variable(r, span_from(r->s, 1)));
+}
+
 /* Behind "$". */
 static void take_dollar(struct reading *r)
 {
@@ -259,8 +265,8 @@ static void take_bare(struct reading *r, bool spaced)
         uint8_t c = r->s.data[0];
         r->s = span_from(r->s, 1);
         spaced = blank(c);
-        if (c == '\\' && peek(r) == '$')
-            fail(r, r->s.data - 1, "\\$ outside quotes" READ_DIFFERENTLY);
+        if (c == '\\' && starts_with_expansion(r))
+            fail(r, r->s.data - 1, "\\$ before a variable" READ_DIFFERENTLY);
         if (c == '$')
             take_dollar(r);
         else

@@ -70,6 +70,7 @@ TEST(dotenv_refuses_ambiguous_escapes_of_a_dollar)
 {
     EXPECT(is("cd=1\nE=\\$cd", "[cd|1]", 2) && is("E=a\\${b}", "", 1));
     EXPECT(is("cd=1\nE=$$cd", "[cd|1]", 2) && is("cd=1\nE=\"$$cd\"", "[cd|1]", 2));
+    EXPECT(is("A=C:\\$Bin\nB=^a\\$", "[A|C:\\$Bin][B|^a\\$]", 0));
     EXPECT(is("A=pa$$word\nB='\\$A$$A'\nC=$$", "[A|pa$$word][B|\\$A$$A][C|$$]", 0));
 }
 
