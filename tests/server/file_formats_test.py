@@ -189,12 +189,14 @@ class FileFormatsTest(History):
 
     def test_replace_refuses_a_file_that_defines_nothing(self):
         self.bring("a.env", "A=1")
-        for name in ("a.env", "a.yaml", "a.properties", "a.toml", "a.ini"):
+        for name in ("a.yaml", "a.properties", "a.toml", "a.ini"):
             self.bring(name, "# A=1\n", status=1)
         self.bring("a.yaml", "apiVersion: v1\nkind: ConfigMap\n", status=1)
         self.assertEqual(self.stored(), dict(A="1"))
-        self.bring("a.yaml", "{}")
-        self.assertEqual(self.stored(), {})
+        for name, text in (("a.yaml", "{}"), ("a.env", "# A=1\n")):
+            self.bring("a.env", "A=1")
+            self.bring(name, text)
+            self.assertEqual(self.stored(), {})
 
     def test_configmap(self):
         whole = dict(apiVersion="v1", kind="ConfigMap", metadata=dict(name="web"),
