@@ -47,7 +47,9 @@ class LateGuardTest(unittest.TestCase):
                 held = self.until(path, lambda r, why=why: why in r.get("why", ""))
                 self.assertEqual(held["wave"], wave)
                 self.call("POST", path + ":next", {}, "rollout_state")
-                self.call("POST", path + ":abort", {})
+                self.call("DELETE", "guards/" + name)
+                self.call("POST", path + ":next", {})
+                self.until(path, lambda r, wave=wave: r["wave"] > wave)
 
     def test_a_plan_that_the_rollout_meets_lets_it_continue(self):
         path, wave = self.change_guard_in_first_wave("met", None, PLAN)

@@ -206,7 +206,8 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
         log_event(next, event);
         if (paused)
             return "it is paused: resume it first";
-        if (next->phase == ROLLOUT_HELD && span_is(next->gate, "write"))
+        /* A new skip is checked against the present guards, since the hold may be outdated. */
+        if (r->state.skip && next->phase == ROLLOUT_HELD && span_is(next->gate, "write"))
             return "its next step is refused, and that cannot be skipped: confman rollout status "
                    "shows the reason";
         return lacks_approval(r) ? "the next wave needs an approval, which cannot be skipped"
