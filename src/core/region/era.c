@@ -84,7 +84,7 @@ int64_t regions_version_era(const struct regions *r, struct span key)
     return era < ERA_MAX ? (int64_t)era : ERA_MAX;
 }
 
-/* The switch to the new origin has raised the epoch, so the era is one that neither history used. */
+/* The switch to the new origin has raised the epoch, so neither history has used the era. */
 void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms)
 {
     const struct regions *r = s->table;
