@@ -1,10 +1,12 @@
-"""A leader whose disk hangs must not serve its old data as current while the others go on."""
+"""A member whose disk hangs must not act on its old data while the others go on."""
+import os
 import unittest
 
 import pytest
 
 from lib.cluster import Cluster
 from lib.hung_disk import hung_disk
+from lib.machines import Site
 from lib.node import confman_only, wait_until
 from lib.protocols import Exchange
 
@@ -32,3 +34,26 @@ class HungDisk(unittest.TestCase):
         wait_until(leader.ready, SECONDS, "the member is ready again")
         wait_until(lambda: ask(leader, "GET", "/v1/config/a").json.get("value") == 2, SECONDS,
                    "it serves the new value")
+
+    def test_a_stalled_follower_records_its_certificate_only_after_it_has_caught_up(self):
+        a, b, c = map(self.enterContext(Site()).machine, "abc")
+        a.init()
+        a.start()
+        for m, options in (b, ()), (c, ("--managed-tls-ttl", "9")):
+            m.join(a.token())
+            m.start(*options)
+        wait_until(lambda: a.voters() == list("abc"), SECONDS, "all members vote")
+
+        def records():
+            return a.json("get", "confman/cluster/member/", "--prefix")["kvs"]
+
+        wait_until(lambda: len(records()) == 3, SECONDS, "each member has a record")
+        with hung_disk(c):
+            a.root("put", "k", "v")
+            wait_until(lambda: c.metric("confman_stalled"), SECONDS, "the member is stalled")
+            before = records()
+            os.remove(c.path("tls/member.pem"))
+            wait_until(lambda: c.metric("confman_certificate_renewals_total") >= 2, SECONDS,
+                       "it has used the first new certificate and renewed it")
+            self.assertEqual(records(), before)
+        wait_until(lambda: records() != before, SECONDS, "it records its certificate")

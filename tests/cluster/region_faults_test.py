@@ -622,6 +622,21 @@ class Origins(Regions):
         self.assertEqual(set(self.equal()), {"eu"})
         self.assertIn(("r/us", "expelled"), losers(us))
 
+    def test_a_side_that_forgot_deletions_rejoins_only_by_force(self):
+        eu, us = self.regions(eu=1, us=1)
+        self.cut(eu, us)
+        for one, other in (eu, us), (us, eu):
+            one.cli("region", "remove", other.name, "--force")
+        for name in b"a b c d e f".split():  # more deletions than a region remembers
+            fill(us, name, 8400)
+            us.cli("del", "r/" + name.decode(), "--prefix", "--confirm-deletions", "8400")
+        eventually(lambda: not us.get("regions")["tombstones"])
+        self.all.proxy.tell("heal")
+        alarm(us, "split")
+        self.assertIn("no longer remembers", us.cli("region", "rejoin", "--from", "eu", status=1))
+        us.cli("region", "rejoin", "--from", "eu", "--force")
+        self.equal()
+
 
 @pytest.mark.check
 class Homes(Regions):
