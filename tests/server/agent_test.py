@@ -7,11 +7,13 @@ import re
 import shutil
 import signal
 import socket
+import socketserver
 import sys
 import threading
 import unittest
 
 import consul
+import dns.message
 import dns.rcode
 
 from lib.agent import Agent
@@ -57,9 +59,30 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
     log_message = Health.log_message
 
 
+class Member(Forwarder):
+    """Reports `server.quorum`. If `server.stuck`, it never answers a blocking query."""
+
+    def do_GET(self):
+        if "index=" in self.path:
+            self.server.queries.append(self.path)
+            if self.server.stuck:
+                self.rfile.read()
+                return
+        super().do_GET()
+
+    def send_header(self, keyword, value):
+        super().send_header(keyword, self.server.quorum if "quorum" in keyword.lower() else value)
+
+
+class EmptyDns(socketserver.BaseRequestHandler):
+    def handle(self):
+        reply = dns.message.make_response(dns.message.from_wire(self.request[0]))
+        self.request[1].sendto(reply.to_wire(), self.client_address)
+
+
 class AgentTest(DiscoveryTest):
-    def serve(self, handler):
-        server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
+    def serve(self, handler, kind=http.server.ThreadingHTTPServer):
+        server = kind(("127.0.0.1", 0), handler)
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         self.addCleanup(server.server_close)
         self.addCleanup(server.shutdown)
@@ -702,6 +725,29 @@ class ProxyTest(AgentTest):
         agent = self.agent(args=["--servers", servers, "--heartbeat-ttl", "10s"], files=WEB)
         self.wait_for_services("web")
         wait_until(lambda: agent.call("PUT", "kv/a", b"1")[0] == 200, SECONDS, "a write")
+
+    def test_blocking_queries_and_dns_leave_a_member_without_a_quorum(self):
+        old, new, port = self.serve(Member), self.serve(Member), free_both()
+        for member, quorum in ((old, "true"), (new, "false")):
+            member.member_port, member.quorum = self.node.consul_port, quorum
+            member.queries, member.stuck = [], member is old
+        old_dns = self.serve(EmptyDns, socketserver.UDPServer).server_address[1]
+        both = "127.0.0.1:%d,127.0.0.1:%d"
+        agent = self.agent(files=WEB, args=[
+            "--servers", both % (old.server_port, new.server_port), "--heartbeat-ttl", "5s",
+            "--dns-servers", both % (old_dns, self.dns_port),
+            "--listen-dns", "127.0.0.1:%d" % port])
+        wait_until(lambda: agent.metric("heartbeats_total") >= 2, SECONDS, "two heartbeats")
+        self.assertEqual(addresses(ask(port, "web.service.consul")), [])
+        self.must("PUT", "kv/a", b"1")
+        waits = agent.send("GET", "kv/a?raw&index=%d" % self.must("GET", "kv/a")[0]["ModifyIndex"])
+        wait_until(lambda: old.queries, SECONDS, "the query waits")
+        old.quorum, new.quorum = "false", "true"
+        self.must("PUT", "kv/a", b"2")
+        self.assertEqual(waits.result(), (200, "2"))
+        self.assertRegex(new.queries[0], r"&wait=2\d{5}ms$")
+        self.assertEqual(addresses(ask(port, "web.service.consul")), ["127.0.0.1"])
+        agent.wait_for_log("member 127.0.0.1:%d has no quorum" % old.server_port)
 
     def test_http_on_one_connection(self):
         agent = self.agent(files=WEB)

@@ -7,6 +7,8 @@ enum {
     DNS_ATTEMPT_MS = 1000,
     /* The last member gets longer, because a member may be waiting for its recursors. */
     DNS_LAST_ATTEMPT_MS = 4000,
+    /* How often DNS returns to the followed member. If that is silent, queries are delayed. */
+    DNS_FOLLOW_MS = 10000,
     DNS_FLAG_RESPONSE = 0x80,
     DNS_FLAG_TRUNCATED = 0x02,
     DNS_CODE_MASK = 15,
@@ -126,6 +128,25 @@ static bool respond_from_cache(struct dns_query *q)
 }
 
 /* ---- asking the members ---- */
+
+/* A DNS reply does not show whether the member has a quorum; only a heartbeat does. If several
+ * members share a host, the one at the same position in the list is taken. */
+void agent_dns_follow(struct agent *a, size_t server)
+{
+    struct agent_servers *dns = &a->dns_servers;
+    int64_t now_ms = loop_now_ms(a->loop);
+    if (server == a->dns_followed && now_ms < a->dns_follow_ms)
+        return;
+    a->dns_followed = server;
+    a->dns_follow_ms = now_ms + DNS_FOLLOW_MS;
+    for (size_t i = 0; i < dns->n; i++) {
+        size_t at = (server + i) % dns->n;
+        if (strcmp(dns->items[at].address.host, a->servers.items[server].address.host) == 0) {
+            dns->current = at;
+            return;
+        }
+    }
+}
 
 static void attempt(struct dns_query *q);
 

@@ -112,19 +112,60 @@ static void on_timeout(void *context)
     fail(context, "no answer in time", false);
 }
 
+/* ---- following the quorum ---- */
+
+static void move_to_current(void *context)
+{
+    struct exchange *x = context;
+    close_connection(x->connection);
+    x->server = x->agent->servers.current;
+    attempt(x);
+}
+
+/* Heartbeats go to one member only, so nothing would show that another one has been cut off. No
+ * read is therefore left waiting at another. The agent's own writes stay, to keep their order. */
+void exchange_on_quorum(struct agent *a, size_t server)
+{
+    char name[TCP_ADDRESS_MAX];
+    if (server != a->servers.current)
+        return;
+    format_server(&a->servers.items[server], name);
+    if (a->no_quorum)
+        AGENT_LOG("member %s has a quorum, and the agent uses it", name);
+    a->no_quorum = false;
+    for (struct member_connection *c = a->connections; c; c = c->next) {
+        struct exchange *x = c->exchange;
+        if (x && c->server != server && x->repeatable && x != &a->sync.exchange)
+            agent_set_timer(a, &x->timer, 0, move_to_current, x);
+    }
+    agent_dns_follow(a, server);
+}
+
+void exchange_on_no_quorum(struct agent *a, size_t server)
+{
+    char name[TCP_ADDRESS_MAX];
+    format_server(&a->servers.items[server], name);
+    if (!a->no_quorum)
+        AGENT_LOG("member %s has no quorum; the agent looks for a member that has one", name);
+    a->no_quorum = true;
+}
+
 /* ---- one attempt ---- */
 
 static void send_request(struct exchange *x)
 {
     struct span request = buf_all(&x->request);
     const uint8_t *end = memchr(request.data, '\n', request.len);
-    size_t line = (size_t)(end + 1 - request.data);
+    size_t line = (size_t)(end + 1 - request.data), target_end = line - strlen(" HTTP/1.1\r\n");
+    int64_t left_ms = x->wait_end_ms - loop_now_ms(x->agent->loop);
     char server[TCP_ADDRESS_MAX];
     struct buf b;
     format_server(&x->agent->servers.items[x->server], server);
     buf_open(&b, &cli_heap);
-    buf_put(&b, request.data, line);
-    buf_format(&b, "host: %s\r\n", server);
+    buf_put(&b, request.data, target_end);
+    if (x->sent && x->wait_end_ms) /* Of two values, a member takes the last. */
+        buf_format(&b, "&wait=%lldms", (long long)(left_ms > 0 ? left_ms : 1));
+    buf_format(&b, " HTTP/1.1\r\nhost: %s\r\n", server);
     buf_span(&b, span_from(request, line));
     agent_link_send(x->connection->link, buf_all(&b));
     buf_close(&b);

@@ -56,14 +56,15 @@ struct agent_servers {
 /* Stops preferring this server. */
 void servers_pass_over(struct agent_servers *s, size_t server);
 
-/* Its owner zeroes it, and sets the first four fields. */
+/* Its owner zeroes it, and sets the first five fields. */
 struct exchange {
     /* r is NULL if no member has answered, and `why` has the last reason. The response is valid
      * during the call, which may start the exchange again or free it. */
     void (*done)(struct exchange *x, const struct http1_response *r);
     void *context;
-    int64_t timeout_ms; /* for each member */
-    bool repeatable;    /* It may go to another member after it was sent to one. */
+    int64_t timeout_ms;  /* for each member */
+    bool repeatable;     /* It may go to another member after it was sent to one. */
+    int64_t wait_end_ms; /* of a blocking query, which is sent again with the rest of its wait */
     char why[TCP_WHY_MAX + TCP_ADDRESS_MAX];
     bool sent;
     size_t server;
@@ -80,6 +81,9 @@ void exchange_start(struct agent *a, struct exchange *x, struct span method, str
                     struct span headers, struct span body);
 void exchange_cancel(struct exchange *x); /* does nothing unless it is running */
 void exchange_close_all(struct agent *a);
+/* These two take what a heartbeat has shown. Clients' reads follow the member with a quorum. */
+void exchange_on_quorum(struct agent *a, size_t server);
+void exchange_on_no_quorum(struct agent *a, size_t server);
 int64_t exchange_connect_ms(const struct agent *a); /* after which the next member is tried */
 /* Returns the header lines that name this node and carry the token, which may be empty. */
 struct span exchange_node_headers(const struct agent *a, struct span token, struct arena *arena);
@@ -128,6 +132,8 @@ void agent_respond_text(struct agent_client *c, int status, struct span text);
 void agent_respond_with(struct agent_client *c, const struct http1_response *r);
 void agent_respond_unreachable(struct agent_client *c, const struct exchange *x);
 void agent_dns_receive(void *agent, int fd, int events);
+/* Prefers the DNS server on the host of this member, which has a quorum. */
+void agent_dns_follow(struct agent *a, size_t server);
 void agent_dns_close(struct agent *a);
 
 /* ---- local.c: reads of this host's services and checks ---- */
@@ -293,10 +299,13 @@ struct agent {
     struct file *folder_lock;
 
     struct agent_servers servers, dns_servers;
+    size_t dns_followed;   /* the member of the last agent_dns_follow that took effect */
+    int64_t dns_follow_ms; /* when DNS returns to that member if it has left it */
     struct tls_context *tls, *check_tls[2][2];
     struct worker *lookups[2];
     struct member_connection *connections;
     bool reachable; /* false after no member has answered, until one does */
+    bool no_quorum; /* true after a member has reported that, until one reports a quorum */
     bool joined;    /* the cluster has accepted this host as the node */
     bool serving, ready, stopping;
 

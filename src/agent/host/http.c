@@ -327,7 +327,8 @@ static void pass_on(struct api_request *q, bool understood)
     q->exchange = (struct exchange){ .done = on_response,
                                      .context = q,
                                      .timeout_ms = AGENT_REQUEST_MS + wait_ms + wait_ms / 16,
-                                     .repeatable = reads || c->op == CONSUL_SESSION_RENEW };
+                                     .repeatable = reads || c->op == CONSUL_SESSION_RENEW,
+                                     .wait_end_ms = understood && wait_ms ? q->deadline_ms : 0 };
     q->client->pending = q;
     q->client->cancel = free_request;
     if (a->reachable || !respond_without_member(q))

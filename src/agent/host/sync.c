@@ -107,8 +107,13 @@ static void on_heartbeat(struct exchange *x, const struct http1_response *r)
     if (!r)
         return;
     a->metrics.heartbeats += r->status == 200;
-    /* The leader does not hear what a member without a quorum is told. */
-    if (r->status != 200 || !span_is(http1_response_header(r, CONSUL_QUORUM_HEADER), "true"))
+    struct span quorum = http1_response_header(r, CONSUL_QUORUM_HEADER);
+    if (span_is(quorum, "false"))
+        exchange_on_no_quorum(a, x->server);
+    /* A member without a quorum cannot pass heartbeats to the leader, and its state gets old. */
+    if (r->status == 200 && span_is(quorum, "true"))
+        exchange_on_quorum(a, x->server);
+    else
         servers_pass_over(&a->servers, x->server);
     a->sync.node_unsent = a->sync.node_unsent || write_is_unknown(r);
     if (r->status != 200)
