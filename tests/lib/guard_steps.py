@@ -295,7 +295,11 @@ class Steps:
         intent = Intent(self.user("admin", [Item("schema", "", name)]))
         method, body = self.pick((("PUT", {"not": {"pattern": INVALID}}),) * 2 +
                                  (("DELETE", None),))
-        self.http(intent, method, "/v1/schemas/" + name, body)
+        if self.http(intent, method, "/v1/schemas/" + name, body).ok and body:
+            item = Item("config", "default", self.pick([c for c in CONFIGS if c.startswith(name)]))
+            intent = Intent(self.root)
+            self.http(intent, "PUT", self.path(intent, item),
+                      dict(value=self.world.marker(self.root, item) + " " + INVALID))
 
     @operation(14)
     def write(self):
@@ -488,6 +492,17 @@ class Steps:
         items = [self.pick(self.guarded("rollout", "config"))]
         self.roll_out(Intent(self.root), items, self.linking_changes(self.root, items))
 
+    @operation(1)
+    def nested_rollout(self):
+        """Rolls out below two guards with plans, of which only one has a gate."""
+        plans = self.random.sample((PLAN, dict(PLAN, gates=[dict(person=1)])), 2)
+        for name, plan in zip(("pay/", "pay/db/"), plans):
+            self.http(Intent(self.root), "PUT", "/v1/guards/" + name,
+                      dict(rollout=plan, environments=["prod"]))
+        items = [Item("config", "prod", "pay/db/host")]
+        self.roll_out(Intent(self.root), items, self.changes(self.root, items, 0))
+        self.http(Intent(self.root), "DELETE", "/v1/guards/" + self.pick(("pay/", "pay/db/")))
+
     def roll_out(self, intent, items, changes):
         draft = intent.draft
         body = dict(draft=draft.id) if draft else dict(changes=changes)
@@ -508,8 +523,8 @@ class Steps:
     def steer(self, start, items, path):
         """Lets other requests and approvals happen, then completes or aborts the rollout."""
         for _ in range(self.pick((0, 0, 3))):
-            self.step(without=("rollout", "linking_rollout", "change_guard", "older_draft", "draft",
-                               "batch"))
+            self.step(without=("rollout", "linking_rollout", "nested_rollout", "change_guard",
+                               "older_draft", "draft", "batch"))
         self.world.staged, approvers = {}, set()
         for _ in range(self.pick((0, 1, 3, 4, 5))):
             user = self.user("approve", items)
@@ -532,7 +547,11 @@ class Steps:
         stuck = status["wave"] < status["wave_count"] and any(
             gate.get("person", 0) > given for gate in status["gates"])
         stuck |= status["state"] == "held" and status.get("gate") not in ("person", "clients")
-        self.world.send(self.root, "POST", path + (":abort" if stuck else ":next"), {})
+        if not stuck:   # `next` is refused if the rollout now reaches a guard that it does not meet
+            answer = self.world.send(self.root, "POST", path + ":next", {})
+            stuck = not answer.ok and "guard" in answer.text
+        if stuck:
+            self.world.send(self.root, "POST", path + ":abort", {})
         return False
 
     # etcd's API
