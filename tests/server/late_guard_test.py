@@ -55,6 +55,14 @@ class LateGuardTest(unittest.TestCase):
         path, wave = self.change_guard_in_first_wave("met", None, PLAN)
         self.until(path, lambda r: r["state"] == "done" or r["wave"] > wave)
 
+    def test_a_guarded_rollout_with_one_wave_adds_no_prerequisite(self):
+        for name in ("needs", "needed"):
+            self.call("PUT", "flags/" + name, FLAG)
+        self.call("PUT", "guards/needs", {"flags": True, "rollout": {"waves": [{}]}})
+        value = dict(ON, prerequisites=[{"flag": "needed", "variant": "on"}])
+        body = {"changes": [{"kind": "flag", "key": "needs", "value": value}]}
+        self.assertIn("prerequisites", str(self.call("POST", "rollouts", body, "rollout_invalid")))
+
     def test_a_draft_that_needs_a_rollout_cannot_be_scheduled(self):
         self.call("PUT", "guards/s-", {"flags": True, "rollout": True})
         self.call("PUT", "guards/s/", {"rollout": True})

@@ -357,7 +357,7 @@ static bool write_changes(const struct staged_search *s, const struct kv_txn *st
 {
     const struct impact *m = s->write;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
-    if (d->kind != LINK_CONFIG) /* clients get new prerequisites only when the rollout ends */
+    if (d->kind != LINK_CONFIG) /* a guarded rollout adds no prerequisites */
         return d->kind == LINK_RULE && map_get(&s->rules, rule_hash(d->environment, d->name));
     size_t levels = environment_chain_after(m->kv, m->txn, d->environment, 0, scratch, chain);
     for (size_t i = 0; i < levels; i++) {

@@ -288,6 +288,23 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
         check_free_slot(c->world, out);
 }
 
+/* A plan with one wave serves the new definition unmerged. No guard would protect a new
+ * prerequisite until the rollout ends. */
+static const char *check_prerequisites(const struct rollout_start *s, struct arena *arena)
+{
+    const struct rollout_plan *p = &s->rollout.plan;
+    for (size_t i = 0; i < p->n_changes && (p->guarded || p->approvals); i++) {
+        const struct change *x = &s->set->items[i];
+        if (!p->changes[i].flag)
+            continue;
+        struct fval old = prerequisites_of(kv_value(x->before), arena);
+        struct fval new = prerequisites_of(x->value, arena);
+        if (new.n && !fval_same(&old, &new))
+            return key_error_message(x->key, "prerequisites cannot change in a rollout", arena);
+    }
+    return NULL;
+}
+
 /* Checks that each flag's old and new definitions can be merged into one. It tries the second to
  * last wave, where the merged definition is largest. Returns an error message, or NULL. */
 static const char *check_mixes(const struct rollout_start *s, struct arena *arena)
@@ -308,7 +325,7 @@ static const char *check_mixes(const struct rollout_start *s, struct arena *aren
         if (bytes > ROLLOUT_MIX_BYTES_MAX)
             return "the old and new definitions of its flags have more than 1 MiB together";
     }
-    return NULL;
+    return check_prerequisites(s, arena);
 }
 
 /* The transaction has no compares on the changed keys, because a concurrent write to one of them
