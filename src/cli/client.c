@@ -1,9 +1,9 @@
 /* One blocking connection to the etcd door: HTTP/2 over a socket, over TLS when asked. */
+#include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
 #include "base/check.h"
-#include "cli/changes.h"
 #include "cli/client.h"
 #include "cli/connection.h"
 #include "cli/contexts.h"
@@ -269,24 +269,6 @@ static bool open_one(struct client *c, const struct options *o, const char *endp
     return false;
 }
 
-/* A command may connect several times, but reports an endpoint that it skips only once. */
-static bool is_first_failure(const char *endpoint)
-{
-    static char failed[4 * TCP_ADDRESS_MAX];
-    size_t used = strlen(failed);
-    if (word_is_listed(failed, endpoint))
-        return false;
-    snprintf(failed + used, sizeof(failed) - used, "%s ", endpoint);
-    return true;
-}
-
-/* Skips the address with which the errors of tcp_connect start, if it repeats the endpoint. */
-static const char *skip_address(const char *why, const char *endpoint)
-{
-    const char *end = strstr(why, ": ");
-    return end && memmem(endpoint, strlen(endpoint), why, (size_t)(end - why)) ? end + 2 : why;
-}
-
 /* If a member of a context is down, another member is a better next step than a new server. */
 static bool print_other_members(const struct options *o, const char *why)
 {
@@ -327,9 +309,12 @@ struct client *client_open(const struct options *o)
         rest = "";
     }
     while (!connected && endpoints_next(&rest, one)) {
+        if (!connection_is_per_member(o))
+            leader_skip_silent_endpoint(o, &rest, one);
         connected = open_one(c, o, one, why);
-        if (!connected && (!*rest || (!cli_is_hushed() && is_first_failure(one)))) {
-            cli_complain(EXIT_UNREACHABLE, "%s: cannot connect: %s%s", one, skip_address(why, one),
+        if (!connected && (!*rest || (!cli_is_hushed() && endpoint_is_first_failure(one)))) {
+            cli_complain(EXIT_UNREACHABLE, "%s: cannot connect: %s%s", one,
+                         endpoint_skip_in_error(why, one),
                          *rest ? "; trying the next endpoint" : "");
             reported = true;
         }
@@ -429,6 +414,33 @@ static bool login_is_for(const struct client *c, const char *endpoint)
     return same;
 }
 
+static bool trusts(const struct client *c, const char *endpoint)
+{
+    return c->uses_login ? login_is_for(c, endpoint) : connection_trusts(c->options, endpoint);
+}
+
+/* For a pending request that is safe to repeat. Waits briefly for input. If none arrives and the
+ * member does not answer a probe either, moves to one that does, and returns true. */
+static bool leave_silent_member(struct client *c)
+{
+    const struct options *o = c->options;
+    struct pollfd input = { .fd = c->fd, .events = POLLIN };
+    const char *rest = c->untried;
+    char one[TCP_ADDRESS_MAX];
+    if (!*rest || connection_is_per_member(o) || !send_all(c) || c->over ||
+        poll(&input, 1, readiness_timeout_ms(o)) != 0)
+        return false;
+    memcpy(one, c->endpoint, sizeof(one));
+    if (!leader_skip_silent_endpoint(o, &rest, one) || !trusts(c, one))
+        return false;
+    struct client *next = open_at(o, one);
+    if (!next)
+        return false;
+    c->untried = rest;
+    take_connection(c, next);
+    return true;
+}
+
 bool client_try_member_with_leader(struct client *c)
 {
     const struct options *o = c->options;
@@ -437,12 +449,12 @@ bool client_try_member_with_leader(struct client *c)
     const char *rest = connection_is_per_member(o) ? "" : c->untried;
     bool hushed = cli_hush(true);
     while (!next && leader_find_endpoint(o, &rest, one))
-        if (c->uses_login ? login_is_for(c, one) : connection_trusts(o, one))
+        if (trusts(c, one))
             next = open_at(o, one);
     cli_hush(hushed);
     if (!next)
         return false;
-    if (!hushed && is_first_failure(c->endpoint))
+    if (!hushed && endpoint_is_first_failure(c->endpoint))
         cli_complain(EXIT_DONE, "%s: this member reaches no leader; using %s", c->endpoint, one);
     c->untried = rest;
     take_connection(c, next);
@@ -671,6 +683,14 @@ static void write_message(struct client *c, const struct buf *message, bool last
     h2_write_end(c->stream, last);
 }
 
+static void resend_grpc(struct client *c)
+{
+    clear(c);
+    c->stream = begin_grpc(c, c->sent.path);
+    CHECK(c->stream); /* the connection is new */
+    h2_write(c->stream, buf_all(&c->sent.messages), c->sent.complete);
+}
+
 /* Repeats a gRPC call that has ended, if the member did not know the login or had no leader. */
 static bool repeat_at_next_member(struct client *c)
 {
@@ -680,13 +700,9 @@ static bool repeat_at_next_member(struct client *c)
     bool moved = leader_refused_grpc(c->sent.path, buf_all(&c->text))
                      ? client_try_member_with_leader(c)
                      : c->code == GRPC_UNAUTHENTICATED && client_try_next_member(c);
-    if (!moved)
-        return false;
-    clear(c);
-    c->stream = begin_grpc(c, c->sent.path);
-    CHECK(c->stream); /* the connection is new */
-    h2_write(c->stream, buf_all(&c->sent.messages), c->sent.complete);
-    return true;
+    if (moved)
+        resend_grpc(c);
+    return moved;
 }
 
 static int refuse_in_dry_run(const char *path)
@@ -758,6 +774,18 @@ static int report_old_server(void)
                           "no dry run for the request");
 }
 
+static int await_grpc(struct client *c, bool repeatable)
+{
+    int status = EXIT_DONE;
+    while (status == EXIT_DONE && (!c->over || repeat_at_next_member(c))) {
+        if (repeatable && leave_silent_member(c))
+            resend_grpc(c);
+        else
+            status = turn(c, false);
+    }
+    return status;
+}
+
 int client_call(struct client *c, const char *path, const struct buf *request,
                 struct span *response)
 {
@@ -767,8 +795,8 @@ int client_call(struct client *c, const char *path, const struct buf *request,
     bool dry_run = dry_run_grpc_action(path, &message) != DRY_RUN_SEND;
     snprintf(marked, sizeof(marked), "%s%s", dry_run ? DRY_RUN_PATH_PREFIX : "", path);
     int status = ask_unchecked(c, marked, request);
-    while (status == EXIT_DONE && (!c->over || repeat_at_next_member(c)))
-        status = turn(c, false);
+    if (status == EXIT_DONE)
+        status = await_grpc(c, strcmp(path, "/etcdserverpb.KV/Range") == 0);
     if (status == EXIT_DONE && dry_run && c->code == GRPC_UNIMPLEMENTED)
         return report_old_server();
     if (status == EXIT_DONE && c->code != 0)
@@ -841,41 +869,6 @@ static int begin_http(struct client *c, const char *method, const char *path, bo
                               "%s: the server is closing the connection; try again", c->endpoint);
 }
 
-/* What the problem says (RFC 9457), the door for Vault's clients ({"errors": [...]}), or all of an
- * answer that is neither. A list with nothing in it is 404 without errors there: that is done. */
-static int complain_of_problem(const struct client *c, struct span *answer)
-{
-    const struct options *o = c->options;
-    int http = c->http;
-    char why[JSONR_WHY_MAX];
-    json_t *json = NULL;
-    if (jsonr_read(*answer, &json, why) != ERR_OK)
-        return cli_complain(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http,
-                            SPAN_ARG(*answer));
-    const json_t *errors = json_object_get(json, "errors");
-    const char *detail = json_string_value(json_object_get(json, "detail"));
-    const char *code = json_string_value(json_object_get(json, "code"));
-    int status = EXIT_DONE;
-    if (!detail)
-        detail = json_string_value(json_array_get(errors, 0));
-    if (detail)
-        status = refusal_print(o, EXIT_REFUSED, code, detail);
-    else if (http == 404 && json_is_array(errors) && !json_array_size(errors))
-        *answer = SPAN("{}");
-    else
-        status = cli_complain(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http,
-                              SPAN_ARG(*answer));
-    if (detail) {
-        refusal_print_errors(errors, detail);
-        print_reach(stderr, json);
-        refusal_print_hint(o, code, detail);
-    }
-    if (http >= 500 && c->request_id[0])
-        cli_complain(EXIT_DONE, "request ID: %s", c->request_id);
-    json_decref(json);
-    return status;
-}
-
 static int exchange(struct client *c, const char *method, const char *path, struct span body,
                     struct span *answer)
 {
@@ -886,8 +879,11 @@ static int exchange(struct client *c, const char *method, const char *path, stru
         return status;
     if (body.len)
         h2_write(c->stream, body, true);
-    for (int i = 0; status == EXIT_DONE && !c->over; i++)
+    for (int i = 0; status == EXIT_DONE && !c->over; i++) {
+        if (!c->sent_write && leave_silent_member(c))
+            return exchange(c, method, path, body, answer);
         status = turn(c, c->options->patient && i < PATIENT_TURNS);
+    }
     if (status != EXIT_DONE)
         return status;
     if (!c->whole)
@@ -933,7 +929,8 @@ int client_http(struct client *c, const char *method, const char *path, struct s
     if (action == DRY_RUN_PREFIX && !c->dry_run && c->http == 404)
         return report_old_server();
     if (c->http >= 300)
-        return c->options->quiet ? EXIT_REFUSED : complain_of_problem(c, answer);
+        return c->options->quiet ? EXIT_REFUSED
+                                 : problem_report(c->options, c->http, c->request_id, answer);
     return action == DRY_RUN_SEND ? EXIT_DONE : dry_run_report_response(*answer);
 }
 
@@ -947,7 +944,7 @@ bool client_write_is_uncertain(const struct client *c, int status)
 int client_report_refusal(const struct client *c)
 {
     struct span answer = buf_all(&c->in);
-    return complain_of_problem(c, &answer);
+    return problem_report(c->options, c->http, c->request_id, &answer);
 }
 
 static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(void *, struct span),
@@ -963,7 +960,7 @@ static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(v
         return status;
     struct span answer = buf_all(&c->in);
     if (c->http != 200 && c->http != 0)
-        return complain_of_problem(c, &answer);
+        return problem_report(c->options, c->http, c->request_id, &answer);
     return c->whole
                ? EXIT_DONE
                : cli_complain(EXIT_UNREACHABLE,

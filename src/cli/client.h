@@ -6,8 +6,8 @@
 
 struct client;
 
-/* Tries the endpoints in order, and prefers a member that has a leader. Prints an error and
- * returns NULL if it cannot connect to any. */
+/* Tries the endpoints in order, and prefers a member that answers and has a leader. Prints an error
+ * and returns NULL if it cannot connect to any. */
 struct client *client_open(const struct options *o);
 void client_close(struct client *c);
 /* The endpoint of a process that a member started: its standard input is the connection. */
@@ -78,6 +78,12 @@ int grpc_once(const struct options *o, const char *path, const struct buf *reque
 /* Reports that the server did not answer in time, with the cause if the server knows it. Returns
  * EXIT_UNREACHABLE. */
 int timeout_explain(const struct options *o, const char *endpoint, bool logging_in);
+
+/* ---- problem.c ---- */
+
+/* Prints an error response and returns EXIT_REFUSED. Vault's API answers an empty list with 404 and
+ * no errors; for that, sets *answer to {} and returns EXIT_DONE. */
+int problem_report(const struct options *o, int http, const char *request_id, struct span *answer);
 
 /* ---- own_keys.c: the server's own keys ---- */
 

@@ -117,3 +117,19 @@ int endpoints_check(const char *list, const char *origin)
     endpoints_next(&list, one);
     return endpoint_check(one, origin);
 }
+
+bool endpoint_is_first_failure(const char *endpoint)
+{
+    static char failed[4 * TCP_ADDRESS_MAX];
+    size_t used = strlen(failed);
+    if (word_is_listed(failed, endpoint))
+        return false;
+    snprintf(failed + used, sizeof(failed) - used, "%s ", endpoint);
+    return true;
+}
+
+const char *endpoint_skip_in_error(const char *why, const char *endpoint)
+{
+    const char *end = strstr(why, ": ");
+    return end && memmem(endpoint, strlen(endpoint), why, (size_t)(end - why)) ? end + 2 : why;
+}

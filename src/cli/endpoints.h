@@ -18,6 +18,11 @@ bool endpoints_are_local(const char *list);
 /* True if an endpoint in the list has an "@", other than in the path of a Unix socket. */
 bool endpoints_have_user_information(const char *list);
 
+/* Skips the address with which the errors of tcp_connect start, if it repeats the endpoint. */
+const char *endpoint_skip_in_error(const char *why, const char *endpoint);
+/* A command may connect several times, but reports an endpoint that it skips only once. */
+bool endpoint_is_first_failure(const char *endpoint);
+
 /* Prints an error and returns EXIT_USAGE if the address is malformed. `origin` says where it was
  * given, such as "--endpoint". */
 int endpoint_check(const char *one, const char *origin);

@@ -2,13 +2,18 @@
 #include "cli/leader.h"
 #include <stdio.h>
 #include <string.h>
-#include <time.h>
 #include "cli/client.h"
 #include "cli/endpoints.h"
 #include "cli/message.h"
+#include "io/loop/loop.h"
 #include "wire/json/json.h"
 
-enum { PROBE_TIMEOUT_MS = 2000 };
+enum { PROBE_TIMEOUT_MS = 2000, SILENCE_REMEMBERED_MS = 10000 };
+
+int readiness_timeout_ms(const struct options *o)
+{
+    return o->timeout_ms <= 2 * PROBE_TIMEOUT_MS ? PROBE_TIMEOUT_MS / 2 : PROBE_TIMEOUT_MS;
+}
 
 void readiness_read(const struct options *o, const char *endpoint, char page[READINESS_BYTES_MAX])
 {
@@ -18,8 +23,7 @@ void readiness_read(const struct options *o, const char *endpoint, char page[REA
                              .key = o->key,
                              .insecure_skip_verify = o->insecure_skip_verify,
                              .token = "",
-                             .timeout_ms =
-                                 o->timeout_ms < PROBE_TIMEOUT_MS ? 1000 : PROBE_TIMEOUT_MS,
+                             .timeout_ms = readiness_timeout_ms(o),
                              .quiet = true };
     struct span answer = SPAN("");
     bool hushed = cli_hush(true);
@@ -38,20 +42,57 @@ bool readiness_lacks_leader(const char *page)
     return strstr(page, "\nleader: 0\n") != NULL;
 }
 
-/* Some commands connect for each of many requests, so a good result is reused within a second. */
-bool leader_is_missing_at(const struct options *o, const char *endpoint)
+enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_SILENT };
+
+/* Some commands connect for each of many requests, so recent results are reused. A pass expires
+ * before a request can have waited for readiness_timeout_ms. */
+static enum probe_result probe_member(const struct options *o, const char *endpoint)
 {
-    static char passed[TCP_ADDRESS_MAX];
-    static time_t passed_at;
+    static struct {
+        char endpoint[TCP_ADDRESS_MAX];
+        int64_t until_ms;
+    } passed, silent;
     char page[READINESS_BYTES_MAX];
-    if (passed_at == time(NULL) && strcmp(passed, endpoint) == 0)
-        return false;
+    int64_t start = loop_lasting_ms();
+    if (start < silent.until_ms && strcmp(silent.endpoint, endpoint) == 0)
+        return PROBE_SILENT;
+    if (start < passed.until_ms && strcmp(passed.endpoint, endpoint) == 0)
+        return PROBE_PASSED;
     readiness_read(o, endpoint, page);
     if (readiness_lacks_leader(page))
-        return true;
-    snprintf(passed, sizeof(passed), "%s", endpoint);
-    passed_at = time(NULL);
-    return false;
+        return PROBE_NO_LEADER;
+    /* A quick failure, such as a refused connection, is left for the caller to report. */
+    if (!page[0] && loop_lasting_ms() - start > readiness_timeout_ms(o) / 2) {
+        snprintf(silent.endpoint, sizeof(silent.endpoint), "%s", endpoint);
+        silent.until_ms = loop_lasting_ms() + SILENCE_REMEMBERED_MS;
+        return PROBE_SILENT;
+    }
+    snprintf(passed.endpoint, sizeof(passed.endpoint), "%s", endpoint);
+    passed.until_ms = loop_lasting_ms() + PROBE_TIMEOUT_MS / 4;
+    return PROBE_PASSED;
+}
+
+bool leader_is_missing_at(const struct options *o, const char *endpoint)
+{
+    return probe_member(o, endpoint) == PROBE_NO_LEADER;
+}
+
+bool leader_skip_silent_endpoint(const struct options *o, const char **list,
+                                 char one[TCP_ADDRESS_MAX])
+{
+    char page[READINESS_BYTES_MAX] = "", other[TCP_ADDRESS_MAX];
+    const char *rest = *list;
+    if (!*rest || probe_member(o, one) != PROBE_SILENT)
+        return false;
+    while (!page[0] && endpoints_next(&rest, other))
+        readiness_read(o, other, page);
+    if (!page[0])
+        return false;
+    if (!cli_is_hushed() && endpoint_is_first_failure(one))
+        cli_complain(EXIT_DONE, "%s: this member does not answer; using %s", one, other);
+    memcpy(one, other, sizeof(other));
+    *list = rest;
+    return true;
 }
 
 bool leader_find_endpoint(const struct options *o, const char **list, char one[TCP_ADDRESS_MAX])

@@ -12,10 +12,15 @@ enum { READINESS_BYTES_MAX = 512 };
 /* Reads /health/ready, without a login and with a short timeout. The page is empty if the server
  * does not answer. */
 void readiness_read(const struct options *o, const char *endpoint, char page[READINESS_BYTES_MAX]);
+int readiness_timeout_ms(const struct options *o);
 bool readiness_lacks_leader(const char *page);
 
 /* True only if the member says so; etcd and a server that does not answer say nothing. */
 bool leader_is_missing_at(const struct options *o, const char *endpoint);
+/* If a probe of `one` times out, replaces it with the first endpoint of the list that answers,
+ * advances *list past that, and warns. Otherwise returns false and changes nothing. */
+bool leader_skip_silent_endpoint(const struct options *o, const char **list,
+                                 char one[TCP_ADDRESS_MAX]);
 /* Copies the first endpoint of the list that has a leader to `one`, and advances *list past it.
  * Returns false if there is none. */
 bool leader_find_endpoint(const struct options *o, const char **list, char one[TCP_ADDRESS_MAX]);

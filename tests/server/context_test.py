@@ -393,6 +393,14 @@ class Members(Home):
                       self.cli(*stale, "--user", "root:pw", TIMEOUT="2", status=3))
         self.assertEqual(self.cli(*stale), "k\nv\n")
 
+    def test_commands_skip_an_endpoint_that_never_answers(self):
+        node = self.enterContext(Node())
+        silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        both = "127.0.0.1:%d,%s" % (silent.getsockname()[1], node.endpoint)
+        done = self.attempt("config", "set", "k", "1", ENDPOINT=both, TIMEOUT="4")
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertIn("does not answer; using " + node.endpoint, done.stderr)
+
     @pytest.mark.soak
     def test_commands_pass_over_a_member_that_is_cut_off(self):
         cluster = self.enterContext(Cluster(3, proxied=True))

@@ -1,0 +1,37 @@
+/* Prints the error response of a REST request: a problem document (RFC 9457), Vault's
+ * {"errors": [...]}, or any other body as it is. */
+#include "cli/changes.h"
+#include "cli/client.h"
+#include "cli/message.h"
+#include "cli/refusal.h"
+
+int problem_report(const struct options *o, int http, const char *request_id, struct span *answer)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *json = NULL;
+    if (jsonr_read(*answer, &json, why) != ERR_OK)
+        return cli_complain(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http,
+                            SPAN_ARG(*answer));
+    const json_t *errors = json_object_get(json, "errors");
+    const char *detail = json_string_value(json_object_get(json, "detail"));
+    const char *code = json_string_value(json_object_get(json, "code"));
+    int status = EXIT_DONE;
+    if (!detail)
+        detail = json_string_value(json_array_get(errors, 0));
+    if (detail)
+        status = refusal_print(o, EXIT_REFUSED, code, detail);
+    else if (http == 404 && json_is_array(errors) && !json_array_size(errors))
+        *answer = SPAN("{}");
+    else
+        status = cli_complain(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http,
+                              SPAN_ARG(*answer));
+    if (detail) {
+        refusal_print_errors(errors, detail);
+        print_reach(stderr, json);
+        refusal_print_hint(o, code, detail);
+    }
+    if (http >= 500 && request_id[0])
+        cli_complain(EXIT_DONE, "request ID: %s", request_id);
+    json_decref(json);
+    return status;
+}
