@@ -1,4 +1,4 @@
-/* Reads the YAML settings file: one mapping from parameter names to scalars or lists. */
+/* Reads the settings file, in YAML or JSON: one mapping from parameter names to scalars or lists. */
 #include "node/params/param_file.h"
 #include <errno.h>
 #include <stdio.h>
@@ -11,6 +11,7 @@ struct settings_file {
     const char *path;
     char where[544];          /* "path:line" of the entry that is being read */
     size_t line[PARAM_COUNT]; /* where each parameter was last set; 0 if it was not */
+    const struct yaml_item *source[PARAM_COUNT]; /* the mapping that has set it, or NULL */
     char *why;
 };
 
@@ -68,7 +69,8 @@ static enum err read_value(struct settings_file *f, const struct param *row,
     return ERR_OK;
 }
 
-static enum err read_entry(struct settings_file *f, const struct yaml_item *entry)
+static enum err read_entry(struct settings_file *f, const struct yaml_item *mapping,
+                           const struct yaml_item *entry)
 {
     const char *name = (const char *)entry->key.text.data;
     size_t line = entry->key.line;
@@ -78,12 +80,49 @@ static enum err read_entry(struct settings_file *f, const struct yaml_item *entr
     const struct param *row = param_find(name, strlen(name), f->where, f->why);
     if (!row)
         return ERR_BAD_REQUEST;
+    const struct yaml_item **source = &f->source[row - param_table];
+    if (*source && *source != mapping)
+        return ERR_OK;
+    *source = mapping;
     size_t *earlier = &f->line[row - param_table];
     if (*earlier)
         param_warn(f->params, "%s: %s is also set in line %zu; the last value is used", f->where,
                    row->name, *earlier);
     *earlier = line;
     return read_value(f, row, entry);
+}
+
+static bool is_merge(const struct yaml_item *entry)
+{
+    return entry->key.plain && span_is(entry->key.text, "<<");
+}
+
+static enum err read_mapping(struct settings_file *f, const struct yaml_item *mapping);
+
+static enum err read_merge(struct settings_file *f, const struct yaml_item *merge)
+{
+    enum err e = ERR_OK;
+    if (merge->kind == YAML_ITEM_MAPPING)
+        return read_mapping(f, merge);
+    const struct yaml_item *item = merge->first;
+    for (; e == ERR_OK && item && item->kind == YAML_ITEM_MAPPING; item = item->next)
+        e = read_mapping(f, item);
+    if (e == ERR_OK && (item || merge->kind != YAML_ITEM_LIST))
+        return param_refuse(f->why,
+                            "%.500s:%zu: the value of << must be a mapping or a list of mappings",
+                            f->path, merge->key.line);
+    return e;
+}
+
+/* The first mapping that sets a parameter wins: own keys come first, then merged ones in order. */
+static enum err read_mapping(struct settings_file *f, const struct yaml_item *mapping)
+{
+    enum err e = ERR_OK;
+    for (const struct yaml_item *entry = mapping->first; entry && e == ERR_OK; entry = entry->next)
+        e = is_merge(entry) ? ERR_OK : read_entry(f, mapping, entry);
+    for (const struct yaml_item *entry = mapping->first; entry && e == ERR_OK; entry = entry->next)
+        e = is_merge(entry) ? read_merge(f, entry) : ERR_OK;
+    return e;
 }
 
 /* A line such as `a = "b: c"` is valid YAML, but no setting has "=" in its name. */
@@ -95,26 +134,30 @@ static bool has_assignment(const struct yaml_item *root)
     return false;
 }
 
-enum err param_file_load(const char *path, struct arena *arena, struct yaml_item *out, char *why,
-                         size_t why_bytes)
+static enum err read_bytes(const char *path, struct arena *arena, struct span *out, char *why,
+                           size_t why_bytes)
 {
     /* The file may be a pipe, whose size is unknown. One byte more shows that it is too large. */
     uint8_t *text = arena_alloc(arena, YAML_SETTINGS_BYTES_MAX + 1);
     FILE *file = fopen(path, "rb");
     size_t len = file ? fread(text, 1, YAML_SETTINGS_BYTES_MAX + 1, file) : 0;
     bool good = file && !ferror(file);
-    struct yaml_error error;
     if (!good)
         snprintf(why, why_bytes, "config-file %.500s: %s", path, strerror(errno));
     if (file)
         fclose(file);
-    if (!good)
-        return ERR_BAD_REQUEST;
+    *out = span_of(text, len);
+    return good ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+static enum err parse(const char *path, struct span text, struct arena *arena,
+                      struct yaml_item *out, char *why, size_t why_bytes)
+{
+    struct yaml_error error;
     enum docfile_format format;
     bool foreign =
         docfile_format_of_path(path, &format) && format != DOCFILE_YAML && format != DOCFILE_JSON;
-    if (yaml_read_settings(span_of(text, len), arena, out, &error) &&
-        !(foreign && has_assignment(out)))
+    if (yaml_read_settings(text, arena, out, &error) && !(foreign && has_assignment(out)))
         return ERR_OK;
     if (foreign)
         snprintf(why, why_bytes,
@@ -128,17 +171,60 @@ enum err param_file_load(const char *path, struct arena *arena, struct yaml_item
     return ERR_BAD_REQUEST;
 }
 
-enum err param_read_file(struct params *p, const char *path, char *why)
+enum err param_file_load(const char *path, struct arena *arena, struct yaml_item *out, char *why,
+                         size_t why_bytes)
+{
+    struct span text;
+    enum err e = read_bytes(path, arena, &text, why, why_bytes);
+    return e == ERR_OK ? parse(path, text, arena, out, why, why_bytes) : e;
+}
+
+static enum err read_text(struct params *p, const char *path, struct span text, struct arena *arena,
+                          char *why)
 {
     struct settings_file f = { .params = p, .path = path, .why = why };
-    struct yaml_item root = { 0 };
+    struct yaml_item root;
+    enum err e = parse(path, text, arena, &root, why, PARAM_WHY_MAX);
+    return e == ERR_OK ? read_mapping(&f, &root) : e;
+}
+
+/* A comment of JSON can be part of an unquoted value in YAML. Released versions read such a file as
+ * YAML, so comments are removed only if that fails. */
+static enum err read_yaml_or_json(struct params *p, const char *path, struct span text,
+                                  struct arena *arena, char *why)
+{
+    struct span json;
+    const char *invalid;
+    if (text.len > YAML_SETTINGS_BYTES_MAX ||
+        !docfile_remove_comments(text, arena, &json, &invalid))
+        return read_text(p, path, text, arena, why);
+    struct params *before = ARENA_NEW(arena, struct params);
+    *before = *p;
+    enum err e = read_text(p, path, text, arena, why);
+    enum docfile_format format;
+    if (e == ERR_OK && !invalid) {
+        param_warn(
+            p, "%.500s: a comment is read as part of a value; move it to the line before the name",
+            path);
+    } else if (e != ERR_OK && !invalid) {
+        *p = *before;
+        e = read_text(p, path, json, arena, why);
+    } else if (e != ERR_OK && docfile_format_of_path(path, &format) && format == DOCFILE_JSON) {
+        e = param_refuse(why, "%.500s: not valid JSON: %s", path, invalid);
+    }
+    return e;
+}
+
+enum err param_read_file(struct params *p, const char *path, char *why)
+{
+    struct span text;
     struct alloc heap;
     struct arena arena;
     alloc_heap(&heap);
     arena_open(&arena, &heap);
-    enum err e = param_file_load(path, &arena, &root, why, PARAM_WHY_MAX);
-    for (const struct yaml_item *entry = root.first; entry && e == ERR_OK; entry = entry->next)
-        e = read_entry(&f, entry);
+    enum err e = read_bytes(path, &arena, &text, why, PARAM_WHY_MAX);
+    if (e == ERR_OK)
+        e = read_yaml_or_json(p, path, text, &arena, why);
     arena_close(&arena);
     return e;
 }

@@ -243,7 +243,8 @@ static size_t comment_length(struct span s)
     return len;
 }
 
-/* Overwrites comments and trailing commas with spaces, so that everything else keeps its offset. */
+/* Overwrites comments and trailing commas with spaces, so that everything else keeps its offset
+ * and its line. */
 static void blank_comments(uint8_t *json, size_t len)
 {
     uint8_t previous = '[', *comma = NULL;
@@ -257,7 +258,8 @@ static void blank_comments(uint8_t *json, size_t len)
             size_t n = comment_length(span_of(json + i, len - i));
             if (!n)
                 return; /* the parser reports it */
-            memset(json + i, ' ', n);
+            for (size_t k = i; k < i + n; k++)
+                json[k] = json[k] == '\n' ? '\n' : ' ';
         } else if (c > ' ') {
             if (comma && (c == ']' || c == '}'))
                 *comma = ' ';
@@ -493,4 +495,26 @@ enum err docfile_read(struct span file, struct docfile_options options, struct a
         out->warnings[out->n_warnings++] = arena_format(
             arena, "%zu more numbers lose their spelling", out->n_respelled - DOCFILE_WARNINGS_MAX);
     return e;
+}
+
+bool docfile_remove_comments(struct span file, struct arena *arena, struct span *json,
+                             const char **why)
+{
+    struct docfile parsed = { 0 };
+    struct docfile_reader r = { .options.format = DOCFILE_JSON, .out = &parsed, .arena = arena };
+    struct buf room, text;
+    buf_open(&room, arena->alloc);
+    buf_open(&text, arena->alloc);
+    enum err e = decode(&r, file, &room);
+    if (e == ERR_OK)
+        e = convert(&r, DOCFILE_JSON, &text);
+    *json = arena_take(arena, &text);
+    if (e == ERR_OK)
+        e = parse(&r, *json, true);
+    bool found = false;
+    for (size_t i = 0; i < json->len; i++)
+        found |= r.text.data[i] == '/' && json->data[i] != '/';
+    *why = e == ERR_OK ? NULL : parsed.why ? parsed.why : "the file is too large";
+    buf_close(&room);
+    return found;
 }

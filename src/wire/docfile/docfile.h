@@ -48,6 +48,11 @@ struct docfile {
 enum err docfile_read(struct span file, struct docfile_options options, struct arena *arena,
                       struct docfile *out) MUST_CHECK;
 
+/* Reads a file as JSON, and returns true if it has comments. *json is then its text with spaces in
+ * their place, in the arena. *why is NULL if that is valid JSON, and otherwise the error. */
+bool docfile_remove_comments(struct span file, struct arena *arena, struct span *json,
+                             const char **why);
+
 const char *docfile_format_name(enum docfile_format format);
 /* Both return false if they recognize no format. */
 bool docfile_format_parse(struct span name, enum docfile_format *out);
