@@ -327,6 +327,33 @@ class PathsTest(Base):
         self.assertEqual(plan(waves(20), waves(5, 30))["waves"], [5, 30, None])
         self.assertEqual(plan(waves(20), {})["waves"], [20, None])
 
+    def test_a_plan_for_another_environment_cannot_loosen_a_guard(self):
+        def start(prod, other, code=None):
+            for name, plan, environment in (("two-a", prod, "prod"), ("two-", other, "default")):
+                self.call("PUT", "/v1/guards/" + name,
+                          {"flags": True, "rollout": plan, "environments": [environment]})
+            change = {"kind": "flag", "key": "two-a", "value": dict(FLAG, defaultVariant="off")}
+            return self.call("POST", "/v1/rollouts?dry_run=true", {"changes": [change]}, code)
+        self.call("PUT", "/v1/flags/two-a", FLAG)
+        loose = {"waves": [{}], "bake_s": 0, "errors_max": 9}
+        half = {"waves": [{"percent": 50}], "bake_s": 20}
+        for prod, expected in ((True, (4, 10, 0)), (half, (2, 20, 0)), ({}, (4, 300, 0))):
+            plan = start(prod, loose)
+            self.assertEqual((len(plan["waves"]), plan["bake_s"], plan["errors_max"]), expected)
+        labeled = {"waves": [{"percent": 1, "where": {"tier": "test"}}]}
+        for prod, other in ((half, labeled), (True, labeled), (True, {"waves": [{"percent": 51}]}),
+                            (half, {}), ({"reporters": ["a"]}, {}), (True, {"reporters": ["a"]}),
+                            ({}, {"by": ["zone"]}), ({"hours": "mon"}, {"hours": "tue"})):
+            refusal = str(start(prod, other, "guard_rollout"))
+            self.assertIn('"two-a" in prod', refusal)
+            self.assertIn('"two-" in default', refusal)
+
+    def test_size_of_the_value_behind_an_override(self):
+        self.guard(max_value_bytes=10)
+        self.put("a", 1, "prod")
+        self.put("a", "x" * 11)
+        self.call("DELETE", f"/v1/config/{self.p}a?environment=prod", code="guard_size")
+
     def test_one_branch_of_a_raw_transaction_cannot_hide_another(self):
         self.call("PUT", "/v1/environments/base", {"parent": "default"})
         self.put("a", 1)

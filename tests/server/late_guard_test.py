@@ -51,6 +51,18 @@ class LateGuardTest(unittest.TestCase):
                 self.call("POST", path + ":next", {})
                 self.until(path, lambda r, wave=wave: r["wave"] > wave)
 
+    def test_conflicting_plans_hold_the_next_wave(self):
+        self.call("PUT", "environments/child", {"parent": "top"})
+        self.call("PUT", "flags/both?environment=top", FLAG)
+        body = dict(PLAN, changes=[{"kind": "flag", "key": "both", "value": ON}])
+        path = "rollouts/%d" % self.call("POST", "rollouts?environment=top", body)["id"]
+        self.until(path, lambda r: r["state"] == "held")
+        for name, environment, by in (("bot", "top", "host"), ("both", "child", "zone")):
+            self.call("PUT", "guards/" + name, {"flags": True, "environments": [environment],
+                                                "rollout": dict(PLAN, by=[by])})
+        self.call("POST", path + ":approve", {})
+        self.until(path, lambda r: "require different" in r.get("why", ""))
+
     def test_a_plan_that_the_rollout_meets_lets_it_continue(self):
         path, wave = self.change_guard_in_first_wave("met", None, PLAN)
         self.until(path, lambda r: r["state"] == "done" or r["wave"] > wave)

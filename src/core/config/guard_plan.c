@@ -1,35 +1,62 @@
-/* Merges the rollout plans of all guards that a change reaches. The result has every gate of every
- * plan. The outermost plan of a value holds together with its defaults, and an inner plan can only
- * make it stricter. */
+/* Merges the rollout plans of all guards that a change reaches, in two steps. Among the nested
+ * guards of one value, the outermost plan holds together with its defaults, and an inner plan can
+ * only make it stricter. The plans of different values rank equally: the result is at least as
+ * strict as each of them, or the rollout is refused. */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/rollout/rollout.h"
 
-enum { DEFAULT_WAVES = 4 /* the usual number */, MERGE_COST = 1024 /* per plan and value */ };
+enum { MERGE_COST = 1024 /* per plan and value */ };
 
-enum preference { OUTERMOST, LARGEST, SMALLEST };
+/* With SAME, no value is stricter than another. OPTIONAL is like SAME, but any value is stricter
+ * than none. */
+enum preference { LARGEST, SMALLEST, OPTIONAL, SAME };
 static const struct {
     const char *name;
     enum preference prefer;
-    bool outer_only; /* no value is stricter than another, so an inner plan cannot set it */
-} fields[] = { { "bake_s", LARGEST, false },
-               { "errors_max", SMALLEST, false },
-               { "restarts_percent", SMALLEST, false },
-               { "unhealthy_s", SMALLEST, false },
-               { "away_s", SMALLEST, false },
-               { "beside", SMALLEST, false },
-               { "hours", OUTERMOST, false },
-               { "by", OUTERMOST, true },
-               { "reporters", OUTERMOST, true } };
+} fields[] = { { "bake_s", LARGEST },
+               { "errors_max", SMALLEST },
+               { "restarts_percent", SMALLEST },
+               { "unhealthy_s", SMALLEST },
+               { "away_s", SMALLEST },
+               { "beside", SMALLEST },
+               { "hours", OPTIONAL },
+               { "by", SAME },
+               { "reporters", SAME } };
 enum { FIELDS = sizeof(fields) / sizeof(fields[0]) };
 
+/* A guard, and a value that it covers. `value` is NULL if there is no such guard. */
+struct origin {
+    struct span guard;
+    const struct impact_value *value;
+};
+
+struct setting {
+    const struct jdoc *json; /* NULL if not set; for waves, that means the default waves */
+    struct origin from;
+};
+
+/* What the guards of one value require. */
+struct value_plan {
+    struct setting settings[FIELDS], waves;
+    struct setting innermost; /* the whole plan */
+    struct origin minimum;    /* a guard with "rollout": true */
+};
+
+struct wave_list {
+    struct setting waves;
+    struct wave_list *next;
+};
+
 struct merged_plan {
+    struct impact *impact;
+    struct arena *arena;
     const struct jdoc *defaults;
-    const struct jdoc *values[FIELDS];
-    size_t name_lengths[FIELDS]; /* of the guard that each value comes from */
-    bool has_plan;
-    const struct jdoc *waves; /* NULL for the default waves */
-    struct span waves_guard;
+    struct setting settings[FIELDS], waves;
+    struct setting written;  /* the innermost plan of a key that is written directly */
+    struct wave_list *lists; /* the distinct waves of all values */
+    /* Guards with "rollout": true. No plan covers the value of `unplanned`. */
+    struct origin minimum, unplanned;
     struct jdoc gates; /* a "gates" field whose items are those below */
     struct jdoc items[ROLLOUT_GATES_MAX + 1];
 };
@@ -37,7 +64,7 @@ struct merged_plan {
 static bool is_equal(const struct jdoc *a, const struct jdoc *b)
 {
     uint64_t steps = 0;
-    return jdoc_compare(a, b, &steps, UINT64_MAX) == 0;
+    return a == b || (a && b && jdoc_compare(a, b, &steps, UINT64_MAX) == 0);
 }
 
 static int64_t magnitude(const struct jdoc *v)
@@ -80,22 +107,14 @@ static const struct jdoc *default_settings(struct arena *arena)
     return out;
 }
 
-static void merge_settings(struct merged_plan *all, const struct jdoc *plan, size_t name_length,
-                           bool outermost)
+/* True if a numeric field's value `a` is stricter than `b`. */
+static bool is_stricter(size_t field, const struct jdoc *a, const struct jdoc *b)
 {
-    for (size_t i = 0; i < FIELDS; i++) {
-        const struct jdoc *v = jdoc_get(plan, fields[i].name), *best = all->values[i];
-        if (!v && outermost)
-            v = jdoc_get(all->defaults, fields[i].name);
-        if (!v || (fields[i].outer_only && !outermost) ||
-            (best && fields[i].prefer == OUTERMOST && name_length >= all->name_lengths[i]) ||
-            (best && fields[i].prefer == LARGEST && magnitude(v) <= magnitude(best)) ||
-            (best && fields[i].prefer == SMALLEST && magnitude(v) >= magnitude(best)))
-            continue;
-        all->values[i] = v;
-        all->name_lengths[i] = name_length;
-    }
+    return fields[field].prefer == LARGEST ? magnitude(a) > magnitude(b)
+                                           : magnitude(a) < magnitude(b);
 }
+
+/* ---- waves ---- */
 
 /* True if wave `a` is certainly no larger than wave `b`. */
 static bool is_within(const struct jdoc *a, const struct jdoc *b)
@@ -125,81 +144,250 @@ static bool is_as_gradual(const struct jdoc *a, const struct jdoc *b)
     return true;
 }
 
-/* Of nested guards, the outer one decides unless the inner waves satisfy it. Of unrelated guards,
- * the one with more waves decides. */
-static void merge_waves(struct merged_plan *all, const struct jdoc *waves, struct span guard)
+static bool covers_all(const struct jdoc *wave)
 {
-    const struct jdoc *best = all->waves;
-    bool better = (waves ? waves->n : DEFAULT_WAVES) > (best ? best->n : DEFAULT_WAVES);
-    bool inner = span_starts(guard, all->waves_guard), outer = span_starts(all->waves_guard, guard);
-    if (!all->has_plan)
-        better = outer = true;
-    else if (inner || outer)
-        better = inner ? is_as_gradual(waves, best) : !is_as_gradual(best, waves);
-    all->has_plan = true;
-    if (better)
-        all->waves = waves;
-    if (outer || (better && !inner))
-        all->waves_guard = guard;
+    return !wave->n || (wave->n == 1 && jdoc_get_count(wave, "percent", 0) == 100);
 }
 
-/* Merges the plans of one value, and returns the innermost or NULL. */
-static const struct jdoc *merge_value(struct merged_plan *all, struct guard_walk *w, bool *guarded)
+static bool selects_by_label(const struct jdoc *waves)
 {
-    const struct jdoc *innermost = NULL, *outermost = NULL, *waves = NULL;
-    struct span name = SPAN_NONE;
-    while (guard_walk_next(w)) {
-        *guarded = *guarded || w->guard.rollout;
-        if (!jdoc_is(w->guard.rollout, JDOC_OBJECT))
-            continue;
-        outermost = w->guard.rollout;
-        innermost = innermost ? innermost : outermost;
-        name = w->name;
-        impact_charge(w->impact, MERGE_COST);
-        const struct jdoc *own = jdoc_get(outermost, "waves");
-        if (own && !(waves && is_as_gradual(waves, own)))
-            waves = own;
-        if (w->repeated)
-            continue;
-        if (jdoc_get(outermost, "gates"))
-            merge_gates(all, jdoc_get(outermost, "gates"));
-        merge_settings(all, outermost, name.len, false);
+    for (uint32_t i = 0; waves && i < waves->n; i++)
+        if (jdoc_get(&waves->items[i], "where") || jdoc_get(&waves->items[i], "each"))
+            return true;
+    return false;
+}
+
+/* True if the waves `a` can replace the waves `b` of another value. A label may match none of that
+ * value's clients, which would then all change in the last wave. */
+static bool can_replace(const struct jdoc *a, const struct jdoc *b)
+{
+    return is_equal(a, b) || (b && covers_all(b->items)) ||
+           (!selects_by_label(a) && !selects_by_label(b) && is_as_gradual(a, b));
+}
+
+/* ---- the nested guards of one value ---- */
+
+/* Adds a plan that is further out than the previous ones. */
+static void add_nested(struct value_plan *own, const struct jdoc *plan, struct origin from)
+{
+    const struct jdoc *waves = jdoc_get(plan, "waves");
+    if (waves && !(own->waves.json && is_as_gradual(own->waves.json, waves)))
+        own->waves = (struct setting){ waves, from };
+    for (size_t i = 0; i < FIELDS; i++) {
+        const struct jdoc *v = jdoc_get(plan, fields[i].name), *best = own->settings[i].json;
+        if (fields[i].prefer == SAME ||
+            (v && (!best || fields[i].prefer == OPTIONAL || is_stricter(i, v, best))))
+            own->settings[i] = (struct setting){ v, from };
     }
-    if (outermost) {
-        merge_settings(all, outermost, name.len, true);
-        merge_waves(all, jdoc_get(outermost, "waves") ? waves : NULL, name);
+}
+
+static void add_defaults(struct value_plan *own, const struct jdoc *defaults,
+                         struct setting outermost)
+{
+    if (!jdoc_get(outermost.json, "waves"))
+        own->waves = (struct setting){ NULL, outermost.from };
+    for (size_t i = 0; i < FIELDS; i++) {
+        const struct jdoc *v = jdoc_get(defaults, fields[i].name), *best = own->settings[i].json;
+        if (!jdoc_get(outermost.json, fields[i].name) && (!best || (v && is_stricter(i, v, best))))
+            own->settings[i] = (struct setting){ v, outermost.from };
     }
-    return innermost;
+}
+
+static struct value_plan plan_of_value(struct merged_plan *all, const struct impact_value *v)
+{
+    struct guard_walk w = { .impact = all->impact, .value = v, .arena = all->arena };
+    struct value_plan own = { 0 };
+    struct setting outermost = { 0 };
+    while (guard_walk_next(&w)) {
+        struct origin from = { w.name, v };
+        if (!jdoc_is(w.guard.rollout, JDOC_OBJECT)) {
+            own.minimum = w.guard.rollout ? from : own.minimum;
+            continue;
+        }
+        outermost = (struct setting){ w.guard.rollout, from };
+        own.innermost = own.innermost.json ? own.innermost : outermost;
+        impact_charge(all->impact, MERGE_COST);
+        if (!w.repeated && jdoc_get(outermost.json, "gates"))
+            merge_gates(all, jdoc_get(outermost.json, "gates"));
+        add_nested(&own, outermost.json, from);
+    }
+    if (outermost.json)
+        add_defaults(&own, all->defaults, outermost);
+    return own;
+}
+
+/* ---- the plans of different values ---- */
+
+static const char *describe(const struct merged_plan *all, struct origin o)
+{
+    struct guard_walk w = {
+        .impact = all->impact, .value = o.value, .arena = all->arena, .name = o.guard
+    };
+    struct span environment = o.value->environment->name;
+    if (!guard_name_is_visible(all->impact, &w))
+        return arena_format(all->arena, "a guard in %.*s", SPAN_ARG(environment));
+    return arena_format(all->arena, "guard \"%.*s\" in %.*s", SPAN_ARG(o.guard),
+                        SPAN_ARG(environment));
+}
+
+static const char *conflict(const struct merged_plan *all, struct origin a, struct origin b,
+                            const char *what)
+{
+    return arena_format(all->arena,
+                        "%s and %s require different %s: make their plans agree, or change the "
+                        "values that they cover separately",
+                        describe(all, a), describe(all, b), what);
+}
+
+static bool is_subset(const struct jdoc *a, const struct jdoc *b)
+{
+    bool found = true;
+    for (uint32_t i = 0; i < a->n && found; i++) {
+        found = false;
+        for (uint32_t k = 0; k < b->n && !found; k++)
+            found = span_equal(a->items[i].text, b->items[k].text);
+    }
+    return found;
+}
+
+/* The order of labels and of reporters does not matter. */
+static bool is_same_setting(const struct jdoc *a, const struct jdoc *b)
+{
+    return is_equal(a, b) ||
+           (jdoc_is(a, JDOC_ARRAY) && jdoc_is(b, JDOC_ARRAY) && is_subset(a, b) && is_subset(b, a));
+}
+
+static const char *merge_setting(struct merged_plan *all, size_t field, struct setting s)
+{
+    struct setting *best = &all->settings[field];
+    enum preference prefer = fields[field].prefer;
+    if (prefer == OPTIONAL && !s.json)
+        return NULL;
+    if (!best->from.value)
+        *best = s;
+    else if (prefer == LARGEST || prefer == SMALLEST)
+        *best = is_stricter(field, s.json, best->json) ? s : *best;
+    else if (!is_same_setting(s.json, best->json))
+        return conflict(all, best->from, s.from,
+                        arena_format(all->arena, "values of \"%s\"", fields[field].name));
+    return NULL;
+}
+
+/* Keeps the most gradual waves. A later list can resolve a conflict between two earlier ones, so
+ * check_waves looks for conflicts at the end. */
+static void merge_waves(struct merged_plan *all, struct setting waves)
+{
+    for (const struct wave_list *x = all->lists; x; x = x->next)
+        if (x->waves.json == waves.json)
+            return;
+    if (!all->lists || can_replace(waves.json, all->waves.json))
+        all->waves = waves;
+    struct wave_list *added = ARENA_NEW(all->arena, struct wave_list);
+    *added = (struct wave_list){ waves, all->lists };
+    all->lists = added;
+}
+
+static const char *check_waves(const struct merged_plan *all)
+{
+    for (const struct wave_list *x = all->lists; x; x = x->next)
+        if (!can_replace(all->waves.json, x->waves.json))
+            return conflict(all, all->waves.from, x->waves.from, "waves");
+    return NULL;
+}
+
+static const char *merge_value(struct merged_plan *all, const struct impact_value *v)
+{
+    struct value_plan own = plan_of_value(all, v);
+    const char *why = NULL;
+    if (own.minimum.value)
+        all->minimum = own.minimum;
+    if (own.minimum.value && !own.innermost.json)
+        all->unplanned = own.minimum;
+    if (!own.innermost.json)
+        return NULL;
+    if (v->direct && all->written.json && !is_equal(all->written.json, own.innermost.json))
+        return conflict(all, all->written.from, own.innermost.from, "plans");
+    if (v->direct)
+        all->written = own.innermost;
+    merge_waves(all, own.waves);
+    for (size_t i = 0; i < FIELDS && !why; i++)
+        why = merge_setting(all, i, own.settings[i]);
+    return why;
+}
+
+/* ---- guards with "rollout": true ---- */
+
+bool guard_wave_is_small(const struct rollout_wave *w)
+{
+    return !rollout_wave_covers_all(w) &&
+           (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
+}
+
+/* The user cannot choose the settings for a value without a plan if another value has one. So the
+ * defaults hold for it, except for the bake time, which has a minimum. */
+static const char *merge_unplanned(struct merged_plan *all)
+{
+    const char *why = NULL;
+    for (size_t i = 0; i < FIELDS && all->unplanned.value && !why; i++)
+        if (fields[i].prefer != LARGEST)
+            why = merge_setting(
+                all, i,
+                (struct setting){ jdoc_get(all->defaults, fields[i].name), all->unplanned });
+    return why;
+}
+
+/* Raises a prescribed plan to the minimum. Returns an error message if its waves prevent that. */
+static const char *apply_minimum(const struct merged_plan *all, struct rollout_plan *p)
+{
+    size_t first = 0;
+    if (p->bake_s < GUARD_BAKE_MIN_S && !p->n_gates)
+        p->bake_s = GUARD_BAKE_MIN_S;
+    if (p->n_waves && rollout_wave_covers_all(p->waves))
+        p->n_waves = 0; /* the default waves satisfy both guards */
+    /* The labels in the plan of another value may match none of this value's clients. */
+    while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
+        first++;
+    if (!p->n_waves || (first < p->n_waves && guard_wave_is_small(&p->waves[first])))
+        return NULL;
+    return arena_format(all->arena,
+                        "%s requires a rollout in stages, which the waves of %s do not ensure: "
+                        "begin that plan with a wave of at most 50%% of all clients",
+                        describe(all, first ? all->unplanned : all->minimum),
+                        describe(all, all->waves.from));
+}
+
+/* ---- the result ---- */
+
+static const char *build_plan(const struct merged_plan *all, struct rollout_plan *plan)
+{
+    const char *why = NULL;
+    if (all->gates.n > ROLLOUT_GATES_MAX)
+        return "the guards that this change reaches have more than 8 different gates together";
+    if (all->gates.n)
+        why = rollout_plan_parse_field(plan, &all->gates, all->arena);
+    if (all->waves.json && !why)
+        why = rollout_plan_parse_field(plan, all->waves.json, all->arena);
+    for (size_t i = 0; i < FIELDS && !why; i++)
+        if (all->settings[i].json)
+            why = rollout_plan_parse_field(plan, all->settings[i].json, all->arena);
+    return why || !all->minimum.value ? why : apply_minimum(all, plan);
 }
 
 const char *guard_merge_plans(struct impact *m, struct rollout_plan *plan, bool *fixed,
                               struct arena *arena)
 {
     struct merged_plan *all = ARENA_NEW(arena, struct merged_plan);
-    const struct jdoc *written = NULL;
     const char *why = NULL;
-    *fixed = false;
-    all->defaults = default_settings(arena);
-    for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
-        struct guard_walk w = { .impact = m, .value = v, .arena = arena };
-        const struct jdoc *own = merge_value(all, &w, &plan->guarded);
-        *fixed = *fixed || own;
-        if (!own || !v->direct)
-            continue;
-        if (written && written != own && !is_equal(written, own))
-            return "the guards of these keys set different plans";
-        written = own;
-    }
+    *all = (struct merged_plan){ .impact = m, .arena = arena, .defaults = default_settings(arena) };
+    for (const struct impact_value *v = m->values; v && !m->over && !why; v = v->next)
+        why = merge_value(all, v);
+    *fixed = all->lists != NULL;
+    plan->guarded = *fixed || all->minimum.value;
     if (m->over)
         return IMPACT_OVER_MESSAGE;
-    if (all->gates.n > ROLLOUT_GATES_MAX)
-        return "the guards that this change reaches have more than 8 different gates together";
-    if (all->gates.n)
-        why = rollout_plan_parse_field(plan, &all->gates, arena);
-    if (all->waves && !why)
-        why = rollout_plan_parse_field(plan, all->waves, arena);
-    for (size_t i = 0; i < FIELDS && !why; i++)
-        if (all->values[i])
-            why = rollout_plan_parse_field(plan, all->values[i], arena);
-    return why;
+    if (why || !*fixed)
+        return why;
+    why = check_waves(all);
+    why = why ? why : merge_unplanned(all);
+    return why ? why : build_plan(all, plan);
 }

@@ -7,7 +7,6 @@
 
 _Static_assert((int)ROLLOUT_CHANGES_MAX == (int)CHANGES_MAX, "a rollout ends as one transaction");
 enum { PRUNE_MAX = 32, REFERRERS_SCAN_MAX = 10000 };
-enum { GUARDED_BAKE_MIN_S = 10 /* the time that the health gate needs by default */ };
 
 static struct kv_op put_op(struct span key, struct span value, uint8_t type)
 {
@@ -210,12 +209,10 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
 /* Returns an error message if a requested plan amounts to a direct write, or NULL. */
 static const char *check_staged(const struct rollout_plan *p)
 {
-    const struct rollout_wave *first = p->waves;
-    if (p->n_waves && (rollout_wave_covers_all(first) || (!first->where && !first->each.len &&
-                                                          first->share > ROLLOUT_SHARE_SCALE / 2)))
+    if (p->n_waves && !guard_wave_is_small(p->waves))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
-    if (p->bake_s < GUARDED_BAKE_MIN_S && !p->n_gates)
+    if (p->bake_s < GUARD_BAKE_MIN_S && !p->n_gates)
         return "a guard requires a rollout in stages: bake for at least 10 seconds, add a gate, or "
                "have a user with the verb approve start it";
     return NULL;
@@ -403,10 +400,32 @@ static bool has_gate(const struct rollout_plan *p, const struct rollout_gate *g)
     return false;
 }
 
-/* A started rollout always ends with a wave for everybody, which a guard's plan can leave out. */
+/* A started rollout always ends with a wave for everybody, which a guard's plan can leave out. The
+ * default waves are at least two. */
 static size_t required_waves(const struct rollout_plan *p)
 {
-    return p->n_waves + (p->n_waves && !rollout_wave_covers_all(&p->waves[p->n_waves - 1]));
+    return p->n_waves ? p->n_waves + !rollout_wave_covers_all(&p->waves[p->n_waves - 1]) : 2;
+}
+
+static const char *check_reached_plans(const struct rollout *r, const struct change_set *c,
+                                       const struct kv *kv, struct arena *arena)
+{
+    struct guard_demands demands = guard_find_demands(c, kv, GUARD_ROLLOUT, arena);
+    if (!demands.guarded)
+        return NULL;
+    struct rollout_plan *wanted = ARENA_NEW(arena, struct rollout_plan);
+    bool fixed;
+    const char *why = guard_merge_plans(impact_of_changes(c, kv, arena), wanted, &fixed, arena);
+    if (why)
+        return why;
+    for (size_t i = 0; i < wanted->n_gates; i++)
+        if (!has_gate(&r->plan, &wanted->gates[i]))
+            return "it now reaches a guard whose gates it lacks: abort it, and start it again";
+    if (fixed ? r->plan.n_waves < required_waves(wanted) || r->plan.bake_s < wanted->bake_s
+              : check_staged(&r->plan) && !may_skip_stages(c->world, &demands))
+        return "it now reaches a guard that requires more waves or a longer bake time: abort it, "
+               "and start it again";
+    return NULL;
 }
 
 /* A running rollout can come under a guard that was set or tightened after its start, or that a new
@@ -430,18 +449,7 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
                           "approved: abort it, and have the draft approved again"
                         : "it now reaches a guard whose approvals it lacks: abort it, and propose "
                           "a draft";
-    if (!guard_find_demands(c, kv, GUARD_ROLLOUT, arena).guarded)
-        return NULL;
-    struct rollout_plan *wanted = ARENA_NEW(arena, struct rollout_plan);
-    bool fixed;
-    const char *why = guard_merge_plans(impact_of_changes(c, kv, arena), wanted, &fixed, arena);
-    for (size_t i = 0; i < wanted->n_gates && !why; i++)
-        if (!has_gate(&r->plan, &wanted->gates[i]))
-            why = "it now reaches a guard whose gates it lacks: abort it, and start it again";
-    if (!why && (r->plan.n_waves < required_waves(wanted) || r->plan.bake_s < wanted->bake_s))
-        why = "it now reaches a guard that requires more waves or a longer bake time: abort it, "
-              "and start it again";
-    return why;
+    return check_reached_plans(r, c, kv, arena);
 }
 
 static const char *check_may_advance(const struct rollout *r, struct change_set *c,
