@@ -435,6 +435,12 @@ class Plans(DirectoryTest):
         self.write(configs=numbered(300))
         self.assertEqual(self.plan("--user", "root:p")["warnings"], [])
 
+    def test_a_mistyped_environment_gets_one_warning(self):
+        self.set("a", 1, "prods")
+        self.write(configs=numbered(2))
+        self.assertEqual(self.plan()["warnings"], [
+            "environment prod is not declared and has no configs; did you mean prods?"])
+
     def test_a_filtered_list_is_an_error(self):
         self.set("app/a", 1)
         self.set("hidden", 1)

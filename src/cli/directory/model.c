@@ -1,6 +1,7 @@
 /* Validates a directory without a server. The objects are put into a store in memory, so that
  * references resolve exactly as on the server. */
 #include "base/check.h"
+#include "base/nearest.h"
 #include "cli/directory/directory_int.h"
 #include "core/config/config.h"
 #include "core/mesh/mesh.h"
@@ -242,8 +243,33 @@ static void warn_of_wildcard(struct run *r, const struct object *x)
                                        directory_label(x->kind, x->name, &r->scratch)));
 }
 
+/* A write creates its environment, so a mistyped name is valid. Warns of a name that is neither
+ * stored nor declared, but resembles a stored one. `seen` has the names already checked. */
+static void warn_of_new_environment(struct run *r, const struct object *x, struct objects *seen)
+{
+    struct span name;
+    (void)directory_split_name(x->kind, x->name, &name);
+    if (!name.len || !r->knows_environments || objects_find(seen, KIND(ENVIRONMENT), name) ||
+        objects_find(&r->environments, KIND(ENVIRONMENT), name) ||
+        objects_find(&r->desired, KIND(ENVIRONMENT), name))
+        return;
+    objects_add(seen, (struct object){ .kind = KIND(ENVIRONMENT), .name = name });
+    objects_sort(seen);
+    const char *given = arena_text(&r->scratch, name), *near = NULL;
+    for (size_t i = 0; !near && i < r->environments.n; i++) {
+        const char *stored = arena_text(&r->scratch, r->environments.items[i].name);
+        near = nearest_word(given, &stored, 1);
+    }
+    if (near)
+        directory_warn(
+            r, arena_format(&r->scratch,
+                            "environment %s is not declared and has no configs; did you mean %s?",
+                            given, near));
+}
+
 void directory_check(struct run *r)
 {
+    struct objects seen = { 0 };
     for (size_t i = 0; i < r->changes.n; i++) {
         const struct object *x = r->changes.items[i]->after;
         struct defect defect = { 0 };
@@ -251,10 +277,12 @@ void directory_check(struct run *r)
         if (!x)
             continue;
         warn_of_wildcard(r, x);
+        warn_of_new_environment(r, x, &seen);
         x->kind->check(x, &r->scratch, &defect);
         if (defect.message)
             directory_report(r, x, defect);
     }
+    VEC_CLOSE(&seen, &cli_heap);
     if (!r->changes.n)
         return;
     if (!r->errors) /* The flags must be well-formed. */
