@@ -48,7 +48,8 @@ class LateGuardTest(unittest.TestCase):
                 self.assertEqual(held["wave"], wave)
                 self.call("POST", path + ":next", {}, "rollout_state")
                 self.call("DELETE", "guards/" + name)
-                self.call("POST", path + ":next", {})
+                # Refused if the rollout has already advanced by itself.
+                ask(self.node.endpoint, "POST", f"/v1/{path}:next", {"wave": wave})
                 self.until(path, lambda r, wave=wave: r["wave"] > wave)
 
     def test_conflicting_plans_hold_the_next_wave(self):
