@@ -187,6 +187,13 @@ static bool may_be_placeholder(const struct options *o, enum err e)
            !option_flag(o, "references-as-text");
 }
 
+/* These verbs read the flag before they write it. */
+static bool is_denied_flag_switch(const struct options *o, enum err e)
+{
+    return e == ERR_PERMISSION_DENIED && o->verb && strcmp(o->of->name, "flag") == 0 &&
+           (strcmp(o->args[0], "disable") == 0 || strcmp(o->args[0], "enable") == 0);
+}
+
 void refusal_print_hint(const struct options *o, const char *code, const char *text)
 {
     struct buf b;
@@ -195,6 +202,9 @@ void refusal_print_hint(const struct options *o, const char *code, const char *t
         hint = "add --confirm-deletions with that number to delete them";
     if (strstr(text, "depend on a key that has a lease"))
         hint = "write that key again without a lease";
+    if (is_denied_flag_switch(o, find_error(code, text)))
+        hint = "this needs read and put on the flag, and read in the environment that it is "
+               "inherited from, if any; `confman whoami` shows your roles";
     if (strstr(text, "no gRPC at this address"))
         hint = "--endpoint names a port for metrics or probes; give the port for clients";
     if (may_be_placeholder(o, find_error(code, text)))

@@ -327,6 +327,18 @@ static void add_error_if_failed(struct change_set *c, enum err e)
         add_error(c, e, err_native_text(e));
 }
 
+static void require_reviewer(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    enum err e = draft_authorize_reviewer(c, kv, arena);
+    if (e == ERR_PERMISSION_DENIED)
+        add_error(c, e,
+                  "permission denied: a reviewer needs read on all keys of the draft, approve on "
+                  "the guarded values that it changes, and approve on each of its keys that "
+                  "changes no guarded value");
+    else
+        add_error_if_failed(c, e);
+}
+
 /* Returns a copy of the set without the items that would change nothing. */
 static struct change_set *copy_changed_items(const struct change_set *c, const struct kv *kv,
                                              struct arena *arena)
@@ -636,7 +648,7 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
     if (withdraws) /* An edit reopens the draft, so its author can repeat this. */
         check_share_of_events(c, d, kv, arena);
     else
-        add_error_if_failed(c, draft_authorize_reviewer(c, kv, arena));
+        require_reviewer(c, kv, arena);
     struct span dependencies = SPAN_NONE;
     if (good && !c->n_faults && c->world->approval_digests) {
         dependencies = draft_dependencies_digest(c, kv, arena);
@@ -656,7 +668,7 @@ static void comment(struct change_set *c, struct draft *d, const struct kv *kv, 
     draft_parse_changes(c, d, arena);
     enum err e = draft_authorize_read(c, SPAN_NONE, arena);
     if (e == ERR_OK && draft_authorize_propose(c, SPAN_NONE) != ERR_OK)
-        e = draft_authorize_reviewer(c, kv, arena);
+        require_reviewer(c, kv, arena);
     add_error_if_failed(c, e);
     c->n = 0;
 }
