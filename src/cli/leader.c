@@ -15,7 +15,8 @@ int readiness_timeout_ms(const struct options *o)
     return o->timeout_ms <= 2 * PROBE_TIMEOUT_MS ? PROBE_TIMEOUT_MS / 2 : PROBE_TIMEOUT_MS;
 }
 
-void readiness_read(const struct options *o, const char *endpoint, char page[READINESS_BYTES_MAX])
+static void read_within(const struct options *o, const char *endpoint, int64_t timeout_ms,
+                        char page[READINESS_BYTES_MAX])
 {
     struct options probe = { .endpoint = endpoint,
                              .cacert = o->cacert,
@@ -23,7 +24,7 @@ void readiness_read(const struct options *o, const char *endpoint, char page[REA
                              .key = o->key,
                              .insecure_skip_verify = o->insecure_skip_verify,
                              .token = "",
-                             .timeout_ms = readiness_timeout_ms(o),
+                             .timeout_ms = timeout_ms,
                              .quiet = true };
     struct span answer = SPAN("");
     bool hushed = cli_hush(true);
@@ -37,9 +38,19 @@ void readiness_read(const struct options *o, const char *endpoint, char page[REA
     cli_hush(hushed);
 }
 
+void readiness_read(const struct options *o, const char *endpoint, char page[READINESS_BYTES_MAX])
+{
+    read_within(o, endpoint, readiness_timeout_ms(o), page);
+}
+
 bool readiness_lacks_leader(const char *page)
 {
     return strstr(page, "\nleader: 0\n") != NULL;
+}
+
+static bool names_leader(const char *page)
+{
+    return strstr(page, "\nleader: ") && !readiness_lacks_leader(page);
 }
 
 enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_SILENT };
@@ -77,21 +88,44 @@ bool leader_is_missing_at(const struct options *o, const char *endpoint)
     return probe_member(o, endpoint) == PROBE_NO_LEADER;
 }
 
+/* Gives a member that missed the short probe the whole --timeout. The result is reused. */
+static bool is_slow_with_leader(const struct options *o, const char *endpoint)
+{
+    static struct {
+        char endpoint[TCP_ADDRESS_MAX];
+        int64_t until_ms;
+        bool has_leader;
+    } last;
+    char page[READINESS_BYTES_MAX];
+    if (loop_lasting_ms() >= last.until_ms || strcmp(last.endpoint, endpoint) != 0) {
+        read_within(o, endpoint, o->timeout_ms, page);
+        snprintf(last.endpoint, sizeof(last.endpoint), "%s", endpoint);
+        last.until_ms = loop_lasting_ms() + SILENCE_REMEMBERED_MS;
+        last.has_leader = names_leader(page);
+    }
+    return last.has_leader;
+}
+
 bool leader_skip_silent_endpoint(const struct options *o, const char **list,
                                  char one[TCP_ADDRESS_MAX])
 {
-    char page[READINESS_BYTES_MAX] = "", other[TCP_ADDRESS_MAX];
-    const char *rest = *list;
-    if (!*rest || probe_member(o, one) != PROBE_SILENT)
+    char page[READINESS_BYTES_MAX] = "", next[TCP_ADDRESS_MAX], other[TCP_ADDRESS_MAX];
+    const char *after_other = NULL;
+    if (!**list || probe_member(o, one) != PROBE_SILENT)
         return false;
-    while (!page[0] && endpoints_next(&rest, other))
-        readiness_read(o, other, page);
-    if (!page[0])
+    for (const char *rest = *list; !names_leader(page) && endpoints_next(&rest, next);) {
+        readiness_read(o, next, page);
+        if (names_leader(page) || (page[0] && !after_other)) {
+            memcpy(other, next, sizeof(next));
+            after_other = rest;
+        }
+    }
+    if (!after_other || (!names_leader(page) && is_slow_with_leader(o, one)))
         return false;
     if (!cli_is_hushed() && endpoint_is_first_failure(one))
         cli_complain(EXIT_DONE, "%s: this member does not answer; using %s", one, other);
     memcpy(one, other, sizeof(other));
-    *list = rest;
+    *list = after_other;
     return true;
 }
 
@@ -100,7 +134,7 @@ bool leader_find_endpoint(const struct options *o, const char **list, char one[T
     char page[READINESS_BYTES_MAX];
     for (const char *rest = *list; endpoints_next(&rest, one);) {
         readiness_read(o, one, page);
-        if (strstr(page, "\nleader: ") && !readiness_lacks_leader(page)) {
+        if (names_leader(page)) {
             *list = rest;
             return true;
         }

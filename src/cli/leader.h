@@ -17,8 +17,9 @@ bool readiness_lacks_leader(const char *page);
 
 /* True only if the member says so; etcd and a server that does not answer say nothing. */
 bool leader_is_missing_at(const struct options *o, const char *endpoint);
-/* If a probe of `one` times out, replaces it with the first endpoint of the list that answers,
- * advances *list past that, and warns. Otherwise returns false and changes nothing. */
+/* If a probe of `one` times out, replaces it with the first endpoint of the list that has a leader,
+ * advances *list past that, and warns. An endpoint that answers without a leader is taken only if
+ * `one` reports none within --timeout. Otherwise returns false and changes nothing. */
 bool leader_skip_silent_endpoint(const struct options *o, const char **list,
                                  char one[TCP_ADDRESS_MAX]);
 /* Copies the first endpoint of the list that has a leader to `one`, and advances *list past it.

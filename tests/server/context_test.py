@@ -4,15 +4,30 @@ import json
 import os
 import pathlib
 import re
+import select
 import socket
+import socketserver
 import subprocess
 import tempfile
+import threading
 import unittest
 
 import pytest
 
 from lib.cluster import Cluster
 from lib.node import Node, confman_bin, confman_only, wait_until
+
+
+class SlowAtFirst(socketserver.BaseRequestHandler):
+    """Relays connections to `server.port`, but never answers the first."""
+
+    def handle(self):
+        answers, self.server.answers = self.server.answers, True
+        with socket.create_connection(("127.0.0.1", self.server.port)) as member:
+            peers = {self.request: member, member: self.request}
+            while data := (ready := select.select(peers, [], [])[0][0]).recv(65536):
+                if answers or ready is self.request:
+                    peers[ready].sendall(data)
 
 
 class Home(unittest.TestCase):
@@ -400,6 +415,19 @@ class Members(Home):
         done = self.attempt("config", "set", "k", "1", ENDPOINT=both, TIMEOUT="4")
         self.assertEqual(done.returncode, 0, done.stderr)
         self.assertIn("does not answer; using " + node.endpoint, done.stderr)
+
+    def test_a_slow_member_is_not_left_for_one_without_a_leader(self):
+        node = self.enterContext(Node())
+        cluster = Cluster(2)
+        self.addCleanup(cluster.close)
+        alone = cluster.members[1].start()
+        wait_until(lambda: self.attempt("status", ENDPOINT=alone.endpoint).stdout, 30, "n1 answers")
+        slow = self.enterContext(socketserver.ThreadingTCPServer(("127.0.0.1", 0), SlowAtFirst))
+        slow.port, slow.answers = node.port, False
+        threading.Thread(target=slow.serve_forever, args=(0.05,), daemon=True).start()
+        self.addCleanup(slow.shutdown)
+        both = "127.0.0.1:%d,%s" % (slow.server_address[1], alone.endpoint)
+        self.cli("put", "k", "v", ENDPOINT=both, TIMEOUT="30")
 
     @pytest.mark.soak
     def test_commands_pass_over_a_member_that_is_cut_off(self):
