@@ -153,17 +153,19 @@ TEST(param_files)
 
 TEST(param_files_with_merge_keys_and_json_comments)
 {
+    EXPECT(parse_args("") == ERR_OK);
+    int usual = p.n_warnings; /* about the environment, such as CONFMAN_BIN */
     EXPECT(read_with_file("name: a\n<<: [{<<: {cors: x}, name: b, cors: y}, {cors: z}]", "") ==
            ERR_OK);
-    EXPECT(strcmp(p.name, "a") == 0 && strcmp(p.cors, "y") == 0 && !p.n_warnings);
+    EXPECT(strcmp(p.name, "a") == 0 && strcmp(p.cors, "y") == 0 && p.n_warnings == usual);
     EXPECT(refused(read_with_file("<<: [a]", ""), ":1: the value of << must be a mapping"));
     EXPECT(read_with_file("{\"cors\": \"http://x\", \"backup-keep\": 5 // five\n}", "") == ERR_OK);
-    EXPECT(strcmp(p.cors, "http://x") == 0 && p.backup_keep == 5 && !p.n_warnings);
+    EXPECT(strcmp(p.cors, "http://x") == 0 && p.backup_keep == 5 && p.n_warnings == usual);
     EXPECT(refused(read_with_file("/* a\nb */ {\n\"nmae\": 1}", ""), ":3: unknown parameter"));
     /* Files that are valid as YAML keep their meaning. */
     EXPECT(read_with_file("{cors: http://x\n}", "") == ERR_OK && strcmp(p.cors, "http://x") == 0);
     EXPECT(read_with_file("{\"data-dir\": /**/\"x\"}", "") == ERR_OK);
-    EXPECT(strcmp(p.data_dir, "/**/\"x\"") == 0 && p.n_warnings == 1);
+    EXPECT(strcmp(p.data_dir, "/**/\"x\"") == 0 && p.n_warnings == usual + 1);
 }
 
 TEST(param_timings_fit_one_another)
