@@ -472,6 +472,20 @@ class UsersTest(Base):
         self.call("POST", path + ":publish", {}, user="u0")
         self.assertEqual(self.value("119"), 119)
 
+    def test_only_required_approvals_forbid_new_prerequisites_in_one_wave(self):
+        for name in ("needs", "needed"):
+            self.call("PUT", "/v1/flags/" + name, FLAG)
+        value = dict(FLAG, prerequisites=[{"flag": "needed", "variant": "on"}])
+        body = {"changes": [{"kind": "flag", "key": "needs", "value": value}]}
+        start = {"draft": self.call("POST", "/v1/drafts", body)["id"], "waves": [{}]}
+        approve = "/v1/drafts/%d:approve" % start["draft"]
+        self.call("POST", approve, {}, user="u0")
+        self.call("POST", "/v1/rollouts?dry_run=true", start)
+        self.call("PUT", "/v1/guards/needs",
+                  {"flags": True, "approvals": 1, "environments": ["prod"]})
+        self.call("POST", approve, {}, user="u1")
+        self.call("POST", "/v1/rollouts", start, "rollout_invalid")
+
     def test_an_override_is_audited(self):
         self.guard(refuse_raw=True)
         put = raw_put(f"config/default/{self.p}a", "1")

@@ -287,10 +287,14 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
 
 /* A plan with one wave serves the new definition unmerged. No guard would protect a new
  * prerequisite until the rollout ends. */
-static const char *check_prerequisites(const struct rollout_start *s, struct arena *arena)
+static const char *check_prerequisites(const struct rollout_start *s, const struct kv *kv,
+                                       struct arena *arena)
 {
     const struct rollout_plan *p = &s->rollout.plan;
-    for (size_t i = 0; i < p->n_changes && (p->guarded || p->approvals); i++) {
+    /* A draft can have approvals that no guard requires. */
+    bool guarded =
+        p->guarded || (p->approvals && draft_required_approvals(s->set, kv, arena).approvals);
+    for (size_t i = 0; i < p->n_changes && guarded; i++) {
         const struct change *x = &s->set->items[i];
         if (!p->changes[i].flag)
             continue;
@@ -304,7 +308,8 @@ static const char *check_prerequisites(const struct rollout_start *s, struct are
 
 /* Checks that each flag's old and new definitions can be merged into one. It tries the second to
  * last wave, where the merged definition is largest. Returns an error message, or NULL. */
-static const char *check_mixes(const struct rollout_start *s, struct arena *arena)
+static const char *check_mixes(const struct rollout_start *s, const struct kv *kv,
+                               struct arena *arena)
 {
     const struct rollout_plan *p = &s->rollout.plan;
     struct rollout_state largest = { .n_waves = p->n_waves - 1 };
@@ -322,7 +327,7 @@ static const char *check_mixes(const struct rollout_start *s, struct arena *aren
         if (bytes > ROLLOUT_MIX_BYTES_MAX)
             return "the old and new definitions of its flags have more than 1 MiB together";
     }
-    return check_prerequisites(s, arena);
+    return check_prerequisites(s, kv, arena);
 }
 
 /* The transaction has no compares on the changed keys, because a concurrent write to one of them
@@ -353,7 +358,7 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
                                                   .result = KV_IF_LESS,
                                                   .number = kv_revision(kv) + 1 };
     *out = (struct kv_txn){ c->guards, ops, NULL, c->n_guards + 1, n, 0 };
-    return check_mixes(s, arena);
+    return check_mixes(s, kv, arena);
 }
 
 /* ---- steps ---- */
