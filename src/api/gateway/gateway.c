@@ -60,7 +60,8 @@ bool gateway_listens(const struct grpc_method *method)
 static struct span metadata_name(struct span name)
 {
     static const struct span prefix = { (const uint8_t *)"grpc-metadata-", 14 };
-    if (span_is(name, "authorization") || span_is(name, "grpc-timeout"))
+    if (span_is(name, "authorization") || span_is(name, "grpc-timeout") ||
+        span_is(name, "x-confman-session") || span_is(name, "idempotency-key"))
         return name;
     return span_starts(name, prefix) ? span_from(name, prefix.len) : SPAN_NONE;
 }

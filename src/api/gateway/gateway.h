@@ -26,7 +26,7 @@ bool gateway_listens(const struct grpc_method *method); /* to many requests */
 
 /* The request's head as gRPC would have had it, in the arena: a POST to the method with the
  * metadata that goes through: Authorization (or the WebSocket protocols "Bearer, TOKEN"),
- * Grpc-Timeout, and Grpc-Metadata-X as X. */
+ * Grpc-Timeout, X-Confman-Session, Idempotency-Key, and Grpc-Metadata-X as X. */
 void gateway_head(const struct http_request *http, const struct grpc_method *method,
                   struct arena *arena, struct http_request *out);
 
