@@ -678,9 +678,15 @@ static void home_begin(struct region *r, struct region_task_run *t)
     bool here = span_equal(t->task.region, region_own_name(r));
     struct region_move m = { REGION_MOVE_HAND, t->task.prefix, t->task.region };
     const struct remote *x = remote_find(r, t->task.region);
-    if (!region_find_rule(region_active_table(r), t->task.prefix) ||
-        region_find(region_active_table(r), t->task.region) < 0) {
+    const struct region_rule *rule = region_find_rule(region_active_table(r), t->task.prefix);
+    if (!rule || region_find(region_active_table(r), t->task.region) < 0) {
         end_task(t, x || here ? ERR_REGION_RULE : ERR_REGION_UNKNOWN);
+        return;
+    }
+    if (!region_in_group(region_active_table(r), t->task.region, rule->group)) {
+        EXPLAIN(t, "%.*s is not one of the regions that share %.*s", SPAN_ARG(t->task.region),
+                SPAN_ARG(rule->prefix));
+        end_task(t, ERR_REGION_ABSENT);
         return;
     }
     /* Refuse to move the home to an unreachable or drained region, since no region could write
