@@ -123,6 +123,14 @@ class Doors(ThreeRegions):
                     {"grpc-metadata-consistency": "home"})
         self.assertEqual((a.json["count"], a.headers["x-confman-region"]), ("1", "eu"))
 
+    def test_global_quorum_is_honoured_or_refused(self):
+        def post(path):
+            return request(self.ap.door.port, "POST", "/v3/%s?consistency=GLOBAL_QUORUM" % path, {})
+        for path in "auth/user/list", "auth/role/list":
+            self.assertEqual(post(path).status, 200)
+        for path in "lease/leases", "lock/lock", "auth/status":
+            self.assertIn("GLOBAL_QUORUM is for keys", post(path).json["message"])
+
     def test_command_line(self):
         session = ("--session", os.path.join(self.all.folder, "session"))
         self.us.cli("put", "orders/3", "three", *session)
@@ -131,6 +139,8 @@ class Doors(ThreeRegions):
         self.assertRegex(self.ap.cli("region", "status"), r"stock/ +home +us +eu us ap")
         self.assertIn("entries repaired: 0", self.ap.cli("region", "repair"))
         self.assertIn("region mars", self.ap.cli("region", "drain", "mars", status=1))
+        self.eu.cli("region", "share", "own/", "home", "eu", "us")
+        self.assertIn("ap is not one of", self.eu.cli("region", "home", "own/", "ap", status=1))
 
     def test_a_transaction_with_a_service_is_not_forwarded(self):
         a = self.us.ask("POST", "txn", dict(changes=[

@@ -15,10 +15,16 @@ bool quorum_is_requested(const struct call *call)
            !(call->regional && call->regional->from_here);
 }
 
+static bool concerns_users_or_roles(const struct request *r)
+{
+    return request_changes_users_or_roles(r->type) ||
+           (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST);
+}
+
 bool quorum_applies_to(const struct request *r)
 {
     return r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
-           r->type == REQUEST_TXN || request_changes_users_or_roles(r->type);
+           r->type == REQUEST_TXN || concerns_users_or_roles(r);
 }
 
 /* r is NULL if the request concerns data that has the same home region as confman/. */
@@ -26,7 +32,7 @@ static struct region_need need_of(const struct regional *x, const struct request
 {
     const struct machine *m = &x->call->node->machine;
     struct kv_op op = { .type = KV_OP_NONE };
-    if (!r || request_of_auth(r->type)) {
+    if (!r || concerns_users_or_roles(r)) {
         bool ours = !x->reads && region_place(m->regions, HOME_KEY).may == REGION_WRITABLE;
         return (struct region_need){ .kind = ours ? REGION_NEEDS_HOME : REGION_NEEDS_ALL };
     }
