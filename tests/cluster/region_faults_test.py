@@ -668,6 +668,13 @@ class Homes(Regions):
         self.equal()
         self.assertEqual((home(eu), eu.get("config/pool")["value"]), ("us", "new home"))
 
+    def test_a_home_that_is_heard_but_cannot_be_dialed_raises_alarms(self):
+        eu, us = self.regions("--region-trust=3", eu=1, us=1)
+        us.cli("region", "add", "eu", "--peer", "127.0.0.1:%d" % free_port())
+        alarm(us, "one_way")
+        put(eu, "stuck")
+        alarm(us, "trust")
+
     def test_late_writes_of_a_home_that_was_moved_by_force_become_conflicts(self):
         eu, us = self.regions("--region-trust=3", eu=1, us=1)
         self.cut(eu, us)
@@ -748,6 +755,7 @@ class Quorum(Regions):
         eventually(lambda: not any(r["connected"] for r in us.get("regions")["regions"]
                                    if not r["self"]))
         self.assertEqual(us.ask("PUT", self.KEY, "alone").json["code"], "quorum_unreachable")
+        us.cli("user", "list", "--consistency", "GLOBAL_QUORUM", status=3)
         start(ap.door)
         self.assertEqual(ap.do("GET", self.KEY).body, b"safe")
         self.assertEqual(ap.get("config/pool?consistency=GLOBAL_QUORUM")["value"], 1)

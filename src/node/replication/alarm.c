@@ -4,8 +4,9 @@
 #include "node/secrets/secrets.h"
 
 enum {
-    PENDING_MS = 10000,          /* a table change may be pending this long without an alarm */
-    REMEMBERED_MS = 3600 * 1000, /* how long a past incident keeps its alarm */
+    PENDING_MS = 10000,              /* a table change may be pending this long without an alarm */
+    REMEMBERED_MS = 3600 * 1000,     /* how long a past incident keeps its alarm */
+    ONE_WAY_MS = 2 * REGION_AWAY_MS, /* long enough to give up on one member and dial the next */
 };
 
 static const struct {
@@ -109,6 +110,19 @@ static void raise_seal_alarm(struct region *r, const struct remote *x)
                      "The leader of %.*s is sealed: it lacks the current seal key", SPAN_ARG(self));
 }
 
+/* Heartbeats arrive on connections in either direction, but records only on the one we dialed. */
+static void check_outbound(struct region *r, const struct remote *x)
+{
+    const struct channel *c = &x->channel;
+    if (remote_is_alive(r, x) && x->heard_ms - x->reached_ms > ONE_WAY_MS &&
+        !(c->up && region_conn_is_mid_frame(c->line)))
+        alarms_raise(r, TROUBLE_ONE_WAY, x->name,
+                     "%s sends heartbeats, but this region has been unable to connect to it and "
+                     "fetch its records for %lld s (%s)",
+                     c->name, (long long)(region_now_ms(r) - x->reached_ms) / 1000,
+                     x->error[0] ? x->error : "no response");
+}
+
 static void check_remote(struct region *r, struct remote *x)
 {
     struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
@@ -136,6 +150,7 @@ static void check_remote(struct region *r, struct remote *x)
                      (long long)silent_ms / 1000, x->error[0] ? x->error : "it may have no leader");
     else
         check_health(r, x->name, &x->verdict);
+    check_outbound(r, x);
     if (!remote_is_alive(r, x) || x->epoch != region_active_table(r)->epoch)
         return;
     if (s.forked)
@@ -164,21 +179,25 @@ static void check_gossip(struct region *r, const struct channel *c)
                      span_text(c->name), "The region table of %s cannot be read", c->name);
 }
 
-static struct span silent_home_of_users(const struct node *n)
+/* Returns the home of users and roles if the copy here is older than --region-trust. Heartbeats do
+ * not count: records can be stuck while the home is heard, and can arrive through a third region
+ * while it is not. A copy of unknown age, as after a restart, ages from the first dial. */
+static struct span stale_home_of_users(const struct node *n)
 {
+    const struct region *r = n->state.region;
     struct region_place place = region_place(n->machine.regions, SPAN("confman/"));
-    int64_t trust_ms = n->params.region_trust * 1000;
-    /* Its changes may still arrive through a third region. */
-    return region_silent_ms(n, place.home) > trust_ms &&
-                   region_staleness_ms(n, place.home, place.group) > trust_ms
-               ? place.home
-               : SPAN_NONE;
+    const struct remote *x = remote_find(r, place.home);
+    if (!x)
+        return SPAN_NONE;
+    const struct progress *p = remote_find_progress(x, place.group);
+    int64_t current_ms = p && p->complete_ms > x->opened_ms ? p->complete_ms : x->opened_ms;
+    return region_now_ms(r) - current_ms > n->params.region_trust * 1000 ? place.home : SPAN_NONE;
 }
 
 bool region_auth_is_stale(const struct node *n)
 {
     return n->params.region_trust_strict &&
-           (regions_removal_reason(n->machine.regions) || silent_home_of_users(n).len);
+           (regions_removal_reason(n->machine.regions) || stale_home_of_users(n).len);
 }
 
 static bool is_unreachable(const struct region *r, struct span home, uint32_t group)
@@ -191,10 +210,10 @@ static bool is_unreachable(const struct region *r, struct span home, uint32_t gr
 
 static void check_homes(struct region *r, const struct region_table *t)
 {
-    struct span users = silent_home_of_users(r->n);
+    struct span users = stale_home_of_users(r->n);
     if (users.len)
         alarms_raise(r, TROUBLE_TRUST, users,
-                     "%.*s, the home of users and roles, has been silent beyond --region-trust",
+                     "The copy of the users and roles of %.*s is older than --region-trust",
                      SPAN_ARG(users));
     for (size_t i = 0; i < t->n_rules; i++) {
         struct span home = region_rule_home(r, &t->rules[i]), prefix = t->rules[i].prefix;

@@ -221,6 +221,8 @@ static void on_region_heartbeat(struct region *r, const struct channel *c, struc
         region_conn_disconnect(c->line, "it sent a heartbeat that cannot be read");
     if (!c->current)
         return;
+    if (c->remote || !remote_is_alive(r, x))
+        x->reached_ms = region_now_ms(r);
     x->ever_heard = true;
     x->heard_ms = region_now_ms(r);
     x->origin = h->origin;

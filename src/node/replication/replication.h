@@ -33,8 +33,8 @@ int64_t region_silent_ms(const struct node *n, struct span name);
  * group. */
 int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group);
 int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if unknown */
-/* True if --region-trust-strict is set, and the home region of users and roles has been silent for
- * longer than --region-trust, or this region has been removed. */
+/* True if --region-trust-strict is set, and this region's copy of the users and roles is older
+ * than --region-trust, or this region has been removed. */
 bool region_auth_is_stale(const struct node *n);
 /* True if this cluster was restored or replaced, and does not count as its region. */
 bool region_is_on_standby(const struct node *n);

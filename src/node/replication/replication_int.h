@@ -101,6 +101,9 @@ struct remote {
     char url[REGION_URL_MAX + 1];
     size_t next_url;
     int64_t heard_ms;  /* last heartbeat; initially when we began connecting */
+    int64_t opened_ms; /* when we began connecting */
+    /* The last heartbeat on our outbound connection, or the end of the last silence if later. */
+    int64_t reached_ms;
     int64_t listed_ms; /* when the table last listed the region */
     int64_t compared_ms, lost_ms;
     uint64_t lost; /* number of the region's records that no remaining region has */
