@@ -25,6 +25,12 @@ def signers(machine):
     return [m.get("signed_by") for m in machine.json("ca", "status")["members"]]
 
 
+def kill(machine):
+    machine.process.kill()
+    machine.process.wait()
+    machine.process = None
+
+
 def make_certificate(folder, name, more=""):
     start = NEW_CERTIFICATE.replace(P256, "") if "-newkey" in more else NEW_CERTIFICATE
     subprocess.run((start + " -subj /CN={0} -keyout {0}.key -out {0}.pem ".format(name)
@@ -95,7 +101,17 @@ class ThreeMembers(unittest.TestCase):
         new.peer_port = c.peer_port
         wait_until(lambda: a.voters() == list("ab"), 30, "c is seen to be down")
         self.assertIn("--replace", new.join(token, status=1).stderr)
+        leader, follower = (a, b) if a.metric("etcd_server_is_leader") else (b, a)
+        extra = site.machine("e")
+        extra.join(a.token())
+        extra.launch("--join", "127.0.0.1:%d" % leader.peer_port)
+        wait_until(lambda: "(c) is away" in extra.log(), 30, "e logs why it is not added")
+        kill(extra)
         new.join(token, "--replace", "c")
+        new.launch("--join", "127.0.0.1:%d" % follower.peer_port)
+        wait_until(lambda: "the leader decides" in new.log(), 30, "a follower removes nobody")
+        kill(new)
+        self.assertIn("c", [m["name"] for m in a.json("member", "list")["members"]])
         new.start()
         wait_until(lambda: a.voters() == list("abc"), 30, "the new c votes")
         self.assertEqual(len(a.json("member", "list")["members"]), 3)

@@ -33,7 +33,6 @@ struct enroll {
     /* The membership change for a joined machine that has started. There is one at a time. */
     struct reconfigure *change;
     char change_peer[PEER_URL_MAX + 1];
-    enum err change_error; /* of the last change */
 
     /* The leader's own changes of the region table. There is one at a time. */
     struct region_changes {

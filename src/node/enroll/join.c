@@ -268,7 +268,6 @@ static void on_membership_changed(void *context, const struct reconfigured *r)
     struct node *n = context;
     struct enroll *s = n->state.enroll;
     s->change = NULL;
-    s->change_error = r->err;
     if (r->err == ERR_OK)
         slog(SLOG_INFO,
              r->type == REQUEST_MEMBER_ADD ? "added a member that joined with a token"
@@ -276,8 +275,35 @@ static void on_membership_changed(void *context, const struct reconfigured *r)
              "member=%llx new_peer=%s", (unsigned long long)r->member, slog_quote(s->change_peer));
 }
 
+/* Returns why the leader does not make this change now, or NULL. */
+static const char *leader_refusal(struct node *n, const struct request *r)
+{
+    if (r->type == REQUEST_MEMBER_REMOVE &&
+        (is_running(n, r->member.id) || replica_leader_has_heard(n, r->member.id)))
+        return "the member that this one is to replace has just answered the leader; stop it if "
+               "it is running";
+    enum err e = reconfigure_check(n, r);
+    if (e == ERR_OK)
+        return NULL;
+    const char *why = reconfigure_explain_refusal(n, r, e, &n->turn);
+    return arena_format(&n->turn, "this member keeps asking, but cannot be added yet: %.400s",
+                        why ? why : err_text(e));
+}
+
+static const char *refer_to_leader(struct node *n)
+{
+    const struct member *leader = cluster_find_member(n, replica_leader_id(n));
+    if (!leader)
+        return "the cluster has no leader; start a majority of its members";
+    return arena_format(&n->turn,
+                        "the leader decides when this member is added; if it does not answer, "
+                        "check that %.*s is reachable and is in the setting join",
+                        SPAN_ARG(leader->info.peer_url));
+}
+
 /* The caller repeats its request until it is a member, so each call takes one step. Several
- * members may take the same step at once; the leader accepts only the first. */
+ * members may add it at once; the leader accepts only the first. Only the leader removes the
+ * replaced member, because a follower may be cut off from a member that is running. */
 const char *enroll_admit_member(struct node *n, struct span peer_url)
 {
     struct enroll *s = n->state.enroll;
@@ -293,18 +319,18 @@ const char *enroll_admit_member(struct node *n, struct span peer_url)
         if (m->id != a.replaces && has_address(m, peer_url))
             return NULL;
     bool removes = a.replaces && cluster_find_member(n, a.replaces);
-    if (removes && is_running(n, a.replaces))
-        return "the member that this one is to replace is running; stop it";
-    if (!s->change) {
-        r.type = removes ? REQUEST_MEMBER_REMOVE : REQUEST_MEMBER_ADD;
-        r.member.id = removes ? a.replaces : 0;
-        r.member.name = a.name;
-        r.member.peer_url = peer_url;
+    bool leads = replica_is_established_leader(n);
+    r.type = removes ? REQUEST_MEMBER_REMOVE : REQUEST_MEMBER_ADD;
+    r.member.id = removes ? a.replaces : 0;
+    r.member.name = a.name;
+    r.member.peer_url = peer_url;
+    const char *refusal = leads ? leader_refusal(n, &r) : NULL;
+    if (refusal)
+        return refusal;
+    if (!s->change && (leads || !removes)) {
         snprintf(s->change_peer, sizeof(s->change_peer), "%.*s", SPAN_ARG(peer_url));
         s->change = reconfigure_begin(n, &r, on_membership_changed, n);
         node_request_iteration(n);
     }
-    return s->change_error == ERR_UNHEALTHY
-               ? "this member is added when enough of the others are up; see confman doctor"
-               : "the cluster is adding this member; it starts in a moment";
+    return leads ? "the cluster is adding this member; it starts in a moment" : refer_to_leader(n);
 }

@@ -211,10 +211,12 @@ static void on_refuse(struct peer_out *o, const struct peer_refuse *r)
     uint32_t sum = crc32c(0, r->text.data, r->text.len);
     bool expected =
         o->p->o.auto_join && (r->reason == PEER_REFUSED_NEW || r->reason == PEER_REFUSED_NOT_READY);
+    /* A server that waits to be added gets one reason code, and the cause is in the text. */
+    bool changed = o->refused != r->reason || (!o->id && sum != o->refused_text);
     if (expected && sum != o->refused_text)
         slog(SLOG_INFO, "auto-join: a member has answered", "url=%s text=%s", slog_quote(o->url),
              slog_quote(text));
-    else if (!expected && o->refused != r->reason)
+    else if (!expected && changed)
         slog(SLOG_WARN, "a member has refused us", "member=%llx url=%s reason=%s text=%s",
              (unsigned long long)o->id, slog_quote(o->url), peer_refusal_name(r->reason),
              slog_quote(text));

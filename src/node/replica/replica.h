@@ -68,6 +68,9 @@ bool replica_member_is_stalled(const struct node *n, uint64_t id);
 /* True if another member has answered in the last seconds. A frozen process stays connected, but
  * does not answer. */
 bool replica_member_responds(const struct node *n, uint64_t id);
+/* True on the leader if the member has answered a Raft message within the election timeout. After
+ * the member's start, this is true up to a second before replica_member_responds. */
+bool replica_leader_has_heard(const struct node *n, uint64_t id);
 /* Returns how many entries the leader has committed that are not applied here. */
 uint64_t replica_lag(const struct node *n);
 /* True once this member has caught up with a leader since it started. */

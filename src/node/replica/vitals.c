@@ -43,6 +43,13 @@ bool replica_member_responds(const struct node *n, uint64_t id)
     return peers_connected(n, id) && (!can_be_asked(n, id) || answer_of(n, id, FITNESS_VALID_MS));
 }
 
+bool replica_leader_has_heard(const struct node *n, uint64_t id)
+{
+    struct raft_progress p;
+    return raft_progress(n->state.replica->raft, id, &p) &&
+           loop_lasting_ms() - p.heard_ms <= n->params.election_timeout_ms;
+}
+
 /* ---- the clock ---- */
 
 bool replica_clock_is_trusted(const struct node *n)
