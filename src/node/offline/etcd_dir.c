@@ -93,8 +93,11 @@ enum err etcd_dir_read_log(const char *dir, uint64_t index, struct etcd_dir *out
         snprintf(
             why, STORAGE_WHY_MAX,
             "%.400s: its log has changes from entry %llu on that are not in its database, which "
-            "ends at %llu; start that etcd and take `etcdctl snapshot save`, or import with "
-            "--from-endpoint",
+            "ends at %llu. Start etcd itself on this directory, with etcd's --force-new-cluster if "
+            "its quorum is lost for good, and run `etcdctl snapshot save FILE`. Then stop etcd, "
+            "run "
+            "`etcdutl snapshot restore FILE --data-dir NEW` (etcdctl in etcd 3.4), and repeat this "
+            "command with NEW in place of this directory",
             dir, (unsigned long long)out->log.beyond, (unsigned long long)index);
         e = ERR_BAD_REQUEST;
     }
