@@ -14,7 +14,7 @@ static bool open(struct node *n)
     map_open(&i->deleted_users, &n->alloc);
     if (login_open(n, why) && oidc_open(n, why))
         return true;
-    slog(SLOG_ERROR, "who asks could not be told", "error=%s", slog_quote(why));
+    slog(SLOG_ERROR, "authentication cannot be set up", "error=%s", slog_quote(why));
     return false;
 }
 
