@@ -48,8 +48,10 @@ class LateGuardTest(unittest.TestCase):
                 self.assertEqual(held["wave"], wave)
                 self.call("POST", path + ":next", {}, "rollout_state")
                 self.call("DELETE", "guards/" + name)
-                # Refused if the rollout has already advanced by itself.
-                ask(self.node.endpoint, "POST", f"/v1/{path}:next", {"wave": wave})
+                # May be refused because the rollout has advanced by itself, but not for the guard.
+                answer = ask(self.node.endpoint, "POST", f"/v1/{path}:next", {"wave": wave})
+                self.assertIn(answer[0], (200, 409), answer)
+                self.assertNotIn("next step is refused", str(answer))
                 self.until(path, lambda r, wave=wave: r["wave"] > wave)
 
     def test_conflicting_plans_hold_the_next_wave(self):

@@ -270,7 +270,9 @@ class DraftTest(Base):
                 self.call(verb, "PUT", path + "?$E", dict(changes=[dict(key=verb, value=2)]))
                 self.call(verb, "DELETE", path, status=409)
                 self.assertEqual(self.call("root", "GET", path)["reviews"][0]["text"], "seen")
-                self.call("reviewer", "DELETE", path)
+                if action == "reject":
+                    self.call("reviewer", "DELETE", path, status=409)
+                self.call("root" if action == "reject" else "reviewer", "DELETE", path)
             path = self.propose(verb)
             self.call("root", "POST", path + ":publish", {})
             self.call(verb, "DELETE", path, status=409)
