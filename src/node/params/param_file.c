@@ -1,4 +1,4 @@
-/* Reads the settings file, in YAML or JSON: one mapping from parameter names to scalars or lists. */
+/* Reads the settings file, in YAML or JSON: a mapping from parameter names to scalars or lists. */
 #include "node/params/param_file.h"
 #include <errno.h>
 #include <stdio.h>
