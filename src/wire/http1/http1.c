@@ -511,6 +511,21 @@ static void put_decimal(struct buf *out, size_t v)
     buf_put(out, digits + at, sizeof(digits) - at);
 }
 
+/* Names are sent in lower case, except Consul's: nginx-upsync-module and other clients look for
+ * the exact spelling "X-Consul-Index". */
+static void put_header_name(struct buf *out, struct span name)
+{
+    if (!span_starts(name, SPAN("x-consul-"))) {
+        buf_span(out, name);
+        return;
+    }
+    for (size_t i = 0; i < name.len; i++) {
+        uint8_t c = name.data[i];
+        bool capital = (i == 0 || name.data[i - 1] == '-') && c >= 'a' && c <= 'z';
+        buf_u8(out, capital ? (uint8_t)(c - 'a' + 'A') : c);
+    }
+}
+
 static void head_begin(int status, const struct http_header *headers, size_t n, struct buf *out)
 {
     CHECK(status >= 200 && status <= 599);
@@ -521,7 +536,7 @@ static void head_begin(int status, const struct http_header *headers, size_t n, 
     buf_text(out, "\r\n");
     for (size_t i = 0; i < n; i++) {
         CHECK(is_token(headers[i].name) && is_value(headers[i].value));
-        buf_span(out, headers[i].name);
+        put_header_name(out, headers[i].name);
         buf_text(out, ": ");
         buf_span(out, headers[i].value);
         buf_text(out, "\r\n");
