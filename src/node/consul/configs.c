@@ -131,6 +131,10 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
         return true;
     }
     int64_t index = config_poll_unchanged_since(p, r), known = ahead ? 0 : (int64_t)asked->index;
+    /* A restore that raised the revision may have undone the write that the client saw. */
+    int64_t loaded = call->node->state.consul->waits.loaded;
+    if (!c->has_waited && index < known && known < loaded)
+        index = loaded;
     bool changed = c->has_waited ? r->tag != c->tag : index > known;
     if (changed || r->expired) {
         respond_with_entries(c, r, index > known ? index : known);

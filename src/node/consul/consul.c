@@ -593,6 +593,7 @@ static bool open(struct node *n)
 
 static bool begin(struct node *n)
 {
+    consul_reset_change_history(n);
     return consul_configs_check_prefix(n);
 }
 

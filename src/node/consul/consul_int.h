@@ -95,6 +95,7 @@ struct consul_waits {
     size_t gone_at;
     int64_t gone_since; /* The ring buffer `gone` holds every deletion after this revision. */
     int64_t newest_key; /* The revision of the last change of a Consul key. */
+    int64_t loaded;     /* The revision of the last consul_reset_change_history. */
 };
 
 /* Suspends a blocking query. It runs again when its result may have changed, or after wait_ms. */
@@ -104,6 +105,9 @@ void consul_wait(struct consul_query *q, enum consul_topic_kind kind, struct spa
 int64_t consul_remaining_wait_ms(struct consul_query *q);
 /* Likewise for the time that a member gets to reach the client's index. A query uses only one. */
 int64_t consul_remaining_catch_up_ms(struct consul_query *q);
+/* Call when a state was loaded. It does not show what was deleted, or undone by a restore, so any
+ * key may have changed up to its revision. */
+void consul_reset_change_history(struct node *n);
 /* True if the key (CONSUL_OF_KEY), or any key with that prefix, was deleted after revision `since`.
  * Also true if that is no longer known. */
 bool consul_was_deleted(struct node *n, enum consul_topic_kind kind, struct span key,

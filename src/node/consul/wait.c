@@ -136,6 +136,13 @@ static void clear_deletions(struct node *n)
     }
 }
 
+void consul_reset_change_history(struct node *n)
+{
+    struct consul_waits *w = waits_of(n);
+    clear_deletions(n);
+    w->loaded = w->gone_since = w->newest_key = kv_revision(n->machine.kv);
+}
+
 bool consul_was_deleted(struct node *n, enum consul_topic_kind about, struct span key,
                         int64_t since)
 {
@@ -229,8 +236,7 @@ void consul_waits_on_applied(struct node *n, const struct machine_done *d)
 void consul_wake_all(struct node *n)
 {
     struct consul_waits *w = waits_of(n);
-    clear_deletions(n);
-    w->gone_since = w->newest_key = kv_revision(n->machine.kv);
+    consul_reset_change_history(n);
     for (size_t i = 0; i < w->topics.cap; i++) {
         struct consul_topic *t = w->topics.slots[i].value;
         for (struct consul_query *q = t ? t->first : NULL; q; q = q->next)
