@@ -69,7 +69,8 @@ class SetupGuards(unittest.TestCase):
         with open(seal, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as f:
             f.write(os.urandom(32))
         node = Node(tls=True)
-        node.args = ["--seal-key-file", seal, "--advertise-client", node.url]
+        node.args = ["--seal-key-file", seal, "--advertise-client", node.url,
+                     "--listen-peers", "127.0.0.1:%d" % free_port()]
         self.enterContext(node)
 
         def post(route, **body):
