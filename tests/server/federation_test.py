@@ -123,13 +123,12 @@ class Doors(ThreeRegions):
                     {"grpc-metadata-consistency": "home"})
         self.assertEqual((a.json["count"], a.headers["x-confman-region"]), ("1", "eu"))
 
-    def test_global_quorum_is_honoured_or_refused(self):
+    def test_global_quorum_for_users_roles_and_leases(self):
         def post(path):
             return request(self.ap.door.port, "POST", "/v3/%s?consistency=GLOBAL_QUORUM" % path, {})
         for path in "auth/user/list", "auth/role/list":
             self.assertEqual(post(path).status, 200)
-        for path in "lease/leases", "lock/lock", "auth/status":
-            self.assertIn("GLOBAL_QUORUM is for keys", post(path).json["message"])
+        self.assertEqual(post("lease/leases").status, 200)
 
     def test_command_line(self):
         session = ("--session", os.path.join(self.all.folder, "session"))

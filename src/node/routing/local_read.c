@@ -68,8 +68,7 @@ static bool check(struct regional *x)
 {
     if (table_is_outdated(x))
         call_end(x->call, x->arriving ? ERR_REGION_JOINING : ERR_SESSION_NOT_READY);
-    else if (session_level(x->call) == CONSISTENCY_GLOBAL &&
-             regions_current_table(x->call->node->machine.regions))
+    else if (session_level(x->call) == CONSISTENCY_GLOBAL && (x->groups || x->absent))
         routing_reject_call(x->call, ERR_BAD_REQUEST,
                             "GLOBAL_QUORUM is not available for watches, xDS and flagd's API");
     else if (x->home_in_transit && awaits_home(x))

@@ -327,17 +327,6 @@ static void classify_message(struct regional *x, const struct request *r)
         x->key = arena_copy(&call->arena, v.key);
 }
 
-/* Rejects GLOBAL_QUORUM for state that is never shared, such as leases and locks, and returns true
- * if it did. A login is exempt, because clients send it with the metadata of their next call. */
-static bool reject_quorum_for_local_state(struct call *call, const struct request *r)
-{
-    if (!quorum_is_requested(call) || quorum_applies_to(r) || r->type == REQUEST_AUTHENTICATE ||
-        !regions_current_table(call->node->machine.regions))
-        return false;
-    call_end(call, ERR_QUORUM_KEYS);
-    return true;
-}
-
 static bool needs_routing(const struct call *call, const struct request *r)
 {
     if (call->regional && call->regional->go_on) /* already routed */
@@ -354,7 +343,7 @@ static bool runs_without_checks(const struct regional *x)
 static bool route_message(struct call *call, struct request *r, struct span bytes)
 {
     if (!needs_routing(call, r))
-        return reject_quorum_for_local_state(call, r);
+        return false;
     struct regional probe = { .call = call };
     classify_message(&probe, r);
     if (read_barrier_may_be_needed(call) && read_barrier_wait_if_needed(&probe, decode_again)) {
