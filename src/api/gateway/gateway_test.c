@@ -40,12 +40,9 @@ TEST(gateway_every_path_is_a_method)
 TEST(gateway_head_has_the_metadata)
 {
     struct http_header headers[] = {
-        { SPAN("content-type"), SPAN("text/plain") },
-        { SPAN("authorization"), SPAN("Bearer t") },
-        { SPAN("grpc-metadata-hasleader"), SPAN("true") },
-        { SPAN("hasleader"), SPAN("no") },
-        { SPAN("grpc-timeout"), SPAN("1S") },
-        { SPAN("grpc-metadata-"), SPAN("x") },
+        { SPAN("content-type"), SPAN("text/plain") }, { SPAN("authorization"), SPAN("Bearer t") },
+        { SPAN("grpc-metadata-hasleader"), SPAN("true") }, { SPAN("hasleader"), SPAN("no") },
+        { SPAN("grpc-timeout"), SPAN("1S") }, { SPAN("grpc-metadata-"), SPAN("x") },
     };
     struct http_request http = { .method = SPAN("GET"), .headers = headers, .header_count = 6 };
     struct http_request out;
@@ -105,8 +102,8 @@ TEST(gateway_http_statuses)
 {
     static const struct {
         int code, http;
-    } cases[] = { { 0, 200 }, { 3, 400 },  { 5, 404 },  { 7, 403 },  { 8, 429 },
-                  { 9, 400 }, { 11, 400 }, { 12, 501 }, { 14, 503 }, { 16, 401 } };
+    } cases[] = { { 0, 200 }, { 3, 400 }, { 5, 404 }, { 7, 403 }, { 8, 429 }, { 9, 400 },
+                  { 11, 400 }, { 12, 501 }, { 14, 503 }, { 16, 401 } };
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++)
         EXPECT(gateway_http(cases[i].code) == cases[i].http);
 }
