@@ -222,8 +222,8 @@ int64_t region_find_request_revision(const struct region_state *s, const uint8_t
     return m ? m->revision : 0;
 }
 
-/* A conflict does not name its request, so it is recognized by the time of the write. Where the
- * store still has the request's revision, that tells requests of one millisecond apart. */
+/* A conflict does not name its request, so it is recognized by the time of the write. If the
+ * store still has the request's revision, it distinguishes requests in the same millisecond. */
 static bool may_be_conflict_of(const struct region_state *s, const struct request_memo *m,
                                const struct kv_version *stored, struct arena *arena)
 {

@@ -92,7 +92,7 @@ enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct bu
 
 /* ---- scripts ---- */
 
-/* Less than a check stores, to leave room for the script's name or a note about a timeout. */
+/* Below the limit of a check's output, so that the script's name or a timeout note still fits. */
 enum { PROBE_SCRIPT_OUTPUT_MAX = 4000 };
 /* Appends to a script's output. If that gets too long, "..." replaces its start. */
 void probe_append_script_output(struct buf *output, struct span more);

@@ -128,7 +128,7 @@ static enum err read_document(const struct rest_call *call, struct span body, st
     *detail = "the file must be names with values: an object, a mapping";
     if (file.root->type != JDOC_OBJECT)
         return ERR_BAD_REQUEST;
-    /* Only JSON and YAML can tell an empty document, {}, from a file that has lost its content.
+    /* Only JSON and YAML have an explicit empty document, {}. An empty file may be truncated.
      * A .env file without names is accepted for compatibility with the first release. */
     *detail = "the file defines nothing, so replace would delete every config below the prefix; "
               "if that is intended, import {} as JSON";
