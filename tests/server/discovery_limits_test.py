@@ -1,4 +1,6 @@
 """Discovery requests at and beyond their limits, also on records written through etcd's API."""
+import re
+import socket
 import urllib.parse
 
 import dns.rcode
@@ -69,6 +71,12 @@ class AnswerSizeTest(DiscoveryTest):
         self.put_raw({SERVICES + "web/127.0.0.2/%d" % i: {"name": "web"} for i in range(300)})
         for path in ("health/service/web", "catalog/service/web", "/v1/services/web:explain") * 2:
             self.assertEqual(self.call("GET", path)[0], 413)
+        # A refusal frees its memory before it is sent, or the next request would get a 503.
+        with socket.create_connection(("127.0.0.1", self.node.consul_port), SECONDS) as peer:
+            request = b"GET /v1/health/service/web HTTP/1.1\r\nHost: localhost\r\n"
+            peer.sendall(b"\r\n".join([request] * 4) + b"Connection: close\r\n\r\n")
+            with peer.makefile("rb") as answers:
+                self.assertEqual(re.findall(rb"HTTP/1.1 (\d+)", answers.read()), [b"413"] * 4)
         # The filter drops every result, so only the work is out of proportion.
         self.put_raw({SERVICES + "web/127.0.0.2/x%d" % i: {"name": "web"} for i in range(100)})
         path = filtered("health/service/web", ["Service.Port == 1"])

@@ -269,16 +269,21 @@ size_t admit_stream_queue_limit(const struct node *n)
                                                               : 1;
 }
 
-void admit_release_call(struct call *call)
+void admit_cancel_reservation(struct call *call)
 {
     CHECK(call->node->state.serve->answer_bytes >= call->answer_bytes);
+    call->node->state.serve->answer_bytes -= call->answer_bytes;
+    call->answer_bytes = 0;
+}
+
+void admit_release_call(struct call *call)
+{
     if (call->answer_bytes && call->conn && !call->stream) {
         call->conn->answer_bytes += call->answer_bytes;
+        call->answer_bytes = 0;
         net_request_drain_event(&call->conn->net);
-    } else {
-        call->node->state.serve->answer_bytes -= call->answer_bytes;
     }
-    call->answer_bytes = 0;
+    admit_cancel_reservation(call);
 }
 
 void admit_release_conn(struct conn *c)

@@ -39,6 +39,8 @@ size_t admit_safe_response_size(const struct call *call);
 /* These two estimate the encoded size, in bytes, of key-value pairs and of a reply. */
 size_t admit_estimate_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only);
 size_t admit_estimate_reply_size(const struct reply *reply);
+/* Releases a call's reserved bytes at once. */
+void admit_cancel_reservation(struct call *call);
 /* Releases a call's reserved bytes. Over HTTP/1.1 they move to the connection until it drains. */
 void admit_release_call(struct call *call);
 /* Releases the reserved bytes of a connection that has drained. */

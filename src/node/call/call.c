@@ -330,6 +330,10 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     if (call_mcp(call))
         a = assistant_wrap_response(call, a);
     a = reserve_or_refuse(call, a, &refusal) ? &refusal : a;
+    /* A small response, such as a refusal, needs none of what was reserved while it was built. The
+     * client's next request may arrive before the event that says that the response was sent. */
+    if (!a->deferred && a->body.len <= ANSWER_SMALL_BYTES)
+        admit_cancel_reservation(call);
     if (call_is_native_grpc(call)) {
         call_native_respond(call, a);
         return;
