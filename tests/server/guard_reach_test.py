@@ -117,6 +117,16 @@ class ReachTest(CommandTest):
         self.cli("flag", "disable", "pay-old", "--environment", "prod")
         self.expect(409, "PUT", "/v1/flags/base", FLAG)
 
+    def test_a_quota_does_not_block_the_kill_switch_of_an_inherited_flag(self):
+        self.expect(200, "PUT", "/v1/environments/eu", {"parent": "prod"})
+        self.expect(200, "PUT", "/v1/flags/f", FLAG)
+        self.cli("quota", "set", "prefix", "confman/flag/eu/", "--max-bytes", "1")
+        for name, more in (("new", {}), ("f", {"metadata": {"padding": "x"}})):
+            flag = json.dumps(dict(FLAG, state="DISABLED", **more))
+            self.assertIn("quota", self.attempt("flag", "set", name, flag, "-e", "eu",
+                                                status=1).stderr)
+        self.cli("flag", "disable", "f", "-e", "eu", "--change-log", "incident")
+
     def test_shared_rules(self):
         def share(status, answer, unused):
             rules = {"inner": {"==": [1, answer]}, "outer": {"!": {"$ref": "inner"}},

@@ -1,6 +1,7 @@
 /* The table of writes that may use the reserve. */
 #include "core/reserve/reserve.h"
 #include "core/catalog/catalog.h"
+#include "core/config/config.h"
 #include "core/flagset/flagset.h"
 #include "core/keys/keys.h"
 #include "core/rollout/rollout.h"
@@ -10,6 +11,7 @@ enum { FIELD_BYTES = 32 }; /* growth of a record in which one flag or time chang
 
 /* One put of the transaction that is being classified. */
 struct write {
+    const struct kv *kv;
     const struct kv_txn *txn;
     const struct kv_put *put;
     const struct kv_version *old; /* NULL if the key does not exist */
@@ -43,12 +45,26 @@ static bool updates_instance(const struct write *w)
            w->put->value.len <= w->old->value_size + CATALOG_OUTPUT_MAX;
 }
 
-static bool only_switches_off(const struct write *w)
+/* Returns the definition that the flag's environment reads now: its own, or an inherited one. */
+static const struct kv_version *current_flag(const struct write *w)
 {
-    return w->old && flagset_only_kills(kv_value(w->old), w->put->value, w->arena);
+    const struct kv_version *found = w->old;
+    struct span environment, name, chain[ENVIRONMENT_LEVELS_MAX];
+    rollout_split_key(w->put->key, &environment, &name);
+    size_t levels = found ? 0 : environment_load_chain(w->kv, environment, 0, w->arena, chain);
+    for (size_t i = 1; i < levels && !found; i++)
+        found = kv_get(w->kv, flagset_key(w->arena, chain[i], name), 0);
+    return found;
 }
 
-/* An environment that inherits a flag switches it off with a definition of its own. */
+/* For an inherited flag this adds a copy, but at most one for each environment. */
+static bool only_switches_off(const struct write *w)
+{
+    const struct kv_version *current = current_flag(w);
+    return current && flagset_only_kills(kv_value(current), w->put->value, w->arena);
+}
+
+/* The flag is switched off, but it is new or has other changes too. */
 static bool switches_off(const struct write *w)
 {
     return flagset_kills(w->put->value, w->arena);
@@ -69,13 +85,13 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
 }
 
 /* True if the flag is off already, and the write neither adds a switch nor ends a rollout. */
-static bool was_off(const struct kv *kv, const struct write *w)
+static bool was_off(const struct write *w)
 {
     if (!w->old || !flagset_kills(kv_value(w->old), w->arena))
         return false;
     if (only_switches_off(w) && !flagset_only_kills(w->put->value, kv_value(w->old), w->arena))
         return false;
-    return !is_being_rolled_out(kv, w->put->key, w->arena);
+    return !is_being_rolled_out(w->kv, w->put->key, w->arena);
 }
 
 /* True if versions are deleted or destroyed, or the metadata changes. */
@@ -193,7 +209,7 @@ struct request_reserve reserve_classify(const struct kv *kv, const struct reques
         int keys = keys_find_reserved_prefix(op->put.key);
         if (is_companion(op->put.key, keys))
             continue;
-        struct write w = { &r->txn, &op->put, kv_get(kv, op->put.key, 0), arena };
+        struct write w = { kv, &r->txn, &op->put, kv_get(kv, op->put.key, 0), arena };
         const struct rule *rule = find_rule(&w, keys);
         if (!rule)
             return none;
@@ -202,7 +218,7 @@ struct request_reserve reserve_classify(const struct kv *kv, const struct reques
         found.passes_quotas = found.passes_quotas && rule->bounded;
         if (keys == KEYS_FLAG) {
             has_flags = true;
-            all_were_off = all_were_off && was_off(kv, &w);
+            all_were_off = all_were_off && was_off(&w);
         }
     }
     if (has_flags && all_were_off)
