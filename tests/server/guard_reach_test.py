@@ -77,13 +77,28 @@ class ReachTest(CommandTest):
             self.assertEqual("Spring" in notes, status == 200)
             self.put(status, "application/timeout", status)
 
-    def test_notes_on_documents_and_waves(self):
-        each = {"flags": True, "rollout": {"waves": [{"each": "zone"}]}}
-        for name, guard, expected in (
-                ("app/db", {"approvals": 1}, ["documents"]), ("app/", {"approvals": 1}, []),
-                ("app/db/", {"rollout": True}, ["documents"]), ("app", each, ["flags alone"])):
-            notes = self.attempt("guard", "set", name, "-", status=0, text=json.dumps(guard)).stderr
-            self.assertEqual([x for x in ("documents", "flags alone") if x in notes], expected)
+    def test_configs_that_are_merged_into_guarded_ones(self):
+        self.put(200, "both", {})
+        self.guard("app/db", approvals=1, max_value_bytes=1)
+        self.guard("shop/db/", rollout=True)
+        self.guard("size", max_value_bytes=1)
+        for name in ("pay", "both"):
+            self.guard(name, approvals=1, flags=True)
+        for key in ("app/db/host", "app", "shop/db", "shop", "both/a", "application/db/a/b",
+                    "application/db"):
+            self.put(409, key, {"db": {}})
+        for key in ("app/dbx", "app/x/db", "size/a", "pay/a", "application/x", "application/dbx"):
+            self.put(200, key, {"db": {}})
+        self.put(200, "shop", "no object")
+        self.put(200, "application/db/a", 1, "dev")
+        self.guard("cart/", refuse_raw=True)
+        self.assertIn("guard", str(curl(self.node.url + "/v3/kv/put", body=json.dumps(
+            raw("confman/config/prod/application/x")).encode()).json))
+
+    def test_note_on_waves_of_flags(self):
+        each = json.dumps({"flags": True, "rollout": {"waves": [{"each": "zone"}]}})
+        self.assertIn("flags alone",
+                      self.attempt("guard", "set", "app", "-", status=0, text=each).stderr)
 
     def test_schemas_hold_for_resolved_values(self):
         self.put(200, "n", "ok")

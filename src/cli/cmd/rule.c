@@ -60,18 +60,6 @@ static bool requires_review(const json_t *guard)
     return jsonr_get_integer(guard, "approvals") || (rollout && !json_is_false(rollout));
 }
 
-/* A document merges a JSON object with the keys below it, so keys outside the guard can set fields
- * of the guarded part. */
-static void note_documents(const char *name, const json_t *guard)
-{
-    const char *slash = strchr(name, '/');
-    if (slash && slash[1] && requires_review(guard))
-        fprintf(stderr,
-                "note: documents merge a JSON object with the keys below it, so keys outside this "
-                "guard can set its fields; if applications read documents, guard all of %.*s\n",
-                (int)(slash + 1 - name), name);
-}
-
 static void note_flag_waves(const json_t *guard)
 {
     const json_t *waves = json_object_get(json_object_get(guard, "rollout"), "waves"), *wave;
@@ -100,8 +88,7 @@ static void note_spring(const char *name, const json_t *guard)
     }
     if (requires_review(guard) && !covers_default && (!*name || strchr(name, '/')))
         fputs("note: Spring Cloud Config clients also read environment default, even without "
-              "inheritance; if you have any, add default to \"environments\" and guard "
-              "application/ too\n",
+              "inheritance; if you have any, add default to \"environments\"\n",
               stderr);
 }
 
@@ -112,7 +99,8 @@ static void note_names(const struct options *o, const json_t *guard)
     const json_t *environment;
     size_t i;
     if (!missing_note_wildcard(name) && guard && *name && !strchr(name, '/') &&
-        !jsonr_get_bool(guard, "flags"))
+        !jsonr_get_bool(guard, "flags") && !requires_review(guard) &&
+        !jsonr_get_bool(guard, "refuse_raw"))
         fprintf(stderr, "note: this guard covers only the key %s; a prefix ends with a slash\n",
                 name);
     json_array_foreach(json_object_get(guard, "environments"), i, environment)
@@ -207,7 +195,6 @@ static int set(const struct options *o, struct arena *arena)
         puts("OK");
         note_gaps(answer);
         note_spring(o->args[1], json_object_get(answer, "guard"));
-        note_documents(o->args[1], json_object_get(answer, "guard"));
         note_flag_waves(json_object_get(answer, "guard"));
         note_names(o, json_object_get(answer, "guard"));
         if (values)

@@ -212,7 +212,74 @@ static bool prefix_can_name_guard(const struct impact_value *v, size_t length)
            v->name.data[length - 1] == '/';
 }
 
-/* Returns the list of guards whose names match the value's name. */
+/* True if the guard or schema named `outer` covers every config that the one named `inner` does. */
+static bool name_covers(struct span outer, struct span inner)
+{
+    bool is_prefix = !outer.len || outer.data[outer.len - 1] == '/';
+    return is_prefix ? span_starts(inner, outer) : span_equal(inner, outer);
+}
+
+static bool is_below(struct span name, struct span parent)
+{
+    return name.len > parent.len && span_starts(name, parent) && name.data[parent.len] == '/';
+}
+
+/* Spring Cloud Config serves the configs below this prefix to every application. */
+#define SPRING_SHARED SPAN("application/")
+
+enum overlap {
+    OVERLAP_NONE,
+    OVERLAP_FIELD,  /* the config is below the guarded key, and sets one of its fields */
+    OVERLAP_OBJECT, /* the config is above the guarded keys, and can have them as JSON fields */
+    OVERLAP_SHARED, /* the config is Spring's shared value of a guarded property */
+};
+
+/* Documents and Spring's responses merge several configs. Returns how a config that the guard does
+ * not name can set something that it does name. */
+static enum overlap find_overlap(struct span guard, struct span config)
+{
+    if (is_below(config, guard))
+        return OVERLAP_FIELD;
+    if (is_below(guard, config))
+        return OVERLAP_OBJECT;
+    const uint8_t *slash = guard.len ? memchr(guard.data, '/', guard.len) : NULL;
+    if (!slash || guard.data[0] == '@' || !span_starts(config, SPRING_SHARED))
+        return OVERLAP_NONE; /* the guard names no application, or one on a branch */
+    guard = span_from(guard, (size_t)(slash + 1 - guard.data));
+    config = span_from(config, SPRING_SHARED.len);
+    if (name_covers(guard, config) || is_below(config, guard))
+        return OVERLAP_SHARED;
+    return is_below(guard, config) ? OVERLAP_OBJECT : OVERLAP_NONE;
+}
+
+static void add_candidate(struct impact *m, struct span name, struct arena *scratch)
+{
+    struct parsed_guard *p = find_parsed(m, name, scratch);
+    if (!p)
+        return;
+    p->outer = m->guard_cache->innermost;
+    m->guard_cache->innermost = p;
+}
+
+/* Adds the overlapping guards whose names are no prefix of the config's name. */
+static void add_overlapping(struct impact *m, struct span config, struct arena *scratch)
+{
+    struct span below =
+        span_starts(config, SPRING_SHARED) ? SPAN_NONE : ARENA_JOIN(scratch, config, SPAN("/"));
+    struct kv_range r = { .key = ARENA_JOIN(scratch, keys_prefix(KEYS_GUARD), below) };
+    struct kv_range_result found;
+    r.range_end = kv_prefix_end(r.key, scratch);
+    enum err e = kv_range(m->kv, &r, scratch, &found);
+    CHECK(e == ERR_OK);
+    impact_charge(m, IMPACT_LOOKUP_COST + MATCH_COST * found.n);
+    for (size_t i = 0; i < found.n && !m->over; i++) {
+        struct span name = span_from(kv_key(found.items[i]), keys_prefix(KEYS_GUARD).len);
+        if (!span_starts(config, name) && find_overlap(name, config))
+            add_candidate(m, name, scratch);
+    }
+}
+
+/* Returns the list of guards that can cover the value, going by their names. */
 static struct parsed_guard *guards_of(struct impact *m, const struct impact_value *v,
                                       struct arena *scratch)
 {
@@ -223,23 +290,45 @@ static struct parsed_guard *guards_of(struct impact *m, const struct impact_valu
         return cache->innermost;
     cache->last = v;
     cache->innermost = NULL;
-    for (size_t length = 0; length <= v->name.len && !m->over; length++) {
-        struct parsed_guard *p = prefix_can_name_guard(v, length)
-                                     ? find_parsed(m, span_of(v->name.data, length), scratch)
-                                     : NULL;
-        if (p) {
-            p->outer = cache->innermost;
-            cache->innermost = p;
-        }
-    }
+    for (size_t length = 0; length <= v->name.len && !m->over; length++)
+        if (prefix_can_name_guard(v, length) || v->name.data[length] == '/')
+            add_candidate(m, span_of(v->name.data, length), scratch);
+    if (v->kind == LINK_CONFIG)
+        add_overlapping(m, v->name, scratch);
     return cache->innermost;
 }
 
-bool guard_covers(const struct guard *g, struct span name, const struct impact_value *v)
+static bool names_value(struct span name, const struct impact_value *v)
 {
-    return (v->kind == LINK_CONFIG || (v->kind == LINK_FLAG && g->flags)) &&
-           span_starts(v->name, name) && prefix_can_name_guard(v, name.len) &&
-           guard_applies_to(g, v->environment->name);
+    return span_starts(v->name, name) && prefix_can_name_guard(v, name.len);
+}
+
+static bool reads_config(struct impact *m, const struct impact_environment *e, struct span name,
+                         struct arena *scratch)
+{
+    impact_charge(m, e->levels[IMPACT_BEFORE] * IMPACT_LOOKUP_COST);
+    for (size_t i = 0; i < e->levels[IMPACT_BEFORE]; i++)
+        if (kv_get(m->kv, config_key(scratch, e->chain[IMPACT_BEFORE][i]->name, name), 0))
+            return true;
+    return false;
+}
+
+bool guard_covers(struct impact *m, const struct guard *g, struct span name,
+                  const struct impact_value *v, struct arena *scratch)
+{
+    if (!guard_applies_to(g, v->environment->name))
+        return false;
+    if (names_value(name, v))
+        return v->kind == LINK_CONFIG || (v->kind == LINK_FLAG && g->flags);
+    if (v->kind != LINK_CONFIG || !(g->approvals || g->rollout || g->refuse_raw))
+        return false;
+    enum overlap overlap = find_overlap(name, v->name);
+    if (overlap == OVERLAP_OBJECT)
+        return v->stored[IMPACT_BEFORE].type == KV_JSON || v->stored[IMPACT_AFTER].type == KV_JSON;
+    /* The guard "pay" of flags usually stands beside a different guard of the configs "pay/". */
+    if (overlap == OVERLAP_FIELD && g->flags)
+        return reads_config(m, v->environment, name, scratch);
+    return overlap != OVERLAP_NONE;
 }
 
 /* Such a write is a kill switch too: it ends a rollout, or makes a scheduled draft fail. A new copy
@@ -263,11 +352,13 @@ bool guard_walk_next(struct guard_walk *w)
     for (; p && !m->over; p = p->outer) {
         const struct jdoc *environments = p->guard.environments;
         impact_charge(m, IMPACT_LOOKUP_COST + (environments ? MATCH_COST * environments->n : 0));
-        if (!guard_covers(&p->guard, p->name, v))
+        if (!guard_covers(m, &p->guard, p->name, v, w->arena))
             continue;
         w->at = p;
         w->name = p->name;
         w->guard = p->guard;
+        if (!names_value(p->name, v)) /* the limits apply only to the keys that it names */
+            w->guard.value_bytes_max = w->guard.deleted_percent_max = -1;
         w->invalid = p->invalid;
         w->repeated = p->yielded;
         p->yielded = true;
@@ -460,13 +551,6 @@ static struct span find_foreign_environment(const struct config_callbacks *world
         if (name.len && !is_administrator(world, name, arena))
             return name;
     return SPAN_NONE;
-}
-
-/* True if the guard or schema named `outer` covers every config that the one named `inner` does. */
-static bool name_covers(struct span outer, struct span inner)
-{
-    bool is_prefix = !outer.len || outer.data[outer.len - 1] == '/';
-    return is_prefix ? span_starts(inner, outer) : span_equal(inner, outer);
 }
 
 bool guard_forbids_schema_change(const struct config_callbacks *world, const struct kv *kv,

@@ -217,7 +217,7 @@ struct span guard_find_leased_key(const struct config_callbacks *world, const st
     };
     impact_compute(&m, 0, txn.n_success);
     for (const struct impact_value *v = m.values; v; v = v->next)
-        if (v->change && guard_covers(g, name, v))
+        if (v->change && guard_covers(&m, g, name, v, arena))
             return v->cause;
     return w.over || m.over ? w.changes->items[0].key : SPAN_NONE;
 }

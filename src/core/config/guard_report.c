@@ -20,12 +20,22 @@ struct reached_environment {
     bool more_dependents;
 };
 
+static bool may_read(const struct impact *m, struct span key)
+{
+    struct request r = { .type = REQUEST_RANGE, .range = { .key = key } };
+    return !m->world->permits || m->world->permits(m->world->context, &r) == ERR_OK;
+}
+
 bool guard_name_is_visible(const struct impact *m, const struct guard_walk *w)
 {
     enum link_kind kind;
     struct span environment, written = SPAN_NONE;
     (void)link_parse_store_key(w->value->cause, &kind, &environment, &written);
-    return span_starts(written, w->name) || impact_is_readable(m, w->value, w->arena);
+    if (span_starts(written, w->name))
+        return true;
+    return span_starts(w->value->name, w->name)
+               ? impact_is_readable(m, w->value, w->arena)
+               : may_read(m, config_key(w->arena, w->value->environment->name, w->name));
 }
 
 static void add_guard(struct reached_environment *e, const struct guard_walk *w, bool visible,
@@ -101,13 +111,6 @@ static void write_environment(struct jsonw *w, struct span name,
     jsonw_object_end(w);
 }
 
-static bool may_list(const struct impact *m, struct span environment, struct arena *arena)
-{
-    struct request r = { .type = REQUEST_RANGE };
-    r.range.key = environment_key(arena, environment);
-    return !m->world->permits || m->world->permits(m->world->context, &r) == ERR_OK;
-}
-
 struct span impact_to_json(struct impact *m, struct arena *arena)
 {
     struct arena kept, scratch;
@@ -129,7 +132,8 @@ struct span impact_to_json(struct impact *m, struct arena *arena)
     jsonw_array(&w);
     for (const struct impact_environment *e = m->environments; e; e = e->next) {
         const struct reached_environment *r = map_get(&reached, (uintptr_t)e);
-        if (r->reached && (r->guards || r->visible || may_list(m, e->name, &scratch)))
+        if (r->reached &&
+            (r->guards || r->visible || may_read(m, environment_key(&scratch, e->name))))
             write_environment(&w, e->name, r);
     }
     jsonw_array_end(&w);

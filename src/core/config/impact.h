@@ -152,8 +152,10 @@ struct guard_walk {
     bool invalid; /* true if the stored guard cannot be parsed */
 };
 bool guard_walk_next(struct guard_walk *w);
-/* True if a guard with this name covers the value. */
-bool guard_covers(const struct guard *g, struct span name, const struct impact_value *v);
+/* True if a guard with this name covers the value: it names the value, or it restricts changes and
+ * the value is merged into what it names, in documents or for Spring's clients. */
+bool guard_covers(struct impact *m, const struct guard *g, struct span name,
+                  const struct impact_value *v, struct arena *scratch);
 
 /*
  * True if a guarded environment gets other ancestors, no guarded value changes that would bring
