@@ -5,11 +5,15 @@ import { verdict } from "./parts.js";
 
 /**
  * @typedef {{name?: string, approvals: number, rollout: boolean}} Guard
+ * @typedef {{environment: string, value: unknown}} Source
+ * @typedef {{kind: string, key: string, from?: Source, to?: Source}} Inherited
  * @typedef {object} Reached
  * @property {string} environment
  * @property {Guard[]} guards a guard has no name if the user may not read what it covers
  * @property {{kind: string, key: string}[]} dependents
  * @property {boolean} [more_dependents]
+ * @property {Inherited[]} [inherited] guarded values that a deletion or a new parent replaces
+ * @property {boolean} [more_inherited]
  * @typedef {{reaches?: Reached[], reaches_truncated?: boolean}} Reach
  */
 
@@ -28,8 +32,16 @@ const describeDependents = ({ dependents, more_dependents }) =>
   `it also changes ${dependents.map((x) => `${x.kind} ${x.key}`).join(", ")}` +
   (more_dependents ? ", and more" : "");
 
+/** @param {Source} [source] */
+const describeSource = (source) =>
+  source ? `${JSON.stringify(source.value)} (from ${source.environment})` : "no value";
+
+/** @param {Inherited} inherited */
+const describeInherited = ({ kind, key, from, to }) =>
+  `${kind} ${key} will have ${describeSource(to)} instead of ${describeSource(from)}`;
+
 /**
- * Returns one sentence for each guard and each set of dependents, with its environments.
+ * Returns one sentence for each guard, inherited value and set of dependents.
  * @param {Reach | null | undefined} reach
  * @param {string[]} [written] the environments that the change itself names
  * @returns {string[]}
@@ -43,6 +55,9 @@ export function reachSentences(reach, written = []) {
   for (const x of all) {
     const texts = x.guards.map(describeGuard);
     if (x.dependents.length) texts.push(describeDependents(x));
+    texts.push(...(x.inherited || []).map(describeInherited));
+    if (x.more_inherited)
+      texts.push("some inherited values are not shown: you cannot read them, or they are too many");
     for (const text of texts) places.set(text, (places.get(text) || new Set()).add(x.environment));
   }
   return [

@@ -87,6 +87,36 @@ static void print_reached_guard(FILE *to, const json_t *guard, bool waived)
     fputs(jsonr_get_bool(guard, "rollout") ? ", requires a rollout\n" : "\n", to);
 }
 
+static void print_source(FILE *to, const json_t *side, char sign)
+{
+    struct buf b;
+    if (!side) {
+        fprintf(to, "    %c (no value)\n", sign);
+        return;
+    }
+    buf_open(&b, &cli_heap);
+    jsonr_write_exact(json_object_get(side, "value"), &b);
+    fprintf(to, "    %c %.*s (from %s)\n", sign, SPAN_ARG(buf_all(&b)),
+            terminal_escape(jsonr_get_string(side, "environment")));
+    buf_close(&b);
+}
+
+static void print_inherited(FILE *to, const json_t *reached)
+{
+    const json_t *x;
+    size_t i;
+    json_array_foreach(json_object_get(reached, "inherited"), i, x)
+    {
+        fprintf(to, "  guarded %s %s\n", jsonr_get_string(x, "kind"),
+                terminal_escape(jsonr_get_string(x, "key")));
+        print_source(to, json_object_get(x, "from"), '-');
+        print_source(to, json_object_get(x, "to"), '+');
+    }
+    if (jsonr_get_bool(reached, "more_inherited"))
+        fputs("  some inherited values are not shown: you cannot read them, or they are too many\n",
+              to);
+}
+
 void print_whole_reach(FILE *to, const json_t *answer)
 {
     const json_t *all = json_object_get(answer, "reaches"), *one, *x;
@@ -110,6 +140,7 @@ void print_whole_reach(FILE *to, const json_t *answer)
             fprintf(to, "  dependent %s %s\n", jsonr_get_string(x, "kind"),
                     terminal_escape(jsonr_get_string(x, "key")));
         }
+        print_inherited(to, one);
     }
 }
 

@@ -507,6 +507,17 @@ class UsersTest(Base):
         self.assertIn("2 of 3", str(self.call("POST", "/v1/txn", body, "guard_deletes")))
         self.assertNotIn("2 of 3", str(self.call("POST", "/v1/txn", body, "guard_deletes", "u0")))
 
+    def test_a_dry_run_reveals_no_hidden_inherited_value(self):
+        self.put("a", "classified", "hidden")
+        self.put("a", 1, "prod")
+        self.call("PUT", "/v1/environments/prod", {"parent": "hidden"})
+        self.addCleanup(self.call, "PUT", "/v1/environments/prod", {"parent": "default"})
+        self.guard(max_value_bytes=100)
+        path = f"/v1/config/{self.p}a?environment=prod&dry_run=true"
+        self.assertIn("classified", str(self.call("DELETE", path)))
+        reached, = self.call("DELETE", path, user="u0")["reaches"]
+        self.assertEqual((reached["inherited"], reached["more_inherited"]), ([], True))
+
     def test_can_i_knows_whether_an_approval_counts(self):
         self.call("PUT", "/v1/environments/far", {"parent": "default"})
         path = f"/v1/can-i?user=u0&verb=approve&resource={self.p}a"

@@ -69,6 +69,23 @@ class ReachTest(CommandTest):
         self.expect(200, "POST", f"/v1/drafts/{draft['id']}:publish", {})
         self.expect(404, "GET", "/v1/config/pay/a?environment=prod")
 
+    def test_a_draft_shows_the_values_that_will_be_inherited(self):
+        self.put(200, "pay/a", 1)
+        self.put(200, "pay/a", 5, "prod")
+        self.put(200, "pay/b", "old")
+        self.put(200, "pay/c", "new", "base")
+        self.guard("pay/", approvals=1)
+        for change, expected in (
+                ({"key": "pay/a", "environment": "prod", "op": "delete"},
+                 ["config pay/a\n    - 5 (from prod)\n    + 1 (from default)"]),
+                ({"kind": "environment", "key": "prod", "value": {"parent": "base"}},
+                 ['pay/b\n    - "old" (from default)\n    + (no value)',
+                  'pay/c\n    - (no value)\n    + "new" (from base)'])):
+            draft = self.expect(200, "POST", "/v1/drafts", {"changes": [change]})
+            shown = self.cli("draft", "show", str(draft["id"]))
+            self.assertEqual([x for x in expected if x in shown], expected, shown)
+            self.assertEqual(shown.count("  guarded "), len(expected))
+
     def test_a_guard_for_spring(self):
         self.expect(200, "PUT", "/v1/environments/prod", {})
         for environments, status in ((["prod"], 200), (["prod", "default"], 409)):

@@ -89,6 +89,7 @@ module.exports = {
     await page.menu("More", "Manage environments…");
     await page.choose("Parent of pa-prod", "Nothing");
     await page.see("In pa-prod, the guard “pa/” requires 1 approval");
+    await page.see("config pa/limit will have no value instead of 1 (from pa)");
     await inspect(page, "review-parent");
     await page.confirm("Propose");
     await page.see(/Draft \d+ is proposed/);

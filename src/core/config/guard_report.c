@@ -3,7 +3,11 @@
 #include "base/check.h"
 #include "core/config/impact.h"
 
-enum { DEPENDENTS_LISTED_MAX = 100 /* per environment */ };
+enum {
+    DEPENDENTS_LISTED_MAX = 100,  /* per environment */
+    INHERITED_LISTED_MAX = 100,   /* per environment */
+    INHERITED_BYTES_MAX = 1 << 20 /* no further values are added to a report of this size */
+};
 
 struct reached_guard {
     struct span name;
@@ -18,6 +22,9 @@ struct reached_environment {
     const struct impact_value *dependents[DEPENDENTS_LISTED_MAX];
     size_t n_dependents;
     bool more_dependents;
+    const struct impact_value *inherited[INHERITED_LISTED_MAX];
+    size_t n_inherited;
+    bool more_inherited;
 };
 
 static bool may_read(const struct impact *m, struct span key)
@@ -53,17 +60,42 @@ static void add_guard(struct reached_environment *e, const struct guard_walk *w,
     (*at)->visible = (*at)->visible || visible;
 }
 
+/* True if the value gets or loses a source in a way that the written keys do not show, as when an
+ * override is deleted or the ancestors change. */
+static bool inherits_anew(const struct impact_value *v)
+{
+    struct span after = v->source[IMPACT_AFTER];
+    if (span_equal(v->source[IMPACT_BEFORE], after) || span_equal(after, v->cause))
+        return false;
+    return after.len || !v->direct;
+}
+
+static void add_inherited(const struct impact *m, struct reached_environment *e,
+                          const struct impact_value *v, bool readable)
+{
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
+        readable = readable && (!v->source[side].len || may_read(m, v->source[side]));
+    if (readable && e->n_inherited < INHERITED_LISTED_MAX)
+        e->inherited[e->n_inherited++] = v;
+    else
+        e->more_inherited = true;
+}
+
 static void add_value(struct impact *m, struct reached_environment *e, const struct impact_value *v,
                       struct arena *arena, struct arena *scratch)
 {
-    bool readable = impact_is_readable(m, v, scratch);
+    bool readable = impact_is_readable(m, v, scratch), guarded = false;
     e->reached = true;
     e->visible = e->visible || readable || v->direct;
     for (int waived = 0; waived < 2; waived++) {
         struct guard_walk w = { .impact = m, .value = v, .arena = scratch, .waived = waived };
-        while (guard_walk_next(&w))
+        while (guard_walk_next(&w)) {
             add_guard(e, &w, guard_name_is_visible(m, &w), arena);
+            guarded = true;
+        }
     }
+    if (guarded && inherits_anew(v))
+        add_inherited(m, e, v, readable);
     if (!v->dependent || !readable)
         return;
     if (e->n_dependents < DEPENDENTS_LISTED_MAX)
@@ -90,6 +122,40 @@ static void write_guards(struct jsonw *w, const char *field, const struct reache
     jsonw_array_end(w);
 }
 
+static void write_name(struct jsonw *w, const struct impact_value *v)
+{
+    jsonw_put_string(w, "kind", v->kind == LINK_FLAG ? "flag" : "config");
+    jsonw_put_text(w, "key", v->name);
+}
+
+static void write_side(struct jsonw *w, const struct impact_value *v, enum impact_side side)
+{
+    enum link_kind kind;
+    struct span environment, name;
+    if (!link_parse_store_key(v->source[side], &kind, &environment, &name))
+        return;
+    jsonw_put_object(w, side == IMPACT_BEFORE ? "from" : "to");
+    jsonw_put_text(w, "environment", environment);
+    config_write_value_and_type(w, v->stored[side].value, v->stored[side].type);
+    jsonw_object_end(w);
+}
+
+static void write_inherited(struct jsonw *w, const struct reached_environment *e)
+{
+    size_t i = 0;
+    jsonw_put_array(w, "inherited");
+    for (; i < e->n_inherited && w->out->len < INHERITED_BYTES_MAX; i++) {
+        jsonw_object(w);
+        write_name(w, e->inherited[i]);
+        write_side(w, e->inherited[i], IMPACT_BEFORE);
+        write_side(w, e->inherited[i], IMPACT_AFTER);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+    if (e->more_inherited || i < e->n_inherited)
+        jsonw_put_bool(w, "more_inherited", true);
+}
+
 static void write_environment(struct jsonw *w, struct span name,
                               const struct reached_environment *e)
 {
@@ -101,13 +167,14 @@ static void write_environment(struct jsonw *w, struct span name,
     jsonw_put_array(w, "dependents");
     for (size_t i = 0; i < e->n_dependents; i++) {
         jsonw_object(w);
-        jsonw_put_string(w, "kind", e->dependents[i]->kind == LINK_FLAG ? "flag" : "config");
-        jsonw_put_text(w, "key", e->dependents[i]->name);
+        write_name(w, e->dependents[i]);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
     if (e->more_dependents)
         jsonw_put_bool(w, "more_dependents", true);
+    if (e->n_inherited || e->more_inherited)
+        write_inherited(w, e);
     jsonw_object_end(w);
 }
 
