@@ -159,6 +159,16 @@ class ReachTest(CommandTest):
                                                 status=1).stderr)
         self.cli("flag", "disable", "f", "-e", "eu", "--change-log", "incident")
 
+    def test_advice_for_a_flag_under_a_rollout_guard(self):
+        self.expect(200, "PUT", "/v1/flags/old", FLAG)
+        self.guard("", rollout=True, flags=True)
+        flag = json.dumps(dict(FLAG, defaultVariant="off"))
+        advice = ["DISABLED", "unchanged copy", "rollout start"]
+        for (name, environment), expected in zip(
+                (("new", "prod"), ("old", "prod"), ("old", "default")), advice):
+            text = self.attempt("flag", "set", name, flag, "-e", environment, status=1).stderr
+            self.assertEqual([x for x in advice if x in text], [expected], text)
+
     def test_shared_rules(self):
         def share(status, answer, unused):
             rules = {"inner": {"==": [1, answer]}, "outer": {"!": {"$ref": "inner"}},

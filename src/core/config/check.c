@@ -325,21 +325,31 @@ static void add_guard_error(struct validator *c, const struct guard_walk *w, enu
     add_error(c, e, &f);
 }
 
-/* Rollouts change configs and existing flags only. */
-static bool can_roll_out(const struct validator *c, const struct impact_value *v)
+/* Rollouts change configs and existing flags only, so the advice depends on what is written. */
+static const char *rollout_advice(const struct validator *c, const struct impact_value *v)
 {
     struct found any;
     bool written;
-    if (span_starts(v->cause, keys_prefix(KEYS_FLAG)))
-        return kv_get(c->kv, v->cause, 0) &&
-               config_lookup_after_txn(c->kv, c->impact.txn, NULL, v->cause, 0, &written, &any);
-    return span_starts(v->cause, keys_prefix(KEYS_CONFIG));
+    bool puts_flag =
+        span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
+        config_lookup_after_txn(c->kv, c->impact.txn, NULL, v->cause, 0, &written, &any);
+    if (c->consent->now)
+        return "a guard requires a rollout; now=true needs the verb approve";
+    if (puts_flag && !kv_get(c->kv, v->cause, 0))
+        return v->source[IMPACT_BEFORE].len
+                   ? "a guard requires a rollout, which cannot create a flag: first write an "
+                     "unchanged copy of the inherited flag, then roll out the change"
+                   : "a guard requires a rollout, which cannot create a flag: create it with "
+                     "\"state\": \"DISABLED\", then roll out the change";
+    if (puts_flag || span_starts(v->cause, keys_prefix(KEYS_CONFIG)))
+        return "a guard requires a rollout: use confman rollout start";
+    return "a guard requires a rollout, and this kind of change cannot be rolled out: "
+           "use now=true, which needs the verb approve";
 }
 
 static void require_rollout(struct validator *c, const struct guard_walk *w)
 {
     const struct impact_value *v = w->value;
-    const char *why = err_native_text(ERR_GUARD_ROLLOUT);
     if (c->consent->rollout || c->consent->as_draft ||
         (c->consent->now && draft_may_approve_key(c->world, impact_value_key(v, c->scratch))))
         return;
@@ -349,12 +359,7 @@ static void require_rollout(struct validator *c, const struct guard_walk *w)
         (!v->change || (!v->source[IMPACT_BEFORE].len &&
                         flagset_is_inert(v->stored[IMPACT_AFTER].value, c->scratch))))
         return;
-    if (c->consent->now)
-        why = "a guard requires a rollout; now=true needs the verb approve";
-    else if (!can_roll_out(c, v))
-        why = "a guard requires a rollout, and this kind of change cannot be rolled out: "
-              "use now=true, which needs the verb approve";
-    add_guard_error(c, w, ERR_GUARD_ROLLOUT, why);
+    add_guard_error(c, w, ERR_GUARD_ROLLOUT, rollout_advice(c, v));
 }
 
 static void enforce_guard(struct validator *c, const struct guard_walk *w)

@@ -333,8 +333,9 @@ static void require_reviewer(struct change_set *c, const struct kv *kv, struct a
     if (e == ERR_PERMISSION_DENIED)
         add_error(c, e,
                   "permission denied: a reviewer needs read on all keys of the draft, approve on "
-                  "the guarded values that it changes, and approve on each of its keys that "
-                  "changes no guarded value");
+                  "the values that it changes under a guard with \"approvals\", and approve on "
+                  "each of its other keys, in the environment that it writes; a guard that "
+                  "requires only a rollout does not make its approvers reviewers");
     else
         add_error_if_failed(c, e);
 }
