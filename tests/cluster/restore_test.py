@@ -9,7 +9,7 @@ import unittest
 import pytest
 
 from lib.cluster import Cluster
-from lib.node import ROOT, Node, confman_bin, confman_only
+from lib.node import ROOT, Node, confman_bin, confman_only, wait_until
 
 pytestmark = pytest.mark.check
 
@@ -82,6 +82,33 @@ class Restore(unittest.TestCase):
             for words in documented(page, "snapshot restore backup.snap"):
                 if "--copy" not in words:
                     self.follow_recipe(("snapshot", "restore", self.backup), words)
+
+    def test_a_member_of_an_earlier_restore_does_not_disturb_the_majority(self):
+        cluster = self.unstarted()
+        a, b, stale = cluster.members.values()
+
+        def restore_and_start(*members):
+            for m in members:
+                self.restore(m, "--name", m.name, "--initial-cluster", initial_cluster(m))
+                m.start()
+            for m in members:
+                m.wait_ready()
+                wait_until(lambda: m.url in confman("member", "list", "--endpoint", m.endpoint),
+                           SECONDS, "its data directory is recorded")
+
+        restore_and_start(a, b, stale)
+        for m in (a, b, stale):
+            m.kill()
+        a.wipe()
+        b.wipe()
+        restore_and_start(a, b)
+        stale.start()
+        wait_until(lambda: all("reason=wiped" in m.log() for m in (a, b)), SECONDS, "refusals")
+        confman("put", "still", "running", "--endpoint", a.endpoint)
+        stale.kill()
+        stale.wipe()
+        restore_and_start(stale)
+        self.assertIn("running", confman("get", "still", "--endpoint", stale.endpoint))
 
     def test_documented_import_makes_one_cluster(self):
         for words in documented("migrate/kubernetes.md", "import etcd"):

@@ -231,8 +231,8 @@ static void print_next_step(const struct params *p, size_t count)
                "this one with --advertise-peer and use `confman join` or `confman member add`.\n");
     if (p->initial_cluster[0])
         printf("The same backup and options always give the same IDs. For each further restore of "
-               "this backup,\nuse a new --initial-cluster-token, or members of the earlier restore "
-               "can stop the new ones.\n");
+               "this backup,\nuse a new --initial-cluster-token, so that members of the earlier "
+               "restore are always recognized.\n");
 }
 
 static void print_token_warning(const struct machine *m)

@@ -485,6 +485,15 @@ size_t peers_connected_count(const struct node *n)
     return count;
 }
 
+size_t peers_refusing_count(const struct node *n, unsigned reason)
+{
+    const struct peers *p = n->state.replica->peers;
+    size_t count = 0;
+    for (size_t i = 0; p && i < p->outs.n; i++)
+        count += p->outs.items[i]->member && p->outs.items[i]->refused == reason;
+    return count;
+}
+
 uint16_t peers_listen_port(const struct node *n)
 {
     return n->state.replica->peers && n->state.replica->peers->n_listeners

@@ -44,7 +44,8 @@ struct peers_events {
      * peer_refusal, or a value unknown to this version. id is 0 for the response to
      * peers_request_join. */
     void (*refused)(struct node *n, uint64_t id, unsigned reason, struct span text);
-    /* Reports a completed handshake in either direction. */
+    /* Reports a completed handshake in either direction. For a caller whose incarnation is not
+     * known yet it passes 0, and is called again before that caller's first frame. */
     void (*hello)(struct node *n, uint64_t id, uint64_t incarnation);
     void (*joined)(struct node *n, uint64_t cluster, uint64_t member);
     /* Returns true if our membership is up to date. Until then we do not answer join requests,
@@ -103,6 +104,8 @@ bool peers_connected(const struct node *n, uint64_t id);
 /* Refuses future peers that only support older protocol versions. The minimum never decreases. */
 void peers_raise_min_version(struct node *n, unsigned version);
 unsigned peers_protocol_version(const struct node *n, uint64_t id); /* 0 if not connected */
+/* Returns how many members refused our last handshake for this reason (enum peer_refusal). */
+size_t peers_refusing_count(const struct node *n, unsigned reason);
 size_t peers_queued_bytes(const struct node *n, uint64_t id);
 size_t peers_connected_count(const struct node *n); /* number of connected members, for a metric */
 uint16_t peers_listen_port(const struct node *n);   /* the listening port; 0 if not listening */

@@ -103,6 +103,7 @@ static void on_hello(struct peer_in *i, const struct peer_hello *h)
         if (p->ins.items[k]->id == h->from)
             link_mark_broken(&p->ins.items[k]->link, "it has called again");
     i->id = h->from;
+    i->unpinned = h->incarnation;
     i->at_ms = INT64_MAX;
     i->link.member = h->from;
     f.welcome.version = negotiate_version(p, h->version_min, h->version_max);
@@ -114,14 +115,30 @@ static void on_hello(struct peer_in *i, const struct peer_hello *h)
     /* The peer is up, so retry our own connection to it now. */
     struct peer_out *o = peer_out_find(p, h->from);
     CHECK(o != NULL);
-    if (!o->incarnation) /* pinned until the membership records an incarnation */
-        o->incarnation = h->incarnation;
     if (o->state == OUT_WAITING && !o->refused) {
         o->at_ms = loop_now_ms(p->n->loop);
         peers_schedule_tick(p, o->at_ms);
     }
     if (e->hello)
-        e->hello(p->n, h->from, h->incarnation);
+        e->hello(p->n, h->from, o->incarnation);
+}
+
+/* Pins the caller's incarnation at its first frame, which shows that it has accepted ours. A member
+ * of an earlier restore hangs up after WELCOME, and must not take the place of the real member.
+ * Returns false if another incarnation was pinned since HELLO. */
+static bool pin_incarnation(struct peer_in *i)
+{
+    const struct peers_events *e = i->p->o.events;
+    struct peer_out *o = i->unpinned ? peer_out_find(i->p, i->id) : NULL;
+    if (o && o->member && o->incarnation && o->incarnation != i->unpinned)
+        return false;
+    if (o && !o->incarnation) {
+        o->incarnation = i->unpinned;
+        if (e->hello)
+            e->hello(i->p->n, i->id, o->incarnation);
+    }
+    i->unpinned = 0;
+    return true;
 }
 
 /* ---- JOIN ---- */
@@ -228,6 +245,8 @@ static void on_frame(void *owner, const struct peer_frame *f)
         link_fail_protocol(&i->link, "it sent what does not belong here");
     else if (f->type == PEER_RAFT && (m->from != i->id || m->to != p->o.member))
         link_fail_protocol(&i->link, "it speaks for another member, or to another");
+    else if (!pin_incarnation(i))
+        link_fail_protocol(&i->link, "its data directory is not the one that it began with");
     else if (p->o.events->frame)
         p->o.events->frame(p->n, i->id, f);
 }

@@ -80,6 +80,8 @@ struct peer_in {
     struct peers *p;
     uint64_t id;   /* the peer's member id; 0 until its HELLO frame arrives */
     int64_t at_ms; /* deadline for the peer's HELLO frame */
+    /* The incarnation in its HELLO frame; 0 once a further frame has arrived. */
+    uint64_t unpinned;
     /* Used if the peer belongs to another region; line.link is NULL for a peer in our own
      * cluster. */
     struct line line;

@@ -18,11 +18,25 @@ void replica_on_joined(struct node *n, uint64_t cluster, uint64_t member)
     n->header.member_id = member;
 }
 
+/* Two restores of one backup have the same ids, so a refusal may come from a member of the other
+ * restore. A directory that its cluster has recorded therefore yields only to a majority, or to a
+ * removal reported by a member that its cluster has recorded too. Any other directory yields at
+ * once, so that empty members cannot outvote the last one that has the data. */
+static bool must_yield(const struct node *n, uint64_t id, unsigned reason)
+{
+    const struct member *self = cluster_find_member(n, n->header.member_id);
+    const struct member *other = cluster_find_member(n, id);
+    if (!self || !other || self->info.incarnation != n->state.replica->incarnation)
+        return true;
+    return (reason == PEER_REFUSED_REMOVED && other->info.incarnation) ||
+           peers_refusing_count(n, reason) > n->state.replica->cluster.n / 2;
+}
+
 static void on_refused(struct node *n, uint64_t id, unsigned reason, struct span text)
 {
     (void)text; /* the transport has logged it */
     if (!id || (reason != PEER_REFUSED_REMOVED && reason != PEER_REFUSED_WIPED) ||
-        n->state.stopping)
+        n->state.stopping || !must_yield(n, id, reason))
         return;
     slog(SLOG_ERROR,
          reason == PEER_REFUSED_REMOVED
