@@ -3,6 +3,7 @@ import glob
 import json
 import os
 import shutil
+import subprocess
 import unittest
 
 import pytest
@@ -100,7 +101,17 @@ class Recovery(unittest.TestCase):
 
     def test_a_directory_that_etcd_has_used_needs_the_flag(self):
         with Node("etcd") as etcd:
-            etcdctl("--endpoints", etcd.endpoint, "put", "saved", "yes")
+            at = ("--endpoints", etcd.endpoint)
+            etcdctl(*at, "put", "saved", "yes")
+            # etcd 3.4 does not store its applied index after these.
+            etcdctl(*at, "compact", "2")
+            etcdctl(*at, "del", "absent")
+            etcdctl(*at, "lease", "grant", "600")
+            etcdctl(*at, "lease", "revoke", etcdctl(*at, "lease", "grant", "600").split()[1])
+            # The quorum is lost, so this write is never committed.
+            etcdctl(*at, "member", "add", "b", "--peer-urls", "http://127.0.0.1:%d" % free_port())
+            with self.assertRaises(subprocess.CalledProcessError):
+                etcdctl(*at, "--command-timeout", "300ms", "put", "saved", "no")
             etcd.stop()
             node = Node()
             shutil.move(etcd.data, node.data)
@@ -108,6 +119,7 @@ class Recovery(unittest.TestCase):
         node.args = [FORCE]
         self.enterContext(node)
         self.assertEqual(etcdctl("--endpoints", node.endpoint, "get", "saved"), b"saved\nyes\n")
+        self.assertIn("writes=1", node.log_tail())
 
     def test_an_interrupted_replacement_is_completed(self):
         node = self.enterContext(Node())

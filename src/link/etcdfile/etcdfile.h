@@ -67,16 +67,35 @@ void etcdfile_value(struct span key, const struct kv_record *v, struct buf *out)
 
 /* ---- the log: member/wal/NUMBER-INDEX.wal, in order of their names ---- */
 
+/* Some field numbers of etcdserverpb.InternalRaftRequest. */
+enum {
+    ETCDFILE_UNKNOWN = 1, /* the entry cannot be decoded */
+    ETCDFILE_PUT = 4,
+    ETCDFILE_DELETE = 5,
+    ETCDFILE_TXN = 6,
+    ETCDFILE_LEASE_GRANT = 8,
+    ETCDFILE_LEASE_REVOKE = 9,
+    ETCDFILE_AUTH_ENABLE = 1000,
+    ETCDFILE_AUTH_DISABLE = 1011,
+};
+
+struct etcdfile_entry {
+    uint64_t index;
+    uint32_t field;      /* 0 if the entry cannot change keys, leases, users or roles */
+    struct span request; /* that field's message, as in etcd's API */
+};
+
 struct etcdfile_log {
-    uint64_t after;  /* entries of the database end here */
-    uint64_t beyond; /* the first one behind it that changes what a database has; 0: none */
-    uint64_t last;   /* of all */
+    uint64_t last;            /* the index of the last entry */
+    uint64_t commit;          /* the last index that the log's owner has recorded as committed */
     uint64_t cluster, member; /* the ids of the log's owner */
     /* False while the log has only what `etcdutl snapshot restore` writes: one entry of term 1 for
      * each member. */
     bool has_run;
     /* Optional. Receives each of those members, with its description in JSON. */
     void (*on_member)(void *context, uint64_t id, struct span json);
+    /* Optional. Receives each entry, which replaces all earlier ones from its index on. */
+    void (*on_entry)(void *context, struct etcdfile_entry entry);
     void *context;
 };
 

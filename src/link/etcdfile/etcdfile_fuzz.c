@@ -58,6 +58,12 @@ static void load(struct alloc *heap, struct span file)
     machine_close(&m);
 }
 
+static void on_entry(void *context, struct etcdfile_entry entry)
+{
+    (void)context;
+    CHECK(entry.field || !entry.request.len);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct alloc heap;
@@ -65,7 +71,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct buf file;
     struct arena arena;
     struct span in = span_of(data, size);
-    struct etcdfile_log log = { .after = 3 };
+    struct etcdfile_log log = { .on_entry = on_entry };
     alloc_heap(&heap);
     buf_open(&file, &heap);
     bbolt_write_begin(&w, &heap, NULL, NULL);

@@ -192,7 +192,15 @@ static void frame(struct buf *log, const char *record, size_t n)
 #define OTHER(index) "\x08\x02\x10\x00\x1a\x0b\x08\x00\x10\x01\x18" index "\x22\x03\x12\x01\x00"
 #define CONFIG(index) "\x08\x02\x10\x00\x1a\x0b\x08\x01\x10\x01\x18" index "\x22\x03\x22\x01\x00"
 
-TEST(etcdfile_log_finds_what_the_database_lacks)
+#define COMMIT(index) "\x08\x03\x10\x00\x1a\x02\x18" index
+
+static void record_field(void *context, struct etcdfile_entry entry)
+{
+    uint32_t *fields = context;
+    fields[entry.index] = entry.field;
+}
+
+TEST(etcdfile_log_reports_entries_and_the_commit_index)
 {
     struct alloc heap;
     struct arena arena;
@@ -200,21 +208,24 @@ TEST(etcdfile_log_finds_what_the_database_lacks)
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     buf_open(&log, &heap);
-    struct etcdfile_log l = { .after = 3 };
+    uint32_t fields[8] = { 0 };
+    struct etcdfile_log l = { .on_entry = record_field, .context = fields };
     FRAME(&log, CRC);
     FRAME(&log, PUT("\x03"));
     FRAME(&log, OTHER("\x04"));
     FRAME(&log, CONFIG("\x05"));
-    bool ok = etcdfile_log(&l, buf_all(&log), &arena) == ERR_OK && l.beyond == 0 && l.last == 5;
+    bool ok = etcdfile_log(&l, buf_all(&log), &arena) == ERR_OK && l.last == 5;
+    ok = ok && fields[3] == ETCDFILE_PUT && !fields[4] && !fields[5];
+    FRAME(&log, COMMIT("\x05"));
     FRAME(&log, PUT("\x06"));
     FRAME(&log, PUT("\x07"));
     size_t whole = log.len;
     buf_u64(&log, 0);
     buf_text(&log, "zeros, and whatever stood there before");
-    ok = ok && etcdfile_log(&l, buf_all(&log), &arena) == ERR_OK && l.beyond == 6 && l.last == 7;
+    ok = ok && etcdfile_log(&l, buf_all(&log), &arena) == ERR_OK && l.commit == 5 && l.last == 7;
     log.len = whole;
     FRAME(&log, OTHER("\x06")); /* what stood there from 6 on is void */
-    ok = ok && etcdfile_log(&l, buf_all(&log), &arena) == ERR_OK && l.beyond == 0;
+    ok = ok && etcdfile_log(&l, buf_all(&log), &arena) == ERR_OK && !fields[6] && l.last == 6;
     ok = ok && etcdfile_log(&l, span_of(log.data, whole - 3), &arena) == ERR_OK; /* torn */
     ok = ok && etcdfile_log(&l, SPAN("no log at all"), &arena) == ERR_CORRUPT;
     buf_close(&log);

@@ -8,27 +8,40 @@
 enum { RECORD_METADATA = 1, RECORD_ENTRY, RECORD_STATE, RECORD_CRC, RECORD_SNAPSHOT };
 enum { ENTRY_NORMAL = 0, ENTRY_CONF_CHANGE = 1 };
 
-/* Fields of etcdserverpb.InternalRaftRequest that change what stands in a database and is taken
- * over: put, delete, transaction, compaction, leases; users and roles. The rest is about members,
- * alarms and versions. */
-static bool changes(uint32_t field)
+/* Returns true for the fields of etcdserverpb.InternalRaftRequest that can change keys, leases,
+ * users or roles. Without a compaction (7) or a lease checkpoint (11), history and leases only last
+ * longer. etcd also logs logins and some reads of users and roles. */
+static bool can_change_data(uint32_t field)
 {
-    return (field >= 4 && field <= 9) || field == 11 || (field >= 1000 && field < 1300);
+    static const uint32_t auth_reads[] = { 1012, 1013, 1102, 1106, 1107, 1202 };
+    for (size_t i = 0; i < sizeof(auth_reads) / sizeof(*auth_reads); i++)
+        if (field == auth_reads[i])
+            return false;
+    return (field >= ETCDFILE_PUT && field <= ETCDFILE_LEASE_REVOKE && field != 7) ||
+           (field >= 1000 && field < 1300);
 }
 
-static bool matters(const struct pb_wal_entry *e)
+static struct etcdfile_entry describe(const struct pb_wal_entry *e)
 {
-    struct span rest = e->data;
-    struct pb_field field;
-    if (e->type != ENTRY_NORMAL)
-        return false;
+    struct span rest = e->type == ENTRY_NORMAL ? e->data : SPAN_NONE;
+    struct pb_field field = { 0 };
     while (rest.len) {
         if (!pb_next(&rest, &field))
-            return true; /* not what we know: rather once too often */
-        if (changes(field.tag >> 3))
-            return true;
+            return (struct etcdfile_entry){ e->index, ETCDFILE_UNKNOWN, SPAN_NONE };
+        if (can_change_data(field.tag >> 3))
+            return (struct etcdfile_entry){ e->index, field.tag >> 3,
+                                            (field.tag & 7) == 2 ? field.bytes : SPAN_NONE };
     }
-    return false;
+    return (struct etcdfile_entry){ .index = e->index };
+}
+
+/* Reads a raftpb.HardState. */
+static void read_state(struct etcdfile_log *l, struct span data)
+{
+    struct pb_field field = { 0 };
+    while (data.len && pb_next(&data, &field))
+        if (field.tag == 3 << 3)
+            l->commit = field.number;
 }
 
 /* Reads etcdserverpb.Metadata. */
@@ -63,10 +76,8 @@ static enum err take_entry(struct etcdfile_log *l, struct span data, struct aren
     struct pb_wal_entry e;
     if (pb_wal_entry_decode(data, arena, &e) != ERR_OK)
         return ERR_CORRUPT;
-    if (l->beyond >= e.index)
-        l->beyond = 0; /* what stood there before is void */
-    if (e.index > l->after && !l->beyond && matters(&e))
-        l->beyond = e.index;
+    if (l->on_entry)
+        l->on_entry(l->context, describe(&e));
     l->has_run = l->has_run || e.term != 1 || e.type != ENTRY_CONF_CHANGE || e.index != l->last + 1;
     if (!l->has_run && l->on_member)
         read_first_member(l, e.data);
@@ -96,6 +107,8 @@ enum err etcdfile_log(struct etcdfile_log *l, struct span file, struct arena *ar
         any = true;
         if (r.type == RECORD_METADATA)
             read_metadata(l, r.data);
+        if (r.type == RECORD_STATE)
+            read_state(l, r.data);
         if (r.type == RECORD_ENTRY && take_entry(l, r.data, arena) != ERR_OK)
             return ERR_CORRUPT;
     }

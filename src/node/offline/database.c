@@ -90,9 +90,11 @@ static enum err load(struct database *d, struct span file, struct machine *m, ch
         return path_error(e, why, d->path,
                           e == ERR_FORMAT ? "is a database of a newer kind than this version knows"
                                           : "is no database of etcd's, or damaged");
-    e = d->check ? d->check(d->context, f.info.index) : ERR_OK;
-    if (e == ERR_OK && (e = load_all(&f)) == ERR_CORRUPT)
+    e = load_all(&f);
+    if (e == ERR_CORRUPT)
         path_error(e, why, d->path, "is damaged: no etcd can have written all of that");
+    if (e == ERR_OK && d->check)
+        e = d->check(d->context, f.info.index);
     d->info = f.info;
     etcdfile_close(&f);
     return e;

@@ -16,7 +16,7 @@ struct database {
     const char *path;
     bool bare;      /* from a data directory, so no checksum is expected */
     bool skip_hash; /* ignore a wrong checksum */
-    /* Optional. Validates the database's applied index before its versions are loaded. */
+    /* Optional. Validates the loaded state and its applied index, while the file is locked. */
     enum err (*check)(void *context, uint64_t index);
     void *context;
     struct etcdfile_info info; /* set by database_load_etcd_file */

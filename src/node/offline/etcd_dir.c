@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include "api/etcd/etcd.h"
 #include "base/vec.h"
 #include "io/file/file.h"
 #include "io/mapped/mapped.h"
@@ -13,7 +14,10 @@ struct reader {
     struct etcd_dir *out;
     struct arena arena;
     VEC(const char *) files;
-    bool unusable; /* a member is not understood, or the list is too long */
+    const struct machine *m;         /* the database */
+    uint64_t index;                  /* its applied index */
+    VEC(struct etcdfile_entry) tail; /* the later entries that can change data */
+    bool unusable;                   /* a member is not understood, or the list is too long */
 };
 
 static void add_file(void *context, const char *name)
@@ -51,6 +55,99 @@ static void add_member(void *context, uint64_t id, struct span json)
         snprintf(r->out->name, sizeof(r->out->name), "%.*s", SPAN_ARG(name));
 }
 
+static void add_entry(void *context, struct etcdfile_entry entry)
+{
+    struct reader *r = context;
+    while (r->tail.n && r->tail.items[r->tail.n - 1].index >= entry.index)
+        r->tail.n--;
+    if (!entry.field || entry.index <= r->index)
+        return;
+    entry.request = arena_copy(&r->arena, entry.request);
+    VEC_PUSH(&r->tail, r->arena.alloc, entry);
+}
+
+/* Returns false unless the entry is a valid request of a kind that may have no effect. */
+static bool decode(const struct etcdfile_entry *e, struct arena *arena, struct request *out)
+{
+    static const char *const paths[] = {
+        [ETCDFILE_DELETE] = "/etcdserverpb.KV/DeleteRange",
+        [ETCDFILE_TXN] = "/etcdserverpb.KV/Txn",
+        [ETCDFILE_LEASE_GRANT] = "/etcdserverpb.Lease/LeaseGrant",
+        [ETCDFILE_LEASE_REVOKE] = "/etcdserverpb.Lease/LeaseRevoke",
+    };
+    const char *path = e->field <= ETCDFILE_LEASE_REVOKE ? paths[e->field] : NULL;
+    return path &&
+           etcd_decode(grpc_method_find(span_text(path)), e->request, arena, out) == ERR_OK &&
+           request_check(out, arena) == ERR_OK;
+}
+
+static bool deletes_nothing(const struct kv *kv, const struct kv_delete *d, struct arena *arena)
+{
+    struct kv_range range = { .key = d->key, .range_end = d->range_end, .count_only = true };
+    struct kv_range_result found;
+    return kv_range(kv, &range, arena, &found) == ERR_OK && found.count == 0;
+}
+
+static bool writes_nothing(const struct kv *kv, const struct kv_txn *t, struct arena *arena)
+{
+    bool holds = kv_compares_hold(kv, t);
+    const struct kv_op *ops = holds ? t->success : t->failure;
+    for (size_t i = 0; i < (holds ? t->n_success : t->n_failure); i++)
+        if (ops[i].type == KV_OP_PUT ||
+            (ops[i].type == KV_OP_DELETE && !deletes_nothing(kv, &ops[i].del, arena)) ||
+            (ops[i].type == KV_OP_TXN && !writes_nothing(kv, ops[i].txn, arena)))
+            return false;
+    return true;
+}
+
+static bool is_revoked_later(const struct reader *r, size_t at, int64_t lease, struct arena *arena)
+{
+    struct request later;
+    for (size_t i = at + 1; i < r->tail.n; i++)
+        if (r->tail.items[i].field == ETCDFILE_LEASE_REVOKE &&
+            decode(&r->tail.items[i], arena, &later) && later.lease.id == lease)
+            return true;
+    return false;
+}
+
+/* etcd 3.4 stores its applied index only when a key or a user changes, so later entries may have
+ * been applied too. That does not matter for an entry that would leave the database as it is. */
+static bool has_no_effect(const struct reader *r, size_t at, struct arena *arena)
+{
+    struct request q;
+    uint32_t field = r->tail.items[at].field;
+    if (field == ETCDFILE_AUTH_ENABLE || field == ETCDFILE_AUTH_DISABLE)
+        return auth_enabled(r->m->auth) == (field == ETCDFILE_AUTH_ENABLE);
+    if (!decode(&r->tail.items[at], arena, &q))
+        return false;
+    if (q.type == REQUEST_DELETE)
+        return deletes_nothing(r->m->kv, &q.del, arena);
+    if (q.type == REQUEST_TXN)
+        return writes_nothing(r->m->kv, &q.txn, arena);
+    bool exists = lease_known(r->m->lease, q.lease.id);
+    return q.type == REQUEST_LEASE_REVOKE ? !exists
+                                          : exists || is_revoked_later(r, at, q.lease.id, arena);
+}
+
+/* Returns the index of the first change that the database lacks, or 0. */
+static uint64_t find_missing_change(struct reader *r, bool drop_uncommitted)
+{
+    struct arena scratch;
+    uint64_t missing = 0;
+    arena_open(&scratch, r->arena.alloc);
+    for (size_t i = 0; !missing && i < r->tail.n; i++) {
+        arena_reset(&scratch);
+        if (has_no_effect(r, i, &scratch))
+            continue;
+        if (drop_uncommitted && r->tail.items[i].index > r->out->log.commit)
+            r->out->dropped++;
+        else
+            missing = r->tail.items[i].index;
+    }
+    arena_close(&scratch);
+    return missing;
+}
+
 static enum err read_files(struct reader *r, const char *wal, char *why)
 {
     struct arena scratch;
@@ -73,12 +170,14 @@ static enum err read_files(struct reader *r, const char *wal, char *why)
     return e;
 }
 
-enum err etcd_dir_read_log(const char *dir, uint64_t index, struct etcd_dir *out, char *why)
+enum err etcd_dir_read_log(const char *dir, const struct machine *m, uint64_t index,
+                           bool drop_uncommitted, struct etcd_dir *out, char *why)
 {
     char wal[STORAGE_PATH_MAX];
     struct alloc heap;
-    struct reader r = { .out = out };
-    *out = (struct etcd_dir){ .log = { .after = index, .on_member = add_member, .context = &r } };
+    struct reader r = { .out = out, .m = m, .index = index };
+    *out = (struct etcd_dir){ .log = {
+                                  .on_member = add_member, .on_entry = add_entry, .context = &r } };
     alloc_heap(&heap);
     arena_open(&r.arena, &heap);
     snprintf(wal, sizeof(wal), "%.480s/member/wal", dir);
@@ -89,22 +188,25 @@ enum err etcd_dir_read_log(const char *dir, uint64_t index, struct etcd_dir *out
                                       "--from-snapshot takes the file");
     else if (r.files.n)
         e = read_files(&r, wal, why);
-    if (e == ERR_OK && out->log.beyond) {
+    uint64_t missing = e == ERR_OK ? find_missing_change(&r, drop_uncommitted) : 0;
+    if (missing) {
         snprintf(
             why, STORAGE_WHY_MAX,
             "%.400s: its log has changes from entry %llu on that are not in its database, which "
             "ends at %llu. Start etcd itself on this directory, with etcd's --force-new-cluster if "
             "its quorum is lost for good, and run `etcdctl snapshot save FILE`. Then stop etcd, "
-            "run "
-            "`etcdutl snapshot restore FILE --data-dir NEW` (etcdctl in etcd 3.4), and repeat this "
+            "run `etcdutl snapshot restore FILE --data-dir NEW` (etcdctl in etcd 3.4), and repeat "
+            "this "
             "command with NEW in place of this directory",
-            dir, (unsigned long long)out->log.beyond, (unsigned long long)index);
+            dir, (unsigned long long)missing, (unsigned long long)index);
         e = ERR_BAD_REQUEST;
     }
     if (r.unusable)
         out->members[0] = out->name[0] = 0;
     out->log.on_member = NULL;
+    out->log.on_entry = NULL;
     out->log.context = NULL;
+    VEC_CLOSE(&r.tail, &heap);
     VEC_CLOSE(&r.files, &heap);
     arena_close(&r.arena);
     return e;

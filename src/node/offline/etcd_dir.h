@@ -8,10 +8,13 @@ struct etcd_dir {
     /* The first membership in the log, in the form of --initial-cluster, and the name that the
      * directory's own member has in it. */
     char members[PARAM_TEXT_MAX], name[PARAM_TEXT_MAX];
+    size_t dropped; /* uncommitted changes that were left out */
 };
 
-/* Reads DIR/member/wal. `index` is the last entry that the database has. Returns ERR_NOT_FOUND if
- * there is no log, and ERR_BAD_REQUEST if it has changes that the database lacks, because etcd
- * writes that only periodically. `why` (STORAGE_WHY_MAX bytes) then has a message. */
-enum err etcd_dir_read_log(const char *dir, uint64_t index, struct etcd_dir *out,
-                           char *why) MUST_CHECK;
+/* Reads DIR/member/wal. `m` holds the directory's database, and `index` is its applied index.
+ * Returns ERR_NOT_FOUND if there is no log, and ERR_BAD_REQUEST if it has changes that the database
+ * lacks, because etcd writes that only periodically. `why` (STORAGE_WHY_MAX bytes) then has a
+ * message. With `drop_uncommitted`, only committed changes count, as in etcd's
+ * --force-new-cluster. */
+enum err etcd_dir_read_log(const char *dir, const struct machine *m, uint64_t index,
+                           bool drop_uncommitted, struct etcd_dir *out, char *why) MUST_CHECK;

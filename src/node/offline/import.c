@@ -125,7 +125,7 @@ static enum err check_index(void *context, uint64_t index)
 {
     struct import *i = context;
     struct etcd_dir dir;
-    return etcd_dir_read_log(i->data_dir, index, &dir, i->why);
+    return etcd_dir_read_log(i->data_dir, &i->m, index, false, &dir, i->why);
 }
 
 static enum err load(struct import *i)

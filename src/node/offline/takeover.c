@@ -178,10 +178,13 @@ static const char etcd_refusal[] =
 static enum err check_etcd_log(void *context, uint64_t index)
 {
     struct takeover *t = context;
-    enum err e = etcd_dir_read_log(t->params.data_dir, index, &t->etcd, t->why);
+    enum err e = etcd_dir_read_log(t->params.data_dir, &t->m, index, true, &t->etcd, t->why);
     bool fresh = !t->etcd.log.has_run && t->etcd.name[0];
     if (!t->params.force_new_cluster && !fresh)
         return refuse(t, etcd_refusal);
+    if (e == ERR_OK && t->etcd.dropped)
+        slog(SLOG_WARN, "dropping writes that this etcd did not know to be committed, as etcd does",
+             "writes=%zu", t->etcd.dropped);
     /* Older runbooks put only a snapshot at member/snap/db. */
     return e == ERR_NOT_FOUND ? ERR_OK : e;
 }
