@@ -92,6 +92,8 @@ class ThreeMembers(unittest.TestCase):
         token = a.token()
         self.assertIn("is running", new.join(token, "--replace", "c", status=1).stderr)
         probe, spare = site.machine("d"), a.json("join-token", "create")
+        extra = site.machine("e")
+        extra.join(a.token())
         c.process.send_signal(signal.SIGSTOP)   # It keeps its connections.
         wait_until(lambda: probe.join(spare["token"], "--replace", "c", "--server", a.endpoint,
                                       status=None).returncode == 0, 30, "c counts as down")
@@ -102,8 +104,7 @@ class ThreeMembers(unittest.TestCase):
         wait_until(lambda: a.voters() == list("ab"), 30, "c is seen to be down")
         self.assertIn("--replace", new.join(token, status=1).stderr)
         leader, follower = (a, b) if a.metric("etcd_server_is_leader") else (b, a)
-        extra = site.machine("e")
-        extra.join(a.token())
+        self.assertIn("member c is down", site.machine("f").join(token, status=3).stderr)
         extra.launch("--join", "127.0.0.1:%d" % leader.peer_port)
         wait_until(lambda: "(c) is away" in extra.log(), 30, "e logs why it is not added")
         kill(extra)
@@ -366,6 +367,8 @@ class OwnKeys(unittest.TestCase):
         token = a.init("--ca-cert", ca, "--ca-key", ca_key, "--set", "seal-key-file=" + seal,
                        "--set", "managed-tls-ttl=9s")
         a.start()
+        for name in ("seal-key-file", "oidc-ca-file"):
+            self.assertIn("/absent", b.join(token, "--set", name + "=/absent", status=2).stderr)
         b.join(token, "--set", "seal-key-file=" + seal)
         self.assertEqual(glob.glob(site.folder + "/*/member/seal.key"), [])
         wait_until(lambda: a.metric("confman_certificate_renewals_total"), 30, "a renewal")

@@ -202,6 +202,24 @@ static bool names_path(const char *name)
            word_is_listed("audit-log seal-command seal-key-file-previous sinks", name);
 }
 
+/* The server reads these files at its start, when a join token is already used. */
+static int check_input_file(const char *name, const char *path)
+{
+    char why[CIPHER_WHY_MAX];
+    uint8_t key[CIPHER_KEY];
+    const char *last = strrchr(name, '-');
+    if (!path[0] || path[0] == '~')
+        return EXIT_DONE;
+    if (word_is_listed("seal-key-file seal-key-file-previous", name)) {
+        enum err e = cipher_key_file(path, key, why);
+        cipher_wipe(key, sizeof(key));
+        return e == ERR_OK ? EXIT_DONE : cli_complain(EXIT_USAGE, "--set %s: %s", name, why);
+    }
+    if (last && strcmp(last, "-file") == 0 && access(path, R_OK) != 0)
+        return cli_complain(EXIT_USAGE, "--set %s: %s: %s", name, path, strerror(errno));
+    return EXIT_DONE;
+}
+
 static int read_own_settings(struct setup *s)
 {
     static const char fixed[] =
@@ -219,7 +237,13 @@ static int read_own_settings(struct setup *s)
             return cli_complain(EXIT_USAGE,
                                 "--set cannot change %s; use --name, --dir and --advertise", name);
         bool relative = names_path(name) && value[0] && value[0] != '~';
-        setup_set(s, name, relative ? setup_absolute(value, s->arena) : value);
+        if (relative)
+            value = setup_absolute(value, s->arena);
+        /* Files in the member's directory are yet to be created. */
+        if (!span_starts(span_text(value), span_text(setup_path(s, ""))) &&
+            check_input_file(name, value) != EXIT_DONE)
+            return EXIT_USAGE;
+        setup_set(s, name, value);
         /* A previous key is no seal by itself: it goes with the member's current key. */
         if (strncmp(name, "seal-", 5) == 0 && strcmp(name, "seal-key-file-previous") != 0)
             s->own_seal = true;

@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include "io/cipher/cipher.h"
 #include "node/enroll/enroll_int.h"
+#include "node/replica/peers.h"
 
 bool enroll_read_admission(const struct node *n, const struct kv_version *v,
                            struct enroll_admission *out)
@@ -59,6 +60,31 @@ static enum err find_replaced(struct enroll_call *c, uint64_t *out)
     return ERR_OK;
 }
 
+/* Refuses early what the leader would refuse at the machine's first start, so that the token stays
+ * unused. A member that is still joining counts as up, because machines may join at the same time. */
+static enum err check_quorum(struct enroll_call *c, uint64_t replaced)
+{
+    const struct cluster *cluster = replica_cluster(c->node);
+    const struct member *down = NULL;
+    size_t voters = 1, up = 0; /* the new member is a voter that is not up yet */
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
+        if (!m->votes || m->id == replaced)
+            continue;
+        voters++;
+        if (m->id == c->node->header.member_id || !(m->votes & RAFT_VOTER) ||
+            peers_connected(c->node, m->id))
+            up++;
+        else
+            down = m;
+    }
+    if (!down || up > voters / 2)
+        return ERR_OK;
+    return enroll_refuse(c, ERR_UNHEALTHY,
+                         "member %.*s is down, so another voter would endanger the quorum; start "
+                         "it, or if it is gone for good, add --replace %llx",
+                         SPAN_ARG(down->info.name), (unsigned long long)down->id);
+}
+
 static enum err check_members(struct enroll_call *c, struct span peer, uint64_t replaced)
 {
     const struct cluster *cluster = replica_cluster(c->node);
@@ -80,7 +106,7 @@ static enum err check_members(struct enroll_call *c, struct span peer, uint64_t 
     if (cluster->n == RAFT_MEMBERS_MAX && !replaced)
         return enroll_refuse(c, ERR_JOIN_CONFLICT, "the cluster has %d members, which is the limit",
                              RAFT_MEMBERS_MAX);
-    return ERR_OK;
+    return check_quorum(c, replaced);
 }
 
 static enum err check_region(struct enroll_call *c, struct span region, struct span peer)
