@@ -66,6 +66,7 @@ class RegionsByToken(unittest.TestCase):
         self.assertIsNotNone(us.probe("/health/ready"))
         shutil.copy(us.path("tls/member.pem"), own)
 
+        self.assertIn("home region", us.run("reset-root", "--dir", us.dir, status=1).stderr)
         us.root("config", "set", "greeting", "hello")
         self.assertIn("hello", eu.root("config", "get", "greeting").stdout)
         self.assertIn("already a region named us",

@@ -14,7 +14,7 @@
 #include "io/password/password.h"
 #include "io/process/process.h"
 
-enum { POLL_MS = 50, WAIT_S = 20, BCRYPT_COST = 10 };
+enum { POLL_MS = 50, WAIT_S = 20, BCRYPT_COST = 10, REFUSAL_MAX = 256 };
 
 /* The server may run as another user, so the file gets the owner of its directory. */
 static int leave_request(const char *dir, const char *path, struct span password,
@@ -43,17 +43,31 @@ static int leave_request(const char *dir, const char *path, struct span password
                 : cli_complain(EXIT_REFUSED, "%s cannot be written: %s", path, strerror(error));
 }
 
-static int await_server(const char *path, int64_t wait_s)
+/* Returns false if the member has left no reason. */
+static bool read_refusal(const char *path, char why[REFUSAL_MAX])
 {
+    FILE *f = fopen(path, "re");
+    bool found = f && fgets(why, REFUSAL_MAX, f);
+    if (f)
+        fclose(f);
+    return found;
+}
+
+static int await_server(const char *path, const char *refusal, int64_t wait_s)
+{
+    char why[REFUSAL_MAX] = "";
     const struct timespec pause = { .tv_nsec = POLL_MS * 1000000L };
     for (int64_t waited_ms = 0; waited_ms / 1000 < wait_s; waited_ms += POLL_MS)
-        if (access(path, F_OK) != 0 || nanosleep(&pause, NULL) != 0)
+        if (access(path, F_OK) != 0 || read_refusal(refusal, why) || nanosleep(&pause, NULL) != 0)
             break;
     if (unlink(path) != 0 && errno == ENOENT)
         return EXIT_DONE;
+    (void)unlink(refusal);
+    if (why[0])
+        return cli_complain(EXIT_REFUSED, "reset-root: %s", why);
     return cli_complain(EXIT_UNREACHABLE,
-                        "reset-root: the member has not confirmed the change. It must be running, "
-                        "have a quorum, and with regions be in the home region; check its log, "
+                        "reset-root: the member has not confirmed the change. It must be running "
+                        "and have a quorum; check its log, "
                         "and run the command again");
 }
 
@@ -61,13 +75,15 @@ static int run_reset_root(const struct options *o, struct arena *arena)
 {
     const char *dir = arena_format(arena, "%s/tls", option_text_or(o, "dir", SETUP_DEFAULT_DIR));
     const char *path = arena_format(arena, "%s/" ENROLL_RESET_FILE, dir);
+    const char *refusal = arena_format(arena, "%s/" ENROLL_RESET_REFUSAL_FILE, dir);
     struct span password;
     int status = setup_choose_password(o, arena, &password);
-    process_catch_stop(); /* an interrupt ends the wait, which withdraws the request */
+    (void)unlink(refusal); /* left from an earlier request */
+    process_catch_stop();  /* an interrupt ends the wait, which withdraws the request */
     if (status == EXIT_DONE)
         status = leave_request(dir, path, password, arena);
     if (status == EXIT_DONE)
-        status = await_server(path, option_number_or(o, "wait", WAIT_S));
+        status = await_server(path, refusal, option_number_or(o, "wait", WAIT_S));
     if (status == EXIT_DONE && !option_given(o, "root-password-file"))
         printf("%.*s\n", SPAN_ARG(password));
     return status;

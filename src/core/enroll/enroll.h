@@ -27,6 +27,7 @@ enum {
 #define ENROLL_MEMBER_FILE "member.pem"
 #define ENROLL_TRUST_FILE "ca.pem"
 #define ENROLL_RESET_FILE "reset-root" /* a password hash that the member is to give to root */
+#define ENROLL_RESET_REFUSAL_FILE "reset-root.refused" /* why the member cannot do that */
 
 /* A member's name: letters, digits and . _ - */
 bool enroll_is_name(struct span text);

@@ -4,6 +4,17 @@
 #include "io/file/file.h"
 #include "node/enroll/enroll_int.h"
 
+/* Reports a failure that a retry will not cure, in the log and to the waiting command. */
+static void refuse(struct node *n, const char *why)
+{
+    struct file *f;
+    slog(SLOG_ERROR, "root's password cannot be reset", "error=%s", slog_quote(why));
+    if (file_open(enroll_path(n, ENROLL_RESET_REFUSAL_FILE), FILE_CREATE, &f) != ERR_OK)
+        return;
+    (void)!file_write(f, 0, span_text(why)); /* without it, the command times out */
+    file_close(f);
+}
+
 static void on_reply(struct waiter *w, const struct reply *reply)
 {
     const struct password_reset *reset = (struct password_reset *)w;
@@ -12,12 +23,13 @@ static void on_reply(struct waiter *w, const struct reply *reply)
     bool no_password;
     if (!span_is(enroll_read_file(n, ENROLL_RESET_FILE, &n->turn), reset->hash))
         return; /* the request was withdrawn, and the file may be another one's */
-    if (reply->err != ERR_OK)
+    if (reply->err == ERR_REGION_ELSEWHERE)
+        refuse(n, "users are changed in the home region; run this on one of its members");
+    else if (reply->err != ERR_OK)
         slog(SLOG_ERROR, "root's password cannot be reset", "error=%s",
              slog_quote(err_text(reply->err)));
     else if (!auth_user_secret(n->machine.auth, SPAN("root"), &stored, &no_password) || no_password)
-        slog(SLOG_ERROR, "root's password cannot be reset", "error=%s",
-             slog_quote("root was added with --no-password"));
+        refuse(n, "root was added with --no-password");
     else if (file_remove(enroll_path(n, ENROLL_RESET_FILE)) != ERR_OK ||
              file_sync_dir(n->params.managed_tls_dir) != ERR_OK)
         slog(SLOG_ERROR, "the request to reset root's password cannot be removed", "error=%s",
