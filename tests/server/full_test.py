@@ -48,6 +48,9 @@ class Full(ServerTest):
         self.assertIn(b"\nconfman_nospace 1\n", curl(self.node.url + "/metrics").body)
         health = curl(self.node.url + "/health")
         self.assertEqual((health.status, health.json["reason"]), (503, "ALARM NOSPACE"))
+        alarms = subprocess.run([confman_bin(), "alarm", "list", "--endpoint", self.node.endpoint],
+                                capture_output=True, text=True, check=True)
+        self.assertIn("No space", alarms.stderr)
         deleted = self.api.DeleteRange(pb.DeleteRangeRequest(key=b"k", range_end=b"l"), timeout=20)
         self.assertEqual(deleted.deleted, max(written, 1))
         self.api.Compact(pb.CompactionRequest(revision=deleted.header.revision, physical=True),

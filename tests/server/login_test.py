@@ -504,7 +504,7 @@ class Signed(unittest.TestCase):
         with tempfile.TemporaryDirectory() as folder:
             private, _ = make_keys(folder, "-algorithm", "ED25519")
             for text, told in (("simple,x=1", "neither simple nor jwt"), ("none", "neither"),
-                               ("jwt", "sign-method"), ("jwt,sign-method=none", "sign-method"),
+                               ("jwt", "needs a signing"), ("jwt,sign-method=none", "sign-method"),
                                ("jwt,sign-method=ES256,priv-key=" + private, "not a key"),
                                ("jwt,sign-method=EdDSA,priv-key=/nowhere", "/nowhere"),
                                ("jwt,sign-method=EdDSA,ttl=never", "ttl")):

@@ -57,6 +57,7 @@ class Verify(unittest.TestCase):
         backup, other = self.backups[0], make_key(self.node.folder, "other.key")
         self.verify(KEY_MISSING, "give it with --seal-key-file", backup)
         self.verify(KEY_WRONG, "does not open its seal", backup, "--seal-key-file", other)
+        self.verify(0, "restores", backup, "--seal-key", self.node.key_file)
         self.verify(USAGE, "absent.key", backup, "--seal-key-file", "absent.key")
         self.verify(0, "restores", backup, "--seal-key-file", other, "--seal-key-file-previous",
                     self.node.key_file)

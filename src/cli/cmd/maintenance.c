@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/cmd/health.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -75,6 +76,12 @@ static int run_alarm(const struct options *o, struct arena *arena)
     }
     if (status == EXIT_DONE)
         print_alarms(o, &r);
+    /* A full disk or store raises no alarm, because writes resume when there is space again. */
+    const char *problem =
+        status == EXIT_DONE && !r.n_alarms ? health_ask_anonymously(o, arena) : NULL;
+    if (problem)
+        cli_complain(EXIT_DONE, "warning: %s. This needs no disarming; see confman status",
+                     problem);
     return status;
 }
 

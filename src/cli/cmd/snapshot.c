@@ -288,6 +288,9 @@ static const struct cli_option opt_initial_advertise_peer_urls = {
 static const struct cli_option opt_copy = {
     "copy", OPTION_FLAG, .text = "make a test copy, which contacts no other system"
 };
+static const struct cli_option opt_seal_key = { "seal-key", OPTION_TEXT, "FILE",
+                                                .text =
+                                                    "the seal key; the same as --seal-key-file" };
 static const struct cli_option opt_share_file = {
     "share-file", OPTION_TEXT, "FILE",
     .text = "the shares of the seal key, one on each line; - is standard input"
@@ -302,7 +305,7 @@ static const struct cli_verb snapshot_verbs[] = {
       .text = "restore a backup on trial and decrypt its secrets; accepts the server's "
               "--seal-key-file, its other seal options and --config-file. Exits with 1 if it is "
               "damaged, 4 if the seal key is missing, 5 if that is wrong",
-      .options = { &opt_share_file } },
+      .options = { &opt_seal_key, &opt_share_file } },
     { "restore FILE", VERB_WRITES, run_offline,
       .text = "create the data directory of a new cluster, once for each member; accepts the "
               "server's --data-dir, --name, --initial-cluster, --initial-cluster-token",

@@ -54,6 +54,12 @@ static bool open_jwt(struct node *n, char *list, char *why)
 {
     struct jwt_options o = { "", "", "", 5 * 60 * 1000 };
     char *rest = list;
+    if (!list[0]) {
+        snprintf(why, KEY_WHY_MAX,
+                 "auth-token: jwt needs a signing method and a key, such as "
+                 "jwt,sign-method=ES256,priv-key=FILE");
+        return false;
+    }
     for (char *one; (one = strsep(&rest, ",")) != NULL;) {
         char *value = strchr(one, '=');
         if (value)

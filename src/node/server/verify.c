@@ -99,16 +99,16 @@ static bool read_shares(const char *path, struct buf *out)
     return good;
 }
 
-/* Removes --share-file from the arguments, and returns its value or NULL. */
-static const char *take_share_file(int *argc, char **argv)
+/* Removes an option from the arguments, and returns its value or NULL. */
+static const char *take_option(const char *option, int *argc, char **argv)
 {
-    static const char option[] = "--share-file=";
+    size_t len = strlen(option);
     const char *path = NULL;
     int kept = 0;
     for (int i = 0; i < *argc; i++) {
-        if (strncmp(argv[i], option, strlen(option)) == 0)
-            path = argv[i] + strlen(option);
-        else if (strcmp(argv[i], "--share-file") == 0)
+        if (strncmp(argv[i], option, len) == 0 && argv[i][len] == '=')
+            path = argv[i] + len + 1;
+        else if (strcmp(argv[i], option) == 0)
             path = ++i < *argc ? argv[i] : "";
         else
             argv[kept++] = argv[i];
@@ -121,13 +121,20 @@ static int run(struct node *n, int argc, char **argv)
 {
     char why[PARAM_WHY_MAX];
     struct buf shares;
-    const char *share_file = take_share_file(&argc, argv);
+    const char *share_file = take_option("--share-file", &argc, argv);
+    const char *key_file = take_option("--seal-key", &argc, argv);
     if (argc < 1 || strncmp(argv[0], "--", 2) == 0)
         return fail(USAGE, NULL,
                     "usage: confman snapshot verify FILE [--seal-key-file FILE | --share-file FILE "
                     "| --config-file FILE]");
     if (param_read(&n->params, argc - 1, argv + 1, why) != ERR_OK)
         return fail(USAGE, NULL, why);
+    if (key_file && (!key_file[0] || strlen(key_file) >= sizeof(n->params.seal_key_file)))
+        return fail(USAGE, NULL, "--seal-key needs the name of a file");
+    if (key_file && n->params.seal_key_file[0])
+        return fail(USAGE, NULL, "give --seal-key or the setting seal-key-file, not both");
+    if (key_file)
+        snprintf(n->params.seal_key_file, sizeof(n->params.seal_key_file), "%s", key_file);
     int status;
     buf_open(&shares, &n->alloc);
     if (!secrets_subsystem.open(n))
