@@ -303,6 +303,14 @@ static const struct http_answer *reserve_or_refuse(struct call *call, const stru
     return refusal;
 }
 
+/* A small response, such as a refusal, needs none of the memory that was reserved to build it. The
+ * client's next request may arrive before the event that reports the response as sent. */
+static void release_if_small(struct call *call, const struct http_answer *a)
+{
+    if (!a->deferred && a->body.len <= ANSWER_SMALL_BYTES)
+        admit_cancel_reservation(call);
+}
+
 /* Returns the error code of an HTTP error response. Protocols with their own error format do not
  * set one, so it is derived from the status. */
 static enum err error_of(const struct http_answer *a)
@@ -330,10 +338,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     if (call_mcp(call))
         a = assistant_wrap_response(call, a);
     a = reserve_or_refuse(call, a, &refusal) ? &refusal : a;
-    /* A small response, such as a refusal, needs none of what was reserved while it was built. The
-     * client's next request may arrive before the event that says that the response was sent. */
-    if (!a->deferred && a->body.len <= ANSWER_SMALL_BYTES)
-        admit_cancel_reservation(call);
+    release_if_small(call, a);
     if (call_is_native_grpc(call)) {
         call_native_respond(call, a);
         return;
