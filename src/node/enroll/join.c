@@ -5,7 +5,6 @@
 #include <stdio.h>
 #include "io/cipher/cipher.h"
 #include "node/enroll/enroll_int.h"
-#include "node/replica/peers.h"
 
 bool enroll_read_admission(const struct node *n, const struct kv_version *v,
                            struct enroll_admission *out)
@@ -61,7 +60,7 @@ static enum err find_replaced(struct enroll_call *c, uint64_t *out)
 }
 
 /* Refuses early what the leader would refuse at the machine's first start, so that the token stays
- * unused. A member that is still joining counts as up, because machines may join at the same time. */
+ * unused. A member that is still joining counts as up, because machines may join in parallel. */
 static enum err check_quorum(struct enroll_call *c, uint64_t replaced)
 {
     const struct cluster *cluster = replica_cluster(c->node);

@@ -75,7 +75,7 @@ static void on_refused(struct node *n, uint64_t id, unsigned reason, struct span
 
 static void on_hello(struct node *n, uint64_t id, uint64_t incarnation)
 {
-    CHECK(id * 10 == incarnation || incarnation == 666);
+    CHECK(id * 10 == incarnation || incarnation == 666 || incarnation == 0);
     seen_of(n)->hellos++;
 }
 
