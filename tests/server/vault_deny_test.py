@@ -1,9 +1,10 @@
-"""A new token, a new role or a deleted policy never lifts a limit of a Vault token."""
+"""A new token, a new or lost role, or a deleted policy never lifts a limit of a Vault token."""
 import json
 import unittest
 from base64 import b64encode
+from hashlib import sha256
 
-from lib.node import confman_only
+from lib.node import confman_only, wait_until
 from lib.vault_servers import Client, Confman
 
 OPEN, HIDDEN = "secret/data/app/open", "secret/data/app/hidden"
@@ -56,6 +57,37 @@ class DenyTest(unittest.TestCase):
         self.root.native("PUT", "users/ann", roles=["app", "hide"])
         self.root.native("POST", "users/ann?action=password", password="pw")
         self.assert_descendants_bound(self.nobody.login("userpass/login/ann", password="pw"))
+
+    def test_a_lost_role_keeps_its_deny(self):
+        def recorded():
+            return self.root.native(
+                "POST", "/v3/kv/range", key=b64encode(key.encode()).decode())["kvs"]
+
+        for name in "app", "hide":
+            self.root.native("PUT", "roles/" + name, grants=[])
+        self.root.native("PUT", "users/eve", roles=["app"])
+        self.root.native("POST", "users/eve?action=password", password="pw")
+        earlier = self.nobody.login("userpass/login/eve", password="pw")
+        key = "confman/token/" + sha256(earlier.token.rsplit(".", 1)[0].encode()).hexdigest()
+        before = recorded()
+        self.root.native("PUT", "users/eve", roles=["app", "hide"])
+        wait_until(lambda: recorded() != before, 30, "the role is recorded")
+        login = self.nobody.login("userpass/login/eve", password="pw")
+        tokens = [login.login("token/" + way, policies=policies) for way, policies in (
+            ("create", []), ("create", ["app", "hide"]), ("create/child", []),
+            ("create/orphan", []))]
+        self.root.native("PUT", "users/eve", roles=["app"])
+        for token in tokens:
+            self.assert_bound(token)
+        for token in earlier, login:
+            self.assert_descendants_bound(token)
+        self.assertEqual(Client(self.root.node.port).ask(
+            "GET", "me", None, {"Authorization": "Bearer " + login.token})[0], 401)
+        accessor = tokens[3].read("auth/token/lookup-self")["accessor"]
+        self.assertIn('former role "hide" still denies', self.root.native(
+            "GET", "can-i?user=accessor:%s&verb=read&kind=vault&resource=%s" % (accessor, HIDDEN)
+        )["reason"])
+        self.assertEqual(self.nobody.login("userpass/login/eve", password="pw").status(HIDDEN), 200)
 
     def user(self, name):
         self.role(name)

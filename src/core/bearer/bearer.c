@@ -8,6 +8,7 @@ enum {
     TOKEN_EXTENDED = 2,
     TOKEN_WITH_ORIGIN = 3,
     TOKEN_WITH_BOUNDS = 4,
+    TOKEN_WITH_ROLES = 5, /* user_roles, followed by the token in one of the other formats */
     ROLE_FORMAT = 1,
     RENEWABLE = 1
 };
@@ -83,6 +84,10 @@ void bearer_token_write(const struct bearer_token *t, struct buf *out)
     CHECK(t->extended || !(has_origin || has_bounds));
     if (has_origin)
         format = TOKEN_WITH_ORIGIN;
+    if (t->user_roles.len) {
+        buf_u8(out, TOKEN_WITH_ROLES);
+        buf_sized(out, t->user_roles);
+    }
     buf_u8(out, has_bounds ? TOKEN_WITH_BOUNDS : format);
     buf_u8(out, t->renewable ? RENEWABLE : 0);
     buf_sized(out, t->user);
@@ -113,7 +118,7 @@ static bool read_tail(struct span *in, uint8_t format, struct bearer_token *t)
            (!in->len || bearer_origin_read(in, &t->origin));
 }
 
-enum err bearer_token_read(struct span in, struct bearer_token *out)
+static enum err read_token(struct span in, struct bearer_token *out)
 {
     uint8_t flags;
     uint8_t format = in.len ? in.data[0] : 0;
@@ -126,10 +131,23 @@ enum err bearer_token_read(struct span in, struct bearer_token *out)
                 span_sized(&in, 2048, &out->display) && span_sized(&in, 2048, &out->path) &&
                 span_whole(&in, &out->created_ms) && span_whole(&in, &out->expires_ms) &&
                 span_whole(&in, &out->ttl_ms) && span_whole(&in, &out->max_ms) &&
-                (!out->extended || read_extension(&in, out)) &&
-                read_tail(&in, format, out) && !in.len;
+                (!out->extended || read_extension(&in, out)) && read_tail(&in, format, out) &&
+                !in.len;
     out->renewable = good && flags & RENEWABLE;
     return good ? ERR_OK : ERR_CORRUPT;
+}
+
+enum err bearer_token_read(struct span in, struct bearer_token *out)
+{
+    struct span roles = SPAN_NONE;
+    if (in.len && in.data[0] == TOKEN_WITH_ROLES) {
+        in = span_from(in, 1);
+        if (!span_sized(&in, SIZE_MAX, &roles) || !roles.len)
+            in = SPAN_NONE; /* corrupt */
+    }
+    enum err e = read_token(in, out);
+    out->user_roles = roles;
+    return e;
 }
 
 static struct span joined(struct span a, struct span b, struct arena *arena)

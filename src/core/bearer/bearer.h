@@ -93,6 +93,10 @@ struct bearer_token {
     /* If not empty, these need extended and cluster version 11. */
     struct span unknown_names; /* its policies that must never refer to a role; comma-separated */
     struct span creators;      /* of an orphan: encoded tokens, each preceded by its size */
+
+    /* The roles with a policy that its user has had since the token or one of its creators was
+     * issued; comma-separated. If not empty, it needs cluster version 17. */
+    struct span user_roles;
 };
 /* A token that ends with the one that made it has that one's hash, in hexadecimal, in its path:
  * BEARER_MADE, a slash, the hash. Its parent's key; SPAN_NONE: it has none. */

@@ -31,9 +31,11 @@ TEST(bearer_token_keeps_its_bounds)
     buf_open(&b, &heap);
     for (int with_origin = 0; with_origin < 2; with_origin++) {
         t.origin.kind = with_origin ? BEARER_ORIGIN_KEY : BEARER_ORIGIN_UNKNOWN;
+        t.user_roles = with_origin ? SPAN("c,d") : SPAN_NONE;
         buf_reset(&b);
         bearer_token_write(&t, &b);
         EXPECT(bearer_token_read(buf_all(&b), &again) == ERR_OK);
+        EXPECT(span_equal(again.user_roles, t.user_roles));
         EXPECT(span_is(again.unknown_names, "a") && span_is(again.creators, "b"));
         EXPECT(again.origin.kind == t.origin.kind);
     }

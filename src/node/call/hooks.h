@@ -47,6 +47,8 @@ struct rest_handler {
     bool catches_up;
 };
 
+struct bearer_token;
+
 /* An HTTP API that shares the client listeners with the REST API. */
 struct http_api {
     bool (*has_path)(struct span path);
@@ -58,7 +60,8 @@ struct hooks {
     const struct http_api *apis;            /* tried in order; ends with an empty entry */
     const struct regional_hooks *regions;
 
-    bool (*vault_user_has_deny)(struct node *n, struct span user);
+    bool (*vault_token_has_deny)(struct node *n, const struct bearer_token *t);
+    bool (*vault_record_user_roles)(struct node *n, struct bearer_token *t, struct arena *arena);
     enum err (*secret_lend)(struct call *call, const struct secret_ask *ask, struct span *data);
     enum err (*secret_for_stream)(struct call *call, struct referenced_secret *s);
     enum err (*provided_for_stream)(struct call *call, struct referenced_secret *s);

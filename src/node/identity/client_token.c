@@ -138,8 +138,8 @@ enum err client_token_authenticate(struct node *n, struct span text, struct span
     enum err e = key.len ? client_token_load_if_valid(n, key, &t) : ERR_AUTH_TOKEN;
     /* Only the Vault API enforces policies, bound networks and use counts, so other APIs reject
      * such tokens. That includes a user's token, if a policy with a "deny" binds the user. */
-    if (e == ERR_OK && (t.chosen || t.networks.len || t.uses ||
-                        n->subsystems.hooks->vault_user_has_deny(n, t.user)))
+    if (e == ERR_OK &&
+        (t.chosen || t.networks.len || t.uses || n->subsystems.hooks->vault_token_has_deny(n, &t)))
         e = ERR_AUTH_TOKEN;
     if (e == ERR_OK)
         *user = t.user;
@@ -206,7 +206,10 @@ static void clean_up_token(struct node *n, const struct kv_version *v, struct tx
         txn_if_revision(txn, key, v->mod_revision);
         txn_delete(txn, key, SPAN_NONE);
         txn_delete(txn, own, kv_prefix_end(own, &n->turn));
-    } else if (infer_origin(n, &t)) {
+        return;
+    }
+    bool inferred = infer_origin(n, &t);
+    if (n->subsystems.hooks->vault_record_user_roles(n, &t, &n->turn) || inferred) {
         struct buf b;
         buf_open(&b, n->turn.alloc);
         bearer_token_write(&t, &b);

@@ -4,7 +4,8 @@
  * grants the ACL policy of that name and the key permissions of the role of that name. A "deny" in
  * the deciding rule rejects the request; otherwise either a policy or a role can allow it. A "deny"
  * that binds one of the token's creators binds the token too (creators.c). A deleted policy grants
- * nothing, but still restricts the tokens that have its name (policy.c). */
+ * nothing, but still restricts the tokens that have its name (policy.c). So does the policy of a
+ * role that the token's user has lost. */
 #include "node/vault/vault_int.h"
 
 static const struct auth *auth_of(const struct vault_work *w)
@@ -30,6 +31,18 @@ json_t *vault_policies_of(struct vault_work *w, const struct bearer_token *t)
     for (struct span rest = t->policies; rest.len;) {
         struct span name = bearer_next(&rest, ',');
         if (!t->within_user || span_is(name, "default") || auth_has_role(auth_of(w), t->user, name))
+            vault_insert(names, name);
+    }
+    return names;
+}
+
+json_t *vault_former_roles(struct vault_work *w, const struct bearer_token *t)
+{
+    json_t *names = vault_autorelease(w, json_array());
+    struct span rest = !t->chosen ? t->user_roles : t->within_user ? t->policies : SPAN_NONE;
+    while (rest.len) {
+        struct span name = bearer_next(&rest, ',');
+        if (!(t->chosen && span_is(name, "default")) && !auth_has_role(auth_of(w), t->user, name))
             vault_insert(names, name);
     }
     return names;
@@ -216,15 +229,19 @@ static const struct vault_match *match_policies(struct vault_work *w, const stru
     for (size_t i = 0; i < json_array_size(names); i++)
         add_policy(&live, vault_policy(w, vault_item(names, i)));
     struct vault_match *first = deciding_rule(w, &live), *last = first;
+    size_t n_held = json_array_size(names);
+    json_array_extend(names, vault_former_roles(w, t));
     for (size_t i = 0; i < json_array_size(names); i++) {
-        json_t *deleted = vault_deleted_policy(w, vault_item(names, i));
-        if (!deleted)
+        const char *name = vault_item(names, i);
+        json_t *lost = i < n_held ? NULL : vault_policy(w, name);
+        if (!lost && !(lost = vault_deleted_policy(w, name)))
             continue;
-        struct path_matcher with_deleted = live;
-        add_policy(&with_deleted, deleted);
-        last->next = deciding_rule(w, &with_deleted);
+        struct path_matcher with_lost = live;
+        add_policy(&with_lost, lost);
+        last->next = deciding_rule(w, &with_lost);
         last = last->next;
-        last->deleted_policy = vault_item(names, i);
+        last->lost_policy = name;
+        last->of_former_role = i >= n_held;
     }
     return first;
 }
@@ -451,6 +468,7 @@ static size_t match_cost_bytes(struct vault_work *w, const struct bearer_token *
     enum { POLICY_COST_BYTES = 4096 };
     json_t *names = vault_policies_of(w, t);
     size_t bytes = 1;
+    json_array_extend(names, vault_former_roles(w, t));
     for (size_t i = 0; i < json_array_size(names); i++)
         bytes += POLICY_COST_BYTES + vault_policy_size(w, vault_item(names, i)) +
                  vault_deleted_policy_text(w, vault_item(names, i)).len;

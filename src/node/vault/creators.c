@@ -2,7 +2,11 @@
  * creators is denied, so that dropping a policy from a new token never lifts a "deny".
  *
  * Parents and users are looked up on each request. An orphan has no parent, so it stores the names
- * and aliases of its creators. */
+ * and aliases of its creators.
+ *
+ * A token also stores the roles that its user has had, because the policy of a role that the user
+ * loses keeps restricting it. They are recorded when the token is issued, and then by the leader's
+ * periodic scan. It therefore does not matter how the user loses a role, or in which region. */
 #include "node/vault/vault_int.h"
 
 /* Returns the fields of a token that decide which policy rules apply to it. */
@@ -13,6 +17,7 @@ static struct bearer_token policy_identity(const struct bearer_token *t)
                                   .chosen = t->chosen,
                                   .within_user = t->within_user,
                                   .policies = t->policies,
+                                  .user_roles = t->chosen ? SPAN_NONE : t->user_roles,
                                   .mount = t->alias.len ? t->mount : SPAN_NONE,
                                   .alias = t->alias,
                                   .alias_meta = t->alias_meta };
@@ -61,7 +66,8 @@ const struct vault_creator *vault_creators_of(struct vault_work *w, const struct
     if (!t->chosen) /* it has all roles of its user, as its creators do */
         return NULL;
     if (t->user.len)
-        add_creator(w, t, &(struct bearer_token){ .user = t->user }, &list);
+        add_creator(w, t, &(struct bearer_token){ .user = t->user, .user_roles = t->user_roles },
+                    &list);
     for (int i = 0; i <= CLIENT_TOKEN_GENERATIONS_MAX; i++) {
         add_stored_creators(w, t, above.creators, &list);
         struct span parent = bearer_parent(&above, w->arena);
@@ -76,6 +82,7 @@ const struct vault_creator *vault_creators_of(struct vault_work *w, const struct
 static bool has_deny_rule(struct vault_work *w, const struct bearer_token *t)
 {
     json_t *names = vault_policies_of(w, t);
+    json_array_extend(names, vault_former_roles(w, t));
     for (size_t i = 0; i < json_array_size(names); i++)
         if (policy_has_deny(vault_policy(w, vault_item(names, i))) ||
             policy_has_deny(vault_deleted_policy(w, vault_item(names, i))))
@@ -83,16 +90,40 @@ static bool has_deny_rule(struct vault_work *w, const struct bearer_token *t)
     return false;
 }
 
-bool vault_user_has_deny(struct node *n, struct span user)
+bool vault_token_has_deny(struct node *n, const struct bearer_token *t)
 {
     struct arena scratch;
-    struct bearer_token t = { .user = user };
     arena_open(&scratch, &n->alloc);
     struct vault_work w = { .node = n, .arena = &scratch, .pool = json_array() };
-    bool found = !vault_is_root(&w, &t) && (has_deny_rule(&w, &t) || w.err != ERR_OK);
+    bool found = !vault_is_root(&w, t) && (has_deny_rule(&w, t) || w.err != ERR_OK);
     json_decref(w.pool);
     arena_close(&scratch);
     return found;
+}
+
+bool vault_record_user_roles(struct node *n, struct bearer_token *t, struct arena *arena)
+{
+    const struct bearer_token user = { .user = t->user };
+    if (n->machine.level < MACHINE_LEVEL_TOKEN_ROLES || !t->user.len || t->wrapping)
+        return false;
+    struct arena scratch;
+    arena_open(&scratch, &n->alloc);
+    struct vault_work w = { .node = n, .arena = &scratch, .pool = json_array() };
+    json_t *held = vault_is_root(&w, &user) ? NULL : vault_policies_of(&w, &user);
+    json_t *recorded = vault_split_commas(&w, t->user_roles);
+    size_t before = json_array_size(recorded);
+    for (size_t i = 0; i < json_array_size(held); i++) {
+        const char *role = vault_item(held, i);
+        if (!vault_lists(recorded, role) && !strchr(role, ',') &&
+            (vault_policy_size(&w, role) || vault_deleted_policy_text(&w, role).len))
+            vault_insert(recorded, span_text(role));
+    }
+    bool changed = json_array_size(recorded) > before;
+    if (changed)
+        t->user_roles = arena_copy(arena, vault_join_commas(&w, recorded));
+    json_decref(w.pool);
+    arena_close(&scratch);
+    return changed;
 }
 
 bool vault_make_orphan(struct vault_work *w, struct bearer_token *t)

@@ -133,18 +133,20 @@ static bool find_denied_creator(struct vault_work *w, const struct vault_match *
     return false;
 }
 
-static void explain_deleted_policy(struct vault_work *w, const struct vault_match *m,
-                                   struct can_i_result *out)
+static void explain_lost_policy(struct vault_work *w, const struct vault_match *m,
+                                struct can_i_result *out)
 {
     struct span *name = ARENA_NEW(w->arena, struct span);
-    *name = arena_copy(w->arena, span_text(m->deleted_policy));
+    *name = arena_copy(w->arena, span_text(m->lost_policy));
     out->decided_by = "policy";
     out->names = name;
     out->n_names = 1;
-    out->reason = VAULT_TEXT(w, "the rule for \"%.*s\" in the deleted policy \"%s\" still %s it",
-                             SPAN_ARG(m->rule.pattern), m->deleted_policy,
-                             m->rule.capabilities == POLICY_DENY ? "denies" : "restricts");
-    out->remedy = "as root, write that policy again without the rule";
+    out->reason = VAULT_TEXT(
+        w, "the rule for \"%.*s\" in the %s \"%s\" still %s it", SPAN_ARG(m->rule.pattern),
+        m->of_former_role ? "policy of the user's former role" : "deleted policy", m->lost_policy,
+        m->rule.capabilities == POLICY_DENY ? "denies" : "restricts");
+    out->remedy = m->of_former_role ? "log in again, and create a new token"
+                                    : "as root, write that policy again without the rule";
 }
 
 static void explain_rules(struct vault_work *w, struct can_i_result *out)
@@ -163,8 +165,8 @@ static void explain_rules(struct vault_work *w, struct can_i_result *out)
         out->decided_by = out->n_names ? "role" : "default";
         out->reason = out->n_names ? VAULT_TEXT(w, "role %s allows it", roles)
                                    : "the user's own permissions allow it";
-    } else if (match->deleted_policy) {
-        explain_deleted_policy(w, match, out);
+    } else if (match->lost_policy) {
+        explain_lost_policy(w, match, out);
     } else if (m.rules) {
         out->decided_by = "policy";
         out->reason = VAULT_TEXT(w, "the rule for \"%.*s\" in policy %s %s it", SPAN_ARG(m.pattern),

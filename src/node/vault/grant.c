@@ -86,6 +86,7 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
         t->ttl_ms = t->expires_ms - t->created_ms;
     }
     t->renewable = t->renewable && t->expires_ms && !t->batch;
+    vault_record_user_roles(w->node, t, w->arena);
     if (!vault_token_store(w, h))
         return false;
     vault_respond_auth(w, h);
@@ -344,6 +345,7 @@ static void inherit(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *parent = &w->caller.token;
     t->user = parent->user;
+    t->user_roles = parent->user_roles;
     t->networks = vault_join_commas(w, json_object_get(role, "token_bound_cidrs"));
     if (wants_orphan(w, role))
         return;

@@ -8,6 +8,7 @@
 #include "base/err.h"
 
 struct call;
+struct bearer_token;
 struct can_i_query;
 struct can_i_result;
 struct http_request;
@@ -19,8 +20,11 @@ extern const struct subsystem vault_subsystem; /* must be listed after secrets_s
 /* Handles a Vault request on the native listener, where every route requires authentication. */
 void vault_handle_native_request(struct call *call, const struct http_request *r);
 
-/* True if the policy of one of the user's roles has a "deny" rule, or cannot be parsed. */
-bool vault_user_has_deny(struct node *n, struct span user);
+/* For a token that follows its user's roles. True if the policy of a present or former role has a
+ * "deny" rule, or cannot be parsed. */
+bool vault_token_has_deny(struct node *n, const struct bearer_token *t);
+/* Adds the user's present roles to t->user_roles. Returns true if the token has changed. */
+bool vault_record_user_roles(struct node *n, struct bearer_token *t, struct arena *arena);
 
 /* Answers a question about a Vault path. Unless is_user is set, the query's user must be
  * "accessor:ID", "approle:NAME" or "policy:NAME,...". Sets *detail for every error other than

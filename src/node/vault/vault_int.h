@@ -254,11 +254,12 @@ bool vault_authorize(struct vault_work *w, json_t *given);
 /* True if the policies or roles of the caller's token allow the request. Does not fail it. */
 bool vault_is_allowed(struct vault_work *w, json_t *given);
 /* The rule that decides about a path. The first match of a list is that of the token's policies.
- * Each further one is the match that they would give together with one of its deleted policies.
- * Policies allow a request only if every match allows it. */
+ * Each further one is the match that they would give together with one of its deleted policies, or
+ * with the policy of one of its former roles. Policies allow a request only if every match allows it. */
 struct vault_match {
     struct policy_match rule;
-    const char *deleted_policy; /* NULL in the first match */
+    const char *lost_policy; /* that policy; NULL in the first match */
+    bool of_former_role;
     struct vault_match *next;
 };
 const struct vault_match *vault_match_request(struct vault_work *w);
@@ -272,6 +273,8 @@ const char *vault_permission_key(struct vault_work *w, const struct vault_mount 
 void vault_set_caller(struct vault_work *w, const struct bearer_token *t);
 bool vault_is_root(struct vault_work *w, const struct bearer_token *t);
 json_t *vault_policies_of(struct vault_work *w, const struct bearer_token *t);
+/* The roles that the token has lost because its user has. Their policies still restrict it. */
+json_t *vault_former_roles(struct vault_work *w, const struct bearer_token *t);
 /* True if the token's roles allow reading key, and also writing it if writes is set. A key with a
  * trailing slash stands for all keys under it. */
 bool vault_roles_allow(struct vault_work *w, const struct bearer_token *t, const char *key,
