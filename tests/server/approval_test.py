@@ -76,6 +76,33 @@ class ApprovalTest(unittest.TestCase):
         self.call("POST", path + ":approve", {}, user="rev")
         self.assertEqual(self.call("POST", path + ":publish", {})["approvals"]["given"], ["rev"])
 
+    def test_a_running_rollout_loses_approvals(self):
+        def held(why):
+            wait_until(lambda: why in self.call("GET", path).get("why", ""), SECONDS, why)
+
+        for user in "one", "two", "three":
+            self.call("PUT", "users/" + user, {"roles": ["root"]})
+            self.call("POST", f"users/{user}?action=password", {"password": "pw"})
+        self.call("PUT", "flags/pay?environment=" + self.prod, OFF)
+        self.guard()
+        draft = self.propose({"kind": "flag", "key": "pay", "value": ON})
+        self.call("POST", draft + ":approve", {}, user="one")
+        path = "rollouts/%d" % self.call("POST", "rollouts", {
+            "draft": int(draft[7:]), "waves": [{"percent": 1}], "bake_s": 0, "beside": True,
+            "gates": [{"person": 2}]})["id"]
+        held("0 of 2")
+        self.call("POST", path + ":approve", {}, user="two")
+        held("1 of 2")
+        self.call("PUT", "users/two", {"roles": []})
+        self.assertIn("needs the verb write", str(
+            self.call("POST", path + ":next", {}, "permission_denied", user="two")))
+        self.call("POST", path + ":approve", {}, user="three")
+        self.call("POST", path + ":next", {}, "rollout_state")
+        self.call("DELETE", "users/one")
+        self.call("POST", path + ":approve", {}, user="rev")
+        held("may no longer approve")
+        self.call("POST", path + ":abort", {})
+
     def test_a_new_reference(self):
         self.put("far", "reviewed")
         self.put("near", "${far}")

@@ -106,26 +106,74 @@ static bool may_skip_stages(const struct config_callbacks *world,
     return true;
 }
 
+static struct guard_demands find_rollout_demands(const struct rollout *r, struct change_set *c,
+                                                 const struct kv *kv, struct arena *arena)
+{
+    return load_values(r, c, kv, arena) ? guard_find_demands(c, kv, GUARD_ROLLOUT, arena)
+                                        : (struct guard_demands){ .keys = *c };
+}
+
+const struct rollout *rollout_drop_lapsed_approvals(const struct rollout *r,
+                                                    const struct config_callbacks *world,
+                                                    const struct kv *kv, struct arena *arena)
+{
+    if (!r->state.n_approvals || r->state.phase >= ROLLOUT_DONE)
+        return r;
+    struct guard_demands demands = find_rollout_demands(r, items_of(r, world, arena), kv, arena);
+    struct rollout *copy = ARENA_NEW(arena, struct rollout);
+    *copy = *r;
+    copy->state.n_approvals = 0;
+    for (size_t i = 0; i < r->state.n_approvals; i++) {
+        struct span by = r->state.approvals[i]; /* empty if authentication was disabled */
+        if (!by.len || draft_authorize_review(&demands.keys, by) == ERR_OK)
+            copy->state.approvals[copy->state.n_approvals++] = by;
+    }
+    return copy;
+}
+
+static enum err explain_denial(enum err e, const char *cause, const char **detail)
+{
+    *detail = e == ERR_PERMISSION_DENIED ? cause : NULL;
+    return e;
+}
+
 enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb verb,
                                    const struct config_callbacks *world, const struct kv *kv,
-                                   struct arena *arena)
+                                   struct arena *arena, const char **detail)
 {
     struct change_set *c = items_of(r, world, arena);
-    struct guard_demands demands = { .keys = *c };
-    if (load_values(r, c, kv, arena))
-        demands = guard_find_demands(c, kv, GUARD_ROLLOUT, arena);
+    struct guard_demands demands = find_rollout_demands(r, c, kv, arena);
+    *detail = NULL;
     if (verb == ROLLOUT_PAUSE || verb == ROLLOUT_ABORT)
         return authorize_stop(c, r->plan.draft > 0, arena) == ERR_OK
                    ? ERR_OK
-                   : authorize_stop(&demands.keys, false, arena);
+                   : explain_denial(authorize_stop(&demands.keys, false, arena),
+                                    "permission denied: stopping a rollout needs the verb write or "
+                                    "approve on one of its keys",
+                                    detail);
     if (demands.over && (verb == ROLLOUT_APPROVE || verb == ROLLOUT_NEXT))
         return ERR_REFERENCE_LIMIT;
     if (verb == ROLLOUT_APPROVE)
-        return draft_authorize_review(&demands.keys, SPAN_NONE);
+        return explain_denial(draft_authorize_review(&demands.keys, SPAN_NONE),
+                              "permission denied: approving a wave needs the verb approve on the "
+                              "rollout's keys, in every guarded environment that reads them",
+                              detail);
+    enum err e = authorize_write(c, r->plan.draft > 0, arena);
+    if (e != ERR_OK)
+        return explain_denial(
+            e,
+            r->plan.draft
+                ? "permission denied: advancing the rollout of a draft needs the verb write or "
+                  "publish on all of its keys"
+                : "permission denied: advancing a rollout needs the verb write on all of its keys",
+            detail);
     bool guarded = r->plan.guarded || demands.indirect;
     if (verb == ROLLOUT_NEXT && guarded && !may_skip_stages(world, &demands))
-        return ERR_PERMISSION_DENIED;
-    return authorize_write(c, r->plan.draft > 0, arena);
+        return explain_denial(ERR_PERMISSION_DENIED,
+                              "permission denied: a guard requires this rollout, so skipping ahead "
+                              "needs the verb approve on the guarded values; write is not enough",
+                              detail);
+    return ERR_OK;
 }
 
 /* ---- starting a rollout ---- */
@@ -434,7 +482,7 @@ static const char *check_reached_plans(const struct rollout *r, const struct cha
 }
 
 /* A running rollout can come under a guard that was set or tightened after its start, or that a new
- * reference or parent leads to. Returns an error message if it does not satisfy them, or NULL. */
+ * reference or parent leads to. Its draft can also lose approvals. Returns an error message if it does not satisfy them, or NULL. */
 static const char *check_reached_guards(const struct rollout *r, const struct change_set *c,
                                         const struct kv *kv, struct arena *arena)
 {
@@ -446,15 +494,17 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
     bool found = r->plan.draft && draft_find(kv, r->plan.draft, arena, &d);
     if (found)
         draft_load_events(kv, &d, arena);
-    bool outdated = found && demands.approvals && draft_mark_outdated_approvals(c, kv, &d, arena);
-    if ((outdated || demands.indirect || demands.approvals > r->plan.approvals) &&
-        (!found || (int64_t)draft_collect_approvals(c, kv, &d, demands.author_too, given, arena) <
-                       demands.approvals))
-        return outdated ? "a value that its draft refers to or inherits has changed since it was "
-                          "approved: abort it, and have the draft approved again"
-                        : "it now reaches a guard whose approvals it lacks: abort it, and propose "
-                          "a draft";
-    return check_reached_plans(r, c, kv, arena);
+    if (!demands.approvals ||
+        (found && (int64_t)draft_collect_approvals(c, kv, &d, demands.author_too, given, arena) >=
+                      demands.approvals))
+        return check_reached_plans(r, c, kv, arena);
+    if (found && draft_mark_outdated_approvals(c, kv, &d, arena))
+        return "a value that its draft refers to or inherits has changed since it was "
+               "approved: abort it, and have the draft approved again";
+    if (found && !demands.indirect && demands.approvals <= r->plan.approvals)
+        return "a reviewer of its draft may no longer approve: abort it, and have the draft "
+               "approved again";
+    return "it now reaches a guard whose approvals it lacks: abort it, and propose a draft";
 }
 
 static const char *check_may_advance(const struct rollout *r, struct change_set *c,

@@ -41,12 +41,17 @@ bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *are
                              struct kv_txn *out);
 
 /* Check that the caller may view a rollout, or run a command on it. Both return the authorization
- * errors of machine_permits. */
+ * errors of machine_permits. *detail names the missing permission, or is NULL. */
 enum err rollout_authorize_view(const struct rollout *r, const struct config_callbacks *callbacks,
                                 struct arena *arena) MUST_CHECK;
 enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb verb,
                                    const struct config_callbacks *callbacks, const struct kv *kv,
-                                   struct arena *arena) MUST_CHECK;
+                                   struct arena *arena, const char **detail) MUST_CHECK;
+/* Returns the rollout without the wave approvals of users who may no longer approve. Use the result
+ * to compute the next state. */
+const struct rollout *rollout_drop_lapsed_approvals(const struct rollout *r,
+                                                    const struct config_callbacks *callbacks,
+                                                    const struct kv *kv, struct arena *arena);
 
 /* Describes what a client reads: a key or a prefix, in a chain of environments, nearest first. */
 struct rollout_reader {

@@ -284,8 +284,12 @@ static void run_command(struct request_state *a)
     struct request request;
     if (!r)
         return;
-    enum err e = rollout_authorize_command(r, ask->verb, call->rest->world, call->node->machine.kv,
-                                           &call->arena);
+    const struct kv *kv = call->node->machine.kv;
+    const char *denial;
+    r = rollout_drop_lapsed_approvals(
+        r, config_make_user_callbacks(call->node, r->author, &call->arena), kv, &call->arena);
+    enum err e =
+        rollout_authorize_command(r, ask->verb, call->rest->world, kv, &call->arena, &denial);
     const char *why = e == ERR_OK ? rollout_apply_command(r, ask->verb, event, &next) : NULL;
     if (e == ERR_OK && !why && ask->wave >= 0 && ask->wave != (int64_t)r->state.n_waves)
         why = arena_format(&call->arena, "it is in wave %zu now", r->state.n_waves);
@@ -295,7 +299,7 @@ static void run_command(struct request_state *a)
         why = rollout_build_step_request(call->node, r, &next, a->request.user, &call->arena,
                                          &request);
     if (e != ERR_OK || why)
-        reject(a, why ? ERR_ROLLOUT_STATE : e, why);
+        reject(a, why ? ERR_ROLLOUT_STATE : e, why ? why : denial);
     else
         call_commit(&a->request, &request);
 }
