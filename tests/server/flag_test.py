@@ -210,8 +210,8 @@ class FlagTest(ServerTest):
                 "prerequisites": [{"flag": "base", "variant": "on"}]}
         self.put("top", dict(need, defaultVariant="off", targeting={"if": [True, "on"]}))
         told = self.call("POST", "/v1/flags/top:explain", {}).json
-        self.assertEqual((told["value"], told["trace"][-1]),
-                         (0, "the prerequisite base is not met"))
+        self.assertEqual((told["value"], told["trace"]),
+                         (0, ["the prerequisite base is not met"]))
         self.put("base", {"target_users": ["u"]})
         met = self.call("POST", "/v1/flags/top:evaluate", {"context": {"targetingKey": "u"}}).json
         self.assertEqual((met["value"], met["variant"]), (1, "on"))

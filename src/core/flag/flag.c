@@ -520,6 +520,9 @@ static bool needs_met(const struct flag *f, const struct flag_context *c, int de
         fail(f, FLAG_GENERAL, "prerequisites are nested too deep, or in a circle", out);
         return false;
     }
+    /* The caller may not be allowed to read a prerequisite, so its evaluation is not traced. */
+    struct flag_context untraced = *c;
+    untraced.explain = NULL;
     for (uint32_t i = 0; i < f->n_needs; i++) {
         const struct need *need = &f->needs[i];
         const struct flag *other = c->find ? c->find(c->user, need->flag) : NULL;
@@ -530,8 +533,9 @@ static bool needs_met(const struct flag *f, const struct flag_context *c, int de
             return false;
         }
         if (other)
-            evaluate(other, c, depth + 1, steps, &theirs);
+            evaluate(other, &untraced, depth + 1, steps, &theirs);
         if (other && theirs.reason == FLAG_FAILED) {
+            tell(c, "the prerequisite %.*s failed", SPAN_ARG(need->flag));
             fail(f, theirs.error, "a prerequisite failed", out);
             return false;
         }
