@@ -25,6 +25,8 @@ ROLES = {
     **{"keys-" + right: dict(permissions=[dict(right=right, prefix=prefix)
                                           for prefix in ("mine/", "confman/kv/mine/")])
        for right in ("read", "write", "readwrite")},
+    "blind": dict(permissions=[dict(right="write", prefix=prefix)
+                               for prefix in ("confman/service/", "confman/flagset/")]),
 }
 USERS = {**{"u-" + role: [role] for role in ROLES if role != "override"}, "u-none": [],
          "u-both": ["put", "delete", "keys-read"], "u-override": ["put", "override"],
@@ -189,7 +191,7 @@ class CanI(unittest.TestCase):
             register[2]["port"] = next(self.numbers)
             return self.succeeds(user, *(register if verb == "write"
                                          else ("GET", "/v1/services/" + name)))
-        users = ("root", "u-write", "u-service-read", "u-service-write")
+        users = ("root", "u-write", "u-service-read", "u-service-write", "u-blind")
         self.compare(itertools.product(users, ("read", "write"), ("web", "other")), attempt,
                      services="default")
 
@@ -230,6 +232,15 @@ class CanI(unittest.TestCase):
                                            ["override"], ("raw", "strict")),
                          lambda user, _, key, e=environment: attempt(
                              user, "put", f"confman/config/{e}/{key}"), environment=environment)
+
+    def test_raw_shared_rules(self):
+        def attempt(user, _, key):
+            return self.succeeds(user, "POST", "/v3/kv/put", dict(
+                key=b64(key), value=b64('{"$evaluators": {"beta": true}}')))
+        self.must("POST", "/v3/kv/put", dict(key=b64("confman/flag/prod/strict-rule"), value=b64(
+            '{"variants": {"a": 1}, "defaultVariant": "a", "targeting": {"$ref": "beta"}}')))
+        self.compare([("u-blind", "put", "confman/flagset/" + environment)
+                      for environment in ("prod", "default", "other")], attempt, kind="key")
 
     def test_approving_the_waves_of_an_inherited_flag(self):
         name, flag = "staged-waves", dict(state="ENABLED", variants=dict(a=0, b=1))

@@ -1,9 +1,12 @@
 /* An index of references, from the target to the keys that refer to it. It is updated with every
  * change, so that finding the referrers of a key needs no search through the store. */
 #include "base/check.h"
+#include "base/hash.h"
+#include "base/map.h"
 #include "base/tree.h"
 #include "base/vec.h"
 #include "core/config/config_int.h"
+#include "core/config/explain.h"
 #include "core/flag/flag.h"
 
 enum {
@@ -339,4 +342,34 @@ size_t links_for_each_referrer(const struct links *l, enum link_kind kind, bool 
     while (t && i < t->from.n && visit(context, t->from.items[i].source->key))
         i++;
     return i;
+}
+
+struct span links_define_referenced_rules(const struct links *l, struct arena *arena)
+{
+    struct buf b;
+    struct jsonw w = { &b, false };
+    struct map defined; /* by the hash of the name, since several environments can refer to it */
+    struct tree_path path = { .n = 0 };
+    buf_open(&b, arena->alloc);
+    map_open(&defined, arena->alloc);
+    if (l)
+        tree_path_open(&l->targets, &path);
+    jsonw_object(&w);
+    jsonw_put_object(&w, "$evaluators");
+    for (struct tree_node *node; (node = tree_path_next(&path)) != NULL;) {
+        struct span name = target_of(node)->name; /* see link_name */
+        if (name.data[0] != 'r')
+            continue;
+        const uint8_t *slash = memchr(name.data, '/', name.len);
+        name = span_from(name, (size_t)(slash - name.data) + 1);
+        if (map_get(&defined, hash_bytes(name, 0)))
+            continue;
+        map_set(&defined, hash_bytes(name, 0), node);
+        jsonw_key(&w, name);
+        jsonw_bool(&w, true);
+    }
+    jsonw_object_end(&w);
+    jsonw_object_end(&w);
+    map_close(&defined);
+    return arena_take(arena, &b);
 }

@@ -104,14 +104,17 @@ static void build_secret(struct explanation *x)
         add_resource(x, call_key(CALL_PUT, read->range.key));
 }
 
-/* The placeholder host and ID stand for any instance of the service. */
+/* The placeholder host and ID stand for any instance of the service. A registration compares the
+ * instance's keys before it writes them, which needs permission to read them. */
 static void build_service(struct explanation *x)
 {
     const struct can_i_query *q = x->query;
-    add_resource(
-        x, includes(x, "read")
-               ? registry_lookup_resource(q->scope, q->resource, x->arena)
-               : registry_instance_resource(q->scope, q->resource, SPAN("-"), SPAN("-"), x->arena));
+    if (includes(x, "read"))
+        add_resource(x, registry_lookup_resource(q->scope, q->resource, x->arena));
+    else
+        add_update(
+            x,
+            registry_instance_resource(q->scope, q->resource, SPAN("-"), SPAN("-"), x->arena).key);
 }
 
 static void build_key(struct explanation *x, struct span key, bool raw)

@@ -1,5 +1,6 @@
 /* Applies the guards to an action that the user's roles allow. */
 #include "base/format.h"
+#include "core/config/explain.h"
 #include "node/config/config.h"
 #include "node/explain/explain_int.h"
 
@@ -38,17 +39,26 @@ static void add_note(struct explanation *x, const char *note)
     x->result.reason = arena_format(x->arena, "%s%s", x->result.reason, note);
 }
 
-static void check_raw(struct explanation *x, const struct request *r, struct arena *scratch)
+static bool puts_below(const struct request *r, enum keys_name prefix)
+{
+    return r->type == REQUEST_PUT && span_starts(r->put.key, keys_prefix(prefix));
+}
+
+static void check_raw(struct explanation *x, struct request r, struct arena *scratch)
 {
     const struct kv *kv = x->node->machine.kv;
     struct span name;
     struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, scratch);
     if (!auth_enabled(x->node->machine.auth))
         user.permits = NULL; /* nobody can override a guard */
-    enum guard_raw_verdict verdict = guard_raw_write_needs_check(kv, r, scratch)
-                                         ? guard_check_raw_write(&user, kv, r, scratch)
-                                         : GUARD_RAW_ALLOWED;
+    bool guarded = guard_raw_write_needs_check(kv, &r, scratch);
+    if (guarded && puts_below(&r, KEYS_FLAGSET))
+        r.put.value = links_define_referenced_rules(user.links, scratch);
+    enum guard_raw_verdict verdict =
+        guarded ? guard_check_raw_write(&user, kv, &r, scratch) : GUARD_RAW_ALLOWED;
     if (verdict != GUARD_RAW_REFUSED) {
+        if (guarded && puts_below(&r, KEYS_ENV))
+            add_note(x, ", unless a new parent changes a value whose guard has refuse_raw");
         if (span_is(x->query->verb, "override"))
             add_note(x, verdict == GUARD_RAW_OVERRIDDEN
                             ? ", and the user may override the guards that refuse raw writes"
@@ -130,7 +140,7 @@ void explain_guards(struct explanation *x)
     for (size_t i = 0; i < a->n_requests && x->result.allowed; i++) {
         const struct request *r = &a->requests[i];
         if (x->query->kind == CAN_I_KEY || span_is(x->query->verb, "override"))
-            check_raw(x, r, &scratch);
+            check_raw(x, *r, &scratch);
         else if (r->type == REQUEST_TXN && r->txn.n_success)
             check_change(x, r->txn.success[0], 0);
         else if (r->type == REQUEST_PUT && span_is(x->query->verb, "admin"))
