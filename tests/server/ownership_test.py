@@ -414,7 +414,7 @@ class DiscoveryTest(Base):
 
     def test_vip_addresses(self):
         def register(app, status=204, **vips):
-            self.call(app, "POST", "/eureka/apps/" + app, dict(instance=dict(
+            return self.call(app, "POST", "/eureka/apps/" + app, dict(instance=dict(
                 instanceId=app, hostName="h", app=app, ipAddr="127.0.0.1", status="UP",
                 dataCenterInfo=dict(name="MyOwn"), **vips)), status)
 
@@ -432,7 +432,7 @@ class DiscoveryTest(Base):
         self.assertEqual(listed("apps")["shop"], "shop.internal")
         for vips in (dict(vipAddress="PAY"), dict(vipAddress="shop, pay.internal"),
                      dict(vipAddress="Pay.Internal"), dict(secureVipAddress="pay")):
-            register("shop", 403, **vips)
+            self.assertIn("VIP address", str(register("shop", 403, **vips)))
         register("shop", 400, vipAddress=",".join(map(str, range(33))))
         register("shop", vipAddress="shop.internal", secureVipAddress="shop")
 

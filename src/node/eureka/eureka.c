@@ -149,6 +149,12 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
 
 /* ---- calls ---- */
 
+static void refused(struct call_request *request, enum err e)
+{
+    struct eureka_query *q = request->context;
+    eureka_refuse(q, e, q->why);
+}
+
 static void run(struct call_request *request)
 {
     struct eureka_query *q = request->context;
@@ -168,7 +174,7 @@ static void run(struct call_request *request)
  * limits and, for a heartbeat, waits for the read index. */
 static void decode(struct call *call)
 {
-    static const struct call_ops ops = { .run = run };
+    static const struct call_ops ops = { .run = run, .refused = refused };
     struct eureka_query *q = eureka_of(call);
     const struct eureka_call *c = &q->call;
     const char *detail = NULL;

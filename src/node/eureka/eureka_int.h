@@ -46,7 +46,7 @@ struct eureka_query {
     struct catalog_record record;
     struct span id;    /* the instance's ID in the catalog */
     struct span moved; /* the host of its previous registration; empty if none */
-    const char *why;   /* why the record is invalid, or NULL */
+    const char *why;   /* why the record is refused, or NULL */
 };
 
 static inline struct eureka_query *eureka_of(const struct call *call)

@@ -1,5 +1,6 @@
 /* Eureka registrations, heartbeats and status overrides. Each is one or two registry writes. */
 #include "base/check.h"
+#include "base/format.h"
 #include "node/eureka/eureka_int.h"
 
 /* Finds the request's instance and reads its record into q->record, which is valid until the next
@@ -148,6 +149,11 @@ static bool authorize_vips(struct eureka_query *q, struct span list)
             return false;
         }
         if (is_foreign_vip(q, vip)) {
+            q->why =
+                arena_format(&q->owner->arena,
+                             "permission denied: the VIP address \"%.*s\" belongs to a service "
+                             "that you may not register; change vipAddress or secureVipAddress",
+                             SPAN_ARG(vip));
             call_refuse(&q->request, ERR_PERMISSION_DENIED);
             return false;
         }
