@@ -190,7 +190,7 @@ function row(c, s, found) {
   return [
     line(
       h("b", {}, c.client),
-      hint(c.instance),
+      hint(c.user ? `${c.instance} as ${c.user}` : c.instance),
       Object.entries(c.labels || {}).map(([k, v]) => chip(`${k} ${v}`)),
     ),
     stated(tone, s.error ? `${text}: ${s.error}` : text),

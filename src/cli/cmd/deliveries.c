@@ -17,6 +17,7 @@ static const char *text_of(const json_t *object, const char *name)
 static const struct column columns[] = {
     { "CLIENT", .pipe = "%-20s" },
     { "INSTANCE", .pipe = " %-20s" },
+    { "USER", .optional = true },
     { "STATE", " %-8s", .field = "state", .otherwise = "-" },
     { "REVISION", " %-9s", .field = "revision", .otherwise = "-" },
     { "WANTED", " %-9s", .field = "wanted_revision", .kind = COLUMN_NUMBER },
@@ -31,6 +32,7 @@ static void add_subscription(struct table *t, const json_t *client, const json_t
     static const char *const kinds[] = { "key", "prefix", "flags" };
     table_cell(t, "%s", text_of(client, "client"));
     table_cell(t, "%s", text_of(client, "instance"));
+    table_cell(t, "%s", jsonr_get_string(client, "user"));
     struct buf *what = table_buffer(t);
     for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++)
         if (json_object_get(s, kinds[i]))

@@ -194,6 +194,7 @@ static void print_clients(const json_t *answer)
     static const struct column columns[] = {
         { "CLIENT", "%s", .field = "client" },
         { "INSTANCE", "\t%s", .field = "instance" },
+        { "USER", .field = "reporter", .optional = true },
         { "ZONE", "\t%s", .field = "zone" },
         { "HAS", "\t%s", .field = "has" },
         { "STATE", "\t%s", .field = "state" },
