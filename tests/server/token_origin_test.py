@@ -324,4 +324,6 @@ class UpgradeTest(Case):
         stored = self.root.native("POST", "/v3/kv/range",
                                   key=base64.b64encode(b"confman/token/").decode(),
                                   range_end=base64.b64encode(b"confman/token0").decode())
-        return [base64.b64decode(one["value"])[0] for one in stored["kvs"]]
+        values = [base64.b64decode(one["value"]) for one in stored["kvs"]]
+        # Format 5 puts the user's roles before a token in another format.
+        return [v[2 + v[1]] if v[0] == 5 else v[0] for v in values]

@@ -482,7 +482,8 @@ static const char *check_reached_plans(const struct rollout *r, const struct cha
 }
 
 /* A running rollout can come under a guard that was set or tightened after its start, or that a new
- * reference or parent leads to. Its draft can also lose approvals. Returns an error message if it does not satisfy them, or NULL. */
+ * reference or parent leads to. Its draft can also lose approvals. Returns an error message if it
+ * does not satisfy them, or NULL. */
 static const char *check_reached_guards(const struct rollout *r, const struct change_set *c,
                                         const struct kv *kv, struct arena *arena)
 {

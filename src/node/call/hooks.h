@@ -47,6 +47,7 @@ struct rest_handler {
     bool catches_up;
 };
 
+struct arena;
 struct bearer_token;
 
 /* An HTTP API that shares the client listeners with the REST API. */

@@ -255,7 +255,8 @@ bool vault_authorize(struct vault_work *w, json_t *given);
 bool vault_is_allowed(struct vault_work *w, json_t *given);
 /* The rule that decides about a path. The first match of a list is that of the token's policies.
  * Each further one is the match that they would give together with one of its deleted policies, or
- * with the policy of one of its former roles. Policies allow a request only if every match allows it. */
+ * with the policy of one of its former roles. Policies allow a request only if every match allows
+ * it. */
 struct vault_match {
     struct policy_match rule;
     const char *lost_policy; /* that policy; NULL in the first match */
