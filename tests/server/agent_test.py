@@ -32,8 +32,10 @@ class Health(http.server.BaseHTTPRequestHandler):
         moved = self.path == "/moved"
         self.send_response(302 if moved else self.server.status if self.headers["X-Key"] else 401)
         self.send_header("Location", "/health")
-        self.send_header("Content-Length", "0")
+        self.send_header("Content-Length", "9" if self.path == "/open" else "0")
         self.end_headers()
+        if self.path == "/open":
+            self.rfile.read()
 
     def log_message(self, *unused):
         pass
@@ -146,6 +148,14 @@ class DefinitionsTest(AgentTest):
         found, = self.must("GET", "health/service/web?node-meta=rack:r1")
         self.assertEqual([found["Service"][k] for k in ("Address", "Tags", "Meta", "Weights")],
                          ["192.0.2.7", ["v1"], {"version": "7"}, {"Passing": 3, "Warning": 2}])
+
+    def test_the_status_counts_if_the_body_does_not_end(self):
+        server = self.serve(Health)
+        server.status = 200
+        self.agent(files={"a.json": {"check": {
+            "id": "a", "http": "http://localhost:%d/open" % server.server_port,
+            "header": {"X-Key": ["k"]}, "interval": "100ms", "timeout": "200ms"}}})
+        self.wait_for_checks({"a": "passing"})
 
     def test_scripts_need_the_option_and_a_file(self):
         def script(name, *args, **more):

@@ -29,6 +29,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.wfile.write(("%s %s %s %s [%s]%s" % (
             self.server.server_address[0], self.command, self.path, self.headers["Authorization"],
             body, self.server.note)).encode())
+        if self.path.endswith("open"):  # The body ends only when the client closes the connection.
+            self.rfile.read()
 
     do_POST = do_GET
 
@@ -97,6 +99,12 @@ class CheckFormsTest(unittest.TestCase):
             ("http://localhost:%d/a b/\u00e4", "GET /a%20b/%C3%A4 "),
             ("http://localhost:%d/hints", "200 OK"))] +
             [(dict(TCP=target % port), "passing", "Success") for target in (":%d", "0.0.0.0:%d")])
+
+    def test_the_status_counts_if_the_body_does_not_end(self):
+        url = "http://localhost:%d/" % self.serve()
+        self.expect([(dict(HTTP=url + path, Timeout="1s"), status, says) for path, status, says in (
+            ("open", "passing", "GET /open "), ("503?open", "critical", "503 Service"),
+            ("302?open", "critical", "no answer in time"))])
 
     def test_ipv6(self):
         try:

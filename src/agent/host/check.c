@@ -252,13 +252,21 @@ static void evaluate(struct check_run *r)
     }
 }
 
+static void interrupt(struct check_run *r, const char *why)
+{
+    if (r->exchange && probe_exchange_interrupt(r->exchange))
+        evaluate(r);
+    else
+        fail(r, why);
+}
+
 static void on_event(void *context, const struct dial_event *event)
 {
     struct check_run *r = context;
     bool ended = event->state == DIAL_ENDED;
     struct buf out;
     if (event->state > DIAL_ENDED || (ended && !r->exchange)) {
-        fail(r, event->why ? event->why : "the other side hung up");
+        interrupt(r, event->why ? event->why : "the other side hung up");
         return;
     }
     buf_open(&out, &cli_heap);
@@ -359,7 +367,7 @@ static void on_timeout(void *context)
                  output.len ? "Timed out running check\n\n" : "Timed out running check");
         finish(r, CATALOG_CRITICAL, output);
     } else {
-        fail(r, "no answer in time");
+        interrupt(r, "no answer in time");
     }
 }
 

@@ -240,6 +240,12 @@ static bool redirects(struct span status)
     return false;
 }
 
+bool probe_http_has_result(struct span answer)
+{
+    struct head h = final_head(answer);
+    return h.whole && !redirects(h.status);
+}
+
 enum probe_verdict probe_http_evaluate(struct span answer, struct span *status,
                                        struct span *location, struct buf *output)
 {

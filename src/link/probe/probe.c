@@ -92,6 +92,12 @@ bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool ended
     return t->judged;
 }
 
+bool probe_exchange_interrupt(struct probe_exchange *t)
+{
+    t->judged = t->target->kind == PROBE_HTTP && probe_http_has_result(buf_all(&t->in));
+    return t->judged;
+}
+
 /* ---- the result ---- */
 
 static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *says,

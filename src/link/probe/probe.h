@@ -85,6 +85,9 @@ void probe_exchange_close(struct probe_exchange *t);
  * once the result is known. */
 bool probe_exchange_receive(struct probe_exchange *t, struct span in, bool end_of_input,
                             struct buf *out);
+/* Call after a timeout or a broken connection. Returns true if the result is known nevertheless: as
+ * in Consul, an HTTP status counts even if the body does not end. That result is no redirect. */
+bool probe_exchange_interrupt(struct probe_exchange *t);
 /* Returns the health check's result, and appends its text to `check_output`. *redirect is valid
  * until the check is closed. */
 enum probe_verdict probe_exchange_get_result(struct probe_exchange *t, struct buf *check_output,

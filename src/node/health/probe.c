@@ -118,13 +118,23 @@ static void fail(struct probe *p, bool silent, const char *why)
     probe_finish(p, CATALOG_CRITICAL, silent, span_text(why));
 }
 
+static void evaluate_response(struct probe *p);
+
+static void interrupt(struct probe *p, bool silent, const char *why)
+{
+    if (p->talk && probe_exchange_interrupt(p->talk))
+        evaluate_response(p);
+    else
+        fail(p, silent, why);
+}
+
 static void on_timeout(void *context)
 {
     struct probe *p = context;
     if (p->resolving)
         fail(p, true, "cannot look up the host name of a redirect in time");
     else
-        fail(p, !p->script, p->script ? "it ran for too long" : "no answer in time");
+        interrupt(p, !p->script, p->script ? "it ran for too long" : "no answer in time");
 }
 
 /* ---- the network exchange ---- */
@@ -195,7 +205,7 @@ static void on_dial_event(void *context, const struct dial_event *news)
     struct probe *p = context;
     struct buf out;
     if (news->state == DIAL_REFUSED || news->state == DIAL_FAILED) {
-        fail(p, news->state == DIAL_FAILED && !news->reached, news->why);
+        interrupt(p, news->state == DIAL_FAILED && !news->reached, news->why);
         return;
     }
     buf_open(&out, &p->node->alloc);
