@@ -622,6 +622,16 @@ class ProxyTest(AgentTest):
         self.wait_for_services("shop")
         self.wait_for_checks({"service:shop": "critical"})
 
+    def test_a_cut_off_agent_waits_for_only_one_dns_server(self):
+        handlers, port = [EmptyDns, socketserver.BaseRequestHandler], free_both()
+        servers = [self.serve(lambda *args: handlers.pop()(*args), socketserver.UDPServer)
+                   for _ in range(2)]  # The one that is asked first does not answer.
+        agent = self.agent(args=["--listen-dns", "127.0.0.1:%d" % port, "--dns-servers", ",".join(
+            "127.0.0.1:%d" % server.server_address[1] for server in servers)])
+        self.lose_the_member(agent)
+        for code in (dns.rcode.SERVFAIL, dns.rcode.NOERROR):
+            self.assertEqual(ask(port, "web.service.consul").rcode(), code)
+
     def test_the_cache_drops_the_least_recently_used(self):
         agent = self.agent(args=["--cache-size", "1000"])
         for i in range(20):

@@ -150,9 +150,8 @@ void agent_dns_follow(struct agent *a, size_t server)
 
 static void attempt(struct dns_query *q);
 
-static void fail(void *context)
+static void fail(struct dns_query *q)
 {
-    struct dns_query *q = context;
     struct agent *a = q->agent;
     agent_link_close(q->link);
     q->link = NULL;
@@ -164,6 +163,16 @@ static void fail(void *context)
         a->metrics.dns_failures++;
         respond_with_code(q, DNS_SERVFAIL);
     }
+}
+
+/* While no member can be reached, a query waits for only one, so that the client gets SERVFAIL
+ * before its own timeout. The next query tries the next member. */
+static void on_timeout(void *context)
+{
+    struct dns_query *q = context;
+    if (!q->agent->reachable)
+        q->tried = q->agent->dns_servers.n;
+    fail(q);
 }
 
 static void on_reply(struct dns_query *q, struct span reply)
@@ -209,11 +218,11 @@ static void attempt(struct dns_query *q)
     struct link_options o = { a->dns_servers.items[q->server].address, .datagram = !q->client,
                               .to_member = true };
     struct span cached;
-    bool last = q->tried + 1 == a->dns_servers.n && !find_cached(q, &cached);
+    bool last = a->reachable && q->tried + 1 == a->dns_servers.n && !find_cached(q, &cached);
     buf_reset(&q->in);
     q->id = (uint16_t)loop_random();
     q->link = agent_link_open(a, &o, on_event, q);
-    agent_set_timer(a, &q->timer, last ? DNS_LAST_ATTEMPT_MS : DNS_ATTEMPT_MS, fail, q);
+    agent_set_timer(a, &q->timer, last ? DNS_LAST_ATTEMPT_MS : DNS_ATTEMPT_MS, on_timeout, q);
 }
 
 /* Holds everything that a member's reply depends on. */
