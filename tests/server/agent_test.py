@@ -695,6 +695,33 @@ class ProxyTest(AgentTest):
         agent.stop()
         self.assertIsNone(self.must("GET", "catalog/node/host-a"))
 
+    def test_a_service_is_removed_after_its_new_name_was_refused(self):
+        self.enable_auth()
+        tokens = {}
+        for role, name in (("agent", ""), ("old", "old"), ("new", "new")):
+            tokens[role] = self.add_reader(role, "confman/service/")
+            self.must("PUT", "/v1/roles/" + role, {"permissions": [
+                {"right": "readwrite", "prefix": "confman/%s/default/%s/" % (kind, name)}
+                for kind in ("service", "health", "maintenance")]})
+
+        def services(name, *ids):
+            return {"services": [{"id": id, "name": name, "token": tokens[name]} for id in ids]}
+        self.must("PUT", "catalog/register", {
+            "Node": "host-a", "Address": "127.0.0.1", "Service": {"ID": "b", "Service": "old"}})
+        agent = self.agent(start=False,
+                           files={"a.json": services("old", "a"), "b.json": services("new", "b")})
+        agent.args += ["--token-file", agent.write("token", tokens["agent"])]
+        agent.start()
+        self.wait_for_services("a", "b")
+        agent.define("a.json", services("new", "a"))
+        agent.must("PUT", "agent/reload", token=tokens["agent"])
+        agent.wait_for_log('the cluster refuses service "a"')
+        for name in ("a.json", "b.json"):
+            agent.define(name, {})
+        agent.must("PUT", "agent/reload", token=tokens["agent"])
+        self.wait_for_services("b")  # The agent has never had the token of b's old name.
+        agent.wait_for_log('the cluster refuses to remove service "b": 403')
+
     def test_a_service_whose_token_is_revoked_can_be_removed(self):
         self.enable_auth()
         self.must("PUT", "/v1/service-accounts/app", {"roles": ["root"]})

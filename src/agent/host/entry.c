@@ -84,6 +84,9 @@ struct agent_entry *entry_put(struct agent *a, const struct consul_definition *d
             !(from_file && a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE))
             a->entries.items[i]->unsent = true;
     a->sync.renamed = a->sync.renamed || (renamed && from_file);
+    if (old && from_file && (renamed || old->former_token.len))
+        e->former_token =
+            arena_copy(&e->arena, old->former_token.len ? old->former_token : old->is.token);
     if (old)
         entry_free(old);
     if (d->kind == CONSUL_IS_CHECK)
@@ -95,6 +98,7 @@ void entry_remove(struct agent_entry *e)
 {
     struct agent *a = e->agent;
     check_stop(e);
+    e->complained = e->complained && e->gone; /* A refused removal is logged anew. */
     e->gone = true;
     e->refused = false;
     for (size_t i = a->entries.n; e->is.kind == CONSUL_IS_SERVICE && i-- > 0;)

@@ -153,6 +153,9 @@ struct agent_entry {
     struct arena arena;
     struct consul_definition is;
     bool from_file;
+    /* Of a service that a file has renamed: the token of the old name, until the cluster accepts
+     * the new one. The new token may not be allowed to remove the old instance. */
+    struct span former_token;
     /* What the cluster has yet to be told. A gone entry is kept only for that. */
     bool gone, unsent, status_unsent;
     bool refused;    /* A member has refused it since the last comparison. */

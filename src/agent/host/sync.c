@@ -413,14 +413,28 @@ static void send_step(struct agent *a)
 
 /* ---- sending entries ---- */
 
-/* A revoked token must not keep its service registered: the agent's own is tried next. */
+/* A token that is revoked, or is for another name, must not keep a service registered: the former
+ * token and the agent's own are tried next. An agent endpoint also answers 404 for a service that
+ * the token cannot read, so that answer does not show that the service is gone. */
 static bool retries_removal(struct agent_entry *e, const struct http1_response *r)
 {
-    if (!e || !r || r->status != 403 || !e->agent->sync.removes || !e->gone || !e->is.token.len)
+    if (!e || !r || !e->agent->sync.removes || !e->gone)
         return false;
-    e->is.token = SPAN_NONE;
+    bool hidden = r->status == 404 && e->is.kind == CONSUL_IS_SERVICE && !e->foreign;
+    if (!hidden && !(r->status == 403 && (e->is.token.len || e->former_token.len)))
+        return false;
+    e->is.token = e->former_token;
+    e->former_token = SPAN_NONE;
     e->foreign = true;
     return true;
+}
+
+static void record_outcome(struct agent_entry *e, bool done, bool answered)
+{
+    e->refused = e->complained = !done && answered;
+    e->unsent = e->unsent || !done;
+    if (!e->unsent)
+        e->former_token = SPAN_NONE;
 }
 
 static void on_entry_sent(struct exchange *x, const struct http1_response *r)
@@ -450,8 +464,7 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
     if (!done && r && !e->complained)
         AGENT_LOG("the cluster refuses %s%s \"%.*s\": %s", a->sync.removes ? "to remove " : "",
                   kinds[e->is.kind], SPAN_ARG(e->is.id), reason_of(a, x, r));
-    e->refused = e->complained = !done && r;
-    e->unsent = e->unsent || !done;
+    record_outcome(e, done, r != NULL);
 }
 
 static void on_service_listed(struct exchange *x, const struct http1_response *r)
