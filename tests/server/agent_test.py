@@ -316,6 +316,13 @@ class HostTest(AgentTest):
     def wait_for_no_sessions(self):
         wait_until(lambda: not self.must("GET", "session/list"), SECONDS, "the sessions end")
 
+    def test_an_empty_item_of_checks_is_refused(self):
+        agent = self.agent()
+        for checks, status in (([{}], 400), ([], 200), (None, 200)):
+            body = {"Name": "a", "Check": {}, "Checks": checks}
+            for to in (agent, self):
+                self.assertEqual(to.call("PUT", "agent/service/register", body)[0], status)
+
     def test_a_dead_host_loses_its_locks_and_services(self):
         agent = self.agent(args=["--heartbeat-ttl", "2s"], files=WEB)
         self.lock(agent)

@@ -274,7 +274,8 @@ static const struct jdoc *item_of(const struct jdoc *v, uint32_t i)
     return v->type == JDOC_ARRAY ? &v->items[i] : v;
 }
 
-/* Collects the checks in "Checks", and then those in "Check". Clients send empty ones for none. */
+/* Collects the checks in "Checks", and then those in "Check". Clients send an empty field for none.
+ * As in Consul, an empty item of "Checks" is an invalid check. */
 static size_t collect_checks(const struct jdoc *service, const struct jdoc **out, size_t max)
 {
     size_t n = 0;
@@ -284,7 +285,7 @@ static size_t collect_checks(const struct jdoc *service, const struct jdoc **out
             if (!is_named(field, single ? "Check" : "Checks", NULL))
                 continue;
             for (uint32_t k = 0; k < count_of(field) && n < max; k++)
-                if (!is_empty(item_of(field, k)))
+                if (!is_empty(item_of(field, k)) || (!single && field->type == JDOC_ARRAY))
                     out[n++] = item_of(field, k);
         }
     return n;
