@@ -3,6 +3,7 @@ The C library reads a host name such as 127.0.0.02 as an address, so no name ser
 import concurrent.futures
 import http.server
 import json
+import os
 import socket
 import ssl
 import tempfile
@@ -105,6 +106,11 @@ class CheckFormsTest(unittest.TestCase):
         self.expect([(dict(HTTP=url + path, Timeout="1s"), status, says) for path, status, says in (
             ("open", "passing", "GET /open "), ("503?open", "critical", "503 Service"),
             ("302?open", "critical", "no answer in time"))])
+
+    @unittest.skipUnless(os.path.exists("/etc/services"), "ports have no names here")
+    def test_a_port_may_be_given_by_name(self):
+        # The address is refused only after the target has been read, so nothing is connected to.
+        self.expect([(dict(TCP="127.0.0.3:http-alt"), "critical", "probe-allow")])
 
     def test_ipv6(self):
         try:

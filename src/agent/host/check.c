@@ -1,6 +1,4 @@
 /* Runs the node's health checks, as Consul's agent/checks does. */
-#include <arpa/inet.h>
-#include <netdb.h>
 #include <stdio.h>
 #include <unistd.h>
 #include "agent/host/host_int.h"
@@ -32,19 +30,6 @@ struct check_run {
     struct buf output;
 };
 
-/* Replaces a port's name, as in "localhost:http-alt", with its number from /etc/services. */
-static struct span resolve_port(struct span target, enum probe_kind kind, struct arena *arena)
-{
-    if (kind != PROBE_TCP && kind != PROBE_UDP)
-        return target;
-    char *text = arena_text(arena, target), *colon = strrchr(text, ':');
-    if (!colon || colon[1] <= '9' || strlen(text) != target.len)
-        return target;
-    const struct servent *known = getservbyname(colon + 1, kind == PROBE_TCP ? "tcp" : "udp");
-    *colon = 0;
-    return known ? arena_format_span(arena, "%s:%u", text, ntohs((uint16_t)known->s_port)) : target;
-}
-
 /* The target may point into the arena. */
 static bool read_target(const struct catalog_check *c, struct arena *arena,
                         struct probe_target *target, struct probe_options *options)
@@ -54,7 +39,7 @@ static bool read_target(const struct catalog_check *c, struct arena *arena,
         .method = c->method, .body = c->body, .headers = c->headers, .n_headers = c->n_headers
     };
     return probe_kind_read(c->type, &kind) &&
-           probe_target_read(kind, resolve_port(c->target, kind, arena), c->tls, target);
+           probe_target_read(kind, tcp_resolve_port(c->target, c->type, arena), c->tls, target);
 }
 
 const char *check_error(const struct agent *a, const struct consul_definition *d, bool from_file)

@@ -3,6 +3,7 @@
 #include "cli/import/consul_int.h"
 #include "cli/output.h"
 #include "core/catalog/catalog.h"
+#include "io/tcp/tcp.h"
 #include "link/probe/probe.h"
 
 /* One element of health/service. */
@@ -140,7 +141,8 @@ static const char *predict_failure(struct move *m, const struct instance *i,
     struct catalog_address ip;
     struct probe_target t;
     enum probe_kind kind;
-    if (!probe_kind_read(c->type, &kind) || !probe_target_read(kind, c->target, c->tls, &t))
+    struct span target = tcp_resolve_port(c->target, c->type, m->arena);
+    if (!probe_kind_read(c->type, &kind) || !probe_target_read(kind, target, c->tls, &t))
         return "members cannot read its target";
     if (kind >= PROBE_SCRIPT)
         return kind == PROBE_SCRIPT ? "members run only the scripts in --check-scripts" : NULL;

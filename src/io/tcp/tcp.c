@@ -15,6 +15,7 @@
 #include <sys/un.h>
 #include <unistd.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "io/tcp/tcp_int.h"
 
 enum err tcp_parse(const char *text, struct tcp_address *out, bool *tls)
@@ -293,6 +294,19 @@ enum err tcp_connect_done(int fd, bool *refused, char *why)
     *refused = error == ECONNREFUSED;
     snprintf(why, TCP_WHY_MAX, "%s", strerror(error));
     return error ? ERR_IO : ERR_OK;
+}
+
+struct span tcp_resolve_port(struct span address, struct span protocol, struct arena *arena)
+{
+    if (!span_is(protocol, "tcp") && !span_is(protocol, "udp"))
+        return address;
+    char *text = arena_text(arena, address), *colon = strrchr(text, ':');
+    if (!colon || colon[1] <= '9' || strlen(text) != address.len)
+        return address;
+    const struct servent *known = getservbyname(colon + 1, arena_text(arena, protocol));
+    *colon = 0;
+    return known ? arena_format_span(arena, "%s:%u", text, ntohs((uint16_t)known->s_port))
+                 : address;
 }
 
 size_t tcp_resolve(const struct tcp_address *a, struct tcp_address *out, size_t max, char *why)

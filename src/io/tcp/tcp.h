@@ -4,6 +4,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include "base/arena.h"
 #include "base/err.h"
 #include "base/span.h"
 
@@ -55,6 +56,9 @@ enum err tcp_connect_done(int fd, bool *refused, char *why) MUST_CHECK;
 /* The numeric addresses that a name stands for, at most max; none: why says so. Waits, maybe long:
  * for a worker's thread. */
 size_t tcp_resolve(const struct tcp_address *a, struct tcp_address *out, size_t max, char *why);
+/* Replaces a port's name, as in "localhost:http-alt", with its number from /etc/services. Returns
+ * `address` itself unless the protocol is "tcp" or "udp" and the name is known. Not thread-safe. */
+struct span tcp_resolve_port(struct span address, struct span protocol, struct arena *arena);
 
 /* A connection breaks when its peer's system has acknowledged nothing for about this long, though
  * there was something to acknowledge; when there is nothing, it is asked. */

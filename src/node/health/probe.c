@@ -253,8 +253,9 @@ static bool read_target(struct probe *p, const struct catalog_instance *i)
         p->target = (struct probe_target){ .kind = PROBE_TCP, .port = i->port };
         return true;
     }
+    struct span target = tcp_resolve_port(p->check->target, p->check->type, &p->arena);
     return !probe_options_error(&p->words) && probe_kind_read(p->check->type, &kind) &&
-           probe_target_read(kind, p->check->target, p->check->tls, &p->target);
+           probe_target_read(kind, target, p->check->tls, &p->target);
 }
 
 static bool start(struct probe *p, const struct catalog_instance *i)

@@ -1,8 +1,9 @@
 /* Validates the health checks of a registration: members must be able to run them. */
+#include "io/tcp/tcp.h"
 #include "link/probe/probe.h"
 #include "node/registry/registry_int.h"
 
-enum { CHECK_FORMS_LEVEL = 13 };
+enum { CHECK_FORMS_LEVEL = 13, NAMED_PORTS_LEVEL = 17 };
 
 /* True unless the check is a plain HTTP GET or TCP check. A leader of an older release supports
  * only those two and would report any other as failing. */
@@ -35,14 +36,16 @@ const char *registry_validate_check(struct node *n, const struct catalog_check *
         return NULL;
     if (!probe_kind_read(c->type, &kind))
         return "no such kind of check is known";
-    if (!probe_target_read(kind, c->target, c->tls, &t))
+    struct span target = tcp_resolve_port(c->target, c->type, &n->turn);
+    if (!probe_target_read(kind, target, c->tls, &t))
         return kind == PROBE_HTTP     ? "http must be a URL such as http://10.0.0.5:8080/health"
                : kind == PROBE_SCRIPT ? "script must be the name of a file in the members' folder"
                                       : "the target of a check must be HOST:PORT";
     if (t.tls && kind == PROBE_UDP)
         return "there is no TLS over UDP";
     if ((needs_newer_cluster(c, kind, &t) && n->machine.level < MACHINE_LEVEL_CHECKS) ||
-        (has_newer_form(c, &t) && n->machine.level < CHECK_FORMS_LEVEL))
+        (has_newer_form(c, &t) && n->machine.level < CHECK_FORMS_LEVEL) ||
+        (!span_equal(target, c->target) && n->machine.level < NAMED_PORTS_LEVEL))
         return "a member of the cluster does not know this kind of check yet";
     return probe_options_error(&words);
 }
