@@ -323,6 +323,10 @@ class HostTest(AgentTest):
             for to in (agent, self):
                 self.assertEqual(to.call("PUT", "agent/service/register", body)[0], status)
 
+    def test_empty_tagged_addresses_are_omitted(self):
+        self.must("PUT", "agent/service/register", {"Name": "a"})
+        self.assertNotIn("TaggedAddresses", self.must("GET", "agent/service/a"))
+
     def test_a_dead_host_loses_its_locks_and_services(self):
         agent = self.agent(args=["--heartbeat-ttl", "2s"], files=WEB)
         self.lock(agent)

@@ -241,7 +241,7 @@ static void write_tagged_address(struct telling *t, struct span name, struct spa
 }
 
 /* Consul adds "lan_ipv4" and "wan_ipv4" (or their IPv6 forms) to an instance that was registered
- * with an IP address. */
+ * with an IP address. It omits the field if it is empty. */
 void element_write_tagged_addresses(struct telling *t, const char *name,
                                     const struct catalog_record *r)
 {
@@ -249,6 +249,8 @@ void element_write_tagged_addresses(struct telling *t, const char *name,
                                             { "lan_ipv6", "wan_ipv6" } };
     struct catalog_address a;
     bool known = catalog_address_read(r->address, &a);
+    if (!known && !r->n_tagged)
+        return;
     jsonw_put_object(&t->w, name);
     for (size_t i = 0; i < r->n_tagged; i++)
         write_tagged_address(t, r->tagged[i].name, r->tagged[i].address, r->tagged[i].port);
