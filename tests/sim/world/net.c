@@ -495,6 +495,12 @@ enum err tcp_connect_done(int fd, bool *refused, char *why)
     return s->state == OPEN ? ERR_OK : ERR_IO;
 }
 
+struct span tcp_resolve_port(struct span address, struct span protocol, struct arena *arena)
+{
+    (void)protocol, (void)arena;
+    return address; /* simulated hosts have no named ports */
+}
+
 size_t tcp_resolve(const struct tcp_address *a, struct tcp_address *out, size_t max, char *why)
 {
     CHECK(a && out && max);
