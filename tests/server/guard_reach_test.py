@@ -112,6 +112,21 @@ class ReachTest(CommandTest):
         self.assertIn("guard", str(curl(self.node.url + "/v3/kv/put", body=json.dumps(
             raw("confman/config/prod/application/x")).encode()).json))
 
+    def test_plans_of_applications_that_share_a_config(self):
+        def start():
+            return self.attempt("rollout", "start", "application/x", "1", "-e", "prod",
+                                status=1).stderr
+
+        self.guard("shop/", rollout={"by": ["zone"]})
+        self.guard("shop/x", rollout={"bake_s": 900})
+        self.assertIn("no connected client", start())  # the plan is accepted
+        self.guard("cart/", rollout={"waves": [{}], "bake_s": 0})
+        self.assertIn('guard "shop/" in prod and guard "cart/" in prod require different', start())
+        self.guard("application/", rollout={})
+        self.assertIn("no connected client", start())
+        self.assertIn('merge this config with those under guard "cart/"',
+                      str(self.put(409, "application/x", 1)))
+
     def test_note_on_waves_of_flags(self):
         each = json.dumps({"flags": True, "rollout": {"waves": [{"each": "zone"}]}})
         self.assertIn("flags alone",

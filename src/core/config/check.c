@@ -318,6 +318,11 @@ static void add_guard_error(struct validator *c, const struct guard_walk *w, enu
     struct config_fault f = fault_about(c, v);
     f.by = guard_name_is_visible(&c->impact, w) ? "guard" : NULL;
     f.name = arena_copy(c->arena, w->name);
+    if (w->merged)
+        why = arena_format(
+            c->scratch, "%s; documents or Spring's clients merge this config with those under %s",
+            why,
+            f.by ? arena_format(c->scratch, "guard \"%.*s\"", SPAN_ARG(w->name)) : "the guard");
     f.message =
         v->direct ? arena_copy(c->arena, span_text(why))
                   : arena_format_span(c->arena, "it changes what environment %.*s reads, where %s",

@@ -357,7 +357,8 @@ bool guard_walk_next(struct guard_walk *w)
         w->at = p;
         w->name = p->name;
         w->guard = p->guard;
-        if (!names_value(p->name, v)) /* the limits apply only to the keys that it names */
+        w->merged = !names_value(p->name, v);
+        if (w->merged) /* the limits apply only to the keys that it names */
             w->guard.value_bytes_max = w->guard.deleted_percent_max = -1;
         w->invalid = p->invalid;
         w->repeated = p->yielded;

@@ -1,7 +1,7 @@
 /* Merges the rollout plans of all guards that a change reaches, in two steps. Among the nested
  * guards of one value, the outermost plan holds together with its defaults, and an inner plan can
- * only make it stricter. The plans of different values rank equally: the result is at least as
- * strict as each of them, or the rollout is refused. */
+ * only make it stricter. The plans of different values rank equally, as do those of one value that
+ * are not nested: the result is at least as strict as each of them, or the rollout is refused. */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/rollout/rollout.h"
@@ -36,10 +36,20 @@ struct setting {
     struct origin from;
 };
 
-/* What the guards of one value require. */
+/* What a series of nested guards requires. */
 struct value_plan {
     struct setting settings[FIELDS], waves;
-    struct setting innermost; /* the whole plan */
+};
+
+struct plan_list {
+    struct setting plan;
+    struct plan_list *next;
+};
+
+/* The guards of one value that require a rollout. */
+struct value_guards {
+    struct plan_list *plans;  /* innermost first; the guards that name the value come last */
+    struct setting innermost; /* the innermost plan of a guard that names the value */
     struct origin minimum;    /* a guard with "rollout": true */
 };
 
@@ -193,27 +203,35 @@ static void add_defaults(struct value_plan *own, const struct jdoc *defaults,
     }
 }
 
-static struct value_plan plan_of_value(struct merged_plan *all, const struct impact_value *v)
+/* Also adds the gates of these guards to `all`. */
+static struct value_guards find_guards(struct merged_plan *all, const struct impact_value *v)
 {
     struct guard_walk w = { .impact = all->impact, .value = v, .arena = all->arena };
-    struct value_plan own = { 0 };
-    struct setting outermost = { 0 };
+    struct value_guards found = { 0 };
+    struct plan_list *named = NULL, **named_end = &named, **merged_end = &found.plans;
     while (guard_walk_next(&w)) {
         struct origin from = { w.name, v };
         if (!jdoc_is(w.guard.rollout, JDOC_OBJECT)) {
-            own.minimum = w.guard.rollout ? from : own.minimum;
+            found.minimum = w.guard.rollout ? from : found.minimum;
             continue;
         }
-        outermost = (struct setting){ w.guard.rollout, from };
-        own.innermost = own.innermost.json ? own.innermost : outermost;
         impact_charge(all->impact, MERGE_COST);
-        if (!w.repeated && jdoc_get(outermost.json, "gates"))
-            merge_gates(all, jdoc_get(outermost.json, "gates"));
-        add_nested(&own, outermost.json, from);
+        if (!w.repeated && jdoc_get(w.guard.rollout, "gates"))
+            merge_gates(all, jdoc_get(w.guard.rollout, "gates"));
+        struct plan_list *added = ARENA_NEW(all->arena, struct plan_list);
+        *added = (struct plan_list){ { w.guard.rollout, from }, NULL };
+        if (w.merged) {
+            *merged_end = added;
+            merged_end = &added->next;
+        } else {
+            *named_end = added;
+            named_end = &added->next;
+        }
     }
-    if (outermost.json)
-        add_defaults(&own, all->defaults, outermost);
-    return own;
+    *merged_end = named;
+    if (named)
+        found.innermost = named->plan;
+    return found;
 }
 
 /* ---- the plans of different values ---- */
@@ -233,10 +251,10 @@ static const char *describe(const struct merged_plan *all, struct origin o)
 static const char *conflict(const struct merged_plan *all, struct origin a, struct origin b,
                             const char *what)
 {
-    return arena_format(all->arena,
-                        "%s and %s require different %s: make their plans agree, or change the "
-                        "values that they cover separately",
-                        describe(all, a), describe(all, b), what);
+    const char *advice = a.value == b.value ? "give the config that they share a guard with a plan"
+                                            : "change the values that they cover separately";
+    return arena_format(all->arena, "%s and %s require different %s: make their plans agree, or %s",
+                        describe(all, a), describe(all, b), what, advice);
 }
 
 static bool is_subset(const struct jdoc *a, const struct jdoc *b)
@@ -295,23 +313,33 @@ static const char *check_waves(const struct merged_plan *all)
     return NULL;
 }
 
+/* If a guard that names the value has a plan, all other plans are nested in it. Otherwise they can
+ * belong to different applications, and a plan is nested only in one with a shorter prefix. */
 static const char *merge_value(struct merged_plan *all, const struct impact_value *v)
 {
-    struct value_plan own = plan_of_value(all, v);
+    struct value_guards found = find_guards(all, v);
+    struct value_plan own = { 0 };
     const char *why = NULL;
-    if (own.minimum.value)
-        all->minimum = own.minimum;
-    if (own.minimum.value && !own.innermost.json)
-        all->unplanned = own.minimum;
-    if (!own.innermost.json)
-        return NULL;
-    if (v->direct && all->written.json && !is_equal(all->written.json, own.innermost.json))
-        return conflict(all, all->written.from, own.innermost.from, "plans");
-    if (v->direct)
-        all->written = own.innermost;
-    merge_waves(all, own.waves);
-    for (size_t i = 0; i < FIELDS && !why; i++)
-        why = merge_setting(all, i, own.settings[i]);
+    if (found.minimum.value)
+        all->minimum = found.minimum;
+    if (found.minimum.value && !found.plans)
+        all->unplanned = found.minimum;
+    if (v->direct && found.innermost.json) {
+        if (all->written.json && !is_equal(all->written.json, found.innermost.json))
+            return conflict(all, all->written.from, found.innermost.from, "plans");
+        all->written = found.innermost;
+    }
+    for (const struct plan_list *x = found.plans; x && !why; x = x->next) {
+        add_nested(&own, x->plan.json, x->plan.from);
+        if (x->next &&
+            (found.innermost.json || span_starts(x->plan.from.guard, x->next->plan.from.guard)))
+            continue;
+        add_defaults(&own, all->defaults, x->plan);
+        merge_waves(all, own.waves);
+        for (size_t i = 0; i < FIELDS && !why; i++)
+            why = merge_setting(all, i, own.settings[i]);
+        own = (struct value_plan){ 0 };
+    }
     return why;
 }
 

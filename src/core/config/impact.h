@@ -150,6 +150,7 @@ struct guard_walk {
     /* true if an earlier iteration over this impact has already returned the guard */
     bool repeated;
     bool invalid; /* true if the stored guard cannot be parsed */
+    bool merged;  /* true if the guard does not name the value; see guard_covers */
 };
 bool guard_walk_next(struct guard_walk *w);
 /* True if a guard with this name covers the value: it names the value, or it restricts changes and
