@@ -221,6 +221,25 @@ class OneMember(unittest.TestCase):
         self.assertIn("TLS does not work", new.run("init", *new.options(*words), status=1).stderr)
         self.assertEqual(os.listdir(new.home), [])
 
+    def test_the_way_from_an_intermediate_ca_to_a_generated_one(self):
+        folder, a = self.site.folder, self.site.machine("intermediate")
+        root = pathlib.Path(make_certificate(folder, "root")[0]).read_text()
+
+        def intermediate(pathlen, chain):
+            certificate, key = make_certificate(
+                folder, "sub%d" % pathlen, "-CA root.pem -CAkey root.key -addext "
+                "basicConstraints=critical,CA:TRUE,pathlen:%d" % pathlen)
+            with open(certificate, "a", encoding="ascii") as f:
+                f.write(chain)
+            return "--ca-cert", certificate, "--ca-key", key
+        self.assertIn("append", a.run("init", *a.options(*intermediate(0, "")), status=1).stderr)
+        a.init(*intermediate(0, root))
+        self.assertIn("pathlen:1", a.start().root("ca", "rotate", status=1).stderr)
+        for words in (intermediate(1, root), ()):
+            a.root("ca", "rotate", *words)
+            wait_until(lambda: not a.root("ca", "finish", status=None).returncode, 60, "finish")
+        wait_until(lambda: root.encode() not in a.read("tls/ca.pem"), 60, "the root is dropped")
+
     def test_keys_stay_private(self):
         first, token = self.first, self.first.token()
         files = [path for path in glob.glob(first.dir + "/**", recursive=True)

@@ -399,6 +399,17 @@ struct span x509_cross_sign(struct span ca, struct span signer, struct span sign
     return finish(out, good, arena);
 }
 
+bool x509_needs_root(struct span chain)
+{
+    STACK_OF(X509) *all = read_certificates(chain);
+    bool needs = sk_X509_num(all) > 0 && X509_get_pathlen(sk_X509_value(all, 0)) == 0;
+    for (int i = 0; needs && i < sk_X509_num(all); i++)
+        needs = !(X509_get_extension_flags(sk_X509_value(all, i)) & EXFLAG_SS);
+    sk_X509_pop_free(all, X509_free);
+    ERR_clear_error();
+    return needs;
+}
+
 const char *x509_verify_member(struct span certificate, struct span chain, struct span trusted)
 {
     static const int purposes[] = { X509_PURPOSE_SSL_SERVER, X509_PURPOSE_SSL_CLIENT };

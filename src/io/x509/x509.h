@@ -58,6 +58,9 @@ struct span x509_find_cert(struct span pem, struct span fingerprint, struct aren
 /* Returns a certificate with the name and key of the CA `ca`, signed by another CA. */
 struct span x509_cross_sign(struct span ca, struct span signer, struct span signer_key,
                             struct arena *arena);
+/* True if the first certificate has pathlen:0, and so cannot sign a CA, and no certificate of the
+ * text is self-signed. */
+bool x509_needs_root(struct span chain);
 /* Verifies a certificate for use by both a TLS server and a client, as one who trusts `trusted` and
  * is shown `chain` would. Returns NULL, or the reason why it is rejected. */
 const char *x509_verify_member(struct span certificate, struct span chain, struct span trusted);

@@ -274,6 +274,11 @@ static enum err prepare_ca(struct enroll_call *c, struct new_ca *out)
                              "keys of 2048 bits or more, or P-256, P-384 or P-521, and signatures "
                              "with SHA-256 or stronger",
                              why);
+    if (x509_needs_root(ca))
+        return enroll_refuse(c, ERR_BAD_REQUEST,
+                             "this intermediate CA has pathlen:0, so it cannot be rotated without "
+                             "its root; append its issuers' certificates, up to the root, to the "
+                             "file of --ca-cert");
     c->waits = lockbox_ensure_key(c->request.call, &e);
     if (c->waits || e != ERR_OK)
         return e;
@@ -367,9 +372,15 @@ static enum err link_to_former_ca(struct enroll_call *c, const struct enroll_ca 
         why = try_ca(ca, fresh->key, &c->arena);
     if (!why)
         return ERR_OK;
+    if (x509_needs_root(ca->previous))
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                             "the present CA cannot sign another CA, and was given without its "
+                             "root. First rotate to the present CA, with its issuers' certificates "
+                             "appended to the file of --ca-cert, and run confman ca finish");
     return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                          "the present CA cannot sign the new one (%s); give a new CA that has the "
-                         "same issuer, with --ca-cert and --ca-key",
+                         "same root, with --ca-cert and --ca-key. To leave that root, first rotate "
+                         "to a CA of it that has pathlen:1 or more",
                          why);
 }
 
