@@ -184,7 +184,7 @@ class Faults(unittest.TestCase):
                                                 *(f["check"] for f in report["findings"])})
         self.cli("login", *root, status=0)
         self.n2.kill()
-        self.expect("no quorum", "No quorum: n1 reaches 1 of 3", "Writes fail")
+        self.expect("no quorum", "No quorum: n1 reaches 1 of 3", "through this member fail")
         self.expect("no quorum", "No quorum", "n2 role=voter state=down", words=["status"])
         for command in ("status", "doctor"):
             self.expect("no quorum, with a password", "No quorum",

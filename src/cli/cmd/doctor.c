@@ -44,7 +44,7 @@ static void print_report(const json_t *report)
     }
     if (problems)
         printf("\n%zu problem%s. Writes %s.\n", problems, problems == 1 ? "" : "s",
-               jsonr_get_bool(report, "writable") ? "work" : "fail");
+               jsonr_get_bool(report, "writable") ? "work" : "through this member fail");
     else if (json_array_size(gaps))
         puts("\nNo problems found, but some checks could not be made.");
     else
