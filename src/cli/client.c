@@ -256,7 +256,7 @@ static bool open_one(struct client *c, const struct options *o, const char *endp
                              .skip_verify = o->insecure_skip_verify };
     if (tls_context_open(&t, &c->tls_context, why) == ERR_OK) {
         c->tls = tls_open(c->tls_context, a.port[0] ? a.host : "localhost");
-        if (shake_hands(c, why))
+        if (shake_hands(c, why) && readiness_confirms_cluster(o, endpoint, why))
             return true;
         tls_close(c->tls);
         tls_context_close(c->tls_context);

@@ -117,7 +117,7 @@ static int confirm_member(const struct options *o, struct context *c, struct are
     struct options known = *o;
     known.endpoint = known.named_endpoint = c->endpoint;
     apply_context(&known, c);
-    c->members = connection_list_members(&known, arena);
+    c->members = connection_list_members(&known, arena).addresses;
     if (covers(c, o->endpoint, arena))
         return EXIT_DONE;
     return cli_complain(EXIT_USAGE,
@@ -343,7 +343,7 @@ static bool is_local_member(const struct options *o, const char *endpoint)
         bool hushed = cli_hush(true);
         named.endpoint = o->named_endpoint;
         arena_open(&arena, &cli_heap);
-        const char *list = connection_list_members(&named, &arena);
+        const char *list = connection_list_members(&named, &arena).addresses;
         snprintf(members, sizeof(members), "%s", strlen(list) < sizeof(members) ? list : "");
         snprintf(asked, sizeof(asked), "%s", o->named_endpoint);
         arena_close(&arena);
@@ -401,7 +401,7 @@ static void add_addresses(struct buf *list, const char *urls, bool tls, bool loc
     }
 }
 
-const char *connection_list_members(const struct options *o, struct arena *arena)
+struct member_list connection_list_members(const struct options *o, struct arena *arena)
 {
     struct options quiet = *o;
     struct buf path, list;
@@ -419,9 +419,10 @@ const char *connection_list_members(const struct options *o, struct arena *arena
     bool local = is_reached_locally(o, members);
     json_array_foreach(members, i, m)
         add_addresses(&list, jsonr_get_string(m, "client"), tls, local);
-    const char *text = arena_text(arena, buf_all(&list));
+    struct member_list found = { arena_text(arena, buf_all(&list)),
+                                 arena_text(arena, jsonr_get_text(answer, "cluster")) };
     json_decref(answer);
     buf_close(&list);
     buf_close(&path);
-    return text;
+    return found;
 }

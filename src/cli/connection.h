@@ -25,8 +25,12 @@ bool connection_forces_tls(const struct options *o); /* also for an address with
 /* False if the cluster has referred the command to an address that must not get stored
  * credentials: one without TLS, or a local one that a remote member advertises. */
 bool connection_trusts(const struct options *o, const char *endpoint);
-/* Asks the cluster for its members' addresses. Returns "" if it does not answer. */
-const char *connection_list_members(const struct options *o, struct arena *arena);
+
+struct member_list {
+    const char *addresses, *cluster; /* the second is the cluster's ID */
+};
+/* Asks the cluster for its members. The texts are empty if it does not answer. */
+struct member_list connection_list_members(const struct options *o, struct arena *arena);
 
 /* ---- logins.c ---- */
 
@@ -34,6 +38,6 @@ const char *connection_list_members(const struct options *o, struct arena *arena
  * none. */
 bool login_find(const struct options *o, const char *endpoints, struct buf *out);
 /* These print an error and return an exit status. `user` is NULL for single sign-on. */
-int login_store(const struct options *o, const char *user, const char *token, const char *members,
-                struct arena *arena);
+int login_store(const struct options *o, const char *user, const char *token,
+                struct member_list members, struct arena *arena);
 int login_forget(const struct options *o, struct arena *arena);

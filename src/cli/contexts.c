@@ -141,17 +141,19 @@ struct context *contexts_get(const struct contexts *c, const char *name, struct 
     const char *renewable = jsonr_get_string(json_object_get(c->root, "renewable"), name);
     one->login_is_renewable =
         one->user && one->password_file && one->token && strcmp(one->token, renewable) == 0;
+    const char *cluster = jsonr_get_string(json_object_get(c->root, "clusters"), name);
+    one->cluster = cluster[0] ? arena_text(arena, span_text(cluster)) : NULL;
     return one;
 }
 
-/* A NULL token removes the mark. */
-static void mark_renewable(struct contexts *c, const char *name, const char *token)
+/* Stores a context's value in a top-level object. A NULL value removes it. */
+static void set_extra(struct contexts *c, const char *object, const char *name, const char *value)
 {
-    if (token && !json_is_object(json_object_get(c->root, "renewable")))
-        json_object_set_new(c->root, "renewable", json_object());
-    json_t *all = json_object_get(c->root, "renewable");
-    if (token)
-        json_object_set_new(all, name, json_string(token));
+    if (value && !json_is_object(json_object_get(c->root, object)))
+        json_object_set_new(c->root, object, json_object());
+    json_t *all = json_object_get(c->root, object);
+    if (value)
+        json_object_set_new(all, name, json_string(value));
     else
         json_object_del(all, name);
 }
@@ -159,7 +161,8 @@ static void mark_renewable(struct contexts *c, const char *name, const char *tok
 void contexts_delete(struct contexts *c, const char *name)
 {
     json_object_del(c->all, name);
-    mark_renewable(c, name, NULL);
+    set_extra(c, "renewable", name, NULL);
+    set_extra(c, "clusters", name, NULL);
 }
 
 bool contexts_put(struct contexts *c, const struct context *one)
@@ -178,6 +181,7 @@ bool contexts_put(struct contexts *c, const struct context *one)
         json_object_set_new(stored, "timeout", json_integer(one->timeout_ms / 1000));
     if (one->insecure_skip_verify)
         json_object_set_new(stored, "insecure_skip_tls_verify", json_true());
-    mark_renewable(c, one->name, one->login_is_renewable ? one->token : NULL);
+    set_extra(c, "renewable", one->name, one->login_is_renewable ? one->token : NULL);
+    set_extra(c, "clusters", one->name, one->cluster);
     return json_object_set_new(c->all, one->name, stored) == 0 && ok;
 }

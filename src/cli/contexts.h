@@ -8,6 +8,7 @@ struct context {
     const char *name, *endpoint, *cacert, *cert, *key, *user, *password_file;
     const char *token;   /* of the login */
     const char *members; /* the addresses that the cluster listed at that login */
+    const char *cluster; /* the cluster's ID at that login */
     int64_t timeout_ms;
     bool insecure_skip_verify;
     bool login_is_renewable; /* the token is that of `user`, who has a password_file */
@@ -15,7 +16,8 @@ struct context {
 
 /* The file is {"current": NAME, "contexts": {NAME: {...}}, "renewable": {NAME: TOKEN}}. The last
  * is not a field of the context, because earlier releases refuse unknown fields there. It repeats
- * the token, so that it does not apply to a login that such a release makes later. */
+ * the token, so that it does not apply to a login that such a release makes later. For the same
+ * reason, the cluster IDs are in "clusters": {NAME: ID}. */
 struct contexts {
     struct user_file file;
     json_t *root, *all; /* `all` is the object "contexts" */

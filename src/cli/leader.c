@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 #include "cli/client.h"
+#include "cli/contexts.h"
 #include "cli/endpoints.h"
 #include "cli/message.h"
 #include "io/loop/loop.h"
@@ -46,6 +47,46 @@ void readiness_read(const struct options *o, const char *endpoint, char page[REA
 bool readiness_lacks_leader(const char *page)
 {
     return strstr(page, "\nleader: 0\n") != NULL;
+}
+
+static struct span find_cluster_id(const char *page)
+{
+    static const char label[] = "\ncluster: ";
+    const char *line = strstr(page, label), *id = line ? line + strlen(label) : "";
+    return span_of(id, strcspn(id, "\n"));
+}
+
+/* A restore gives a cluster a new ID, which its configured endpoints then report. */
+static bool is_reported_by_named_endpoint(const struct options *o, struct span id)
+{
+    char one[TCP_ADDRESS_MAX], page[READINESS_BYTES_MAX];
+    for (const char *rest = o->named_endpoint; endpoints_next(&rest, one);) {
+        readiness_read(o, one, page);
+        if (span_equal(find_cluster_id(page), id))
+            return true;
+    }
+    return false;
+}
+
+/* The CA is not enough, because a test copy or a restored cluster has the same one. */
+bool readiness_confirms_cluster(const struct options *o, const char *endpoint, char *why)
+{
+    char page[READINESS_BYTES_MAX];
+    if (!o->failover || !o->context || !o->context->cluster ||
+        !endpoints_include(o->failover, endpoint, true) ||
+        endpoints_include(o->named_endpoint, endpoint, true))
+        return true;
+    read_within(o, endpoint, o->timeout_ms, page);
+    struct span id = find_cluster_id(page);
+    if (!id.len) { /* a member of an earlier release names only its leader */
+        snprintf(why, TCP_WHY_MAX, "it does not report which cluster it belongs to");
+        return strstr(page, "\nleader: ") != NULL;
+    }
+    snprintf(why, TCP_WHY_MAX,
+             "it belongs to another cluster than context %s did at its last login; after a "
+             "restore, run confman login",
+             o->context->name);
+    return span_is(id, o->context->cluster) || is_reported_by_named_endpoint(o, id);
 }
 
 static bool names_leader(const char *page)

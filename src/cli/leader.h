@@ -14,6 +14,9 @@ enum { READINESS_BYTES_MAX = 512 };
 void readiness_read(const struct options *o, const char *endpoint, char page[READINESS_BYTES_MAX]);
 int readiness_timeout_ms(const struct options *o);
 bool readiness_lacks_leader(const char *page);
+/* False, with a reason of up to TCP_WHY_MAX bytes, if the endpoint is a fallback address of the
+ * context and does not show that it belongs to the context's cluster. */
+bool readiness_confirms_cluster(const struct options *o, const char *endpoint, char *why);
 
 /* True only if the member says so; etcd and a server that does not answer say nothing. */
 bool leader_is_missing_at(const struct options *o, const char *endpoint);

@@ -80,7 +80,7 @@ bool login_find(const struct options *o, const char *endpoints, struct buf *out)
 
 /* A NULL token logs out. */
 static int store_in_context(const struct context *used, const char *user, const char *token,
-                            const char *members, struct arena *arena)
+                            struct member_list members, struct arena *arena)
 {
     struct contexts all;
     int status = contexts_open(&all, true, arena);
@@ -91,7 +91,8 @@ static int store_in_context(const struct context *used, const char *user, const 
     } else if (c) {
         c->token = token;
         c->login_is_renewable = user && c->user && c->password_file && strcmp(user, c->user) == 0;
-        c->members = members && members[0] ? members : NULL;
+        c->members = members.addresses && members.addresses[0] ? members.addresses : NULL;
+        c->cluster = c->members ? members.cluster : NULL;
         status = contexts_put(&all, c) ? contexts_save(&all, arena)
                                        : cli_complain(EXIT_REFUSED, "the token is not UTF-8");
     }
@@ -135,15 +136,17 @@ static int store_in_sessions(const char *endpoints, const char *token, const cha
     return status;
 }
 
-int login_store(const struct options *o, const char *user, const char *token, const char *members,
-                struct arena *arena)
+int login_store(const struct options *o, const char *user, const char *token,
+                struct member_list members, struct arena *arena)
 {
     return o->context ? store_in_context(o->context, user, token, members, arena)
-                      : store_in_sessions(o->endpoint, token, members, arena);
+                      : store_in_sessions(o->endpoint, token, members.addresses, arena);
 }
 
 int login_forget(const struct options *o, struct arena *arena)
 {
-    return o->context ? store_in_context(o->context, NULL, NULL, o->context->members, arena)
-                      : store_in_sessions(o->endpoint, NULL, NULL, arena);
+    const struct context *c = o->context;
+    if (!c)
+        return store_in_sessions(o->endpoint, NULL, NULL, arena);
+    return store_in_context(c, NULL, NULL, (struct member_list){ c->members, c->cluster }, arena);
 }
