@@ -1,5 +1,7 @@
 """Recovering a cluster that `confman init` made: from a backup, and from a surviving member."""
+import json
 import os
+import pathlib
 import shutil
 import unittest
 
@@ -51,10 +53,51 @@ class Recovery(unittest.TestCase):
         self.grow(b, "c")
 
         copy = site.machine("copy")
-        copy.run("init", *copy.options(), "--restore", backup, "--seal-key", key, "--copy")
+        self.assertIn("test copy", copy.run("init", *copy.options(), "--restore", backup,
+                                            "--seal-key", key, "--copy").stdout)
         self.assertEqual(copy.start().metric("confman_test_copy"), 1)
         self.assertIn("test copy", copy.root("join-token", "create", "--region", "us",
                                              "--this-region", "eu", status=1).stderr)
+        self.assertIn(b"settings-for-copy", self.grow(copy, "d").read("confman.yaml"))
+
+    def test_a_copy_with_the_settings_of_production_leaves_it_alone(self):
+        site = self.enterContext(Site())
+        live, copy, backup = site.machine("live"), site.machine("copy"), site.folder + "/backup"
+        live.init()
+        live.start().root("snapshot", "save", backup)
+        live.root("ca", "rotate")
+        wait_until(lambda: live.json("ca", "status")["members"][0].get("signed_by") == "current",
+                   60, "the new certificate")
+        live.stop()
+        names = ("tls/ca.pem", "tls/member.pem", "audit.log")
+        before = [live.read(name) for name in names]
+        copy.dir, data = live.dir, copy.home + "/data"
+        copy.run("snapshot", "restore", backup, "--data-dir", data, "--copy")
+        own = ("--data-dir", data, "--listen", copy.endpoint, "--join", "127.0.0.1:%d" %
+               live.peer_port, "--listen-peers", "127.0.0.1:%d" % copy.peer_port,
+               "--listen-metrics", "http://127.0.0.1:%d" % copy.metrics_port)
+        copy.start(*own).run("context", "add", "copy", "--endpoint", copy.endpoint, "--cacert",
+                             live.path("tls/ca.pem"), "--user", "root")
+        copy.run("context", "use", "copy")
+        copy.root("put", "k", "v")
+        copy.root("login")
+        members = copy.root("member", "list").stdout
+        self.assertNotRegex(members, ":(%d|%d)" % (live.port, live.peer_port))
+        copy.stop()
+        self.assertEqual([live.read(name) for name in names], before)
+        self.assertIn("managed-tls-dir may belong to production", copy.log())
+
+        # A context that has learned production's address anyway does not use it.
+        path = pathlib.Path(copy.home, ".config/confman/contexts")
+        stored = json.loads(path.read_text())
+        stored["contexts"]["copy"]["members"] = live.endpoint
+        path.write_text(json.dumps(stored))
+        live.start()
+        self.assertIn("another cluster", copy.root("put", "k", "v", status=3).stderr)
+        live.root("login")
+        ids = json.loads(pathlib.Path(live.home, ".config/confman/contexts").read_text())
+        path.write_text(json.dumps(dict(stored, clusters={"copy": ids["clusters"]["live"]})))
+        copy.root("put", "k", "v")      # with production's ID, the address is a fallback
 
     def test_snapshot_restore_of_one_member_and_then_a_join(self):
         site = self.enterContext(Site())

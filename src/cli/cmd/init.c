@@ -63,7 +63,7 @@ static int report_log(const struct init *x, const char *what)
 static bool is_for_temporary_server(const char *name)
 {
     return word_is_listed("name data-dir advertise-client advertise-peer audit-log bcrypt-cost "
-                          "store-bytes-max",
+                          "store-bytes-max settings-for-copy",
                           name) ||
            strncmp(name, "seal-", 5) == 0 || strncmp(name, "managed-tls-", 12) == 0;
 }
@@ -470,6 +470,8 @@ static void print_result(const struct init *x, bool generated)
         printf("Restored %s as the member %s in %s.\nThe CA and the users are those of the "
                "backup.\n\n",
                x->backup, x->setup.name, x->setup.dir);
+        if (option_flag(x->setup.o, "copy"))
+            puts("This is a test copy, which contacts no other system.\n");
         setup_print_summary(&x->setup);
         if (x->shares.len)
             puts("The seal is in shares, so run confman seal unseal after each start.");
@@ -510,6 +512,8 @@ static int run_init(const struct options *o, struct arena *arena)
         status = setup_begin(&x.setup, o, arena);
     if (status != EXIT_DONE)
         return status;
+    if (option_flag(o, "copy"))
+        setup_set(&x.setup, "settings-for-copy", "true");
     buf_open(&x.shares, &cli_heap);
     status = build_member(&x);
     if (status == EXIT_DONE)

@@ -217,6 +217,8 @@ static int store_answer(struct join *j)
         setup_set(s, "seal-key-file", setup_path(s, "seal.key"));
         status = setup_write(s, "seal.key", ARENA_JOIN(j->arena, seal_key, SPAN("\n")));
     }
+    if (jsonr_get_bool(j->answer, "copy"))
+        setup_set(s, "settings-for-copy", "true");
     if (!json_object_get(j->answer, "region")) {
         setup_set(s, "join", list_members(j, "peer", ""));
     } else if (status == EXIT_DONE) {

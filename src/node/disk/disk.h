@@ -42,6 +42,8 @@ struct storage_options {
 /* Sets *out if dir has an identity file. A joining node must obtain its ids before storage_open
  * creates that file. Returns ERR_BAD_REQUEST if the path is too long, or ERR_IO. */
 enum err storage_check_dir_initialized(const char *dir, bool *out) MUST_CHECK;
+/* Reads the cluster id without opening the directory. Returns 0 if there is no valid identity. */
+uint64_t storage_read_cluster_id(const char *dir);
 
 /* Locks the directory and reads or creates its identity. On failure, why (STORAGE_WHY_MAX bytes)
  * says what is wrong and how to fix it. Errors: ERR_LOCKED, ERR_FORMAT, ERR_CORRUPT, ERR_DISK_FULL,

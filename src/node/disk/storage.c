@@ -277,6 +277,20 @@ enum err storage_check_dir_initialized(const char *dir, bool *out)
     return e == ERR_NOT_FOUND ? ERR_OK : e;
 }
 
+uint64_t storage_read_cluster_id(const char *dir)
+{
+    char path[PATH_BYTES], why[STORAGE_WHY_MAX];
+    struct storage s = { 0 };
+    struct file *f;
+    bool lacks;
+    int n = snprintf(path, PATH_BYTES, "%s/identity", dir);
+    if (n < 0 || n >= PATH_BYTES || file_open(path, FILE_READ, &f) != ERR_OK)
+        return 0;
+    enum err e = read_identity(&s, f, path, &lacks, why);
+    file_close(f);
+    return e == ERR_OK ? s.cluster : 0;
+}
+
 enum err storage_open(struct alloc *alloc, const struct storage_options *o, struct storage **out,
                       char *why)
 {

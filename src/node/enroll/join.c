@@ -184,6 +184,8 @@ static enum err write_seal(struct enroll_call *c)
 static void write_members(struct enroll_call *c, uint64_t replaced)
 {
     const struct cluster *cluster = replica_cluster(c->node);
+    if (node_is_copy(c->node))
+        jsonw_put_bool(&c->w, "copy", true);
     jsonw_put_array(&c->w, "members");
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
         if (m->id == replaced)

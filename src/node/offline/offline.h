@@ -7,3 +7,7 @@
 #include "node/offline/export.h"
 #include "node/offline/snapshot.h"
 #include "node/offline/takeover.h"
+
+/* If the data directory is that of a test copy, changes the settings through which it could affect
+ * production, and adds a warning for each. A second call changes nothing more. */
+void copy_isolate_settings(struct params *p);

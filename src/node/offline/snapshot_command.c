@@ -320,6 +320,8 @@ static int restore(struct machine *m, int argc, char **argv)
     if (snapshot_parse_options(&argc, argv + 2, &words, why) != ERR_OK ||
         param_read(&params, argc, argv + 2, why) != ERR_OK)
         return print_error(2, why);
+    if (words.copy && params.config_file[0] && !params.settings_for_copy)
+        params.join[0] = params.advertise_peer[0] = 0; /* they are production's */
     if (snapshot_read_any(argv[1], m, words.skip_hash, &info, why) != ERR_OK)
         return print_error(1, why);
     return snapshot_restore_from_params(m, &params, info.cluster, &words, why) == ERR_OK

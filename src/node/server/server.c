@@ -253,8 +253,9 @@ void node_close(struct node *n)
     slog(SLOG_INFO, "stopped", "revision_kept=true");
 }
 
-static bool open_log(const struct params *p, char *why)
+static bool open_log(struct params *p, char *why)
 {
+    copy_isolate_settings(p); /* before any file is opened for writing */
     int level = slog_parse_level(p->log_level);
     if (level < 0)
         snprintf(why, PARAM_WHY_MAX, "log-level must be debug, info, warn or error");
@@ -278,11 +279,14 @@ static void on_held_signal(void *context, int fd, int events)
     }
 }
 
-static int run(const struct params *p)
+static int run(struct params *p)
 {
     process_keep_memory();
     int signals = process_held_signals_open(); /* stays open until the process exits */
-    struct node *n = takeover_prepare_data_dir(p) ? node_open(p, LOG_SEGMENT_BYTES) : NULL;
+    if (!takeover_prepare_data_dir(p))
+        return 1;
+    copy_isolate_settings(p); /* a crash may have left the directory without an identity till now */
+    struct node *n = node_open(p, LOG_SEGMENT_BYTES);
     if (!n)
         return 1;
     loop_watch(n->loop, signals, LOOP_READ, on_held_signal, n);
