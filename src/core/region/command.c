@@ -146,6 +146,8 @@ static enum err do_move(struct execution *x)
      * arrived. */
     if (m.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return ERR_REGION_JOINING;
+    const struct region_rule *rule = region_find_rule(state_table(s), m.prefix);
+    struct span earlier_home = arena_copy(x->arena, regions_get_home(s->table, rule).region);
     struct region_op ops[2] = { { .kind = home ? REGION_OP_HOME : REGION_OP_HAND,
                                   .body = arena_copy(x->arena, buf_all(&s->scratch)) } };
     size_t n = 1;
@@ -155,6 +157,8 @@ static enum err do_move(struct execution *x)
     struct region_mark mark = write_record(s, group, write_next_timestamp(s), ops, n, &about);
     for (size_t i = 0; i < n; i++)
         receive_apply_home_op(s, &ops[i], mark);
+    if (m.kind == REGION_MOVE_TAKE)
+        era_start_after_loss(s, rule, earlier_home, x->now_ms);
     revocation_enforce_all(s, NULL);
     return ERR_OK;
 }
@@ -219,7 +223,12 @@ static enum err end_comparison(struct execution *x)
 {
     struct region_vector before = { 0 };
     vector_copy(&before, x->s->alloc, &x->s->groups[AUTH_GROUP].applied);
+    const struct region_table *t = state_table(x->s);
+    bool joins = regions_is_joining(x->s->table, x->c->group);
     enum err err = merge_end_comparison(x->s, x->c, x->arena);
+    for (size_t i = 0; !err && joins && i < t->n_rules; i++)
+        if (t->rules[i].group == x->c->group)
+            era_start_after_loss(x->s, &t->rules[i], SPAN_NONE, x->now_ms);
     if (!err && x->c->group == AUTH_GROUP)
         revocation_enforce_all(x->s, &before);
     region_vector_close(&before, x->s->alloc);

@@ -84,6 +84,42 @@ int64_t regions_version_era(const struct regions *r, struct span key)
     return era < ERA_MAX ? (int64_t)era : ERA_MAX;
 }
 
+/* Marks the prefix as moved by force, unless it already is. */
+static void start_eras(struct region_state *s, const struct region_rule *rule, int64_t now_ms)
+{
+    uint8_t bytes[REGION_PREFIX_MAX];
+    if (count_takeovers(s->table, marker_name(rule->prefix, bytes)))
+        return;
+    struct region_op op = era_mark_forced_move(s->table, rule->prefix, &s->out);
+    struct region_write_info about = { .time_ms = now_ms };
+    receive_apply_home_op(s, &op,
+                          write_record(s, rule->group, write_next_timestamp(s), &op, 1, &about));
+}
+
+/* True if the region was ever restored, rolled back or removed. Nobody can tell whether it lost
+ * writes then, because it may have been cut off before. */
+static bool may_have_lost_writes(const struct region_table *t, struct span name, uint32_t group)
+{
+    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
+        if (e->group == group && span_equal(e->name, name) && e->why != REGION_END_LEFT &&
+            e->why != REGION_END_RESTAMPED)
+            return true;
+    return false;
+}
+
+/* Retiring the origin has raised the epoch, so a prefix that is already marked has a new era. */
+void era_start_after_loss(struct region_state *s, const struct region_rule *rule,
+                          struct span earlier_home, int64_t now_ms)
+{
+    const struct regions *r = s->table;
+    struct region_home home = regions_get_home(r, rule);
+    if (s->rewind_rules && regions_upgraded(r) && !r->renewing && rule->kind == REGION_HOME &&
+        span_equal(home.region, regions_own_name(r)) && !home.handed.len &&
+        (may_have_lost_writes(&r->now.table, home.region, rule->group) ||
+         may_have_lost_writes(&r->now.table, earlier_home, rule->group)))
+        start_eras(s, rule, now_ms);
+}
+
 /* The switch to the new origin has raised the epoch, so neither history has used the era. */
 void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms)
 {
@@ -91,12 +127,7 @@ void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t 
     const struct region_rule *rule = e->space == REGION_KEY ? rule_with_eras(r, e->key) : NULL;
     if (!rule || !span_equal(regions_get_home(r, rule).region, regions_own_name(r)))
         return;
-    if (!regions_version_era(r, e->key)) {
-        struct region_op op = era_mark_forced_move(r, rule->prefix, &s->out);
-        struct region_write_info about = { .time_ms = now_ms };
-        receive_apply_home_op(
-            s, &op, write_record(s, rule->group, write_next_timestamp(s), &op, 1, &about));
-    }
+    start_eras(s, rule, now_ms);
     if (e->there != THERE_VALUE)
         return;
     struct kv_counts next =

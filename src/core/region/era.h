@@ -5,7 +5,8 @@
  * and later writes count on from there. Without a forced move the era is 0, and nothing jumps.
  *
  * A home that wrote after its disk was rolled back has two histories, like two homes. So it marks
- * the prefix as moved by force when it replicates those writes again. */
+ * the prefix as moved by force when it replicates those writes again. A home that may lack its own
+ * last writes, as after a restore, marks the prefix before it writes. */
 #pragma once
 #include <stdint.h>
 #include "base/span.h"

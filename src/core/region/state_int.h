@@ -325,6 +325,10 @@ void write_reissued_entry(struct region_state *s, uint8_t space, struct span key
 /* Returns the operation that records a forced move of the prefix to this region. */
 struct region_op era_mark_forced_move(const struct regions *r, struct span prefix,
                                       struct arena *arena);
+/* Starts an era if this region is the rule's home, and it or `earlier_home` (which may be empty)
+ * may have lost writes. Call in the command that lets this region write as the home. */
+void era_start_after_loss(struct region_state *s, const struct region_rule *rule,
+                          struct span earlier_home, int64_t now_ms);
 /* Moves an entry that is replicated again after a fork into a new era, if this is its home. */
 void era_renumber_forked_write(struct region_state *s, struct entry *e, int64_t now_ms);
 

@@ -129,6 +129,55 @@ static void versions_after_rollback_of_home(void)
     }
 }
 
+/* The home's last writes reach nobody, and it is restored. In the second round its takeover is lost
+ * with them, and in the third it is removed and comes back from the backup. */
+static void versions_after_restore_of_home(void)
+{
+    static const char *const keys[] = { CONFIG, "h/k", "g/k" };
+    federate(3);
+    for (int round = 0; round < 3; round++) {
+        struct numbers used = { 0 };
+        int home = round;
+        HOLDS(round != 2 || !share(C, "g/", REGION_HOME));
+        settle();
+        write_unique(round == 1 ? A : home, keys[round], &used);
+        settle();
+        site_backup(home);
+        for (int i = A; i <= C; i++)
+            world.links[home][i].slow = true;
+        HOLDS(round != 1 || !move_home(A, "h/", B));
+        UNTIL(region_place(site_table(home), span_text(keys[round])).may == REGION_WRITABLE);
+        write_unique(home, keys[round], &used);
+        isolate(home);
+        HOLDS(round != 2 || !remove_region(A, C, true));
+        run(1000);
+        site_set_back(home, true);
+        heal();
+        run(3000);
+        HOLDS(round != 2 || !change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+        settle();
+        write_unique(home, keys[round], &used);
+    }
+}
+
+static void rejoined_writes_are_not_lost(void)
+{
+    federate(3);
+    world.links[C][A].slow = world.links[C][B].slow = true;
+    int write = put(C, "r/k");
+    run(2000);
+    isolate(C);
+    HOLDS(!remove_region(A, C, true));
+    run(1000);
+    HOLDS(region_sync_get_peer_status(world.sites[A].sync, site_name(C)).lost == 1);
+    heal();
+    UNTIL(regions_removal_reason(site_table(C)));
+    HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    settle();
+    HOLDS(has_conflict(C, write, "expelled") &&
+          !region_sync_get_peer_status(world.sites[A].sync, site_name(C)).lost);
+}
+
 static void versions_after_deletion_and_split(void)
 {
     struct numbers used = { 0 };
@@ -611,6 +660,8 @@ const struct directed directed_homes[] = {
     CASE(versions_without_force),
     CASE(versions_after_forced_moves),
     CASE(versions_after_rollback_of_home),
+    CASE(versions_after_restore_of_home),
+    CASE(rejoined_writes_are_not_lost),
     CASE(versions_after_deletion_and_split),
     CASE(old_home_revokes),
     CASE(new_home_revokes),
