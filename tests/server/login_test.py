@@ -730,14 +730,14 @@ class FarListener(unittest.TestCase):
                                 grpc.ssl_channel_credentials(f.read()))
             door().user("root", "root", role="root")
             node.stop()
-            self.assertIn("not a loopback address", start(*secure))
+            self.assertIn("not a loopback address, so it needs authentication", start(*secure))
             self.assertIsNone(start(*secure, "--allow-insecure-listen"))
             node.start()
             door().auth("AuthEnable", pb.AuthEnableRequest())
             node.kill()     # it stands in the log alone
             self.assertIsNone(start(*secure))
             self.assertIsNone(start(*secure))   # and now in the checkpoint
-            self.assertIn("not a loopback address", start())
+            self.assertRegex(start(), r"not a loopback address, so it needs TLS \(.*//\); or")
             node.start()
             again = door()
             again.auth("AuthDisable", pb.AuthDisableRequest(), again.login("root", "root"))

@@ -128,12 +128,18 @@ static bool check_public_listener(const struct node *n, const char *text, bool t
     *asks = tls && !certificates && users && !p->allow_insecure_listen;
     if (tls && (certificates || users))
         return true;
-    if (!p->allow_insecure_listen)
-        return log_failure(
-            "listen: not a loopback address, and nobody is asked who it is; give "
-            "cert-file and key-file, and trusted-ca-file, initial-root-password-file or, first, "
-            "`confman auth enable` on a loopback address; or allow-insecure-listen",
-            text);
+    if (!p->allow_insecure_listen) {
+        char message[400];
+        snprintf(message, sizeof(message),
+                 "listen: not a loopback address, so it needs %s%s%s; or set allow-insecure-listen",
+                 tls ? "" : "TLS (give cert-file and key-file, and do not use http://)",
+                 tls || certificates || users ? "" : " and ",
+                 certificates || users
+                     ? ""
+                     : "authentication (give initial-root-password-file or trusted-ca-file, or "
+                       "first run `confman auth enable` on a loopback address)");
+        return log_failure(message, text);
+    }
     slog(SLOG_WARN, "serving client traffic insecurely; this is strongly discouraged!",
          "address=%s", slog_quote(text));
     return true;
