@@ -385,7 +385,7 @@ static bool parse_json(struct source *s, struct span text, struct jdoc **out)
 static bool parse_hcl(struct source *s, struct jdoc **out)
 {
     char why[HCL_WHY_MAX];
-    json_t *places = json_object(), *root = hcl_parse_with_places(s->text, places, why);
+    json_t *places = json_object(), *root = hcl_parse_with_places(s->text, places, s->r.arena, why);
     struct buf b;
     int skip = 0;
     bool ok = root != NULL;

@@ -7,7 +7,9 @@ struct reader {
     struct span text;
     size_t at;
     const char *why;
-    json_t *places; /* may be NULL */
+    json_t *places;        /* may be NULL */
+    struct arena *arena;   /* NULL if strings have JSON's syntax */
+    size_t unclosed_until; /* An interpolation is not closed on the line that ends here. */
 };
 
 enum { PLACE_KEY_BYTES = 300 };
@@ -99,14 +101,99 @@ static json_t *read_bare_value(struct reader *r)
     return json_integer((json_int_t)value);
 }
 
+#define BAD_STRING "a string is not closed, is not UTF-8, or has a bad escape"
+
+/* Appends a byte of a JSON string at out[n], unless out is NULL. Returns the new length. */
+static size_t put_byte(char *out, size_t n, unsigned byte, bool escapes)
+{
+    char text[8] = { (char)byte };
+    size_t len = 1;
+    if (escapes && (byte < ' ' || byte == '"' || byte == '\\'))
+        len = (size_t)snprintf(text, sizeof(text), "\\u%04x", byte);
+    if (out)
+        memcpy(out + n, text, len);
+    return n + len;
+}
+
+/* Returns the length of the "${...}" that comes next and ends on its line, or 0. */
+static size_t measure_interpolation(struct reader *r)
+{
+    size_t at = r->at + 1, depth = 0;
+    if (r->at < r->unclosed_until || !next_is(r, "${"))
+        return 0;
+    for (; at < r->text.len && r->text.data[at] != '\n'; at++) {
+        depth += r->text.data[at] == '{';
+        if (r->text.data[at] == '}' && --depth == 0)
+            return at + 1 - r->at;
+    }
+    r->unclosed_until = at;
+    return 0;
+}
+
+/* Decodes an escape that JSON lacks, and sets *len. Returns its length in the text, or 0. */
+static size_t decode_escape(struct span s, uint8_t bytes[4], size_t *len)
+{
+    if (s.len < 2 || s.data[0] != '\\')
+        return 0;
+    uint8_t kind = s.data[1];
+    uint64_t value = 0;
+    *len = 1;
+    if (kind == 'a' || kind == 'v') {
+        bytes[0] = kind == 'a' ? '\a' : '\v';
+        return 2;
+    }
+    size_t end = kind == 'U' ? 10 : 4, base = kind == 'U' || kind == 'x' ? 16 : 8;
+    for (size_t i = base == 8 ? 1 : 2; i < end; i++) {
+        int digit = i < s.len ? hex_digit_value(s.data[i]) : -1;
+        if (digit < 0 || (size_t)digit >= base)
+            return 0;
+        value = value * base + (size_t)digit;
+    }
+    if (value > (kind == 'U' ? 0x10ffff : 0xff))
+        return 0;
+    bytes[0] = (uint8_t)value;
+    if (kind == 'U')
+        *len = utf8_encode((uint32_t)value, bytes);
+    return *len ? end : 0;
+}
+
+/* Reads a string and writes it in JSON's syntax, unless out is NULL. Returns the length. As in HCL,
+ * the text of an interpolation is kept as it is. */
+static size_t convert_string(struct reader *r, char *out)
+{
+    size_t n = put_byte(out, 0, r->text.data[r->at++], false);
+    while (r->at < r->text.len && !memchr("\"\n", r->text.data[r->at], 2)) {
+        struct span rest = span_from(r->text, r->at);
+        uint8_t bytes[4];
+        size_t len = 0, used = decode_escape(rest, bytes, &len);
+        struct span part =
+            used ? span_of(bytes, len) : span_of(rest.data, measure_interpolation(r));
+        bool json_escape = !used && rest.data[0] == '\\';
+        if (!part.len)
+            part = span_of(rest.data, json_escape && rest.len > 1 ? 2 : 1);
+        for (size_t i = 0; i < part.len; i++)
+            n = put_byte(out, n, part.data[i], !json_escape);
+        r->at += used ? used : part.len;
+    }
+    return next_is(r, "\"") ? put_byte(out, n, r->text.data[r->at++], false) : n;
+}
+
+static json_t *read_full_string(struct reader *r)
+{
+    struct reader copy = *r;
+    char *text = arena_alloc(r->arena, convert_string(&copy, NULL));
+    return read_literal(r, span_of(text, convert_string(r, text)), BAD_STRING);
+}
+
 static json_t *read_string(struct reader *r)
 {
+    if (r->arena)
+        return read_full_string(r);
     size_t start = r->at++;
     while (r->at < r->text.len && !memchr("\"\n", r->text.data[r->at], 2))
         r->at += next_is(r, "\\") && r->at + 1 < r->text.len ? 2 : 1;
     r->at += next_is(r, "\"");
-    return read_literal(r, span_of(r->text.data + start, r->at - start),
-                        "a string is not closed, is not UTF-8, or has a bad escape");
+    return read_literal(r, span_of(r->text.data + start, r->at - start), BAD_STRING);
 }
 
 static json_t *read_heredoc(struct reader *r)
@@ -219,13 +306,14 @@ static json_t *read_body(struct reader *r, int depth)
 
 json_t *hcl_parse_to_json(struct span text, char *why)
 {
-    return hcl_parse_with_places(text, NULL, why);
+    return hcl_parse_with_places(text, NULL, NULL, why);
 }
 
-json_t *hcl_parse_with_places(struct span text, json_t *places, char *why)
+json_t *hcl_parse_with_places(struct span text, json_t *places, struct arena *arena, char *why)
 {
     struct reader r = { .text = span_from(text, span_starts(text, SPAN("\xef\xbb\xbf")) ? 3 : 0),
-                        .places = places };
+                        .places = places,
+                        .arena = arena };
     json_t *root;
     size_t line = 1;
     snprintf(why, HCL_WHY_MAX, "too large");

@@ -5,6 +5,7 @@
  * the same name become a list, as in HCL's own JSON form: `path "a" { x = 1 }` is {"path": [{"a":
  * {"x": 1}}]}. Pure. */
 #pragma once
+#include "base/arena.h"
 #include "wire/json/json.h"
 
 enum { HCL_DEPTH_MAX = 32, HCL_WHY_MAX = JSONR_WHY_MAX };
@@ -13,8 +14,10 @@ enum { HCL_DEPTH_MAX = 32, HCL_WHY_MAX = JSONR_WHY_MAX };
  * line and reason to why (HCL_WHY_MAX bytes). */
 json_t *hcl_parse_to_json(struct span text, char *why);
 
-/* The same, and records in the object `places` where the names and objects stand in the text. */
-json_t *hcl_parse_with_places(struct span text, json_t *places, char *why);
+/* The same, and records in the object `places` where the names and objects stand in the text.
+ * With an arena, strings may also have HCL's escapes, such as \x41, and quotes inside "${}".
+ * Policies keep JSON's strings, because members of every release must read them alike. */
+json_t *hcl_parse_with_places(struct span text, json_t *places, struct arena *arena, char *why);
 /* Returns an offset in the line of an object's member, or of its opening brace if name is "". The
  * offset does not count a byte order mark, and is 0 if it is unknown. */
 size_t hcl_find_place(const json_t *places, const json_t *object, const char *name);
