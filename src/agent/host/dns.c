@@ -10,7 +10,10 @@ enum {
     /* How often DNS returns to the followed member. If that is silent, queries are delayed. */
     DNS_FOLLOW_MS = 10000,
     DNS_FLAG_RESPONSE = 0x80,
+    DNS_FLAG_AUTHORITATIVE = 0x04,
     DNS_FLAG_TRUNCATED = 0x02,
+    DNS_FLAG_RECURSION = 0x80, /* in the second byte of the flags */
+    DNS_FLAGS_RD_CD = 0x0110,
     DNS_CODE_MASK = 15,
 };
 
@@ -70,7 +73,7 @@ static bool take_message(struct span in, struct span *out)
 static bool has_question(const struct dns_query *q, struct span reply)
 {
     struct span name = q->question.name;
-    if (reply.len < DNS_QUESTION_AT + name.len)
+    if (reply.len < DNS_QUESTION_AT + name.len + 4)
         return false;
     for (size_t i = 0; i < name.len; i++)
         if (http_lower(reply.data[DNS_QUESTION_AT + i]) != http_lower(name.data[i]))
@@ -78,7 +81,7 @@ static bool has_question(const struct dns_query *q, struct span reply)
     return true;
 }
 
-/* A cached reply gets the name as this client spelled it, which resolvers compare. */
+/* The reply gets the name as this client spelled it, which resolvers compare. */
 static void respond(struct dns_query *q, struct span reply)
 {
     struct buf datagram, *out = q->client ? &q->client->out : &datagram;
@@ -117,13 +120,30 @@ static bool find_cached(struct dns_query *q, struct span *reply)
     return true;
 }
 
+/* The reply may have been made for a client with other EDNS settings, so its records are copied
+ * into a response with this client's size limit and OPT record. */
+static struct span adapt_reply(struct dns_query *q, struct span reply)
+{
+    size_t limit = q->client ? DNS_TCP_BYTES : q->question.offered;
+    struct dns_answer answer;
+    if (limit > reply.len + DNS_UDP_BYTES)
+        limit = reply.len + DNS_UDP_BYTES;
+    dns_begin_response(&answer, &q->question, arena_alloc(&q->arena, limit), limit);
+    enum dns_code code = dns_copy_reply(&answer, reply);
+    answer.cut = answer.cut || (reply.data[2] & DNS_FLAG_TRUNCATED);
+    answer.authoritative = reply.data[2] & DNS_FLAG_AUTHORITATIVE;
+    answer.recursion = reply.data[3] & DNS_FLAG_RECURSION;
+    answer.scope = q->question.subnet.len ? q->question.subnet.data[2] : 0; /* the whole prefix */
+    return span_of(answer.data, dns_finish_response(&answer, code));
+}
+
 static bool respond_from_cache(struct dns_query *q)
 {
     struct span reply;
     if (!find_cached(q, &reply))
         return false;
     q->agent->metrics.cached_answers++;
-    respond(q, reply);
+    respond(q, adapt_reply(q, reply));
     return true;
 }
 
@@ -225,14 +245,14 @@ static void attempt(struct dns_query *q)
     agent_set_timer(a, &q->timer, last ? DNS_LAST_ATTEMPT_MS : DNS_ATTEMPT_MS, on_timeout, q);
 }
 
-/* Holds everything that a member's reply depends on. */
+/* Holds everything that a member's reply depends on, except what adapt_reply adjusts. */
 static struct span key_of(struct dns_query *q, bool tcp)
 {
     const struct dns_question *d = &q->question;
     struct buf b;
     buf_open(&b, &cli_heap);
-    buf_format(&b, "dns %d %u %u %u %d %d %zu ", tcp, d->flags, d->type, d->class, d->edns,
-               d->dnssec, d->offered);
+    buf_format(&b, "dns %d %d %u %u %d ", tcp, d->flags & DNS_FLAGS_RD_CD, d->type, d->class,
+               d->dnssec);
     buf_sized(&b, d->subnet);
     for (size_t i = 0; i < d->name.len; i++)
         buf_u8(&b, http_lower(d->name.data[i]));
