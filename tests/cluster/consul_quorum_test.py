@@ -1,11 +1,14 @@
 """Consul's keys and sessions need a quorum; stale reads and the catalog do not."""
 import contextlib
+import os
+import signal
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from lib.agent import Agent
 from lib.cluster import Cluster
 from lib.node import free_port, wait_until
 from lib.web import curl
@@ -43,6 +46,29 @@ class QuorumTest(unittest.TestCase):
             for path in ("kv/a?stale", blocking + "&stale&wait=10ms", "session/list?stale",
                          "catalog/services", "health/service/consul", "event/list"):
                 self.assertEqual(ask(path).status, 200, path)
+            self.check_an_agent(cluster, alone, ask)
+
+    def check_an_agent(self, cluster, alone, ask):
+        """It starts, stops and restarts without a quorum, and completes its node afterwards."""
+        def passing(*ids):
+            wait_until(lambda: ids == tuple(
+                e["Service"]["ID"] for e in ask("health/service/web?passing").json), 30, str(ids))
+
+        agent = Agent("127.0.0.1:%d" % alone.consul_port, files={id + ".json": {"service": {
+            "name": "web", "id": id, "check": {"ttl": "1h", "status": "passing"}}} for id in "abc"})
+        with contextlib.closing(agent):
+            agent.start().stop()
+            self.assertEqual(ask("catalog/service/web").json, [])
+            agent.start()
+            passing("a", "b", "c")
+            agent.stop(signal.SIGKILL)
+            os.remove(os.path.join(agent.definitions, "a.json"))
+            agent.start().must("PUT", "agent/check/fail/service:b")
+            passing("c")
+            next(m for m in cluster.members.values() if m is not alone).start()
+            wait_until(lambda: ask("catalog/node/host-a").json["Node"]["Address"], 30, "an address")
+            passing("c")
+            self.assertNotIn("in use", agent.log())
 
     @pytest.mark.soak
     def test_the_index_rises_when_a_client_leaves_provisional_writes_behind(self):

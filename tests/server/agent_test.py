@@ -13,6 +13,7 @@ import threading
 import unittest
 
 import consul
+import dns.flags
 import dns.message
 import dns.rcode
 
@@ -132,7 +133,7 @@ class DefinitionsTest(AgentTest):
                 name = "web"
                 port = 80
                 tags = ["v1"]
-                meta { version = "7" }
+                meta { version = "\\x37", sh = "${A:-"\\t"}\\t\\101\\U000000e9" }
                 weights { passing = 3, warning = 2 }
                 check {
                     http = "http://localhost:%d/moved"
@@ -147,7 +148,8 @@ class DefinitionsTest(AgentTest):
         self.assertIn("500", self.checks()["service:web-1"]["Output"])
         found, = self.must("GET", "health/service/web?node-meta=rack:r1")
         self.assertEqual([found["Service"][k] for k in ("Address", "Tags", "Meta", "Weights")],
-                         ["192.0.2.7", ["v1"], {"version": "7"}, {"Passing": 3, "Warning": 2}])
+                         ["192.0.2.7", ["v1"], {"version": "7", "sh": '${A:-"\\t"}\tA\xe9'},
+                          {"Passing": 3, "Warning": 2}])
 
     def test_the_status_counts_if_the_body_does_not_end(self):
         server = self.serve(Health)
@@ -624,6 +626,8 @@ class ProxyTest(AgentTest):
         for tcp in (False, True):
             for name in names:
                 self.assertEqual(addresses(ask(port, name.upper(), tcp=tcp)), ["127.0.0.1"])
+        answer = ask(port, names[0], use_edns=0, flags=dns.flags.RD | dns.flags.AD)
+        self.assertEqual((addresses(answer), answer.edns), (["127.0.0.1"], 0))
         self.assertEqual(ask(port, "shop.service.consul").rcode(), dns.rcode.SERVFAIL)
         agent.must("PUT", "agent/check/fail/service:shop")
         self.assertEqual(agent.call("PUT", "agent/service/register", {"Name": "new"})[0], 500)
@@ -806,6 +810,25 @@ class ProxyTest(AgentTest):
         self.assertRegex(new.queries[0], r"&wait=2\d{5}ms$")
         self.assertEqual(addresses(ask(port, "web.service.consul")), ["127.0.0.1"])
         agent.wait_for_log("member 127.0.0.1:%d has no quorum" % old.server_port)
+
+    def test_a_blocking_query_outlasts_a_failure_of_each_member(self):
+        held = []
+
+        class Breaks(Forwarder):
+            def do_GET(self):
+                if "index=" not in self.path or len(held) == 2:
+                    return super().do_GET()
+                held.append(self.path)
+                beats = agent.metric("heartbeats_total")
+                wait_until(lambda: agent.metric("heartbeats_total") > beats, SECONDS, "a heartbeat")
+
+        members = [self.serve(Breaks), self.serve(Breaks)]
+        for member in members:
+            member.member_port = self.node.consul_port
+        agent = self.agent(args=["--heartbeat-ttl", "5s", "--servers",
+                                 ",".join("127.0.0.1:%d" % m.server_port for m in members)])
+        self.must("PUT", "kv/a", b"1")
+        self.assertEqual(agent.call("GET", "kv/a?raw&index=1"), (200, "1"))
 
     def test_http_on_one_connection(self):
         agent = self.agent(files=WEB)

@@ -181,6 +181,15 @@ static size_t count_idle(const struct agent *a)
     return n;
 }
 
+/* A blocking query can outlast several failures. While the cluster answers heartbeats, the earlier
+ * ones do not count against it. */
+static void forget_failures(struct agent *a)
+{
+    for (struct member_connection *c = a->connections; c; c = c->next)
+        if (c->exchange && c->exchange->wait_end_ms > loop_now_ms(a->loop))
+            c->exchange->tried = 0;
+}
+
 static void deliver(struct member_connection *c, const struct http1_response *r)
 {
     struct exchange *x = c->exchange;
@@ -198,6 +207,11 @@ static void deliver(struct member_connection *c, const struct http1_response *r)
         sync_compare_in(a, 0);
     }
     a->reachable = true;
+    struct span quorum = http1_response_header(r, CONSUL_QUORUM_HEADER);
+    if (quorum.len && (x == &a->sync.heartbeat || x == &a->sync.exchange))
+        a->sync.lacks_quorum = span_is(quorum, "false");
+    if (x == &a->sync.heartbeat)
+        forget_failures(a);
     exchange_cancel(x);
     x->done(x, r);
     buf_close(&in);

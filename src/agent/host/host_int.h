@@ -246,8 +246,12 @@ struct agent_sync {
     struct loop_timer wake, compare, beat;
     enum sync_step step; /* of the comparison with the cluster that is under way */
     bool node_unsent;
-    bool node_refused; /* The last comparison failed for a reason that time does not cure. */
-    int lock_fd;       /* keeps other agents of this host off the node; may be -1 */
+    /* The node's address and metadata are written with catalog/register, which needs a quorum. */
+    bool record_unsent;
+    uint64_t old_address; /* hash of the address that the node had when it was last seen dead */
+    bool lacks_quorum;    /* according to the last answer to `exchange` or `heartbeat` */
+    bool node_refused;    /* The last comparison failed for a reason that time does not cure. */
+    int lock_fd;          /* keeps other agents of this host off the node; may be -1 */
     uint64_t lock_key;
     uint64_t marks_version; /* Rises with each update of the marks, to date cached answers. */
     bool renamed;           /* A file has renamed a service since the last comparison began. */
@@ -256,6 +260,8 @@ struct agent_sync {
     enum consul_definition_kind kind; /* of the entry in flight */
     struct span id;
     bool removes;
+    bool ambiguous;     /* A 404 for the removal in flight may stand for a refusal. */
+    bool keeps_node;    /* The agent stops, and cannot deregister the node. */
     bool leaving, left; /* `leaving`: the maintenance state was read for the last time */
     bool warned;        /* that the agent's token cannot read services */
     char why[1024];     /* of the last failure */

@@ -1,7 +1,10 @@
 /* Keeps the cluster's catalog equal to the agent's entries, and sends the host's heartbeat.
  *
  * A comparison registers the node if necessary, lists what the cluster has of it, and marks the
- * entries that differ. Those are then sent, one at a time. Heartbeats do not wait for that. */
+ * entries that differ. Those are then sent, one at a time. Heartbeats do not wait for that.
+ *
+ * Members accept writes to agent/ without a quorum, but not those to catalog/. The latter are
+ * therefore postponed or replaced while there is none, so that they hold up nothing else. */
 #include <stdio.h>
 #include "agent/host/host_int.h"
 #include "base/format.h"
@@ -111,10 +114,13 @@ static void on_heartbeat(struct exchange *x, const struct http1_response *r)
     if (span_is(quorum, "false"))
         exchange_on_no_quorum(a, x->server);
     /* A member without a quorum cannot pass heartbeats to the leader, and its state gets old. */
-    if (r->status == 200 && span_is(quorum, "true"))
+    if (r->status == 200 && span_is(quorum, "true")) {
+        if (a->no_quorum || a->sync.record_unsent)
+            sync_compare_in(a, 0);
         exchange_on_quorum(a, x->server);
-    else
+    } else {
         servers_pass_over(&a->servers, x->server);
+    }
     a->sync.node_unsent = a->sync.node_unsent || write_is_unknown(r);
     if (r->status != 200)
         sync_compare_in(a, 0);
@@ -200,8 +206,15 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
     if (!span_equal(a->datacenter, datacenter))
         a->datacenter = arena_copy(a->arena, datacenter);
     a->sync.node_unsent = a->sync.node_unsent || !alive;
+    if (!alive)
+        a->sync.old_address = hash_bytes(address, 0);
     if (same || !alive)
         return NULL;
+    /* A node that was registered without a quorum has no address yet, or still its old one. */
+    if (!address.len || (a->sync.record_unsent && a->sync.old_address == hash_bytes(address, 0))) {
+        a->sync.record_unsent = true;
+        return NULL;
+    }
     a->joined = false;
     a->sync.node_unsent = true;
     return arena_format(&a->sync.arena,
@@ -318,10 +331,14 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
         !http1_response_header(r, CONSUL_QUORUM_HEADER).len)
         return "the server is not a confman member of cluster version 14 or later";
     if (s->step == STEP_ALIVE) {
-        AGENT_LOG("node \"%.*s\" is registered at %s", SPAN_ARG(a->node), a->address);
+        AGENT_LOG("node \"%.*s\" is registered at %s%s", SPAN_ARG(a->node), a->address,
+                  s->record_unsent ? "; its address and metadata are updated once there is a quorum"
+                                   : "");
         s->node_unsent = false;
         a->joined = true;
     }
+    if (s->step == STEP_NODE)
+        s->record_unsent = false;
     if (s->step >= STEP_NODE && s->step <= STEP_ALIVE)
         return NULL;
     const struct jdoc *doc = read_body(a, r, s->step == STEP_LOCK || s->step == STEP_MAINTENANCE);
@@ -343,12 +360,23 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
     return NULL;
 }
 
+static enum sync_step step_after(struct agent_sync *s)
+{
+    if (s->step == STEP_MAINTENANCE) {
+        s->record_unsent = s->record_unsent || s->node_unsent;
+        if (s->record_unsent && !s->lacks_quorum)
+            return STEP_NODE;
+    }
+    if (s->step == STEP_MAINTENANCE || s->step == STEP_NODE)
+        return s->node_unsent ? STEP_HOST_CHECK : STEP_SERVICES;
+    return s->step + 1;
+}
+
 static void on_step(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
     struct agent_sync *s = &a->sync;
-    enum sync_step next =
-        s->step == STEP_MAINTENANCE && !s->node_unsent ? STEP_SERVICES : s->step + 1;
+    enum sync_step next = step_after(s);
     const char *why = r && r->status == 200 ? take_step_response(a, r, &next) : reason_of(a, x, r);
     if (why && r && strncmp(why, s->why, sizeof(s->why) - 1) != 0)
         AGENT_LOG("cannot register node \"%.*s\": %s", SPAN_ARG(a->node), why);
@@ -429,6 +457,15 @@ static bool retries_removal(struct agent_entry *e, const struct http1_response *
     return true;
 }
 
+/* Returns true if the removal is left to a later comparison, which may have a quorum. */
+static bool postpones_removal(struct agent_entry *e, const struct http1_response *r)
+{
+    if (!e || !r || !e->gone || !e->agent->sync.ambiguous || r->status != 404)
+        return false;
+    e->refused = true;
+    return true;
+}
+
 static void record_outcome(struct agent_entry *e, bool done, bool answered)
 {
     e->refused = e->complained = !done && answered;
@@ -444,7 +481,7 @@ static void on_entry_sent(struct exchange *x, const struct http1_response *r)
     struct agent_entry *e = entry_get_any(a, a->sync.kind, a->sync.id);
     bool done = r && (r->status == 200 || (r->status == 404 && a->sync.removes));
     sync_wake(a);
-    if (retries_removal(e, r))
+    if (postpones_removal(e, r) || retries_removal(e, r))
         return;
     if (!done) {
         a->sync.paused = !r;
@@ -568,6 +605,7 @@ static void send_entry(struct agent_entry *e)
     a->sync.kind = e->is.kind;
     a->sync.id = arena_copy(&a->sync.arena, e->is.id);
     a->sync.removes = e->gone;
+    a->sync.ambiguous = e->foreign && a->sync.lacks_quorum;
     if (e->list_due && !e->gone) {
         send_list(e);
         return;
@@ -575,7 +613,7 @@ static void send_entry(struct agent_entry *e)
     if (e->is.kind == CONSUL_IS_MAINTENANCE) {
         path = sync_maintenance_path(a, e->is.service_id, true,
                                      utf8_truncate(e->is.check.notes, RESTORED_REASON_MAX));
-    } else if (e->foreign) {
+    } else if (e->foreign && !a->sync.ambiguous) {
         path = SPAN("catalog/deregister");
         body = removal_body(e);
     } else if (e->gone) {
@@ -626,10 +664,27 @@ static void on_left(struct exchange *x, const struct http1_response *r)
     else if (maintenance_is_in_cluster(a))
         AGENT_LOG("node \"%.*s\" stays in the catalog as critical, to keep its maintenance state",
                   SPAN_ARG(a->node));
+    else if (a->sync.keeps_node)
+        AGENT_LOG("node \"%.*s\" stays in the catalog as critical, because removing it needs a "
+                  "quorum",
+                  SPAN_ARG(a->node));
     else
         AGENT_LOG("node \"%.*s\" is deregistered, with its services and sessions",
                   SPAN_ARG(a->node));
     loop_stop(a->loop);
+}
+
+/* The quorum may have been lost since the last answer. */
+static void on_node_removed(struct exchange *x, const struct http1_response *r)
+{
+    struct agent *a = x->context;
+    if (!r || r->status < 500) {
+        on_left(x, r);
+        return;
+    }
+    a->sync.keeps_node = true;
+    a->sync.left = false;
+    sync_wake(a);
 }
 
 static void on_last_checks(struct exchange *x, const struct http1_response *r)
@@ -668,10 +723,11 @@ static struct agent_entry *next_to_leave(const struct agent *a, bool node_stays)
     return NULL;
 }
 
-/* Deregistration ends maintenance, so whatever is in maintenance stays, on a critical node. */
+/* Deregistration ends maintenance, so whatever is in maintenance stays, on a critical node. The
+ * node also stays if there is no quorum. */
 static void leave(struct agent *a)
 {
-    bool stays = maintenance_is_in_cluster(a);
+    bool stays = maintenance_is_in_cluster(a) || a->sync.lacks_quorum || a->sync.keeps_node;
     struct agent_entry *e = a->reachable ? next_to_leave(a, stays) : NULL;
     if (!a->joined) {
         a->sync.left = true;
@@ -686,8 +742,9 @@ static void leave(struct agent *a)
         send_entry(e);
     } else {
         a->sync.left = true;
+        a->sync.keeps_node = stays;
         sync_send(a, "PUT", stays ? SPAN(ALIVE_PATH) : SPAN("catalog/deregister"), a->token,
-                  stays ? SPAN(LEFT_BODY) : node_body(a, false), on_left);
+                  stays ? SPAN(LEFT_BODY) : node_body(a, false), stays ? on_left : on_node_removed);
     }
 }
 
