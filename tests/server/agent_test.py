@@ -637,6 +637,24 @@ class ProxyTest(AgentTest):
         self.wait_for_services("shop")
         self.wait_for_checks({"service:shop": "critical"})
 
+    def test_a_cached_dns_answer_fits_each_client(self):
+        port = free_both()
+        agent = self.agent(args=["--dns-servers", "127.0.0.1:%d" % self.dns_port,
+                                 "--listen-dns", "127.0.0.1:%d" % port], files={
+            "web.json": {"services": [{"name": "web", "id": str(i), "tags": ["v1"],
+                                       "address": "127.0.1.%d" % i} for i in range(40)]}})
+
+        def summary(name, **options):
+            answer = ask(port, name + ".service.consul", **options)
+            return len(addresses(answer)), bool(answer.flags & dns.flags.TC)
+
+        wait_until(lambda: summary("web", use_edns=0) == (40, False), SECONDS, "all addresses")
+        self.assertEqual([summary("web"), summary("v1.web", tcp=True)], [(29, True), (40, False)])
+        self.lose_the_member(agent)
+        for name in ("web", "v1.web"):
+            self.assertEqual([summary(name), summary(name, use_edns=0), summary(name, tcp=True)],
+                             [(29, True), (40, False), (40, False)], name)
+
     def test_a_cut_off_agent_waits_for_only_one_dns_server(self):
         handlers, port = [EmptyDns, socketserver.BaseRequestHandler], free_both()
         servers = [self.serve(lambda *args: handlers.pop()(*args), socketserver.UDPServer)

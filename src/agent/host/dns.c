@@ -24,7 +24,7 @@ struct dns_query {
     struct udp_sender sender;
     struct arena arena;
     struct span message;
-    struct span key, other_key; /* in the cache, for this transport and for the other one */
+    struct span key, truncated_key; /* in the cache, for a complete and for a truncated reply */
     struct dns_question question;
     uint16_t id; /* that the member sees */
     size_t server, tried;
@@ -106,17 +106,17 @@ static void respond_with_code(struct dns_query *q, enum dns_code code)
     respond(q, span_of(bytes, dns_finish_response(&answer, code)));
 }
 
-/* Finds the newest reply. One that came over the other transport must be complete, and must fit. */
+/* A truncated reply is always newer than the complete one, but is of no use over TCP. It must not
+ * hide the complete one from a UDP client with a higher size limit. */
 static bool find_cached(struct dns_query *q, struct span *reply)
 {
-    struct span other;
-    int64_t age_ms, other_age_ms;
+    struct span truncated;
+    int64_t age_ms;
     bool found = agent_cache_get(q->agent, q->key, reply, &age_ms);
-    if (!agent_cache_get(q->agent, q->other_key, &other, &other_age_ms) ||
-        (other.data[2] & DNS_FLAG_TRUNCATED) || (!q->client && other.len > q->question.offered))
+    if (q->client || !agent_cache_get(q->agent, q->truncated_key, &truncated, &age_ms))
         return found;
-    if (!found || other_age_ms < age_ms)
-        *reply = other;
+    if (!found || reply->len <= truncated.len || reply->len > q->question.offered)
+        *reply = truncated;
     return true;
 }
 
@@ -124,13 +124,16 @@ static bool find_cached(struct dns_query *q, struct span *reply)
  * into a response with this client's size limit and OPT record. */
 static struct span adapt_reply(struct dns_query *q, struct span reply)
 {
-    size_t limit = q->client ? DNS_TCP_BYTES : q->question.offered;
+    size_t limit = q->client ? DNS_TCP_BYTES : UDP_OUT_BYTES;
     struct dns_answer answer;
+    if (!q->client && limit > q->question.offered)
+        limit = q->question.offered;
     if (limit > reply.len + DNS_UDP_BYTES)
         limit = reply.len + DNS_UDP_BYTES;
     dns_begin_response(&answer, &q->question, arena_alloc(&q->arena, limit), limit);
     enum dns_code code = dns_copy_reply(&answer, reply);
-    answer.cut = answer.cut || (reply.data[2] & DNS_FLAG_TRUNCATED);
+    /* Resolvers discard a response over TCP that is marked as truncated. */
+    answer.cut = !q->client && (answer.cut || (reply.data[2] & DNS_FLAG_TRUNCATED));
     answer.authoritative = reply.data[2] & DNS_FLAG_AUTHORITATIVE;
     answer.recursion = reply.data[3] & DNS_FLAG_RECURSION;
     answer.scope = q->question.subnet.len ? q->question.subnet.data[2] : 0; /* the whole prefix */
@@ -208,9 +211,10 @@ static void on_reply(struct dns_query *q, struct span reply)
         return;
     }
     bool keeps = (code == DNS_OK || code == DNS_NXDOMAIN) && has_question(q, reply);
-    agent_cache_put(q->agent, q->key, keeps ? reply : SPAN_NONE);
-    if (!keeps)
-        agent_cache_put(q->agent, q->other_key, SPAN_NONE);
+    bool truncated = keeps && (reply.data[2] & DNS_FLAG_TRUNCATED);
+    agent_cache_put(q->agent, q->truncated_key, truncated ? reply : SPAN_NONE);
+    if (!truncated)
+        agent_cache_put(q->agent, q->key, keeps ? reply : SPAN_NONE);
     respond(q, reply);
 }
 
@@ -246,12 +250,12 @@ static void attempt(struct dns_query *q)
 }
 
 /* Holds everything that a member's reply depends on, except what adapt_reply adjusts. */
-static struct span key_of(struct dns_query *q, bool tcp)
+static struct span key_of(struct dns_query *q, bool truncated)
 {
     const struct dns_question *d = &q->question;
     struct buf b;
     buf_open(&b, &cli_heap);
-    buf_format(&b, "dns %d %d %u %u %d ", tcp, d->flags & DNS_FLAGS_RD_CD, d->type, d->class,
+    buf_format(&b, "dns %d %d %u %u %d ", truncated, d->flags & DNS_FLAGS_RD_CD, d->type, d->class,
                d->dnssec);
     buf_sized(&b, d->subnet);
     for (size_t i = 0; i < d->name.len; i++)
@@ -287,8 +291,8 @@ static void start(struct dns_query *q)
         respond_with_code(q, q->question.code);
         return;
     }
-    q->key = key_of(q, q->client != NULL);
-    q->other_key = key_of(q, !q->client);
+    q->key = key_of(q, false);
+    q->truncated_key = key_of(q, true);
     if (!a->reachable && respond_from_cache(q))
         return;
     if (a->n_queries <= AGENT_CLIENTS_MAX) {
