@@ -98,12 +98,21 @@ class Restore(unittest.TestCase):
 
         restore_and_start(a, b, stale)
         for m in (a, b, stale):
+            m.id = m.status().header.member_id
+        added = cluster.join_member(4)      # The second restore does not know this member.
+        added.wait_ready()
+        for m in (a, b, stale, added):
             m.kill()
         a.wipe()
         b.wipe()
         restore_and_start(a, b)
         stale.start()
         wait_until(lambda: all("reason=wiped" in m.log() for m in (a, b)), SECONDS, "refusals")
+        for _ in range(5):      # It is called back only if that is quicker than its hanging up.
+            calls = added.log().count("it began with")
+            added.start()
+            wait_until(lambda: added.log().count("it began with") > calls, SECONDS, "its call")
+            added.kill()
         confman("put", "still", "running", "--endpoint", a.endpoint)
         stale.kill()
         stale.wipe()

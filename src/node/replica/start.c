@@ -26,9 +26,9 @@ static bool must_yield(const struct node *n, uint64_t id, unsigned reason)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
     const struct member *other = cluster_find_member(n, id);
-    if (!self || !other || self->info.incarnation != n->state.replica->incarnation)
+    if (!self || self->info.incarnation != n->state.replica->incarnation)
         return true;
-    return (reason == PEER_REFUSED_REMOVED && other->info.incarnation) ||
+    return (reason == PEER_REFUSED_REMOVED && other && other->info.incarnation) ||
            peers_refusing_count(n, reason) > n->state.replica->cluster.n / 2;
 }
 
