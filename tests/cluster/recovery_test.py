@@ -104,6 +104,8 @@ class Recovery(unittest.TestCase):
             at = ("--endpoints", etcd.endpoint)
             etcdctl(*at, "put", "saved", "yes")
             # etcd 3.4 does not store its applied index after these.
+            etcd.stop()
+            etcd.start()
             etcdctl(*at, "compact", "2")
             etcdctl(*at, "del", "absent")
             etcdctl(*at, "lease", "grant", "600")

@@ -7,6 +7,7 @@
 
 enum { RECORD_METADATA = 1, RECORD_ENTRY, RECORD_STATE, RECORD_CRC, RECORD_SNAPSHOT };
 enum { ENTRY_NORMAL = 0, ENTRY_CONF_CHANGE = 1 };
+enum { FIELD_V2 = 2 };
 
 /* Returns true for the fields of etcdserverpb.InternalRaftRequest that can change keys, leases,
  * users or roles. Without a compaction (7) or a lease checkpoint (11), history and leases only last
@@ -28,6 +29,10 @@ static struct etcdfile_entry describe(const struct pb_wal_entry *e)
     while (rest.len) {
         if (!pb_next(&rest, &field))
             return (struct etcdfile_entry){ e->index, ETCDFILE_UNKNOWN, SPAN_NONE };
+        /* etcd logs its own v2 requests, such as at each start, as a bare etcdserverpb.Request,
+         * whose later fields mean something else. Both messages have field 2 only for v2. */
+        if (field.tag >> 3 == FIELD_V2)
+            break;
         if (can_change_data(field.tag >> 3))
             return (struct etcdfile_entry){ e->index, field.tag >> 3,
                                             (field.tag & 7) == 2 ? field.bytes : SPAN_NONE };

@@ -196,8 +196,7 @@ enum err etcd_dir_read_log(const char *dir, const struct machine *m, uint64_t in
             "ends at %llu. Start etcd itself on this directory, with etcd's --force-new-cluster if "
             "its quorum is lost for good, and run `etcdctl snapshot save FILE`. Then stop etcd, "
             "run `etcdutl snapshot restore FILE --data-dir NEW` (etcdctl in etcd 3.4), and repeat "
-            "this "
-            "command with NEW in place of this directory",
+            "this command with NEW in place of this directory",
             dir, (unsigned long long)missing, (unsigned long long)index);
         e = ERR_BAD_REQUEST;
     }
