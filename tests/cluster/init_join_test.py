@@ -388,6 +388,9 @@ class OwnKeys(unittest.TestCase):
         a.start()
         for name in ("seal-key-file", "oidc-ca-file"):
             self.assertIn("/absent", b.join(token, "--set", name + "=/absent", status=2).stderr)
+        site.machine("later").join(
+            a.token(), "--set", "seal-key-file=/run/credentials/confman.service/seal.key",
+            "--set", "reference-vault-token-file=/absent")
         b.join(token, "--set", "seal-key-file=" + seal)
         self.assertEqual(glob.glob(site.folder + "/*/member/seal.key"), [])
         wait_until(lambda: a.metric("confman_certificate_renewals_total"), 30, "a renewal")

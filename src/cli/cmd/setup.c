@@ -202,13 +202,23 @@ static bool names_path(const char *name)
            word_is_listed("audit-log seal-command seal-key-file-previous sinks", name);
 }
 
+/* True for a file that may appear later: the server reads it at each use, or systemd provides it
+ * only while the service runs. */
+static bool may_appear_later(const char *name, const char *path)
+{
+    return word_is_listed("reference-vault-token-file seal-transit-token-file "
+                          "seal-transit-secret-id-file",
+                          name) ||
+           span_starts(span_text(path), SPAN("/run/credentials/"));
+}
+
 /* The server reads these files at its start, when a join token is already used. */
 static int check_input_file(const char *name, const char *path)
 {
     char why[CIPHER_WHY_MAX];
     uint8_t key[CIPHER_KEY];
     const char *last = strrchr(name, '-');
-    if (!path[0] || path[0] == '~')
+    if (!path[0] || path[0] == '~' || may_appear_later(name, path))
         return EXIT_DONE;
     if (word_is_listed("seal-key-file seal-key-file-previous", name)) {
         enum err e = cipher_key_file(path, key, why);
