@@ -81,6 +81,18 @@ class Copy(unittest.TestCase):
             self.assertIn("test copy", attempt(verb, "--endpoint", copy.endpoint).stdout)
             self.assertNotIn("test copy", attempt(verb, "--endpoint", live.endpoint).stdout)
 
+    def test_a_copy_takes_its_peer_addresses_from_the_command_line(self):
+        live = self.enterContext(Node())
+        settings = live.folder + "/production.yaml"
+        write_private(settings, "name: a\ninitial-cluster: a=127.0.0.1:1,b=127.0.0.1:2\n")
+        restore = ("snapshot", "restore", save(live, "backup.snap"), "--copy", "--config-file",
+                   settings, "--data-dir")
+        self.assertIn("production's members", attempt(*restore, live.folder + "/no").stderr)
+        self.assertIn("of 2", confman(*restore, live.folder + "/own", "--settings-for-copy"))
+        copy, peer = Node(), "127.0.0.1:%d" % free_port()
+        confman(*restore, copy.data, "--initial-cluster=", "--advertise-peer", peer)
+        self.assertIn(peer, ask(self.enterContext(copy), "member", "list"))
+
     def test_a_copy_of_a_region_calls_no_other_region(self):
         peers = ["127.0.0.1:%d" % free_port() for _ in range(3)]
         eu, us = (self.enterContext(Node(args=["--listen-peers", p])) for p in peers[:2])

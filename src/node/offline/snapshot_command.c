@@ -306,6 +306,28 @@ enum err snapshot_restore_from_params(struct machine *m, struct params *p, uint6
     return e;
 }
 
+static bool is_given(int argc, char **argv, const char *option)
+{
+    const char *value;
+    for (int i = 0; i < argc; i++)
+        if (is_option(argv[i], option, &value))
+            return true;
+    return false;
+}
+
+/* A copy takes its peer addresses only from the command line, because its settings file may be
+ * production's. Returns false if that file lists members: leaving them out would split a copy. */
+static bool drop_production_peers(struct params *p, int argc, char **argv)
+{
+    if (!p->config_file[0] || p->settings_for_copy)
+        return true;
+    if (!is_given(argc, argv, "--join"))
+        p->join[0] = 0;
+    if (!is_given(argc, argv, "--advertise-peer"))
+        p->advertise_peer[0] = 0;
+    return !p->initial_cluster[0] || is_given(argc, argv, "--initial-cluster");
+}
+
 static int restore(struct machine *m, int argc, char **argv)
 {
     static struct params params;
@@ -320,8 +342,10 @@ static int restore(struct machine *m, int argc, char **argv)
     if (snapshot_parse_options(&argc, argv + 2, &words, why) != ERR_OK ||
         param_read(&params, argc, argv + 2, why) != ERR_OK)
         return print_error(2, why);
-    if (words.copy && params.config_file[0] && !params.settings_for_copy)
-        params.join[0] = params.advertise_peer[0] = 0; /* they are production's */
+    if (words.copy && !drop_production_peers(&params, argc, argv + 2))
+        return print_error(2, "initial-cluster in the settings may list production's members. Give "
+                              "the copy's with --initial-cluster (empty for one member), or add "
+                              "--settings-for-copy if all settings are the copy's own");
     if (snapshot_read_any(argv[1], m, words.skip_hash, &info, why) != ERR_OK)
         return print_error(1, why);
     return snapshot_restore_from_params(m, &params, info.cluster, &words, why) == ERR_OK
