@@ -131,6 +131,8 @@ bool sync_lookup_chain(const struct region_sync *y, uint32_t group, uint64_t ori
         *out = row->chain;
     else if (number > applied)
         *out = number == row->ahead.number ? row->ahead.chain : 0;
+    else if (number >= row->first_hashed && number - row->first_hashed < row->hashes.n)
+        *out = row->hashes.items[number - row->first_hashed];
     else if (!y->io.chain(y->io.context, group, origin, number, out))
         *out = 0;
     return *out != 0;
@@ -144,13 +146,33 @@ bool sync_chain_differs(const struct region_sync *y, uint32_t group, uint64_t or
            chain != tail.chain;
 }
 
+/* True if no hash can prove that a peer's record `number` of our stream is really ours. */
+static bool own_record_is_unverified(const struct region_sync *y, uint32_t group, uint64_t number)
+{
+    const struct region_state *s = *y->state;
+    uint64_t own = s->table->origin, chain;
+    return number > region_vector_get(&s->groups[group].stable, own) &&
+           !sync_lookup_chain(y, group, own, number, &chain);
+}
+
+/* Only this region can notice that its disk was rolled back. So a position in its own stream that
+ * it cannot verify counts as a fork, which renew.c resolves as BRANCH_UNKNOWN. */
+static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_t origin,
+                            struct tail tail)
+{
+    const struct region_state *s = *y->state;
+    return sync_chain_differs(y, group, origin, tail) ||
+           (s->rewind_rules && origin == s->table->origin && !s->table->renewing &&
+            tail.number < region_vector_get(&s->groups[group].applied, origin) &&
+            own_record_is_unverified(y, group, tail.number));
+}
+
 uint64_t sync_find_fork(const struct region_sync *y, uint32_t group, const struct heads *heads)
 {
     uint64_t origin = 0, own = (*y->state)->table->origin;
     for (const struct head *h = heads->items; h < heads->items + heads->n && origin != own; h++)
-        if (sync_chain_differs(y, group, h->origin, h->applied) ||
-            (h->ahead.number > h->applied.number &&
-             sync_chain_differs(y, group, h->origin, h->ahead)))
+        if (may_have_forked(y, group, h->origin, h->applied) ||
+            (h->ahead.number > h->applied.number && may_have_forked(y, group, h->origin, h->ahead)))
             origin = h->origin;
     return origin;
 }
@@ -297,16 +319,6 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
 
 /* ---- the stable vector: records that every region has ---- */
 
-/* True if this member cannot check that the peer's last record of our stream is really ours. */
-static bool own_position_is_unverified(const struct region_sync *y, uint32_t group,
-                                       const struct heads *h)
-{
-    const struct region_state *s = *y->state;
-    uint64_t own = s->table->origin, number = region_vector_get(&h->applied, own), chain;
-    return number > region_vector_get(&s->groups[group].stable, own) &&
-           !sync_lookup_chain(y, group, own, number, &chain);
-}
-
 /* A heartbeat may overtake the records that it reports, so its positions count only once those
  * records are applied here. One of the records could be an older write to a key whose tombstone the
  * heartbeat would allow us to drop. */
@@ -319,7 +331,8 @@ static void count_pending_heads(struct region_sync *y, struct peer_group *g, uin
     bool good =
         stream_positions_read(buf_all(&g->waiting), &arena, &h) && h.epoch == state_table(s)->epoch;
     bool arrived = good && state_has_applied_vector(s, group, &h.applied);
-    if (arrived && !sync_find_fork(y, group, &h) && !own_position_is_unverified(y, group, &h)) {
+    if (arrived && !sync_find_fork(y, group, &h) &&
+        !own_record_is_unverified(y, group, region_vector_get(&h.applied, s->table->origin))) {
         vector_copy(&g->counted, y->alloc, &h.applied);
         g->counted_epoch = h.epoch;
     }

@@ -1,6 +1,21 @@
 /* Saves and loads the replication state in a checkpoint (docs/internals/formats/disk.md). */
 #include "core/region/state_int.h"
 
+/* Writes nothing below cluster version 17, which keeps no such hashes. */
+static void save_own_hashes(const struct region_state *s, struct buf *out)
+{
+    for (size_t i = 0; i < s->rows.n; i++) {
+        const struct row *row = &s->rows.items[i];
+        if (!row->hashes.n)
+            continue;
+        buf_varint(out, i);
+        buf_varint(out, row->first_hashed);
+        buf_varint(out, row->hashes.n);
+        for (size_t j = 0; j < row->hashes.n; j++)
+            buf_u64(out, row->hashes.items[j]);
+    }
+}
+
 struct region_pin *region_state_save(struct region_state *s, struct buf *out)
 {
     regions_save(s->table, out);
@@ -36,6 +51,7 @@ struct region_pin *region_state_save(struct region_state *s, struct buf *out)
         buf_varint(out, (uint64_t)m->revision);
         buf_varint(out, (uint64_t)m->at_ms);
     }
+    save_own_hashes(s, out);
     return pin_open(s, 0);
 }
 
@@ -79,6 +95,18 @@ static void load_row(struct region_state *s, struct take *in)
     VEC_PUSH(&s->rows, s->alloc, row);
 }
 
+static void load_own_hashes(struct region_state *s, struct take *in)
+{
+    uint64_t index = take_number(in);
+    in->bad = in->bad || index >= s->rows.n || s->rows.items[index].hashes.n;
+    if (in->bad)
+        return;
+    struct row *row = &s->rows.items[index];
+    row->first_hashed = take_number(in);
+    for (size_t n = take_count(in, OWN_HASHES_MAX, sizeof(uint64_t)); n > 0; n--)
+        VEC_PUSH(&row->hashes, s->alloc, take_id(in));
+}
+
 enum err region_state_load(struct region_state *s, struct span *bytes)
 {
     enum err err = regions_load(s->table, bytes);
@@ -106,6 +134,8 @@ enum err region_state_load(struct region_state *s, struct span *bytes)
         int64_t revision = (int64_t)take_number(&in);
         state_remember_request(s, id, revision, (int64_t)take_number(&in));
     }
+    while (in.rest.len && !in.bad)
+        load_own_hashes(s, &in);
     arena_reset(&s->out);
     *bytes = in.rest;
     return in.bad ? ERR_CORRUPT : ERR_OK;

@@ -31,8 +31,10 @@ void region_state_close(struct region_state *s)
         kv_unpin(s->kv);
     }
     non_kv_items_close(s);
-    for (size_t i = 0; i < s->rows.n; i++)
+    for (size_t i = 0; i < s->rows.n; i++) {
         region_vector_close(&s->rows.items[i].seen, s->alloc);
+        VEC_CLOSE(&s->rows.items[i].hashes, s->alloc);
+    }
     for (struct group *g = s->groups; g <= s->groups + REGION_GROUPS_MAX; g++) {
         region_vector_close(&g->applied, s->alloc);
         region_vector_close(&g->stable, s->alloc);
@@ -124,6 +126,29 @@ uint32_t state_add_stream(struct region_state *s, uint32_t group, uint64_t origi
     return (uint32_t)s->rows.n - 1;
 }
 
+/* The oldest hashes are kept, because a region that is cut off stays near the stable vector. */
+void state_keep_own_hash(struct region_state *s, struct row *row, uint64_t number)
+{
+    if (!row->hashes.n)
+        row->first_hashed = number;
+    if (row->hashes.n < OWN_HASHES_MAX && row->first_hashed + row->hashes.n == number)
+        VEC_PUSH(&row->hashes, s->alloc, row->chain);
+}
+
+static void drop_own_hashes(struct region_state *s, struct row *row, uint64_t stable)
+{
+    if (!row || stable < row->first_hashed)
+        return;
+    uint64_t n = stable - row->first_hashed + 1;
+    if (n >= row->hashes.n) {
+        VEC_CLOSE(&row->hashes, s->alloc);
+        return;
+    }
+    row->hashes.n -= n;
+    row->first_hashed += n;
+    memmove(row->hashes.items, row->hashes.items + n, row->hashes.n * sizeof(uint64_t));
+}
+
 bool state_in_group(const struct region_state *s, uint32_t group)
 {
     return s && region_in_group(state_table(s), regions_own_name(s->table), group);
@@ -148,9 +173,13 @@ void state_advance_stable_vector(struct region_state *s, uint32_t group,
                                  const struct region_vector *v)
 {
     struct group *g = &s->groups[group];
-    for (size_t i = 0; i < v->n; i++)
-        if (v->items[i].number > region_vector_get(&g->stable, v->items[i].origin))
-            region_vector_set(&g->stable, s->alloc, v->items[i].origin, v->items[i].number);
+    for (size_t i = 0; i < v->n; i++) {
+        struct region_dot dot = v->items[i];
+        if (dot.number <= region_vector_get(&g->stable, dot.origin))
+            continue;
+        region_vector_set(&g->stable, s->alloc, dot.origin, dot.number);
+        drop_own_hashes(s, state_find_stream(s, group, dot.origin), dot.number);
+    }
     g->unswept = true;
 }
 

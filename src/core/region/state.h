@@ -36,7 +36,8 @@ void region_set_vault_rules(struct region_state *s, bool enabled);
 /* Enables the rules that members below MACHINE_LEVEL_REWINDS lack. A home that wrote after its disk
  * was rolled back renumbers those writes, and one that may have lost writes starts an era (era.h).
  * A discarded deletion is a conflict if the value may come back. Tombstones are held while a region
- * is removed (extra.c). Call before each region_execute_command. */
+ * is removed (extra.c). The chain hashes of unconfirmed own records are kept, and a missing one
+ * counts as a fork (beat.c). Call before each command that may write shared keys. */
 void region_set_rewind_rules(struct region_state *s, bool enabled);
 
 struct region_done {

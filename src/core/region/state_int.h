@@ -12,6 +12,7 @@ enum {
     NUMBER_BITS = 48,
     ROW_BITS = 16,
     ROWS_MAX = 1 << ROW_BITS,
+    OWN_HASHES_MAX = 1 << 16,
     AUTH_GROUP = 1, /* the replication group that carries users and roles */
     AUTH_LIST = 0,  /* index in `groups` of the list of users and roles; no real group has id 0 */
 };
@@ -46,6 +47,10 @@ struct row {
     uint64_t cut;      /* records after this number were discarded, if `fate` is nonzero */
     /* The newest record whose tombstones this region has dropped, if `fate` is zero. */
     uint64_t forgotten;
+    /* The chain hashes of this region's own records that are not stable yet, from the record
+     * `first_hashed` on. They reveal a rolled-back disk even if the outbox is lost. */
+    VEC(uint64_t) hashes;
+    uint64_t first_hashed;
     uint32_t group;
     uint8_t fate;
 };
@@ -138,6 +143,8 @@ struct region_state {
 struct row *state_find_stream(const struct region_state *s, uint32_t group, uint64_t origin);
 /* Returns the index of the writer's replication state in s->rows, adding a row if needed. */
 uint32_t state_add_stream(struct region_state *s, uint32_t group, uint64_t origin);
+/* Keeps row->chain as the hash of this region's record `number`, if there is room for it. */
+void state_keep_own_hash(struct region_state *s, struct row *row, uint64_t number);
 /* True if this region is a member of the replication group. */
 bool state_in_group(const struct region_state *s, uint32_t group);
 /* True if all records that v names are applied here, except those that are permanently lost. */

@@ -168,7 +168,7 @@ bool sync_chain_differs(const struct region_sync *y, uint32_t group, uint64_t or
                         struct tail tail);
 /*
  * Returns the id of a writer whose history in `h` has a different hash from ours, or 0. This
- * region's own id is preferred.
+ * region's own id is preferred, and is also returned if the hash that would tell is lost.
  */
 uint64_t sync_find_fork(const struct region_sync *y, uint32_t group, const struct heads *h);
 /* True if this region can serve the group to a region that is catching up. */

@@ -24,6 +24,8 @@ void write_advance_stream(struct region_state *s, uint32_t group, uint64_t origi
                                       arena_copy(&s->out, bytes) };
     VEC_PUSH(&s->written, s->alloc, written);
     row->chain = region_chain_extend(row->chain, bytes);
+    if (s->rewind_rules && origin == s->table->origin)
+        state_keep_own_hash(s, row, r->number);
     for (size_t i = 0; i < r->deps.n; i++)
         region_vector_set(&row->seen, s->alloc, r->deps.items[i].origin, r->deps.items[i].number);
     region_vector_set(&s->groups[group].applied, s->alloc, origin, r->number);

@@ -1,5 +1,6 @@
 /* Directed cases for rolled-back disks, lost comparison sources, restamps and repairs. */
 #include <stdio.h>
+#include "core/region/state_int.h"
 #include "sim.h"
 
 static struct kv_version *stored(int i, const char *key)
@@ -12,6 +13,15 @@ static int put_numbered(int i, const char *prefix, int number)
     char key[32];
     snprintf(key, sizeof(key), "%s%d", prefix, number);
     return put(i, key);
+}
+
+/* As if the outbox was lost after more than OWN_HASHES_MAX unconfirmed writes. */
+static void lose_all_hashes(int i)
+{
+    struct region_state *s = site_state(i);
+    world.sites[i].disk.n_streams = 0;
+    for (size_t row = 0; row < s->rows.n; row++)
+        VEC_CLOSE(&s->rows.items[row].hashes, s->alloc);
 }
 
 /* ---- a removed region whose disk is rolled back ---- */
@@ -34,7 +44,7 @@ static void removed_and_set_back(int writes, bool keeps_hashes)
     for (int i = 0; i < writes; i++)
         put_numbered(C, "r/after", i);
     if (!keeps_hashes)
-        world.sites[C].disk.n_streams = 0;
+        lose_all_hashes(C);
     settle();
     HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
     settle();
@@ -125,23 +135,6 @@ static void removed_with_a_transfer(void)
                    &world.scratch, &page));
     HOLDS(page.n == 1 && !region_conflict_decode(kv_value(page.items[0]), &world.scratch, &c));
     HOLDS(span_is(c.value, "{\"give\":4,\"to\":\"a\"}"));
-}
-
-/* No hash shows the fork, so B takes A's new records for the continuation of those that it has. */
-static void fork_without_hashes(void)
-{
-    federate(2);
-    site_backup(A);
-    int before = put(A, "r/before");
-    UNTIL(shown(B, "r/before") == before);
-    isolate(A);
-    site_set_back(A, false);
-    for (int i = 0; i < 3; i++)
-        put_numbered(A, "r/after", i);
-    world.sites[A].disk.n_streams = 0;
-    settle();
-    HOLDS(has_conflict(B, before, NULL));
-    region_sync_schedule_repair(world.sites[A].sync, SPAN_NONE);
 }
 
 /* ---- one recovery after another ---- */
@@ -339,10 +332,82 @@ static void fork_noticed_and_hashes_lost(void)
     int reused = put(C, "r/reused"), beyond = put(C, "r/beyond");
     mend(A, C);
     UNTIL(regions_proposed_table(site_table(C)));
-    world.sites[C].disk.n_streams = 0;
+    lose_all_hashes(C);
     settle();
     HOLDS(shown(A, "r/before") == before && shown(A, "r/beyond") == beyond);
     HOLDS(has_conflict(C, reused, "expelled"));
+}
+
+/* C is cut off and overtakes the records that the others have. Then all outboxes are lost. */
+static void outboxes_lost(bool set_back, bool own_hashes)
+{
+    world.typed = true;
+    federate(3);
+    site_backup(C);
+    world.links[A][C].delay_ms = world.links[B][C].delay_ms = 900;
+    add(C, 1);
+    int before = put(C, "r/before");
+    UNTIL(shown(A, "r/before") == before && shown(B, "r/before") == before);
+    if (set_back)
+        settle();
+    isolate(C);
+    if (set_back)
+        site_set_back(C, false);
+    int reused = put(C, "r/reused");
+    add(C, 2);
+    int beyond = put(C, "r/beyond");
+    site_restart(C);
+    for (int i = A; i <= C; i++)
+        world.sites[i].disk.n_streams = 0;
+    if (!own_hashes)
+        lose_all_hashes(C);
+    world.branched = set_back || !own_hashes;
+    settle();
+    HOLDS(shown(C, "r/before") == before && shown(A, "r/beyond") == beyond);
+    HOLDS(shown(A, "r/reused") == reused || has_conflict(C, reused, "expelled"));
+}
+
+static void fork_without_outboxes(void)
+{
+    outboxes_lost(true, true);
+}
+
+static void fork_without_hashes(void)
+{
+    outboxes_lost(true, false);
+}
+
+static void no_fork_without_outboxes(void)
+{
+    outboxes_lost(false, true);
+    HOLDS(!conflicts(C).n && !strcmp(typed_shown(A, REGION_TYPE_COUNTER), "3"));
+}
+
+static void no_fork_without_hashes(void)
+{
+    outboxes_lost(false, false);
+}
+
+/* B takes C's new records, which A passes on, for the continuation of those that it has. */
+static void fork_behind_a_third_region(void)
+{
+    federate(3);
+    site_backup(C);
+    isolate(A);
+    int before = put(C, "r/before");
+    UNTIL(shown(B, "r/before") == before);
+    isolate(B);
+    site_set_back(C, false);
+    put(C, "r/reused");
+    int beyond = put(C, "r/beyond");
+    mend(A, C);
+    UNTIL(shown(A, "r/beyond") == beyond);
+    world.sites[A].disk.n_streams = 0;
+    mend(A, B);
+    UNTIL(shown(B, "r/beyond") == beyond);
+    settle();
+    HOLDS(has_conflict(B, before, NULL));
+    region_sync_schedule_repair(world.sites[A].sync, SPAN_NONE);
 }
 
 /* ---- the source of a comparison is lost ---- */
@@ -504,7 +569,6 @@ const struct directed directed_repair[] = {
     CASE(set_back_and_ahead),
     CASE(set_back_without_hashes),
     CASE(removed_with_a_transfer),
-    CASE(fork_without_hashes),
     CASE(removed_with_unstable_writes),
     CASE(restored_while_removed),
     CASE(restored_to_before_a_removal),
@@ -516,6 +580,11 @@ const struct directed directed_repair[] = {
     CASE(fork_known_to_the_second_region),
     CASE(fork_known_to_no_region),
     CASE(fork_noticed_and_hashes_lost),
+    CASE(fork_without_outboxes),
+    CASE(fork_without_hashes),
+    CASE(no_fork_without_outboxes),
+    CASE(no_fork_without_hashes),
+    CASE(fork_behind_a_third_region),
     CASE(source_lost_without_history),
     CASE(source_lost_after_an_older_record),
     CASE(restamp_after_all_clocks_were_ahead),
