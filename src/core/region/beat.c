@@ -279,17 +279,6 @@ void region_sync_set_rtt(struct region_sync *y, struct span region, int64_t rtt_
         p->rtt_ms = rtt_ms;
 }
 
-/* True if the region was removed and came back with its disks. It has then kept the records that
- * the others lack as conflicts. */
-static bool has_rejoined(const struct region_table *t, const struct region_ended *e)
-{
-    int at = region_find(t, e->name);
-    bool back = at >= 0 && table_origins_same_region(t->regions[at].origin, e->origin);
-    for (const struct region_ended *later = e + 1; later < t->ended + t->n_ended; later++)
-        back |= later->origin != e->origin && table_origins_same_region(later->origin, e->origin);
-    return back && e->why <= REGION_END_EXPELLED;
-}
-
 struct region_peer_status region_sync_get_peer_status(const struct region_sync *y,
                                                       struct span region)
 {
@@ -311,7 +300,11 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
         uint64_t wrote = region_vector_get(&p->groups[e->group].wrote, e->origin);
         /* Records discarded after a fork were written again under a new writer id, so they are not
          * lost. */
-        if (!e->rewinds && wrote > e->last && !has_rejoined(state_table(s), e))
+        if (e->rewinds || wrote <= e->last)
+            continue;
+        if (e->why <= REGION_END_EXPELLED)
+            out.left_behind += wrote - e->last;
+        else
             out.lost += wrote - e->last;
     }
     return out;

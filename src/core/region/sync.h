@@ -120,6 +120,10 @@ struct region_peer_status {
     bool drained;     /* true if the peer region refuses writes */
     bool other_seal;  /* the peer has a different seal key */
     uint64_t lost;    /* records that the peer wrote and that no remaining region received */
+    /* Such records from before the peer's removal, which `lost` does not count. They become its
+     * conflicts if it rejoins with its disks. Other regions cannot tell that from a rejoin with a
+     * backup, so the count stays. */
+    uint64_t left_behind;
 };
 struct region_peer_status region_sync_get_peer_status(const struct region_sync *y,
                                                       struct span region);

@@ -123,21 +123,21 @@ static void check_outbound(struct region *r, const struct remote *x)
                      x->error[0] ? x->error : "no response");
 }
 
-static void check_lost(struct region *r, struct remote *x, uint64_t lost, bool removed)
+static void check_lost(struct region *r, struct remote *x, const struct region_peer_status *s)
 {
-    if (lost > x->lost)
+    if (s->lost + s->left_behind > x->lost)
         x->lost_ms = region_now_ms(r);
-    x->lost = lost;
-    if (!lost || !recent(r, x->lost_ms))
+    x->lost = s->lost + s->left_behind;
+    if (!recent(r, x->lost_ms))
         return;
-    if (removed)
+    if (s->left_behind)
         alarms_raise(r, TROUBLE_LEFT_BEHIND, x->name,
                      "At least %llu writes of %s were not replicated before its removal",
-                     (unsigned long long)lost, x->channel.name);
-    else
+                     (unsigned long long)s->left_behind, x->channel.name);
+    if (s->lost)
         alarms_raise(r, TROUBLE_LOST, x->name,
                      "At least %llu writes of %s reached no other region and are lost",
-                     (unsigned long long)lost, x->channel.name);
+                     (unsigned long long)s->lost, x->channel.name);
 }
 
 static void check_remote(struct region *r, struct remote *x)
@@ -146,9 +146,8 @@ static void check_remote(struct region *r, struct remote *x)
     const char *name = x->channel.name;
     int64_t silent_ms = region_now_ms(r) - x->heard_ms;
     const struct remote *via = forwarded_find_relay(r, x->name, 0);
-    bool removed = region_find(region_active_table(r), x->name) < 0;
-    check_lost(r, x, s.lost, removed);
-    if (removed)
+    check_lost(r, x, &s);
+    if (region_find(region_active_table(r), x->name) < 0)
         return;
     if (x->refusal && x->refusal != FEED_REFUSED_NOT_READY)
         alarms_raise(r, TROUBLE_REFUSED, x->name, "%s refuses this region (%s)", name, x->error);

@@ -160,22 +160,23 @@ static void versions_after_restore_of_home(void)
     }
 }
 
-static void rejoined_writes_are_not_lost(void)
+static void rejoin_from_a_backup_keeps_the_alarm(void)
 {
     federate(3);
+    site_backup(C);
     world.links[C][A].slow = world.links[C][B].slow = true;
     int write = put(C, "r/k");
     run(2000);
     isolate(C);
     HOLDS(!remove_region(A, C, true));
     run(1000);
-    HOLDS(region_sync_get_peer_status(world.sites[A].sync, site_name(C)).lost == 1);
+    site_set_back(C, true);
     heal();
     UNTIL(regions_removal_reason(site_table(C)));
     HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
     settle();
-    HOLDS(has_conflict(C, write, "expelled") &&
-          !region_sync_get_peer_status(world.sites[A].sync, site_name(C)).lost);
+    struct region_peer_status s = region_sync_get_peer_status(world.sites[A].sync, site_name(C));
+    HOLDS(!has_conflict(C, write, NULL) && s.left_behind == 1 && !s.lost);
 }
 
 static void versions_after_deletion_and_split(void)
@@ -661,7 +662,7 @@ const struct directed directed_homes[] = {
     CASE(versions_after_forced_moves),
     CASE(versions_after_rollback_of_home),
     CASE(versions_after_restore_of_home),
-    CASE(rejoined_writes_are_not_lost),
+    CASE(rejoin_from_a_backup_keeps_the_alarm),
     CASE(versions_after_deletion_and_split),
     CASE(old_home_revokes),
     CASE(new_home_revokes),
