@@ -131,8 +131,8 @@ bool sync_lookup_chain(const struct region_sync *y, uint32_t group, uint64_t ori
         *out = row->chain;
     else if (number > applied)
         *out = number == row->ahead.number ? row->ahead.chain : 0;
-    else if (number >= row->first_hashed && number - row->first_hashed < row->hashes.n)
-        *out = row->hashes.items[number - row->first_hashed];
+    else if (state_find_own_hash(row, number))
+        *out = state_find_own_hash(row, number);
     else if (!y->io.chain(y->io.context, group, origin, number, out))
         *out = 0;
     return *out != 0;

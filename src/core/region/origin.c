@@ -29,7 +29,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
     s->rows.items[index].chain = to.chain;
     s->rows.items[index].forgotten = forgotten < to.number ? forgotten : to.number;
     region_vector_close(&s->rows.items[old].seen, s->alloc);
-    VEC_CLOSE(&s->rows.items[old].hashes, s->alloc);
+    state_drop_own_hashes(s, &s->rows.items[old], UINT64_MAX);
     region_vector_set(&g->applied, s->alloc, origin, to.number);
     if (region_vector_get(&g->stable, origin) > to.number)
         region_vector_set(&g->stable, s->alloc, origin, to.number);

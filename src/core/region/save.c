@@ -2,18 +2,15 @@
 #include "core/region/state_int.h"
 
 /* Writes nothing below cluster version 17, which keeps no such hashes. */
-static void save_own_hashes(const struct region_state *s, struct buf *out)
+static void save_hash_run(size_t row, const struct hash_run *run, struct buf *out)
 {
-    for (size_t i = 0; i < s->rows.n; i++) {
-        const struct row *row = &s->rows.items[i];
-        if (!row->hashes.n)
-            continue;
-        buf_varint(out, i);
-        buf_varint(out, row->first_hashed);
-        buf_varint(out, row->hashes.n);
-        for (size_t j = 0; j < row->hashes.n; j++)
-            buf_u64(out, row->hashes.items[j]);
-    }
+    if (!run->hashes.n)
+        return;
+    buf_varint(out, row);
+    buf_varint(out, run->first);
+    buf_varint(out, run->hashes.n);
+    for (size_t i = 0; i < run->hashes.n; i++)
+        buf_u64(out, run->hashes.items[i]);
 }
 
 struct region_pin *region_state_save(struct region_state *s, struct buf *out)
@@ -51,7 +48,10 @@ struct region_pin *region_state_save(struct region_state *s, struct buf *out)
         buf_varint(out, (uint64_t)m->revision);
         buf_varint(out, (uint64_t)m->at_ms);
     }
-    save_own_hashes(s, out);
+    for (size_t i = 0; i < s->rows.n; i++) {
+        save_hash_run(i, &s->rows.items[i].oldest, out);
+        save_hash_run(i, &s->rows.items[i].newest, out);
+    }
     return pin_open(s, 0);
 }
 
@@ -95,16 +95,17 @@ static void load_row(struct region_state *s, struct take *in)
     VEC_PUSH(&s->rows, s->alloc, row);
 }
 
-static void load_own_hashes(struct region_state *s, struct take *in)
+static void load_hash_run(struct region_state *s, struct take *in)
 {
     uint64_t index = take_number(in);
-    in->bad = in->bad || index >= s->rows.n || s->rows.items[index].hashes.n;
+    in->bad = in->bad || index >= s->rows.n || s->rows.items[index].newest.hashes.n;
     if (in->bad)
         return;
     struct row *row = &s->rows.items[index];
-    row->first_hashed = take_number(in);
-    for (size_t n = take_count(in, OWN_HASHES_MAX, sizeof(uint64_t)); n > 0; n--)
-        VEC_PUSH(&row->hashes, s->alloc, take_id(in));
+    struct hash_run *run = row->oldest.hashes.n ? &row->newest : &row->oldest;
+    run->first = take_number(in);
+    for (size_t n = take_count(in, HASH_RUN_MAX, sizeof(uint64_t)); n > 0; n--)
+        VEC_PUSH(&run->hashes, s->alloc, take_id(in));
 }
 
 enum err region_state_load(struct region_state *s, struct span *bytes)
@@ -135,7 +136,7 @@ enum err region_state_load(struct region_state *s, struct span *bytes)
         state_remember_request(s, id, revision, (int64_t)take_number(&in));
     }
     while (in.rest.len && !in.bad)
-        load_own_hashes(s, &in);
+        load_hash_run(s, &in);
     arena_reset(&s->out);
     *bytes = in.rest;
     return in.bad ? ERR_CORRUPT : ERR_OK;

@@ -33,7 +33,7 @@ void region_state_close(struct region_state *s)
     non_kv_items_close(s);
     for (size_t i = 0; i < s->rows.n; i++) {
         region_vector_close(&s->rows.items[i].seen, s->alloc);
-        VEC_CLOSE(&s->rows.items[i].hashes, s->alloc);
+        state_drop_own_hashes(s, &s->rows.items[i], UINT64_MAX);
     }
     for (struct group *g = s->groups; g <= s->groups + REGION_GROUPS_MAX; g++) {
         region_vector_close(&g->applied, s->alloc);
@@ -126,27 +126,50 @@ uint32_t state_add_stream(struct region_state *s, uint32_t group, uint64_t origi
     return (uint32_t)s->rows.n - 1;
 }
 
-/* The oldest hashes are kept, because a region that is cut off stays near the stable vector. */
-void state_keep_own_hash(struct region_state *s, struct row *row, uint64_t number)
+static void drop_hashes(struct region_state *s, struct hash_run *run, uint64_t last)
 {
-    if (!row->hashes.n)
-        row->first_hashed = number;
-    if (row->hashes.n < OWN_HASHES_MAX && row->first_hashed + row->hashes.n == number)
-        VEC_PUSH(&row->hashes, s->alloc, row->chain);
-}
-
-static void drop_own_hashes(struct region_state *s, struct row *row, uint64_t stable)
-{
-    if (!row || stable < row->first_hashed)
+    if (last < run->first)
         return;
-    uint64_t n = stable - row->first_hashed + 1;
-    if (n >= row->hashes.n) {
-        VEC_CLOSE(&row->hashes, s->alloc);
+    if (!run->hashes.n || last - run->first >= run->hashes.n - 1) {
+        VEC_CLOSE(&run->hashes, s->alloc);
         return;
     }
-    row->hashes.n -= n;
-    row->first_hashed += n;
-    memmove(row->hashes.items, row->hashes.items + n, row->hashes.n * sizeof(uint64_t));
+    uint64_t n = last - run->first + 1;
+    run->hashes.n -= n;
+    run->first += n;
+    memmove(run->hashes.items, run->hashes.items + n, run->hashes.n * sizeof(uint64_t));
+}
+
+/* A region that has been cut off for long is near the stable vector, and needs the oldest hashes.
+ * It holds that vector back, so the other regions need the newest ones. */
+void state_keep_own_hash(struct region_state *s, struct row *row, uint64_t number)
+{
+    bool full = row->newest.hashes.n || row->oldest.hashes.n >= OWN_HASHES_MAX;
+    struct hash_run *run = full ? &row->newest : &row->oldest;
+    if (run->hashes.n == HASH_RUN_MAX)
+        drop_hashes(s, run, run->first + (HASH_RUN_MAX - OWN_HASHES_MAX) - 1);
+    if (!run->hashes.n)
+        run->first = number;
+    if (run->first + run->hashes.n == number)
+        VEC_PUSH(&run->hashes, s->alloc, row->chain);
+}
+
+uint64_t state_find_own_hash(const struct row *row, uint64_t number)
+{
+    const struct hash_run *run =
+        row->newest.hashes.n && number >= row->newest.first ? &row->newest : &row->oldest;
+    bool kept = number >= run->first && number - run->first < run->hashes.n;
+    return kept ? run->hashes.items[number - run->first] : 0;
+}
+
+void state_drop_own_hashes(struct region_state *s, struct row *row, uint64_t last)
+{
+    drop_hashes(s, &row->oldest, last);
+    drop_hashes(s, &row->newest, last);
+    if (!row->oldest.hashes.n) {
+        row->oldest = row->newest;
+        row->newest = (struct hash_run){ 0 };
+    }
 }
 
 bool state_in_group(const struct region_state *s, uint32_t group)
@@ -178,7 +201,9 @@ void state_advance_stable_vector(struct region_state *s, uint32_t group,
         if (dot.number <= region_vector_get(&g->stable, dot.origin))
             continue;
         region_vector_set(&g->stable, s->alloc, dot.origin, dot.number);
-        drop_own_hashes(s, state_find_stream(s, group, dot.origin), dot.number);
+        struct row *row = state_find_stream(s, group, dot.origin);
+        if (row)
+            state_drop_own_hashes(s, row, dot.number);
     }
     g->unswept = true;
 }

@@ -13,8 +13,9 @@ enum {
     ROW_BITS = 16,
     ROWS_MAX = 1 << ROW_BITS,
     OWN_HASHES_MAX = 1 << 16,
-    AUTH_GROUP = 1, /* the replication group that carries users and roles */
-    AUTH_LIST = 0,  /* index in `groups` of the list of users and roles; no real group has id 0 */
+    HASH_RUN_MAX = OWN_HASHES_MAX + 8192, /* the extra room lets old hashes go in batches */
+    AUTH_GROUP = 1,                       /* the replication group that carries users and roles */
+    AUTH_LIST = 0, /* index in `groups` of the list of users and roles; no real group has id 0 */
 };
 
 /* Added to the space of an item that holds an overwritten entry (hidden.c). */
@@ -34,6 +35,12 @@ enum fate {
     FATE_UNSTAMPED,
 };
 
+/* The chain hashes of consecutive records, from the record `first` on. */
+struct hash_run {
+    VEC(uint64_t) hashes;
+    uint64_t first;
+};
+
 /* The state of one replication stream: the records of one origin (writer id) in one group of
  * regions. A key's stamp refers to a row by index. When records are discarded after a fork, the row
  * is kept with `cut` and `fate` set, and the stream continues in a new row, so that old and new
@@ -47,10 +54,9 @@ struct row {
     uint64_t cut;      /* records after this number were discarded, if `fate` is nonzero */
     /* The newest record whose tombstones this region has dropped, if `fate` is zero. */
     uint64_t forgotten;
-    /* The chain hashes of this region's own records that are not stable yet, from the record
-     * `first_hashed` on. They reveal a rolled-back disk even if the outbox is lost. */
-    VEC(uint64_t) hashes;
-    uint64_t first_hashed;
+    /* The chain hashes of this region's own records that are not stable yet. They reveal a
+     * rolled-back disk even if the outbox is lost. `newest` is used once `oldest` is full. */
+    struct hash_run oldest, newest;
     uint32_t group;
     uint8_t fate;
 };
@@ -143,8 +149,12 @@ struct region_state {
 struct row *state_find_stream(const struct region_state *s, uint32_t group, uint64_t origin);
 /* Returns the index of the writer's replication state in s->rows, adding a row if needed. */
 uint32_t state_add_stream(struct region_state *s, uint32_t group, uint64_t origin);
-/* Keeps row->chain as the hash of this region's record `number`, if there is room for it. */
+/* Keeps row->chain as the hash of this region's record `number`. */
 void state_keep_own_hash(struct region_state *s, struct row *row, uint64_t number);
+/* Returns the kept hash of the record, or 0. */
+uint64_t state_find_own_hash(const struct row *row, uint64_t number);
+/* Drops the kept hashes of the records up to `last`. */
+void state_drop_own_hashes(struct region_state *s, struct row *row, uint64_t last);
 /* True if this region is a member of the replication group. */
 bool state_in_group(const struct region_state *s, uint32_t group);
 /* True if all records that v names are applied here, except those that are permanently lost. */
