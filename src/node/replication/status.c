@@ -97,6 +97,16 @@ void region_update_gauges(struct node *n, struct gauges *g)
     g->region_conflicts = (double)region_conflict_count(r);
 }
 
+/* Several alarms share a name, but a series may appear only once in a scrape. */
+static bool repeats_labels(const struct region_alarm *alarms, size_t i)
+{
+    for (size_t k = 0; k < i; k++)
+        if (!strcmp(alarms[k].kind, alarms[i].kind) &&
+            span_equal(alarms[k].region, alarms[i].region))
+            return true;
+    return false;
+}
+
 /* The label is "peer", because many Prometheus setups use "region" for the scrape target itself. */
 void region_write_peer_metrics(struct node *n, struct buf *out)
 {
@@ -129,6 +139,7 @@ void region_write_peer_metrics(struct node *n, struct buf *out)
     metric_write_header(out, "confman_region_alarm", "1 for each alarm of confman region status",
                         "gauge");
     for (size_t i = 0; i < s.n_alarms; i++)
-        buf_format(out, "confman_region_alarm{kind=\"%s\",peer=\"%.*s\"} 1\n", s.alarms[i].kind,
-                   SPAN_ARG(s.alarms[i].region));
+        if (!repeats_labels(s.alarms, i))
+            buf_format(out, "confman_region_alarm{kind=\"%s\",peer=\"%.*s\"} 1\n", s.alarms[i].kind,
+                       SPAN_ARG(s.alarms[i].region));
 }
