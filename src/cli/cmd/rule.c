@@ -103,6 +103,9 @@ static void note_names(const struct options *o, const json_t *guard)
         !jsonr_get_bool(guard, "refuse_raw"))
         fprintf(stderr, "note: this guard covers only the key %s; a prefix ends with a slash\n",
                 name);
+    if (*name && jsonr_get_bool(guard, "flags"))
+        fprintf(stderr, "note: this guard is for flags; the configs under %s/ need their own\n",
+                name);
     json_array_foreach(json_object_get(guard, "environments"), i, environment)
     {
         if (json_is_string(environment))

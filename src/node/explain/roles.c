@@ -63,6 +63,12 @@ static const char *grant_command(const struct explanation *x)
         return arena_format(x->arena, "grant-permission ROLE %s %s%.*s", right,
                             q->kind == CAN_I_KEY ? "" : arena_text(x->arena, keys_prefix(KEYS_KV)),
                             SPAN_ARG(q->resource));
+    if (!span_equal(x->action.scope, q->scope) && !span_is(q->verb, "read"))
+        return arena_format(
+            x->arena,
+            "grant ROLE %.*s --environment %.*s --verbs read; the user also needs %.*s in %.*s",
+            SPAN_ARG(q->resource), SPAN_ARG(x->action.scope), SPAN_ARG(q->verb),
+            SPAN_ARG(q->scope));
     return arena_format(x->arena, "grant ROLE %.*s --%s %.*s --verbs %.*s%s", SPAN_ARG(q->resource),
                         q->kind == CAN_I_SECRET    ? "namespace"
                         : q->kind == CAN_I_SERVICE ? "services"
