@@ -506,7 +506,9 @@ class Steps:
     def roll_out(self, intent, items, changes):
         draft = intent.draft
         body = dict(draft=draft.id) if draft else dict(changes=changes)
-        with contextlib.closing(self.world.subscribe(items[0].scope)):
+        with contextlib.ExitStack() as stack:
+            for environment in sorted({items[0].scope, "prod"}):
+                stack.enter_context(contextlib.closing(self.world.subscribe(environment)))
             self.world.rolling_out = True
             answer = self.http(intent, "POST", "/v1/rollouts", body | PLAN)
             if not answer.ok and "in stages" in answer.text:

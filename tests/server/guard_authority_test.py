@@ -92,7 +92,7 @@ class GuardAuthorityTest(unittest.TestCase):
         self.guard(rollout=True)
         writer = self.user("writer", {self.base: "write"})
         approver = self.user("approver", {self.base: "write", self.prod: "approve"})
-        program = Program([self.node.endpoint], self.base, "shop; instance=1", user="root")
+        program = Program([self.node.endpoint], self.prod, "shop; instance=1", user="root")
         self.addCleanup(program.close)
         path = "/v1/rollouts?dry_run=true&environment=" + self.base
         for change in ({"kind": "flag", "key": "beta", "value": dict(OFF, defaultVariant="on")},
@@ -183,3 +183,15 @@ class GuardAuthorityTest(unittest.TestCase):
         self.call(admin, "PUT", path, moved)
         self.call(outsider, "PUT", path, {}, 403)
         self.call(outsider, "DELETE", path + "?force=true", status=403)
+
+    def test_now_with_the_stored_value(self):
+        path = "/v1/config/limit?now=true&environment=" + self.base
+        self.call("root", "PUT", path, {"value": 1})
+        self.guard(rollout=True)
+        program = Program([self.node.endpoint], self.prod, "shop; instance=1", user="root")
+        self.addCleanup(program.close)
+        self.call("root", "POST", "/v1/rollouts?environment=" + self.base,
+                  {"changes": [{"key": "limit", "value": 2}]})
+        self.call(self.user("w", {self.base: "write"}), "PUT", path, {"value": 1}, 409)
+        self.call(self.user("a", {self.base: "write", self.prod: "approve"}), "PUT", path,
+                  {"value": 1})

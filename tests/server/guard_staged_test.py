@@ -37,9 +37,9 @@ class GuardStagedTest(unittest.TestCase):
                                          environments=[self.prod]))
         self.addCleanup(self.call, "DELETE", "guards/")
 
-    def roll_out(self, environment, **change):
+    def roll_out(self, environment, reader=None, **change):
         """Starts a rollout, and waits until everybody has its value."""
-        program = Program([self.node.endpoint], environment, "shop; instance=1")
+        program = Program([self.node.endpoint], reader or environment, "shop; instance=1")
         self.addCleanup(program.close)
         plan = {"changes": [change], "waves": [{}], "bake_s": 3600}
         path = "rollouts/%d" % self.call("POST", "rollouts?environment=" + environment, plan)["id"]
@@ -133,7 +133,7 @@ class GuardStagedTest(unittest.TestCase):
         self.put(self.base, "host", "a")
         self.put(self.base, "url", "${host}")
         self.guard(rollout=True)
-        rollout = self.roll_out(self.base, key="host", value="b")
+        rollout = self.roll_out(self.base, self.prod, key="host", value="b")
         self.put(self.staging, "url", "${host}")
         self.call("POST", rollout + ":abort", {})
 

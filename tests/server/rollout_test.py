@@ -219,6 +219,29 @@ class WavesTest(Base):
         self.assertEqual([len(values) for values in one.history], [1, 121])
 
 
+class GuardedEnvironmentsTest(Base):
+    def test_each_has_its_own_canary(self):
+        dev, prod = self.env + "-dev", self.env + "-prod"
+        fleets = {}
+        for name, n in ((dev, 12), (prod, 3)):
+            self.call("PUT", "/v1/environments/" + name, dict(parent=self.env))
+            fleets[name] = [Program([self.node.endpoint], name, f"web; instance={name}{i}")
+                            for i in range(n)]
+            for program in fleets[name]:
+                self.addCleanup(program.close)
+        self.addCleanup(self.call, "DELETE", "/v1/guards/app/")
+        for guarded in ([prod], [dev, prod]):
+            self.call("PUT", "/v1/guards/app/", dict(environments=guarded, rollout=dict(
+                waves=[dict(count=1), {}], bake_s=0)))
+            for program in fleets[dev]:     # only prod cannot work with the value
+                program.on_change = lambda p=program: p.values.update({"app/a": "fine"})
+            self.start("bad", bake_s=None)
+            self.until("undone", len(guarded))      # if dev is guarded, it has the first wave
+            self.assertEqual(sum("bad" in str(p.history) for p in fleets[prod]), 1)
+        self.start("new", bake_s=None)
+        self.until("done")
+
+
 class GatesTest(Base):
     def test_an_error_of_a_client(self):
         programs = self.fleet(3)

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/impact.h"
+#include "core/config/rollout.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
 #include "wire/protobuf/protobuf.h"
@@ -675,16 +676,20 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
 {
     const struct config_write_options *meant = c->consent;
     struct config_fault f = { .by = NULL };
-    if (!c->world->rollouts || meant->now || meant->rollout || meant->as_draft || meant->judged)
+    if (!c->world->rollouts || meant->rollout || meant->as_draft || meant->judged)
         return;
     const struct rollout *r =
         rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), key);
     if (!r || (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
                flagset_kills(op->put.value, c->scratch)))
         return;
+    if (meant->now && rollout_may_overtake(r, key, c->world, c->kv, c->scratch))
+        return;
     rollout_split_key(key, &f.environment, &f.key);
-    f.message = arena_format_span(c->arena, "rollout %lld is changing it", (long long)r->id);
-    add_error(c, ERR_ROLLOUT_UNDER_WAY, &f);
+    f.message = arena_format_span(
+        c->arena, "rollout %lld is changing it%s", (long long)r->id,
+        meant->now ? ", and a guard requires that rollout; now=true needs the verb approve" : "");
+    add_error(c, meant->now ? ERR_GUARD_ROLLOUT : ERR_ROLLOUT_UNDER_WAY, &f);
 }
 
 static void check_environment(struct validator *c, struct span key, bool deletes)

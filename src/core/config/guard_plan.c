@@ -60,6 +60,7 @@ struct wave_list {
 
 struct merged_plan {
     struct impact *impact;
+    struct rollout_plan *plan;
     struct arena *arena;
     const struct jdoc *defaults;
     struct setting settings[FIELDS], waves;
@@ -313,6 +314,17 @@ static const char *check_waves(const struct merged_plan *all)
     return NULL;
 }
 
+static void list_environment(struct merged_plan *all, const struct impact_value *v)
+{
+    struct rollout_plan *p = all->plan;
+    const struct impact_environment *e = v->environment;
+    bool listed = v->kind != LINK_CONFIG || rollout_plan_lists_environment(p, e->name);
+    for (size_t i = 0; i < e->levels[IMPACT_BEFORE] && !listed; i++)
+        listed = rollout_plan_lists_environment(p, e->chain[IMPACT_BEFORE][i]->name);
+    if (!listed)
+        p->environments[p->n_environments++] = arena_copy(all->arena, e->name);
+}
+
 /* If a guard that names the value has a plan, all other plans are nested in it. Otherwise they can
  * belong to different applications, and a plan is nested only in one with a shorter prefix. */
 static const char *merge_value(struct merged_plan *all, const struct impact_value *v)
@@ -320,6 +332,8 @@ static const char *merge_value(struct merged_plan *all, const struct impact_valu
     struct value_guards found = find_guards(all, v);
     struct value_plan own = { 0 };
     const char *why = NULL;
+    if (found.minimum.value || found.plans)
+        list_environment(all, v);
     if (found.minimum.value)
         all->minimum = found.minimum;
     if (found.minimum.value && !found.plans)
@@ -406,7 +420,11 @@ const char *guard_merge_plans(struct impact *m, struct rollout_plan *plan, bool 
 {
     struct merged_plan *all = ARENA_NEW(arena, struct merged_plan);
     const char *why = NULL;
-    *all = (struct merged_plan){ .impact = m, .arena = arena, .defaults = default_settings(arena) };
+    *all = (struct merged_plan){
+        .impact = m, .plan = plan, .arena = arena, .defaults = default_settings(arena)
+    };
+    plan->environments = ARENA_ARRAY(arena, struct span, m->n + 1);
+    plan->n_environments = 0;
     for (const struct impact_value *v = m->values; v && !m->over && !why; v = v->next)
         why = merge_value(all, v);
     *fixed = all->lists != NULL;

@@ -70,7 +70,7 @@ enum err rollout_authorize_view(const struct rollout *r, const struct config_cal
     return draft_authorize_read(items_of(r, world, arena), SPAN_NONE, arena);
 }
 
-/* Any user who can write or approve at least one of the keys can stop the rollout. */
+/* Any user who could make or approve at least one of the changes can stop the rollout. */
 static enum err authorize_stop(const struct change_set *all, bool draft, struct arena *arena)
 {
     struct change_set one = *all;
@@ -113,6 +113,17 @@ static struct guard_demands find_rollout_demands(const struct rollout *r, struct
                                         : (struct guard_demands){ .keys = *c };
 }
 
+bool rollout_may_overtake(const struct rollout *r, struct span key,
+                          const struct config_callbacks *world, const struct kv *kv,
+                          struct arena *arena)
+{
+    struct change_set *c = items_of(r, world, arena);
+    c->items += rollout_plan_find_change(&r->plan, key) - r->plan.changes;
+    c->n = c->cap = 1;
+    struct guard_demands demands = find_rollout_demands(r, c, kv, arena);
+    return !demands.guarded || may_skip_stages(world, &demands);
+}
+
 const struct rollout *rollout_drop_lapsed_approvals(const struct rollout *r,
                                                     const struct config_callbacks *world,
                                                     const struct kv *kv, struct arena *arena)
@@ -148,8 +159,9 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
         return authorize_stop(c, r->plan.draft > 0, arena) == ERR_OK
                    ? ERR_OK
                    : explain_denial(authorize_stop(&demands.keys, false, arena),
-                                    "permission denied: stopping a rollout needs the verb write or "
-                                    "approve on one of its keys",
+                                    "permission denied: stopping a rollout needs, on one of its "
+                                    "keys, the verb approve or a verb that allows the change: "
+                                    "write, put, delete, or publish for a draft",
                                     detail);
     if (demands.over && (verb == ROLLOUT_APPROVE || verb == ROLLOUT_NEXT))
         return ERR_REFERENCE_LIMIT;
@@ -165,7 +177,8 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
             r->plan.draft
                 ? "permission denied: advancing the rollout of a draft needs the verb write or "
                   "publish on all of its keys"
-                : "permission denied: advancing a rollout needs the verb write on all of its keys",
+                : "permission denied: advancing a rollout needs the verb write on all of its keys, "
+                  "or put on those that it sets and delete on those that it deletes",
             detail);
     bool guarded = r->plan.guarded || demands.indirect;
     if (verb == ROLLOUT_NEXT && guarded && !may_skip_stages(world, &demands))

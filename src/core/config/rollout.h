@@ -40,6 +40,12 @@ void rollout_build_discard_txn(const struct rollout *r, struct arena *arena, str
 bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *arena,
                              struct kv_txn *out);
 
+/* True if the caller may write one of the rollout's keys with now=true, as far as the guards that
+ * require the rollout go. They apply even if the write keeps the stored value. */
+bool rollout_may_overtake(const struct rollout *r, struct span key,
+                          const struct config_callbacks *world, const struct kv *kv,
+                          struct arena *arena);
+
 /* Check that the caller may view a rollout, or run a command on it. Both return the authorization
  * errors of machine_permits. *detail names the missing permission, or is NULL. */
 enum err rollout_authorize_view(const struct rollout *r, const struct config_callbacks *callbacks,

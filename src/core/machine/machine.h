@@ -79,7 +79,8 @@ enum {
     MACHINE_LEVEL_CASCADE = 15,     /* see region_set_cascade_rules */
     MACHINE_LEVEL_VAULT_MERGE = 16, /* see region_set_vault_rules */
     MACHINE_LEVEL_TOKEN_ROLES = 17, /* a Vault token records the roles that its user has had */
-    MACHINE_LEVEL_REWINDS = 17,     /* see region_set_rewind_rules */
+    MACHINE_LEVEL_GUARDED_WAVES = 17, /* a rollout's plan lists its guarded environments */
+    MACHINE_LEVEL_REWINDS = 17,       /* see region_set_rewind_rules */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

@@ -51,6 +51,8 @@ void rollout_encode_census_client(const struct rollout_client *c, struct buf *ou
         buf_varint(out, c->process);
         buf_whole(out, c->gone_ms);
     }
+    if (c->flags & ROLLOUT_HAS_ENVIRONMENT)
+        buf_varint(out, c->environment);
 }
 
 bool rollout_census_add_clients(struct rollout_census *c, struct span bytes, struct arena *arena)
@@ -74,6 +76,7 @@ bool rollout_census_add_clients(struct rollout_census *c, struct span bytes, str
         x->critical_ms = (int64_t)(take_number(&t) & INT64_MAX);
         x->process = x->flags & ROLLOUT_HAS_PROCESS ? (uint32_t)take_number(&t) : 0;
         x->gone_ms = x->flags & ROLLOUT_HAS_PROCESS ? (int64_t)(take_number(&t) & INT64_MAX) : 0;
+        x->environment = x->flags & ROLLOUT_HAS_ENVIRONMENT ? (uint32_t)take_number(&t) : 0;
         split_error(x);
         c->n += !t.bad;
     }
@@ -90,7 +93,7 @@ static uint8_t sort_digit(const struct rollout_client *x, int shift)
 static bool is_superseded(const struct rollout_client *a, const struct rollout_client *b)
 {
     if (!(a->flags & ROLLOUT_HAS_PROCESS) || a->place.bucket != b->place.bucket ||
-        a->process != b->process)
+        a->process != b->process || a->environment != b->environment)
         return false;
     if (a->flags & ROLLOUT_POLLS)
         return !(b->flags & ROLLOUT_POLLS) || b->flags & ROLLOUT_ACKED ||
@@ -150,7 +153,7 @@ bool rollout_census_next_unit(const struct rollout_state *s, const struct rollou
         const struct rollout_client *x = &c->clients[*at];
         if (out->first && x->place.bucket != out->place.bucket)
             break;
-        if (!rollout_is_participant(x))
+        if (!rollout_is_participant(x) || (c->only && x->environment != c->only))
             continue;
         bool in = rollout_first_wave_reaching(s, x->place) > 0;
         out->first = out->first ? out->first : x;
@@ -180,7 +183,7 @@ static void count_client(const struct rollout_client *x, struct rollout_counts *
         k->failed += !unit || !k->a_failed || k->a_failed->place.bucket != x->place.bucket;
         k->a_failed = x;
     }
-    k->unnamed += !unit && !(x->flags & ROLLOUT_IS_GONE);
+    k->unnamed += !unit && !(x->flags & (ROLLOUT_IS_GONE | ROLLOUT_UNGUARDED));
     k->registered += (x->flags & ROLLOUT_REGISTERED) != 0;
     k->health_unknown += (x->flags & ROLLOUT_HEALTH_UNKNOWN) != 0;
     if (x->flags & ROLLOUT_CRITICAL &&
@@ -279,7 +282,7 @@ void rollout_count_units_per_wave(const struct rollout_plan *p, const struct rol
     struct rollout_unit u;
     memset(out, 0, ROLLOUT_ALL_WAVES_MAX * sizeof(*out));
     if (end.n_waves)
-        end.bounds[end.n_waves - 1] = end.goal;
+        end.bounds[end.n_waves - 1] = end.final_goal ? end.final_goal : end.goal;
     for (; end.n_waves < p->n_waves; end.n_waves++)
         end.bounds[end.n_waves] = rollout_compute_wave_bound(p, &end, c);
     for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {

@@ -171,6 +171,21 @@ static bool fill_wave(struct step_context *x)
     return true;
 }
 
+static void set_goal(struct step_context *x, int64_t goal)
+{
+    int64_t stop = rollout_find_catch_up_bound(&x->r->plan, x->s, x->f->census);
+    x->s->goal = stop < goal ? stop : goal;
+    x->s->final_goal = stop < goal ? goal : 0;
+}
+
+/* Continues a wave that has stopped to bake for an environment that lagged behind. */
+static bool continue_wave(struct step_context *x)
+{
+    set_goal(x, x->s->final_goal);
+    fill_wave(x);
+    return true;
+}
+
 static bool open_wave(struct step_context *x)
 {
     const struct rollout_plan *p = &x->r->plan;
@@ -182,8 +197,8 @@ static bool open_wave(struct step_context *x)
     if (!goal && !s->skip)
         return rollout_hold_for_gate(s, "wave", SPAN("no connected client matches the next wave"),
                                      x->f->wall_ms);
-    s->goal = goal ? goal : ROLLOUT_BOUND_ALL * rollout_wave_share(w) / ROLLOUT_SHARE_SCALE;
     s->bounds[s->n_waves++] = 0;
+    set_goal(x, goal ? goal : ROLLOUT_BOUND_ALL * rollout_wave_share(w) / ROLLOUT_SHARE_SCALE);
     s->n_approvals = 0;
     enter_phase(x, ROLLOUT_GOING, "wave", rollout_wave_name(w, x->arena));
     fill_wave(x);
@@ -207,7 +222,7 @@ static bool refill_wave(struct step_context *x)
     if (!s->roster.vacated || goal <= rollout_current_wave_bound(s))
         return rollout_hold_for_gate(s, "wave", SPAN("no unit of this wave is left"),
                                      x->f->wall_ms);
-    s->goal = goal;
+    set_goal(x, goal);
     return fill_wave(x);
 }
 
@@ -238,7 +253,7 @@ static bool replace_departed_pollers(struct step_context *x)
     if (grown.goal <= rollout_current_wave_bound(x->s) ||
         rollout_count_units(&grown, x->f->census).wave_silent)
         return false;
-    x->s->goal = grown.goal;
+    set_goal(x, grown.goal);
     return true;
 }
 
@@ -273,9 +288,19 @@ static void begin_baking(struct rollout_leader_state *m, int64_t now_ms)
         m->baking_ms = now_ms;
 }
 
-static bool advance(struct step_context *x)
+static bool advance_after_bake(struct step_context *x)
 {
     const struct rollout_plan *p = &x->r->plan;
+    const struct rollout_state *s = x->s;
+    if (s->n_waves == p->n_waves && !s->final_goal)
+        return enter_phase(x, ROLLOUT_DONE, "done", "");
+    if (!s->skip && !rollout_in_time_window(p->hours, x->f->wall_ms))
+        return wait_for(x, arena_format(x->arena, "for %.*s UTC", SPAN_ARG(p->hours)));
+    return s->final_goal ? continue_wave(x) : open_wave(x);
+}
+
+static bool advance(struct step_context *x)
+{
     struct rollout_state *s = x->s;
     bool full = !s->n_waves || rollout_current_wave_bound(s) >= s->goal, writes;
     if (x->f->ahead && !s->skip)
@@ -285,19 +310,13 @@ static bool advance(struct step_context *x)
     if (full)
         begin_baking(x->m, x->f->now_ms);
     bool baked = full && (s->skip || x->f->now_ms >= bake_end_ms(x->r, x->m));
-    if (is_blocked(x, baked, &writes))
+    if (is_blocked(x, baked && !s->final_goal, &writes))
         return writes;
     if (x->m->empty_ms && !s->skip)
         return refill_wave(x);
     if (!full)
         return fill_wave(x);
-    if (!baked)
-        return continue_rollout(x);
-    if (s->n_waves == p->n_waves)
-        return enter_phase(x, ROLLOUT_DONE, "done", "");
-    if (!s->skip && !rollout_in_time_window(p->hours, x->f->wall_ms))
-        return wait_for(x, arena_format(x->arena, "for %.*s UTC", SPAN_ARG(p->hours)));
-    return open_wave(x);
+    return baked ? advance_after_bake(x) : continue_rollout(x);
 }
 
 bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_state *m,

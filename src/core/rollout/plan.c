@@ -265,6 +265,14 @@ static bool read_changes(const struct jdoc *list, struct arena *arena, struct ro
     return true;
 }
 
+static void read_environments(const struct jdoc *list, struct arena *arena, struct rollout_plan *p)
+{
+    p->environments = ARENA_ARRAY(arena, struct span, list->n + 1);
+    for (uint32_t i = 0; i < list->n; i++)
+        if (list->items[i].type == JDOC_STRING)
+            p->environments[p->n_environments++] = list->items[i].text;
+}
+
 bool rollout_plan_read(struct span text, struct arena *arena, struct rollout_plan *out)
 {
     const struct jdoc *o =
@@ -280,6 +288,7 @@ bool rollout_plan_read(struct span text, struct arena *arena, struct rollout_pla
     out->guarded = jdoc_get_bool(o, "guarded");
     out->confirmed = jdoc_get_bool(o, "confirmed");
     out->forced = jdoc_get_bool(o, "forced");
+    read_environments(rollout_get_list(o, "environments"), arena, out);
     return !r.why && out->seed.len <= KEY_MAX &&
            read_changes(rollout_get_list(o, "changes"), arena, out);
 }
@@ -348,6 +357,12 @@ struct span rollout_plan_encode(const struct rollout_plan *p, struct arena *aren
     jsonw_put_number_if_set(&w, "approvals", p->approvals);
     rollout_write_field_if_true(&w, "confirmed", p->confirmed);
     rollout_write_field_if_true(&w, "forced", p->forced);
+    if (p->n_environments) {
+        jsonw_put_array(&w, "environments");
+        for (size_t i = 0; i < p->n_environments; i++)
+            jsonw_text(&w, p->environments[i]);
+        jsonw_array_end(&w);
+    }
     jsonw_put_array(&w, "changes");
     for (const struct rollout_change *c = p->changes; c < p->changes + p->n_changes; c++) {
         jsonw_object(&w);
@@ -456,6 +471,14 @@ bool rollout_accepts_reports_from(const struct rollout_plan *p, struct span user
             return true;
     }
     return !p->reporters;
+}
+
+bool rollout_plan_lists_environment(const struct rollout_plan *p, struct span name)
+{
+    for (size_t i = 0; i < p->n_environments; i++)
+        if (span_equal(p->environments[i], name))
+            return true;
+    return false;
 }
 
 int64_t rollout_value_checksum(const struct kv_version *v)

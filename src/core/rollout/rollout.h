@@ -132,6 +132,10 @@ struct rollout_plan {
     int64_t draft, approvals; /* id of the draft being published, and its number of approvals */
     bool beside;  /* True if the rollout need not wait for older rollouts on related keys. */
     bool guarded; /* a guard requires this rollout */
+    /* The environments whose guards require it. If there are any, only their clients and those of
+     * their descendants are units, and the waves hold within each environment. */
+    struct span *environments;
+    size_t n_environments;
     /* The caller confirmed a mass deletion, or allowed deleting keys that are still referenced. */
     bool confirmed, forced;
 };
@@ -162,6 +166,7 @@ int64_t rollout_approvals_needed(const struct rollout_plan *p);
 int64_t rollout_value_checksum(const struct kv_version *v);
 /* True if reports from this user's clients are counted. */
 bool rollout_accepts_reports_from(const struct rollout_plan *p, struct span user);
+bool rollout_plan_lists_environment(const struct rollout_plan *p, struct span name);
 bool rollout_in_time_window(struct span hours, int64_t wall_ms);
 
 /* ---- the state ---- */
@@ -218,6 +223,9 @@ struct rollout_state {
     /* Target for the current wave's hash bound. The bound rises to it gradually if clients restart
      * to apply the new values. */
     int64_t goal;
+    /* If not 0, `goal` is a step for an environment that lags behind, and this is the wave's real
+     * target. The step is baked like a wave. */
+    int64_t final_goal;
     /* Numbers of connected client groups with the new values (units) and without them (others) when
      * the current wave last grew. */
     int64_t units, others;
@@ -423,6 +431,9 @@ enum rollout_client_flag {
     ROLLOUT_HEALTHY = 1 << 14,     /* it is registered and not critical, with any values */
     ROLLOUT_POLLS = 1 << 15,       /* it reads configs without subscribing */
     ROLLOUT_HAS_READ = 1 << 24,    /* it polls, and has read the new values or failed to */
+    /* These are sent only for a plan that lists environments. */
+    ROLLOUT_HAS_ENVIRONMENT = 1 << 25, /* the field environment is sent */
+    ROLLOUT_UNGUARDED = 1 << 26,       /* it reads in none of them, and so is not a unit */
 };
 struct rollout_client {
     struct span client, instance, host, error;
@@ -430,9 +441,10 @@ struct rollout_client {
     struct span zone; /* value of the zone label, or of the label named by a wave's "each" */
     struct rollout_place place;
     uint32_t flags;
-    int64_t critical_ms; /* how long the client's health check has been critical */
-    uint32_t process;    /* see rollout_process_id */
-    int64_t gone_ms;     /* how long ago its connection ended */
+    int64_t critical_ms;  /* how long the client's health check has been critical */
+    uint32_t process;     /* see rollout_process_id */
+    int64_t gone_ms;      /* how long ago its connection ended */
+    uint32_t environment; /* a hash of its name, never 0; 0 without ROLLOUT_HAS_ENVIRONMENT */
 };
 uint32_t rollout_process_id(struct span user, struct span client, struct span instance,
                             struct span labels);
@@ -447,6 +459,7 @@ struct rollout_census {
     struct rollout_client *clients; /* see rollout_census_sort */
     size_t n, cap;
     struct span silent; /* name of a member that did not respond; empty if all did */
+    uint32_t only;      /* if not 0, units consist only of the clients of this environment */
 };
 /* Decodes clients written by rollout_encode_census_client and adds copies. Returns false on
  * malformed input. */

@@ -74,6 +74,10 @@ int64_t rollout_roster_count(const struct rollout_roster *r, const struct rollou
  * no client matches the wave. */
 int64_t rollout_compute_wave_bound(const struct rollout_plan *p, const struct rollout_state *s,
                                    const struct rollout_census *c);
+/* Returns the bound at which the current wave must stop and bake, because an environment then has
+ * the size of an earlier wave that it has missed. Returns ROLLOUT_BOUND_ALL if there is none. */
+int64_t rollout_find_catch_up_bound(const struct rollout_plan *p, const struct rollout_state *s,
+                                    const struct rollout_census *c);
 /* Returns how far the current wave's hash bound can rise without restarting too many instances of
  * one application at once. */
 int64_t rollout_limit_bound_by_restarts(const struct rollout_plan *p, const struct rollout_state *s,

@@ -40,6 +40,7 @@ bool rollout_state_read(struct span text, struct arena *arena, struct rollout_st
 {
     const struct jdoc *o = rollout_parse_object(text, arena);
     *out = (struct rollout_state){ .goal = rollout_get_number(o, "goal"),
+                                   .final_goal = rollout_get_number(o, "final_goal"),
                                    .units = rollout_get_number(o, "units"),
                                    .others = rollout_get_number(o, "others"),
                                    .roster = rollout_roster_read(o, arena),
@@ -52,7 +53,9 @@ bool rollout_state_read(struct span text, struct arena *arena, struct rollout_st
         out->phase++;
     out->roster.populated = out->roster.populated && rollout_get_list(o, "bounds")->n;
     return out->phase < ROLLOUT_PHASES && out->goal <= ROLLOUT_BOUND_ALL &&
-           out->units <= INT32_MAX && out->others <= INT32_MAX && read_lists(o, out);
+           out->final_goal <= ROLLOUT_BOUND_ALL &&
+           (!out->final_goal || rollout_get_list(o, "bounds")->n) && out->units <= INT32_MAX &&
+           out->others <= INT32_MAX && read_lists(o, out);
 }
 
 struct span rollout_state_encode(const struct rollout_state *s, struct arena *arena)
@@ -69,6 +72,7 @@ struct span rollout_state_encode(const struct rollout_state *s, struct arena *ar
         jsonw_number(&w, s->bounds[i]);
     jsonw_array_end(&w);
     jsonw_put_number_if_set(&w, "goal", s->goal);
+    jsonw_put_number_if_set(&w, "final_goal", s->final_goal);
     jsonw_put_number_if_set(&w, "units", s->units);
     jsonw_put_number_if_set(&w, "others", s->others);
     jsonw_put_number_if_set(&w, "since_ms", s->since_ms);

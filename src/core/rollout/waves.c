@@ -23,10 +23,16 @@ static bool is_region(const struct rollout_wave *w)
     return w->where && w->where->n == 1 && span_is(w->where->items->name, "region");
 }
 
+/* Returns the planned number of units for a wave with a count or a share, of `all` that match. */
+static int64_t planned_units(const struct rollout_wave *w, int64_t all)
+{
+    return w->count ? w->count : (all * w->share + ROLLOUT_SHARE_SCALE - 1) / ROLLOUT_SHARE_SCALE;
+}
+
 /* The wave grows until it includes a client that sends acknowledgements, since other clients cannot
  * confirm that the new values work. */
-int64_t rollout_compute_wave_bound(const struct rollout_plan *p, const struct rollout_state *s,
-                                   const struct rollout_census *c)
+static int64_t bound_for_units(const struct rollout_plan *p, const struct rollout_state *s,
+                               const struct rollout_census *c)
 {
     const struct rollout_wave *w = &p->waves[s->n_waves];
     if (w->flags || rollout_wave_covers_all(w))
@@ -34,8 +40,7 @@ int64_t rollout_compute_wave_bound(const struct rollout_plan *p, const struct ro
     int64_t all = count_matching_units(c, s->n_waves), goal = 0;
     if (!w->count && !w->share)
         return all || is_region(w) ? ROLLOUT_BOUND_ALL : 0;
-    int64_t want =
-        w->count ? w->count : (all * w->share + ROLLOUT_SHARE_SCALE - 1) / ROLLOUT_SHARE_SCALE;
+    int64_t want = planned_units(w, all);
     struct rollout_unit u;
     bool speaks = false;
     for (size_t at = 0; (want > 0 || !speaks) && rollout_census_next_unit(s, c, &at, &u);) {
@@ -46,6 +51,80 @@ int64_t rollout_compute_wave_bound(const struct rollout_plan *p, const struct ro
             goal = (int64_t)u.place.bucket + 1;
     }
     return goal;
+}
+
+/* ---- guarded environments ----
+ *
+ * All environments share one bound. A wave takes the lowest bound that any of them needs, so that
+ * none gets ahead of the plan. The others catch up in steps during later waves. */
+
+/* Restricts the census to its next environment. Returns false after the last one. */
+static bool next_environment(struct rollout_census *c)
+{
+    uint32_t next = 0;
+    for (size_t i = 0; i < c->n; i++) {
+        uint32_t e = c->clients[i].environment;
+        if (e > c->only && (!next || e < next))
+            next = e;
+    }
+    c->only = next;
+    return next != 0;
+}
+
+int64_t rollout_compute_wave_bound(const struct rollout_plan *p, const struct rollout_state *s,
+                                   const struct rollout_census *c)
+{
+    int64_t lowest = 0;
+    for (struct rollout_census one = *c; next_environment(&one);) {
+        int64_t bound = bound_for_units(p, s, &one);
+        if (bound && (!lowest || bound < lowest))
+            lowest = bound;
+    }
+    return lowest ? lowest : bound_for_units(p, s, c);
+}
+
+/* Returns the bound at which the current wave has brought the new values to `want` of the units
+ * that match one of `waves`. No stop is needed if they have them, or if no further unit follows. */
+static int64_t bound_to_reach(const struct rollout_state *s, const struct rollout_census *c,
+                              uint64_t waves, int64_t want)
+{
+    struct rollout_unit u;
+    bool speaks = false;
+    int64_t bound = 0;
+    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);)
+        if (u.in && u.place.waves & waves) {
+            want--;
+            speaks = speaks || u.speaks;
+        }
+    for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
+        if (u.in || !(u.place.waves >> (s->n_waves - 1) & 1))
+            continue;
+        if (want <= 0 && speaks)
+            return bound ? bound : ROLLOUT_BOUND_ALL;
+        if (u.place.waves & waves) {
+            want--;
+            speaks = speaks || u.speaks;
+            bound = (int64_t)u.place.bucket + 1;
+        }
+    }
+    return ROLLOUT_BOUND_ALL;
+}
+
+int64_t rollout_find_catch_up_bound(const struct rollout_plan *p, const struct rollout_state *s,
+                                    const struct rollout_census *c)
+{
+    int64_t lowest = ROLLOUT_BOUND_ALL;
+    for (struct rollout_census one = *c; next_environment(&one);)
+        for (size_t i = 0; i + 1 < s->n_waves; i++) {
+            const struct rollout_wave *w = &p->waves[i];
+            int64_t want = planned_units(w, count_matching_units(&one, i));
+            /* One unit stands in for a wave that matches none, or has no size. */
+            int64_t bound = want && count_matching_units(&one, i)
+                                ? bound_to_reach(s, &one, UINT64_C(1) << i, want)
+                                : bound_to_reach(s, &one, UINT64_MAX, 1);
+            lowest = bound < lowest ? bound : lowest;
+        }
+    return lowest;
 }
 
 /* ---- pacing clients that restart to apply new values ---- */
@@ -162,6 +241,9 @@ static const char *no_clients_message(const struct wave_builder *x, int64_t unna
                             SPAN_ARG(x->census->silent));
     if (!unnamed && x->asked->reporters)
         return "no client that is logged in as one of the reporters subscribes to these keys";
+    if (!unnamed && x->asked->n_environments)
+        return "no connected client subscribes to these keys in an environment whose guard "
+               "requires the rollout";
     if (!unnamed)
         return "no connected client subscribes to these keys";
     return arena_format(x->arena,

@@ -149,6 +149,8 @@ static bool validate_start(struct request_state *a)
         return false;
     if (s->rollout.plan.reporters && !a->request.user.len)
         return reject(a, ERR_ROLLOUT_INVALID, "reporters are users, and authentication is off");
+    if (call->node->machine.level < MACHINE_LEVEL_GUARDED_WAVES)
+        s->rollout.plan.n_environments = 0;
     struct span text = rollout_plan_encode(&s->rollout.plan, &call->arena);
     if (a->asked.len && !span_equal(a->asked, text))
         return reject(a, ERR_CONFLICT, "a key or its guard was changed meanwhile: try again");

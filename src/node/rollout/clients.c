@@ -249,13 +249,26 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
         .zone = rollout_get_label(row->waves, rollout_zone_label(&x->plan)),
         .place = rollout_place(&x->plan, row->waves, x->region),
         .flags = (row->connected || x->polls ? 0U : ROLLOUT_IS_GONE) |
-                 (restarts ? ROLLOUT_RESTARTS : 0U),
+                 (restarts ? ROLLOUT_RESTARTS : 0U) |
+                 (x->plan.n_environments ? ROLLOUT_UNGUARDED : 0U),
     };
     if (x->tracks)
         identify_process(x, row);
     x->since_ms = row->since_ms;
     x->concerned = x->of_flags = true;
     x->speaks = x->behind = false;
+}
+
+/* Returns true if the subscription makes its client a unit, as far as its environment goes. */
+static bool note_environment(struct client_scan *x, const struct delivery_scope *s)
+{
+    struct rollout_client *c = &x->client;
+    for (size_t i = 0; i < s->n_levels && c->flags & ROLLOUT_UNGUARDED; i++)
+        if (rollout_plan_lists_environment(&x->plan, s->levels[i])) {
+            c->flags = (c->flags & ~(uint32_t)ROLLOUT_UNGUARDED) | ROLLOUT_HAS_ENVIRONMENT;
+            c->environment = (uint32_t)hash_bytes(s->environment, 0) | 1;
+        }
+    return !(c->flags & ROLLOUT_UNGUARDED);
 }
 
 static void visit(void *context, const struct delivery_row *row)
@@ -272,7 +285,7 @@ static void visit(void *context, const struct delivery_row *row)
     bool speaks = acknowledges(x, row);
     x->of_flags = x->of_flags && flags;
     x->speaks = x->speaks || speaks;
-    if (!flags && row->waves.len)
+    if (!flags && note_environment(x, row->scope) && row->waves.len)
         c->flags |= ROLLOUT_IS_UNIT;
     if (!had_new_values(x, flags, INT64_MAX))
         return;
