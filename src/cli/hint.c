@@ -20,6 +20,9 @@ static const struct {
     { "certificate has expired",
       "the server's certificate or its CA has expired, or this machine's clock is wrong. See "
       "docs/runbooks/expired-ca.md, or docs/runbooks/sealed.md if the member is sealed" },
+    { "certificate is not yet valid",
+      "this machine's clock is behind, or the clock was ahead where the server's certificate or "
+      "its CA was created; compare date with the certificate's start" },
     { "certificate verify failed",
       "--cacert FILE must be the authority that signed the server's certificate; a context's CA "
       "is used only for the endpoints that confman context list shows" },
