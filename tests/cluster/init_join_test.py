@@ -240,6 +240,45 @@ class OneMember(unittest.TestCase):
             wait_until(lambda: not a.root("ca", "finish", status=None).returncode, 60, "finish")
         wait_until(lambda: root.encode() not in a.read("tls/ca.pem"), 60, "the root is dropped")
 
+    def test_name_constraints_are_checked_and_can_be_corrected(self):
+        folder, a, b = self.site.folder, self.site.machine("limited"), self.site.machine("second")
+
+        def permitting(*names, more=""):
+            limits = ",".join("permitted;DNS:" + name for name in names)
+            certificate, key = make_certificate(
+                folder, "corp", more + " -addext nameConstraints=critical," + limits)
+            return "--ca-cert", certificate, "--ca-key", key
+
+        def init_error(*words):
+            words = a.options("--advertise", "a.test", "--bind", "127.0.0.1", *words)
+            return a.run("init", *words, status=1).stderr
+        self.assertIn("for localhost: permitted", init_error(*permitting("a.test")))
+        self.assertIn("for a.test: permitted", init_error(*permitting("localhost")))
+        certificate, key = make_certificate(folder, "below", "-CA corp.pem -CAkey corp.key")
+        with open(certificate, "a", encoding="ascii") as f:
+            f.write(pathlib.Path(folder, "corp.pem").read_text())
+        self.assertIn("for a.test", init_error("--ca-cert", certificate, "--ca-key", key))
+
+        token = a.init("--uses", 1, "--set", "managed-tls-hosts=a.test",
+                       *permitting("localhost", "a.test", "b.test"))
+        a.start()
+        refused = b.join(token, "--advertise", "c.test", "--bind", "127.0.0.1", status=1)
+        self.assertIn("for c.test", refused.stderr)
+        b.join(token, "--set", "managed-tls-hosts=b.test")
+        b.start()
+        wait_until(lambda: signers(a) == ["current"] * 2, 30, "both have reported")
+        self.assertIn("for a.test",
+                      a.root("ca", "rotate", *permitting("localhost"), status=1).stderr)
+
+        a.root("ca", "rotate", *permitting("localhost", "a.test"))  # a does not know of b.test
+        wait_until(lambda: set(signers(a)) == {"current", "previous"}, 30, "only a renews")
+        certificate, key = make_certificate(folder, "other")
+        other = a.root("ca", "rotate", "--ca-cert", certificate, "--ca-key", key, status=1)
+        self.assertRegex(other.stderr, "same subject and key")
+        a.root("ca", "rotate", *permitting("localhost", "test", more="-key corp.key"))
+        wait_until(lambda: not a.root("ca", "finish", status=None).returncode, 60, "finish")
+        b.root("put", "k", "v")
+
     def test_keys_stay_private(self):
         first, token = self.first, self.first.token()
         files = [path for path in glob.glob(first.dir + "/**", recursive=True)

@@ -410,27 +410,42 @@ bool x509_needs_root(struct span chain)
     return needs;
 }
 
-const char *x509_verify_member(struct span certificate, struct span chain, struct span trusted)
+static int verify_member(struct span certificate, struct span chain, struct span trusted,
+                         unsigned long flags)
 {
     static const int purposes[] = { X509_PURPOSE_SSL_SERVER, X509_PURPOSE_SSL_CLIENT };
     STACK_OF(X509) *shown = read_certificates(chain), *anchors = read_certificates(trusted);
     X509 *cert = read_certificate(certificate);
-    const char *why = cert ? NULL : "it is not a certificate";
-    for (size_t i = 0; !why && i < sizeof(purposes) / sizeof(*purposes); i++) {
+    int error = cert ? X509_V_OK : X509_V_ERR_UNSPECIFIED;
+    for (size_t i = 0; !error && i < sizeof(purposes) / sizeof(*purposes); i++) {
         X509_STORE_CTX *context = X509_STORE_CTX_new();
         CHECK(context && X509_STORE_CTX_init(context, NULL, cert, shown));
         X509_STORE_CTX_set0_trusted_stack(context, anchors);
-        X509_STORE_CTX_set_flags(context, X509_V_FLAG_PARTIAL_CHAIN);
+        X509_STORE_CTX_set_flags(context, flags);
         X509_STORE_CTX_set_purpose(context, purposes[i]);
         if (X509_verify_cert(context) != 1)
-            why = X509_verify_cert_error_string(X509_STORE_CTX_get_error(context));
+            error = X509_STORE_CTX_get_error(context);
         X509_STORE_CTX_free(context);
     }
     X509_free(cert);
     sk_X509_pop_free(shown, X509_free);
     sk_X509_pop_free(anchors, X509_free);
     ERR_clear_error();
-    return why;
+    return error;
+}
+
+const char *x509_verify_member(struct span certificate, struct span chain, struct span trusted)
+{
+    int error = verify_member(certificate, chain, trusted, X509_V_FLAG_PARTIAL_CHAIN);
+    return error ? X509_verify_cert_error_string(error) : NULL;
+}
+
+const char *x509_verify_member_to_root(struct span certificate, struct span ca)
+{
+    int error = verify_member(certificate, ca, ca, 0);
+    if (error == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT)
+        return x509_verify_member(certificate, ca, ca);
+    return error ? X509_verify_cert_error_string(error) : NULL;
 }
 
 /* ---- revocation lists ---- */

@@ -64,6 +64,9 @@ bool x509_needs_root(struct span chain);
 /* Verifies a certificate for use by both a TLS server and a client, as one who trusts `trusted` and
  * is shown `chain` would. Returns NULL, or the reason why it is rejected. */
 const char *x509_verify_member(struct span certificate, struct span chain, struct span trusted);
+/* The same for one who trusts `ca`. If that text includes its root, the constraints and validity
+ * of all issuers count too, as they do for clients that accept only a complete chain. */
+const char *x509_verify_member_to_root(struct span certificate, struct span ca);
 
 /* Creates a CRL that is valid as long as the issuer. Each serial has X509_SERIAL_DIGITS digits. */
 struct span x509_create_crl(struct span issuer, struct span key, const struct span *serials,

@@ -72,18 +72,37 @@ enum err enroll_issue(struct node *n, const struct enroll_ca *ca, struct span cs
 }
 
 /* Issues a member's certificate, and tries it in a handshake. Returns NULL, or why it fails. */
-static const char *try_ca(const struct enroll_ca *ca, struct span ca_key, struct arena *arena)
+static const char *try_ca(const struct enroll_ca *ca, struct span ca_key, const char *hosts,
+                          struct arena *arena)
 {
     char *why = arena_alloc(arena, TLS_WHY_MAX);
     struct span key = x509_generate_key(arena);
     /* The trial ignores validity periods, so this certificate is never valid. */
     struct x509_cert_spec spec = { .kind = X509_KIND_MEMBER,
                                    .request = x509_create_csr(key, arena),
-                                   .hosts = "localhost",
+                                   .hosts = hosts,
                                    .signer = ca->certificate,
                                    .signer_key = ca_key };
     struct span member = ARENA_JOIN(arena, key, x509_issue_cert(&spec, arena), enroll_ca_chain(ca));
     return tls_try_certificate(member, enroll_trusted_cas(ca, arena), why) ? NULL : why;
+}
+
+static enum err refuse_host(struct enroll_call *c, const char *host, const char *why)
+{
+    return enroll_refuse(c, ERR_BAD_REQUEST,
+                         "the CA cannot sign a member certificate for %s: %s. The CA and its "
+                         "issuers must be valid now, allow serverAuth and clientAuth, and permit "
+                         "the members' names and also localhost, 127.0.0.1 and ::1, which every "
+                         "member certificate has",
+                         host, why);
+}
+
+enum err enroll_check_host(struct enroll_call *c, const struct enroll_ca *ca, const char *host)
+{
+    struct span key;
+    enum err e = decrypt_key(c->node, ca, &c->arena, &key);
+    const char *why = e == ERR_OK ? try_ca(ca, key, host, &c->arena) : NULL;
+    return why ? refuse_host(c, host, why) : e;
 }
 
 static bool verify_record(struct node *n, struct span name, struct span value, size_t *opened)
@@ -112,7 +131,7 @@ const char *enroll_try_stored_ca(struct node *n)
     buf_open(&key, &n->alloc);
     if (enroll_read_ca(n, &ca) == ERR_OK &&
         lockbox_decrypt(n, KEY_AAD, ca.sealed_key, &key) == ERR_OK)
-        why = try_ca(&ca, buf_all(&key), &n->turn);
+        why = try_ca(&ca, buf_all(&key), "localhost", &n->turn);
     buf_close_wiped(&key);
     return why;
 }
@@ -237,6 +256,46 @@ struct new_ca {
     struct span sample; /* a member certificate that it has signed */
 };
 
+/* Lists the hosts that need certificates, as far as this member knows them. It does not know the
+ * --managed-tls-hosts of other members, or addresses that are not in the region table. */
+static char *list_known_hosts(struct node *n, struct arena *arena)
+{
+    const struct cluster *cluster = replica_cluster(n);
+    const struct region_table *t = regions_current_table(n->machine.regions);
+    struct kv_range_result admissions = enroll_list(n, KEYS_CLUSTER_JOIN);
+    struct enroll_admission a;
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    buf_text(&b, enroll_own_hosts(n, arena));
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
+        enroll_add_hosts(m->info.peer_url, arena, &b);
+        enroll_add_hosts(m->info.client_url, arena, &b);
+    }
+    for (size_t i = 0; i < admissions.n; i++)
+        if (enroll_read_admission(n, admissions.items[i], &a))
+            enroll_add_hosts(enroll_admitted_peer(admissions.items[i]), arena, &b);
+    for (size_t i = 0; t && i < t->n_regions; i++)
+        for (size_t j = 0; j < t->regions[i].n_urls; j++)
+            enroll_add_hosts(t->regions[i].urls[j], arena, &b);
+    return arena_text(arena, arena_take(arena, &b));
+}
+
+/* Signs a certificate for each host separately, so that a refusal can name the host. */
+static enum err check_known_hosts(struct enroll_call *c, const struct new_ca *fresh,
+                                  struct span csr)
+{
+    struct span ca = fresh->record.certificate;
+    char *rest = list_known_hosts(c->node, &c->arena);
+    for (const char *host = "localhost"; host; host = strsep(&rest, ",")) {
+        struct span certificate = sign(c->node, ca, fresh->key, csr, host, &c->arena);
+        const char *why = certificate.len ? x509_verify_member_to_root(certificate, ca)
+                                          : "it is not a valid host";
+        if (why)
+            return refuse_host(c, host, why);
+    }
+    return ERR_OK;
+}
+
 /* Generates a CA, or validates the request's. If the seal's keys must be created first, this starts
  * that write and sets c->waits. */
 static enum err prepare_ca(struct enroll_call *c, struct new_ca *out)
@@ -263,11 +322,11 @@ static enum err prepare_ca(struct enroll_call *c, struct new_ca *out)
         return enroll_refuse(c, ERR_BAD_REQUEST,
                              "the CA's certificate and key do not match; both must be PEM, and "
                              "the key an unencrypted RSA or ECDSA key");
-    const char *why = x509_verify_member(out->sample, ca, ca);
-    if (why)
-        return enroll_refuse(c, ERR_BAD_REQUEST, "the CA cannot sign member certificates: %s", why);
-    why = tls_clients_support(ca) ? try_ca(&out->record, out->key, arena)
-                                  : "clients do not support the type or curve of a key";
+    e = check_known_hosts(c, out, csr);
+    if (e != ERR_OK)
+        return e;
+    const char *why = tls_clients_support(ca) ? try_ca(&out->record, out->key, "localhost", arena)
+                                              : "clients do not support the type or curve of a key";
     if (why)
         return enroll_refuse(c, ERR_BAD_REQUEST,
                              "TLS does not work with this CA (%s); it and its issuers need RSA "
@@ -351,17 +410,22 @@ enum err enroll_create_ca(struct enroll_call *c)
     return c->waits || e != ERR_OK ? e : store_ca(c, &fresh.record);
 }
 
+static bool has_expired(struct enroll_call *c, struct span certificate)
+{
+    struct x509_cert_info info;
+    return x509_parse_cert(certificate, SPAN_NONE, &c->arena, &info) &&
+           info.until_s <= enroll_now_s(c->node);
+}
+
 /* Makes the new CA's certificates acceptable to those who trust only the former CA. */
 static enum err link_to_former_ca(struct enroll_call *c, const struct enroll_ca *former,
                                   struct new_ca *fresh)
 {
     struct enroll_ca *ca = &fresh->record;
-    struct x509_cert_info info;
     struct span key;
     ca->previous = former->certificate;
-    bool expired = x509_parse_cert(ca->previous, SPAN_NONE, &c->arena, &info) &&
-                   info.until_s <= enroll_now_s(c->node);
-    if (expired || !x509_verify_member(fresh->sample, ca->certificate, ca->previous))
+    if (has_expired(c, ca->previous) ||
+        !x509_verify_member(fresh->sample, ca->certificate, ca->previous))
         return ERR_OK;
     enum err e = decrypt_key(c->node, former, &c->arena, &key);
     if (e != ERR_OK)
@@ -369,7 +433,7 @@ static enum err link_to_former_ca(struct enroll_call *c, const struct enroll_ca 
     ca->cross_certificate = x509_cross_sign(ca->certificate, ca->previous, key, &c->arena);
     const char *why = x509_verify_member(fresh->sample, ca->cross_certificate, ca->previous);
     if (!why)
-        why = try_ca(ca, fresh->key, &c->arena);
+        why = try_ca(ca, fresh->key, "localhost", &c->arena);
     if (!why)
         return ERR_OK;
     if (x509_needs_root(ca->previous))
@@ -384,20 +448,55 @@ static enum err link_to_former_ca(struct enroll_call *c, const struct enroll_ca 
                          why);
 }
 
+static enum err refuse_second_rotation(struct enroll_call *c)
+{
+    return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                         "a rotation is in progress; complete it with confman ca finish. If "
+                         "members cannot use the new CA, give a corrected certificate with the "
+                         "same subject and key; see docs/start/production.md");
+}
+
+/* Replaces the new CA's certificate during a rotation. The key and subject must stay the same:
+ * members may already have certificates from that key, and the former CA's key is no longer
+ * stored, so no other cross-certificate can be made. */
+static enum err correct_new_ca(struct enroll_call *c, const struct enroll_ca *stored,
+                               struct new_ca *fresh)
+{
+    struct enroll_ca *ca = &fresh->record;
+    struct x509_cert_info info;
+    struct span without_issuers = x509_find_cert(
+        stored->certificate, x509_fingerprint(stored->certificate, &c->arena), &c->arena);
+    ca->previous = stored->previous;
+    ca->cross_certificate = stored->cross_certificate;
+    if (span_equal(ca->certificate, stored->certificate) ||
+        !x509_parse_cert(fresh->sample, without_issuers, &c->arena, &info))
+        return refuse_second_rotation(c);
+    const char *why = try_ca(ca, fresh->key, "localhost", &c->arena);
+    if (!why && !has_expired(c, ca->previous))
+        why = x509_verify_member(fresh->sample, enroll_ca_chain(ca), ca->previous);
+    if (why)
+        return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
+                             "the corrected CA does not work with the former CA (%s); keep the "
+                             "subject, the key identifier and the issuer",
+                             why);
+    return store_ca(c, ca);
+}
+
 enum err enroll_rotate_ca(struct enroll_call *c)
 {
     struct enroll_ca former;
     struct new_ca fresh;
     enum err e = enroll_read_ca(c->node, &former);
-    if (e == ERR_OK && former.previous.len)
-        return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
-                             "a rotation is in progress; complete it with confman ca finish");
+    if (e == ERR_OK && former.previous.len && !c->args->key.len)
+        return refuse_second_rotation(c);
     if (e == ERR_OK)
         e = check_regions(c, &former, false);
     if (e == ERR_OK)
         e = prepare_ca(c, &fresh);
     if (c->waits || e != ERR_OK)
         return e;
+    if (former.previous.len)
+        return correct_new_ca(c, &former, &fresh);
     if (span_equal(fresh.record.certificate, former.certificate))
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE, "the cluster already has this CA");
     e = link_to_former_ca(c, &former, &fresh);

@@ -99,6 +99,9 @@ struct span enroll_ca_chain(const struct enroll_ca *ca);
  * ERR_BAD_REQUEST if the CSR or a host is invalid. The arena must be one that is wiped. */
 enum err enroll_issue(struct node *n, const struct enroll_ca *ca, struct span csr,
                       const char *hosts, struct arena *arena, struct span *out) MUST_CHECK;
+/* Refuses the request unless a certificate of the stored CA for this host would work. */
+enum err enroll_check_host(struct enroll_call *c, const struct enroll_ca *ca,
+                           const char *host) MUST_CHECK;
 /* Tells the other regions which CA has signed this region's certificates, if that has changed. */
 void enroll_report_region(struct node *n);
 enum err enroll_get_trust(struct enroll_call *c);
@@ -139,6 +142,10 @@ void enroll_maintain_regions(struct node *n); /* on each tick */
 
 /* ---- renew.c ---- */
 
+/* Appends the hosts of a list of addresses to a list of hosts. Both are separated by commas. */
+void enroll_add_hosts(struct span addresses, struct arena *arena, struct buf *out);
+/* The hosts that this member's certificate must have, separated by commas. */
+const char *enroll_own_hosts(struct node *n, struct arena *arena);
 /* Brings the files in --managed-tls-dir up to date, if a check is due. */
 void enroll_renew_if_due(struct node *n);
 

@@ -218,6 +218,8 @@ static enum err write_response(struct enroll_call *c, const struct enroll_admiss
         e = enroll_issue(c->node, &ca, c->args->csr, hosts, &c->arena, &certificate);
     if (e == ERR_BAD_REQUEST)
         return enroll_refuse(c, e, "csr must be a signing request for a P-256 key, and host valid");
+    if (e == ERR_OK)
+        e = enroll_check_host(c, &ca, hosts);
     if (e != ERR_OK)
         return e;
     jsonw_put_text(&c->w, "certificate", ARENA_JOIN(&c->arena, certificate, enroll_ca_chain(&ca)));

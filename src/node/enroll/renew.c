@@ -39,25 +39,25 @@ static bool replace_file(struct renewal *r, const char *name, struct span text)
     return good || fail(r, file_why());
 }
 
-static void add_hosts(struct renewal *r, const char *addresses, struct buf *out)
+void enroll_add_hosts(struct span addresses, struct arena *arena, struct buf *out)
 {
-    char *rest = arena_text(&r->arena, span_text(addresses));
+    char *rest = arena_text(arena, addresses);
     struct tcp_address a;
     for (char *one; (one = strsep(&rest, ",")) != NULL;)
         if (tcp_parse(one, &a, NULL) == ERR_OK && a.port[0] && enroll_is_host(span_text(a.host)))
             buf_format(out, "%s%s", out->len ? "," : "", a.host);
 }
 
-static const char *list_hosts(struct renewal *r)
+const char *enroll_own_hosts(struct node *n, struct arena *arena)
 {
-    const struct params *p = &r->node->params;
+    const struct params *p = &n->params;
     struct buf b;
-    buf_open(&b, r->arena.alloc);
-    add_hosts(r, replica_peer_url(r->node), &b);
-    add_hosts(r, replica_client_url(r->node), &b);
+    buf_open(&b, arena->alloc);
+    enroll_add_hosts(span_text(replica_peer_url(n)), arena, &b);
+    enroll_add_hosts(span_text(replica_client_url(n)), arena, &b);
     if (p->managed_tls_hosts[0])
         buf_format(&b, "%s%s", b.len ? "," : "", p->managed_tls_hosts);
-    return arena_take_text(&r->arena, &b);
+    return arena_take_text(arena, &b);
 }
 
 /* A certificate is renewed in the last third of its lifetime, unless the CA expires with it. A
@@ -177,7 +177,7 @@ static bool update_files(struct renewal *r)
 {
     struct node *n = r->node;
     struct x509_cert_info info;
-    const char *hosts = list_hosts(r);
+    const char *hosts = enroll_own_hosts(n, &r->arena);
     struct span file = enroll_read_file(n, ENROLL_MEMBER_FILE, &r->arena);
     struct span trusted = enroll_trusted_cas(&r->ca, &r->arena);
     bool ours = x509_parse_cert(file, r->ca.certificate, &r->arena, &info) && has_chain(r, file);
