@@ -556,10 +556,14 @@ static void check_regions(struct doctor_report *r)
     const struct doctor_member *leader = find_member(c, c->leader);
     for (size_t i = 0; i < c->n_region_alarms; i++) {
         const struct peer_region_alarm *a = &c->region_alarms[i];
+        /* Recovery ends by itself. Only the alarm's text has the region's state. */
+        bool recovers =
+            span_is(a->kind, "health") &&
+            span_starts(a->text, ARENA_JOIN(r->arena, a->region, SPAN(" is recovering:")));
         struct doctor_finding *f =
             a->region.len
-                ? add(r, DOCTOR_REGIONS, DOCTOR_ERROR, NULL, "Region %.*s needs attention (%.*s)",
-                      SPAN_ARG(a->region), SPAN_ARG(a->kind))
+                ? add(r, DOCTOR_REGIONS, recovers ? DOCTOR_WARNING : DOCTOR_ERROR, NULL,
+                      "Region %.*s needs attention (%.*s)", SPAN_ARG(a->region), SPAN_ARG(a->kind))
                 : add(r, DOCTOR_REGIONS, DOCTOR_ERROR, NULL, "This region needs attention (%.*s)",
                       SPAN_ARG(a->kind));
         f->action = arena_text(r->arena, a->text);

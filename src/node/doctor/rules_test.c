@@ -264,4 +264,14 @@ TEST(doctor_sinks_and_regions)
     EXPECT(says("Region eu is more than 10 seconds behind") && !says("Region ap is more"));
     silence(b, DOCTOR_DOWN, 0);
     EXPECT(says("only the leader knows all alarms"));
+
+    struct peer_region_alarm health = { .kind = SPAN("health"),
+                                        .region = SPAN("ap"),
+                                        .text = SPAN("ap is down: it is silent") };
+    reset();
+    c.region_alarms = &health;
+    c.n_region_alarms = 1;
+    EXPECT(says("\"error\""));
+    health.text = SPAN("ap is recovering: it is catching up");
+    EXPECT(says("\"warning\"") && !says("\"error\""));
 }
