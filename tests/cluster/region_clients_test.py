@@ -271,7 +271,10 @@ class Logins(unittest.TestCase):
     def setUpClass(cls):
         os.environ["no_proxy"] = "127.0.0.1"
         cls.issuer = cls.enterClassContext(contextlib.closing(Issuer()))
+        key = cls.enterClassContext(tempfile.NamedTemporaryFile(buffering=0))
+        key.write(os.urandom(32).hex().encode())
         cls.all = cls.enterClassContext(Federation(eu=1, us=1, args=[
+            "--auth-token", "jwt,sign-method=HS256,ttl=1h,priv-key=" + key.name,
             "--oidc-issuer", cls.issuer.url, "--oidc-client-id", "confman",
             "--oidc-map", "groups=g-dev:dev"]))
         cls.eu, cls.us = cls.all.join()
@@ -304,6 +307,22 @@ class Logins(unittest.TestCase):
                 self.assertEqual(self.us.ask(method, path, body, authorization=who).status, status)
         self.us.cli("user", "add", "new", "--no-password", "--user", "root:root")
         self.eu.get("users/new")
+
+    def test_a_signed_token_follows_its_password_in_every_region(self):
+        def statuses(tokens):
+            return {r.ask("GET", "me", authorization=t).status
+                    for t in tokens for r in (self.eu, self.us)}
+        old = []
+        for recreate in (False, False, True):
+            if recreate:
+                self.eu.do("DELETE", "users/ann")
+            self.eu.do("PUT", "users/ann", dict(roles=["dev"]))
+            self.eu.do("POST", "users/ann?action=password", dict(password="ann"))
+            self.all.settle()
+            fresh = [self.login(r, "ann") for r in (self.eu, self.us)]
+            self.assertEqual(statuses(fresh), {200})
+            self.assertLessEqual(statuses(old), {401})
+            old += fresh
 
     def test_conflicts_are_shown_to_who_may_read(self):
         with self.all.without(self.eu):

@@ -471,7 +471,10 @@ class Signed(unittest.TestCase):
                 door.get(b"a", hs256(secret, {"alg": "HS256"}, good))
                 for change in ({"exp": now - 1}, {"exp": 0}, {"nbf": now + 100},
                                {"revision": "1"}, {"username": 5}, {"username": ""},
-                               {"exp": "never"}):
+                               {"exp": "never"}, {"confman_cluster": "x"},
+                               # From another cluster without a password; from before a restore.
+                               {"confman_cluster": "1"},
+                               dict(claims, revision=99, confman_password="1")):
                     bad = hs256(secret, {"alg": "HS256"}, dict(good, **change))
                     self.assertEqual(refusal(door.get, b"a", bad), BAD_TOKEN, change)
                 for header in ({"alg": "HS384"}, {"alg": "hs256"}, {"typ": "JWT"},

@@ -18,6 +18,21 @@ static struct span password_fingerprint(struct node *n, struct span user, struct
     return span_of(fingerprint, TOKEN_HASH);
 }
 
+uint64_t credential_password_id(const struct node *n, struct span user)
+{
+    struct span hash;
+    bool no_password;
+    uint8_t digest[TOKEN_HASH];
+    uint64_t id = 0;
+    if (!auth_user_secret(n->machine.auth, user, &hash, &no_password) || no_password ||
+        !span_starts(hash, SPAN("$")))
+        return 0;
+    token_hash(hash, digest);
+    for (size_t i = 0; i < sizeof(id); i++)
+        id = id << 8 | digest[i];
+    return id | 1;
+}
+
 /* ---- recording ---- */
 
 struct bearer_origin credential_describe_password(struct node *n, struct span user,

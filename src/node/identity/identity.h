@@ -108,8 +108,8 @@ struct caller {
     bool ticket;      /* authenticated by a signed URL parameter (ticket.h) */
     bool informed;    /* the issuer's userinfo endpoint has been queried */
     struct span said; /* the credential, in the call's arena; kept if it may be rechecked */
-    /* The read index request that the call waits for because its service account key is unknown
-     * here; 0 if none. */
+    /* The read index request that the call waits for because its service account key, or the
+     * password of its signed token, is unknown here; 0 if none. */
     uint64_t fence;
     uint64_t index; /* log index that must be applied before the call resumes */
     /* When the call stops waiting to be authenticated; 0 while it waits for a password check. */

@@ -5,9 +5,11 @@
 #include <openssl/evp.h>
 #include <stdio.h>
 #include "base/check.h"
+#include "base/crc.h"
 #include "base/text.h"
 #include "base/time.h"
 #include "core/bearer/bearer.h"
+#include "core/region/table.h"
 #include "node/identity/revoke.h"
 #include "node/identity/ticket.h"
 #include "wire/jwt/jwt.h"
@@ -158,6 +160,26 @@ void login_hash_credential(struct node *n, struct span said, uint8_t out[TOKEN_H
 
 /* ---- tokens ---- */
 
+static void wait_at_most(struct call *call, int64_t wait_ms)
+{
+    struct node *n = call->node;
+    struct logins *l = &n->state.identity->logins;
+    if (l->waiting.n >= LOGIN_WAIT_MAX)
+        return;
+    call->caller.waits = true;
+    call->caller.until_ms = loop_now_ms(n->loop) + wait_ms;
+    VEC_PUSH(&l->waiting, &n->alloc, call);
+}
+
+/* Makes the call wait, once, until this member has caught up with the leader. */
+static void catch_up(struct call *call, int64_t wait_ms)
+{
+    if (call->caller.fence || replica_cluster(call->node)->alone)
+        return;
+    call->caller.fence = read_barrier_request(call->node);
+    wait_at_most(call, wait_ms);
+}
+
 /* Another member may have issued the token at a log index that this member has not applied yet, so
  * the call waits for that index, as in etcd. */
 static enum err reject_unknown_token(struct call *call, uint64_t index)
@@ -209,7 +231,35 @@ static enum err read_jwt(struct node *n, struct span said, struct jwt_claims *cl
     return ERR_OK;
 }
 
-static enum err authenticate_jwt(struct call *call, struct span said)
+/* Includes the region's name, because clusters with the same settings have the same ID. */
+uint64_t login_issuer_id(const struct node *n)
+{
+    struct span region = regions_own_name(n->machine.regions);
+    return n->header.cluster_id ^ (region.len ? crc32c(0, region.data, region.len) : 0);
+}
+
+/* Finds the auth revision of this cluster at which a signed token was valid; user_is_unchanged
+ * covers the changes after it. Returns false if the token does not match the user's password.
+ *
+ * Auth revisions differ between regions, and a restore sets them back. A token from another cluster
+ * is therefore judged by its password ID alone, and refused if it has none. */
+static bool find_local_revision(struct node *n, const struct jwt_claims *claims, uint64_t *out)
+{
+    uint64_t now = auth_revision(n->machine.auth);
+    bool own = claims->cluster == login_issuer_id(n);
+    /* Outside regions, a cluster that cannot sign leaves passwords to the issuer of its tokens. */
+    bool only_verifies =
+        !key_can_sign(n->state.identity->logins.key) && !regions_own_name(n->machine.regions).len;
+    if (!claims->cluster || (!own && only_verifies)) {
+        *out = claims->revision;
+        return true;
+    }
+    *out = own && claims->revision < now ? claims->revision : now;
+    return (own || claims->password_id) &&
+           claims->password_id == credential_password_id(n, claims->user);
+}
+
+static enum err authenticate_jwt(struct call *call, struct span said, bool may_wait)
 {
     struct node *n = call->node;
     struct jwt_claims claims;
@@ -221,9 +271,15 @@ static enum err authenticate_jwt(struct call *call, struct span said)
         enum err e = read_jwt(n, said, &claims);
         if (e != ERR_OK)
             return e;
+        uint64_t revision;
+        if (!find_local_revision(n, &claims, &revision)) {
+            if (may_wait) /* the password may be newer than this member's */
+                catch_up(call, REQUEST_TIMEOUT_MS);
+            return ERR_AUTH_TOKEN;
+        }
         int64_t left =
             claims.expires_s ? claims.expires_s * 1000 - loop_wall_ms(n->loop) : LOGIN_SEEN_MS;
-        token_cache_add(&n->state.identity->logins.seen, hash, claims.user, claims.revision,
+        token_cache_add(&n->state.identity->logins.seen, hash, claims.user, revision,
                         now + (left < LOGIN_SEEN_MS ? left : LOGIN_SEEN_MS));
         p = token_cache_find(&n->state.identity->logins.seen, hash, now - 1);
     }
@@ -349,30 +405,14 @@ static enum err authenticate_vault_token(struct call *call, struct span said)
     return reject_unknown_token(call, index);
 }
 
-static void wait_at_most(struct call *call, int64_t wait_ms)
-{
-    struct node *n = call->node;
-    struct logins *l = &n->state.identity->logins;
-    if (l->waiting.n >= LOGIN_WAIT_MAX)
-        return;
-    call->caller.waits = true;
-    call->caller.until_ms = loop_now_ms(n->loop) + wait_ms;
-    VEC_PUSH(&l->waiting, &n->alloc, call);
-}
-
-/* An unknown service account key may have just been created on another member, so the call waits
- * once for this member to catch up with the leader. */
+/* An unknown service account key may have just been created on another member. */
 static enum err authenticate_account_key(struct call *call, struct span said, bool may_wait)
 {
     struct node *n = call->node;
-    struct caller *c = &call->caller;
-    bool may_lag =
-        !replica_cluster(n)->alone && replica_leader_id(n) && !read_barrier_is_unnecessary(n);
-    if (may_wait && may_lag && !c->fence && !account_key_is_valid(n, said)) {
-        c->fence = read_barrier_request(n);
-        wait_at_most(call, LOGIN_CATCH_UP_MS);
-    }
-    return c->waits ? ERR_AUTH_TOKEN : account_authenticate(call, said);
+    bool may_lag = replica_leader_id(n) && !read_barrier_is_unnecessary(n);
+    if (may_wait && may_lag && !account_key_is_valid(n, said))
+        catch_up(call, LOGIN_CATCH_UP_MS);
+    return call->caller.waits ? ERR_AUTH_TOKEN : account_authenticate(call, said);
 }
 
 static enum err authenticate(struct call *call, struct span said, bool may_wait)
@@ -390,10 +430,10 @@ static enum err authenticate(struct call *call, struct span said, bool may_wait)
     if (token_is_revoked(call->node, said))
         return ERR_AUTH_TOKEN;
     if (!oidc_token_looks_like_jwt(call->node, said))
-        return ours ? authenticate_jwt(call, said) : authenticate_simple(call, said);
-    if (ours && !c->exchanged && authenticate_jwt(call, said) == ERR_OK)
+        return ours ? authenticate_jwt(call, said, may_wait) : authenticate_simple(call, said);
+    if (ours && !c->exchanged && authenticate_jwt(call, said, may_wait) == ERR_OK)
         return ERR_OK;
-    return oidc_authenticate(call, said, may_wait);
+    return c->waits ? ERR_AUTH_TOKEN : oidc_authenticate(call, said, may_wait);
 }
 
 /* True if the connection's mesh certificate is still valid. It is verified again only after the

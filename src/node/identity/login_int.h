@@ -116,6 +116,12 @@ void login_on_password_checked(struct call *call, struct span user, enum err e);
 void login_cancel_password_check(
     struct login *l); /* Abandons a password check or hash whose call has ended. */
 
+/* Returns the ID by which this cluster recognizes the signed tokens that it issued. */
+uint64_t login_issuer_id(const struct node *n);
+/* Returns an ID of the user's password that is equal in all regions, or 0 if there is no password.
+ * It may be public: it derives from the stored hash, whose salt is secret. */
+uint64_t credential_password_id(const struct node *n, struct span user);
+
 /* login_cache_credential_on_conn caches a valid credential on the call's connection.
  * login_hash_credential computes the salted hash under which the node caches a verified
  * credential. */

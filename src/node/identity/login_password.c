@@ -35,7 +35,8 @@ struct login {
     int64_t wall_ms;
     const struct key *key; /* if set, signs a token when the password is correct */
     int64_t ttl_ms;
-    struct alloc alloc; /* the worker thread's allocator, for token */
+    uint64_t cluster, password_id; /* claims of the token */
+    struct alloc alloc;            /* the worker thread's allocator, for token */
     struct buf token;
     bool nobody; /* the user does not exist or has no password */
     bool given;  /* hash was supplied by an API, not looked up for a user */
@@ -129,6 +130,8 @@ static void sign(struct login *l)
 {
     struct jwt_claims claims = { .user = user_of(l),
                                  .revision = l->revision,
+                                 .cluster = l->cluster,
+                                 .password_id = l->password_id,
                                  .expires_s = (l->wall_ms + l->ttl_ms) / 1000 };
     struct buf signature;
     buf_open(&signature, &l->alloc);
@@ -204,6 +207,8 @@ static void start_job(struct login *l)
                  ? n->state.identity->logins.key
                  : NULL;
     l->ttl_ms = n->state.identity->logins.ttl_ms;
+    l->cluster = login_issuer_id(n);
+    l->password_id = l->key ? credential_password_id(n, user_of(l)) : 0;
     l->err = ERR_OK;
     buf_reset(&l->token);
     if (l->kind == LOGIN_HASH)

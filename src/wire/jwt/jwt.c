@@ -1,5 +1,7 @@
 #include "wire/jwt/jwt.h"
+#include <stdio.h>
 #include "base/check.h"
+#include "base/text.h"
 #include "wire/json/json.h"
 
 /* Cuts at the next '.'; false: there is none. */
@@ -85,6 +87,12 @@ static bool take_number(const json_t *object, const char *name, int64_t *out)
     return true;
 }
 
+static bool take_id(const json_t *object, const char *name, uint64_t *out)
+{
+    const json_t *v = json_object_get(object, name);
+    return !v || (json_is_string(v) && hex_parse_u64(jsonr_span(v), out));
+}
+
 enum err jwt_claims_read(struct span text, struct arena *arena, struct jwt_claims *out)
 {
     int64_t revision;
@@ -95,7 +103,9 @@ enum err jwt_claims_read(struct span text, struct arena *arena, struct jwt_claim
     bool ok = copy_text(claims, "username", arena, &out->user) &&
               json_object_get(claims, "revision") && take_number(claims, "revision", &revision) &&
               take_number(claims, "exp", &out->expires_s) &&
-              take_number(claims, "nbf", &out->not_before_s);
+              take_number(claims, "nbf", &out->not_before_s) &&
+              take_id(claims, "confman_cluster", &out->cluster) &&
+              take_id(claims, "confman_password", &out->password_id);
     out->revision = ok ? (uint64_t)revision : 0;
     /* A token that ended in 1970 has ended: 0 would say that it never does. */
     if (ok && json_object_get(claims, "exp") && out->expires_s == 0)
@@ -119,6 +129,14 @@ static void write_object(struct buf *json, struct buf *out)
     buf_reset(json);
 }
 
+static void put_id(struct jsonw *w, const char *name, uint64_t id)
+{
+    char text[17];
+    snprintf(text, sizeof(text), "%016llx", (unsigned long long)id);
+    if (id)
+        jsonw_put_string(w, name, text);
+}
+
 void jwt_write(const char *alg, const struct jwt_claims *c, struct buf *out)
 {
     struct buf json;
@@ -137,6 +155,8 @@ void jwt_write(const char *alg, const struct jwt_claims *c, struct buf *out)
     jsonw_put_number(&w, "exp", c->expires_s);
     jsonw_put_number(&w, "revision", (int64_t)c->revision);
     jsonw_put_text(&w, "username", c->user);
+    put_id(&w, "confman_cluster", c->cluster);
+    put_id(&w, "confman_password", c->password_id);
     jsonw_object_end(&w);
     write_object(&json, out);
     buf_close(&json);

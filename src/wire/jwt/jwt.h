@@ -30,10 +30,13 @@ struct jwt_claims {
     struct span user; /* "username" */
     uint64_t revision;
     int64_t expires_s, not_before_s; /* since 1970; 0: not there. Fractions are cut off */
+    /* "confman_cluster": the cluster whose auth revision `revision` is. "confman_password":
+     * identifies the user's password at that time. Both are hexadecimal strings; 0: not there. */
+    uint64_t cluster, password_id;
 };
 
 /* ERR_BAD_REQUEST: no JSON object, or one without a username or revision, or with times that are
- * not numbers. user is in the arena. */
+ * not numbers or IDs that are not hexadecimal. user is in the arena. */
 enum err jwt_claims_read(struct span json, struct arena *arena, struct jwt_claims *out) MUST_CHECK;
 
 /* When any token ends, whosever it is; 0: it does not say. Not to be asked before the signature

@@ -23,7 +23,8 @@ static void write_and_read(const struct jwt_claims *c, struct arena *arena, stru
     CHECK(span_is(parts.alg, "ES256") && span_is(parts.signature, "signature"));
     CHECK(jwt_claims_read(parts.claims, arena, &again) == ERR_OK);
     CHECK(span_equal(again.user, c->user) && again.revision == c->revision &&
-          again.expires_s == c->expires_s);
+          again.expires_s == c->expires_s && again.cluster == c->cluster &&
+          again.password_id == c->password_id);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
