@@ -47,8 +47,8 @@ enum {
 
 struct zone;
 
-/* domains is a comma-separated list, such as "consul,svc", and datacenter is one label. On error,
- * returns NULL and sets *why. */
+/* domains is a comma-separated list, such as "consul,svc", and datacenter is one label. In a
+ * region, that label is an alias for the region's name. On error, returns NULL and sets *why. */
 struct zone *zone_open(struct alloc *alloc, const char *domains, const char *datacenter,
                        uint64_t seed, const char **why);
 void zone_close(struct zone *z);
@@ -61,6 +61,7 @@ struct zone_settings {
 
 struct zone_view {
     struct zone_settings settings;
+    struct span datacenter; /* the local label in generated names; if empty, that of zone_open */
     const struct catalog *catalog;         /* NULL if no state is loaded; gives SERVFAIL */
     const struct catalog_regions *regions; /* NULL if regions are not in use */
     const struct kv *kv;                   /* holds the prepared queries; may be NULL */
@@ -71,6 +72,7 @@ struct zone_view {
     /* Returns true if the client is allowed to see the service s or, if s is NULL, the records of
      * hosts. If the callback is NULL, everything is visible. */
     bool (*may)(void *context, const struct catalog_service *s);
+    bool (*is_other_region)(void *context, struct span name); /* may be NULL */
     void *context;
     bool closed;    /* if true, every query is answered with REFUSED */
     bool recursion; /* true if this client's queries may go to a recursor */

@@ -13,9 +13,7 @@ enum {
 struct domain {
     uint8_t name[ZONE_DOMAIN_BYTES]; /* wire format, lower case, including the root label */
     size_t len, labels;
-    bool brief;                  /* true if names in this domain may omit the label "service" */
-    uint8_t below[TARGET_BYTES]; /* "dc1.consul" in wire format, including the root label */
-    size_t below_len;
+    bool brief; /* true if names in this domain may omit the label "service" */
 };
 
 struct zone {
@@ -82,7 +80,7 @@ struct span zone_read_host_name(const struct lookup *l, const struct catalog_ins
 void zone_put_cname(struct lookup *l, const struct catalog_instance *i);
 void zone_put_node_records(struct lookup *l, const struct catalog_agent *a);
 /* Builds "0a000005.addr.dc1.consul" in wire format. */
-struct span zone_build_address_name(const struct domain *d, const struct catalog_address *a,
+struct span zone_build_address_name(const struct lookup *l, const struct catalog_address *a,
                                     uint8_t out[TARGET_BYTES]);
 void zone_put_soa(const struct lookup *l);
 void zone_put_ns_records(const struct lookup *l, enum dns_section section);

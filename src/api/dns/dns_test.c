@@ -461,11 +461,34 @@ TEST(zone_fails_over_from_warnings_if_only_passing)
     put(&w, S "x/10.1.0.1/x", "{\"name\":\"x\"," CHECKED("warning") "}");
     put(&far, S "x/10.2.0.1/x", "{\"name\":\"x\"}");
     w.view.regions = &regions;
+    w.view.datacenter = regions.self;
     EXPECT(strcmp(query(&w, DNS_A, "x.svc", SPAN_NONE), "0 aa; an x.svc A 10.1.0.1") == 0);
     w.view.settings.only_passing = true;
     EXPECT(strcmp(query(&w, DNS_A, "x.svc", SPAN_NONE), "0 aa; an x.svc A 10.2.0.1") == 0);
     EXPECT(strcmp(query(&w, DNS_A, "x.near.svc", SPAN_NONE), "0 aa" SOA("svc")) == 0);
     EXPECT(teardown(&w) && teardown(&far));
+}
+
+static bool is_dc1(void *context, struct span name)
+{
+    return context && span_is(name, "dc1");
+}
+
+TEST(zone_names_local_nodes_with_the_region)
+{
+    struct fixture w;
+    setup(&w);
+    w.view.datacenter = SPAN("eu");
+    w.view.is_other_region = is_dc1;
+    EXPECT(strstr(query(&w, DNS_PTR, "1.0.0.10.in-addr.arpa", SPAN_NONE), "one.node.eu.consul"));
+    EXPECT(strstr(query(&w, DNS_NS, "svc", SPAN_NONE), "one.node.eu.svc"));
+    EXPECT(strstr(query(&w, DNS_SRV, "web.service.consul", SPAN_NONE), ".addr.eu.consul"));
+    EXPECT(strstr(query(&w, DNS_A, "one.node.eu.consul", SPAN_NONE), "10.0.0.1"));
+    EXPECT(strstr(query(&w, DNS_A, "one.node.dc1.consul", SPAN_NONE), "10.0.0.1"));
+    w.view.context = &w; /* Now dc1 is another region, whose catalog is not loaded. */
+    query(&w, DNS_A, "one.node.dc1.consul", SPAN_NONE);
+    EXPECT(w.asked.code == DNS_SERVFAIL);
+    EXPECT(teardown(&w));
 }
 
 TEST(zone_opens_with_sound_domains)

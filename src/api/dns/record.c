@@ -2,6 +2,7 @@
 #include "api/dns/dns_int.h"
 #include "base/format.h"
 #include "base/text.h"
+#include "wire/http/http.h"
 
 enum { REFRESH_S = 3600, RETRY_S = 600, EXPIRE_S = 86400 };
 
@@ -124,48 +125,63 @@ void zone_put_node_records(struct lookup *l, const struct catalog_agent *a)
     l->answer->ttl_s = 0;
 }
 
-struct span zone_build_address_name(const struct domain *d, const struct catalog_address *a,
+/* Appends kind, the local datacenter and the domain to the len bytes in out. Returns an empty span
+ * if the name is too long. A PTR query is in no served domain, so it gets the first one. */
+static struct span finish_name(const struct lookup *l, const char *kind, uint8_t out[TARGET_BYTES],
+                               size_t len)
+{
+    const struct domain *d = l->domain ? l->domain : &l->zone->domains[0];
+    struct span dc = l->view->datacenter.len ? l->view->datacenter : l->zone->datacenter;
+    size_t more = strlen(kind);
+    if (len + more + 1 + dc.len + d->len > TARGET_BYTES)
+        return SPAN_NONE;
+    memcpy(out + len, kind, more);
+    len += more;
+    out[len++] = (uint8_t)dc.len;
+    for (size_t i = 0; i < dc.len; i++)
+        out[len++] = http_lower(dc.data[i]);
+    memcpy(out + len, d->name, d->len);
+    return span_of(out, len + d->len);
+}
+
+struct span zone_build_address_name(const struct lookup *l, const struct catalog_address *a,
                                     uint8_t out[TARGET_BYTES])
 {
     size_t bytes = a->host == CATALOG_IPV4 ? 4 : 16, len = 1 + 2 * bytes;
     out[0] = (uint8_t)(2 * bytes);
     hex_encode(span_of(a->bytes, bytes), out + 1);
-    memcpy(out + len, "\4addr", 5);
-    memcpy(out + len + 5, d->below, d->below_len);
-    return span_of(out, len + 5 + d->below_len);
+    return finish_name(l, "\4addr", out, len);
 }
 
 /* Builds a name such as "web.service.dc1.consul". kind is the label after the name, in wire
  * format. */
-static struct span build_name(const struct domain *d, struct span name, const char *kind,
+static struct span build_name(const struct lookup *l, struct span name, const char *kind,
                               const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {
-    size_t len = 0, more = strlen(kind);
-    if (!dns_append_labels(name, out, TARGET_BYTES, &len) ||
-        len + more + d->below_len > TARGET_BYTES)
-        return zone_build_address_name(d, a, out);
-    memcpy(out + len, kind, more);
-    memcpy(out + len + more, d->below, d->below_len);
-    return span_of(out, len + more + d->below_len);
+    size_t len = 0;
+    struct span whole = dns_append_labels(name, out, TARGET_BYTES, &len)
+                            ? finish_name(l, kind, out, len)
+                            : SPAN_NONE;
+    return whole.len ? whole : zone_build_address_name(l, a, out);
 }
 
 /* Builds "ip-10-0-0-5.node.dc1.consul". Uses the addr form if the node's name is not a valid
  * DNS name. */
-static struct span build_node_name(const struct domain *d, const struct catalog_agent *a,
+static struct span build_node_name(const struct lookup *l, const struct catalog_agent *a,
                                    uint8_t out[TARGET_BYTES])
 {
     char text[CATALOG_NODE_NAME];
-    return build_name(d, catalog_node_name(a, text), "\4node", &a->address, out);
+    return build_name(l, catalog_node_name(a, text), "\4node", &a->address, out);
 }
 
 /* A name with a dot would be read as a tag and a service, and one with an escape is not the
  * service's name. Both get the addr form. */
-static struct span build_service_name(const struct domain *d, struct span key,
+static struct span build_service_name(const struct lookup *l, struct span key,
                                       const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {
     if (memchr(key.data, '.', key.len) || memchr(key.data, '%', key.len))
-        return zone_build_address_name(d, a, out);
-    return build_name(d, key, "\7service", a, out);
+        return zone_build_address_name(l, a, out);
+    return build_name(l, key, "\7service", a, out);
 }
 
 /* Returns a compression pointer to the domain within the question. */
@@ -215,8 +231,8 @@ void zone_put_ns_records(const struct lookup *l, enum dns_section section)
         struct span name = catalog_node_name(a, text);
         /* A resolver that minimizes queries would get NXDOMAIN for the suffix of a dotted name. */
         names[i] = memchr(name.data, '.', name.len)
-                       ? zone_build_address_name(l->domain, &a->address, bytes[i])
-                       : build_node_name(l->domain, a, bytes[i]);
+                       ? zone_build_address_name(l, &a->address, bytes[i])
+                       : build_node_name(l, a, bytes[i]);
         places[i] =
             dns_put_name_record(l->answer, domain_of(l), DNS_NS, uncompressed_name(names[i]));
     }
@@ -277,7 +293,6 @@ enum dns_code zone_lookup_reverse(struct lookup *l)
         return DNS_REFUSED;
     const struct catalog_agent *agent = catalog_agent(
         l->view->catalog, SPAN(CATALOG_NS), span_of(text, catalog_address_text(&a, text)));
-    const struct domain *d = &l->zone->domains[0];
     const struct catalog_instance *i =
         agent ? NULL : catalog_find_by_address(l->view->catalog, SPAN(CATALOG_NS), &a);
     if (i && (!i->service || zone_same_address(&i->agent->address, &a)))
@@ -286,8 +301,8 @@ enum dns_code zone_lookup_reverse(struct lookup *l)
         return DNS_REFUSED;
     if (!agent && (!i || (l->view->may && !l->view->may(l->view->context, i->service))))
         return DNS_REFUSED;
-    struct span name = agent ? build_node_name(d, agent, bytes)
-                             : build_service_name(d, i->service->key, &a, bytes);
+    struct span name = agent ? build_node_name(l, agent, bytes)
+                             : build_service_name(l, i->service->key, &a, bytes);
     dns_put_name_record(l->answer, l->owner, DNS_PTR, uncompressed_name(name));
     return DNS_OK;
 }

@@ -146,7 +146,7 @@ static size_t put_srv(struct lookup *l, const struct catalog_instance *i, size_t
     uint8_t bytes[TARGET_BYTES];
     struct span target = i->address.host == CATALOG_HOST_NAME
                              ? zone_read_host_name(l, i, bytes)
-                             : zone_build_address_name(l->domain, &i->address, bytes);
+                             : zone_build_address_name(l, &i->address, bytes);
     struct dns_srv srv = { 1, catalog_instance_weight(i), i->port };
     struct dns_answer *a = l->answer;
     if (!target.len)
@@ -206,7 +206,7 @@ static void put_srv_records(struct lookup *l, struct walk *w)
         const struct catalog_address *address = &l->zone->srv[k].instance->address;
         struct span data = span_of(address->bytes, address_bytes(address));
         uint16_t *place = find_free_slot(l, slots, data);
-        struct span target = zone_build_address_name(l->domain, address, bytes);
+        struct span target = zone_build_address_name(l, address, bytes);
         if (place)
             *place =
                 (uint16_t)dns_put_record(a, dns_ref_to_name(l->zone->srv[k].target, target),

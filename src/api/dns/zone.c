@@ -9,10 +9,9 @@
 static bool add_domain(struct zone *z, struct span text)
 {
     struct domain *d = &z->domains[z->n_domains];
-    size_t len = 0, below = 0;
+    size_t len = 0;
     if (z->n_domains == ZONE_DOMAINS_MAX || !text.len ||
-        !dns_append_labels(text, d->name, ZONE_DOMAIN_BYTES - 1, &len) ||
-        !dns_append_labels(z->datacenter, d->below, sizeof(d->below), &below))
+        !dns_append_labels(text, d->name, ZONE_DOMAIN_BYTES - 1, &len))
         return false;
     d->name[len] = 0;
     for (size_t i = 0; i < len; i++)
@@ -21,8 +20,6 @@ static bool add_domain(struct zone *z, struct span text)
     for (size_t at = 0; d->name[at]; at += 1u + d->name[at])
         d->labels++;
     d->brief = !span_equal(span_of(d->name, d->len), span_of("\6consul", 8));
-    memcpy(d->below + below, d->name, d->len);
-    d->below_len = below + d->len;
     z->n_domains++;
     return true;
 }
@@ -173,13 +170,16 @@ static bool is_srv_name(const struct lookup *l, size_t n)
 
 static enum dns_code below(struct lookup *l)
 {
+    const struct zone_view *v = l->view;
     size_t n = l->n;
-    const struct catalog_regions *regions = l->view->regions;
     struct span last = dns_name_label_at(&l->name, n - 1);
-    const struct catalog_region *other = catalog_find_region(regions, last);
-    l->catalog = other ? other->catalog : l->view->catalog;
-    l->pinned = other || span_equal(last, l->zone->datacenter) ||
-                (regions && span_equal(last, regions->self));
+    const struct catalog_region *other = catalog_find_region(v->regions, last);
+    bool alias = span_equal(last, l->zone->datacenter);
+    /* A region's name takes precedence over the alias, even before its catalog is loaded. */
+    if (alias && !other && v->is_other_region && v->is_other_region(v->context, last))
+        return DNS_SERVFAIL;
+    l->catalog = other ? other->catalog : v->catalog;
+    l->pinned = other || alias || span_equal(last, v->datacenter);
     /* A region's name has names below it, so it gets an empty answer instead of NXDOMAIN. */
     if (l->pinned && --n == 0)
         return DNS_OK;

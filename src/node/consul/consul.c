@@ -58,19 +58,12 @@ enum err consul_reserve_memory(void *query, size_t bytes)
 
 static struct span datacenter_of(const struct consul_query *q)
 {
-    const struct node *n = q->owner->node;
-    struct span self = regions_own_name(n->machine.regions);
-    return q->call.datacenter.len ? q->call.datacenter
-           : self.len             ? self
-                                  : span_text(n->params.datacenter);
+    return q->call.datacenter.len ? q->call.datacenter : registry_datacenter(q->owner->node);
 }
 
 static bool is_remote(const struct consul_query *q)
 {
-    const struct regions *r = q->owner->node->machine.regions;
-    return regions_current_table(r) &&
-           region_find(regions_current_table(r), q->call.datacenter) >= 0 &&
-           !span_equal(q->call.datacenter, regions_own_name(r));
+    return registry_is_other_region(q->owner->node, q->call.datacenter);
 }
 
 static bool names_service(enum consul_op op)
@@ -94,8 +87,7 @@ static bool datacenter_is_reachable(const struct consul_query *q)
     struct span name = datacenter_of(q);
     if (is_remote(q))
         return copy_can_answer(&q->call);
-    return span_is(name, n->params.datacenter) ||
-           span_equal(name, regions_own_name(n->machine.regions));
+    return span_is(name, n->params.datacenter) || span_equal(name, registry_datacenter(n));
 }
 
 static const struct catalog_region *region_of(const struct consul_query *q)

@@ -22,6 +22,11 @@ static bool may_show(void *context, const struct catalog_service *s)
     return call_authorize_user(n, span_text(n->params.dns_user), service) == ERR_OK;
 }
 
+static bool is_other_region(void *context, struct span name)
+{
+    return registry_is_other_region(context, name);
+}
+
 static bool has_user(const struct node *n)
 {
     return n->params.dns_user[0] && auth_who(n->machine.auth, span_text(n->params.dns_user));
@@ -46,6 +51,7 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
     bool has_state = cluster_can_serve_reads(n);
     bool asks = has_state && auth_enabled(n->machine.auth);
     struct zone_view view = { .settings = d->settings,
+                              .datacenter = has_state ? registry_datacenter(n) : SPAN_NONE,
                               .catalog = has_state ? registry_catalog(n) : NULL,
                               .regions = registry_remote_catalogs(n),
                               .kv = has_state ? n->machine.kv : NULL,
@@ -54,6 +60,7 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
                               .revision = has_state ? kv_revision(n->machine.kv) : 0,
                               .arena = &d->arena,
                               .may = asks ? may_show : NULL,
+                              .is_other_region = is_other_region,
                               .context = n,
                               .closed = asks && !has_user(n),
                               .recursion = d->n_recursors &&

@@ -55,6 +55,19 @@ const struct catalog_regions *registry_remote_catalogs(const struct node *n)
     return r && !r->loading.len ? &r->view : NULL;
 }
 
+struct span registry_datacenter(const struct node *n)
+{
+    struct span own = regions_own_name(n->machine.regions);
+    return own.len ? own : span_text(n->params.datacenter);
+}
+
+bool registry_is_other_region(const struct node *n, struct span name)
+{
+    const struct regions *r = n->machine.regions;
+    return regions_current_table(r) && region_find(regions_current_table(r), name) >= 0 &&
+           !span_equal(name, regions_own_name(r));
+}
+
 /* ---- publishing ---- */
 
 static int compare_stale(const void *key, const struct tree_node *node)

@@ -17,6 +17,11 @@ const struct catalog *registry_catalog(const struct node *n);
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */
 const struct catalog_regions *registry_remote_catalogs(const struct node *n);
+/* Returns the name that every protocol reports as the local datacenter: the region's name, or
+ * --datacenter if this is not a region. */
+struct span registry_datacenter(const struct node *n);
+/* True if another region has this name. Otherwise, --datacenter also names the local datacenter. */
+bool registry_is_other_region(const struct node *n, struct span name);
 /* Fills in the catalog node of member i of replica_cluster(n). Returns false if its address is
  * unknown. */
 bool registry_get_member_node(struct node *n, size_t i, struct arena *arena,
