@@ -409,6 +409,10 @@ class DiscoveryTest(Base):
         before = self.consul("root", "catalog/node/shared", method="GET")
         self.consul("db", "catalog/register", dict(node, Address="127.0.0.9"), 403)
         self.consul("db", "catalog/deregister", dict(Node="shared"), 403)
+        self.user("nodeless", services("db"))
+        for user, status in (("nodeless", 403), ("db", 200)):
+            self.consul(user, "catalog/deregister", dict(Node="shared", CheckID="serfHealth"),
+                        status)
         self.assertEqual(self.consul("root", "catalog/node/shared", method="GET"), before)
         self.consul("db", "catalog/deregister", dict(Node="shared", ServiceID="db"))
 

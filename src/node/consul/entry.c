@@ -290,7 +290,12 @@ static void next_stage(struct call *call, enum err e)
 static void on_removed(struct call *call, enum err e)
 {
     bool none = e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND;
-    finish(call, none ? ERR_OK : e);
+    /* Every node has this check, even if it is not stored. */
+    if (none && span_is(consul_of(call)->call.entry->check_id, CONSUL_HOST_CHECK) &&
+        !may_write_node(call))
+        finish(call, ERR_PERMISSION_DENIED);
+    else
+        finish(call, none ? ERR_OK : e);
 }
 
 /* Removes the node's instances one by one, and finally the node itself. */
