@@ -221,18 +221,9 @@ class WavesTest(Base):
 
 class GuardedEnvironmentsTest(Base):
     def test_each_has_its_own_canary(self):
-        dev, prod = self.env + "-dev", self.env + "-prod"
-        fleets = {}
-        for name, n in ((dev, 12), (prod, 3)):
-            self.call("PUT", "/v1/environments/" + name, dict(parent=self.env))
-            fleets[name] = [Program([self.node.endpoint], name, f"web; instance={name}{i}")
-                            for i in range(n)]
-            for program in fleets[name]:
-                self.addCleanup(program.close)
-        self.addCleanup(self.call, "DELETE", "/v1/guards/app/")
+        (dev, prod), fleets = self.pair()
         for guarded in ([prod], [dev, prod]):
-            self.call("PUT", "/v1/guards/app/", dict(environments=guarded, rollout=dict(
-                waves=[dict(count=1), {}], bake_s=0)))
+            self.guard(guarded, bake_s=0)
             for program in fleets[dev]:     # only prod cannot work with the value
                 program.on_change = lambda p=program: p.values.update({"app/a": "fine"})
             self.start("bad", bake_s=None)
@@ -240,6 +231,40 @@ class GuardedEnvironmentsTest(Base):
             self.assertEqual(sum("bad" in str(p.history) for p in fleets[prod]), 1)
         self.start("new", bake_s=None)
         self.until("done")
+
+    def pair(self, labels=""):
+        """Returns two child environments, and their programs. The second's have these labels."""
+        names, fleets = [self.env + "-dev", self.env + "-prod"], {}
+        for name, n, more in zip(names, (12, 3), ("", labels)):
+            self.call("PUT", "/v1/environments/" + name, dict(parent=self.env))
+            fleets[name] = [Program([self.node.endpoint], name, f"web; instance={name}{i}{more}")
+                            for i in range(n)]
+            for program in fleets[name]:
+                self.addCleanup(program.close)
+        self.addCleanup(self.call, "DELETE", "/v1/guards/app/")
+        return names, fleets
+
+    def guard(self, environments, **plan):
+        self.call("PUT", "/v1/guards/app/", dict(environments=environments, rollout=dict(
+            waves=[dict(count=1), {}], **plan)))
+
+    def test_a_later_guard(self):
+        (dev, prod), _ = self.pair()
+        self.guard([dev], bake_s=0, gates=PERSON)
+        self.start(bake_s=None)
+        self.wave(1)
+        self.guard([dev, prod], bake_s=0, gates=PERSON)
+        self.do("approve")
+        self.until("held", 1, lambda r: "whose clients" in r["why"])
+
+    def test_passive_clients(self):
+        names, _ = self.pair("; passive=true")
+        self.guard(names, bake_s=600)
+        self.start(bake_s=None)
+        self.until("going", 1, lambda r: r.get("bake_left_ms"))    # by its hash, the canary is in dev
+        self.do("next")
+        told = self.until("going", 2, lambda r: r.get("bake_left_ms"))
+        self.assertEqual(told["clients"]["silent"], 1)
 
 
 class GatesTest(Base):

@@ -423,8 +423,10 @@ const char *guard_merge_plans(struct impact *m, struct rollout_plan *plan, bool 
     *all = (struct merged_plan){
         .impact = m, .plan = plan, .arena = arena, .defaults = default_settings(arena)
     };
-    plan->environments = ARENA_ARRAY(arena, struct span, m->n + 1);
-    plan->n_environments = 0;
+    struct span *listed = ARENA_ARRAY(arena, struct span, plan->n_environments + m->n + 1);
+    for (size_t i = 0; i < plan->n_environments; i++)
+        listed[i] = plan->environments[i];
+    plan->environments = listed;
     for (const struct impact_value *v = m->values; v && !m->over && !why; v = v->next)
         why = merge_value(all, v);
     *fixed = all->lists != NULL;

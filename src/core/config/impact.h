@@ -237,8 +237,9 @@ enum { GUARD_BAKE_MIN_S = 10 /* the time that the health gate needs by default *
 bool guard_wave_is_small(const struct rollout_wave *w);
 /*
  * Merges the rollout plans that the guards of all affected values prescribe into *plan, and sets
- * *fixed if any guard prescribes one. Only in that case is *plan raised to the minimum. Returns an
- * error message, or NULL.
+ * *fixed if any guard prescribes one. Only in that case is *plan raised to the minimum. Adds the
+ * guarded environments that *plan does not cover yet to its list. Returns an error message, or
+ * NULL.
  */
 const char *guard_merge_plans(struct impact *m, struct rollout_plan *plan, bool *fixed,
                               struct arena *arena);

@@ -481,9 +481,14 @@ static const char *check_reached_plans(const struct rollout *r, const struct cha
         return NULL;
     struct rollout_plan *wanted = ARENA_NEW(arena, struct rollout_plan);
     bool fixed;
+    wanted->environments = r->plan.environments;
+    wanted->n_environments = r->plan.n_environments;
     const char *why = guard_merge_plans(impact_of_changes(c, kv, arena), wanted, &fixed, arena);
     if (why)
         return why;
+    if (r->plan.n_environments && wanted->n_environments > r->plan.n_environments)
+        return "it now reaches a guard in an environment whose clients its waves do not count: "
+               "abort it, and start it again";
     for (size_t i = 0; i < wanted->n_gates; i++)
         if (!has_gate(&r->plan, &wanted->gates[i]))
             return "it now reaches a guard whose gates it lacks: abort it, and start it again";

@@ -84,18 +84,21 @@ int64_t rollout_compute_wave_bound(const struct rollout_plan *p, const struct ro
 }
 
 /* Returns the bound at which the current wave has brought the new values to `want` of the units
- * that match one of `waves`. No stop is needed if they have them, or if no further unit follows. */
+ * that match one of `waves`. No stop is needed if they have them, or if no further unit follows.
+ * One of them must send acknowledgements, unless none can. */
 static int64_t bound_to_reach(const struct rollout_state *s, const struct rollout_census *c,
                               uint64_t waves, int64_t want)
 {
     struct rollout_unit u;
-    bool speaks = false;
+    bool speaks = false, any_speaks = false;
     int64_t bound = 0;
     for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);)
-        if (u.in && u.place.waves & waves) {
-            want--;
-            speaks = speaks || u.speaks;
+        if (u.place.waves & waves) {
+            want -= u.in;
+            speaks = speaks || (u.in && u.speaks);
+            any_speaks = any_speaks || u.speaks;
         }
+    speaks = speaks || !any_speaks;
     for (size_t at = 0; rollout_census_next_unit(s, c, &at, &u);) {
         if (u.in || !(u.place.waves >> (s->n_waves - 1) & 1))
             continue;
@@ -239,13 +242,12 @@ static const char *no_clients_message(const struct wave_builder *x, int64_t unna
     if (x->census->silent.len)
         return arena_format(x->arena, "no client is known, and member %.*s does not answer",
                             SPAN_ARG(x->census->silent));
-    if (!unnamed && x->asked->reporters)
-        return "no client that is logged in as one of the reporters subscribes to these keys";
-    if (!unnamed && x->asked->n_environments)
-        return "no connected client subscribes to these keys in an environment whose guard "
-               "requires the rollout";
     if (!unnamed)
-        return "no connected client subscribes to these keys";
+        return arena_format(
+            x->arena, "no %s subscribes to these keys%s",
+            x->asked->reporters ? "client that is logged in as one of the reporters"
+                                : "connected client",
+            x->asked->n_environments ? " in an environment whose guard requires the rollout" : "");
     return arena_format(x->arena,
                         "none of the %lld clients that subscribe to these keys sends "
                         "X-Confman-Client, so all would change at once",
