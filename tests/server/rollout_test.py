@@ -261,7 +261,7 @@ class GuardedEnvironmentsTest(Base):
         names, _ = self.pair("; passive=true")
         self.guard(names, bake_s=600)
         self.start(bake_s=None)
-        self.until("going", 1, lambda r: r.get("bake_left_ms"))    # by its hash, the canary is in dev
+        self.until("going", 1, lambda r: r.get("bake_left_ms"))    # the canary hashes to dev
         self.do("next")
         told = self.until("going", 2, lambda r: r.get("bake_left_ms"))
         self.assertEqual(told["clients"]["silent"], 1)
