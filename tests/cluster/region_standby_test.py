@@ -55,9 +55,12 @@ class Standby(unittest.TestCase):
         eu.do("PUT", "keys/r/original", "v")
         us.sees("r/original", "v")
 
-        # An outage of the original does not hand the region to the copy.
+        # An outage of the original does not hand the region to the copy, even if that restarts.
         with f.without(eu):
             alarm(us, "away")
+            copy.door.stop()
+            copy.door.start().wait_ready(PATIENCE)
+            alarm(copy, "duplicate")
             eu.do("PUT", "keys/r/outage", "v")
             eventually(lambda: "silent for 3 s" not in alarm(us, "away"))
         us.sees("r/outage", "v")

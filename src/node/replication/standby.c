@@ -6,8 +6,12 @@
  * regions' heartbeats tell whether the other cluster is alive.
  *
  * If no region hears the other cluster, this one takes over. Once one has heard it, only an
- * operator can start the takeover: a short outage must not hand the region to a forgotten copy. */
+ * operator can start the takeover: a short outage must not hand the region to a forgotten copy.
+ * The sighting is stored in a local key, so that it survives restarts and reaches every member. */
 #include "node/replication/replication_int.h"
+#include "base/format.h"
+#include "core/keys/keys.h"
+#include "core/txn/txn.h"
 
 enum {
     /* A region that still hears this region's name after so long is hearing another cluster. */
@@ -41,6 +45,44 @@ static bool read_tables(struct region *r, const struct channel *c, struct region
 static void found_rival(struct region *r, const struct channel *c)
 {
     snprintf(r->standby.witness, sizeof(r->standby.witness), "%s", c->name);
+}
+
+/* The key is below KEYS_FAILOVER because older releases also keep that prefix local. */
+static struct span rival_key(const struct region *r)
+{
+    return ARENA_JOIN(&r->n->turn, keys_prefix(KEYS_FAILOVER), SPAN("/duplicate"));
+}
+
+/* The key's value is this text, followed by the witness. The text identifies one period of standby,
+ * so the key has no effect after a takeover or in a restored backup. */
+static struct span standby_id(const struct region *r)
+{
+    return arena_format_span(&r->n->turn, "%llx %llx ", (unsigned long long)r->n->header.cluster_id,
+                             (unsigned long long)r->standby.replaced);
+}
+
+static struct span stored_witness(const struct region *r)
+{
+    const struct kv_version *v = kv_get(r->n->machine.kv, rival_key(r), 0);
+    struct span id = standby_id(r);
+    return v && span_starts(kv_value(v), id) ? span_from(kv_value(v), id.len) : SPAN_NONE;
+}
+
+/* Returns a region that has heard the other cluster during this standby, or an empty span. */
+static struct span find_witness(const struct region *r)
+{
+    return r->standby.witness[0] ? span_text(r->standby.witness) : stored_witness(r);
+}
+
+static void store_witness(struct region *r)
+{
+    struct txn t = { .arena = &r->n->turn };
+    struct buf value;
+    buf_open(&value, &r->n->alloc);
+    buf_span(&value, standby_id(r));
+    buf_text(&value, r->standby.witness);
+    txn_put(&t, rival_key(r), &value);
+    (void)!replica_propose_txn(r->n, &t); /* repeated every second until it is applied */
 }
 
 void standby_on_gossip(struct region *r, const struct channel *c)
@@ -162,8 +204,14 @@ void standby_tick(struct region *r)
         *s = (struct standby){ 0 };
         return;
     }
-    if (s->witness[0] || region_now_ms(r) < s->retry_ms || !replica_is_established_leader(r->n) ||
-        standby_awaited_region(r).len)
+    if (region_now_ms(r) < s->retry_ms || stored_witness(r).len)
+        return;
+    if (s->witness[0]) {
+        s->retry_ms = region_now_ms(r) + NODE_TICK_MS;
+        store_witness(r);
+        return;
+    }
+    if (!replica_is_established_leader(r->n) || standby_awaited_region(r).len)
         return;
     s->retry_ms = region_now_ms(r) + NODE_TICK_MS;
     if (standby_take_over(r, NULL) == ERR_OK)
@@ -185,12 +233,12 @@ void standby_raise_alarms(struct region *r)
     }
     if (!standby_is_active(r) || !replica_is_caught_up(r->n))
         return;
-    struct span awaited = standby_awaited_region(r);
-    if (r->standby.witness[0])
+    struct span awaited = standby_awaited_region(r), witness = find_witness(r);
+    if (witness.len)
         alarms_raise(r, TROUBLE_DUPLICATE, self,
-                     "Two clusters run as %.*s, and %s has heard the other. This one is on standby "
-                     "and refuses shared writes",
-                     SPAN_ARG(self), r->standby.witness);
+                     "Two clusters run as %.*s, and %.*s has heard the other. This one is on "
+                     "standby and refuses shared writes",
+                     SPAN_ARG(self), SPAN_ARG(witness));
     else if (awaited.len)
         alarms_raise(r, TROUBLE_STANDBY, self,
                      "This cluster refuses shared writes until %.*s reports that it hears no other "
@@ -200,7 +248,7 @@ void standby_raise_alarms(struct region *r)
 
 enum feed_fault standby_fault(const struct region *r)
 {
-    return !standby_is_active(r)   ? FEED_NO_FAULT
-           : r->standby.witness[0] ? FEED_DUPLICATE
-                                   : FEED_STANDBY;
+    return !standby_is_active(r) ? FEED_NO_FAULT
+           : find_witness(r).len ? FEED_DUPLICATE
+                                 : FEED_STANDBY;
 }
