@@ -54,10 +54,16 @@ static void reject_with_verdict(struct call *call, const struct region_verdict *
 
 /* ---- running the call ---- */
 
-static void run_here(struct regional *x)
+/* Returns the revision at which this region applied an earlier attempt of the write, or 0. */
+static int64_t earlier_attempt(const struct regional *x)
 {
     const struct region_state *s = x->call->node->machine.region;
-    int64_t revision = x->has_id && !x->reads ? region_find_request_revision(s, x->id) : 0;
+    return x->has_id && !x->reads ? region_find_request_revision(s, x->id) : 0;
+}
+
+static void run_here(struct regional *x)
+{
+    int64_t revision = earlier_attempt(x);
     if (quorum_is_requested(x->call) && x->call->waiter.dry_run)
         call_answer_dry_run(x->call, "permissions and state, for a GLOBAL_QUORUM write", NULL);
     else if (quorum_is_requested(x->call))
@@ -129,13 +135,15 @@ static void route(struct regional *x)
     struct region_place place = place_of(x);
     bool is_long = call->rest && call->rest->change &&
                    (call->rest->change->import || call->rest->change->gathers);
+    /* The home does not know an attempt that was discarded when this region was removed. */
+    bool forwards = x->forwardable && place.may == REGION_ELSEWHERE && !earlier_attempt(x);
     if (place.may == REGION_ABSENT)
         refuse_absent(call, x->key);
     else if (is_moving(x))
         on_no_home(x, place);
     else if (lease_for(x) != REGION_LEASE_HELD)
         on_fenced(x);
-    else if (!x->go_on || (x->forwardable && place.may == REGION_ELSEWHERE))
+    else if (!x->go_on || forwards)
         forward_home(x, place.home, is_long ? FORWARD_LONG_MS : FORWARD_MS);
     else
         routing_wait_until(x, session_is_caught_up, SESSION_WAIT_MS, run_here);
