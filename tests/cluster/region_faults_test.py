@@ -821,6 +821,34 @@ class Quorum(Regions):
                           r.ask("PUT", lost, dict(value=1), idempotency_key="k").json["detail"])
             self.assertEqual(r.ask("PUT", kept, dict(value=1), idempotency_key="k").status, 409)
 
+    def test_a_retry_after_a_rejoin_is_not_applied_again(self):
+        eu, us = self.regions(eu=1, us=1)
+        paths = "config/quorum?consistency=GLOBAL_QUORUM", "config/plain"
+
+        def attempt(path):
+            return eu.ask("PUT", path, dict(value=1), idempotency_key="k")
+
+        for a, b in (eu, us), (us, eu):
+            self.all.proxy.tell("cut", a.door.number, b.door.number)
+        with ThreadPoolExecutor() as pool:
+            first = pool.map(attempt, paths)
+            us.cli("region", "remove", "eu", "--force")
+            self.assertEqual([a.status for a in first], [504, 201])
+        self.all.proxy.tell("heal")
+        eventually(lambda: eu.ask("GET", "config/plain").status == 421)
+        eu.cli("region", "rejoin")
+        self.all.settle()
+        self.assertIn("lost a conflict", attempt(paths[0]).json["detail"])
+        self.assertEqual(attempt(paths[1]).json["code"], "region_repeated")
+        self.assertEqual([us.ask("GET", p).status for p in paths], [404, 404])
+        # Only eu has these writes now.
+        self.assertEqual(us.get("regions/eu:what-if-lost")["conflicts"], 2)
+        self.assertRegex(us.cli("region", "what-if-lost", "eu"),
+                         r"(?s)default/plain.*conflicts that only eu has: 2")
+        with self.all.without(eu):
+            self.assertIn("are not counted", us.cli("region", "what-if-lost", "eu"))
+            self.assertIn("no answer from", us.cli("region", "restore-all", "eu", status=1))
+
     def test_one_key_is_linearizable_while_links_are_cut(self):
         """Numbers are written in turn through all regions; no read may go back."""
         regions = self.regions(eu=1, us=1, ap=1)
@@ -911,6 +939,9 @@ class Clocks(Regions):
 
     def test_restamping(self):
         eu, us = self.write_ahead(3600)
+        self.set_clock(eu.door, 3600)
+        self.assertIn("still ahead of the clock in us", eu.cli("region", "restamp", status=1))
+        self.set_clock(eu.door, 0)
         eu.cli("region", "restamp")
         self.assertEqual(set(self.equal()), {"ahead"})
         eventually(lambda: not us.get("regions")["alarms"])

@@ -64,6 +64,8 @@ int cli_can_i(const struct options *o, struct arena *arena);
 int cli_grant(const struct options *o, struct arena *arena); /* `role grant` and `role revoke` */
 /* Names the regions that did not answer a request about conflicts. */
 void region_warn_unreachable(const json_t *answer);
+/* Prints the conflicts that would be lost with a region, given the response of what-if-lost. */
+int region_print_exposed_conflicts(const struct options *o, const json_t *exposure);
 int region_restore_all(const struct options *o, struct arena *arena);
 int region_discard_all(const struct options *o, struct arena *arena);
 void service_print(const json_t *instance); /* prints one instance as a line */

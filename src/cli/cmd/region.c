@@ -237,6 +237,17 @@ static void write_body(const struct options *o, const struct verb *v, struct buf
         buf_reset(out);
 }
 
+static int print_response(const struct options *o, const struct verb *v, json_t *a)
+{
+    if (o->json) {
+        door_print(a, false);
+        putchar('\n');
+        return 0;
+    }
+    v->print(a);
+    return v->print == print_exposure ? region_print_exposed_conflicts(o, a) : 0;
+}
+
 /* Sends the verb's request and prints the response. On entry *page is the page token, or NULL for
  * the first page. On return it is the next page's token, or NULL after the last page. */
 static int send_verb(const struct options *o, const struct verb *v, struct arena *arena,
@@ -268,12 +279,7 @@ static int send_verb(const struct options *o, const struct verb *v, struct arena
     if (patient.patient)
         write_body(o, v, &body);
     int status = door_read(&patient, v->method, &path, buf_all(&body), &a);
-    if (a && o->json) {
-        door_print(a, false);
-        putchar('\n');
-    } else if (a) {
-        v->print(a);
-    }
+    int printed = a ? print_response(o, v, a) : 0;
     if (is_about_conflicts(v))
         region_warn_unreachable(a);
     const char *next = json_string_value(json_object_get(a, "next_page_token"));
@@ -282,7 +288,7 @@ static int send_verb(const struct options *o, const struct verb *v, struct arena
     json_decref(a);
     buf_close(&path);
     buf_close(&body);
-    return status;
+    return status ? status : printed;
 }
 
 static int run_region(const struct options *o, struct arena *arena)

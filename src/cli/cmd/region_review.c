@@ -1,6 +1,6 @@
 /* `confman region restore-all` and `discard-all`: resolve the writes of one region that were set
  * aside for manual review, because that region had been expelled or was no longer the home region
- * of their keys. */
+ * of their keys. Also lists the conflicts for `what-if-lost`. */
 #include <string.h>
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
@@ -16,6 +16,12 @@ static bool in_review(const json_t *c, const char *region)
             strcmp(jsonr_get_string(c, "why"), "moved") == 0);
 }
 
+static bool is_only_in(const json_t *c, const char *region)
+{
+    const json_t *holders = json_object_get(c, "regions");
+    return json_array_size(holders) == 1 && span_is(jsonr_span(json_array_get(holders, 0)), region);
+}
+
 void region_warn_unreachable(const json_t *answer)
 {
     const json_t *names = json_object_get(answer, "unreachable");
@@ -25,9 +31,10 @@ void region_warn_unreachable(const json_t *answer)
                     terminal_escape(json_string_value(json_array_get(names, i))));
 }
 
-/* Appends the named region's writes that await manual review to the array `found`, oldest first and
- * without their values. */
-static int fetch_conflicts(const struct options *o, json_t *found)
+/* Appends the conflicts that `matches` accepts for the named region to the array `found`, oldest
+ * first and without their values. Sets *incomplete if some region did not answer. */
+static int fetch_conflicts(const struct options *o, bool (*matches)(const json_t *, const char *),
+                           json_t *found, bool *incomplete)
 {
     json_t *page = NULL;
     int status;
@@ -42,12 +49,13 @@ static int fetch_conflicts(const struct options *o, json_t *found)
         status = door_read(o, "GET", &path, SPAN_NONE, &page);
         buf_close(&path);
         region_warn_unreachable(page);
+        *incomplete |= json_array_size(json_object_get(page, "unreachable")) > 0;
         const json_t *items = json_object_get(page, "items");
         for (size_t i = 0; i < json_array_size(items); i++) {
             json_t *c = json_array_get(items, i);
             json_object_del(c, "value");
             json_object_del(c, "current");
-            if (in_review(c, o->args[1]))
+            if (matches(c, o->args[1]))
                 json_array_append(found, c);
         }
     } while (jsonr_get_string(page, "next_page_token")[0]);
@@ -55,7 +63,37 @@ static int fetch_conflicts(const struct options *o, json_t *found)
     return status;
 }
 
-static int resolve_conflict(const struct options *o, const json_t *c, bool restore)
+int region_print_exposed_conflicts(const struct options *o, const json_t *exposure)
+{
+    const char *name = o->args[1];
+    if (!json_object_get(exposure, "conflicts")) {
+        printf("conflicts that only %s has are not counted: that region did not report them\n",
+               name);
+        return 0;
+    }
+    if (!jsonr_get_integer(exposure, "conflicts"))
+        return 0;
+    json_t *found = json_array();
+    bool incomplete = false;
+    int status = fetch_conflicts(o, is_only_in, found, &incomplete);
+    size_t n = json_array_size(found), limit = (size_t)option_number(o, "limit");
+    for (size_t i = 0; i < n && (!limit || i < limit); i++) {
+        const json_t *c = json_array_get(found, i);
+        printf("conflict %s  ", terminal_escape(jsonr_get_string(c, "id")));
+        puts(terminal_escape(jsonr_get_string(c, "key")));
+    }
+    if (!status)
+        printf("conflicts that only %s has: %zu%s\n", name, n,
+               incomplete ? ", not counting regions that did not answer"
+               : n        ? "; restore or discard them, see confman region conflicts"
+                          : "");
+    json_decref(found);
+    return status;
+}
+
+/* Sets *incomplete if some region did not answer, and so may still list the conflict. */
+static int resolve_conflict(const struct options *o, const json_t *c, bool restore,
+                            bool *incomplete)
 {
     struct buf path;
     json_t *answer;
@@ -66,6 +104,9 @@ static int resolve_conflict(const struct options *o, const json_t *c, bool resto
     path_query(&path, "region", "*");
     path_query(&path, "force", restore && option_flag_if_declared(o, "force") ? "true" : NULL);
     int status = door_read(o, restore ? "POST" : "DELETE", &path, SPAN_NONE, &answer);
+    if (!*incomplete)
+        region_warn_unreachable(answer);
+    *incomplete |= json_array_size(json_object_get(answer, "unreachable")) > 0;
     json_decref(answer);
     buf_close(&path);
     return status;
@@ -73,7 +114,8 @@ static int resolve_conflict(const struct options *o, const json_t *c, bool resto
 
 /* Restores one write that was set aside. Later writes to the same key follow the first: they are
  * restored over it if it succeeded, and stay set aside if it failed. */
-static bool restore_write(const struct options *o, const json_t *c, json_t *outcomes)
+static bool restore_write(const struct options *o, const json_t *c, json_t *outcomes,
+                          bool *incomplete)
 {
     const json_t *key = json_object_get(c, "key");
     if (strcmp(jsonr_get_string(c, "kind"), "key") != 0) {
@@ -89,7 +131,7 @@ static bool restore_write(const struct options *o, const json_t *c, json_t *outc
     struct options again = *o;
     if (json_is_true(earlier) && !jsonr_get_bool(c, "may_undo_revocation"))
         option_set(&again, "force", "true");
-    bool done = !json_is_false(earlier) && resolve_conflict(&again, c, true) == 0;
+    bool done = !json_is_false(earlier) && resolve_conflict(&again, c, true, incomplete) == 0;
     json_object_setn_new(outcomes, json_string_value(key), json_string_length(key),
                          json_boolean(done));
     return done;
@@ -98,9 +140,10 @@ static bool restore_write(const struct options *o, const json_t *c, json_t *outc
 static int review(const struct options *o, bool restore)
 {
     json_t *found = json_array(), *outcomes = json_object();
-    int status = fetch_conflicts(o, found);
+    bool incomplete = false;
+    int status = fetch_conflicts(o, in_review, found, &incomplete);
     size_t left = 0, all = json_array_size(found);
-    if (!status && !all)
+    if (!status && !all && !incomplete)
         cli_complain(
             EXIT_DONE,
             "warning: no write of a region named %s awaits review; see confman region conflicts",
@@ -111,7 +154,8 @@ static int review(const struct options *o, bool restore)
     }
     for (size_t i = 0; !status && i < all; i++) {
         const json_t *c = json_array_get(found, i);
-        if (restore ? restore_write(o, c, outcomes) : resolve_conflict(o, c, false) == 0)
+        if (restore ? restore_write(o, c, outcomes, &incomplete)
+                    : resolve_conflict(o, c, false, &incomplete) == 0)
             continue;
         fprintf(stderr, "left for review: %s\n", terminal_escape(jsonr_get_string(c, "key")));
         left++;
@@ -121,7 +165,7 @@ static int review(const struct options *o, bool restore)
                restore ? "restored" : "discarded", all - left, left);
     json_decref(found);
     json_decref(outcomes);
-    return status ? status : left != 0;
+    return status ? status : left || incomplete;
 }
 
 int region_restore_all(const struct options *o, struct arena *arena)

@@ -641,6 +641,18 @@ static void restamp_wait(struct region *r, struct region_task_run *t)
     }
 }
 
+/* Returns a region that would also pause at timestamps from our present clock, or NULL. */
+static const struct remote *find_slower_clock(const struct region *r)
+{
+    for (size_t i = 0; i < r->remotes.n; i++) {
+        const struct remote *x = r->remotes.items[i];
+        if (remote_is_alive(r, x) && x->channel.up &&
+            clock_skew_to_peer_ms(r, &x->channel) < -REGION_AHEAD_MS)
+            return x;
+    }
+    return NULL;
+}
+
 static void restamp_begin(struct region *r, struct region_task_run *t)
 {
     /* The decision needs to know what the other regions have applied by now. */
@@ -648,7 +660,11 @@ static void restamp_begin(struct region *r, struct region_task_run *t)
         if (remote_is_alive(r, r->remotes.items[i]) && r->remotes.items[i]->heard_ms <= t->step_ms)
             return;
     t->origin = regions_own_origin(r->n->machine.regions);
-    if (clock_skew_blocks_writes(r))
+    const struct remote *slower = find_slower_clock(r);
+    if (slower)
+        EXPLAIN(t, "the clock here is still ahead of the clock in %s: correct the wrong one first",
+                slower->channel.name);
+    if (slower || clock_skew_blocks_writes(r))
         end_task(t, ERR_REGION_CLOCK_SKEW);
     else if (region_skew_wait_ms(r->n->machine.region, region_sync_restamp_floor(r->sync),
                                  loop_wall_ms(r->n->loop)))
