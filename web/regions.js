@@ -356,9 +356,12 @@ async function showExposure(view) {
     update(
       body,
       banner(
-        x.records || x.age_ms ? "warn" : "good",
+        x.records || x.age_ms || x.conflicts ? "warn" : "good",
         `${plural(x.records, "acknowledged write")} would be lost.`,
       ),
+      x.conflicts
+        ? hint(`${name} also holds ${plural(x.conflicts, "conflict")}, perhaps as the only copy.`)
+        : null,
       x.age_ms
         ? hint(`${name} was last heard ${duration(x.age_ms)} ago and may have written more.`)
         : null,
