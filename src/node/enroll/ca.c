@@ -266,7 +266,8 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
     struct enroll_admission a;
     struct buf b;
     buf_open(&b, arena->alloc);
-    buf_text(&b, enroll_own_hosts(n, arena));
+    /* localhost comes first, so that it is named if the CA works for no host. */
+    buf_format(&b, "localhost,%s", enroll_own_hosts(n, arena));
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
         enroll_add_hosts(m->info.peer_url, arena, &b);
         enroll_add_hosts(m->info.client_url, arena, &b);
@@ -280,20 +281,33 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
     return arena_text(arena, arena_take(arena, &b));
 }
 
-/* Signs a certificate for each host separately, so that a refusal can name the host. */
+/* Returns NULL, or why a certificate for these hosts is rejected. */
+static const char *try_hosts(struct enroll_call *c, const struct new_ca *fresh, struct span csr,
+                             const char *hosts)
+{
+    struct span ca = fresh->record.certificate;
+    struct span certificate = sign(c->node, ca, fresh->key, csr, hosts, &c->arena);
+    return certificate.len ? x509_verify_member_to_root(certificate, ca) : "it is not a valid host";
+}
+
+/* Signing blocks the event loop, so one certificate covers all hosts. If it is rejected, the list
+ * is halved until one host remains for the refusal to name. */
 static enum err check_known_hosts(struct enroll_call *c, const struct new_ca *fresh,
                                   struct span csr)
 {
-    struct span ca = fresh->record.certificate;
-    char *rest = list_known_hosts(c->node, &c->arena);
-    for (const char *host = "localhost"; host; host = strsep(&rest, ",")) {
-        struct span certificate = sign(c->node, ca, fresh->key, csr, host, &c->arena);
-        const char *why = certificate.len ? x509_verify_member_to_root(certificate, ca)
-                                          : "it is not a valid host";
-        if (why)
-            return refuse_host(c, host, why);
+    char *hosts = list_known_hosts(c->node, &c->arena);
+    const char *why = try_hosts(c, fresh, csr, hosts);
+    while (why && strchr(hosts, ',')) {
+        char *comma = strchr(hosts + strlen(hosts) / 2, ',');
+        comma = comma ? comma : strrchr(hosts, ',');
+        *comma = 0;
+        const char *in_first_half = try_hosts(c, fresh, csr, hosts);
+        if (in_first_half)
+            why = in_first_half;
+        else
+            hosts = comma + 1;
     }
-    return ERR_OK;
+    return why ? refuse_host(c, hosts, why) : ERR_OK;
 }
 
 /* Generates a CA, or validates the request's. If the seal's keys must be created first, this starts
