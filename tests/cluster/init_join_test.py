@@ -276,6 +276,12 @@ class OneMember(unittest.TestCase):
         other = a.root("ca", "rotate", "--ca-cert", certificate, "--ca-key", key, status=1)
         self.assertRegex(other.stderr, "same subject and key")
         a.root("ca", "rotate", *permitting("localhost", "test", more="-key corp.key"))
+        wait_until(lambda: signers(a) == ["current"] * 2, 30, "b renews too")
+        # This one drops b's name. It expires earlier, so b has no other reason to renew.
+        a.root("ca", "rotate", *permitting("localhost", "a.test", more="-key corp.key -days 29"))
+        wait_until(lambda: b.metric("confman_certificate_renewal_failing"), 30, "b is excluded")
+        self.assertIn("previous", signers(a))
+        a.root("ca", "rotate", *permitting("localhost", "test", more="-key corp.key"))
         wait_until(lambda: not a.root("ca", "finish", status=None).returncode, 60, "finish")
         b.root("put", "k", "v")
 

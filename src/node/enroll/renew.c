@@ -172,6 +172,13 @@ static bool check_configured_files(struct renewal *r)
     return true;
 }
 
+/* A corrected CA has the same key, but may exclude a name of a certificate that it has signed. */
+static bool is_rejected(struct renewal *r, struct span file, struct span trusted)
+{
+    char why[TLS_WHY_MAX];
+    return r->ca.previous.len && !tls_try_certificate(file, trusted, why);
+}
+
 /* Returns true if there is nothing more to do until the next periodic check. */
 static bool update_files(struct renewal *r)
 {
@@ -180,7 +187,8 @@ static bool update_files(struct renewal *r)
     const char *hosts = enroll_own_hosts(n, &r->arena);
     struct span file = enroll_read_file(n, ENROLL_MEMBER_FILE, &r->arena);
     struct span trusted = enroll_trusted_cas(&r->ca, &r->arena);
-    bool ours = x509_parse_cert(file, r->ca.certificate, &r->arena, &info) && has_chain(r, file);
+    bool ours = x509_parse_cert(file, r->ca.certificate, &r->arena, &info) && has_chain(r, file) &&
+                !is_rejected(r, file, trusted);
     bool due = !ours || expires_soon(r, &info) || !x509_covers_hosts(file, hosts);
     if (!n->state.enroll->current) {
         if (ours && due)
