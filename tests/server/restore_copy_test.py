@@ -88,6 +88,9 @@ class Copy(unittest.TestCase):
         restore = ("snapshot", "restore", save(live, "backup.snap"), "--copy", "--config-file",
                    settings, "--data-dir")
         self.assertIn("production's members", attempt(*restore, live.folder + "/no").stderr)
+        refused = attempt(*restore[:4], "--name", "a", "--data-dir", live.folder + "/no",
+                          env=dict(os.environ, CONFMAN_INITIAL_CLUSTER="a=127.0.0.1:1"))
+        self.assertIn("production's members", refused.stderr)
         self.assertIn("of 2", confman(*restore, live.folder + "/own", "--settings-for-copy"))
         copy, peer = Node(), "127.0.0.1:%d" % free_port()
         confman(*restore, copy.data, "--initial-cluster=", "--advertise-peer", peer)

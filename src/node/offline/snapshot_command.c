@@ -315,11 +315,12 @@ static bool is_given(int argc, char **argv, const char *option)
     return false;
 }
 
-/* A copy takes its peer addresses only from the command line, because its settings file may be
- * production's. Returns false if that file lists members: leaving them out would split a copy. */
+/* A copy takes its peer addresses only from the command line, because its settings file and
+ * environment may be production's. Returns false if they list members: leaving those out would
+ * split a copy. */
 static bool drop_production_peers(struct params *p, int argc, char **argv)
 {
-    if (!p->config_file[0] || p->settings_for_copy)
+    if (p->settings_for_copy)
         return true;
     if (!is_given(argc, argv, "--join"))
         p->join[0] = 0;
