@@ -20,6 +20,7 @@ import urllib.request
 import etcd3
 import grpc
 
+from lib import oidc
 from lib.etcd_api import pb
 from lib.node import Node, ServerTest, confman_bin, confman_only, free_port, wait_until
 from lib.protocols import Exchange
@@ -501,6 +502,36 @@ class Signed(unittest.TestCase):
                     ["openssl", "pkeyutl", "-sign", "-rawin", "-inkey", private, "-in", path],
                     check=True, capture_output=True).stdout
                 door.get(b"a", (body + b"." + b64(signature)).decode())
+                door.channel.close()
+
+    def test_a_session_outlives_the_naming_of_the_region(self):
+        secret = secrets.token_hex(32).encode()
+        key = self.enterContext(tempfile.NamedTemporaryFile(buffering=0))
+        key.write(secret)
+        node = self.node("HS256", key.name)
+        node.args += ["--listen-peers", "127.0.0.1:%d" % node.peer_port]
+        door = Door(self.enterContext(node).endpoint)
+        self.addCleanup(door.channel.close)
+        door.enable()
+        root = door.login("root", "root")
+        oidc.ask(node, "PUT", "users/sso", {"roles": ["app"]}, root, 200)
+        # The claims of a single sign-on session.
+        claims = dict(json.loads(unb64(root.split(".")[1])), username="sso")
+        del claims["confman_password"]
+        oidc.ask(node, "PUT", "regions/eu", {}, root, 200)
+        door.get(b"a", hs256(secret, {"alg": "HS256"}, claims))
+
+    def test_the_issuer_may_have_the_same_cluster_id(self):
+        private, public = make_keys(self.enterContext(tempfile.TemporaryDirectory()),
+                                    "-algorithm", "ED25519")
+        peer, token = "127.0.0.1:%d" % free_port(), None
+        for node in self.node("EdDSA", private), self.node("EdDSA", public=public):
+            node.args += ["--name", "a", "--listen-peers", peer, "--initial-cluster", "a=" + peer]
+            with node:
+                door = Door(node.endpoint)
+                door.enable()
+                token = token or door.login("ann", "ann")
+                door.get(b"a", token)
                 door.channel.close()
 
     def test_mistakes_at_the_start(self):

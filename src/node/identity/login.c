@@ -238,6 +238,12 @@ uint64_t login_issuer_id(const struct node *n)
     return n->header.cluster_id ^ (region.len ? crc32c(0, region.data, region.len) : 0);
 }
 
+/* Tokens from before the cluster became a region have the plain cluster ID. */
+static bool is_issued_here(const struct node *n, const struct jwt_claims *claims)
+{
+    return claims->cluster == login_issuer_id(n) || claims->cluster == n->header.cluster_id;
+}
+
 /* Finds the auth revision of this cluster at which a signed token was valid; user_is_unchanged
  * covers the changes after it. Returns false if the token does not match the user's password.
  *
@@ -246,11 +252,11 @@ uint64_t login_issuer_id(const struct node *n)
 static bool find_local_revision(struct node *n, const struct jwt_claims *claims, uint64_t *out)
 {
     uint64_t now = auth_revision(n->machine.auth);
-    bool own = claims->cluster == login_issuer_id(n);
+    bool own = is_issued_here(n, claims);
     /* Outside regions, a cluster that cannot sign leaves passwords to the issuer of its tokens. */
     bool only_verifies =
         !key_can_sign(n->state.identity->logins.key) && !regions_own_name(n->machine.regions).len;
-    if (!claims->cluster || (!own && only_verifies)) {
+    if (!claims->cluster || only_verifies) {
         *out = claims->revision;
         return true;
     }
@@ -273,7 +279,10 @@ static enum err authenticate_jwt(struct call *call, struct span said, bool may_w
             return e;
         uint64_t revision;
         if (!find_local_revision(n, &claims, &revision)) {
-            if (may_wait) /* the password may be newer than this member's */
+            /* The password may be newer than this member's, unless the token is known to be old. */
+            bool old =
+                is_issued_here(n, &claims) && claims.revision <= auth_revision(n->machine.auth);
+            if (may_wait && !old)
                 catch_up(call, REQUEST_TIMEOUT_MS);
             return ERR_AUTH_TOKEN;
         }
