@@ -388,8 +388,10 @@ const regionTable = (view, all, exposures) =>
           (r.self ? ", this one" : ""),
         r.self ? "" : count(r.behind),
         x
-          ? rowButton(`${x.age_ms ? "at least " : ""}${plural(x.records, "write")}`, () =>
-              view.go({ lost: r.name }),
+          ? rowButton(
+              `${x.age_ms ? "at least " : ""}${plural(x.records, "write")}` +
+                (x.conflicts ? `, up to ${plural(x.conflicts, "conflict")}` : ""),
+              () => view.go({ lost: r.name }),
             )
           : hint("unknown"),
       ];

@@ -10,6 +10,7 @@ module.exports = {
     const press = (name) => page.getByRole("button", { name, exact: true }).first().click();
     await page.getByRole("img", { name: /eu to ap: \d.*ap to eu: \d/ }).waitFor();
     await page.getByRole("button", { name: "0 writes" }).nth(2).waitFor();
+    await page.getByRole("button", { name: /^0 writes, up to \d conflicts$/ }).first().waitFor();
     await inspectEveryLook(page, "regions", "0 writes");
     await page.getByLabel("Preview a policy").selectOption("first-writer");
     await page.getByText("the replaced one").first().waitFor();
@@ -29,7 +30,7 @@ module.exports = {
     await page.getByLabel("New home").selectOption("ap");
     await press("Move");
     await page.getByText("ap is the home of orders/ now").waitFor();
-    await press("0 writes");
+    await page.getByRole("button", { name: "0 writes" }).first().click();
     await page.getByText("0 acknowledged writes would be lost").waitFor();
     await close(page);
   },
