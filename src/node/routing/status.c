@@ -1,7 +1,6 @@
 /* Builds the responses of GET /v1/regions and what-if-lost. */
 #include <stdio.h>
 #include "core/keys/keys.h"
-#include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
 
 static void write_region(struct jsonw *w, const struct regions *regions,
@@ -154,23 +153,10 @@ static void write_exposed(struct jsonw *w, const struct region_exposed_write *x)
     jsonw_object_end(w);
 }
 
-/* Conflicts are local keys, so only the region itself can count them. */
-static void write_conflict_count(struct call *call, struct jsonw *w)
-{
-    const struct machine *m = &call->node->machine;
-    struct kv_range all = { .key = keys_prefix(KEYS_CONFLICT),
-                            .range_end = keys_prefix_end(KEYS_CONFLICT),
-                            .count_only = true };
-    struct kv_range_result found;
-    if (!span_equal(call->rest->regions->name, regions_own_name(m->regions)))
-        return;
-    CHECK(kv_range(m->kv, &all, &call->arena, &found) == ERR_OK);
-    json_add_number(w, "conflicts", (int64_t)found.count);
-}
-
 static void on_exposure_result(void *context, const struct region_exposure *x)
 {
     struct inquiry *q = context;
+    const struct machine *m = &q->call->node->machine;
     struct json_answer a;
     work_pop(q->call, &q->work);
     if (x->err != ERR_OK) {
@@ -180,7 +166,11 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
     struct jsonw *w = json_response_begin(q->call, &a);
     json_add_text(w, "region", q->call->rest->regions->name);
     json_add_number(w, "records", (int64_t)x->records);
-    write_conflict_count(q->call, w);
+    /* Conflicts are local keys, so only the region itself can count them. */
+    if (span_equal(q->call->rest->regions->name, regions_own_name(m->regions)))
+        json_add_number(
+            w, "conflicts",
+            kv_count(m->kv, keys_prefix(KEYS_CONFLICT), keys_prefix_end(KEYS_CONFLICT)));
     json_add_number(w, "age_ms", x->age_ms);
     json_add_bool(w, "complete", x->complete);
     jsonw_put_array(w, "writes");
