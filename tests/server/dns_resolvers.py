@@ -40,9 +40,9 @@ UNBOUND = """server:
   module-config: "iterator"
 remote-control:
   control-enable: no
-stub-zone:
+forward-zone:
   name: "consul"
-  stub-addr: 127.0.0.1@{port}
+  forward-addr: 127.0.0.1@{port}
 forward-zone:
   name: "."
   forward-addr: 127.0.0.1@{recursor}

@@ -467,9 +467,9 @@ UNBOUND = """server:
   module-config: "iterator"
 remote-control:
   control-enable: no
-stub-zone:
+%(kind)s-zone:
   name: "consul"
-  stub-addr: 127.0.0.1@%d
+  %(kind)s-addr: 127.0.0.1@%(dns_port)d
 """
 
 # Beside the set-up of docs/services/proxies.md: where it tells how it is, and where it may write.
@@ -511,10 +511,20 @@ class InFront(DnsTest):
             self.registry.drop(service, "10.2.0.%d" % i)
         self.assertEqual(addresses(ask(port, service + ".service.consul")), ["10.2.0.0"])
 
-    def test_unbound(self):
+    def unbound(self, kind):
         command = ["/usr/sbin/unbound", "-d", "-p", "-c", "%(folder)s/conf"]
-        with Daemon(command, dict(conf=UNBOUND % self.port), answers) as daemon:
+        return Daemon(command, dict(conf=UNBOUND % dict(kind=kind, dns_port=self.port)), answers)
+
+    def test_unbound(self):
+        with self.unbound("forward") as daemon:
             self.follows("first", daemon.port)
+            self.registry.put("named", "10.3.0.2", address="db.example.test")
+            answer = ask(daemon.port, "named.service.consul", "SRV").answer
+            self.assertEqual(answer[0][0].target.to_text(), "db.example.test.")
+
+    def test_unbound_with_qname_minimization(self):
+        with self.unbound("stub") as daemon:
+            self.follows("minimized", daemon.port)
 
     def test_dnsmasq(self):
         command = ["/usr/sbin/dnsmasq", "--keep-in-foreground", "--conf-file=%(folder)s/conf",
