@@ -95,7 +95,11 @@ export const draftBanners = (all) =>
 function discounted(d, r) {
   if (r.type !== "approve" || d.state === "published") return "";
   if (r.edit !== d.edit) return "the draft was edited afterwards";
-  if (r.outdated) return "a value that it refers to or inherits has changed since";
+  if (r.outdated)
+    return (
+      "it now reaches another guarded environment, " +
+      "or a value that it refers to or inherits has changed since"
+    );
   if (d.approvals.given.includes(r.by)) return "";
   return r.by === d.author
     ? "authors cannot approve their own draft"

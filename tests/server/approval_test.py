@@ -103,6 +103,16 @@ class ApprovalTest(unittest.TestCase):
         held("may no longer approve")
         self.call("POST", path + ":abort", {})
 
+    def test_a_newly_reached_environment(self):
+        self.put("pay/limit", 1)
+        self.put("pay/limit", 1, self.prod)
+        path = self.approved({"key": "pay/limit", "value": 2, "environment": self.base})
+        reached = self.approved({"key": "pay/other", "value": 2, "environment": self.base})
+        self.call("DELETE", "config/pay/limit?environment=" + self.prod)
+        self.guard()
+        self.assert_needs_new_approval(path)
+        self.call("POST", reached + ":publish", {})
+
     def test_a_new_reference(self):
         self.put("far", "reviewed")
         self.put("near", "${far}")

@@ -41,7 +41,8 @@ static const char *why_not_counted(const json_t *d, const json_t *review)
     if (jsonr_get_integer(review, "edit") != jsonr_get_integer(d, "edit"))
         return "the draft was edited afterwards";
     if (jsonr_get_bool(review, "outdated"))
-        return "a value that the draft refers to or inherits has changed since";
+        return "the draft now reaches another guarded environment, or a value that it refers to or "
+               "inherits has changed since";
     if (json_equal(by, json_object_get(d, "author")) &&
         !jsonr_get_bool(approvals, "author_may_approve"))
         return "authors cannot approve their own draft";

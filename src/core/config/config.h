@@ -747,7 +747,11 @@ struct draft_event {
     struct span type, text, by;
     int64_t edit, at_ms;
     struct span dependencies; /* of an approval: see draft_dependencies.c; may be empty */
-    bool outdated;            /* those have changed; set by draft_collect_approvals */
+    /* The environments that the draft reached when it was approved; NULL in older approvals. */
+    const struct jdoc *reached;
+    /* Set by draft_collect_approvals if the dependencies have changed, or if the draft now needs
+     * approvals in an environment that is not in `reached`. */
+    bool outdated;
 };
 
 struct draft {

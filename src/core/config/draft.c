@@ -114,6 +114,7 @@ void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena
                                                          .edit = jdoc_get_count(o, "edit", 0),
                                                          .at_ms = kv_updated_ms(found.items[i]) };
         d->events[d->n_events - 1].dependencies = jdoc_get_text(o, "dependencies");
+        d->events[d->n_events - 1].reached = jdoc_member(o, SPAN("reached"));
     }
 }
 
@@ -258,6 +259,10 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
     jsonw_put_number(&w, "edit", kv_version(d->record));
     jsonw_put_text(&w, "text", c->draft->text);
     jsonw_put_text_if_set(&w, "dependencies", dependencies);
+    if (dependencies.len) {
+        jsonw_name(&w, "reached");
+        draft_write_reached_environments(&w, c, kv, arena);
+    }
     jsonw_object_end(&w);
     add_compare(c, key, NULL);
     add_put(c, key, &b, arena);
@@ -469,8 +474,9 @@ static void add_approvals_error(struct change_set *c, const struct draft *d, siz
                         "its author's own does not count";
     for (size_t i = 0; i < d->n_events; i++)
         if (d->events[i].outdated)
-            note = "; a value that it refers to or inherits has changed since it was approved: "
-                   "have it approved again";
+            note =
+                "; since it was approved, it has come to reach another guarded environment, or a "
+                "value that it refers to or inherits has changed: have it approved again";
     add_error(c, ERR_DRAFT_STATE,
               arena_format(arena, "it has %zu of %lld approvals%s", given, (long long)g->approvals,
                            note));
@@ -656,9 +662,9 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
         if (!dependencies.len)
             add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
     }
-    c->n = 0;
     require_draft_unchanged(c, d, arena);
     put_event(c, d, kv, good ? "approve" : "reject", dependencies, arena);
+    c->n = 0;
     if (!good)
         put_state(c, d, DRAFT_REJECTED, 0, SPAN_NONE, arena);
 }

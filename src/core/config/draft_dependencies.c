@@ -7,7 +7,10 @@
  * - the publishing transaction compares their keys;
  * - a write to one is refused while a rollout serves the change to clients.
  *
- * Each guarded value has its own dependencies, because another value may have weaker guards. */
+ * Each guarded value has its own dependencies, because another value may have weaker guards.
+ *
+ * A pending change can also come to reach a guarded environment, for example when an override that
+ * hid it is deleted. So an approval also stores the environments that the change reached. */
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
@@ -249,10 +252,76 @@ struct span draft_dependencies_digest(const struct change_set *c, const struct k
     return text;
 }
 
+struct reached {
+    struct span *names;
+    size_t n;
+    bool over;
+};
+
+/* Returns the environments in which the changes affect a value, or with `guarded_only` a value that
+ * needs approvals. */
+static struct reached find_reached(const struct change_set *c, const struct kv *kv,
+                                   bool guarded_only, struct arena *arena)
+{
+    struct arena kept, scratch;
+    struct map found;
+    arena_open(&kept, arena->alloc);
+    arena_open(&scratch, arena->alloc);
+    map_open(&found, arena->alloc);
+    struct change_set changed = effective_changes(c, kv, &kept);
+    struct impact *m = impact_of_changes(&changed, kv, &kept);
+    struct closure guards = { .impact = m, .scratch = &scratch };
+    size_t environments = 0;
+    for (const struct impact_environment *e = m->environments; e; e = e->next)
+        environments++;
+    struct reached out = { .names = ARENA_ARRAY(arena, struct span, environments + 1) };
+    for (const struct impact_value *v = m->values; v; v = v->next) {
+        uint64_t id = digest_add(0, 0, v->environment->name);
+        if ((v->change || v->direct) && !map_get(&found, id) &&
+            (!guarded_only || is_guarded(&guards, v))) {
+            map_set(&found, id, v->environment);
+            out.names[out.n++] = arena_copy(arena, v->environment->name);
+        }
+        arena_reset(&scratch);
+    }
+    out.over = m->over;
+    map_close(&found);
+    arena_close(&scratch);
+    arena_close(&kept);
+    return out;
+}
+
+void draft_write_reached_environments(struct jsonw *w, const struct change_set *c,
+                                      const struct kv *kv, struct arena *arena)
+{
+    struct reached all = find_reached(c, kv, false, arena);
+    jsonw_array(w);
+    for (size_t i = 0; i < all.n; i++)
+        jsonw_text(w, all.names[i]);
+    jsonw_array_end(w);
+}
+
+bool draft_list_contains(const struct jdoc *list, struct span name)
+{
+    for (uint32_t i = 0; jdoc_is(list, JDOC_ARRAY) && i < list->n; i++)
+        if (list->items[i].type == JDOC_STRING && span_equal(list->items[i].text, name))
+            return true;
+    return false;
+}
+
+static bool approval_covers(const struct draft_event *v, const struct reached *guarded)
+{
+    bool covers = !guarded->over;
+    for (size_t i = 0; i < guarded->n && covers; i++)
+        covers = draft_list_contains(v->reached, guarded->names[i]);
+    return covers;
+}
+
 bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *kv,
                                    const struct draft *d, struct arena *arena)
 {
     struct span digest = SPAN_NONE;
+    struct reached guarded = { 0 };
     bool computed = false, any = false;
     for (size_t i = 0; i < d->n_events; i++) {
         struct draft_event *v = &d->events[i];
@@ -260,8 +329,11 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
             continue;
         if (!computed)
             digest = draft_dependencies_digest(c, kv, arena);
+        if (!computed && config_rule_count(kv, KEYS_GUARD, arena))
+            guarded = find_reached(c, kv, true, arena);
         computed = true;
-        v->outdated = !span_equal(v->dependencies, digest);
+        v->outdated =
+            !span_equal(v->dependencies, digest) || (v->reached && !approval_covers(v, &guarded));
         any = any || v->outdated;
     }
     return any;

@@ -196,8 +196,15 @@ bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, str
  * applied. It is empty if a limit was exceeded. */
 struct span draft_dependencies_digest(const struct change_set *c, const struct kv *kv,
                                       struct arena *arena);
-/* Sets `outdated` in the loaded approvals whose digest differs from the present one. Returns true
- * if there are any. `c` must hold the draft's changes. */
+/* Writes the JSON array of the environments in which the changes affect a value. If a limit is
+ * exceeded, some are missing, which can only make an approval outdated. */
+void draft_write_reached_environments(struct jsonw *w, const struct change_set *c,
+                                      const struct kv *kv, struct arena *arena);
+/* True if the stored JSON value is an array that contains the name. `list` may be NULL. */
+bool draft_list_contains(const struct jdoc *list, struct span name);
+/* Sets `outdated` in the loaded approvals whose digest differs from the present one, or that were
+ * given before the draft reached a guarded environment. Returns true if there are any. `c` must
+ * hold the draft's changes. */
 bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *kv,
                                    const struct draft *d, struct arena *arena);
 /* Adds to m->seen the keys on which the values that need approvals depend after the transaction. */

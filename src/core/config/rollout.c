@@ -518,8 +518,9 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
                       demands.approvals))
         return check_reached_plans(r, c, kv, arena);
     if (found && draft_mark_outdated_approvals(c, kv, &d, arena))
-        return "a value that its draft refers to or inherits has changed since it was "
-               "approved: abort it, and have the draft approved again";
+        return "its draft now reaches another guarded environment, or a value that it refers to or "
+               "inherits has changed since it was approved: abort it, and have the draft approved "
+               "again";
     if (found && !demands.indirect && demands.approvals <= r->plan.approvals)
         return "a reviewer of its draft may no longer approve: abort it, and have the draft "
                "approved again";
