@@ -91,6 +91,9 @@ export const draftBanners = (all) =>
     ),
   );
 
+// Everyone who proposed or edited the draft.
+const authors = (d) => [...new Set([...(d.earlier_authors ?? []), d.author])];
+
 // Why an approval does not count; "" if it does.
 function discounted(d, r) {
   if (r.type !== "approve" || d.state === "published") return "";
@@ -101,7 +104,7 @@ function discounted(d, r) {
       "or a value that it refers to or inherits has changed since"
     );
   if (d.approvals.given.includes(r.by)) return "";
-  return r.by === d.author
+  return authors(d).includes(r.by)
     ? "authors cannot approve their own draft"
     : `${r.by} may not approve everything that it changes`;
 }
@@ -130,7 +133,9 @@ function standing(d, renew, mustRoll) {
     return banner(
       "warn",
       `It needs ${plural(missing, given.length ? "more approval" : "approval")}` +
-        (d.approvals.author_may_approve ? "." : ` from someone other than ${d.author}.`) +
+        (d.approvals.author_may_approve
+          ? "."
+          : ` from someone other than ${authors(d).join(" or ")}.`) +
         (who().authentication ? "" : " Without sign-in, everyone is anonymous."),
     );
   if (d.state === "scheduled")
@@ -261,7 +266,7 @@ function drawDraft(view, d, changed) {
     mustRoll = rolls && demanding(d, "rollout").length > 0;
   const reach = reachVerdicts(d, writtenBy(d.items || []));
   const approves =
-    live && reviews && !given.includes(me) && (me !== d.author || author_may_approve);
+    live && reviews && !given.includes(me) && (!authors(d).includes(me) || author_may_approve);
   view.drawer({
     title: d.title || `Draft ${d.id}`,
     close,

@@ -113,6 +113,16 @@ class ApprovalTest(unittest.TestCase):
         self.assert_needs_new_approval(path)
         self.call("POST", reached + ":publish", {})
 
+    def test_an_edit_keeps_earlier_authors(self):
+        self.guard()
+        change = {"key": "pay/limit", "value": 2, "environment": self.prod}
+        path = self.propose(change)
+        for title in "one", "two":
+            self.call("PUT", path, {"title": title, "changes": [change]}, user="rev")
+            self.assertEqual(self.call("POST", path + ":approve", {})["approvals"]["given"], [])
+        self.call("POST", path + ":publish", {}, "draft_state")
+        self.assertIn("root does not count: authors", self.cli("draft", "show", path[7:]).stdout)
+
     def test_a_new_reference(self):
         self.put("far", "reviewed")
         self.put("near", "${far}")

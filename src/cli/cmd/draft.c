@@ -43,8 +43,12 @@ static const char *why_not_counted(const json_t *d, const json_t *review)
     if (jsonr_get_bool(review, "outdated"))
         return "the draft now reaches another guarded environment, or a value that it refers to or "
                "inherits has changed since";
-    if (json_equal(by, json_object_get(d, "author")) &&
-        !jsonr_get_bool(approvals, "author_may_approve"))
+    bool is_author = json_equal(by, json_object_get(d, "author"));
+    json_array_foreach(json_object_get(d, "earlier_authors"), i, name)
+    {
+        is_author = is_author || json_equal(name, by);
+    }
+    if (is_author && !jsonr_get_bool(approvals, "author_may_approve"))
         return "authors cannot approve their own draft";
     return "an approval counts only from a user who may approve in every guarded environment that "
            "the draft reaches";

@@ -763,6 +763,7 @@ struct draft {
      * instead of revisions for keys replicated between regions. May be NULL. */
     const struct jdoc *marks;
     const struct jdoc *changes, *base;
+    const struct jdoc *earlier_authors; /* the authors of its earlier edits; may be NULL */
     enum draft_state state;
     int64_t at_ms;              /* scheduled publication time */
     int64_t scheduled_edit;     /* the edit that was scheduled; 0 if an older release did it */
@@ -780,6 +781,8 @@ bool draft_find_requested(const struct change_set *c, const struct kv *kv, struc
 /* Loads the draft's comments and reviews, oldest first. */
 void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena);
 struct span draft_author(const struct kv *kv, const struct kv_version *v);
+/* Writes the field "earlier_authors", with `added` if that is not empty. Omits an empty list. */
+void draft_write_earlier_authors(struct jsonw *w, const struct draft *d, struct span added);
 struct span draft_state_name(enum draft_state s);
 /* Parses the draft's changes into c's items, in their original order. */
 void draft_parse_changes(struct change_set *c, const struct draft *d, struct arena *arena);

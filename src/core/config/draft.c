@@ -73,6 +73,7 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
     out->changes = jdoc_member(record, SPAN("changes"));
     out->base = jdoc_member(record, SPAN("base"));
     out->marks = jdoc_member(record, SPAN("marks"));
+    out->earlier_authors = jdoc_member(record, SPAN("earlier_authors"));
     out->state_key = kv_get(kv, draft_key(arena, id, "/state"), 0);
     state = parse_object(out->state_key, arena);
     for (enum draft_state s = DRAFT_OPEN; state && s <= DRAFT_FAILED; s++)
@@ -269,7 +270,8 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
 }
 
 /* Writes the draft's record: its changes, and the revisions of the keys that they are based on. */
-static void put_record(struct change_set *c, int64_t id, const struct kv *kv, struct arena *arena)
+static void put_record(struct change_set *c, int64_t id, const struct draft *old,
+                       const struct kv *kv, struct arena *arena)
 {
     struct buf b;
     struct jsonw w;
@@ -279,6 +281,8 @@ static void put_record(struct change_set *c, int64_t id, const struct kv *kv, st
     jsonw_put_text(&w, "title", c->draft->title);
     jsonw_put_text(&w, "change_log", c->log);
     jsonw_put_text(&w, "environment", c->environment);
+    if (old)
+        draft_write_earlier_authors(&w, old, draft_author(kv, old->record));
     jsonw_name(&w, "changes");
     config_write_json(&w, c->list);
     jsonw_put_array(&w, "marks");
@@ -450,7 +454,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     if (!c->n_faults && !validate_proposal(c, kv, arena, out))
         return;
     if (!c->n_faults) {
-        put_record(c, id, kv, arena);
+        put_record(c, id, old, kv, arena);
         if (old)
             require_draft_unchanged(c, old, arena);
         else
@@ -471,7 +475,7 @@ static void add_approvals_error(struct change_set *c, const struct draft *d, siz
     const char *note =
         g->author_too ? "; reviewers must be allowed to approve in every guarded environment"
                       : "; reviewers must be allowed to approve in every guarded environment, and "
-                        "its author's own does not count";
+                        "nobody who proposed or edited it counts";
     for (size_t i = 0; i < d->n_events; i++)
         if (d->events[i].outdated)
             note =

@@ -142,19 +142,40 @@ static bool is_for_current_edit(const struct draft_event *v, const struct draft 
     return v->edit == kv_version(d->record) && draft_key_is_newer(v->stands, d->record);
 }
 
+void draft_write_earlier_authors(struct jsonw *w, const struct draft *d, struct span added)
+{
+    const struct jdoc *list = d->earlier_authors;
+    uint32_t n = jdoc_is(list, JDOC_ARRAY) ? list->n : 0;
+    if (!n && !added.len)
+        return;
+    jsonw_put_array(w, "earlier_authors");
+    for (uint32_t i = 0; i < n; i++)
+        if (list->items[i].type == JDOC_STRING)
+            jsonw_text(w, list->items[i].text);
+    if (added.len && !draft_list_contains(list, added))
+        jsonw_text(w, added);
+    jsonw_array_end(w);
+}
+
+/* An edit can keep any part of what earlier authors wrote, so they all remain authors. */
+static bool is_author(const struct kv *kv, const struct draft *d, struct span user)
+{
+    return span_equal(user, draft_author(kv, d->record)) ||
+           draft_list_contains(d->earlier_authors, user);
+}
+
 size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
                                const struct draft *d, bool author_too,
                                const struct draft_event **given, struct arena *arena)
 {
     struct guard_demands demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
     size_t n = 0;
-    struct span author = draft_author(kv, d->record);
     if (!demands.over)
         (void)draft_mark_outdated_approvals(c, kv, d, arena);
     for (size_t i = 0; i < d->n_events && !demands.over; i++) {
         const struct draft_event *v = &d->events[i];
         bool counts = span_is(v->type, "approve") && is_for_current_edit(v, d) && !v->outdated &&
-                      (author_too || !span_equal(v->by, author));
+                      (author_too || !is_author(kv, d, v->by));
         for (size_t k = 0; k < n && counts; k++)
             counts = !span_equal(given[k]->by, v->by);
         if (counts && draft_authorize_review(&demands.keys, v->by) == ERR_OK)

@@ -89,6 +89,7 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     draft_parse_changes(&c, d, arena);
     draft_load_events(kv, d, arena);
     head_write(w, kv, d);
+    draft_write_earlier_authors(w, d, SPAN_NONE);
     approvals_write(w, &c, kv, d, arena);
     events_write(w, d);
     jsonw_name(w, "changes");
