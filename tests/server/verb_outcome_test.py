@@ -41,6 +41,30 @@ class Outcomes(unittest.TestCase):
         self.output("role grant r app/ -e prod --verbs write")
         self.assertIn("loses write too", self.stderr("role revoke r app/ -e prod --verbs put", 0))
 
+    def test_role_revoke_of_admin(self):
+        def permissions(role, *grants):
+            self.output("role add " + role)
+            for grant in grants:
+                self.output(f"role grant {role} {grant} --verbs admin")
+            return self.output("role get " + role).replace(role, "")
+
+        x, y, dev = "x/ -e prod", "y/ -e prod", "x/ -e dev"
+        for i, (had, revoked, left, warning) in enumerate((
+                ([x], x, [], ""), ([x], y, [x], "has no grant"), ([x], dev, [x], "has no grant"),
+                ([x, dev], dev, [x], ""), ([x, y], y, [x], ""),
+                ([x, "-e prod"], "-e prod", [x], ""),
+                ([y, dev], dev, [y], "grant those again"),
+                (["--namespace n"], "--namespace n", [], ""))):
+            with self.subTest(had=had, revoked=revoked):
+                role = f"had{i}"
+                permissions(role, *had)
+                said = self.stderr(f"role revoke {role} {revoked} --verbs admin", 0)
+                self.assertTrue(warning in said if warning else not said, said)
+                self.assertEqual(self.output("role get " + role).replace(role, ""),
+                                 permissions(f"left{i}", *left))
+        permissions("all", "-e prod")
+        self.assertIn("nothing was revoked", self.stderr(f"role revoke all {x} --verbs admin", 1))
+
     def test_flag_enable_lifts_every_switch(self):
         for off in {"kill": True}, {"enabled": False}, {"state": "DISABLED"}:
             with self.subTest(off):

@@ -83,6 +83,47 @@ static bool has_any_verb(const json_t *grant, const char *list)
     return false;
 }
 
+/* Counts the role's write permissions whose `field` starts with `root`. Sets *held if one of them
+ * continues with exactly `name`. */
+static size_t count_writable(const json_t *role, const char *field, struct span root,
+                             const char *name, bool *held)
+{
+    const json_t *p;
+    size_t i, n = 0;
+    *held = false;
+    json_array_foreach(json_object_get(role, "permissions"), i, p)
+    {
+        struct span key = span_text(jsonr_get_string(p, field));
+        if (strcmp(jsonr_get_string(p, "right"), "readwrite") != 0 || !span_starts(key, root))
+            continue;
+        n++;
+        *held = *held || span_is(span_from(key, root.len), name);
+    }
+    return n;
+}
+
+/* True if the revocation removes a grant of admin, which a role's "grants" do not list. Warns if
+ * other grants may lose permissions with it; see revoked_ranges in api/rest/access/grant.c. */
+static bool check_admin_revocation(const struct options *o, const json_t *role, const char *place,
+                                   const char *prefix)
+{
+    bool has_place, has_prefix;
+    if (!strstr(option_text(o, "verbs"), "admin") || option_text(o, "services"))
+        return false;
+    if (option_text(o, "namespace"))
+        return count_writable(role, "key", SPAN("confman/seal/"), place, &has_place) && has_place;
+    size_t places = count_writable(role, "key", SPAN("confman/env/"), place, &has_place);
+    size_t prefixes = count_writable(role, "prefix", SPAN("confman/schema/"), prefix, &has_prefix);
+    if (!has_place || !has_prefix)
+        return (has_place && !prefixes) || (has_prefix && !places);
+    if (places > 1 && prefixes > 1)
+        cli_complain(EXIT_DONE,
+                     "warning: role %s loses admin on environment %s and on the schemas of \"%s\", "
+                     "even if its other grants of admin include them; grant those again",
+                     o->args[1], place, prefix);
+    return true;
+}
+
 /* A revocation removes only the grant with exactly this prefix, and the server accepts it even if
  * there is none. This keeps "OK" from suggesting that the role has lost what it still has. */
 static int check_revocation(const struct options *o, const char *scope, const char *place,
@@ -91,7 +132,7 @@ static int check_revocation(const struct options *o, const char *scope, const ch
     struct buf path;
     const char *wider = NULL, *narrower = NULL;
     const json_t *grant;
-    bool exists = false, loses_write = false;
+    bool loses_write = false;
     size_t i;
     int status = EXIT_DONE;
     buf_open(&path, &cli_heap);
@@ -99,6 +140,7 @@ static int check_revocation(const struct options *o, const char *scope, const ch
     path_add(&path, o->args[1], "");
     json_t *role = door_try(o, "GET", &path, SPAN_NONE);
     buf_close(&path);
+    bool exists = check_admin_revocation(o, role, place, prefix);
     json_array_foreach(json_object_get(role, "grants"), i, grant)
     {
         const char *granted = jsonr_get_string(grant, "prefix");

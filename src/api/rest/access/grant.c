@@ -254,6 +254,52 @@ static bool holds_wider(const struct auth_permissions *held, const struct grant 
     return false;
 }
 
+/* A grant of admin on configs is stored as two independent parts: permissions on the environment,
+ * and one on the schemas of the prefix. Grants share these parts. */
+struct admin_part {
+    bool held;   /* the role has this part of the grant */
+    bool others; /* it has the same part for another environment or prefix */
+};
+
+static struct admin_part find_admin_part(const struct auth_permissions *held, enum keys_name keys,
+                                         struct span name)
+{
+    struct admin_part part = { false, false };
+    struct span root = keys_prefix(keys);
+    for (const struct auth_permission *p = held->items; p < held->items + held->n; p++) {
+        if (p->right != AUTH_READ_WRITE || !span_starts(p->key, root) ||
+            (p->range_end.len > 0) != (keys == KEYS_SCHEMA))
+            continue;
+        bool same = span_equal(span_from(p->key, root.len), name);
+        part.held = part.held || same;
+        part.others = part.others || !same;
+    }
+    return part;
+}
+
+/* Returns the ranges that a revocation removes. Clears admin in g->verbs if the role stays an
+ * administrator of the environment. With several environments and several prefixes, it is unknown
+ * which were granted together, so both parts are removed. */
+static struct grants *revoked_ranges(const struct auth_permissions *held, struct grant *g,
+                                     struct arena *arena)
+{
+    if (g->of != GRANT_CONFIGS || !(g->verbs & VERB_ADMIN))
+        return own_ranges(*g, g->verbs, arena);
+    struct admin_part environment = find_admin_part(held, KEYS_ENV, g->place);
+    struct admin_part schemas = find_admin_part(held, KEYS_SCHEMA, g->prefix);
+    bool missing = (!environment.held && environment.others) || (!schemas.held && schemas.others);
+    bool keeps_schemas = missing || (environment.others && !schemas.others);
+    bool stays_admin = missing || (schemas.others && !environment.others);
+    struct grants *taken = own_ranges(*g, g->verbs & ~(unsigned)VERB_ADMIN, arena);
+    const struct grants *admin = own_ranges(*g, VERB_ADMIN, arena);
+    for (const struct auth_permission *p = admin->items; p < admin->items + admin->n; p++)
+        if (span_starts(p->key, keys_prefix(KEYS_SCHEMA)) ? !keeps_schemas : !stays_admin)
+            grants_add(taken, *p);
+    if (stays_admin)
+        g->verbs &= ~(unsigned)VERB_ADMIN;
+    return taken;
+}
+
 bool access_revocation_is_ineffective(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena)
 {
@@ -276,7 +322,9 @@ bool access_revoked_right_remains(const struct access_request *a, const struct a
     if (auth_role_permissions(auth, a->name, arena, &held) != ERR_OK)
         return false;
     /* Schemas span environments, so a wider admin permission can be that of another one. */
-    unsigned verbs = g->verbs & ~(unsigned)VERB_ADMIN;
+    unsigned verbs = g->verbs;
+    if (g->of != GRANT_CONFIGS || !find_admin_part(&held, KEYS_ENV, g->place).held)
+        verbs &= ~(unsigned)VERB_ADMIN;
     if (verbs & (VERBS_ALONE | VERBS_DRAFT))
         verbs |= VERB_WRITE;
     return holds_wider(&held, g, verbs, arena);
@@ -320,7 +368,7 @@ void access_plan_revocation(struct access_request *a, const struct auth *auth, s
         g.of == GRANT_CONFIGS && auth_role_permissions(auth, a->name, arena, &held) == ERR_OK;
     if (shares)
         g.verbs |= verbs_that_include(&held, &g, arena);
-    struct grants *taken = own_ranges(g, g.verbs, arena);
+    struct grants *taken = revoked_ranges(&held, &g, arena);
     bool fits = expand(&g, &obsolete_reasons, arena, taken);
     CHECK(fits);
     a->goal.taken = taken->items;
