@@ -57,6 +57,15 @@ class GuardAuthorityTest(unittest.TestCase):
                            ("txn", {"success": [{"request_range": key}]})):
             self.call(user, "POST", "/v3/kv/" + verb, body, status)
 
+    def test_shared_rules_name_admin(self):
+        user = self.user("rev", {self.prod: "write"})
+        change = {"kind": "flagset", "environment": self.prod,
+                  "value": {"$evaluators": {"r": {"==": [1, 1]}}}}
+        draft = self.call("root", "POST", "/v1/drafts", {"changes": [change]})
+        for action in "approve", "publish":
+            refusal = self.call(user, "POST", f"/v1/drafts/{draft['id']}:{action}", {}, 403)
+            self.assertIn("needs the verb admin", str(refusal))
+
     def test_an_override_needs_no_read_above(self):
         user = self.user("ci", {self.prod: "publish"})
         self.call("root", "PUT", "/v1/flags/f?environment=" + self.base, OFF)

@@ -69,9 +69,12 @@ static void print_draft(const json_t *d)
         printf("why: %s\n", text_in(d, "why"));
     if (text_in(d, "change_log")[0])
         printf("change log: %s\n", text_in(d, "change_log"));
-    if (jsonr_get_integer(approvals, "needed"))
-        printf("approvals: %zu of %lld\n", json_array_size(json_object_get(approvals, "given")),
-               jsonr_get_integer(approvals, "needed"));
+    long long needed = jsonr_get_integer(approvals, "needed");
+    size_t given = json_array_size(json_object_get(approvals, "given"));
+    if (needed && given > (size_t)needed)
+        printf("approvals: %zu (%lld needed)\n", given, needed);
+    else if (needed)
+        printf("approvals: %zu of %lld\n", given, needed);
     json_array_foreach(reviews, i, r)
     {
         printf("%s %s %s (edit %lld): %s\n", text_in(r, "at"), text_in(r, "by"), text_in(r, "type"),

@@ -339,12 +339,26 @@ static void add_error_if_failed(struct change_set *c, enum err e)
 static void require_reviewer(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     enum err e = draft_authorize_reviewer(c, kv, arena);
-    if (e == ERR_PERMISSION_DENIED)
-        add_error(c, e,
-                  "permission denied: a reviewer needs read on all keys of the draft, approve on "
-                  "the values that it changes under a guard with \"approvals\", and approve on "
-                  "each of its other keys, in the environment that it writes; a guard that "
-                  "requires only a rollout does not make its approvers reviewers");
+    if (e != ERR_PERMISSION_DENIED) {
+        add_error_if_failed(c, e);
+        return;
+    }
+    struct guard_demands demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
+    const char *why = draft_explain_missing_admin(c, &demands.keys, "reviewing", arena);
+    if (!why)
+        why = "permission denied: a reviewer needs read on all keys of the draft, approve on "
+              "the values that it changes under a guard with \"approvals\", and approve on "
+              "each of its other keys, in the environment that it writes; a guard that "
+              "requires only a rollout does not make its approvers reviewers";
+    add_error(c, e, why);
+}
+
+static void require_publisher(struct change_set *c, struct arena *arena)
+{
+    enum err e = draft_authorize_publish(c);
+    const char *why = e == ERR_OK ? NULL : draft_explain_missing_admin(c, c, "publishing", arena);
+    if (why)
+        add_error(c, e, why);
     else
         add_error_if_failed(c, e);
 }
@@ -566,7 +580,7 @@ static void check_publishable(struct change_set *c, struct draft *d, const struc
 {
     draft_parse_changes(c, d, arena);
     draft_load_events(kv, d, arena);
-    add_error_if_failed(c, draft_authorize_publish(c));
+    require_publisher(c, arena);
     if (d->state == DRAFT_PUBLISHED || d->state == DRAFT_REJECTED)
         add_error(c, ERR_DRAFT_STATE, "it is published, or rejected: it can be proposed anew");
     check_conflicts(c, d, kv, arena);

@@ -1,6 +1,7 @@
 /* Permissions on drafts derive from permissions on the keys that a draft would change. Clients can
  * write draft keys through any API, so the contents of those keys never grant a permission. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/config/impact.h"
 
 /* Authorizes r for user `as`, or for the caller if `as` is empty. */
@@ -73,6 +74,25 @@ enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *k
 enum err draft_authorize_publish(const struct change_set *c)
 {
     return authorize_all_keys(c, SPAN_NONE, KEYS_PUBLISH);
+}
+
+const char *draft_explain_missing_admin(const struct change_set *c, const struct change_set *keys,
+                                        const char *action, struct arena *arena)
+{
+    if (draft_authorize_read(c, SPAN_NONE, arena) != ERR_OK)
+        return NULL;
+    for (size_t i = 0; i < keys->n; i++) {
+        struct span key = keys->items[i].key;
+        bool parent = span_starts(key, keys_prefix(KEYS_ENV));
+        struct span root = keys_prefix(parent ? KEYS_ENV : KEYS_FLAGSET);
+        if (span_starts(key, root) && !may_put(c, SPAN_NONE, key))
+            return arena_format(arena,
+                                "permission denied: the draft changes the %s of environment %.*s, "
+                                "so %s it needs the verb admin there",
+                                parent ? "parent" : "shared rules",
+                                SPAN_ARG(span_from(key, root.len)), action);
+    }
+    return NULL;
 }
 
 enum err draft_authorize_propose(const struct change_set *c, struct span as)

@@ -190,6 +190,13 @@ void guard_count_deletion(struct guard_counts *all, const struct guard_walk *w, 
 bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, struct impact *m,
                                    struct arena *arena, struct config_fault *out);
 
+/* ---- draft_permissions.c ---- */
+
+/* Returns an error message if one of `keys` is an environment's parent or shared rules, and the
+ * caller lacks the verb admin there. Returns NULL otherwise, or if the caller cannot read `c`. */
+const char *draft_explain_missing_admin(const struct change_set *c, const struct change_set *keys,
+                                        const char *action, struct arena *arena);
+
 /* ---- draft_dependencies.c ---- */
 
 /* Returns the digest of the values on which guarded values depend only once the changes are
