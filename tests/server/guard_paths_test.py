@@ -1,8 +1,10 @@
 """Inherited guards hold on the less common paths of a write, and the work to check them is
 bounded."""
 import base64
+import http.client
 import json
 import os
+import signal
 import time
 import unittest
 
@@ -364,6 +366,41 @@ class PathsTest(Base):
             "failure": [{"request_delete_range": {"key": b64(f"confman/config/base/{self.p}a")}}]},
             code=9)
         self.assertEqual(self.value("a"), 1)
+
+    def together(self, *requests):
+        """Sends the requests to the stopped server, so that it checks all before it applies one."""
+        connections = [http.client.HTTPConnection(self.node.endpoint, timeout=SECONDS)
+                       for _ in requests]
+        self.node.process.send_signal(signal.SIGSTOP)
+        try:
+            for connection, (method, path, body) in zip(connections, requests):
+                self.addCleanup(connection.close)
+                connection.request(method, path, body and json.dumps(body),
+                                   {"Content-Type": "application/json"})
+        finally:
+            self.node.process.send_signal(signal.SIGCONT)
+        return [connection.getresponse().status for connection in connections]
+
+    def test_racing_raw_writes_are_checked_again(self):
+        self.call("PUT", "/v1/environments/base", {"parent": "default"})
+        self.call("PUT", "/v1/environments/prod", {"parent": "base"})
+        self.put_raw([(f"config/{e}/{self.p}{i}", "1") for e in ("default", "base", "dev")
+                      for i in range(12)])
+        self.addCleanup(self.call, "DELETE", "/v1/guards/" + self.p)
+        self.guard(approvals=1, refuse_raw=True)
+        for i in range(12):
+            key = f"config/default/{self.p}{i}"
+            put = raw_put(key, "2")
+            raw = [("POST", "/v3/kv/put", put),
+                   ("POST", "/v3/kv/txn", {"success": [{"request_put": put}]}),
+                   ("POST", "/v3/kv/deleterange", {"key": put["key"]})][i % 3]
+            native = ("DELETE", f"/v1/config/{self.p}{i}?environment=base", None)
+            statuses = self.together(*[raw, native][::1 if i % 2 else -1])
+            self.assertEqual(sum(status < 300 for status in statuses), 1, (i, statuses))
+            self.assertEqual(str(self.value(i)), "1")
+        harmless = [("POST", "/v3/kv/deleterange", {"key": b64(f"confman/config/dev/{self.p}{i}")})
+                    for i in range(12)]
+        self.assertEqual(self.together(*harmless), [200] * 12)
 
     def test_a_write_that_changes_nothing_takes_no_revision(self):
         self.guard(max_value_bytes=100)

@@ -677,11 +677,12 @@ const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *ar
 enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFUSED };
 /*
  * Checks a raw (key-value API) write against the guards that have "refuse_raw" set. If the
- * `permits` callback is NULL, no caller is allowed to override a guard.
+ * `permits` callback is NULL, no caller is allowed to override a guard. `fence`, unless NULL,
+ * receives the conditions under which the verdict holds; they point into the arena and into r.
  */
 enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *world,
                                              const struct kv *kv, const struct request *r,
-                                             struct arena *arena);
+                                             struct request_fence *fence, struct arena *arena);
 
 /*
  * Returns ERR_PERMISSION_DENIED if a raw (key-value API) write gives a flag a prerequisite flag

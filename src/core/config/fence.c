@@ -3,7 +3,10 @@
  * No compare on existing keys can detect a new reference. So a structural transaction (see struct
  * impact) puts the key "confman/fence", and every validated transaction requires that key to be
  * unchanged. A structural transaction also compares the keys that it read, which detects ordinary
- * writes. Ordinary writes never conflict with each other. */
+ * writes. Ordinary writes never conflict with each other.
+ *
+ * While a guard has "refuse_raw", raw writes follow the same rules. They carry the compares and the
+ * put in a struct request_fence. */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
@@ -62,18 +65,38 @@ static size_t compare_reads(const struct impact *m, struct kv_compare *out, size
     return n;
 }
 
-size_t fence_protect(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
-                     size_t room, struct arena *arena)
+static size_t add_compares(const struct impact *m, struct kv_compare *out, size_t room,
+                           struct arena *arena)
 {
     struct span key = keys_prefix(KEYS_FENCE);
     const struct kv_version *fence = kv_get(m->kv, key, 0);
     CHECK(room >= FENCE_COMPARES_MIN && m->seen);
     out[0] = key_unchanged(key, fence ? fence->mod_revision : 0);
-    if (!m->structural)
-        return 1;
-    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, txn->n_success + 1);
-    memcpy(ops, txn->success, txn->n_success * sizeof(*ops));
-    ops[txn->n_success++] = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key } };
-    txn->success = ops;
-    return 1 + compare_reads(m, out + 1, room - 1, arena);
+    return m->structural ? 1 + compare_reads(m, out + 1, room - 1, arena) : 1;
+}
+
+size_t fence_protect(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
+                     size_t room, struct arena *arena)
+{
+    if (m->structural) {
+        struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, txn->n_success + 1);
+        memcpy(ops, txn->success, txn->n_success * sizeof(*ops));
+        ops[txn->n_success++] =
+            (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keys_prefix(KEYS_FENCE) } };
+        txn->success = ops;
+    }
+    return add_compares(m, out, room, arena);
+}
+
+void fence_protect_raw(const struct impact *m, struct span deleted, struct span deleted_end,
+                       struct request_fence *out, struct arena *arena)
+{
+    struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, KV_OPS_MAX);
+    size_t n = 0;
+    all[n++] = config_prefix_unchanged(m->kv, KEYS_GUARD);
+    if (deleted.len)
+        all[n++] = range_unchanged(m->kv, deleted, deleted_end);
+    n += add_compares(m, all + n, KV_OPS_MAX - n, arena);
+    *out = (struct request_fence){ .condition = { .compares = all, .n_compares = n },
+                                   .puts = m->structural };
 }

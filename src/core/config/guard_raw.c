@@ -14,14 +14,17 @@ struct raw_write {
     const struct kv *kv;
     struct arena *arena; /* NULL to find out only whether a guarded prefix is touched */
     struct change_set *changes;
-    struct span scanned; /* the prefix that is being searched for leases */
+    struct span scanned;              /* the prefix that is being searched for leases */
+    struct span deleted, deleted_end; /* covers the guarded parts of all deleted ranges */
     bool touches, over;
+    bool deletes;  /* a key is deleted, now or with its lease */
     bool branches; /* some of the operations can run without the others */
 };
 
 static void add_change(struct raw_write *w, struct change x)
 {
     w->touches = true;
+    w->deletes |= x.deletes;
     if (!w->arena)
         return;
     w->over = w->over || w->changes->n == RAW_KEYS_MAX;
@@ -54,6 +57,10 @@ static void add_range(struct raw_write *w, const struct kv_delete *d, enum keys_
     if (span_compare(r.key, r.range_end) >= 0)
         return;
     w->touches = true;
+    if (!w->deleted.len || span_compare(r.key, w->deleted) < 0)
+        w->deleted = r.key;
+    if (span_compare(r.range_end, w->deleted_end) > 0)
+        w->deleted_end = r.range_end;
     if (!w->arena || w->over)
         return;
     enum err e = kv_range(w->kv, &r, w->arena, &found);
@@ -161,9 +168,10 @@ static void on_staged_reader(void *context, const struct rollout *r, struct impa
 
 enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *world,
                                              const struct kv *kv, const struct request *r,
-                                             struct arena *arena)
+                                             struct request_fence *fence, struct arena *arena)
 {
     struct raw_write w = { .kv = kv, .arena = arena };
+    struct read_set seen = { .arena = arena };
     enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
     w.changes = ARENA_NEW(arena, struct change_set);
     add_request(&w, r);
@@ -171,6 +179,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
     struct impact m = {
         .world = world, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
     };
+    m.seen = fence ? &seen : NULL;
     m.rollouts = world->rollouts ? rollout_active_set(world->rollouts) : NULL;
     if (!w.over)
         impact_compute(&m, 0, txn.n_success);
@@ -181,10 +190,14 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *worl
     }
     if (verdict != GUARD_RAW_REFUSED)
         impact_for_each_staged_reader(&m, on_staged_reader, &verdict);
-    if (w.over || m.over)
+    if (w.over || m.over) /* this verdict holds in any state, so it needs no fence */
         return may_override(world, keys_prefix(KEYS_OVERRIDE), keys_prefix_end(KEYS_OVERRIDE))
                    ? GUARD_RAW_OVERRIDDEN
                    : GUARD_RAW_REFUSED;
+    /* The impact does not see leases, nor a value that flatten dropped for another branch's. */
+    m.structural |= w.deletes || w.branches;
+    if (fence)
+        fence_protect_raw(&m, w.deleted, w.deleted_end, fence, arena);
     return verdict;
 }
 

@@ -276,3 +276,7 @@ enum { FENCE_COMPARES_MIN = 2 };
  */
 size_t fence_protect(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
                      size_t room, struct arena *arena);
+/* The same for a raw write. If it deletes ranges, deleted..deleted_end covers them, and a new key
+ * there also makes the compares fail. */
+void fence_protect_raw(const struct impact *m, struct span deleted, struct span deleted_end,
+                       struct request_fence *out, struct arena *arena);

@@ -314,6 +314,9 @@ struct kv_plan; /* in the arena */
 struct kv_plan *kv_plan_open(const struct kv *kv, const struct kv_txn *txn, struct arena *arena);
 bool kv_plan_step(struct kv_plan *plan, kv_plan_visit *visit, void *context, size_t budget);
 
+/* Returns the changes of the open transaction so far, valid until its next write. */
+const struct kv_change *kv_pending_changes(const struct kv *kv, size_t *n);
+
 /* Closes the transaction: gives what changed, in order, valid until the next kv_begin or compaction
  * step, and takes the revision if there is any. */
 void kv_end(struct kv *kv, const struct kv_change **changes, size_t *n);

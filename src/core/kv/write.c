@@ -47,6 +47,13 @@ void kv_let_go(struct kv *kv)
     kv->pins--;
 }
 
+const struct kv_change *kv_pending_changes(const struct kv *kv, size_t *n)
+{
+    CHECK(kv->writing);
+    *n = kv->changes.n;
+    return kv->changes.items;
+}
+
 void kv_end(struct kv *kv, const struct kv_change **changes, size_t *n)
 {
     CHECK(kv->writing);

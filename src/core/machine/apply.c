@@ -51,9 +51,36 @@ void apply_update_key_lease(struct machine *m, const struct request *r, const st
         lease_clear(m->lease, lease_is, auth_who(m->auth, r->author), auth_revision(m->auth));
 }
 
+/* The fence key shares the revision of the write. Regions replicate it together with configs, flags
+ * and environments, so it is put only beside one of those. */
+static void put_fence(struct kv *kv)
+{
+    size_t n;
+    const struct kv_change *changes = kv_pending_changes(kv, &n);
+    bool needed = false;
+    for (size_t i = 0; i < n; i++) {
+        int row = keys_find_reserved_prefix(kv_key(changes[i].now));
+        if (span_equal(kv_key(changes[i].now), keys_prefix(KEYS_FENCE)))
+            return;
+        needed |= row == KEYS_CONFIG || row == KEYS_ENV || row == KEYS_FLAG || row == KEYS_FLAGSET;
+    }
+    if (!needed)
+        return;
+    struct kv_put_result unused;
+    enum err err = kv_put(kv, &(struct kv_put){ .key = keys_prefix(KEYS_FENCE) }, &unused);
+    CHECK(err == ERR_OK);
+}
+
+static bool must_put_fence(const struct request *r)
+{
+    return r->fence && r->fence->puts;
+}
+
 /* Closes the transaction; keys that left a lease or came to one change there too. */
 static void end(struct apply *a)
 {
+    if (must_put_fence(a->request))
+        put_fence(a->machine->kv);
     kv_end(a->machine->kv, &a->changes, &a->n_changes);
     bool counted = limit_prefixes(a->machine->limit) > 0;
     for (size_t i = 0; i < a->n_changes; i++) {
@@ -507,6 +534,11 @@ void apply_finish_command(struct machine *m, uint64_t index, uint64_t term, stru
     machine_skip(m, index, term);
 }
 
+static enum err check_fence(const struct machine *m, const struct request *r)
+{
+    return !r->fence || kv_compares_hold(m->kv, &r->fence->condition) ? ERR_OK : ERR_PRECONDITION;
+}
+
 enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct span command,
                        int64_t now_ms, struct arena *arena, struct reply *reply,
                        const struct kv_change **changes, size_t *n_changes)
@@ -524,9 +556,11 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
         reply->err = request_barred(&m->alarms, &c.request);
     if (m->region)
         reply->err = shared_keys_validate_request(m, &c.request, reply->err, arena, &a.group);
+    if (reply->err == ERR_OK)
+        reply->err = check_fence(m, &c.request);
     *changes = NULL;
     *n_changes = 0;
-    bool may_be_long = !a.group && !c.request.goal;
+    bool may_be_long = !a.group && !c.request.goal && !must_put_fence(&c.request);
     if (reply->err == ERR_OK && may_be_long &&
         long_command_begin(m, index, term, command, &c.request))
         return ERR_OK;

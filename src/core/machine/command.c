@@ -658,6 +658,15 @@ static void decode_limit_set(struct reader *r, struct request *out)
     r->bad = r->bad || limit_check(&out->limit) != ERR_OK;
 }
 
+static const struct request_fence *decode_fence(struct reader *r)
+{
+    struct request_fence *fence = ARENA_NEW(r->arena, struct request_fence);
+    decode_txn_body(r, 1, &fence->condition);
+    fence->puts = take_byte(r, 1);
+    r->bad = r->bad || fence->condition.n_success || fence->condition.n_failure;
+    return fence;
+}
+
 /* ---- both ---- */
 
 static const struct codec {
@@ -697,6 +706,8 @@ void machine_command(const struct request *r, int64_t now_ms, int64_t lease_id, 
         buf_u8(out, COMMAND_PROVEN);
         buf_varint(out, r->auth_revision);
     }
+    if (r->fence)
+        buf_u8(out, COMMAND_FENCED);
     buf_u8(out, (uint8_t)number);
     encode_number(out, now_ms);
     encode_bytes(out, r->author);
@@ -704,11 +715,15 @@ void machine_command(const struct request *r, int64_t now_ms, int64_t lease_id, 
     if (r->type == REQUEST_LEASE_GRANT && r->lease.id == 0)
         whole.lease.id = lease_id;
     codecs[number].encode(out, &whole);
+    if (r->fence) {
+        encode_txn_body(out, &r->fence->condition);
+        buf_u8(out, r->fence->puts);
+    }
 }
 
 /* The number, and behind it what it is a number of; PROVEN is looked through. */
 static enum err read_number(struct reader *r, uint8_t *number, uint64_t *proven, struct span *id,
-                            struct request_reserve *reserve)
+                            struct request_reserve *reserve, bool *fenced)
 {
     *proven = 0;
     *number = take_byte(r, UINT8_MAX);
@@ -729,6 +744,9 @@ static enum err read_number(struct reader *r, uint8_t *number, uint64_t *proven,
         *number = take_byte(r, UINT8_MAX);
         r->bad = r->bad || *proven == 0;
     }
+    *fenced = *number == COMMAND_FENCED;
+    if (*fenced)
+        *number = take_byte(r, COMMAND_TXN);
     if (r->bad || *number == 0 || *number == COMMAND_PROVEN)
         return ERR_CORRUPT;
     bool known = *number < CODECS && codecs[*number].decode;
@@ -742,7 +760,8 @@ bool machine_command_of_auth(struct span command)
     uint64_t proven;
     struct span id;
     struct request_reserve reserve;
-    return read_number(&r, &number, &proven, &id, &reserve) == ERR_OK &&
+    bool fenced;
+    return read_number(&r, &number, &proven, &id, &reserve, &fenced) == ERR_OK &&
            (request_of_auth(codecs[number].type) || number == COMMAND_TXN_AUTH);
 }
 
@@ -761,7 +780,8 @@ enum err command_decode(struct span bytes, struct arena *arena, struct command *
     uint8_t number;
     uint64_t proven;
     struct span id;
-    enum err e = read_number(&r, &number, &proven, &id, &out->request.reserve);
+    bool fenced;
+    enum err e = read_number(&r, &number, &proven, &id, &out->request.reserve, &fenced);
     if (e != ERR_OK)
         return e;
     out->number = (enum command_number)number;
@@ -771,6 +791,7 @@ enum err command_decode(struct span bytes, struct arena *arena, struct command *
     out->request.auth_revision = proven;
     out->request.id = id.data;
     codecs[number].decode(&r, &out->request);
+    out->request.fence = fenced ? decode_fence(&r) : NULL;
     if (r.bad || r.rest.len)
         return ERR_CORRUPT;
     /* What comes after it may be anything. */

@@ -6,7 +6,8 @@
  *
  * When the author was proven, COMMAND_PROVEN and the revision of auth stand before all that.
  * A request id stands first of all, behind COMMAND_WITH_ID.
- * Between the two may stand COMMAND_RESERVE and a byte: the class, plus 4 if it passes quotas. */
+ * Between the two may stand COMMAND_RESERVE and a byte: the class, plus 4 if it passes quotas.
+ * COMMAND_FENCED directly before the number means that a struct request_fence follows the body. */
 #pragma once
 #include "core/machine/machine.h"
 
@@ -14,6 +15,7 @@ enum {
     COMMAND_PROVEN = 16,                /* of the numbers in command.def, but no command */
     COMMAND_WITH_ID = 51,               /* the same */
     COMMAND_RESERVE = 52,               /* the same */
+    COMMAND_FENCED = 53,                /* the same */
     COMMAND_DEPTH_MAX = KV_OPS_MAX + 1, /* of nested transactions: each level takes an op */
 };
 

@@ -81,6 +81,7 @@ enum {
     MACHINE_LEVEL_TOKEN_ROLES = 17, /* a Vault token records the roles that its user has had */
     MACHINE_LEVEL_GUARDED_WAVES = 17, /* a rollout's plan lists its guarded environments */
     MACHINE_LEVEL_REWINDS = 17,       /* see region_set_rewind_rules */
+    MACHINE_LEVEL_RAW_FENCE = 17,     /* a command may carry a struct request_fence */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 
@@ -218,6 +219,14 @@ struct request_reserve {
     bool passes_quotas; /* neither do the quotas of prefixes */
 };
 
+/* Orders a raw write with the other writes that guards apply to (core/config/fence.c). It is kept
+ * apart from the client's operations, so it does not show in the reply and needs no permission. */
+struct request_fence {
+    /* Has only compares. If one fails, the write is not applied: ERR_PRECONDITION. */
+    struct kv_txn condition;
+    bool puts; /* also put the fence key, if the write changes a config, flag or environment */
+};
+
 /* Spans point into the request's memory (message or arena). */
 struct request {
     enum request_type type;
@@ -234,6 +243,7 @@ struct request {
     /* The user or role that an AUTH_UPDATE changes, wholly or not at all. A TXN may have one too,
      * which is applied together with its success branch. Otherwise NULL. */
     const struct auth_goal *goal;
+    const struct request_fence *fence; /* PUT, DELETE and TXN; usually NULL */
     union {
         struct kv_range range;
         struct kv_put put;

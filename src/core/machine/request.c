@@ -79,6 +79,8 @@ unsigned request_since(const struct request *r)
 #undef COMMAND
     };
     CHECK(r->type > REQUEST_NONE && r->type < REQUEST_TYPE_COUNT);
+    if (r->fence)
+        return MACHINE_LEVEL_RAW_FENCE;
     if (r->goal)
         return MACHINE_LEVEL_AUTH_UPDATE;
     if (r->reserve.class)

@@ -33,8 +33,11 @@ static bool changes_role(const struct request *r)
 /* Rejects a write that is too large for one replication record, but only from cluster version
  * MACHINE_LEVEL_RECORD_BYTES on. Before that, members of the previous release apply such a write,
  * so all members must; other regions then receive it by anti-entropy. */
-static enum err check_record_size(const struct machine *m, const struct region_verdict *v)
+static enum err check_record_size(const struct machine *m, const struct request *r,
+                                  const struct region_verdict *v)
 {
+    if (r->fence && r->fence->puts && v->ops >= REGION_OPS_MAX) /* no room for the fence key */
+        return ERR_REGION_MANY;
     return m->level >= MACHINE_LEVEL_RECORD_BYTES && v->bytes > REGION_OPS_BYTES_MAX
                ? ERR_REGION_RECORD_SIZE
                : ERR_OK;
@@ -61,7 +64,7 @@ enum err machine_region_verdict(const struct machine *m, const struct request *r
         return ERR_OK;
     region_verdict(m->region, &op, out);
     if (!out->err)
-        out->err = check_record_size(m, out);
+        out->err = check_record_size(m, r, out);
     return out->err;
 }
 
@@ -83,7 +86,7 @@ enum err shared_keys_validate_request(struct machine *m, struct request *r, enum
         return err;
     err = r->type == REQUEST_PUT ? region_resolve_crdt_put(m->region, &r->put, &v, arena)
                                  : region_resolve_crdt_txn(m->region, &r->txn, &v, arena);
-    return err ? err : check_record_size(m, &v);
+    return err ? err : check_record_size(m, r, &v);
 }
 
 void shared_keys_replicate_changes(struct machine *m, const struct command *c,

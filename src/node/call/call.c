@@ -486,6 +486,8 @@ void call_answer(struct call *call, const struct reply *reply)
 
 static void deliver_reply(struct call *call, const struct reply *reply)
 {
+    if (call_retry_raw_write(call, reply))
+        return;
     if (call->work == &call->handler)
         call_answer(call, reply);
     else

@@ -85,9 +85,10 @@ struct call {
     bool provisional; /* the call's registry write is not committed yet */
     bool proposed;    /* a write was submitted and may still be committed */
     bool writes;      /* True if the request is a write, so its refusal goes to the audit log. */
-    bool overrides_guard; /* The raw write passes a guard by the permission "override". */
-    bool audited;         /* True once the outcome of the current attempt is in the audit log. */
-    bool admitted;        /* True once the call has been counted against the rate limits. */
+    bool overrides_guard;        /* The raw write passes a guard by the permission "override". */
+    struct fenced_write *fenced; /* a raw write that is checked again if its fence fails */
+    bool audited;  /* True once the outcome of the current attempt is in the audit log. */
+    bool admitted; /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */
     bool current;
     /* Number of outstanding read index requests whose replies the call will ignore. */
@@ -185,8 +186,10 @@ void call_prepare_rest(struct call *call);
  * instead (a refusal or a dry run). */
 bool call_validate_write(struct call *call);
 /* Checks what the state machine cannot check of a raw write: access to the server's own records,
- * prerequisites of flags, and guards (ERR_GUARD_RAW). A refusal is written to the audit log. */
-enum err call_check_raw_write(struct call *call, const struct request *r) MUST_CHECK;
+ * prerequisites of flags, and guards (ERR_GUARD_RAW). A refusal is written to the audit log.
+ * Sets *fence if the write must be proposed with one; it lasts for this loop iteration. */
+enum err call_check_raw_write(struct call *call, const struct request *r,
+                              const struct request_fence **fence) MUST_CHECK;
 /* Marks a call that may stay open indefinitely, so that it is ended when the node stops. */
 void call_mark_long_lived(struct call *call);
 /* call_hold keeps the call allocated during an asynchronous operation. call_release_hold drops that

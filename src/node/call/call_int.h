@@ -306,6 +306,8 @@ enum err call_apply_consistency(struct call *call, struct request *r) MUST_CHECK
 /* Retries a write whose validation rules changed before it was applied. Returns true if it handled
  * the reply. */
 bool call_retry_if_stale(struct call *call, const struct reply *reply);
+/* Checks and proposes a raw write again if its fence has failed. True if the reply is consumed. */
+bool call_retry_raw_write(struct call *call, const struct reply *reply);
 
 /* ---- call_gateway.c: the JSON gateway ---- */
 

@@ -137,10 +137,62 @@ bool call_validate_write(struct call *call)
     return false;
 }
 
-static enum err check_raw_guards(struct call *call, const struct request *r)
+struct fenced_write {
+    struct request request;
+    unsigned attempts;
+};
+
+/* Copies the write into the call, because the message that it points into does not last. */
+static enum err keep_for_retry(struct call *call, const struct request *r)
+{
+    if (call->fenced && r == &call->fenced->request)
+        return ERR_OK;
+    struct buf command;
+    buf_open(&command, &call->node->alloc);
+    machine_command(r, 0, 0, &command);
+    call->fenced = ARENA_NEW(&call->arena, struct fenced_write);
+    enum err e = machine_command_read(arena_take(&call->arena, &command), &call->arena,
+                                      &call->fenced->request);
+    call->fenced->request.plain = true;
+    return e;
+}
+
+bool call_retry_raw_write(struct call *call, const struct reply *reply)
+{
+    if (!call->fenced || reply->err != ERR_PRECONDITION)
+        return false;
+    call->node->metrics.checks_again++;
+    call->audited = false;
+    size_t bytes = (size_t)request_cost(&call->fenced->request);
+    unsigned attempts = ++call->fenced->attempts;
+    if (call_may_retry(call, attempts) &&
+        (attempts < CALL_ATTEMPTS_MIN || attempts * bytes <= CALL_RETRY_BYTES_MAX))
+        call_propose(call, &call->fenced->request);
+    else
+        call_end(call, ERR_TOO_MANY_REQUESTS);
+    return true;
+}
+
+static const struct request_fence *copy_fence(struct request_fence fence, struct arena *arena)
+{
+    struct request_fence *copy = ARENA_NEW(arena, struct request_fence);
+    struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, fence.condition.n_compares);
+    for (size_t i = 0; i < fence.condition.n_compares; i++) {
+        all[i] = fence.condition.compares[i];
+        all[i].key = arena_copy(arena, all[i].key);
+        all[i].range_end = arena_copy(arena, all[i].range_end);
+    }
+    *copy = fence;
+    copy->condition.compares = all;
+    return copy;
+}
+
+static enum err check_raw_guards(struct call *call, const struct request *r,
+                                 const struct request_fence **out)
 {
     struct node *n = call->node;
     struct arena scratch;
+    struct request_fence fence = { 0 };
     if (!guard_raw_write_needs_check(n->machine.kv, r, &n->turn))
         return ERR_OK;
     struct config_callbacks world = { .permits = auth_enabled(n->machine.auth) ? permits : NULL,
@@ -148,12 +200,15 @@ static enum err check_raw_guards(struct call *call, const struct request *r)
                                       .context = call };
     config_fill_callbacks(n, &world);
     arena_open(&scratch, &n->alloc);
-    enum guard_raw_verdict verdict = guard_check_raw_write(&world, n->machine.kv, r, &scratch);
+    enum guard_raw_verdict verdict =
+        guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);
+    if (fence.condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE)
+        *out = copy_fence(fence, &n->turn);
     arena_close(&scratch);
+    n->metrics.guard_raw_overridden += verdict == GUARD_RAW_OVERRIDDEN && !call->overrides_guard;
     call->overrides_guard = verdict == GUARD_RAW_OVERRIDDEN;
-    n->metrics.guard_raw_overridden += call->overrides_guard;
     if (verdict != GUARD_RAW_REFUSED)
-        return ERR_OK;
+        return *out ? keep_for_retry(call, r) : ERR_OK;
     /* A caller who cannot write the key anyway learns nothing about guards. */
     enum err e = call_reauthorize_store(call, r);
     n->metrics.guard_raw_refused += e == ERR_OK;
@@ -170,11 +225,12 @@ static enum err authorize_raw_write(struct call *call, const struct request *r)
     return e == ERR_OK ? prerequisites_authorize_raw(&world, n->machine.kv, r, &n->alloc) : e;
 }
 
-enum err call_check_raw_write(struct call *call, const struct request *r)
+enum err call_check_raw_write(struct call *call, const struct request *r,
+                              const struct request_fence **fence)
 {
     enum err e = authorize_raw_write(call, r);
     if (e == ERR_OK)
-        e = check_raw_guards(call, r);
+        e = check_raw_guards(call, r, fence);
     if (e != ERR_OK)
         audit_log_rejected_request(call, r, e);
     return e;

@@ -259,8 +259,9 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
 static enum err propose(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
-    struct request shared;
-    enum err refusal = r->plain ? call_check_raw_write(call, r) : ERR_OK;
+    struct request shared, fenced;
+    const struct request_fence *fence = NULL;
+    enum err refusal = r->plain ? call_check_raw_write(call, r, &fence) : ERR_OK;
     if (refusal != ERR_OK)
         return refusal;
     if (n->machine.regions) {
@@ -275,6 +276,11 @@ static enum err propose(struct call *call, const struct request *r)
         return ERR_OK;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
         call_await_physical_compaction(call);
+    if (fence) { /* Added last, because its revisions mean nothing in another region. */
+        fenced = *r;
+        fenced.fence = fence;
+        r = &fenced;
+    }
     return call_lacks_leader(call) ? ERR_NO_LEADER : replica_propose(n, r, &call->waiter, 0);
 }
 

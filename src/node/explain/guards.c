@@ -55,7 +55,7 @@ static void check_raw(struct explanation *x, struct request r, struct arena *scr
     if (guarded && puts_below(&r, KEYS_FLAGSET))
         r.put.value = links_define_referenced_rules(user.links, scratch);
     enum guard_raw_verdict verdict =
-        guarded ? guard_check_raw_write(&user, kv, &r, scratch) : GUARD_RAW_ALLOWED;
+        guarded ? guard_check_raw_write(&user, kv, &r, NULL, scratch) : GUARD_RAW_ALLOWED;
     if (verdict != GUARD_RAW_REFUSED) {
         if (guarded && puts_below(&r, KEYS_ENV))
             add_note(x, ", unless a new parent changes a value whose guard has refuse_raw");
