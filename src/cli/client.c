@@ -326,8 +326,8 @@ struct client *client_open(const struct options *o)
     if (connected) {
         c->untried = rest;
         start_http2(c);
-        if (*rest && !connection_is_per_member(o) && leader_is_missing_at(o, one))
-            client_try_member_with_leader(c);
+        if (*rest && !connection_is_per_member(o))
+            client_try_healthy_member(c, leader_check_member(o, one));
         return c;
     }
     c->fd = -1;
@@ -441,21 +441,22 @@ static bool leave_silent_member(struct client *c)
     return true;
 }
 
-bool client_try_member_with_leader(struct client *c)
+bool client_try_healthy_member(struct client *c, enum err reason)
 {
     const struct options *o = c->options;
     char one[TCP_ADDRESS_MAX];
     struct client *next = NULL;
-    const char *rest = connection_is_per_member(o) ? "" : c->untried;
+    const char *rest = reason == ERR_OK || connection_is_per_member(o) ? "" : c->untried;
     bool hushed = cli_hush(true);
-    while (!next && leader_find_endpoint(o, &rest, one))
+    while (!next && leader_find_endpoint(o, reason, &rest, one))
         if (trusts(c, one))
             next = open_at(o, one);
     cli_hush(hushed);
     if (!next)
         return false;
     if (!hushed && endpoint_is_first_failure(c->endpoint))
-        cli_complain(EXIT_DONE, "%s: this member reaches no leader; using %s", c->endpoint, one);
+        cli_complain(EXIT_DONE, "%s: this member %s; using %s", c->endpoint,
+                     reason == ERR_NO_LEADER ? "reaches no leader" : "is not ready", one);
     c->untried = rest;
     take_connection(c, next);
     return true;
@@ -691,15 +692,15 @@ static void resend_grpc(struct client *c)
     h2_write(c->stream, buf_all(&c->sent.messages), c->sent.complete);
 }
 
-/* Repeats a gRPC call that has ended, if the member did not know the login or had no leader. */
+/* Repeats a gRPC call that has ended, if the member did not know the login or could not serve. */
 static bool repeat_at_next_member(struct client *c)
 {
     enum { GRPC_UNAUTHENTICATED = 16 };
     if (!c->sent.kept)
         return false;
-    bool moved = leader_refused_grpc(c->sent.path, buf_all(&c->text))
-                     ? client_try_member_with_leader(c)
-                     : c->code == GRPC_UNAUTHENTICATED && client_try_next_member(c);
+    bool moved =
+        client_try_healthy_member(c, leader_refused_grpc(c->sent.path, buf_all(&c->text))) ||
+        (c->code == GRPC_UNAUTHENTICATED && client_try_next_member(c));
     if (moved)
         resend_grpc(c);
     return moved;
@@ -905,9 +906,8 @@ static bool refuses_token(const struct client *c)
 /* Moves to another member if the REST request that has ended may be repeated there. */
 static bool move_after_refusal(struct client *c, const char *method)
 {
-    if (leader_refused_http(method, c->http, buf_all(&c->in)))
-        return client_try_member_with_leader(c);
-    return refuses_token(c) && client_try_next_member(c);
+    return client_try_healthy_member(c, leader_refused_http(method, c->http, buf_all(&c->in))) ||
+           (refuses_token(c) && client_try_next_member(c));
 }
 
 int client_http(struct client *c, const char *method, const char *path, struct span body,

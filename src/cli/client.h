@@ -23,10 +23,10 @@ int client_log_in(struct client *c);
  * A verb that is about one member never moves. If no member is left and the login is renewable,
  * it logs in again and reconnects to the same member. */
 bool client_try_next_member(struct client *c);
-/* Moves the connection to the next endpoint whose member has a leader, or returns false and changes
- * nothing. The calls below do this themselves after a "no leader" that proves that nothing was
- * changed. A verb that is about one member never moves. */
-bool client_try_member_with_leader(struct client *c);
+/* Moves the connection to the next endpoint that does not have this problem, ERR_NO_LEADER or
+ * ERR_UNHEALTHY, or returns false and changes nothing. The calls below do this themselves after a
+ * refusal that proves that nothing was changed. A verb that is about one member never moves. */
+bool client_try_healthy_member(struct client *c, enum err reason);
 
 /* Makes a unary gRPC call and returns an exit status. c owns *response, which is valid until the
  * next call. */

@@ -94,7 +94,12 @@ static bool names_leader(const char *page)
     return strstr(page, "\nleader: ") && !readiness_lacks_leader(page);
 }
 
-enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_SILENT };
+static bool is_not_ready(const char *page)
+{
+    return span_starts(span_text(page), SPAN("not ready: "));
+}
+
+enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_NOT_READY, PROBE_SILENT };
 
 /* Some commands connect for each of many requests, so recent results are reused. A pass expires
  * before a request can have waited for readiness_timeout_ms. */
@@ -113,6 +118,8 @@ static enum probe_result probe_member(const struct options *o, const char *endpo
     readiness_read(o, endpoint, page);
     if (readiness_lacks_leader(page))
         return PROBE_NO_LEADER;
+    if (is_not_ready(page))
+        return PROBE_NOT_READY;
     /* A quick failure, such as a refused connection, is left for the caller to report. */
     if (!page[0] && loop_lasting_ms() - start > readiness_timeout_ms(o) / 2) {
         snprintf(silent.endpoint, sizeof(silent.endpoint), "%s", endpoint);
@@ -127,6 +134,12 @@ static enum probe_result probe_member(const struct options *o, const char *endpo
 bool leader_is_missing_at(const struct options *o, const char *endpoint)
 {
     return probe_member(o, endpoint) == PROBE_NO_LEADER;
+}
+
+enum err leader_check_member(const struct options *o, const char *endpoint)
+{
+    enum probe_result r = probe_member(o, endpoint);
+    return r == PROBE_NO_LEADER ? ERR_NO_LEADER : r == PROBE_NOT_READY ? ERR_UNHEALTHY : ERR_OK;
 }
 
 /* Gives a member that missed the short probe the whole --timeout. The result is reused. */
@@ -170,12 +183,13 @@ bool leader_skip_silent_endpoint(const struct options *o, const char **list,
     return true;
 }
 
-bool leader_find_endpoint(const struct options *o, const char **list, char one[TCP_ADDRESS_MAX])
+bool leader_find_endpoint(const struct options *o, enum err reason, const char **list,
+                          char one[TCP_ADDRESS_MAX])
 {
     char page[READINESS_BYTES_MAX];
     for (const char *rest = *list; endpoints_next(&rest, one);) {
         readiness_read(o, one, page);
-        if (names_leader(page)) {
+        if (names_leader(page) && (reason == ERR_NO_LEADER || !is_not_ready(page))) {
             *list = rest;
             return true;
         }
@@ -185,23 +199,26 @@ bool leader_find_endpoint(const struct options *o, const char **list, char one[T
 
 /* A call of these services makes at most one proposal. A membership change or a lock may be
  * refused after an earlier attempt or step was proposed. */
-bool leader_refused_grpc(const char *path, struct span status_text)
+enum err leader_refused_grpc(const char *path, struct span status_text)
 {
-    return span_is(status_text, err_text(ERR_NO_LEADER)) &&
-           (strstr(path, "/etcdserverpb.KV/") || strstr(path, "/etcdserverpb.Lease/") ||
-            strstr(path, "/etcdserverpb.Auth/"));
+    if (!strstr(path, "/etcdserverpb.KV/") && !strstr(path, "/etcdserverpb.Lease/") &&
+        !strstr(path, "/etcdserverpb.Auth/"))
+        return ERR_OK;
+    if (span_is(status_text, err_text(ERR_NO_LEADER)))
+        return ERR_NO_LEADER;
+    return span_is(status_text, err_text(ERR_UNHEALTHY)) ? ERR_UNHEALTHY : ERR_OK;
 }
 
 /* A REST write may consist of several proposals, of which only the last was refused. */
-bool leader_refused_http(const char *method, int status, struct span body)
+enum err leader_refused_http(const char *method, int status, struct span body)
 {
     char why[JSONR_WHY_MAX];
     json_t *problem = NULL;
     if (status != 503 || strcmp(method, "GET") != 0 || jsonr_read(body, &problem, why) != ERR_OK)
-        return false;
-    bool refused = strcmp(jsonr_get_string(problem, "code"), err_code(ERR_NO_LEADER)) == 0;
+        return ERR_OK;
+    enum err e = err_from_code(jsonr_get_string(problem, "code"));
     json_decref(problem);
-    return refused;
+    return e == ERR_NO_LEADER || e == ERR_UNHEALTHY ? e : ERR_OK;
 }
 
 /* Status 501 and 507 are refusals, and so is a 503 of confman that is not about a lost leader. Any

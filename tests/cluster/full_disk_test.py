@@ -131,6 +131,10 @@ class FullDisks(unittest.TestCase):
                     "status shows the stall")
         done = run(leader.endpoint, leader.folder, "member", "lead", full.name)
         self.assertIn("cannot lead, because it is stalled", done.stderr)
+        for words in ("put", "k", "v"), ("flag", "get", "checkout"), ("config", "set", "a", "1"):
+            done = run(full.endpoint + "," + leader.endpoint, leader.folder, *words)
+            self.assertIn("is not ready; using " + leader.endpoint, done.stderr)
+            self.assertEqual(done.returncode, 0, done.stderr)
         for endpoints, current in ((full.endpoint, False),
                                    (full.endpoint + "," + leader.endpoint, True)):
             done = run(endpoints, leader.folder, "snapshot", "save", leader.folder + "/backup",

@@ -32,7 +32,7 @@ bool health_try_other_member(struct client *c, json_t **report)
         if (strcmp(jsonr_get_string(finding, "check"), "quorum") == 0)
             lacks_quorum = true;
     }
-    if (!lacks_quorum || !client_try_member_with_leader(c))
+    if (!lacks_quorum || !client_try_healthy_member(c, ERR_NO_LEADER))
         return false;
     json_decref(*report);
     *report = NULL;
