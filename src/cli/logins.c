@@ -89,6 +89,13 @@ static int store_in_context(const struct context *used, const char *user, const 
         status =
             cli_complain(EXIT_REFUSED, "context \"%s\" was changed meanwhile; try again", c->name);
     } else if (c) {
+        if (c->cluster && members.cluster && members.cluster[0] &&
+            strcmp(c->cluster, members.cluster) != 0)
+            cli_complain(EXIT_DONE,
+                         "warning: context %s now uses cluster %s instead of %s. This is expected "
+                         "after a restore or a recovery; check that its endpoints (%s) include no "
+                         "member of the old cluster",
+                         c->name, members.cluster, c->cluster, c->endpoint);
         c->token = token;
         c->login_is_renewable = user && c->user && c->password_file && strcmp(user, c->user) == 0;
         c->members = members.addresses && members.addresses[0] ? members.addresses : NULL;

@@ -409,7 +409,9 @@ class Outages(unittest.TestCase):
         a.stop()
         b.stop()
         b.start("--force-new-cluster").stop()
-        c.join(b.start().token())
+        self.assertIn("now uses cluster", b.start().root("login").stderr)
+        self.assertNotIn(a.endpoint, b.run("context", "show").stdout)
+        c.join(b.token())
         self.assertIn("v", c.start().root("get", "k").stdout)
 
 

@@ -521,7 +521,7 @@ static int run_init(const struct options *o, struct arena *arena)
     setup_end(&x.setup, status, false);
     if (status == EXIT_DONE) {
         bool lasts = file && strcmp(file, "-") != 0 && strncmp(file, "/dev/", 5) != 0;
-        setup_store_context(&x.setup, x.setup.client, lasts ? setup_absolute(file, arena) : NULL);
+        setup_store_context(&x.setup, NULL, NULL, lasts ? setup_absolute(file, arena) : NULL);
         (option_flag(o, "json") ? print_json_result : print_result)(&x, !file && !x.backup);
     }
     buf_close_wiped(&x.shares);

@@ -189,13 +189,12 @@ static int ask_cluster(struct join *j)
                         j->was_refused ? "Remove the cause above" : "Check that the cluster runs");
 }
 
-/* Returns the addresses of the members after `first`, separated by commas. */
-static const char *list_members(const struct join *j, const char *field, const char *first)
+/* Returns the addresses of the members, separated by commas. */
+static const char *list_members(const struct join *j, const char *field)
 {
     const json_t *members = json_object_get(j->answer, "members");
     struct buf b;
     buf_open(&b, &cli_heap);
-    buf_text(&b, first);
     for (size_t i = 0; i < json_array_size(members) && i < LISTED_MEMBERS_MAX; i++) {
         const char *urls = jsonr_get_string(json_array_get(members, i), field);
         if (urls[0])
@@ -220,7 +219,7 @@ static int store_answer(struct join *j)
     if (jsonr_get_bool(j->answer, "copy"))
         setup_set(s, "settings-for-copy", "true");
     if (!json_object_get(j->answer, "region")) {
-        setup_set(s, "join", list_members(j, "peer", ""));
+        setup_set(s, "join", list_members(j, "peer"));
     } else if (status == EXIT_DONE) {
         setup_set(s, "await-region", "true");
         status = init_prepare_region(s, jsonr_get_text(j->answer, "seal_config"));
@@ -274,7 +273,9 @@ static int run_join(const struct options *o, struct arena *arena)
         status = store_answer(&j);
     setup_end(&j.setup, status, j.may_be_recorded);
     if (status == EXIT_DONE) {
-        setup_store_context(&j.setup, list_members(&j, "client", j.setup.client), NULL);
+        const char *cluster = json_string_value(json_object_get(j.answer, "cluster"));
+        const char *members = list_members(&j, "client");
+        setup_store_context(&j.setup, cluster && members[0] ? members : NULL, cluster, NULL);
         print_result(&j);
     }
     json_decref(j.answer);

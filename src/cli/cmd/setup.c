@@ -471,10 +471,15 @@ static const char *choose_context_name(const struct setup *s, const struct conte
     }
 }
 
-void setup_store_context(struct setup *s, const char *endpoints, const char *password_file)
+/* The local member is the only endpoint. Unlike the other members, endpoints are not replaced by a
+ * login, and are not checked against the cluster ID. */
+void setup_store_context(struct setup *s, const char *members, const char *cluster,
+                         const char *password_file)
 {
     struct contexts all;
-    struct context one = { .endpoint = endpoints,
+    struct context one = { .endpoint = s->client,
+                           .members = members,
+                           .cluster = cluster,
                            .cacert = setup_path(s, "tls/" ENROLL_TRUST_FILE),
                            .user = "root",
                            .password_file = password_file };

@@ -48,7 +48,8 @@ int setup_commit(struct setup *s);
  * marker if `resumable` is set. */
 void setup_end(struct setup *s, int status, bool resumable);
 /* Stores a context for the user root. A failure only prints a warning. */
-void setup_store_context(struct setup *s, const char *endpoints, const char *password_file);
+void setup_store_context(struct setup *s, const char *members, const char *cluster,
+                         const char *password_file);
 void setup_print_summary(const struct setup *s);
 void setup_write_summary(const struct setup *s, struct jsonw *w);
 

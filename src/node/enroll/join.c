@@ -186,6 +186,9 @@ static void write_members(struct enroll_call *c, uint64_t replaced)
     const struct cluster *cluster = replica_cluster(c->node);
     if (node_is_copy(c->node))
         jsonw_put_bool(&c->w, "copy", true);
+    jsonw_put_string(
+        &c->w, "cluster",
+        arena_format(&c->arena, "%016llx", (unsigned long long)c->node->header.cluster_id));
     jsonw_put_array(&c->w, "members");
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
         if (m->id == replaced)
