@@ -1,6 +1,7 @@
 """Inherited guards hold on the less common paths of a write, and the work to check them is
 bounded."""
 import base64
+import contextlib
 import http.client
 import json
 import os
@@ -26,6 +27,21 @@ def b64(text):
 
 def raw_put(key, value, **more):
     return dict(more, key=b64("confman/" + key), value=b64(value))
+
+
+def together(node, *requests):
+    """Sends the requests to the stopped server, so that it checks all before it applies one."""
+    with contextlib.ExitStack() as stack:
+        connections = [http.client.HTTPConnection(node.endpoint, timeout=SECONDS) for _ in requests]
+        node.process.send_signal(signal.SIGSTOP)
+        try:
+            for connection, (method, path, body) in zip(connections, requests):
+                stack.callback(connection.close)
+                connection.request(method, path, body and json.dumps(body),
+                                   {"Content-Type": "application/json"})
+        finally:
+            node.process.send_signal(signal.SIGCONT)
+        return [connection.getresponse().status for connection in connections]
 
 
 @confman_only
@@ -367,20 +383,6 @@ class PathsTest(Base):
             code=9)
         self.assertEqual(self.value("a"), 1)
 
-    def together(self, *requests):
-        """Sends the requests to the stopped server, so that it checks all before it applies one."""
-        connections = [http.client.HTTPConnection(self.node.endpoint, timeout=SECONDS)
-                       for _ in requests]
-        self.node.process.send_signal(signal.SIGSTOP)
-        try:
-            for connection, (method, path, body) in zip(connections, requests):
-                self.addCleanup(connection.close)
-                connection.request(method, path, body and json.dumps(body),
-                                   {"Content-Type": "application/json"})
-        finally:
-            self.node.process.send_signal(signal.SIGCONT)
-        return [connection.getresponse().status for connection in connections]
-
     def test_racing_raw_writes_are_checked_again(self):
         self.call("PUT", "/v1/environments/base", {"parent": "default"})
         self.call("PUT", "/v1/environments/prod", {"parent": "base"})
@@ -395,12 +397,12 @@ class PathsTest(Base):
                    ("POST", "/v3/kv/txn", {"success": [{"request_put": put}]}),
                    ("POST", "/v3/kv/deleterange", {"key": put["key"]})][i % 3]
             native = ("DELETE", f"/v1/config/{self.p}{i}?environment=base", None)
-            statuses = self.together(*[raw, native][::1 if i % 2 else -1])
+            statuses = together(self.node, *[raw, native][::1 if i % 2 else -1])
             self.assertEqual(sum(status < 300 for status in statuses), 1, (i, statuses))
             self.assertEqual(str(self.value(i)), "1")
         harmless = [("POST", "/v3/kv/deleterange", {"key": b64(f"confman/config/dev/{self.p}{i}")})
                     for i in range(12)]
-        self.assertEqual(self.together(*harmless), [200] * 12)
+        self.assertEqual(together(self.node, *harmless), [200] * 12)
 
     def test_a_write_that_changes_nothing_takes_no_revision(self):
         self.guard(max_value_bytes=100)
@@ -601,6 +603,15 @@ class ClusterTest(unittest.TestCase):
             [conflict] = eu.get("conflicts")["items"]
             self.assertIn("guard", eu.cli("region", "restore", conflict["id"], status=1))
             self.assertEqual(us.get("config/k?environment=prod")["value"], "reviewed")
+            # These conflict on the fence. Their retries are not a mass deletion.
+            puts = [{"request_put": raw_put(f"config/dev/{i // 30}/{i}", "1")} for i in range(900)]
+            for i in range(0, 900, 100):
+                ask(us.door.endpoint, "POST", "/v3/kv/txn", {"success": puts[i:i + 100]})
+            deletes = [("POST", "/v3/kv/deleterange",
+                        {"key": b64(f"confman/config/dev/{i}/"),
+                         "range_end": b64(f"confman/config/dev/{i}0")})
+                       for i in range(30)]
+            self.assertEqual(together(us.door, *deletes), [200] * 30)
 
 
 if __name__ == "__main__":

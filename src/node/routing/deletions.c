@@ -58,15 +58,22 @@ bool deletion_guard_allows(struct regional *x, struct span user, const struct re
 {
     struct node *n = x->call->node;
     int64_t count = (int64_t)v->deletions, recent = 0;
-    if (count <= x->confirm_deletions)
+    uint64_t key = hash_bytes(v->key, 0);
+    /* A write that is retried after a conflict has deleted nothing yet, so it counts only once. */
+    int64_t counted = key == x->counted_key ? x->counted_deletions : 0;
+    if (count <= x->confirm_deletions || count <= counted)
         return true;
     struct deleter *d = deleter_of(n, hash_bytes(user, v->group));
     for (int i = 0; i < WINDOW_S; i++)
         recent += d->counts[i];
+    recent = recent > counted ? recent - counted : 0;
     if (recent + count <= DELETIONS_FREE ||
         recent + count <= (group_size(n, v->group) + recent) / DELETIONS_DIVISOR) {
-        if (v->err == ERR_OK && !x->call->waiter.dry_run)
-            d->counts[d->second % WINDOW_S] += (uint32_t)count;
+        if (v->err == ERR_OK && !x->call->waiter.dry_run) {
+            d->counts[d->second % WINDOW_S] += (uint32_t)(count - counted);
+            x->counted_deletions = count;
+            x->counted_key = key;
+        }
         return true;
     }
     n->metrics.region_deletions_refused++;

@@ -63,6 +63,10 @@ struct regional {
     struct local_read *local_read;
     size_t held_bytes; /* of a watch stream's messages that had to wait, in total */
     int64_t confirm_deletions, hops;
+    /* The deletions of the call's last write that the mass-deletion guard has counted, and a hash
+     * of that write's first key, which identifies a retry. */
+    int64_t counted_deletions;
+    uint64_t counted_key;
     bool has_id, proposed;
     uint8_t id[REGION_REQUEST_BYTES];
     struct span id_key;   /* the idempotency key that id was derived from */
