@@ -3,6 +3,7 @@
 #include "base/prng.h"
 #include "base/test.h"
 #include "core/machine/command.h"
+#include "core/region/region.h"
 
 struct bench {
     struct alloc heap;
@@ -102,6 +103,29 @@ TEST(machine_reads_foreign_commands)
     buf_u8(&b.bytes, 0);
     EXPECT(machine_command_read(buf_all(&b.bytes), &b.arena, &r) == ERR_CORRUPT);
     EXPECT(machine_command_read(SPAN("\377\1"), &b.arena, &r) == ERR_FORMAT);
+    EXPECT(bench_close(&b));
+}
+
+TEST(machine_reads_a_fence_with_all_other_prefixes)
+{
+    struct bench b;
+    bench_open(&b);
+    const uint8_t id[REGION_REQUEST_BYTES] = { 7 };
+    struct kv_compare compare = { .key = SPAN("f"), .target = KV_IF_MOD, .number = 5 };
+    struct request_fence fence = { { .compares = &compare, .n_compares = 1 }, true };
+    struct request r, del = { .type = REQUEST_DELETE,
+                              .id = id,
+                              .reserve.class = 1,
+                              .author = SPAN("me"),
+                              .auth_revision = 3,
+                              .fence = &fence,
+                              .del.key = SPAN("k") };
+    machine_command(&del, 1, 0, &b.bytes);
+    EXPECT(machine_command_read(buf_all(&b.bytes), &b.arena, &r) == ERR_OK);
+    EXPECT(r.id[0] == 7 && r.reserve.class == 1 && r.auth_revision == 3 && span_is(r.del.key, "k"));
+    EXPECT(r.fence->puts && r.fence->condition.compares[0].number == 5);
+    for (size_t len = 0; len < b.bytes.len; len++)
+        EXPECT(machine_command_read(span_of(b.bytes.data, len), &b.arena, &r) == ERR_CORRUPT);
     EXPECT(bench_close(&b));
 }
 
