@@ -6,6 +6,7 @@ import shlex
 import unittest
 from unittest import mock
 
+from lib.fleet import ask
 from lib.node import ROOT, confman_only, free_port
 from lib.seal import sealed_node
 from lib.verbs import Fixture, verbs
@@ -62,6 +63,13 @@ class Outcomes(unittest.TestCase):
                 self.assertTrue(warning in said if warning else not said, said)
                 self.assertEqual(self.output("role get " + role).replace(role, ""),
                                  permissions(f"left{i}", *left))
+        permissions("three", x, y, dev)
+        for grant in x, y, dev:
+            said = self.stderr(f"role revoke three {grant} --verbs admin", 0)
+        self.assertIn("keeps admin on environment dev", said)
+        answer = ask(self.fixture.node.endpoint, "POST", "/v1/roles/three?action=revoke",
+                     {"environment": "dev", "prefix": "x/", "verbs": ["admin"]})[1]
+        self.assertIn("keeps admin", answer["warning"])
         permissions("all", "-e prod")
         self.assertIn("nothing was revoked", self.stderr(f"role revoke all {x} --verbs admin", 1))
 

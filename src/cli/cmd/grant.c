@@ -114,6 +114,11 @@ static bool check_admin_revocation(const struct options *o, const json_t *role, 
         return count_writable(role, "key", SPAN("confman/seal/"), place, &has_place) && has_place;
     size_t places = count_writable(role, "key", SPAN("confman/env/"), place, &has_place);
     size_t prefixes = count_writable(role, "prefix", SPAN("confman/schema/"), prefix, &has_prefix);
+    if (has_place && !has_prefix && prefixes)
+        cli_complain(EXIT_DONE,
+                     "warning: role %s keeps admin on environment %s; to remove that, revoke admin "
+                     "there with the prefixes whose schemas the role can write",
+                     o->args[1], place);
     if (!has_place || !has_prefix)
         return (has_place && !prefixes) || (has_prefix && !places);
     if (places > 1 && prefixes > 1)

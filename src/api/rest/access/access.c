@@ -542,10 +542,9 @@ static void requested_role_write(struct jsonw *w, const struct auth *auth,
     jsonw_put_text(w, "name", a->name);
     if (a->creates_role)
         jsonw_put_bool(w, "created", true);
-    if (a->revoked && access_revoked_right_remains(a, auth, arena))
-        jsonw_put_string(w, "warning",
-                         "the role keeps this right through a wider permission; revoke that one "
-                         "too, and grant narrower prefixes instead");
+    const char *warning = a->revoked ? access_revocation_warning(a, auth, arena) : NULL;
+    if (warning)
+        jsonw_put_string(w, "warning", warning);
     permissions_write(w, auth, a->name, arena);
     jsonw_object_end(w);
 }

@@ -77,9 +77,9 @@ _Static_assert((int)REST_USER_ROLES_MAX <= (int)AUTH_GOAL_ITEMS_MAX &&
 /* True if the role has no grant on the revoked prefix, and keeps the right through a wider one. */
 bool access_revocation_is_ineffective(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena);
-/* After an ACCESS_ROLE_REVOKE: true if a wider permission still gives the role a revoked verb. */
-bool access_revoked_right_remains(const struct access_request *a, const struct auth *auth,
-                                  struct arena *arena);
+/* After an ACCESS_ROLE_REVOKE: returns a warning if the role keeps a revoked verb, or NULL. */
+const char *access_revocation_warning(const struct access_request *a, const struct auth *auth,
+                                      struct arena *arena);
 /* Fills in the goal of an ACCESS_ROLE_REVOKE, from the permissions that the role has now. */
 void access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena);
 

@@ -300,6 +300,19 @@ static struct grants *revoked_ranges(const struct auth_permissions *held, struct
     return taken;
 }
 
+/* True if a wider permission gives the role one of the revoked verbs. */
+static bool right_remains(const struct auth_permissions *held, const struct grant *g,
+                          struct arena *arena)
+{
+    /* Schemas span environments, so a wider admin permission can be that of another one. */
+    unsigned verbs = g->verbs;
+    if (g->of != GRANT_CONFIGS || !find_admin_part(held, KEYS_ENV, g->place).held)
+        verbs &= ~(unsigned)VERB_ADMIN;
+    if (verbs & (VERBS_ALONE | VERBS_DRAFT))
+        verbs |= VERB_WRITE;
+    return holds_wider(held, g, verbs, arena);
+}
+
 bool access_revocation_is_ineffective(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena)
 {
@@ -311,23 +324,24 @@ bool access_revocation_is_ineffective(const struct access_request *a, const stru
     for (size_t i = 0; i < ranges->n; i++)
         if (ranges->items[i].range_end.len && find_range(held.items, held.n, &ranges->items[i]))
             return false;
-    return access_revoked_right_remains(a, auth, arena);
+    return right_remains(&held, g, arena);
 }
 
-bool access_revoked_right_remains(const struct access_request *a, const struct auth *auth,
-                                  struct arena *arena)
+const char *access_revocation_warning(const struct access_request *a, const struct auth *auth,
+                                      struct arena *arena)
 {
     const struct grant *g = a->revoked;
     struct auth_permissions held;
     if (auth_role_permissions(auth, a->name, arena, &held) != ERR_OK)
-        return false;
-    /* Schemas span environments, so a wider admin permission can be that of another one. */
-    unsigned verbs = g->verbs;
-    if (g->of != GRANT_CONFIGS || !find_admin_part(&held, KEYS_ENV, g->place).held)
-        verbs &= ~(unsigned)VERB_ADMIN;
-    if (verbs & (VERBS_ALONE | VERBS_DRAFT))
-        verbs |= VERB_WRITE;
-    return holds_wider(&held, g, verbs, arena);
+        return NULL;
+    if (right_remains(&held, g, arena))
+        return "the role keeps this right through a wider permission; revoke that one too, and "
+               "grant narrower prefixes instead";
+    if (g->of == GRANT_CONFIGS && (g->verbs & VERB_ADMIN) &&
+        find_admin_part(&held, KEYS_ENV, g->place).held)
+        return "the role keeps admin on the environment; to remove that, also revoke admin there "
+               "with the other prefixes whose schemas the role can write";
+    return NULL;
 }
 
 /* Returns the verbs that the role has on any configs, leaving out the ranges in `without`. */
