@@ -196,8 +196,37 @@ static json_t *read_string(struct reader *r)
     return read_literal(r, span_of(r->text.data + start, r->at - start), BAD_STRING);
 }
 
+/* Removes the closing marker's indentation from the lines, each of which ends with a newline. As in
+ * HCL, all lines stay as they are if any of them lacks it, even an empty one. */
+static struct span remove_indent(struct span lines, struct span indent, struct arena *arena)
+{
+    uint8_t *out = arena_alloc(arena, lines.len + 1);
+    size_t n = 0;
+    for (size_t at = 0; at < lines.len; at++) {
+        if (!at || lines.data[at - 1] == '\n') {
+            if (!span_starts(span_from(lines, at), indent))
+                return lines;
+            at += indent.len;
+        }
+        out[n++] = lines.data[at];
+    }
+    return span_of(out, n);
+}
+
+/* HCL reads CR LF as LF. */
+static struct span convert_line_ends(struct span lines, struct arena *arena)
+{
+    uint8_t *out = arena_alloc(arena, lines.len + 1);
+    size_t n = 0;
+    for (size_t at = 0; at < lines.len; at++)
+        if (!span_starts(span_from(lines, at), SPAN("\r\n")))
+            out[n++] = lines.data[at];
+    return span_of(out, n);
+}
+
 static json_t *read_heredoc(struct reader *r)
 {
+    bool unindents = r->arena && next_is(r, "<<-");
     r->at += next_is(r, "<<-") ? 3 : 2;
     struct span mark = read_word(r);
     bool more = mark.len && skip_past(r, "\n");
@@ -205,8 +234,15 @@ static json_t *read_heredoc(struct reader *r)
         size_t end = r->at;
         while (next_is(r, " ") || next_is(r, "\t"))
             r->at++;
-        if (span_equal(read_word(r), mark))
-            return json_stringn_nocheck((const char *)r->text.data + start, end - start);
+        struct span indent = span_of(r->text.data + end, r->at - end);
+        if (!span_equal(read_word(r), mark))
+            continue;
+        struct span lines = span_of(r->text.data + start, end - start);
+        if (r->arena)
+            lines = convert_line_ends(lines, r->arena);
+        if (unindents)
+            lines = remove_indent(lines, indent, r->arena);
+        return json_stringn_nocheck((const char *)lines.data, lines.len);
     }
     return fail(r, NULL, "a heredoc is not closed");
 }

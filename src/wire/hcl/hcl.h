@@ -16,7 +16,8 @@ json_t *hcl_parse_to_json(struct span text, char *why);
 
 /* The same, and records in the object `places` where the names and objects stand in the text.
  * With an arena, strings may also have HCL's escapes, such as \x41, and quotes inside "${}".
- * Policies keep JSON's strings, because members of every release must read them alike. */
+ * Heredocs that begin with <<- then lose their indentation. Policies are read without an arena,
+ * because members of every release must read them alike. */
 json_t *hcl_parse_with_places(struct span text, json_t *places, struct arena *arena, char *why);
 /* Returns an offset in the line of an object's member, or of its opening brace if name is "". The
  * offset does not count a byte order mark, and is 0 if it is unknown. */
