@@ -273,6 +273,17 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
     catalog_list_add(hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_compare_by_agent);
 }
 
+/* Gives a service the revisions of a node's own keys, as touch_all does when they change. A rebuild
+ * can index the node before its instances. */
+static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
+                                   const struct catalog_instance *node)
+{
+    const struct kv_version *keys[] = { node->record, node->health, node->maintenance };
+    for (size_t k = 0; k < CATALOG_KEY_KINDS; k++)
+        if (keys[k] && !kv_is_detached(keys[k]))
+            touch_service(c, s, keys[k]->mod_revision);
+}
+
 /* Creates or updates the indexed instance from the current versions of its keys. */
 static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
                          const struct instance_versions *l, struct catalog_record *r)
@@ -311,8 +322,8 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
         catalog_list_hash_invalidate(c, s);
     if (h.hidden || was_hidden)
         touch_missing(c, ns, h.hidden ? l->revision : 0);
-    if (fresh && a->itself && !kv_is_detached(a->itself->record))
-        touch_service(c, s, a->itself->record->mod_revision);
+    if (fresh && a->itself)
+        inherit_node_revisions(c, s, a->itself);
 }
 
 /* ---- tombstones ---- */

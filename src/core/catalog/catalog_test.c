@@ -1,5 +1,5 @@
 #include "base/test.h"
-#include "core/catalog/catalog.h"
+#include "core/catalog/catalog_int.h"
 
 /* Tests that the index follows the store. The fixture holds a store, its index, and the
  * notifications of the last change. */
@@ -185,6 +185,38 @@ TEST(catalog_rebuilt_is_the_same)
     for (const struct catalog_service *s; (s = catalog_next_service(&walk)); n++)
         instances += s->instances.n;
     EXPECT(n == 7 && instances == 400);
+    EXPECT(teardown(&w));
+}
+
+TEST(catalog_rebuild_keeps_the_revisions_of_a_node)
+{
+    struct fixture w;
+    const char *keys[] = { HEALTH "/10.0.0.5/", "confman/maintenance/default//10.0.0.5/" };
+    setup(&w);
+    put(&w, ROOT "/10.0.0.5/", "{}");
+    put(&w, ROOT "web/10.0.0.5/1", "{}");
+    for (int i = 0; i < 2; i++) {
+        put(&w, keys[i], "{}");
+        catalog_begin_rebuild(w.c);
+        EXPECT(!catalog_rebuild_step(w.c, w.kv, 10));
+        EXPECT(catalog_service_revision(w.c, SPAN("default"), SPAN("web")) == kv_revision(w.kv));
+    }
+    EXPECT(teardown(&w));
+}
+
+TEST(catalog_index_with_a_shadow_is_above_that_of_older_results)
+{
+    struct fixture w;
+    struct catalog_shadow *list = NULL;
+    setup(&w);
+    put(&w, ROOT "web/10.0.0.5/1", "{\"port\":1}");
+    catalog_overlay_put(w.c, &(struct catalog_scope){ .kv = w.kv }, &list,
+                        SPAN(ROOT "web/10.0.0.6/1"), SPAN("{}"));
+    put(&w, ROOT "web/10.0.0.5/1", "{\"port\":2}");
+    uint64_t older = (uint64_t)kv_revision(w.kv) << 8;
+    put(&w, ROOT "web/10.0.0.5/1", "{\"port\":3}");
+    EXPECT(catalog_query_index(w.c, SPAN("default"), SPAN("web"), kv_revision(w.kv)) > older);
+    catalog_overlay_remove(w.c, w.kv, &list);
     EXPECT(teardown(&w));
 }
 

@@ -11,7 +11,7 @@ struct mark {
     size_t shadows;
     uint64_t index;   /* The blocking-query index as of the last change of the shadows. */
     int64_t revision; /* The namespace's newest revision when a shadow was last written. */
-    uint8_t removals; /* Shadows removed since then; stops at 255. */
+    uint8_t removals; /* Shadows removed since then; stops at REMOVALS_MAX. */
 };
 
 /* Keeps an index from falling when the last shadow of a mark is removed without a commit that
@@ -22,6 +22,7 @@ struct index_floor {
 };
 
 enum { INDEX_SHIFT = 8 };
+enum { REMOVALS_MAX = (1 << INDEX_SHIFT) - 2 };
 enum { INDEXES_PER_MEMBER = 16 };
 
 static int compare(const void *key, const struct tree_node *node)
@@ -74,13 +75,14 @@ static uint64_t mark_key(struct span ns, struct span service)
 }
 
 /* `revision` is that of the response. After a commit the index stays just below the committed one,
- * and reaches it when the last shadow is removed. */
+ * and reaches it when the last shadow is removed. It is above the previous revision's index, which
+ * a client may have got from another member for an older result. */
 static uint64_t mark_index(const struct mark *m, int64_t revision)
 {
     if (revision <= m->revision)
         return m->index;
     uint64_t counted = m->index + (uint64_t)(revision - m->revision);
-    uint64_t below = ((uint64_t)(revision - 1) << INDEX_SHIFT) + m->removals;
+    uint64_t below = ((uint64_t)(revision - 1) << INDEX_SHIFT) + 1 + m->removals;
     return counted > below ? counted : below;
 }
 
@@ -118,7 +120,7 @@ static void mark(struct catalog *c, struct span key, int more)
         m->shadows += (size_t)more;
         m->index = more >= 0 ? c->overlay.index : m->index + 1;
         m->revision = more >= 0 ? newest : m->revision;
-        m->removals = more >= 0 ? 0 : (uint8_t)(m->removals + (m->removals < UINT8_MAX));
+        m->removals = more >= 0 ? 0 : (uint8_t)(m->removals + (m->removals < REMOVALS_MAX));
         if (!i)
             highest = mark_index(m, in->newest);
         if (m->shadows)
