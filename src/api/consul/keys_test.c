@@ -115,6 +115,10 @@ TEST(consul_sessions_are_read)
         "\"Checks\":[],\"ServiceChecks\":[{\"ID\":\"web\"}]}"));
     EXPECT(s->lock_delay_ms == 1 && s->deletes && span_is(s->ttl, "10s") && !s->n_node_checks);
     EXPECT(s->n_service_checks == 1 && span_is(s->service_checks[0], "web"));
+    EXPECT(parse_request("PUT /v1/session/create", "{\"Checks\":[\"job\"]}"));
+    EXPECT(s->n_node_checks == 2 && span_is(s->node_checks[0], "serfHealth"));
+    EXPECT(parse_request("PUT /v1/session/create", "{\"Checks\":[\"job\",\"serfHealth\"]}"));
+    EXPECT(s->n_node_checks == 2 && span_is(s->node_checks[0], "job"));
     EXPECT(parse_request("PUT /v1/session/create", "{\"LockDelay\":15}") &&
            s->lock_delay_ms == 15000);
     EXPECT(parse_request("PUT /v1/session/create", "{\"LockDelay\":999}") &&

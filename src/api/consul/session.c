@@ -94,6 +94,18 @@ static bool has_null_checks(const struct jdoc *doc)
     return false;
 }
 
+static struct texts with_host_check(struct texts checks, struct arena *arena)
+{
+    struct span *list = ARENA_ARRAY(arena, struct span, checks.n + 1);
+    list[0] = SPAN(CONSUL_HOST_CHECK);
+    for (size_t i = 0; i < checks.n; i++) {
+        if (span_is(checks.items[i], CONSUL_HOST_CHECK))
+            return checks;
+        list[i + 1] = checks.items[i];
+    }
+    return (struct texts){ list, checks.n + 1, true };
+}
+
 bool read_session(struct reading *r)
 {
     const struct jdoc *doc = NULL;
@@ -107,11 +119,12 @@ bool read_session(struct reading *r)
     if (!check_ttl(r, g.ttl))
         return false;
     struct texts checks = g.node_checks.given ? g.node_checks : g.checks;
-    struct span *serf = ARENA_NEW(r->arena, struct span);
-    *serf = SPAN("serfHealth");
-    if (!checks.given && !has_null_checks(doc))
-        checks = (struct texts){ serf, 1, true };
-    if (checks.n + (g.service_checks ? g.service_checks->n : 0) > COORDINATE_CHECKS_MAX)
+    size_t n_service_checks = g.service_checks ? g.service_checks->n : 0;
+    /* As in Consul, IDs in Checks add to the default check. A full list has no room for it. */
+    bool adds = checks.n && checks.n + n_service_checks < COORDINATE_CHECKS_MAX;
+    if (!g.node_checks.given && (!checks.given || adds) && !has_null_checks(doc))
+        checks = with_host_check(checks, r->arena);
+    if (checks.n + n_service_checks > COORDINATE_CHECKS_MAX)
         return refuse(r, 400, "a session names at most %d checks", COORDINATE_CHECKS_MAX);
     r->call->session = (struct coordinate_session){ .name = g.name,
                                                     .deletes = deletes,
