@@ -25,6 +25,7 @@ ROLES = {
     **{"keys-" + right: dict(permissions=[dict(right=right, prefix=prefix)
                                           for prefix in ("mine/", "confman/kv/mine/")])
        for right in ("read", "write", "readwrite")},
+    "records": dict(permissions=[dict(right="readwrite", prefix="confman/service/default/web/")]),
     "blind": dict(permissions=[dict(right="write", prefix=prefix)
                                for prefix in ("confman/service/", "confman/flagset/")]),
 }
@@ -191,7 +192,7 @@ class CanI(unittest.TestCase):
             register[2]["port"] = next(self.numbers)
             return self.succeeds(user, *(register if verb == "write"
                                          else ("GET", "/v1/services/" + name)))
-        users = ("root", "u-write", "u-service-read", "u-service-write", "u-blind")
+        users = ("root", "u-write", "u-service-read", "u-service-write", "u-blind", "u-records")
         self.compare(itertools.product(users, ("read", "write"), ("web", "other")), attempt,
                      services="default")
 

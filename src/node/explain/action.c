@@ -104,17 +104,21 @@ static void build_secret(struct explanation *x)
         add_resource(x, call_key(CALL_PUT, read->range.key));
 }
 
-/* The placeholder host and ID stand for any instance of the service. A registration compares the
- * instance's keys before it writes them, which needs permission to read them. */
+/* The placeholder host and ID stand for any instance of the service. An instance has three keys.
+ * A change compares them before it writes them, which needs permission to read them. */
 static void build_service(struct explanation *x)
 {
     const struct can_i_query *q = x->query;
-    if (includes(x, "read"))
+    if (includes(x, "read")) {
         add_resource(x, registry_lookup_resource(q->scope, q->resource, x->arena));
-    else
-        add_update(
-            x,
-            registry_instance_resource(q->scope, q->resource, SPAN("-"), SPAN("-"), x->arena).key);
+        return;
+    }
+    struct span record =
+        registry_instance_resource(q->scope, q->resource, SPAN("-"), SPAN("-"), x->arena).key;
+    struct span instance = span_from(record, keys_prefix(KEYS_SERVICE).len);
+    add_update(x, record);
+    add_update(x, ARENA_JOIN(x->arena, keys_prefix(KEYS_HEALTH), instance));
+    add_update(x, ARENA_JOIN(x->arena, keys_prefix(KEYS_MAINTENANCE), instance));
 }
 
 static void build_key(struct explanation *x, struct span key, bool raw)

@@ -6,7 +6,7 @@
 #include "node/call/pipeline.h"
 #include "node/host/host.h"
 
-enum { EXPLAIN_REQUESTS_MAX = 2 };
+enum { EXPLAIN_REQUESTS_MAX = 6 };
 
 /* What a user must be allowed to do for a verb on a resource. */
 struct explain_action {
