@@ -107,6 +107,10 @@ int report_key_count(const struct options *o, const struct pb_delete_range_reque
 struct http_header;
 const char *region_session(const struct options *o); /* the session token to send, or "" */
 void region_session_hear(const struct options *o, const struct http_header *headers, size_t n);
+/* Forgets the token, unless the user keeps it with --session. Call it between a read and a write
+ * that the home region carries out. The token covers all of this region's writes, so a home that
+ * has paused their replication, as on a full disk, would refuse even an emergency write. */
+void region_session_drop_implicit(const struct options *o);
 /* Deletes a range, in several steps if it has too many shared keys for one transaction. */
 int delete_range(const struct options *o, const struct pb_delete_range_request *m,
                  struct arena *arena, struct pb_delete_range_response *out);

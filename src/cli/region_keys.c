@@ -54,6 +54,12 @@ void region_session_hear(const struct options *o, const struct http_header *head
         cli_complain(EXIT_DONE, "the session token cannot be written to %s", o->session);
 }
 
+void region_session_drop_implicit(const struct options *o)
+{
+    if (!o->session)
+        session[0] = 0;
+}
+
 /* ---- deleting ---- */
 
 static int delete_once(struct client *c, const struct pb_delete_range_request *m,

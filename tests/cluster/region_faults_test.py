@@ -474,6 +474,30 @@ class Alarms(Regions):
         eu.do("DELETE", "secrets/db?all=true")
         eventually(lambda: us.ask("GET", "secrets/db").status == 404)
 
+    def test_emergency_commands_reach_a_full_home(self):
+        eu, us = self.regions(eu=1, us=1)
+        eu.cli("flag", "set", "checkout", '{"percentage": 100}')
+        eu.cli("service-account", "set", "ci")
+        eu.cli("secret", "put", "db", "p=leaked")
+        self.all.settle()
+        eu.door.stop()
+        eu.door.args.append("--store-bytes-max=1")
+        eu.door.start()
+        eventually(lambda: "no space" in eu.door.log())
+        put(us, "before")
+        alarm(eu, "no_space")
+        put(us, "after")
+        eventually(lambda: us.ask("GET", "flags/checkout?consistency=home").status == 200)
+        disable = ("flag", "disable", "checkout")
+        self.assertIn("the session has seen",
+                      us.cli(*disable, "--session", self.all.folder + "/session", status=1))
+        us.cli(*disable)
+        us.cli("service-account", "set", "ci", "--disabled")
+        us.cli("secret", "destroy", "db", "--versions", "1")
+        self.assertIn(b"DISABLED", eu.ask("GET", "flags/checkout").body)
+        self.assertTrue(eu.get("service-accounts/ci")["disabled"])
+        self.assertIn("destroyed", eu.cli("secret", "versions", "db"))
+
 
 @pytest.mark.check
 class Origins(Regions):

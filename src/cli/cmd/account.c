@@ -206,6 +206,7 @@ static int run_account(const struct options *o, struct arena *arena)
     if (v->body == KEY)
         write_key(o, &body);
     int status = v->body == ACCOUNT ? write_account(o, name, &body) : EXIT_DONE;
+    region_session_drop_implicit(o);
     struct client *c = status == EXIT_DONE ? client_open(o) : NULL;
     if (status == EXIT_DONE)
         status = c ? client_http(c, v->method, path, buf_all(&body), &answer) : EXIT_UNREACHABLE;

@@ -3,6 +3,7 @@
 #include <string.h>
 #include "base/text.h"
 #include "cli/changes.h"
+#include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/document.h"
 #include "cli/door.h"
@@ -476,6 +477,7 @@ static int set_state(const struct options *o, struct arena *arena, const char *s
         else
             json_object_set(change, "if_version", json_object_get(f, "version"));
         json_array_append_new(changes, change);
+        region_session_drop_implicit(o);
         status = send_changes(o, arena, changes, false, &answer);
         json_decref(changes);
     }

@@ -4,6 +4,7 @@
 #include <unistd.h>
 #include "base/check.h"
 #include "base/format.h"
+#include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/dry_run.h"
@@ -427,6 +428,7 @@ static int run_secret(const struct options *o, struct arena *arena)
                             v->name);
     if (option_text_if_declared(o, "versions"))
         warn_of_missing_versions(o, option_text(o, "versions"));
+    region_session_drop_implicit(o);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     int status = run_verb(o, v, &path, &body);
