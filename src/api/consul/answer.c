@@ -570,9 +570,9 @@ static void answer_health_state(struct telling *t)
 
 static struct span member_address(struct telling *t, const struct consul_member *m)
 {
-    bool v6 = memchr(m->place.address.data, ':', m->place.address.len) != NULL;
-    return arena_format_span(t->arena, v6 ? "[%.*s]:%u" : "%.*s:%u", SPAN_ARG(m->place.address),
-                             m->place.port);
+    struct span host = m->place.address; /* empty until an agent's node has been registered */
+    bool v6 = host.len && memchr(host.data, ':', host.len);
+    return arena_format_span(t->arena, v6 ? "[%.*s]:%u" : "%.*s:%u", SPAN_ARG(host), m->place.port);
 }
 
 static void answer_leader(struct telling *t)
