@@ -1,6 +1,7 @@
 /* Tests the reading of heredocs. */
 #include "base/test.h"
 #include "wire/hcl/hcl.h"
+#include "wire/json/json.h"
 
 static bool reads_as(const char *text, struct arena *arena, const char *expected)
 {
@@ -13,9 +14,10 @@ static bool reads_as(const char *text, struct arena *arena, const char *expected
 
 TEST(hcl_heredocs_lose_the_indentation_of_their_marker)
 {
-    struct alloc heap;
+    static struct alloc heap;
     struct arena arena;
     alloc_heap(&heap);
+    jsonr_use(&heap);
     arena_open(&arena, &heap);
     EXPECT(reads_as("a = <<-E\n  x\n  \n   y\n  E\n", &arena, "x\n\n y\n"));
     EXPECT(reads_as("a = <<-E\n  x\n\n  E\n", &arena, "  x\n\n"));
