@@ -248,7 +248,7 @@ static bool is_issued_here(const struct node *n, const struct jwt_claims *claims
  * covers the changes after it. Returns false if the token does not match the user's password.
  *
  * Auth revisions differ between regions, and a restore sets them back. A token from another cluster
- * is therefore judged by its password ID alone, and refused if it has none. */
+ * is therefore checked by its password ID alone, and refused if it has none. */
 static bool find_local_revision(struct node *n, const struct jwt_claims *claims, uint64_t *out)
 {
     uint64_t now = auth_revision(n->machine.auth);
