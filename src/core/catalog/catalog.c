@@ -450,7 +450,16 @@ void catalog_clear_changed_queries(struct catalog *c)
 
 static void list_changed(struct catalog *c, struct span name, const struct kv_version *now)
 {
+    struct span suffix = SPAN(CATALOG_FLOOR_SUFFIX);
+    bool is_floor =
+        name.len > suffix.len && span_equal(span_from(name, name.len - suffix.len), suffix);
+    name.len -= is_floor ? suffix.len : 0;
     struct catalog_ns *ns = catalog_find_or_add_namespace(c, name);
+    if (is_floor) { /* No response changes, so no query is woken. */
+        ns->floor = now->mod_revision;
+        ns->newest = ns->floor > ns->newest ? ns->floor : ns->newest;
+        return;
+    }
     ns->list = now->mod_revision;
     ns->told = catalog_list_hash_read(kv_value(now));
     if (c->ready)

@@ -733,6 +733,6 @@ enum err catalog_expire_instance(const struct catalog_scope *x, const struct cat
 void catalog_purge_tombstones(const struct catalog_scope *x, struct txn *out);
 /* Adds a write to the transaction for each namespace whose stored service list hash is outdated. */
 void catalog_put_service_list_hashes(struct catalog *c, struct txn *out);
-/* Adds a write for each namespace whose service list has a higher index at this member than at the
- * others, as after provisional writes. Committing it makes the indexes equal again. */
-void catalog_realign_service_lists(const struct catalog *c, struct txn *out);
+/* After provisional writes, a query can have a higher index at this member than at the others. Adds
+ * writes to an empty transaction that make the indexes equal again. Call it periodically. */
+void catalog_realign_indexes(struct catalog *c, struct txn *out);

@@ -74,10 +74,11 @@ struct catalog_ns {
     struct span name;
     struct tree services, agents;
     struct tree spellings; /* the named agents, ordered by their names in lower case first */
-    int64_t newest;        /* highest revision of any instance key */
+    int64_t newest;        /* highest revision of any instance key; at least `floor` */
     /* Revision reported for services that do not exist: that of the newest tombstone or hidden
      * instance. */
     int64_t missing;
+    int64_t floor;   /* see CATALOG_FLOOR_SUFFIX */
     int64_t list;    /* revision of the key that holds the service list hash */
     uint64_t told;   /* the hash of the service list as last written to the store */
     uint64_t listed; /* the hash of the service list as computed from the index */
@@ -166,8 +167,12 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i);
 /* overlay.c */
 void catalog_overlay_open(struct catalog *c);
 void catalog_overlay_close(struct catalog *c);
-/* True if past provisional writes hold the index of the service list above the committed one. */
-bool catalog_list_floor_is_ahead(const struct catalog *c, const struct catalog_ns *ns);
+/* The revision of the key CATALOG_LISTS + namespace + this suffix is a lower limit for the revisions
+ * of the namespace's services and nodes. Its value is empty. */
+#define CATALOG_FLOOR_SUFFIX "/floor"
+/* Like catalog_service_revision, for an escaped name. */
+int64_t catalog_service_key_revision(const struct catalog_ns *ns, struct span key);
+void catalog_list_hash_write(const struct catalog_ns *ns, uint64_t hash, struct txn *out);
 const struct kv_version *catalog_get_through_overlay(const struct catalog *c, const struct kv *kv,
                                                      struct span key);
 /* Overrides a key's committed value with an uncommitted value (a shadow), and adds the shadow to

@@ -176,7 +176,7 @@ uint64_t catalog_list_hash_read(struct span value)
     return told;
 }
 
-static void write_list(const struct catalog_ns *ns, uint64_t hash, struct txn *out)
+void catalog_list_hash_write(const struct catalog_ns *ns, uint64_t hash, struct txn *out)
 {
     struct buf key, value;
     buf_open(&key, out->arena->alloc);
@@ -201,17 +201,5 @@ void catalog_put_service_list_hashes(struct catalog *c, struct txn *out)
     for (const struct catalog_ns *ns;
          out->n_ops < TXN_MAX && (ns = (const struct catalog_ns *)tree_path_next(&path));)
         if (ns->listed != ns->told)
-            write_list(ns, ns->listed, out);
-}
-
-void catalog_realign_service_lists(const struct catalog *c, struct txn *out)
-{
-    struct tree_path path;
-    if (!c->overlay.floors.n)
-        return;
-    tree_path_open(&c->namespaces, &path);
-    for (const struct catalog_ns *ns;
-         out->n_ops < TXN_MAX && (ns = (const struct catalog_ns *)tree_path_next(&path));)
-        if (catalog_list_floor_is_ahead(c, ns))
-            write_list(ns, ns->told, out); /* The leader corrects a hash that is outdated. */
+            catalog_list_hash_write(ns, ns->listed, out);
 }

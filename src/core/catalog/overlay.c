@@ -4,6 +4,7 @@
  * A transaction that depends on an uncommitted value compares against an impossible revision, so it
  * cannot commit. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/catalog/catalog_int.h"
 
 /* Marks a service or a whole namespace whose responses differ from the committed state. */
@@ -19,6 +20,8 @@ struct mark {
 struct index_floor {
     uint64_t index;
     int64_t revision; /* The namespace's newest revision when the shadow was removed. */
+    size_t ns_len, service_len;
+    uint8_t names[]; /* The escaped namespace, followed by the mark's service. */
 };
 
 enum { INDEX_SHIFT = 8 };
@@ -40,14 +43,21 @@ void catalog_overlay_open(struct catalog *c)
     map_open(&c->overlay.floors, c->alloc);
 }
 
+static void close_floors(struct catalog *c)
+{
+    for (size_t i = 0; i < c->overlay.floors.cap; i++) {
+        struct index_floor *f = c->overlay.floors.slots[i].value;
+        if (f)
+            mem_free(c->alloc, f, sizeof(*f) + f->ns_len + f->service_len);
+    }
+    map_close(&c->overlay.floors);
+}
+
 void catalog_overlay_close(struct catalog *c)
 {
     CHECK(!c->overlay.shadows.root && !c->overlay.retired.n);
     map_close(&c->overlay.marks);
-    for (size_t i = 0; i < c->overlay.floors.cap; i++)
-        if (c->overlay.floors.slots[i].value)
-            mem_free(c->alloc, c->overlay.floors.slots[i].value, sizeof(struct index_floor));
-    map_close(&c->overlay.floors);
+    close_floors(c);
     VEC_CLOSE(&c->overlay.retired, c->alloc);
 }
 
@@ -86,12 +96,22 @@ static uint64_t mark_index(const struct mark *m, int64_t revision)
     return counted > below ? counted : below;
 }
 
-static void set_floor(struct catalog *c, uint64_t key, uint64_t index, int64_t newest)
+static void set_floor(struct catalog *c, struct span ns, struct span service, uint64_t index,
+                      int64_t newest)
 {
+    uint64_t key = mark_key(ns, service);
     struct index_floor *f = map_get(&c->overlay.floors, key);
-    if (!f)
-        map_set(&c->overlay.floors, key, f = mem_zero(c->alloc, sizeof(*f)));
-    *f = (struct index_floor){ index, newest };
+    if (!f) {
+        f = mem_zero(c->alloc, sizeof(*f) + ns.len + service.len);
+        f->ns_len = ns.len;
+        f->service_len = service.len;
+        memcpy(f->names, ns.data, ns.len);
+        if (service.len)
+            memcpy(f->names + ns.len, service.data, service.len);
+        map_set(&c->overlay.floors, key, f);
+    }
+    f->index = index;
+    f->revision = newest;
     if (c->overlay.index < index)
         c->overlay.index = index;
 }
@@ -125,7 +145,8 @@ static void mark(struct catalog *c, struct span key, int more)
             highest = mark_index(m, in->newest);
         if (m->shadows)
             continue;
-        set_floor(c, keys[i], i && p.service.len ? m->index : highest, newest);
+        set_floor(c, p.ns, i ? p.service : ALL_SERVICES, i && p.service.len ? m->index : highest,
+                  newest);
         mem_free(c->alloc, map_remove(&c->overlay.marks, keys[i]), sizeof(*m));
     }
 }
@@ -153,6 +174,12 @@ uint64_t catalog_uncommitted_query_index(const struct catalog *c, struct span ns
     return mark_index(m, service.len ? catalog_service_revision(c, ns, service) : in->newest);
 }
 
+/* More than 255 uncommitted changes overtake later commits, which must still raise the index. */
+static uint64_t floor_index(const struct index_floor *f, int64_t revision)
+{
+    return f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
+}
+
 uint64_t catalog_query_index(const struct catalog *c, struct span ns, struct span service,
                              int64_t revision)
 {
@@ -166,20 +193,58 @@ uint64_t catalog_query_index(const struct catalog *c, struct span ns, struct spa
     const uint64_t keys[] = { query_key(in, service), mark_key(in->name, SPAN_NONE) };
     for (int i = 0; i < 2; i++) {
         const struct index_floor *f = map_get(&c->overlay.floors, keys[i]);
-        if (!f)
-            continue;
-        /* More than 255 uncommitted changes overtake later commits, which must still be noticed. */
-        uint64_t least = f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
-        index = least > index ? least : index;
+        if (f && floor_index(f, revision) > index)
+            index = floor_index(f, revision);
     }
     return index;
 }
 
-bool catalog_list_floor_is_ahead(const struct catalog *c, const struct catalog_ns *ns)
+/* ---- raising the other members' indexes above this member's floors ---- */
+
+static bool floor_is_ahead(const struct index_floor *f, int64_t revision)
 {
-    uint64_t key = mark_key(ns->name, ALL_SERVICES);
-    const struct index_floor *f = map_get(&c->overlay.floors, key);
-    return f && !map_get(&c->overlay.marks, key) && f->index > (uint64_t)ns->list << INDEX_SHIFT;
+    return floor_index(f, revision) > (uint64_t)revision << INDEX_SHIFT;
+}
+
+/* Returns the lowest revision of the responses that a floor covers, apart from the service list. */
+static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
+{
+    if (span_equal(service, ALL_SERVICES))
+        return in->newest;
+    return service.len ? catalog_service_key_revision(in, service) : in->floor;
+}
+
+void catalog_realign_indexes(struct catalog *c, struct txn *out)
+{
+    const struct catalog_ns *lagging = NULL;
+    if (!c->overlay.floors.n)
+        return;
+    for (size_t i = 0; i < c->overlay.floors.cap && out->n_ops < TXN_MAX - 1; i++) {
+        const struct index_floor *f = c->overlay.floors.slots[i].value;
+        if (!f)
+            continue;
+        struct span ns = span_of(f->names, f->ns_len);
+        struct span service = span_of(f->names + f->ns_len, f->service_len);
+        if (map_get(&c->overlay.marks, mark_key(ns, ALL_SERVICES)))
+            continue;
+        const struct catalog_ns *in = catalog_find_or_add_namespace(c, ns);
+        if (span_equal(service, ALL_SERVICES) && floor_is_ahead(f, in->list))
+            catalog_list_hash_write(in, in->told, out); /* The leader corrects an outdated hash. */
+        if (floor_is_ahead(f, lowest_revision(in, service)))
+            lagging = in;
+    }
+    if (lagging) { /* Later calls handle the other namespaces. */
+        struct buf empty;
+        buf_open(&empty, out->arena->alloc);
+        txn_put(
+            out,
+            ARENA_JOIN(out->arena, SPAN(CATALOG_LISTS), lagging->name, SPAN(CATALOG_FLOOR_SUFFIX)),
+            &empty);
+    }
+    if (!out->n_ops && !c->overlay.marks.n) {
+        close_floors(c);
+        map_open(&c->overlay.floors, c->alloc);
+    }
 }
 
 /* ---- changing the overlay ---- */

@@ -316,11 +316,21 @@ static int64_t at_least_one(int64_t revision)
     return revision ? revision : 1;
 }
 
+static int64_t service_revision(const struct catalog_ns *ns, const struct catalog_service *s)
+{
+    int64_t revision = s && s->instances.n ? s->revision : ns->missing;
+    return at_least_one(revision > ns->floor ? revision : ns->floor);
+}
+
+int64_t catalog_service_key_revision(const struct catalog_ns *ns, struct span key)
+{
+    return service_revision(ns, (const struct catalog_service *)tree_find(&ns->services, &key));
+}
+
 int64_t catalog_service_revision(const struct catalog *c, struct span ns, struct span service)
 {
-    const struct catalog_service *s = catalog_service(c, ns, service);
     const struct catalog_ns *in = named_ns(c, ns);
-    return at_least_one(s ? s->revision : in ? in->missing : 0);
+    return in ? service_revision(in, catalog_service(c, ns, service)) : 1;
 }
 
 int64_t catalog_service_list_revision(const struct catalog *c, struct span ns)

@@ -26,7 +26,7 @@ static bool may_keep_house(const struct node *n)
 static void tick(struct node *n)
 {
     heartbeat_poll_members(n);
-    registry_realign_lists(n);
+    registry_realign_indexes(n);
     if (may_keep_house(n))
         registry_run_housekeeping(n);
 }

@@ -40,14 +40,14 @@ void registry_write_list_hashes(struct node *n)
     d->lists_due = replica_propose_txn(n, &t) != ERR_OK;
 }
 
-void registry_realign_lists(struct node *n)
+void registry_realign_indexes(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
     if (!registry_catalog(n) || !replica_leader_id(n))
         return;
-    catalog_realign_service_lists(n->state.registry->catalog, &t);
+    catalog_realign_indexes(n->state.registry->catalog, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
-        slog(SLOG_DEBUG, "cannot realign the indexes of service lists", "count=%zu", t.n_ops);
+        slog(SLOG_DEBUG, "cannot realign the indexes of queries", "count=%zu", t.n_ops);
 }
 
 void housekeeping_on_catalog_changed(struct node *n)

@@ -105,8 +105,8 @@ void registry_on_heartbeat(struct node *n, const struct catalog_instance *i);
  * invalid. */
 bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
                               const struct catalog_report *f);
-/* Any member calls this each second; see catalog_realign_service_lists. */
-void registry_realign_lists(struct node *n);
+/* Any member calls this each second; see catalog_realign_indexes. */
+void registry_realign_indexes(struct node *n);
 /* These two need a leader with a ready catalog. */
 void registry_write_list_hashes(struct node *n);
 void registry_run_housekeeping(struct node *n);

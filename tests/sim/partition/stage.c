@@ -140,7 +140,8 @@ void settle(void)
     until_all(is_settled, "come to rest");
     for (int m = 0; m < MEMBERS; m++)
         for (int i = 0; i < INSTANCES && member(m)->up && member(m + 1)->up; i++)
-            EXPECT(port_at(m, i) == port_at(m + 1, i) && list_index_at(m) == list_index_at(m + 1));
+            EXPECT(port_at(m, i) == port_at(m + 1, i) && index_at(m) == index_at(m + 1) &&
+                   list_index_at(m) == list_index_at(m + 1));
 }
 
 /* ---- the client ---- */

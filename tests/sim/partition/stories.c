@@ -182,7 +182,7 @@ static void own_probes(void)
     for (int m = 0; m < MEMBERS; m++)
         link_members(m, m + 1, true);
     hear_all(12);
-    EXPECT(port_at(2, 1) == 1 && index_at(2) > index_at(0));
+    EXPECT(port_at(2, 1) == 1 && index_at(2) == index_at(0));
     enter(0, 6, 6, NO_CHECK);
     pass(SECOND);
     EXPECT(index_at(2) == index_at(0));
