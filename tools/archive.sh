@@ -16,7 +16,7 @@ install -D -m 644 docs/confman.1 "$tree/share/man/man1/confman.1"
 install -m 644 README.md LICENSE contrib/confman.service contrib/confman-agent.service "$tree"
 # The licences of what is included.
 for package in libnghttp2-dev libjansson-dev libyaml-dev libexpat1-dev libmaxminddb-dev \
-    libwslay-dev libjs-codemirror libjs-chart.js libjs-markdown-it; do
+    libwslay-dev libjs-codemirror libjs-chart.js libjs-marked; do
     install -D -m 644 "/usr/share/doc/$package/copyright" "$tree/licenses/${package%-dev}"
 done
 tar -c -z -f "$2" -C "$scratch" --owner=0 --group=0 --sort=name "$name"

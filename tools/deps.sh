@@ -14,7 +14,7 @@ set -eu
 build="gcc make python3 libc6-dev libnghttp2-dev libssl-dev libjansson-dev libwslay-dev libyaml-dev
        libpq-dev librdkafka-dev libp11-kit-dev
        libexpat1-dev zlib1g-dev libzstd-dev libxxhash-dev libcrypt-dev libpcre2-dev
-       libcurl4-openssl-dev libmaxminddb-dev libjs-codemirror libjs-chart.js libjs-markdown-it"
+       libcurl4-openssl-dev libmaxminddb-dev libjs-codemirror libjs-chart.js libjs-marked"
 test="protobuf-compiler curl openssl ca-certificates iproute2 etcd-server etcd-client
       python3-pytest python3-pytest-xdist python3-pytest-timeout
       python3-etcd3 python3-grpcio python3-protobuf python3-websockets python3-aiohttp

@@ -23,7 +23,7 @@ LIBRARIES = {
                           "codemirror/mode/javascript/javascript.js"],
     "lib-codemirror.css": ["codemirror/lib/codemirror.css"],
     "lib-chart.js": ["chart.js/chart.min.js"],
-    "lib-markdown.js": ["markdown-it/markdown-it.js"],
+    "lib-markdown.js": ["marked/marked.min.js"],
 }
 
 

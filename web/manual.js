@@ -7,7 +7,25 @@ import { h } from "./dom.js";
 const DOCS = new URL("docs/", location.href);
 const INDEX = "README.md";
 const FOLDERS = "start concepts configs flags secrets services operate runbooks migrate".split(" ");
-const TAGS = /^(p|h[1-6]|[ou]l|li|blockquote|table|t[hrd]|thead|tbody|em|strong|s)$/;
+const HEADINGS = /** @type {const} */ (["h1", "h2", "h3", "h4", "h5", "h6"]);
+/** @type {Record<string, keyof HTMLElementTagNameMap>} */
+const TAGS = {
+  paragraph: "p",
+  blockquote: "blockquote",
+  em: "em",
+  strong: "strong",
+  del: "s",
+  hr: "hr",
+  br: "br",
+};
+/** @type {Record<string, string>} */
+const ENTITIES = { "&amp;": "&", "&lt;": "<", "&gt;": ">", "&quot;": '"', "&#39;": "'" };
+
+/**
+ * Returns a token's text without the parser's HTML escaping.
+ * @type {(token: {text?: string}) => string}
+ */
+const textOf = (token) => (token.text || "").replace(/&#?\w+;/g, (x) => ENTITIES[x] || x);
 
 /** @type {(path: string) => string} */
 const addressOf = (path) => `?page=${encodeURI(path)}`;
@@ -55,35 +73,49 @@ class Renderer {
     return id;
   }
   /** @param {any} token */
-  leaf(token) {
-    if (token.type === "code_inline") return h("code", {}, token.content);
-    if (token.block && token.content) return h("pre", { tabindex: "0" }, token.content);
-    if (token.type === "image")
-      return h("img", { src: new URL(token.attrGet("src"), this.base), alt: token.content });
-    if (token.type === "hr" || token.type === "hardbreak") return h(token.tag);
-    return token.type === "softbreak" ? " " : token.content;
+  table(token) {
+    /** @type {(cells: any[], tag: "th" | "td") => HTMLElement} */
+    const row = (cells, tag) =>
+      h("tr", {}, ...cells.map((x) => this.render(x.tokens, h(x.text ? tag : "td"))));
+    const body = h("tbody", {}, ...token.rows.map((/** @type {any[]} */ x) => row(x, "td")));
+    const table = h("table", {}, h("thead", {}, row(token.header, "th")), body);
+    return h("div", { class: "scroll", tabindex: "0" }, table);
   }
-  /** @param {any[]} tokens @param {HTMLElement} root */
-  render(tokens, root) {
-    const open = [root];
-    for (const token of tokens.filter((x) => !x.hidden)) {
-      const parent = open[open.length - 1];
-      if (token.nesting > 0) {
-        const node =
-          token.tag === "a"
-            ? this.link(token.attrGet("href"))
-            : h(TAGS.test(token.tag) ? token.tag : "span", { start: token.attrGet("start") });
-        parent.append(
-          token.tag === "table" ? h("div", { class: "scroll", tabindex: "0" }, node) : node,
-        );
-        open.push(node);
-      } else if (token.nesting < 0) {
-        if (/^h\d$/.test(token.tag)) parent.id = this.anchor(parent.textContent || "");
-        if (token.tag === "th" && !parent.firstChild) parent.replaceWith(h("td"));
-        open.pop();
-      } else if (token.type === "inline") this.render(token.children, parent);
-      else parent.append(this.leaf(token));
+  /** @param {any} token @returns {HTMLElement | string} */
+  node(token) {
+    switch (token.type) {
+      case "heading": {
+        const heading = this.render(token.tokens, h(HEADINGS[token.depth - 1]));
+        heading.id = this.anchor(heading.textContent || "");
+        return heading;
+      }
+      case "list":
+        return this.render(token.items, token.ordered ? h("ol", { start: token.start }) : h("ul"));
+      case "list_item":
+        // Blank lines between the items make paragraphs of their text.
+        for (const x of token.tokens) if (token.loose && x.type === "text") x.type = "paragraph";
+        return this.render(token.tokens, h("li"));
+      case "table":
+        return this.table(token);
+      case "link":
+        // Only explicit links count: a bare address is usually an example.
+        if (!/^[[<]/.test(token.raw)) return token.raw;
+        return this.render(token.tokens, this.link(token.href));
+      case "image":
+        return h("img", { src: new URL(token.href, this.base), alt: textOf(token) });
+      case "code":
+        return h("pre", { tabindex: "0" }, token.text);
+      case "codespan":
+        return h("code", {}, textOf(token));
+      default:
+        if (token.type in TAGS) return this.render(token.tokens || [], h(TAGS[token.type]));
+        return token.tokens ? this.render(token.tokens, h("span")) : textOf(token);
     }
+  }
+  /** @param {any[]} tokens @param {HTMLElement} parent @returns {HTMLElement} */
+  render(tokens, parent) {
+    parent.append(...tokens.map((x) => this.node(x)));
+    return parent;
   }
 }
 
@@ -128,8 +160,8 @@ async function show(main) {
   const page = pages.find((x) => x.path === path);
   if (!page) throw new Error(`The manual has no page ${path}. Choose one from the contents.`);
   // HTML comments are notes for the authors.
-  const parser = /** @type {any} */ (window).markdownit();
-  const tokens = parser.parse((await read(path)).replace(/^ *<!--[^]*?--> *$/gm, ""), {});
+  const parser = /** @type {any} */ (window).marked;
+  const tokens = parser.lexer((await read(path)).replace(/^ *<!--[^]*?--> *$/gm, ""));
   new Renderer(pages, path).render(tokens, main);
   document.title = `${page.title} · confman manual`;
   // Images move the text below them when they arrive.
