@@ -9,7 +9,7 @@ const go = (page, name) => page.pick(page.locator(".side a", { hasText: name }))
 const value = async (page, key, environment = "prod") =>
   (await page.api(`config/${key}?environment=${environment}`)).value;
 
-// The number of steps is the one that docs/start/ui.md gives.
+// Checks the number of steps, so that a job cannot get longer unnoticed.
 const job = (user, steps, work) => async () => {
   const page = await openShop(user);
   await work(page);
