@@ -22,7 +22,7 @@ from lib.hosts import Network, unit_command
 from lib.isolated import isolated
 from lib.node import confman_only, wait_until
 
-SETUP = ("start/production.md", "A production cluster")
+SETUP = ("start/production.md", "Set up a production cluster")
 TOKENS = ("start/production.md", "Join tokens")
 REPLACING = ("runbooks/lost-member.md", "Steps")
 REUSING = ("runbooks/lost-member.md", "Reuse a machine")
