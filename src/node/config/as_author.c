@@ -1,6 +1,7 @@
 /* Permission checks for work that the leader does in the background on behalf of a user, such as
  * publishing a scheduled draft or continuing a large import. They use that user's current
  * permissions. */
+#include "node/call/hooks.h"
 #include "node/config/config_int.h"
 #include "node/identity/identity.h"
 
@@ -20,15 +21,28 @@ enum err authorize_as_author(void *context, struct request *r)
     return authorize_as_user(context, a->author, r);
 }
 
+static bool has_provider(void *context, struct span name)
+{
+    const struct asker *a = context;
+    return a->node->subsystems.hooks->provides(a->node, name);
+}
+
+struct config_callbacks make_author_callbacks(struct asker *a)
+{
+    struct config_callbacks world = { .permits = authorize_as_author,
+                                      .permits_user = authorize_as_user,
+                                      .provides = has_provider,
+                                      .context = a };
+    config_fill_callbacks(a->node, &world);
+    return world;
+}
+
 const struct config_callbacks *config_make_user_callbacks(struct node *n, struct span user,
                                                           struct arena *arena)
 {
     struct asker *a = ARENA_NEW(arena, struct asker);
     struct config_callbacks *world = ARENA_NEW(arena, struct config_callbacks);
     *a = (struct asker){ .node = n, .author = user };
-    world->permits = authorize_as_author;
-    world->permits_user = authorize_as_user;
-    world->context = a;
-    config_fill_callbacks(n, world);
+    *world = make_author_callbacks(a);
     return world;
 }

@@ -106,9 +106,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
                              struct request *r)
 {
     struct asker asker = { n, kv_author(n->machine.kv, b->head) };
-    struct config_callbacks world = { .permits = authorize_as_author,
-                                      .permits_user = authorize_as_user,
-                                      .context = &asker };
+    struct config_callbacks world = make_author_callbacks(&asker);
     struct config_write_options consent = { .judged = true,
                                             .judged_revision = kv_create_revision(b->head),
                                             .judged_author = asker.author,
@@ -117,7 +115,6 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
                                             .now = !b->without_now };
     struct kv_txn guards;
     struct outcome out;
-    config_fill_callbacks(n, &world);
     *r = (struct request){ .type = REQUEST_TXN };
     if (!batch_build_apply_step_txn(b, next, n->machine.kv, &n->turn, &r->txn))
         return "what is stored of it is damaged";

@@ -84,6 +84,8 @@ struct asker {
  * context is a struct asker; authorize_as_author takes the user from it. */
 enum err authorize_as_author(void *context, struct request *r);
 enum err authorize_as_user(void *context, struct span user, struct request *r);
+/* Returns the callbacks that validate a write on the author's behalf. They point to `a`. */
+struct config_callbacks make_author_callbacks(struct asker *a);
 
 /* ---- audit.c ---- */
 

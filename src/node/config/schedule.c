@@ -63,15 +63,10 @@ static void prepare_failure(struct node *n, const struct kv_version *due, const 
 static bool propose_draft(struct node *n, const struct kv_version *due)
 {
     struct asker asker = { .node = n };
-    struct config_callbacks world = {
-        .permits = authorize_as_author,
-        .permits_user = authorize_as_user,
-        .context = &asker,
-    };
+    struct config_callbacks world = make_author_callbacks(&asker);
     struct config_write_options consent = { 0 };
     struct change_set c = { .world = &world, .consent = &consent, .now_ms = loop_wall_ms(n->loop) };
     struct request r;
-    config_fill_callbacks(n, &world);
     change_set_init(&c, &n->turn);
     const char *why = prepare_publish(n, &c, due, &asker, &r);
     if (why)
