@@ -215,11 +215,11 @@ class Change:
         return ways
 
     def check_staged(self, changes):
-        """What a rollout's clients read is guarded like what all others read."""
+        """What a rollout's clients read is checked like what all others read."""
         staged = Change(self.before.staged(changes), self.after.staged(changes),
                         dataclasses.replace(self.intent, confirm=True))
         try:
-            staged.check_guards()
+            staged.check()
         except AssertionError as error:
             raise AssertionError(f"for the clients of the rollout of {changes}, {error}") from None
 

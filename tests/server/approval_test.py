@@ -123,6 +123,30 @@ class ApprovalTest(unittest.TestCase):
         self.call("POST", path + ":publish", {}, "draft_state")
         self.assertIn("root does not count: authors", self.cli("draft", "show", path[7:]).stdout)
 
+    def test_a_newly_reached_value(self):
+        for key in ("pay/limit", "port"):
+            for environment in (self.base, self.prod):
+                self.put(key, 1, environment)
+        self.put("host", 1)
+        self.put("pay/url", "${host}:${port}")
+        paths = [self.approved(*({"key": k, "value": 2, "environment": self.base} for k in keys))
+                 for keys in (("pay/limit", "pay/other"), ("host", "port"))]
+        for key in ("pay/limit", "port"):
+            self.call("DELETE", f"config/{key}?environment={self.prod}")
+        self.guard()
+        for path in paths:
+            self.assert_needs_new_approval(path)
+
+    def test_more_values_than_an_approval_lists(self):
+        for i in range(10):
+            self.call("PUT", f"environments/{self.prod}{i}", {"parent": self.base})
+        self.put("pay/0", 1, self.prod)
+        self.guard()
+        path = self.approved(*({"key": f"pay/{i}", "value": 2, "environment": self.base}
+                               for i in range(100)))
+        self.call("POST", self.approved({"key": "pay/0", "op": "delete"}) + ":publish", {})
+        self.assert_needs_new_approval(path)
+
     def test_a_new_reference(self):
         self.put("far", "reviewed")
         self.put("near", "${far}")

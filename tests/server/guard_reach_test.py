@@ -94,6 +94,38 @@ class ReachTest(CommandTest):
             self.assertEqual("Spring" in notes, status == 200)
             self.put(status, "application/timeout", status)
 
+    def test_spring_reads_default_in_an_undeclared_environment(self):
+        self.expect(200, "DELETE", "/v1/environments/prod")
+        self.put(200, "host", "a")
+        self.put(200, "shop/url", "${host}")
+        self.put(200, "shop/own", 1, "prod")
+        self.guard("shop/", approvals=1, author_may_approve=True, refuse_raw=True)
+        for key in ("shop/new", "application/new", "host"):
+            refusal = self.put(409, key, "b")
+            self.assertIn("Spring", str(refusal))
+            self.assertEqual([r["environment"] for r in refusal["reaches"] if r["guards"]],
+                             ["prod"])
+        self.put(409, "host", "b", "prod")
+        self.expect(409, "DELETE", "/v1/config/shop/url")
+        self.expect(409, "PUT", "/v1/environments/prod", {})
+        refusal = self.expect(400, "POST", "/v3/kv/put", raw("confman/config/default/shop/new"))
+        self.assertIn("a guard refuses", refusal["error"])
+        self.put(200, "shop/own", 2)
+        self.put(200, "cart/new", 2)
+        draft = self.expect(200, "POST", "/v1/drafts", {"changes": [{"key": "host", "value": "c"}]})
+        for action in ("approve", "publish"):
+            self.expect(200, "POST", f"/v1/drafts/{draft['id']}:{action}", {})
+        self.assertEqual(self.expect(200, "GET", "/spring/shop-prod.json"), {"own": 1, "url": "c"})
+
+    def test_spring_keeps_the_fields_that_an_override_lacks(self):
+        self.put(200, "shop/db", {"pool": {"max": 1}, "tags": [1]})
+        self.put(200, "shop/db", {"pool": {"max": 5}}, "prod")
+        self.guard("shop/", approvals=1)
+        self.put(200, "shop/db", {"pool": {"max": 2}, "tags": [1]})
+        self.put(409, "shop/db", {"pool": {"max": 2, "min": 1}, "tags": [1]})
+        self.put(409, "shop/db", {"pool": {"max": 2}, "tags": [2]})
+        self.expect(409, "DELETE", "/v1/config/shop/db")
+
     def test_configs_that_are_merged_into_guarded_ones(self):
         self.put(200, "both", {})
         self.guard("app/db", approvals=1, max_value_bytes=1)

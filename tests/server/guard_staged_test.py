@@ -1,5 +1,6 @@
 """A write that leaves a guarded value the same cannot change what its clients get: not through a
 running rollout, and not through a reference."""
+import datetime
 import unittest
 
 from lib.fleet import QUICK, SECONDS, Program, ask
@@ -13,7 +14,7 @@ OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 class GuardStagedTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.node = Node(args=[*QUICK])
+        cls.node = Node(args=[*QUICK, "--reference-env", "SHOP_ZONE"])
         cls.node.start()
         cls.addClassCleanup(cls.node.close)
 
@@ -37,11 +38,11 @@ class GuardStagedTest(unittest.TestCase):
                                          environments=[self.prod]))
         self.addCleanup(self.call, "DELETE", "guards/")
 
-    def roll_out(self, environment, reader=None, **change):
+    def roll_out(self, environment, reader=None, waves=({},), **change):
         """Starts a rollout, and waits until everybody has its value."""
         program = Program([self.node.endpoint], reader or environment, "shop; instance=1")
         self.addCleanup(program.close)
-        plan = {"changes": [change], "waves": [{}], "bake_s": 3600}
+        plan = {"changes": [change], "waves": waves, "bake_s": 3600}
         path = "rollouts/%d" % self.call("POST", "rollouts?environment=" + environment, plan)["id"]
         wait_until(lambda: self.call("GET", path)["wave"] == 1, SECONDS, "the first wave")
         return path
@@ -143,3 +144,69 @@ class GuardStagedTest(unittest.TestCase):
         self.guard()
         self.put(self.base, "url", "${host}", "guard_approvals")
         self.put(self.staging, "url", "a")
+
+    def schema(self, key):
+        self.addCleanup(self.call, "DELETE", "schemas/" + key)
+        return self.call("PUT", "schemas/" + key, {"maxLength": 3})
+
+    def test_the_schema_of_a_staged_reference(self):
+        self.schema("short")
+        self.put(self.base, "far", "a")
+        self.put(self.other, "far", "long")
+        rollout = self.roll_out(self.staging, key="short", value="${far}")
+        for environment in (self.base, self.prod):
+            self.put(environment, "far", "long", "schema_violated")
+        self.call("PUT", "environments/" + self.staging, {"parent": self.other}, "schema_violated")
+        self.put(self.base, "far", "b")
+        self.call("POST", rollout + ":next", {})
+        wait_until(lambda: self.call("GET", rollout)["state"] == "done", SECONDS, "the end")
+
+    def test_the_schema_of_a_reference_to_rollouts(self):
+        self.schema("pair")
+        for key in "ab":
+            self.put(self.base, key, "x")
+            self.addCleanup(self.call, "POST",
+                            self.roll_out(self.base, key=key, value="xx") + ":abort", {})
+        self.put(self.prod, "pair", "${a}${b}", "schema_violated")
+        self.put(self.prod, "pair", "${a}-")
+
+    def test_a_staged_reference_keeps_its_target(self):
+        self.put(self.base, "far", "a")
+        self.put(self.base, "url", "a")
+        rollout = self.roll_out(self.base, key="url", value="${far}")
+        self.put(self.base, "far", "${url}", "rollout_overlaps")
+        self.assert_waits_for(rollout, "DELETE", "config/far?environment=" + self.base)
+
+    def test_a_reference_to_a_staged_deletion(self):
+        self.put(self.base, "far", "a")
+        rollout = self.roll_out(self.base, key="far", op="delete")
+        self.assert_waits_for(rollout, "PUT", "config/url?environment=" + self.prod,
+                              {"value": "${far}"})
+
+    def test_a_staged_flag_keeps_its_rule(self):
+        path = "txn?environment=" + self.base
+        rules = {"$evaluators": {"staff": {"var": "staff"}}}
+        self.call("POST", path, {"changes": [{"kind": "flagset", "value": rules}]})
+        self.call("PUT", "flags/beta?environment=" + self.prod, OFF)
+        rollout = self.roll_out(self.prod, kind="flag", key="beta",
+                                value=dict(OFF, targeting={"if": [{"$ref": "staff"}, "on", "off"]}))
+        self.assert_waits_for(rollout, "POST", path,
+                              {"changes": [{"kind": "flagset", "op": "delete"}]})
+
+    def test_a_new_schema_stops_the_next_wave(self):
+        rollout = self.roll_out(self.base, waves=[{"count": 1}, {}], key="late", value="long")
+        self.assertEqual(self.schema("late")["values"]["broken"], 1)
+        status, answer, _ = ask(self.node.endpoint, "POST", f"/v1/{rollout}:next", {})
+        self.assertEqual((status, "late cannot be written" in str(answer)), (409, True), answer)
+        self.call("POST", rollout + ":abort", {})
+
+    def test_the_leader_writes_external_references(self):
+        change = {"key": "zone", "value": "${env:SHOP_ZONE}"}
+        draft = "drafts/%d" % self.call("POST", "drafts?environment=" + self.other,
+                                        {"changes": [change]})["id"]
+        at = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=3)
+        self.call("POST", draft + ":schedule", {"at": at.strftime("%Y-%m-%dT%H:%M:%SZ")})
+        rollout = self.roll_out(self.base, **change)
+        self.call("POST", rollout + ":next", {})
+        for path, state in ((rollout, "done"), (draft, "published")):
+            wait_until(lambda: self.call("GET", path)["state"] == state, SECONDS, state)

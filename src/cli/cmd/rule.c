@@ -87,8 +87,9 @@ static void note_spring(const char *name, const json_t *guard)
         covers_default = covers_default || span_is(jsonr_span(one), "default");
     }
     if (requires_review(guard) && !covers_default && (!*name || strchr(name, '/')))
-        fputs("note: Spring Cloud Config clients also read environment default, even without "
-              "inheritance; if you have any, add default to \"environments\"\n",
+        fputs("note: Spring Cloud Config clients request environment default separately; if you "
+              "have any, a declared environment must inherit from default for this guard to cover "
+              "that\n",
               stderr);
 }
 

@@ -324,6 +324,11 @@ static void add_guard_error(struct validator *c, const struct guard_walk *w, enu
             c->scratch, "%s; documents or Spring's clients merge this config with those under %s",
             why,
             f.by ? arena_format(c->scratch, "guard \"%.*s\"", SPAN_ARG(w->name)) : "the guard");
+    if (v->spring)
+        why = arena_format(c->scratch, "%s; Spring Cloud Config clients %s", why,
+                           v->environment->levels[IMPACT_BEFORE] > 1
+                               ? "also get the inherited JSON fields that an override lacks"
+                               : "also get the configs of default while it is not declared");
     f.message =
         v->direct ? arena_copy(c->arena, span_text(why))
                   : arena_format_span(c->arena, "it changes what environment %.*s reads, where %s",
@@ -391,15 +396,11 @@ static void enforce_guard(struct validator *c, const struct guard_walk *w)
         guard_count_deletion(&c->deleted, w, !guard_name_is_visible(&c->impact, w), c->arena);
 }
 
-/* True if a stored config, resolved in the environment, violates the schema. */
-static bool violates(struct validator *c, const struct schema *schema, enum impact_side side,
-                     struct span source, struct span environment, struct found value)
+static bool is_invalid(struct validator *c, const struct schema *schema, struct found value)
 {
     struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
     struct jdoc *tree;
     struct jdoc_fault fault;
-    if (!impact_resolve(&c->impact, side, source, environment, &value, c->scratch))
-        return false;
     impact_charge(&c->impact, sizeof(*report) + 8 * value.value.len);
     if (config_value_parse(value.value, value.type, c->scratch, &tree, &fault) != ERR_OK)
         return true;
@@ -409,6 +410,14 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
     c->steps = report->steps;
     c->impact.over = c->impact.over || e == ERR_SCHEMA_STEPS;
     return e != ERR_OK;
+}
+
+/* True if a stored config, resolved in the environment, violates the schema. */
+static bool violates(struct validator *c, const struct schema *schema, enum impact_side side,
+                     struct span source, struct span environment, struct found value)
+{
+    return impact_resolve(&c->impact, side, source, environment, &value, c->scratch) &&
+           is_invalid(c, schema, value);
 }
 
 /* True if the value was invalid before the write: in its environment or, if that had no value, in
@@ -494,17 +503,22 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
     c->impact.over = all.over;
 }
 
-/* Returns the running rollouts, except one that the transaction completes. */
+/* Returns the running rollouts, except those that the transaction completes or overtakes. */
 static const struct rollout_set *other_rollouts(struct validator *c)
 {
     const struct rollout_set *all = rollout_active_set(c->world->rollouts);
     struct rollout_set *others = ARENA_NEW(&c->kept, struct rollout_set);
     for (size_t i = 0; i < all->n; i++) {
-        struct found any;
-        bool written;
-        (void)config_lookup_after_txn(c->kv, c->impact.txn, NULL,
-                                      all->items[i]->plan.changes[0].key, 0, &written, &any);
-        if (!written || !c->consent->rollout)
+        const struct rollout_plan *p = &all->items[i]->plan;
+        bool ends = false;
+        for (const struct rollout_change *x = p->changes; x < p->changes + p->n_changes; x++) {
+            struct found value;
+            bool written;
+            bool puts =
+                config_lookup_after_txn(c->kv, c->impact.txn, NULL, x->key, 0, &written, &value);
+            ends = ends || (written && (puts || kv_get(c->kv, x->key, 0)));
+        }
+        if (!ends || c->impact.txn->n_success > KV_OPS_MAX) /* a batch is not atomic */
             others->items[others->n++] = all->items[i];
     }
     return others;
@@ -534,6 +548,41 @@ static void on_staged_reader(void *context, const struct rollout *r, struct impa
     add_error(c, ERR_ROLLOUT_OVERLAPS, &f);
 }
 
+/* The error names no key, because the caller may not be allowed to see the rollout. */
+static void add_staged_error(struct validator *c, enum err e, const struct rollout *r,
+                             const char *what)
+{
+    struct span text = arena_format_span(
+        c->arena, "for the clients of rollout %lld, %s: wait for that rollout, or abort it",
+        (long long)r->id, what);
+    add_error(c, e, &(struct config_fault){ .message = text });
+}
+
+/* As with stored values, a config that was already broken does not block the write. */
+static void on_staged_config(void *context, const struct staged_config *x)
+{
+    struct validator *c = context;
+    struct rule_walk walk = { .key = x->value->name };
+    enum err before = x->err[IMPACT_BEFORE], after = x->err[IMPACT_AFTER];
+    if (c->err != ERR_OK || after == ERR_NOT_FOUND)
+        return;
+    if (after != ERR_OK) {
+        bool forced = after == ERR_REFERENCE_UNKNOWN && (c->consent->forced || c->consent->judged);
+        if (after != before && !forced)
+            add_staged_error(c, ERR_ROLLOUT_OVERLAPS, x->rollout, "a reference would not resolve");
+        return;
+    }
+    while (c->schemas && c->err == ERR_OK && config_rule_walk_next_name(&walk)) {
+        const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
+        const struct schema *schema = rule ? get_schema(c, rule) : NULL;
+        if (schema && is_invalid(c, schema, x->read[IMPACT_AFTER]) &&
+            (before != ERR_OK || !is_invalid(c, schema, x->read[IMPACT_BEFORE])))
+            add_staged_error(c, ERR_SCHEMA_VIOLATED, x->rollout,
+                             "a resolved value would violate its schema");
+    }
+    arena_reset(c->scratch);
+}
+
 /* A rollout has passed only the guards that it reached at its start, with the values of that time.
  * Its clients would see it at once if a guarded value came to depend on one of its keys, or if
  * something changed that its new values depend on. */
@@ -545,8 +594,9 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
                           .arena = &c->kept,
                           .ignore_values = true,
                           .rollouts = other_rollouts(c) };
-    if (all.rollouts->n)
-        impact_compute(&all, from, to);
+    if (!all.rollouts->n)
+        return;
+    impact_compute(&all, from, to);
     for (const struct impact_value *v = all.values; v && !all.over; v = v->next) {
         struct guard_walk w = { .impact = &all, .value = v, .arena = c->scratch };
         const struct rollout *r =
@@ -559,14 +609,18 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
                                          (long long)r->id));
         arena_reset(c->scratch);
     }
-    impact_for_each_staged_reader(&all, on_staged_reader, c);
-    c->impact.over = all.over;
+    if (c->guards)
+        impact_for_each_staged_reader(&all, on_staged_reader, c);
+    const struct rollout *user = staged_find_user_of_removed_rule(&all, c->scratch);
+    if (user && !c->consent->forced)
+        add_staged_error(c, ERR_ROLLOUT_OVERLAPS, user, "a flag would lose a shared rule");
+    staged_for_each_config(&c->impact, &all, on_staged_config, c);
 }
 
 static bool must_check_rollouts(const struct validator *c)
 {
-    return c->guards && !c->impact.over && c->err == ERR_OK && c->world->rollouts &&
-           !c->ignores_rollouts && !c->consent->as_draft;
+    return !c->impact.over && c->err == ERR_OK && c->world->rollouts && !c->ignores_rollouts &&
+           !c->consent->as_draft;
 }
 
 static void check_new_ancestors(struct validator *c)
@@ -581,15 +635,15 @@ static void check_new_ancestors(struct validator *c)
 static void check_impact(struct validator *c, size_t from, size_t to)
 {
     struct impact *m = &c->impact;
-    if (!c->guards && !c->schemas)
-        return;
-    m->seen = c->world->guards_11 ? c->resolving.seen : NULL;
-    impact_compute(m, from, to);
+    if (c->guards || c->schemas) {
+        m->seen = c->world->guards_11 ? c->resolving.seen : NULL;
+        impact_compute(m, from, to);
+    }
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
         struct guard_walk w = { .impact = m, .value = v, .arena = c->scratch };
         while (c->guards && guard_walk_next(&w))
             enforce_guard(c, &w);
-        if (c->schemas)
+        if (c->schemas && !v->spring)
             enforce_schemas(c, v);
         arena_reset(c->scratch);
     }

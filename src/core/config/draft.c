@@ -262,7 +262,7 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
     jsonw_put_text_if_set(&w, "dependencies", dependencies);
     if (dependencies.len) {
         jsonw_name(&w, "reached");
-        draft_write_reached_environments(&w, c, kv, arena);
+        draft_write_reached(&w, c, kv, arena);
     }
     jsonw_object_end(&w);
     add_compare(c, key, NULL);
@@ -492,9 +492,8 @@ static void add_approvals_error(struct change_set *c, const struct draft *d, siz
                         "nobody who proposed or edited it counts";
     for (size_t i = 0; i < d->n_events; i++)
         if (d->events[i].outdated)
-            note =
-                "; since it was approved, it has come to reach another guarded environment, or a "
-                "value that it refers to or inherits has changed: have it approved again";
+            note = "; since it was approved, it has come to reach another guarded value, or a "
+                   "value that it refers to or inherits has changed: have it approved again";
     add_error(c, ERR_DRAFT_STATE,
               arena_format(arena, "it has %zu of %lld approvals%s", given, (long long)g->approvals,
                            note));

@@ -9,8 +9,8 @@
  *
  * Each guarded value has its own dependencies, because another value may have weaker guards.
  *
- * A pending change can also come to reach a guarded environment, for example when an override that
- * hid it is deleted. So an approval also stores the environments that the change reached. */
+ * A pending change can also come to reach a guarded value, for example when an override that
+ * hid it is deleted. So an approval also stores the values that the change reached. */
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
@@ -159,11 +159,12 @@ static void build_closure(struct closure *c)
     c->scratch = &scratch;
     map_open(&c->by_name, m->arena->alloc);
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
+        struct span environment = v->environment->name, name;
+        if (v->spring && v->source[c->side].len)
+            config_split_key(v->source[c->side], &environment, &name);
         if (is_guarded(c, v))
-            add(c, (struct dependency){ .kind = v->kind,
-                                        .environment = v->environment->name,
-                                        .name = v->name,
-                                        .reader = v });
+            add(c, (struct dependency){
+                       .kind = v->kind, .environment = environment, .name = v->name, .reader = v });
         arena_reset(c->scratch);
     }
     for (c->current = c->first; c->current && !m->over; c->current = c->current->next) {
@@ -252,52 +253,91 @@ struct span draft_dependencies_digest(const struct change_set *c, const struct k
     return text;
 }
 
+/* An approval lists up to this many values. Beyond that, it stores one digest of those that need
+ * approvals, and is outdated by any difference. */
+enum { REACHED_LISTED_MAX = 1000 };
+
 struct reached {
-    struct span *names;
-    size_t n;
+    struct span *names; /* of the environments */
+    uint64_t *values;   /* see value_id */
+    size_t n, n_values;
+    uint64_t digest; /* of the values, in any order */
     bool over;
 };
 
-/* Returns the environments in which the changes affect a value, or with `guarded_only` a value that
- * needs approvals. */
+static uint64_t value_id(enum link_kind kind, struct span environment, struct span name)
+{
+    return digest_add(digest_add(0, kind, environment), 0, name);
+}
+
+static struct span format_id(uint64_t id, struct arena *arena)
+{
+    return arena_format_span(arena, "%016llx", (unsigned long long)id);
+}
+
+/* Collects the values that need approvals, and everything that they will depend on. */
+static void index_guarded(struct impact *m, struct map *out)
+{
+    struct closure after = { .impact = m, .side = IMPACT_AFTER };
+    build_closure(&after);
+    for (struct dependency *d = after.first; d; d = d->next) {
+        map_set(out, value_id(d->kind, d->environment, d->name), d);
+        map_set(out, value_id(d->reader->kind, d->reader->environment->name, d->reader->name), d);
+    }
+    map_close(&after.by_name);
+}
+
+/* Returns the values that the changes affect, and their environments. With `guarded_only`, returns
+ * only those that need approvals, or on which such a value depends. */
 static struct reached find_reached(const struct change_set *c, const struct kv *kv,
                                    bool guarded_only, struct arena *arena)
 {
-    struct arena kept, scratch;
-    struct map found;
+    struct arena kept;
+    struct map found, guarded;
     arena_open(&kept, arena->alloc);
-    arena_open(&scratch, arena->alloc);
     map_open(&found, arena->alloc);
+    map_open(&guarded, arena->alloc);
     struct change_set changed = effective_changes(c, kv, &kept);
     struct impact *m = impact_of_changes(&changed, kv, &kept);
-    struct closure guards = { .impact = m, .scratch = &scratch };
-    size_t environments = 0;
-    for (const struct impact_environment *e = m->environments; e; e = e->next)
-        environments++;
-    struct reached out = { .names = ARENA_ARRAY(arena, struct span, environments + 1) };
+    if (guarded_only)
+        index_guarded(m, &guarded);
+    struct reached out = { .names = ARENA_ARRAY(arena, struct span, m->n + 1),
+                           .values = ARENA_ARRAY(arena, uint64_t, m->n + 1),
+                           .over = m->over };
     for (const struct impact_value *v = m->values; v; v = v->next) {
-        uint64_t id = digest_add(0, 0, v->environment->name);
-        if ((v->change || v->direct) && !map_get(&found, id) &&
-            (!guarded_only || is_guarded(&guards, v))) {
-            map_set(&found, id, v->environment);
+        uint64_t id = value_id(v->kind, v->environment->name, v->name);
+        if (!(v->change || v->direct) || (guarded_only && !map_get(&guarded, id)))
+            continue;
+        out.values[out.n_values++] = id;
+        out.digest += id;
+        id = digest_add(0, 0, v->environment->name);
+        if (!map_get(&found, id))
             out.names[out.n++] = arena_copy(arena, v->environment->name);
-        }
-        arena_reset(&scratch);
+        map_set(&found, id, v->environment);
     }
-    out.over = m->over;
     map_close(&found);
-    arena_close(&scratch);
+    map_close(&guarded);
     arena_close(&kept);
     return out;
 }
 
-void draft_write_reached_environments(struct jsonw *w, const struct change_set *c,
-                                      const struct kv *kv, struct arena *arena)
+void draft_write_reached(struct jsonw *w, const struct change_set *c, const struct kv *kv,
+                         struct arena *arena)
 {
     struct reached all = find_reached(c, kv, false, arena);
     jsonw_array(w);
     for (size_t i = 0; i < all.n; i++)
         jsonw_text(w, all.names[i]);
+    jsonw_object(w); /* older members skip an item that is not a string */
+    if (all.n_values > REACHED_LISTED_MAX) {
+        jsonw_put_text(w, "digest", format_id(find_reached(c, kv, true, arena).digest, arena));
+    } else {
+        jsonw_put_array(w, "values");
+        for (size_t i = 0; i < all.n_values; i++)
+            jsonw_text(w, format_id(all.values[i], arena));
+        jsonw_array_end(w);
+    }
+    jsonw_object_end(w);
     jsonw_array_end(w);
 }
 
@@ -309,11 +349,33 @@ bool draft_list_contains(const struct jdoc *list, struct span name)
     return false;
 }
 
-static bool approval_covers(const struct draft_event *v, const struct reached *guarded)
+static bool covers_values(const struct jdoc *approved, const struct reached *guarded,
+                          struct arena *arena)
+{
+    const struct jdoc *list = jdoc_member(approved, SPAN("values"));
+    if (!jdoc_is(list, JDOC_ARRAY))
+        return span_equal(jdoc_get_text(approved, "digest"), format_id(guarded->digest, arena));
+    struct map ids;
+    bool covers = true;
+    map_open(&ids, arena->alloc);
+    for (uint32_t i = 0; i < list->n; i++)
+        map_set(&ids, digest_add(0, 0, list->items[i].text), &ids);
+    for (size_t i = 0; i < guarded->n_values && covers; i++)
+        covers = map_get(&ids, digest_add(0, 0, format_id(guarded->values[i], arena))) != NULL;
+    map_close(&ids);
+    return covers;
+}
+
+static bool approval_covers(const struct jdoc *reached, const struct reached *guarded,
+                            struct arena *arena)
 {
     bool covers = !guarded->over;
+    if (jdoc_is(reached, JDOC_ARRAY) && reached->n &&
+        reached->items[reached->n - 1].type == JDOC_OBJECT)
+        return covers && covers_values(&reached->items[reached->n - 1], guarded, arena);
+    /* An approval from an older version lists only environments. */
     for (size_t i = 0; i < guarded->n && covers; i++)
-        covers = draft_list_contains(v->reached, guarded->names[i]);
+        covers = draft_list_contains(reached, guarded->names[i]);
     return covers;
 }
 
@@ -332,8 +394,8 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
         if (!computed && config_rule_count(kv, KEYS_GUARD, arena))
             guarded = find_reached(c, kv, true, arena);
         computed = true;
-        v->outdated =
-            !span_equal(v->dependencies, digest) || (v->reached && !approval_covers(v, &guarded));
+        v->outdated = !span_equal(v->dependencies, digest) ||
+                      (v->reached && !approval_covers(v->reached, &guarded, arena));
         any = any || v->outdated;
     }
     return any;
@@ -400,9 +462,8 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
     return s->named;
 }
 
-/* Builds the rollout's final write. Returns false for a void rollout that lacks a value. */
-static bool load_staged(const struct rollout *r, const struct kv *kv, struct arena *arena,
-                        struct kv_txn *out)
+bool staged_load_txn(const struct rollout *r, const struct kv *kv, struct arena *arena,
+                     struct kv_txn *out)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, r->plan.n_changes + 1);
     *out = (struct kv_txn){ .success = ops, .n_success = r->plan.n_changes };
@@ -455,7 +516,7 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
                         .txn = &staged,
                         .arena = arena,
                         .ignore_values = true };
-    if (!load_staged(r, m.kv, arena, &staged) || !may_depend_on_write(s, &staged, arena))
+    if (!staged_load_txn(r, m.kv, arena, &staged) || !may_depend_on_write(s, &staged, arena))
         return;
     m.work = s->write->work;
     impact_compute(&m, 0, staged.n_success);
@@ -495,4 +556,25 @@ void impact_for_each_staged_reader(struct impact *write, staged_reader_callback 
     arena_close(&arena);
     map_close(&s.names);
     map_close(&s.rules);
+}
+
+bool impact_is_named_by_rollouts(struct impact *write)
+{
+    struct staged_search s = { .write = write };
+    struct arena arena;
+    bool named = false;
+    map_open(&s.names, write->arena->alloc);
+    map_open(&s.rules, write->arena->alloc);
+    arena_open(&arena, write->arena->alloc);
+    index_write(&s);
+    for (size_t i = 0; i < write->rollouts->n && s.names.n && !named; i++) {
+        struct kv_txn staged;
+        named = staged_load_txn(write->rollouts->items[i], write->kv, &arena, &staged) &&
+                may_depend_on_write(&s, &staged, &arena);
+        arena_reset(&arena);
+    }
+    arena_close(&arena);
+    map_close(&s.names);
+    map_close(&s.rules);
+    return named;
 }

@@ -313,14 +313,19 @@ static bool reads_config(struct impact *m, const struct impact_environment *e, s
     return false;
 }
 
+bool guard_restricts_changes(const struct guard *g)
+{
+    return g->approvals || g->rollout || g->refuse_raw;
+}
+
 bool guard_covers(struct impact *m, const struct guard *g, struct span name,
                   const struct impact_value *v, struct arena *scratch)
 {
-    if (!guard_applies_to(g, v->environment->name))
+    if (!guard_applies_to(g, v->environment->name) || (v->spring && !guard_restricts_changes(g)))
         return false;
     if (names_value(name, v))
         return v->kind == LINK_CONFIG || (v->kind == LINK_FLAG && g->flags);
-    if (v->kind != LINK_CONFIG || !(g->approvals || g->rollout || g->refuse_raw))
+    if (v->kind != LINK_CONFIG || !guard_restricts_changes(g))
         return false;
     enum overlap overlap = find_overlap(name, v->name);
     if (overlap == OVERLAP_OBJECT)
@@ -358,7 +363,7 @@ bool guard_walk_next(struct guard_walk *w)
         w->name = p->name;
         w->guard = p->guard;
         w->merged = !names_value(p->name, v);
-        if (w->merged) /* the limits apply only to the keys that it names */
+        if (w->merged || v->spring) /* the limits apply only to the keys that it names */
             w->guard.value_bytes_max = w->guard.deleted_percent_max = -1;
         w->invalid = p->invalid;
         w->repeated = p->yielded;

@@ -228,6 +228,7 @@ struct span guard_find_leased_key(const struct config_callbacks *world, const st
     struct impact m = {
         .world = world, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
     };
+    m.new_guard = g;
     impact_compute(&m, 0, txn.n_success);
     for (const struct impact_value *v = m.values; v; v = v->next)
         if (v->change && guard_covers(&m, g, name, v, arena))

@@ -77,6 +77,11 @@ static struct impact_environment *with_chains(struct impact *m, struct impact_en
     return e;
 }
 
+struct impact_environment *impact_find_environment(struct impact *m, struct span name)
+{
+    return with_chains(m, environment_of(m, name));
+}
+
 static void load_environments(struct impact *m)
 {
     struct kv_range all = environment_records_range(&m->scratch);
@@ -215,8 +220,7 @@ static void raise_change(struct impact *m, struct impact_value *v, enum impact_c
     m->queue = v;
 }
 
-/* Returns the value, which is compared on its first visit, or NULL beyond the limits. */
-static struct impact_value *visit(struct impact *m, enum link_kind kind,
+struct impact_value *impact_visit(struct impact *m, enum link_kind kind,
                                   struct impact_environment *e, struct span name, struct span cause)
 {
     uint64_t hash = hash_bytes(name, hash_bytes(e->name, kind));
@@ -260,7 +264,7 @@ struct follower {
 static void visit_dependent(const struct follower *f, enum link_kind kind,
                             struct impact_environment *e, struct span name, struct span key)
 {
-    struct impact_value *v = visit(f->m, kind, e, name, f->target->cause);
+    struct impact_value *v = impact_visit(f->m, kind, e, name, f->target->cause);
     f->m->structural = true;
     if (!v || v == f->target || !comes_from(v, key))
         return;
@@ -269,15 +273,15 @@ static void visit_dependent(const struct follower *f, enum link_kind kind,
     raise_change(f->m, v, f->target->change, f->target->cause);
 }
 
-static bool uses_rule(const struct fval *v, struct span name)
+bool impact_uses_rule(const struct fval *v, struct span name)
 {
     for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
-        if (uses_rule(&v->items[i], name))
+        if (impact_uses_rule(&v->items[i], name))
             return true;
     for (uint32_t i = 0; v->type == FVAL_OBJECT && i < v->n; i++) {
         const struct fval_member *x = &v->members[i];
         if ((span_is(x->name, "$ref") && span_equal(fval_span(&x->value), name)) ||
-            uses_rule(&x->value, name))
+            impact_uses_rule(&x->value, name))
             return true;
     }
     return false;
@@ -295,7 +299,7 @@ static bool on_referrer(void *context, struct span key)
         const struct fval *rules = rules_of(m, owner, IMPACT_BEFORE);
         for (uint32_t i = 0; rules && i < rules->n; i++) {
             impact_charge(m, rules->members[i].raw.len);
-            if (uses_rule(&rules->members[i].value, f->target->name))
+            if (impact_uses_rule(&rules->members[i].value, f->target->name))
                 visit_dependent(f, kind, f->target->environment, rules->members[i].name, key);
         }
     } else if (!f->exactly) {
@@ -321,7 +325,7 @@ static void follow(struct impact *m, const struct impact_value *v)
         links_for_each_referrer(links, v->kind, false, e->chain[IMPACT_BEFORE][i]->name, v->name,
                                 &m->scratch, on_referrer, &f);
     f.exactly = true;
-    if (v->kind == LINK_CONFIG)
+    if (v->kind == LINK_CONFIG && !e->spring_view_of)
         links_for_each_referrer(links, v->kind, true, e->name, v->name, &m->scratch, on_referrer,
                                 &f);
     arena_reset(&m->scratch);
@@ -335,7 +339,7 @@ static void visit_rules(struct impact *m, struct impact_environment *e,
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
         const struct fval *rules = rules_of(m, level, side);
         for (uint32_t i = 0; rules && i < rules->n; i++) {
-            struct impact_value *v = visit(m, LINK_RULE, e, rules->members[i].name, cause);
+            struct impact_value *v = impact_visit(m, LINK_RULE, e, rules->members[i].name, cause);
             if (v && m->ignore_values && comes_from(v, cause))
                 raise_change(m, v, IMPACT_CHANGED, cause);
         }
@@ -356,7 +360,7 @@ static void visit_level(struct impact *m, enum link_kind kind, struct impact_env
     m->over = m->over || found.more;
     for (size_t i = 0; i < found.n && !m->over; i++) {
         struct impact_value *v =
-            visit(m, kind, e, span_from(kv_key(found.items[i]), all.key.len), cause);
+            impact_visit(m, kind, e, span_from(kv_key(found.items[i]), all.key.len), cause);
         if (v)
             v->lost = v->lost || (v->source[IMPACT_BEFORE].len && !v->source[IMPACT_AFTER].len);
     }
@@ -373,7 +377,7 @@ static void visit_staged(struct impact *m, struct impact_environment *e,
             rollout_split_key(x->key, &environment, &name);
             struct impact_value *v =
                 span_equal(environment, level->name)
-                    ? visit(m, x->flag ? LINK_FLAG : LINK_CONFIG, e, name, cause)
+                    ? impact_visit(m, x->flag ? LINK_FLAG : LINK_CONFIG, e, name, cause)
                     : NULL;
             if (v)
                 raise_change(m, v, IMPACT_CHANGED, cause);
@@ -401,6 +405,9 @@ static void visit_new_chain(struct impact *m, struct impact_environment *e, stru
 static void visit_written(struct impact *m, struct impact_value *v, struct span key, bool deletes,
                           bool direct)
 {
+    if (!v)
+        return;
+    m->structural |= deletes && v->environment->spring_view_of; /* it can expose "default" */
     if (direct) {
         v->direct = true;
         v->cause = key;
@@ -434,16 +441,15 @@ static void visit_op(struct impact *m, const struct kv_op *op, struct span key)
     if (record || kind == LINK_RULE || (deletes ? m->has_records : has_links(kind, op->put.value)))
         m->structural = true;
     for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
-        if (!inherits(m, e, owner))
+        if (!inherits(m, e, owner) || (e->spring_view_of && !record && kind != LINK_CONFIG))
             continue;
         if (record) {
             visit_new_chain(m, e, key);
         } else if (kind == LINK_RULE) {
             visit_rules(m, e, owner, key);
         } else {
-            struct impact_value *v = visit(m, kind, e, name, key);
-            if (v)
-                visit_written(m, v, key, deletes, e == owner);
+            visit_written(m, impact_visit(m, kind, e, name, key), key, deletes,
+                          e->chain[IMPACT_BEFORE][0] == owner);
         }
     }
 }
@@ -473,6 +479,7 @@ void impact_compute(struct impact *m, size_t from, size_t to)
         if (span_starts(key, records))
             environment_of(m, span_from(key, records.len));
     }
+    impact_add_spring_views(m);
     for (size_t i = from; i < to && !m->over; i++) {
         struct span key = written_key(&m->txn->success[i]);
         if (impact_applies_to(key))
@@ -484,6 +491,7 @@ void impact_compute(struct impact *m, size_t from, size_t to)
         v->queued = false;
         follow(m, v);
     }
+    impact_merge_spring_views(m);
     arena_close(&m->scratch);
     map_close(&m->by_name);
     map_close(&m->environments_by_name);

@@ -45,6 +45,8 @@ struct impact_environment {
     bool read; /* a config or flag was looked up in this environment */
     const struct shared_rules *rules[2];
     const struct fval *rule_values[2];
+    struct impact_environment *spring_view_of; /* see impact_spring.c; NULL in the results */
+    bool spring_checked;                       /* it has a Spring view, or needs none */
     struct impact_environment *next;
 };
 
@@ -65,6 +67,7 @@ struct impact_value {
     bool direct;    /* the transaction writes this key in this environment */
     bool dependent; /* affected through a reference, a prerequisite or a shared rule */
     bool lost;      /* true if the change counts as a deletion of this value */
+    bool spring;    /* it changes only for Spring's clients; `source` and `stored` are theirs */
     bool queued;
     struct impact_value *next, *next_queued, *same_hash;
 };
@@ -83,6 +86,7 @@ struct impact {
     /* With ignore_values: the keys that these rollouts change in a new ancestor count as changed,
      * even if they are not stored yet. May be NULL. */
     const struct rollout_set *rollouts;
+    const struct guard *new_guard; /* a guard that is about to be stored, or NULL */
 
     /* The results start here. `values` lists every value examined, including unchanged ones. */
     struct impact_value *values;
@@ -131,8 +135,42 @@ bool impact_find_rule(struct impact *m, struct impact_environment *level, enum i
 struct span impact_value_key(const struct impact_value *v, struct arena *arena);
 /* True if the caller is allowed to read the value. */
 bool impact_is_readable(const struct impact *m, const struct impact_value *v, struct arena *arena);
+/* True if the flag or rule refers to the shared rule directly. */
+bool impact_uses_rule(const struct fval *v, struct span name);
+/* Only during impact_compute: returns the environment, with its chains. */
+struct impact_environment *impact_find_environment(struct impact *m, struct span name);
+/* Only during impact_compute: returns the value, which is compared on its first visit, or NULL
+ * beyond the limits. */
+struct impact_value *impact_visit(struct impact *m, enum link_kind kind,
+                                  struct impact_environment *e, struct span name,
+                                  struct span cause);
+
+/* ---- impact_spring.c: the first and last steps of impact_compute ---- */
+
+void impact_add_spring_views(struct impact *m);
+void impact_merge_spring_views(struct impact *m);
+
+/* ---- staged.c ---- */
+
+/* A config as the clients of some rollouts resolve it, before and after a write. */
+struct staged_config {
+    const struct impact_value *value; /* only its name and environment apply */
+    const struct rollout *rollout;    /* one of these rollouts */
+    enum err err[2];                  /* ERR_NOT_FOUND if the config is missing */
+    struct found read[2];
+};
+typedef void staged_config_callback(void *context, const struct staged_config *x);
+/* Visits the configs that can depend on both the write and a rollout. `all` is the write's impact
+ * with ignore_values and rollouts. The work and the keys read are recorded in `write`. */
+void staged_for_each_config(struct impact *write, struct impact *all, staged_config_callback *visit,
+                            void *context);
+/* Returns a rollout whose new flags use a shared rule that the write removes, or NULL. */
+const struct rollout *staged_find_user_of_removed_rule(struct impact *all, struct arena *scratch);
 
 /* ---- guard.c ---- */
+
+/* True if the guard requires approvals or a rollout, or refuses raw writes. */
+bool guard_restricts_changes(const struct guard *g);
 
 /* Iterates over the guards that cover a value, innermost first. Initialize the first three fields.
  * Yields nothing for a value that the transaction neither writes nor changes. The walk ends early
@@ -203,14 +241,14 @@ const char *draft_explain_missing_admin(const struct change_set *c, const struct
  * applied. It is empty if a limit was exceeded. */
 struct span draft_dependencies_digest(const struct change_set *c, const struct kv *kv,
                                       struct arena *arena);
-/* Writes the JSON array of the environments in which the changes affect a value. If a limit is
- * exceeded, some are missing, which can only make an approval outdated. */
-void draft_write_reached_environments(struct jsonw *w, const struct change_set *c,
-                                      const struct kv *kv, struct arena *arena);
+/* Writes the JSON array of the environments in which the changes affect a value. Its last item
+ * is an object that identifies the values. If a limit is exceeded, some are missing, which can only make an approval outdated. */
+void draft_write_reached(struct jsonw *w, const struct change_set *c, const struct kv *kv,
+                         struct arena *arena);
 /* True if the stored JSON value is an array that contains the name. `list` may be NULL. */
 bool draft_list_contains(const struct jdoc *list, struct span name);
 /* Sets `outdated` in the loaded approvals whose digest differs from the present one, or that were
- * given before the draft reached a guarded environment. Returns true if there are any. `c` must
+ * given before the draft reached a guarded value. Returns true if there are any. `c` must
  * hold the draft's changes. */
 bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *kv,
                                    const struct draft *d, struct arena *arena);
@@ -223,6 +261,11 @@ typedef void staged_reader_callback(void *context, const struct rollout *r, stru
  * possibly more than once. The impact must have ignore_values. Check write->over afterwards. */
 void impact_for_each_staged_reader(struct impact *write, staged_reader_callback *visit,
                                    void *context);
+/* True if a new value of one of write->rollouts can lead to a value that the write affects. */
+bool impact_is_named_by_rollouts(struct impact *write);
+/* Builds the rollout's final write. Returns false for a void rollout that lacks a value. */
+bool staged_load_txn(const struct rollout *r, const struct kv *kv, struct arena *arena,
+                     struct kv_txn *out);
 
 /* ---- guard_raw.c ---- */
 

@@ -49,10 +49,16 @@ static void read_config(struct search *s, const struct impact_value *v, struct a
     for (size_t i = 0; i < v->environment->levels[s->side] && !found; i++)
         found = read_key(s, config_key(arena, v->environment->chain[s->side][i]->name, v->name),
                          &value);
+    struct span environment = v->environment->name, name;
+    if (v->spring) { /* it comes from an environment that is hidden, or is no ancestor */
+        found = v->source[s->side].len && read_key(s, v->source[s->side], &value);
+        if (found)
+            config_split_key(v->source[s->side], &environment, &name);
+    }
     if (!found)
         return;
     s->m->seen = &s->read;
-    (void)impact_resolve(s->m, s->side, v->source[s->side], v->environment->name, &value, arena);
+    (void)impact_resolve(s->m, s->side, v->source[s->side], environment, &value, arena);
     s->m->seen = NULL;
 }
 

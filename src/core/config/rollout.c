@@ -409,8 +409,9 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
     for (const struct change *x = c->items; x < c->items + c->n; x++)
         if (!x->deletes)
             ops[n++] = put_op(staged_key(r->id, false, x->key, arena), x->value, x->type);
-    /* A concurrent write that leads a guarded value to these keys is then validated again. */
-    if (c->world->guards_11 && config_rule_count(kv, KEYS_GUARD, arena))
+    /* A concurrent write that leads a value to these keys is then validated again. */
+    if (c->world->guards_11 &&
+        (config_rule_count(kv, KEYS_GUARD, arena) || config_rule_count(kv, KEYS_SCHEMA, arena)))
         ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);
     CHECK(n <= KV_OPS_MAX && c->n_guards < CHANGE_GUARDS_MAX);
     c->guards[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
@@ -518,7 +519,7 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
                       demands.approvals))
         return check_reached_plans(r, c, kv, arena);
     if (found && draft_mark_outdated_approvals(c, kv, &d, arena))
-        return "its draft now reaches another guarded environment, or a value that it refers to or "
+        return "its draft now reaches another guarded value, or a value that it refers to or "
                "inherits has changed since it was approved: abort it, and have the draft approved "
                "again";
     if (found && !demands.indirect && demands.approvals <= r->plan.approvals)
@@ -534,7 +535,14 @@ static const char *check_may_advance(const struct rollout *r, struct change_set 
         return "the user who started it may no longer write its keys";
     if (!load_values(r, c, kv, arena))
         return "one of its new values is missing";
-    return check_reached_guards(r, c, kv, arena);
+    const char *why = check_reached_guards(r, c, kv, arena);
+    if (why)
+        return why;
+    /* No more clients get values that could not be stored, as under a new schema. */
+    struct change_set *final = items_of(r, c->world, arena);
+    struct kv_txn unused;
+    CHECK(load_values(r, final, kv, arena));
+    return build_final_txn(r, final, kv, arena, &unused);
 }
 
 static const char *add_mixes(const struct rollout *r, const struct rollout_state *next,

@@ -22,7 +22,8 @@ struct surveyor {
     struct lineage *declared; /* the environments that have a record */
     size_t n_declared, visits, bytes, work;
     uint64_t steps;
-    bool over; /* a limit was reached */
+    const struct rollout_view *view; /* set while a rollout's values are checked */
+    bool over;                       /* a limit was reached */
     struct schema_survey *out;
 };
 
@@ -68,7 +69,7 @@ static bool find_violation(struct surveyor *s, struct found value, struct config
 static void survey_value(struct surveyor *s, const struct kv_version *v, struct span environment,
                          struct span key)
 {
-    struct resolving r = { .world = s->world, .kv = s->kv, .arena = &s->scratch };
+    struct resolving r = { .world = s->world, .kv = s->kv, .arena = &s->scratch, .view = s->view };
     struct config_fault f = { .environment = environment, .key = key };
     struct found value = { kv_value(v), v->type };
     s->over = s->over || s->visits++ == SURVEY_VALUES_MAX || s->bytes > SURVEY_BYTES_MAX ||
@@ -125,6 +126,28 @@ static void survey_environment(struct surveyor *s, struct span environment)
         survey_config(s, found.items[i]);
 }
 
+/* Checks the new values of running rollouts, which some clients already have. */
+static void survey_rollouts(struct surveyor *s, const struct rollout_set *running)
+{
+    bool is_prefix = !s->name.len || s->name.data[s->name.len - 1] == '/';
+    struct rollout_view view = { .set = running, .kv = s->kv };
+    s->view = &view;
+    for (size_t i = 0; i < running->n; i++) {
+        const struct rollout_plan *p = &running->items[i]->plan;
+        view.in = UINT64_C(1) << i;
+        for (const struct rollout_change *x = p->changes; x < p->changes + p->n_changes; x++) {
+            const struct kv_version *v = rollout_select_version(&view, x->key, NULL);
+            struct span environment, key;
+            rollout_split_key(arena_copy(s->arena, x->key), &environment, &key);
+            if (v && !x->flag &&
+                (is_prefix ? span_starts(key, s->name) : span_equal(key, s->name)) &&
+                may_read(s, &(struct kv_range){ .key = x->key }))
+                survey_value(s, v, environment, key);
+        }
+    }
+    s->view = NULL;
+}
+
 static void load_declared(struct surveyor *s)
 {
     struct kv_range all = environment_records_range(s->arena);
@@ -152,6 +175,8 @@ void schema_survey(const struct config_callbacks *world, const struct kv *kv, st
         return;
     arena_open(&s.scratch, arena->alloc);
     load_declared(&s);
+    if (world->rollouts)
+        survey_rollouts(&s, rollout_active_set(world->rollouts));
     for (int i = 0; !s.over && environment_iterate_names(kv, &from, arena, &environment); i++) {
         s.over = i == ENVIRONMENTS_MAX;
         if (!s.over)

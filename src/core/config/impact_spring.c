@@ -1,0 +1,215 @@
+/* Adds the guarded values that a transaction changes only for clients of Spring Cloud Config.
+ *
+ * These clients read more than their environment inherits:
+ * - An environment without a record gets the configs of "default". During the computation, such an
+ *   environment has a second impact_environment, its Spring view, with "default" as its parent.
+ * - An override does not hide a JSON object: the client keeps the fields that the override lacks. */
+#include "core/config/impact.h"
+
+#define BASE SPAN("default")
+
+/* ---- environments without a record ---- */
+
+static bool is_declared(struct impact *m, enum impact_side side, struct span name)
+{
+    struct found record;
+    bool written;
+    return config_lookup_after_txn(m->kv, side == IMPACT_AFTER ? m->txn : NULL, NULL,
+                                   environment_key(&m->scratch, name), 0, &written, &record);
+}
+
+static void add_view(struct impact *m, struct span name)
+{
+    impact_charge(m, IMPACT_LOOKUP_COST);
+    struct impact_environment *real = impact_find_environment(m, name);
+    if (real->spring_checked || span_equal(name, BASE))
+        return;
+    real->spring_checked = true;
+    bool declared[] = { is_declared(m, IMPACT_BEFORE, name), is_declared(m, IMPACT_AFTER, name) };
+    if (declared[IMPACT_BEFORE] && declared[IMPACT_AFTER])
+        return;
+    struct impact_environment *view = ARENA_NEW(m->arena, struct impact_environment);
+    *view = *real;
+    view->spring_view_of = real;
+    for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
+        if (!declared[side])
+            view->chain[side][view->levels[side]++] = impact_find_environment(m, BASE);
+    view->next = m->environments;
+    m->environments = view;
+}
+
+static void add_views_of(struct impact *m, const struct guard *g)
+{
+    if (!g->environments || !guard_restricts_changes(g))
+        return;
+    for (uint32_t i = 0; i < g->environments->n && !m->over; i++)
+        add_view(m, g->environments->items[i].text);
+}
+
+static void ignore_error(void *context, struct span pointer, const char *why)
+{
+    (void)context, (void)pointer, (void)why;
+}
+
+static bool on_guard(void *context, struct span key, const struct kv_version *stored)
+{
+    struct impact *m = context;
+    struct guard g;
+    if (!span_starts(key, keys_prefix(KEYS_GUARD)))
+        return false;
+    if (guard_read(kv_value(stored), &m->scratch, &g, ignore_error, NULL))
+        add_views_of(m, &g);
+    arena_reset(&m->scratch);
+    return !m->over;
+}
+
+void impact_add_spring_views(struct impact *m)
+{
+    kv_scan(m->kv, keys_prefix(KEYS_GUARD), 0, on_guard, m);
+    if (m->new_guard)
+        add_views_of(m, m->new_guard);
+}
+
+/* Spring serves only keys of the form APPLICATION/PROPERTY. */
+static bool is_changed_property(const struct impact_value *v)
+{
+    return v->kind == LINK_CONFIG && v->change && !v->spring && v->name.len &&
+           memchr(v->name.data, '/', v->name.len);
+}
+
+/* Makes the change of `from` a change of `v`, if a guard covers that. */
+static void mark_changed(struct impact *m, struct impact_value *v, const struct impact_value *from)
+{
+    struct impact_value unchanged = *v;
+    struct guard_walk w = { .impact = m, .value = v, .arena = &m->scratch };
+    v->spring = true;
+    v->change = IMPACT_CHANGED;
+    v->cause = from->cause;
+    v->dependent = from->dependent;
+    memcpy(v->source, from->source, sizeof(v->source));
+    memcpy(v->stored, from->stored, sizeof(v->stored));
+    if (!m->new_guard && !guard_walk_next(&w))
+        *v = unchanged;
+}
+
+/* ---- overridden objects ---- */
+
+static const struct jdoc *field_of(const struct jdoc *object, struct span name)
+{
+    return jdoc_is(object, JDOC_OBJECT) ? jdoc_member(object, name) : NULL;
+}
+
+/* True if `a` has a property that `override` does not hide, and that `b` lacks or sets to another
+ * value. `b` and `override` may be NULL. A list is hidden as a whole. */
+static bool exposes_difference(const struct jdoc *a, const struct jdoc *b,
+                               const struct jdoc *override)
+{
+    if (a->type == JDOC_OBJECT && a->n) {
+        for (const struct jdoc *x = a->items; x < a->items + a->n; x++)
+            if (exposes_difference(x, field_of(b, x->name), field_of(override, x->name)))
+                return true;
+        return false;
+    }
+    if (override)
+        return false;
+    if (!b || a->type != b->type)
+        return true;
+    if (a->type < JDOC_ARRAY)
+        return a->truth != b->truth || !span_equal(a->text, b->text);
+    for (uint32_t i = 0; a->n == b->n && i < a->n; i++)
+        if (exposes_difference(&a->items[i], &b->items[i], NULL))
+            return true;
+    return a->n != b->n;
+}
+
+/* Returns the resolved value, or a JSON null if it is not JSON. */
+static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
+                                enum impact_side side)
+{
+    static const struct jdoc none = { .type = JDOC_NULL };
+    struct found value = v->stored[side];
+    struct jdoc_fault fault;
+    struct jdoc *tree;
+    if (!v->source[side].len || value.type != KV_JSON)
+        return &none;
+    if (!impact_resolve(m, side, v->source[side], v->environment->name, &value, &m->scratch))
+        value = v->stored[side];
+    impact_charge(m, 8 * value.value.len);
+    return jdoc_read(value.value, &m->scratch, &tree, &fault) == ERR_OK ? tree : &none;
+}
+
+static bool shows_through(struct impact *m, const struct impact_value *hidden,
+                          const struct impact_value *override)
+{
+    const struct jdoc *before = parse(m, hidden, IMPACT_BEFORE);
+    const struct jdoc *after = parse(m, hidden, IMPACT_AFTER);
+    const struct jdoc *own = parse(m, override, IMPACT_AFTER);
+    m->structural = true; /* the result depends on the override's value */
+    return exposes_difference(before, m->ignore_values ? NULL : after, own) ||
+           exposes_difference(after, before, own);
+}
+
+static bool has_ancestor(const struct impact_environment *e,
+                         const struct impact_environment *ancestor)
+{
+    for (size_t i = 1; i < e->levels[IMPACT_AFTER]; i++)
+        if (e->chain[IMPACT_AFTER][i] == ancestor)
+            return true;
+    return false;
+}
+
+/* The client requests "default" separately. Of other ancestors, the server sends an overridden
+ * object only if its key is "APPLICATION/". */
+static void visit_overrides(struct impact *m, const struct impact_value *hidden)
+{
+    if ((hidden->stored[IMPACT_BEFORE].type != KV_JSON &&
+         hidden->stored[IMPACT_AFTER].type != KV_JSON) ||
+        (!span_equal(hidden->environment->name, BASE) &&
+         hidden->name.data[hidden->name.len - 1] != '/'))
+        return;
+    for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
+        if (!has_ancestor(e, hidden->environment))
+            continue;
+        struct impact_value *v =
+            impact_visit(m, LINK_CONFIG, e->chain[IMPACT_AFTER][0], hidden->name, hidden->cause);
+        if (!v || v->change || v->direct)
+            continue;
+        struct impact_value override = *v;
+        mark_changed(m, v, hidden);
+        if (v->spring && !shows_through(m, hidden, &override))
+            *v = override;
+        arena_reset(&m->scratch);
+    }
+}
+
+/* ---- results ---- */
+
+static void remove_views(struct impact *m)
+{
+    for (struct impact_value **v = &m->values; *v;)
+        if ((*v)->environment->spring_view_of)
+            *v = (*v)->next;
+        else
+            v = &(*v)->next;
+    for (struct impact_environment **e = &m->environments; *e;)
+        if ((*e)->spring_view_of)
+            *e = (*e)->next;
+        else
+            e = &(*e)->next;
+}
+
+void impact_merge_spring_views(struct impact *m)
+{
+    for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
+        struct impact_environment *real = v->environment->spring_view_of;
+        if (!is_changed_property(v))
+            continue;
+        struct impact_value *own = real ? impact_visit(m, v->kind, real, v->name, v->cause) : NULL;
+        if (own && !own->change && !own->direct)
+            mark_changed(m, own, v);
+        if (!real)
+            visit_overrides(m, v);
+    }
+    remove_views(m);
+    m->guard_cache = NULL; /* the callers' walks must not see these guards as repeated */
+}

@@ -1,0 +1,152 @@
+/* Finds the values that a write changes for the clients of running rollouts.
+ *
+ * A client can be in any subset of the rollouts. A config is resolved once for each subset of those
+ * rollouts whose keys it reads, so unrelated rollouts add no combinations. */
+#include "core/config/impact.h"
+#include "core/flagset/flagset.h"
+
+struct search {
+    struct impact *write;
+    const struct rollout_set *rollouts;
+    staged_config_callback *visit;
+    void *context;
+    struct arena scratch;
+    uint64_t touched; /* the rollouts whose keys were looked up, one bit each */
+};
+
+static void on_lookup(void *context, struct span key)
+{
+    struct search *s = context;
+    impact_charge(s->write, IMPACT_LOOKUP_COST);
+    for (size_t i = 0; i < s->rollouts->n; i++)
+        if (rollout_plan_find_change(&s->rollouts->items[i]->plan, key))
+            s->touched |= UINT64_C(1) << i;
+}
+
+/* Resolves a config for a client of the rollouts `in`. Returns ERR_NOT_FOUND if it is missing. */
+static enum err read_config(struct search *s, const struct impact_value *v, enum impact_side side,
+                            uint64_t in, struct found *out)
+{
+    struct impact *m = s->write;
+    struct config_callbacks anybody = { .provides = m->world->provides,
+                                        .context = m->world->context };
+    struct rollout_view view = { .set = s->rollouts, .kv = m->kv, .in = in };
+    struct resolving r = { .world = &anybody,
+                           .kv = m->kv,
+                           .arena = &s->scratch,
+                           .txn = side == IMPACT_AFTER ? m->txn : NULL,
+                           .seen = in ? m->seen : NULL,
+                           .view = &view,
+                           .on_lookup = on_lookup,
+                           .on_lookup_context = s };
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    size_t levels = environment_chain_after(m->kv, r.txn, v->environment->name, 0, r.arena, chain);
+    for (size_t i = 0; i < levels; i++) {
+        struct span key = config_key(r.arena, chain[i], v->name);
+        const struct kv_version *stored = kv_get(m->kv, key, 0);
+        const struct kv_version *served = rollout_select_version(&view, key, stored);
+        bool written;
+        bool found = config_lookup_after_txn(m->kv, r.txn, r.seen, key, 0, &written, out);
+        on_lookup(s, key);
+        if (served == stored ? !found : !served)
+            continue;
+        if (served != stored)
+            *out = (struct found){ kv_value(served), served->type };
+        enum err e = resolve(&r, key, v->environment->name, out->value, out->type, &out->value);
+        impact_charge(m, resolve_reset_limits(&r));
+        return e;
+    }
+    return ERR_NOT_FOUND;
+}
+
+/* Visits the subset `in`, and its extensions by rollouts that are not in `decided`. */
+static void visit_subsets(struct search *s, const struct impact_value *v, uint64_t in,
+                          uint64_t decided)
+{
+    struct staged_config x = { .value = v };
+    s->touched = 0;
+    x.err[IMPACT_AFTER] = read_config(s, v, IMPACT_AFTER, in, &x.read[IMPACT_AFTER]);
+    uint64_t open = s->touched & ~decided;
+    if (in) {
+        x.rollout = s->rollouts->items[__builtin_ctzll(in)];
+        x.err[IMPACT_BEFORE] = read_config(s, v, IMPACT_BEFORE, in, &x.read[IMPACT_BEFORE]);
+        s->write->structural = true; /* the result depends on the other keys that were read */
+        s->visit(s->context, &x);
+    }
+    arena_reset(&s->scratch);
+    for (; open && !s->write->over; open &= open - 1) {
+        uint64_t bit = UINT64_C(1) << __builtin_ctzll(open);
+        decided |= bit;
+        visit_subsets(s, v, in | bit, decided);
+    }
+}
+
+static void visit_values(struct search *s, const struct impact *m)
+{
+    s->write->over |= m->over;
+    for (const struct impact_value *v = m->values; v && !s->write->over; v = v->next)
+        if (v->kind == LINK_CONFIG && !v->spring)
+            visit_subsets(s, v, 0, 0);
+}
+
+void staged_for_each_config(struct impact *write, struct impact *all, staged_config_callback *visit,
+                            void *context)
+{
+    struct search s = {
+        .write = write, .rollouts = all->rollouts, .visit = visit, .context = context
+    };
+    struct arena arena;
+    arena_open(&s.scratch, write->arena->alloc);
+    arena_open(&arena, write->arena->alloc);
+    visit_values(&s, all);
+    /* The index of references lacks those in staged values, so `all` can miss their readers. */
+    bool more = impact_is_named_by_rollouts(all);
+    for (size_t i = 0; more && i < s.rollouts->n && !write->over; i++) {
+        struct kv_txn txn;
+        struct impact m = {
+            .world = all->world, .kv = all->kv, .txn = &txn, .arena = &arena, .ignore_values = true
+        };
+        if (staged_load_txn(s.rollouts->items[i], m.kv, &arena, &txn))
+            impact_compute(&m, 0, txn.n_success);
+        impact_charge(write, m.work);
+        visit_values(&s, &m);
+        arena_reset(&arena);
+    }
+    arena_close(&arena);
+    arena_close(&s.scratch);
+}
+
+static bool rollout_uses_rule(struct impact *m, const struct rollout *r,
+                              const struct impact_value *rule, struct arena *scratch)
+{
+    struct kv_txn txn;
+    struct span flags = flagset_key(scratch, rule->environment->name, SPAN_NONE);
+    impact_charge(m, r->plan.n_changes * IMPACT_LOOKUP_COST);
+    if (!staged_load_txn(r, m->kv, scratch, &txn))
+        return false;
+    for (const struct kv_op *op = txn.success; op < txn.success + txn.n_success; op++) {
+        struct fval flag;
+        char why[FLAG_WHY_MAX];
+        if (op->type != KV_OP_PUT || !span_starts(op->put.key, flags))
+            continue;
+        impact_charge(m, IMPACT_COMPILE_COST * op->put.value.len);
+        if (fval_read(op->put.value, scratch, &flag, why) == ERR_OK &&
+            impact_uses_rule(&flag, rule->name))
+            return true;
+    }
+    return false;
+}
+
+const struct rollout *staged_find_user_of_removed_rule(struct impact *all, struct arena *scratch)
+{
+    for (const struct impact_value *v = all->values; v; v = v->next) {
+        if (v->kind != LINK_RULE || v->source[IMPACT_AFTER].len)
+            continue;
+        for (size_t i = 0; i < all->rollouts->n && !all->over; i++) {
+            if (rollout_uses_rule(all, all->rollouts->items[i], v, scratch))
+                return all->rollouts->items[i];
+            arena_reset(scratch);
+        }
+    }
+    return NULL;
+}
