@@ -242,7 +242,8 @@ const char *draft_explain_missing_admin(const struct change_set *c, const struct
 struct span draft_dependencies_digest(const struct change_set *c, const struct kv *kv,
                                       struct arena *arena);
 /* Writes the JSON array of the environments in which the changes affect a value. Its last item
- * is an object that identifies the values. If a limit is exceeded, some are missing, which can only make an approval outdated. */
+ * is an object that identifies the values. If a limit is exceeded, some are missing, which
+ * can only make an approval outdated. */
 void draft_write_reached(struct jsonw *w, const struct change_set *c, const struct kv *kv,
                          struct arena *arena);
 /* True if the stored JSON value is an array that contains the name. `list` may be NULL. */

@@ -3,7 +3,7 @@
  * These clients read more than their environment inherits:
  * - An environment without a record gets the configs of "default". During the computation, such an
  *   environment has a second impact_environment, its Spring view, with "default" as its parent.
- * - An override does not hide a JSON object: the client keeps the fields that the override lacks. */
+ * - An override does not hide a JSON object: the client keeps fields that the override lacks. */
 #include "core/config/impact.h"
 
 #define BASE SPAN("default")

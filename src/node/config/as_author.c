@@ -1,7 +1,6 @@
 /* Permission checks for work that the leader does in the background on behalf of a user, such as
  * publishing a scheduled draft or continuing a large import. They use that user's current
  * permissions. */
-#include "node/call/hooks.h"
 #include "node/config/config_int.h"
 #include "node/identity/identity.h"
 
