@@ -35,6 +35,11 @@ SEALED = ("runbooks/sealed.md", "A member is sealed")
 EXPIRED_CA = ("runbooks/expired-ca.md", "It has expired")
 LOST_CLUSTER = ("runbooks/lost-cluster.md", "Steps")
 LOST_PASSWORD = ("runbooks/root-password.md", "Steps")
+LOST_PASSWORD_BY_HAND = ("runbooks/root-password.md", "In a cluster that was set up by hand")
+SEALED_AND_EXPIRED = ("runbooks/sealed.md", "If its certificate has expired")
+CORRUPT = ("runbooks/corruption.md", "Replace it")
+REGION_AWAY = ("runbooks/lost-region.md", "If it will come back")
+REGION_GONE = ("runbooks/lost-region.md", "If it is gone for good")
 BACKUPS = ("operate/backup.md", "Take a backup")
 
 SECONDS = 120
@@ -66,6 +71,10 @@ class Production(unittest.TestCase):
                 "https://host3:2379/health" % ca)
         self.recover_password(three)
         self.add_region(three, (two, one, three), abroad, four)
+        self.remove_member(two, survivors=(three, one))
+        self.lose_region(abroad, lost=(one, three))
+        self.unseal_without_verification(abroad)
+        self.recover_password_by_hand(two)
         self.assertEqual(self.not_run, set())
 
     # ---- the steps ----
@@ -176,6 +185,49 @@ class Production(unittest.TestCase):
         self.wait(lambda: "8080" in second.run("confman config get app/port", None).stdout,
                   "a write reaches the new region")
         self.assert_healthy(host, *members)
+
+    def remove_member(self, corrupt, survivors):
+        corrupt.stop()
+        self.await_voters(survivors[0], *survivors)
+        self.follow(survivors[0], manual.commands(*CORRUPT, "remove"))
+        self.assertCountEqual([m["name"] for m in self.ask(survivors[0], "member list")["members"]],
+                              [host.name for host in survivors])
+
+    def lose_region(self, host, lost):
+        for other in lost:
+            other.stop(signal.SIGKILL)
+        self.follow(host, manual.commands(*REGION_AWAY, "--force"))
+        host.run("confman config set app/port 8081")
+        self.follow(host, manual.commands(*REGION_GONE, "--force"))
+        self.assertEqual([r["name"] for r in self.ask(host, "region status")["regions"]], ["us"])
+        self.assert_has_secret(host)
+
+    def unseal_without_verification(self, host):
+        shares = self.ask(host, "seal migrate shamir --shares 2 --threshold 2")["keys"]
+        host.run("confman seal seal")
+        self.assertTrue(self.ask(host, "seal status")["sealed"])
+        unseal, = manual.commands(*SEALED_AND_EXPIRED, "unseal")
+        for share in shares:    # The pipe stands in for the terminal.
+            host.run("echo %s | %s --share-file -" % (share, unseal))
+        self.not_run.discard(unseal)
+        self.assertFalse(self.ask(host, "seal status")["sealed"])
+
+    def recover_password_by_hand(self, host):
+        host.run("rm -r .config/confman")   # A server that is set up by hand has no context.
+        options = "--data-dir by-hand --listen 127.0.0.1:2379"
+        host.start("confman server " + options)
+        host.run("echo lost | confman user add root --new-password-file - && "
+                 "confman user grant-role root root && confman auth enable")
+        host.stop()
+        self.follow(host, manual.commands(*LOST_PASSWORD_BY_HAND, "openssl"))
+        server, passwd = manual.commands(*LOST_PASSWORD_BY_HAND, "passwd")
+        host.start(server.replace("...", options))
+        host.run("echo found | %s --new-password-file -" % passwd)
+        self.not_run -= {server, passwd}
+        host.stop()
+        host.start("confman server " + options)
+        host.run("confman user list --user root:lost", status=1)
+        host.run("confman user list --user root:found")
 
     # ---- commands from the manual ----
 

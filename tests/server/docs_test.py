@@ -47,7 +47,8 @@ SERVERS = {
     "consul.md": ["--listen-consul", "127.0.0.1:8500"],
 }
 RUN_HERE = ("sh", "sh refused", "sh streams")
-TUTORIALS = ("README.md", "docs/start/start.md", "docs/start/production.md", "docs/runbooks/")
+TUTORIALS = ("README.md", "docs/start/start.md", "docs/start/production.md",
+             "docs/start/install.md", "docs/start/sdks.md", "docs/runbooks/")
 BLOCK_SECONDS = 120
 CONSUL = "127.0.0.1:8500"
 FENCE = re.compile(r"^```(.*?)\n(.*?)^```$", re.M | re.S)
