@@ -137,6 +137,8 @@ class SearchTest(unittest.TestCase):
         self.assertEqual((big["instances"], len(big["tags"]), big["more_tags"]), (80, 16, True))
         self.assertEqual(small["instances"], 1)
         self.assertEqual(self.names(q="own-79."), ["service default/big"])
+        found, = self.items(q="own-79.")
+        self.assertEqual((found["tags"][15:], found["more_tags"]), (["own-79."], True))
 
     def test_a_caller_sees_only_what_it_may_read(self):
         self.fill()

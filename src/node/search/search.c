@@ -251,13 +251,16 @@ static void add_service_tag(struct search *s, struct span tag)
 {
     struct search_item *item = &s->service;
     struct span shown = utf8_truncate(tag, SEARCH_FIELD_MAX);
-    s->service_matches = s->service_matches || contains(s, tag);
+    bool first_match = !s->service_matches && contains(s, tag);
+    s->service_matches = s->service_matches || first_match;
     s->budget--;
     for (size_t i = 0; i < item->n_tags; i++)
         if (span_equal(item->tags[i], shown))
             return;
     item->more_tags = item->n_tags == SEARCH_TAGS_MAX;
-    if (!item->more_tags) {
+    if (item->more_tags && first_match)
+        item->n_tags--; /* make room for the tag by which the service was found */
+    if (item->n_tags < SEARCH_TAGS_MAX) {
         item->tags[item->n_tags] = keep(s->tag_bytes[item->n_tags], tag);
         item->n_tags++;
     }
