@@ -43,6 +43,7 @@ static struct agent_entry *new_entry(struct agent *a)
     arena_open_small(&e->arena, &cli_heap);
     buf_open(&e->output, &cli_heap);
     buf_open(&e->reporter, &cli_heap);
+    buf_open(&e->kept_tags, &cli_heap);
     VEC_PUSH(&a->entries, &cli_heap, e);
     sync_wake(a);
     return e;
@@ -60,6 +61,7 @@ void entry_free(struct agent_entry *e)
     arena_close(&e->arena);
     buf_close(&e->output);
     buf_close(&e->reporter);
+    buf_close(&e->kept_tags);
     mem_free(&cli_heap, e, sizeof(*e));
 }
 

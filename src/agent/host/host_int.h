@@ -161,7 +161,7 @@ struct agent_entry {
     bool refused;    /* A member has refused it since the last comparison. */
     bool complained; /* The refusal is logged. */
     int64_t sent_ms;
-    uint64_t listed; /* of a service: the hash of how the cluster listed it; 0 if not yet */
+    struct buf kept_tags; /* of a service that is being repaired: its overridden tags, as JSON */
     /* A service that the agent's token has not `seen` in the last comparison may be lost, or
      * hidden from that token. It is read with its own token, and then its checks are. */
     enum { LIST_NOTHING, LIST_SERVICE, LIST_CHECKS } list_due;
@@ -215,6 +215,16 @@ void maintenance_settle_services(struct agent *a, const struct jdoc *services);
 /* Takes the answer to agent/checks with the service's own token. */
 void maintenance_compare_service(struct agent *a, struct span service_id,
                                  const struct jdoc *checks);
+
+/* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
+
+/* Marks the service as unsent if it differs. */
+void drift_compare_service(struct agent_entry *e, const struct jdoc *listed);
+/* Returns the definition with the tags that a repair keeps. It may point into sync.arena. */
+struct consul_definition drift_service_to_send(const struct agent_entry *e);
+bool drift_check_differs(const struct agent_entry *e, const struct jdoc *listed);
+/* Takes the node's body for catalog/register, and the answer to agent/self. */
+bool drift_node_meta_differs(struct agent *a, struct span registration, const struct jdoc *self);
 
 /* ---- check.c ---- */
 

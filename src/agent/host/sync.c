@@ -93,6 +93,31 @@ struct span sync_status_body(struct agent *a, enum catalog_status status, struct
     return end_body(a, w);
 }
 
+static struct span node_body(struct agent *a, bool whole)
+{
+    const struct option_list *meta = option_list(a->options, "node-meta");
+    struct jsonw *w = begin_body(a);
+    jsonw_put_text(w, "Node", a->node);
+    if (!whole)
+        return end_body(a, w);
+    jsonw_put_string(w, "Address", a->address);
+    bool ipv6 = strchr(a->address, ':') != NULL;
+    jsonw_put_object(w, "TaggedAddresses");
+    jsonw_put_string(w, "lan", a->address);
+    jsonw_put_string(w, ipv6 ? "lan_ipv6" : "lan_ipv4", a->address);
+    jsonw_put_string(w, "wan", a->address);
+    jsonw_put_string(w, ipv6 ? "wan_ipv6" : "wan_ipv4", a->address);
+    jsonw_object_end(w);
+    jsonw_put_object(w, "NodeMeta");
+    for (int i = 0; i < meta->n; i++) {
+        size_t len = strcspn(meta->items[i], "=");
+        jsonw_key(w, span_of(meta->items[i], len));
+        jsonw_text(w, span_text(meta->items[i] + len + 1));
+    }
+    jsonw_object_end(w);
+    return end_body(a, w);
+}
+
 static const char *reason_of(struct agent *a, const struct exchange *x,
                              const struct http1_response *r)
 {
@@ -208,6 +233,8 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
     a->sync.node_unsent = a->sync.node_unsent || !alive;
     if (!alive)
         a->sync.old_address = hash_bytes(address, 0);
+    if (same && drift_node_meta_differs(a, node_body(a, true), self))
+        a->sync.record_unsent = true;
     if (same || !alive)
         return NULL;
     /* A node that was registered without a quorum has no address yet, or still its old one. */
@@ -251,18 +278,9 @@ static const char *lock_node(struct agent *a, const struct jdoc *members)
            "--node-name";
 }
 
-static void compare_service(struct agent_entry *e, const struct jdoc *listed)
-{
-    uint64_t hash = listed ? hash_bytes(jdoc_serialize(listed, &e->agent->sync.arena), 0) | 1 : 0;
-    e->unsent =
-        e->unsent || !listed || (e->listed && e->listed != hash && !e->is.service.tag_override);
-    e->listed = hash;
-}
-
 static void compare_check(struct agent_entry *e, const struct jdoc *listed)
 {
-    e->unsent =
-        e->unsent || !listed || !span_equal(jdoc_get_text(listed, "ServiceID"), e->is.service_id);
+    e->unsent = e->unsent || drift_check_differs(e, listed);
     e->status_unsent = e->status_unsent ||
                        loop_now_ms(e->agent->loop) - e->sent_ms > STATUS_REPEAT_MS ||
                        !span_is(jdoc_get_text(listed, "Status"), catalog_status_text(e->status)) ||
@@ -301,7 +319,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
             continue;
         const struct jdoc *listed = jdoc_member(list, e->is.id);
         if (!defer_comparison(e, listed))
-            (services ? compare_service : compare_check)(e, listed);
+            (services ? drift_compare_service : compare_check)(e, listed);
     }
     for (uint32_t i = 0; i < list->n; i++)
         if (services)
@@ -392,31 +410,6 @@ static void on_step(struct exchange *x, const struct http1_response *r)
                                      (int64_t)(loop_random() % 256) * a->compare_ms / 1024);
     }
     sync_wake(a);
-}
-
-static struct span node_body(struct agent *a, bool whole)
-{
-    const struct option_list *meta = option_list(a->options, "node-meta");
-    struct jsonw *w = begin_body(a);
-    jsonw_put_text(w, "Node", a->node);
-    if (!whole)
-        return end_body(a, w);
-    jsonw_put_string(w, "Address", a->address);
-    bool ipv6 = strchr(a->address, ':') != NULL;
-    jsonw_put_object(w, "TaggedAddresses");
-    jsonw_put_string(w, "lan", a->address);
-    jsonw_put_string(w, ipv6 ? "lan_ipv6" : "lan_ipv4", a->address);
-    jsonw_put_string(w, "wan", a->address);
-    jsonw_put_string(w, ipv6 ? "wan_ipv6" : "wan_ipv4", a->address);
-    jsonw_object_end(w);
-    jsonw_put_object(w, "NodeMeta");
-    for (int i = 0; i < meta->n; i++) {
-        size_t len = strcspn(meta->items[i], "=");
-        jsonw_key(w, span_of(meta->items[i], len));
-        jsonw_text(w, span_text(meta->items[i] + len + 1));
-    }
-    jsonw_object_end(w);
-    return end_body(a, w);
 }
 
 static void send_step(struct agent *a)
@@ -513,7 +506,7 @@ static void on_service_listed(struct exchange *x, const struct http1_response *r
     if (!e)
         return;
     if (listed) {
-        compare_service(e, listed);
+        drift_compare_service(e, listed);
         e->list_due = LIST_CHECKS;
         if (!a->sync.warned)
             AGENT_LOG("the agent's token cannot read service \"%.*s\", so services that are no "
@@ -583,9 +576,9 @@ static struct span definition_body(struct agent_entry *e)
         e->status_unsent = true;
         return arena_take(&a->sync.arena, &b);
     }
-    e->listed = 0;
+    struct consul_definition service = drift_service_to_send(e);
     jsonw_object(&w);
-    consul_write_service_fields(&w, &e->is, span_text(a->address));
+    consul_write_service_fields(&w, &service, span_text(a->address));
     jsonw_put_array(&w, "Checks");
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_entry *check = a->entries.items[i];

@@ -1,0 +1,87 @@
+/* Finds where the catalog's copy of a service, a check or the node differs from the agent's
+ * definition, as it can after a restore from a backup or a write to catalog/register. */
+#include "agent/host/host_int.h"
+#include "wire/jdoc/jdoc.h"
+
+/* Returns NULL if the text is not JSON. */
+static const struct jdoc *parse(struct agent *a, struct span text)
+{
+    struct jdoc_fault fault;
+    struct jdoc *doc;
+    return jdoc_read_large(text, &a->sync.arena, &doc, &fault) == ERR_OK ? doc : NULL;
+}
+
+/* NULL stands for an absent field. */
+static bool differs(const struct jdoc *one, const struct jdoc *other)
+{
+    uint64_t steps = 0;
+    return one && other ? jdoc_compare(one, other, &steps, UINT64_MAX) != 0 : one != other;
+}
+
+/* Returns the service as a member would list it, with its defaults filled in. */
+static const struct jdoc *expected_service(const struct agent_entry *e)
+{
+    struct agent *a = e->agent;
+    struct consul_host_item item = { .is = &e->is, .visible = true };
+    struct consul_host host = { a->node, span_text(a->address), a->datacenter, &item, 1 };
+    struct consul_call call = { .op = CONSUL_AGENT_SERVICE,
+                                .name_space = SPAN(CATALOG_NS),
+                                .name = e->is.id };
+    struct http_answer answer;
+    struct buf body;
+    buf_open(&body, &cli_heap);
+    consul_write_host_response(&call, &host, &body, &a->sync.arena, &answer);
+    return parse(a, arena_take(&a->sync.arena, &body));
+}
+
+static bool service_differs(const struct agent_entry *e, const struct jdoc *listed)
+{
+    static const char *const fields[] = {
+        "Service", "Kind",    "Address",         "Port",
+        "Meta",    "Weights", "TaggedAddresses", "EnableTagOverride"
+    };
+    const struct jdoc *expected = expected_service(e);
+    for (size_t i = 0; i < sizeof(fields) / sizeof(*fields); i++)
+        if (differs(jdoc_get(expected, fields[i]), jdoc_get(listed, fields[i])))
+            return true;
+    return !e->is.service.tag_override &&
+           differs(jdoc_get(expected, "Tags"), jdoc_get(listed, "Tags"));
+}
+
+void drift_compare_service(struct agent_entry *e, const struct jdoc *listed)
+{
+    const struct jdoc *tags = jdoc_get_typed(listed, "Tags", JDOC_ARRAY);
+    /* A new definition resets overridden tags, but a repair does not. */
+    bool is_new = e->unsent && !e->kept_tags.len;
+    e->unsent = e->unsent || !listed || service_differs(e, listed);
+    buf_reset(&e->kept_tags);
+    if (e->unsent && !is_new && tags && e->is.service.tag_override)
+        buf_span(&e->kept_tags, jdoc_serialize(tags, &e->agent->sync.arena));
+}
+
+struct consul_definition drift_service_to_send(const struct agent_entry *e)
+{
+    struct consul_definition d = e->is;
+    const struct jdoc *tags = e->kept_tags.len ? parse(e->agent, buf_all(&e->kept_tags)) : NULL;
+    if (!tags)
+        return d;
+    struct span *texts = ARENA_ARRAY(&e->agent->sync.arena, struct span, tags->n + 1);
+    for (uint32_t i = 0; i < tags->n; i++)
+        texts[i] = tags->items[i].text;
+    d.service.tags = texts;
+    d.service.n_tags = tags->n;
+    return d;
+}
+
+bool drift_check_differs(const struct agent_entry *e, const struct jdoc *listed)
+{
+    return !listed || !span_equal(jdoc_get_text(listed, "ServiceID"), e->is.service_id) ||
+           !span_equal(jdoc_get_text(listed, "Name"), e->is.check.name) ||
+           !span_equal(jdoc_get_text(listed, "Notes"), e->is.check.notes) ||
+           !span_equal(jdoc_get_text(listed, "Type"), e->is.check.type);
+}
+
+bool drift_node_meta_differs(struct agent *a, struct span registration, const struct jdoc *self)
+{
+    return differs(jdoc_get(parse(a, registration), "NodeMeta"), jdoc_get(self, "Meta"));
+}

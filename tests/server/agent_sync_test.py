@@ -1,0 +1,101 @@
+"""`confman agent` repairs the catalog's copy of its definitions."""
+import http.client
+import http.server
+import shutil
+import threading
+
+from lib.agent import Agent
+from lib.discovery import SECONDS, DiscoveryTest
+from lib.node import wait_until
+
+
+class Recorder(http.server.BaseHTTPRequestHandler):
+    """A proxy to a member that records the paths of requests."""
+
+    def do_GET(self):
+        self.server.paths.append(self.path)
+        member = http.client.HTTPConnection("127.0.0.1", self.server.member_port, timeout=SECONDS)
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        member.request(self.command, self.path, body, self.headers)
+        response = member.getresponse()
+        self.send_response_only(response.status)
+        for header in response.getheaders():
+            self.send_header(*header)
+        self.end_headers()
+        self.wfile.write(response.read())
+        member.close()
+
+    do_PUT = do_GET
+
+
+class DriftTest(DiscoveryTest):
+    def agent(self, *args):
+        agent = Agent("127.0.0.1:%d" % self.node.consul_port, args=["--sync-interval", "1s", *args])
+        self.addCleanup(agent.close)
+        return agent.start()
+
+    def instance(self, name="web"):
+        return self.must("GET", "health/service/" + name)[0]
+
+    def overwrite(self, **fields):
+        self.must("PUT", "catalog/register", {"Node": "host-a", "Address": "127.0.0.1", **fields})
+
+    def test_older_definitions_from_a_backup_are_replaced(self):
+        def register(port):
+            agent.must("PUT", "agent/service/register", {"Name": "web", "Port": port})
+            agent.must("PUT", "agent/check/register", {"Name": "disk", "TTL": "1h",
+                                                       "Notes": str(port)})
+
+        def repaired():
+            found = self.instance()
+            return found["Service"]["Port"] == 81 and "81" in [c["Notes"] for c in found["Checks"]]
+
+        agent = self.agent()
+        register(80)
+        self.node.stop()
+        backup = shutil.copytree(self.node.data, agent.folder + "/backup")
+        self.node.start()
+        register(81)
+        self.node.stop()
+        shutil.rmtree(self.node.data)
+        shutil.copytree(backup, self.node.data)
+        self.node.start()
+        wait_until(repaired, SECONDS, "the new definitions")
+
+    def test_only_overridden_tags_outlast_a_write_to_the_catalog(self):
+        def state():
+            web, db = self.instance(), self.instance("db")["Service"]
+            return web["Node"]["Meta"], web["Service"]["Tags"], db["Port"], db["Tags"]
+
+        agent = self.agent("--node-meta", "rack=r1")
+        agent.must("PUT", "agent/service/register", {"Name": "web", "Tags": ["a"]})
+        agent.must("PUT", "agent/service/register", {"Name": "db", "Port": 80, "Tags": ["a"],
+                                                     "EnableTagOverride": True})
+        for name in ("web", "db"):
+            self.overwrite(NodeMeta={"rack": "r2"}, Service={"Service": name, "Tags": ["b"]})
+        wait_until(lambda: state() == ({"rack": "r1"}, ["a"], 80, ["b"]), SECONDS, "the repair")
+
+    def test_nothing_is_registered_again_while_the_catalog_matches(self):
+        def paths_of_two_syncs():
+            proxy.paths = []
+            wait_until(lambda: proxy.paths.count("/v1/agent/checks") >= 2, SECONDS, "two syncs")
+            return proxy.paths
+
+        proxy = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Recorder)
+        proxy.member_port, proxy.paths = self.node.consul_port, []
+        threading.Thread(target=proxy.serve_forever, args=(0.05,), daemon=True).start()
+        self.addCleanup(proxy.server_close)
+        self.addCleanup(proxy.shutdown)
+        agent = self.agent("--servers", "127.0.0.1:%d" % proxy.server_port, "--node-meta", "z=1",
+                           "--node-meta", "a=", "--enable-local-script-checks")
+        agent.define("a.json", {"check": {"id": "c", "args": ["true"], "interval": "1h"}})
+        agent.must("PUT", "agent/reload")
+        tcp = {"TCP": "127.0.0.1:%d" % self.node.port, "Interval": "1h", "Notes": "\u00fc" * 3000}
+        for i, fields in enumerate((
+                {"Checks": [{"TTL": "1h"}, tcp, {"AliasService": "Web1"}]},
+                {"Tags": ["b", "", "b", "a"], "Meta": {"z": "", "a": "1"}, "Address": "Db.test."},
+                {"Address": "2001:DB8:0::1", "Weights": {"Passing": 3, "Warning": 0}},
+                {"TaggedAddresses": {"wan": {"Address": "192.0.2.1", "Port": 1}}})):
+            agent.must("PUT", "agent/service/register", {"Name": "Web%d" % i, **fields})
+        paths_of_two_syncs()
+        self.assertEqual([path for path in paths_of_two_syncs() if "register" in path], [])
