@@ -2,11 +2,12 @@
 import base64
 import hashlib
 import json
+import unittest
 import uuid
 
 from lib.agent import Agent
 from lib.discovery import SECONDS, DiscoveryTest, Request, b64
-from lib.node import wait_until
+from lib.node import Node, confman_only, free_port, wait_until
 from lib.regions import Federation, request
 from lib.sink_targets import Web, cli
 
@@ -425,3 +426,20 @@ class ImportTest(DiscoveryTest):
             self.assertIn(words, said)
         [account] = eu.get("service-accounts")["service_accounts"]
         self.assertEqual((len(account["keys"]), len(account["roles"])), (1, 1))
+
+
+@confman_only
+class TlsTest(unittest.TestCase):
+    def test_a_member_with_tls_may_serve_the_consul_api_without_it(self):
+        def bring(to, status):
+            return cli(node, "import", "consul", source.url, "--cacert", node.cert,
+                       "--only", "services", "--to", to, status=status)
+
+        address = "127.0.0.1:%d" % free_port()
+        node = Node(tls=True, args=["--listen-consul", "http://" + address])
+        self.addCleanup(node.close)
+        node.start()
+        source = self.enterContext(Consul())
+        source.instance("db-7", "192.0.2.7", "db")
+        self.assertIn("write --to http://HOST:PORT", bring(address, 3))
+        self.assertIn("create instance db on db-7", bring("http://" + address, 0))

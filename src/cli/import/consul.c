@@ -2,6 +2,7 @@
  * queries, so that Consul's clients find them at the cluster's Consul API. */
 #include "cli/import/consul_int.h"
 #include "api/consul/consul.h"
+#include "cli/connection.h"
 #include "cli/message.h"
 #include "cli/output.h"
 #include "io/loop/loop.h"
@@ -40,6 +41,9 @@ static int connect_both(struct move *m)
     struct span token = client_token(m->rest.client);
     m->consul.options.token = token.len ? arena_text(m->arena, token) : NULL;
     m->consul.client = client_open(&m->consul.options);
+    if (!m->consul.client && connection_forces_tls(&m->consul.options))
+        cli_complain(EXIT_UNREACHABLE,
+                     "import consul: if the Consul API has no TLS, write --to http://HOST:PORT");
     m->rest.used_ms = m->consul.used_ms = loop_lasting_ms();
     return m->consul.client ? EXIT_DONE : EXIT_UNREACHABLE;
 }
@@ -91,6 +95,9 @@ const struct jdoc *move_read_target(struct move *m, enum move_api api, const cha
     m->status = cli_complain(status == EXIT_DONE ? EXIT_UNREACHABLE : status,
                              "import consul: nothing was changed, because %s cannot be read: %s",
                              path, terminal_escape(arena_text(m->arena, answer)));
+    if (api == MOVE_CONSUL && span_is(answer, "ACL not found"))
+        cli_complain(m->status, "import consul: the member at --to does not know your login; run "
+                                "confman login again, and check that it belongs to this cluster");
     return &null_value;
 }
 
@@ -508,6 +515,12 @@ int import_move_consul(struct import_collector *source)
     *consul = m.rest.options;
     consul->endpoint = option_text(source->o, "to");
     consul->user = consul->password_file = consul->consistency = consul->failover = NULL;
+    /* A member with TLS can serve the Consul API without it, for clients that never used TLS. */
+    if (span_starts(span_text(consul->endpoint), SPAN("http://")) &&
+        !strchr(consul->endpoint, ',')) {
+        consul->cacert = consul->cert = consul->key = NULL;
+        consul->insecure_skip_verify = false;
+    }
     m.left_out = json_object();
     m.members = catalog_open(&cli_heap);
     status = plan_and_write(&m, chosen);
