@@ -43,14 +43,21 @@ class ListTags(unittest.TestCase):
         self.assertEqual(answer.status, 200, answer.body)
         self.assertEqual([item["value"] for item in answer.json["items"]], values)
         self.unchanged(answer, path, **headers)
+        for _ in range(2):  # The first request fills the cache of bodies, and the second uses it.
+            again = self.poll(None, path, **headers)
+            self.assertEqual((again.json["items"], again.headers["etag"]),
+                             (answer.json["items"], answer.headers["etag"]))
         return answer
 
     def test_writes_parents_and_references(self):
         last = self.changed(None, ["one"])
         self.put("base", "cart/a", "x")
         self.put("other", "shop/a", "of other")
+        self.unchanged(last)
+        last = self.changed(None, ["one"])
         self.call("PUT", "/v1/keys/k", "v")
         self.unchanged(last)
+        self.assertGreater(self.poll().json["revision"], last.json["revision"])
         self.put("base", "shop/a", "${cart/a}")
         last = self.changed(last, ["x"])
         self.put("base", "cart/a", "y")

@@ -96,7 +96,7 @@ static uint64_t list_state(void *context)
 {
     struct call *call = context;
     struct request r = { .type = REQUEST_RANGE };
-    bool known = login_set_request_author(call, &r) == ERR_OK;
+    bool known = login_set_request_author(call, &r) == ERR_OK && r.auth_revision != REQUEST_BY_NODE;
     return known ? config_list_state(call->node, r.author) : 0;
 }
 

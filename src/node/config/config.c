@@ -17,6 +17,8 @@ static bool open(struct node *n)
     struct flagset_counts counts = { &n->metrics.flags_compiled, &n->metrics.flags_evaluated,
                                      &n->metrics.flag_sets_evicted };
     c->list_tags.key = (struct siphash_key){ loop_random(), loop_random() };
+    for (size_t i = 0; i < CONFIG_LIST_BODIES; i++)
+        buf_open(&c->list_tags.bodies[i].text, &n->alloc);
     alloc_heap(&c->flag_alloc);
     c->flags = flagsets_open(&c->flag_alloc, (size_t)n->params.flag_cache_bytes, counts,
                              environment_load_current_chain);
@@ -39,6 +41,8 @@ static void close(struct node *n)
 {
     struct config *c = n->state.config;
     audit_close(n);
+    for (size_t i = 0; i < CONFIG_LIST_BODIES; i++)
+        buf_close(&c->list_tags.bodies[i].text);
     flagsets_close(c->flags);
     CHECK(c->flag_alloc.used == 0);
     schema_cache_close(c->schemas);
@@ -140,7 +144,8 @@ struct rollout_index *config_get_rollout_index(const struct node *n)
 uint64_t config_list_state(const struct node *n, struct span user)
 {
     const uint64_t state[] = { n->state.config->changes, auth_revision(n->machine.auth),
-                               auth_enabled(n->machine.auth), n->machine.level };
+                               auth_enabled(n->machine.auth), n->machine.level,
+                               (uint64_t)kv_compact_revision(n->machine.kv) };
     return siphash(n->state.config->list_tags.key, span_of(state, sizeof(state)), user);
 }
 

@@ -67,3 +67,8 @@ uint64_t config_list_cache_key(const struct rest_call *call);
 void config_list_cache_put(const struct rest_call *call, uint64_t key,
                            const struct config_items *page, uint64_t tag);
 bool config_list_cache_get(const struct rest_call *call, uint64_t key, uint64_t *tag);
+/* These two require that config_list_cache_get has found the key. */
+void config_list_cache_put_body(const struct rest_call *call, uint64_t key,
+                                const struct http_answer *answer);
+bool config_list_respond_from_cache(const struct rest_call *call, uint64_t key, int64_t revision,
+                                    struct arena *arena, struct http_answer *out);

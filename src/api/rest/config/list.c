@@ -236,10 +236,12 @@ static void respond_page(const struct rest_call *call, const struct kv *kv, stru
 void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
                          const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
-    bool polls = has_tags(call) && call->has_tag && reply->revision == kv_revision(kv);
-    uint64_t tag, cache_key = polls ? config_list_cache_key(call) : 0;
-    if (polls && config_list_cache_get(call, cache_key, &tag) &&
-        config_list_is_unchanged(call, tag, arena, out))
+    bool current =
+        has_tags(call) && call->route == ROUTE_CONFIG_LIST && reply->revision == kv_revision(kv);
+    uint64_t tag, cache_key = current ? config_list_cache_key(call) : 0;
+    bool repeated = current && config_list_cache_get(call, cache_key, &tag);
+    if (repeated && (config_list_is_unchanged(call, tag, arena, out) ||
+                     config_list_respond_from_cache(call, cache_key, reply->revision, arena, out)))
         return;
     int64_t revision = call->revision > 0 ? call->revision : reply->revision;
     const struct rollout_view *view = view_of_call(call, kv, arena);
@@ -263,4 +265,6 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
         http_build_error(failure.err, failure.detail, arena, out);
     if (revealed)
         http_answer_add_header(out, "cache-control", SPAN("no-store"));
+    else if (repeated)
+        config_list_cache_put_body(call, cache_key, out);
 }

@@ -1,5 +1,5 @@
-/* The ETag of a list of configs, and a cache of recent ones that spares unchanged polls the work of
- * merging and resolving.
+/* The ETag of a list of configs, and a cache of recent tags and bodies that spares repeated requests
+ * the work of merging, resolving and encoding.
  *
  * The tag is a hash of the page as this caller gets it, so it covers inheritance, references,
  * permissions and rollouts without knowing about them. It is weak because it leaves out the page's
@@ -71,6 +71,42 @@ bool config_list_cache_get(const struct rest_call *call, uint64_t key, uint64_t 
 {
     *tag = slot_of(call, key)->tag;
     return key && slot_of(call, key)->key == key;
+}
+
+static struct config_list_body *body_of(const struct rest_call *call, uint64_t key)
+{
+    return &call->world->list_tags->bodies[key % CONFIG_LIST_BODIES];
+}
+
+void config_list_cache_put_body(const struct rest_call *call, uint64_t key,
+                                const struct http_answer *answer)
+{
+    struct span text = answer->body;
+    if (answer->status != 200 || answer->deferred || text.len > CONFIG_LIST_BODY_BYTES)
+        return;
+    /* A cacheable page has no page token and is not filtered, so it ends with its revision. */
+    while (text.data[text.len - 1] != ':')
+        text.len--;
+    struct config_list_body *body = body_of(call, key);
+    body->key = key;
+    buf_reset(&body->text);
+    buf_span(&body->text, text);
+}
+
+bool config_list_respond_from_cache(const struct rest_call *call, uint64_t key, int64_t revision,
+                                    struct arena *arena, struct http_answer *out)
+{
+    const struct config_list_body *body = body_of(call, key);
+    if (body->key != key)
+        return false;
+    struct span end = span_text(arena_format(arena, "%lld}", (long long)revision));
+    if (body->text.len + end.len > call->answer_bytes_max)
+        return false;
+    *out =
+        (struct http_answer){ .status = 200, .body = ARENA_JOIN(arena, buf_all(&body->text), end) };
+    http_answer_add_header(out, "content-type", SPAN("application/json"));
+    http_answer_add_header(out, "etag", config_list_tag_text(slot_of(call, key)->tag, arena));
+    return true;
 }
 
 struct span config_list_tag_text(uint64_t tag, struct arena *arena)

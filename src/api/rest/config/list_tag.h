@@ -1,14 +1,21 @@
-/* list_tag: the state that a member keeps for the ETags of lists of configs. */
+/* list_tag: the state that a member keeps for the ETags and bodies of lists of configs. */
 #pragma once
+#include "base/buf.h"
 #include "base/siphash.h"
 
-enum { CONFIG_LIST_TAGS = 4096 };
+enum { CONFIG_LIST_TAGS = 4096, CONFIG_LIST_BODIES = 64, CONFIG_LIST_BODY_BYTES = 256 << 10 };
 
 struct config_list_tag {
     uint64_t key, tag;
 };
 
+struct config_list_body {
+    uint64_t key;
+    struct buf text; /* an encoded page, up to the value of its last field, `revision` */
+};
+
 struct config_list_tags {
     struct siphash_key key;                         /* random, and known only to this process */
     struct config_list_tag slots[CONFIG_LIST_TAGS]; /* a new entry replaces the one in its slot */
+    struct config_list_body bodies[CONFIG_LIST_BODIES];
 };
