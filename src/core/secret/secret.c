@@ -362,7 +362,8 @@ void secret_change(struct secret *s, const struct secret_ask *a, int64_t now_ms)
     }
     for (size_t i = 0; i < n; i++) {
         struct secret_version *v = secret_find(s, numbers[i]);
-        if (v)
+        /* For secret_find, 0 means the newest version. In a caller's list it names no version. */
+        if (v && (alone || v->number == numbers[i]))
             change_one(v, a->verb, now_ms);
     }
 }
