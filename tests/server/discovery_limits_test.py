@@ -26,6 +26,14 @@ class ReverseLookupTest(DiscoveryTest):
     args = ("--dns-user", "dns", "--datacenter", "d" * 63,
             "--dns-domains", "a" * 63 + "." + "b" * 55)
 
+    def test_a_registration_body_does_not_deregister_the_node(self):
+        entry = {"Node": "db", "Address": "127.0.0.9", "Service": {"Service": "pg", "Port": 1}}
+        self.must("PUT", "catalog/register", entry)
+        for part in entry, {"Service": "pg"}, {"ID": "pg"}, {"Check": "c"}, {"Checks": ["c"]}:
+            self.assertEqual(self.call("PUT", "catalog/deregister", {"Node": "db", **part})[0], 400)
+        self.assertEqual(reverse(self, "127.0.0.9").rcode(), dns.rcode.NOERROR)
+        self.must("PUT", "catalog/deregister", {"Node": "db", "Address": "127.0.0.9"})
+
     def test_after_deregistration(self):
         for gone in ({"Node": "db"}, {"Node": "db", "ServiceID": "pg"}):
             self.must("PUT", "catalog/register", {"Node": "db", "Address": "127.0.0.9",

@@ -210,12 +210,24 @@ bool read_entry_register(struct reading *r)
     return read_entry(r, &g, &out) && read_registration(r, &g, out);
 }
 
+/* True if the body has a field of catalog/register that describes a part of the node. */
+static bool describes_part(const struct given_entry *g)
+{
+    return g->id.len || g->facts.n_meta || g->facts.n_tagged ||
+           (g->service && !is_empty(g->service)) || (g->check && !is_empty(g->check)) ||
+           (g->checks && g->checks->n);
+}
+
 bool read_entry_deregister(struct reading *r)
 {
     struct given_entry g = { .skips_node = false };
     struct consul_entry *out;
     if (!read_entry(r, &g, &out))
         return false;
+    if (!g.service_id.len && !g.check_id.len && describes_part(&g))
+        return refuse(r, 400,
+                      "Request decode failed: the body has fields of a registration; give "
+                      "ServiceID or CheckID, or only Node to deregister the whole node");
     out->service_id = g.service_id;
     out->check_id = g.check_id;
     return true;
