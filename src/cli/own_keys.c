@@ -1,6 +1,6 @@
 /* Prevents a range deletion from removing secrets, encryption keys and CAs, which a rollback cannot
  * restore. */
-#include "cli/client.h"
+#include "cli/own_keys.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -52,9 +52,9 @@ int report_key_count(const struct options *o, const struct pb_delete_range_reque
 }
 
 /* Counts the keys with a protected prefix that a deletion includes. A deletion that stays within
- * the prefix names those keys on purpose, so they do not count. */
+ * the prefix names those keys on purpose, so they count only with named_too. */
 static int count_included(const struct options *o, const struct pb_delete_range_request *m,
-                          const char *prefix, struct arena *arena, int64_t *count)
+                          const char *prefix, bool named_too, struct arena *arena, int64_t *count)
 {
     struct span start = span_text(prefix), end = prefix_end_of(&start, arena);
     bool starts_before = span_compare(m->key, start) < 0;
@@ -62,7 +62,7 @@ static int count_included(const struct options *o, const struct pb_delete_range_
     start = starts_before ? start : m->key;
     end = ends_after ? end : m->range_end;
     *count = 0;
-    if ((!starts_before && !ends_after) || span_compare(start, end) >= 0)
+    if ((!named_too && !starts_before && !ends_after) || span_compare(start, end) >= 0)
         return EXIT_DONE;
     return count_keys(o, start, end, arena, count);
 }
@@ -72,7 +72,7 @@ int own_keys_check(const struct options *o, const struct pb_delete_range_request
 {
     for (size_t i = 0; i < sizeof(protected_keys) / sizeof(*protected_keys); i++) {
         int64_t count;
-        int status = count_included(o, m, protected_keys[i].prefix, arena, &count);
+        int status = count_included(o, m, protected_keys[i].prefix, false, arena, &count);
         if (status != EXIT_DONE)
             return status;
         if (count > 0)
@@ -80,6 +80,25 @@ int own_keys_check(const struct options *o, const struct pb_delete_range_request
                                 "del: the range includes %s (%s...); nothing was deleted. Narrow "
                                 "the range, or add --force to delete all of it",
                                 protected_keys[i].contents, protected_keys[i].prefix);
+    }
+    return EXIT_DONE;
+}
+
+int own_keys_check_overwrite(const struct options *o, struct span key, struct span end,
+                             struct arena *arena)
+{
+    const struct pb_delete_range_request range = { .key = key, .range_end = end };
+    for (size_t i = 0; i < sizeof(protected_keys) / sizeof(*protected_keys); i++) {
+        int64_t count;
+        int status = count_included(o, &range, protected_keys[i].prefix, true, arena, &count);
+        if (status != EXIT_DONE)
+            return status;
+        if (count > 0)
+            return cli_complain(
+                EXIT_REFUSED,
+                "--overwrite would replace or delete %s (%s...) at the target; nothing was "
+                "changed. Narrow the prefix, or restore a backup to copy a whole cluster",
+                protected_keys[i].contents, protected_keys[i].prefix);
     }
     return EXIT_DONE;
 }

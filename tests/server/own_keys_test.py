@@ -55,6 +55,12 @@ class Mirror(WithOwnKeys):
         self.mirror("--source-prefix", "conf", "--overwrite")
         self.assert_own_keys_kept()
 
+    def test_overwrite_refuses_a_prefix_with_secrets_or_their_keys(self):
+        for prefix in "confman/", "confman/secret/", "confman/seal":
+            self.assertIn("nothing was changed",
+                          self.mirror("--source-prefix", prefix, "--overwrite", status=1).stderr)
+        self.assert_own_keys_kept()
+
     def test_following(self):
         process = self.enterContext(subprocess.Popen(
             [confman_bin(), "mirror", self.source.endpoint, "--endpoint", self.node.endpoint],

@@ -24,6 +24,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "cli/own_keys.h"
 #include "cli/refusal.h"
 
 enum {
@@ -551,7 +552,8 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
     char *scope = text + 17, *revision = strsep(&scope, " "); /* older marks have no scope */
     if (strncmp(text, expected, 17) != 0 || !options_number(revision, &m->done))
         return cli_complain(EXIT_REFUSED,
-                            "the mark %.*s belongs to another source; delete it to start again",
+                            "the mark %.*s belongs to another source, or is not a mark; give "
+                            "another --mark, or delete an old mark to start again",
                             SPAN_ARG(m->mark));
     if (scope && strcmp(scope, strrchr(expected, ' ') + 1) != 0)
         return cli_complain(EXIT_REFUSED,
@@ -692,6 +694,8 @@ static int run_mirror(const struct options *o, struct arena *arena)
     arena_open(&m->page, &cli_heap);
     name_all(m);
     int status = connection_resolve_source(&m->source_options, arena);
+    if (status == EXIT_DONE && option_flag(o, "overwrite") && !m->spares_own)
+        status = own_keys_check_overwrite(o, m->target_prefix, m->target_end, arena);
     if (!option_flag(o, "until-caught-up")) { /* an interrupted cut-over must not exit with 0 */
         signal(SIGINT, on_interrupt);
         signal(SIGTERM, on_interrupt);
