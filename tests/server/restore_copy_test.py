@@ -67,6 +67,10 @@ class Copy(unittest.TestCase):
         self.enterContext(copy).stop()
         copy.start()
         curl(copy.url + "/v1/status", "-H", "Authorization: Bearer a.b.c")
+        runner = attempt("sink", "run", "hook", "--file", copy.folder + "/sinks/hook.yaml",
+                         "--until-caught-up", "--endpoint", copy.endpoint)
+        self.assertEqual(runner.returncode, 1, runner)
+        self.assertIn("test copy", runner.stderr)
         checks = self.paths.count("/check")
         wait_until(lambda: self.paths.count("/check") >= checks + 3 and
                    {"/live/sink", "/live/.well-known/openid-configuration"} <= set(self.paths) and

@@ -23,6 +23,7 @@
 #include <unistd.h>
 #include "agent/sink/sink.h"
 #include "base/backoff.h"
+#include "base/copy_mark.h"
 #include "base/format.h"
 #include "base/number.h"
 #include "cli/client.h"
@@ -403,6 +404,8 @@ static int open_target(struct runner *r)
 {
     struct target *t = &r->target;
     const struct sink_settings *s = t->settings;
+    if ((uint32_t)r->session.cluster == COPY_MARK)
+        return fail_permanently(r, "this cluster is a test copy, which runs no sinks");
     if (!target_read_password(t))
         return TARGET_FAILED;
     t->position[0] = 0;

@@ -1,5 +1,6 @@
 /* Derives the initial membership, the member ids and the cluster id from the parameters. */
 #include "node/host/new_cluster.h"
+#include "base/copy_mark.h"
 #include <stdio.h>
 #include <string.h>
 #include "base/crc.h"
@@ -21,8 +22,6 @@ uint64_t new_cluster_id_from_sole_member(uint64_t member)
 {
     return id_of(span_of(&member, sizeof(member)), SPAN("alone"));
 }
-
-enum { COPY_MARK = 0x434f5059 }; /* "COPY" */
 
 uint64_t new_cluster_id_of_copy(uint64_t cluster)
 {
