@@ -41,6 +41,19 @@ static bool matches_type(uint8_t type, const struct jdoc *given)
                      (type == KV_BOOLEAN && given->type == JDOC_BOOL));
 }
 
+/* True if two equal values also have their fields in the same order. Clients see that order, and
+ * some depend on it, as for a map of routes. */
+static bool has_same_order(const struct jdoc *a, const struct jdoc *b)
+{
+    if (a->type != JDOC_OBJECT && a->type != JDOC_ARRAY)
+        return true;
+    for (uint32_t i = 0; i < a->n; i++)
+        if (!span_equal(a->items[i].name, b->items[i].name) ||
+            !has_same_order(&a->items[i], &b->items[i]))
+            return false;
+    return true;
+}
+
 void import_preserve_stored_form(const struct import *m, const struct kv *kv, struct change *x,
                                  struct arena *arena)
 {
@@ -55,6 +68,8 @@ void import_preserve_stored_form(const struct import *m, const struct kv *kv, st
     } else if (!text && !is_text(x->type)) {
         const struct jdoc *tree = tree_of(is, arena), *given = tree_of(x->value, arena);
         if (!tree || !given || jdoc_compare(tree, given, &steps, 1 << 16) != 0 || steps > 1 << 16)
+            return;
+        if (!m->flags && !has_same_order(tree, given))
             return;
         x->value = arena_copy(arena, is);
         x->type = now->type;
