@@ -52,8 +52,11 @@ class ConnectionMessages(unittest.TestCase):
 
     @pytest.mark.check
     def test_a_dry_run_without_a_leader_cannot_take_effect(self):
-        one, two = self.enterContext(Cluster(2)).members.values()
+        cluster = self.enterContext(Cluster(2))
+        one, two = cluster.leader(), cluster.followers()[0]
         two.kill()
+        self.said("config", "set", "k", "v", "--dry-run", "--endpoint", one.endpoint,
+                  "--timeout", "2")
         put = ("put", "k", "v", "--endpoint", one.endpoint, "--timeout", "2")
 
         def without_leader():

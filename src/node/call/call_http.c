@@ -406,15 +406,17 @@ static void plan_rest(struct call *call)
  * must be checked against every write that the caller has seen acknowledged. No wait is needed on
  * an up-to-date leader, for routes whose handlers wait themselves, for plain keys (which are not
  * validated, unless their version depends on the value), or to cancel a membership change (which
- * must work without a quorum). */
+ * must work without a quorum). A dry run commits nothing, so only this wait shows that the leader
+ * still has a quorum. */
 static bool validates_on_old_state(const struct call *call)
 {
     const struct rest_call *rest = call->rest;
     const struct node *n = call->node;
+    bool dry_run = rest->dry_run || call->waiter.dry_run || (rest->change && rest->change->dry_run);
     return !replica_cluster(n)->alone && !call->current && handler_of(call)->catches_up &&
-           !read_barrier_is_unnecessary(n) && cluster_can_serve_reads(n) &&
+           (dry_run || !read_barrier_is_unnecessary(n)) && cluster_can_serve_reads(n) &&
            rest_request_modifies_state(rest, &call->http) &&
-           (!rest_accesses_plain_keys(rest) || rest_key_plan_reads_value(rest)) &&
+           (dry_run || !rest_accesses_plain_keys(rest) || rest_key_plan_reads_value(rest)) &&
            rest->request.type != REQUEST_MEMBER_CANCEL;
 }
 
@@ -427,8 +429,7 @@ static void plan_rest_caught_up(struct call *call)
 static void rest_parsed(struct call *call)
 {
     if (validates_on_old_state(call))
-        call_await_read_index(call, call->rest->dry_run ? CALL_AVAILABLE : CALL_STRICT,
-                              plan_rest_caught_up);
+        call_await_read_index(call, CALL_STRICT, plan_rest_caught_up);
     else
         plan_rest(call);
 }
