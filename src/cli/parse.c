@@ -538,6 +538,9 @@ static int bind_options(const struct parser *p)
     }
     if (status == EXIT_DONE)
         status = apply_globals(&global, o);
+    if (status == EXIT_DONE && o->verb->effect != VERB_READS && o->consistency &&
+        strcasecmp(o->consistency, "serializable") == 0)
+        cli_complain(EXIT_DONE, "warning: --consistency serializable has no effect on writes");
     return status == EXIT_DONE ? check_exclusions(o) : status;
 }
 

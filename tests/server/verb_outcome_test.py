@@ -3,6 +3,7 @@ import json
 import os
 import re
 import shlex
+import tempfile
 import unittest
 from unittest import mock
 
@@ -90,6 +91,37 @@ class Outcomes(unittest.TestCase):
             self.assertEqual(re.findall(r"has no version (\d+)",
                                         self.stderr("secret %s s --versions 8,1,9" % verb, 0)),
                              ["8", "9"])
+
+    def test_version_0_of_a_secret_is_not_the_newest(self):
+        self.output("secret put zero a=1")
+        for verb in "delete", "destroy":
+            self.assertIn("has no version 0", self.stderr("secret %s zero --versions 0" % verb, 0))
+            self.assertIn("a=1", self.output("secret get zero"))
+        self.output("secret delete zero")
+        self.output("secret undelete zero --versions 0")
+        self.stderr("secret get zero", 1)
+
+    def test_an_import_applies_a_new_order_of_fields(self):
+        path = self.enterContext(tempfile.TemporaryDirectory()) + "/routes.json"
+        for routes, changed in ("ab", 1), ("ba", 1), ("ba", 0):
+            with open(path, "w", encoding="utf-8") as file:
+                json.dump({"routes": [dict.fromkeys(routes, 1)]}, file)
+            self.assertIn("changed: %d" % changed, self.output("import " + path))
+            self.assertEqual(list(json.loads(self.output("config get routes"))[0]), list(routes))
+
+    def test_a_rollback_of_a_prefix_warns_of_deletions(self):
+        self.output("""flag set young '{"enabled": true}'""")
+        self.assertIn("(deletions: 1)", self.stderr("flag rollback 1 --prefix young", 0))
+
+    def test_a_write_warns_of_a_consistency_level_for_reads(self):
+        self.assertIn("no effect", self.stderr("put weak 1 --consistency serializable", 0))
+        self.assertEqual(self.stderr("get weak --consistency serializable", 0), "")
+
+    def test_validate_reports_errors_as_json(self):
+        done = self.fixture.run(["validate", "nowhere", "--json"], None)
+        result = json.loads(done.stdout)
+        self.assertEqual((done.returncode, result["valid"]), (2, False))
+        self.assertIn("nowhere", str(result["errors"]))
 
     def test_input_is_not_dropped(self):
         self.output("put kept v")

@@ -120,6 +120,11 @@ static int send_rollback(const struct options *o, struct buf *path, struct span 
         batch_print_result(o, result);
     if (status == EXIT_DONE && by_name)
         warn_of_deletions(o, result);
+    else if (status == EXIT_DONE && jsonr_get_integer(result, "removed"))
+        cli_complain(EXIT_DONE,
+                     "warning: this deletes what did not exist at %s (deletions: %lld); a rollback "
+                     "to a later revision restores it",
+                     o->args[0], jsonr_get_integer(result, "removed"));
     json_decref(result);
     return status;
 }

@@ -674,7 +674,10 @@ int directory_plan(const struct options *o, struct arena *arena)
 int directory_validate(const struct options *o, struct arena *arena)
 {
     struct run r;
+    struct buf messages;
     directory_open(&r, o, arena);
+    buf_open(&messages, &cli_heap);
+    cli_record(&messages);
     int status = directory_load(&r, o->args[0]);
     if (status == EXIT_DONE) {
         directory_compare(&r); /* Without a cluster, every object counts as new. */
@@ -682,12 +685,16 @@ int directory_validate(const struct options *o, struct arena *arena)
         directory_check_limits(&r);
         status = directory_errors_status(&r);
     }
+    cli_record(NULL);
+    r.messages = arena_take(arena, &messages);
     for (size_t i = 0; i < r.warnings.n; i++)
         cli_complain(EXIT_DONE, "warning: %s", r.warnings.items[i]);
     if (status == EXIT_DONE && o->json)
         printf("{\"valid\":true,\"objects\":%zu}\n", r.desired.n);
     else if (status == EXIT_DONE)
         printf("The directory is valid. Objects: %zu\n", r.desired.n);
+    else if (o->json)
+        directory_print_errors(&r);
     directory_close(&r);
     return status;
 }
