@@ -146,13 +146,14 @@ bool sync_chain_differs(const struct region_sync *y, uint32_t group, uint64_t or
            chain != tail.chain;
 }
 
-/* True if no hash can prove that a peer's record `number` of our stream is really ours. */
-static bool own_record_is_unverified(const struct region_sync *y, uint32_t group, uint64_t number)
+/* True if no hash can prove that a peer's record `number` is the one that this region has. */
+static bool record_is_unverified(const struct region_sync *y, uint32_t group, uint64_t origin,
+                                 uint64_t number)
 {
     const struct region_state *s = *y->state;
-    uint64_t own = s->table->origin, chain;
-    return number > region_vector_get(&s->groups[group].stable, own) &&
-           !sync_lookup_chain(y, group, own, number, &chain);
+    uint64_t chain;
+    return number > region_vector_get(&s->groups[group].stable, origin) &&
+           !sync_lookup_chain(y, group, origin, number, &chain);
 }
 
 /* Only this region can notice that its disk was rolled back. So a position in its own stream that
@@ -164,7 +165,7 @@ static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_
     return sync_chain_differs(y, group, origin, tail) ||
            (s->rewind_rules && origin == s->table->origin && !s->table->renewing &&
             tail.number < region_vector_get(&s->groups[group].applied, origin) &&
-            own_record_is_unverified(y, group, tail.number));
+            record_is_unverified(y, group, origin, tail.number));
 }
 
 uint64_t sync_find_fork(const struct region_sync *y, uint32_t group, const struct heads *heads)
@@ -312,6 +313,21 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
 
 /* ---- the stable vector: records that every region has ---- */
 
+/* True if a peer is behind in a stream, and no hash is left to show that it has the same records.
+ * Comparisons rely on stable records being the same in all regions. */
+static bool has_unverified_position(const struct region_sync *y, uint32_t group,
+                                    const struct region_vector *theirs)
+{
+    const struct group *g = &(*y->state)->groups[group];
+    for (size_t i = 0; i < theirs->n; i++) {
+        struct region_dot dot = theirs->items[i];
+        if (dot.number < region_vector_get(&g->applied, dot.origin) &&
+            record_is_unverified(y, group, dot.origin, dot.number))
+            return true;
+    }
+    return false;
+}
+
 /* A heartbeat may overtake the records that it reports, so its positions count only once those
  * records are applied here. One of the records could be an older write to a key whose tombstone the
  * heartbeat would allow us to drop. */
@@ -325,7 +341,7 @@ static void count_pending_heads(struct region_sync *y, struct peer_group *g, uin
         stream_positions_read(buf_all(&g->waiting), &arena, &h) && h.epoch == state_table(s)->epoch;
     bool arrived = good && state_has_applied_vector(s, group, &h.applied);
     if (arrived && !sync_find_fork(y, group, &h) &&
-        !own_record_is_unverified(y, group, region_vector_get(&h.applied, s->table->origin))) {
+        !has_unverified_position(y, group, &h.applied)) {
         vector_copy(&g->counted, y->alloc, &h.applied);
         g->counted_epoch = h.epoch;
     }

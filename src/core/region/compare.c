@@ -1,6 +1,7 @@
 /* The requesting side of a comparison (anti-entropy) or a repair; source.c is the other side.
  *
  *   OPEN     the source pins a snapshot and returns its heads; then this region pins its own
+ *   CHAIN    we check that the source continues our streams (verify.c)
  *   DIGESTS  we send a digest for each bucket of entries; the source returns which differ
  *   HASHES   we send the hashes of our entries in those buckets
  *   ENTRIES  the source sends the entries that we lack, all its tombstones, and conflicts
@@ -37,6 +38,7 @@ struct comparison {
     uint64_t jumps, entries;
     struct arena arena;
     struct region_vector theirs, their_stable;
+    struct verification verification;
     struct region_pin *pin;
     VEC(uint64_t) hashes;
     size_t sent; /* number of hashes processed so far */
@@ -120,6 +122,7 @@ void comparison_close(struct region_sync *y)
     struct comparison *c = y->comparison;
     if (!c)
         return;
+    verification_return_to_source(y, &c->verification);
     if (y->exchange.peer) {
         struct buf *q = sync_begin_request(y, MESSAGE_CLOSE);
         if (c->asks_for_repair)
@@ -133,6 +136,7 @@ void comparison_close(struct region_sync *y)
     VEC_CLOSE(&c->hashes, y->alloc);
     map_close(&c->received);
     map_close(&c->lacked);
+    region_vector_close(&c->verification.unverified, y->alloc);
     arena_close(&c->arena);
     mem_free(y->alloc, c, sizeof(*c));
     y->comparison = NULL;
@@ -163,12 +167,18 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     p->clock_ahead = region_skew_wait_ms(s, h.last_hlc, y->wall_ms) > 0;
     if (p->clock_ahead)
         return FAILED;
+    c->verification = (struct verification){
+        .source = p, .group = c->group, .theirs = h, .deadline_ms = y->now_ms + SYNC_OPEN_MS
+    };
     propose(y, REGION_DO_COMPARE, 0, y->exchange.in.rest);
     return WAITING;
 }
 
 static enum progress step_begun(struct region_sync *y, struct comparison *c)
 {
+    if (!verification_step(y, &c->verification))
+        return WAITING;
+    y->status.unverified += c->verification.unverified.n > 0;
     c->pin = pin_open(*y->state, c->group);
     c->jumps = (*y->state)->jumps;
     c->phase = y->exchange.peer ? HASHING : PRUNING;
@@ -261,6 +271,22 @@ static void restore_hidden_winner(struct region_sync *y, const struct entry *the
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
+/* Stores the entry that `theirs` replaces as a conflict, if the source may never have had it. */
+static void keep_unverified_entry(struct region_sync *y, const struct entry *theirs)
+{
+    const struct region_state *s = *y->state;
+    struct comparison *c = y->comparison;
+    if (!c->verification.unverified.n)
+        return;
+    struct entry here = entry_find(s, theirs->space, theirs->key);
+    if (!verification_failed_for(y, &c->verification, &here) ||
+        entry_compare(s, theirs, &here) <= 0 ||
+        !conflict_encode_entry(s, c->group, &here, theirs, sync_bytes(y)))
+        return;
+    c->entries++;
+    propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
+}
+
 /* True if the source has applied the record of our entry, and yet has one that loses to it. */
 static bool source_is_outdated(const struct region_state *s, const struct comparison *c,
                                const struct entry *theirs)
@@ -294,6 +320,7 @@ static enum progress step_receive_entries(struct region_sync *y, struct comparis
             continue;
         if (c->voids && !c->repair)
             restore_hidden_winner(y, &e);
+        keep_unverified_entry(y, &e);
         c->entries++;
         propose(y, c->repair ? REGION_DO_REPAIR : REGION_DO_ENTRY, c->repair ? c->pin->epoch : 0,
                 bytes);
@@ -405,7 +432,8 @@ static bool still_valid(const struct region_sync *y, const struct comparison *c)
 {
     const struct exchange *x = &y->exchange;
     bool logged = !c->repair && c->phase != OPENED && c->phase != JOINING;
-    return (x->waits || x->answered == x->asked) && (!c->pin || pin_is_valid(c->pin)) &&
+    bool optional = x->asked == MESSAGE_CHAIN && x->peer != c->verification.source;
+    return (x->waits || x->answered == x->asked || optional) && (!c->pin || pin_is_valid(c->pin)) &&
            (!logged || (*y->state)->groups[c->group].comparison == x->id) &&
            y->now_ms - c->began_ms < REGION_PIN_MS;
 }
@@ -434,7 +462,9 @@ static void finish(struct region_sync *y, struct comparison *c)
         return;
     }
     y->status.comparisons++;
-    if (c->voids) /* the source may have lacked a value that a discarded entry overwrote */
+    /* The source may have lacked a value that a discarded entry overwrote. After a fork, it may
+     * have values whose record numbers this region had already applied. */
+    if (c->voids || c->verification.unverified.n)
         region_sync_schedule_repair(y, SPAN_NONE);
     y->needy_ms[c->group] = 0;
     for (size_t i = 0; i < y->peers.n; i++) {

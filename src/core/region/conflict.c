@@ -81,19 +81,16 @@ static bool takes_effect(const struct region_state *s, uint32_t group, const str
            span_equal(lost->value, won->value);
 }
 
-/* The conflict shows the region of the origin `winner` as the one that won. */
-static void add(struct region_state *s, uint32_t group, const struct entry *lost,
-                const struct entry *won, uint64_t winner, const char *why)
+/* The conflict shows the region of the origin `winner` as the one that won. Its id is made from
+ * `stored`, which differs from `lost` for a part of a CRDT value. */
+static struct entry make_conflict(const struct region_state *s, uint32_t group,
+                                  const struct entry *stored, const struct entry *lost,
+                                  const struct entry *won, uint64_t winner, const char *why,
+                                  struct arena *arena)
 {
     struct buf name, body;
     struct jsonw w;
-    struct entry write = *lost;
-    uint64_t hash = siphash((struct siphash_key){ lost->space, 0 }, lost->key, SPAN_NONE);
-    if (nothing_lost(lost, won) || keyring_keep_loser(s, lost, won) ||
-        takes_effect(s, group, lost, won) ||
-        (lost->space == REGION_PART && !crdt_part_to_conflict(s, &write, won)))
-        return;
-    lost = &write;
+    uint64_t hash = siphash((struct siphash_key){ stored->space, 0 }, stored->key, SPAN_NONE);
     if (!why)
         why = lost->fate                                                       ? "expelled"
               : entry_home_generation(s, lost) < entry_home_generation(s, won) ? "moved"
@@ -119,12 +116,43 @@ static void add(struct region_state *s, uint32_t group, const struct entry *lost
     buf_span(&name, keys_prefix(KEYS_CONFLICT));
     buf_format(&name, "%016" PRIx64 "-%016" PRIx64 "-%" PRIx64 "-%016" PRIx64, lost->hlc,
                lost->origin, lost->number, hash);
-    conflict_store_encoded(s, &(struct entry){ .key = buf_all(&name),
-                                               .value = buf_all(&body),
-                                               .time_ms = won->time_ms,
-                                               .author = won->author });
-    buf_close(&name);
-    buf_close(&body);
+    return (struct entry){ .key = arena_take(arena, &name),
+                           .there = THERE_VALUE,
+                           .count = 1,
+                           .version = 1,
+                           .value = arena_take(arena, &body),
+                           .time_ms = won->time_ms,
+                           .author = won->author };
+}
+
+static void add(struct region_state *s, uint32_t group, const struct entry *lost,
+                const struct entry *won, uint64_t winner, const char *why)
+{
+    struct entry write = *lost;
+    struct arena arena;
+    if (nothing_lost(lost, won) || keyring_keep_loser(s, lost, won) ||
+        takes_effect(s, group, lost, won) ||
+        (lost->space == REGION_PART && !crdt_part_to_conflict(s, &write, won)))
+        return;
+    arena_open_small(&arena, s->alloc);
+    struct entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);
+    conflict_store_encoded(s, &conflict);
+    arena_close(&arena);
+}
+
+bool conflict_encode_entry(const struct region_state *s, uint32_t group, const struct entry *lost,
+                           const struct entry *won, struct buf *out)
+{
+    struct arena arena;
+    if (lost->space == REGION_PART || nothing_lost(lost, won) || takes_effect(s, group, lost, won))
+        return false;
+    arena_open_small(&arena, s->alloc);
+    struct entry conflict = make_conflict(s, group, lost, lost, won, won->origin, "repair", &arena);
+    bool fits = conflict.value.len <= REGION_OPS_BYTES_MAX;
+    if (fits)
+        entry_encode(&conflict, out);
+    arena_close(&arena);
+    return fits;
 }
 
 void conflict_add(struct region_state *s, uint32_t group, const struct entry *lost,

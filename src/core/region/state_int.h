@@ -306,6 +306,10 @@ static inline bool entry_is_conflict(const struct entry *e)
 /* Stores a conflict. If `why` is NULL, the reason is derived from the two entries. */
 void conflict_add(struct region_state *s, uint32_t group, const struct entry *lost,
                   const struct entry *won, const char *why);
+/* Appends a conflict as an encoded entry, for REGION_DO_ENTRY. Returns false if nothing is lost,
+ * or if the conflict cannot be stored in that way. */
+bool conflict_encode_entry(const struct region_state *s, uint32_t group, const struct entry *lost,
+                           const struct entry *won, struct buf *out);
 /* Stores the conflict of an entry that the home has overwritten to enforce a revocation. */
 void conflict_add_revoked(struct region_state *s, const struct entry *lost, const struct entry *won,
                           uint64_t revoker);

@@ -108,6 +108,7 @@ struct region_sync_status {
     bool no_source;                /* this region must catch up, but no other region can serve it */
     uint64_t comparisons, repairs; /* anti-entropy runs that this member has completed */
     uint64_t rollbacks;            /* catch-ups that began because confirmed records were missing */
+    uint64_t unverified;           /* comparisons that could not rule out a fork */
     uint64_t entries;              /* entries received by anti-entropy comparisons and repairs */
 };
 struct region_sync_status region_sync_status(const struct region_sync *y);

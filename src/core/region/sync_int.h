@@ -186,6 +186,26 @@ bool reshare_sweep_step(struct region_sync *y);
 void reshare_sweep_stop(struct region_sync *y);
 void catch_up_start_if_needed(struct region_sync *y);
 
+/* ---- verify.c ---- */
+
+struct verification {
+    struct peer *source;
+    uint32_t group;
+    struct heads theirs;
+    int64_t deadline_ms;    /* an unreachable writer is awaited until this time */
+    size_t next;            /* the index in theirs.items of the stream that is being verified */
+    int attempts;           /* requests sent for that stream */
+    uint64_t source_serial; /* of the last request to the source */
+    struct region_vector unverified; /* our positions that no region has confirmed */
+};
+/* Call while the exchange is not waiting. Returns true once all streams have been checked. */
+bool verification_step(struct region_sync *y, struct verification *v);
+/* Points the exchange at the source again, after a request to a writer. */
+void verification_return_to_source(struct region_sync *y, const struct verification *v);
+/* True if the source may never have had the local entry e, although its vector covers it. */
+bool verification_failed_for(const struct region_sync *y, const struct verification *v,
+                             const struct entry *e);
+
 /* ---- compare.c ---- */
 
 void comparison_start(struct region_sync *y, struct peer *p, uint32_t group, bool repair);

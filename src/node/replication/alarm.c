@@ -283,6 +283,10 @@ static void check_self(struct region *r)
         alarms_raise(r, TROUBLE_ROLLED_BACK, self,
                      "This cluster lacked records of its region, as after a disk was set back. "
                      "What it wrote before it noticed may have replaced them without a conflict");
+    else if (recent(r, r->alarms.unverified_ms))
+        alarms_raise(r, TROUBLE_ROLLED_BACK, self,
+                     "This region caught up without verifying another region's history. "
+                     "If a disk was reverted there, writes were replaced: see the conflicts");
     if (recent(r, r->alarms.outbox_ms))
         alarms_raise(r, TROUBLE_OUTBOX, self, "The outbox lost a block (%s)", r->alarms.outbox_why);
     if (regions_removal_reason(n->machine.regions))

@@ -95,6 +95,8 @@ static void update_sync_metrics(struct region *r)
         slog(SLOG_INFO, "caught up by comparison", "region=%s", r->sync_source);
     if (s.rollbacks > r->synced.rollbacks)
         r->alarms.rolled_back_ms = region_now_ms(r);
+    if (s.unverified > r->synced.unverified)
+        r->alarms.unverified_ms = region_now_ms(r);
     if (s.source.len)
         snprintf(r->sync_source, sizeof(r->sync_source), "%.*s", SPAN_ARG(s.source));
     r->synced = s;

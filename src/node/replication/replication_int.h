@@ -162,7 +162,7 @@ struct home_lease {
 struct alarms_raised {
     VEC(struct raised *) all;
     char outbox_why[DETAIL_BYTES];
-    int64_t outbox_ms, repaired_ms, proposed_ms, sourced_ms, rolled_back_ms;
+    int64_t outbox_ms, repaired_ms, proposed_ms, sourced_ms, rolled_back_ms, unverified_ms;
 };
 
 struct region {

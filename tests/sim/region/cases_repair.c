@@ -388,26 +388,58 @@ static void no_fork_without_hashes(void)
     outboxes_lost(false, false);
 }
 
-/* B takes C's new records, which A passes on, for the continuation of those that it has. */
-static void fork_behind_a_third_region(void)
+/* B has the first of C's writes, and A has later ones. Returns the first write's index. */
+static int write_past_b(bool set_back)
 {
     federate(3);
+    put(C, "r/deleted");
+    settle();
     site_backup(C);
     isolate(A);
+    int first = put(C, "r/replaced");
+    put(C, "-r/deleted");
     int before = put(C, "r/before");
     UNTIL(shown(B, "r/before") == before);
+    run(1500);
     isolate(B);
-    site_set_back(C, false);
+    if (set_back)
+        site_set_back(C, false);
     put(C, "r/reused");
+    put(C, "r/replaced");
+    put(C, "r/deleted");
     int beyond = put(C, "r/beyond");
     mend(A, C);
     UNTIL(shown(A, "r/beyond") == beyond);
+    return first;
+}
+
+/* Neither A nor C can tell B that A's records do not continue those that B has. */
+static void fork_behind_a_third_region(void)
+{
+    int first = write_past_b(true);
     world.sites[A].disk.n_streams = 0;
     mend(A, B);
-    UNTIL(shown(B, "r/beyond") == beyond);
+    cut_one_way(A, B); /* A receives B's position, and must not count it as stable. */
+    run(3000);
+    mend(A, B);
+    UNTIL(shown(B, "r/beyond") >= 0);
     settle();
-    HOLDS(has_conflict(B, before, NULL));
-    region_sync_schedule_repair(world.sites[A].sync, SPAN_NONE);
+    for (int w = first; w < first + 3; w++)
+        HOLDS(has_conflict(B, w, NULL));
+    HOLDS(region_sync_status(world.sites[B].sync).unverified && shown(B, "r/reused") >= 0);
+}
+
+/* B starts to catch up from A, and reaches C a little later. */
+static void writer_rules_out_a_fork(void)
+{
+    write_past_b(false);
+    run(6000);
+    world.sites[A].disk.n_streams = world.sites[C].disk.n_streams = 0;
+    mend(A, B);
+    UNTIL(region_is_catching_up(site_state(B), 1));
+    run(1000);
+    settle();
+    HOLDS(!conflicts(B).n && !region_sync_status(world.sites[B].sync).unverified);
 }
 
 /* ---- the source of a comparison is lost ---- */
@@ -585,6 +617,7 @@ const struct directed directed_repair[] = {
     CASE(no_fork_without_outboxes),
     CASE(no_fork_without_hashes),
     CASE(fork_behind_a_third_region),
+    CASE(writer_rules_out_a_fork),
     CASE(source_lost_without_history),
     CASE(source_lost_after_an_older_record),
     CASE(restamp_after_all_clocks_were_ahead),

@@ -1,0 +1,96 @@
+/* Verifies that the source of a comparison continues the streams that this region has.
+ *
+ * A writer whose disk was rolled back reuses record numbers, so the source's longer stream may not
+ * contain our records. The comparison replaces our chain hash, which is the last evidence of such a
+ * fork. So the hash is checked first: with the source, and then with the writer. */
+#include "core/region/sync_int.h"
+
+/* The source is asked once. The writer is asked twice, as its link may have just come up. */
+enum { VERIFY_ATTEMPTS = 3 };
+
+/* True if some region has verified that all regions had this record. */
+static bool is_stable(const struct region_sync *y, const struct verification *v,
+                      struct region_dot dot)
+{
+    bool stable =
+        dot.number <= region_vector_get(&v->theirs.stable, dot.origin) ||
+        dot.number <= region_vector_get(region_stable_vector(*y->state, v->group), dot.origin);
+    for (size_t i = 0; !stable && i < y->peers.n; i++) {
+        const struct peer_group *g = &y->peers.items[i]->groups[v->group];
+        stable = g->told && dot.number <= region_vector_get(&g->heads.stable, dot.origin);
+    }
+    return stable;
+}
+
+static void ask_for_hash(struct region_sync *y, struct verification *v, struct peer *p,
+                         struct region_dot dot)
+{
+    v->attempts++;
+    v->source_serial = y->exchange.serial + (p == v->source);
+    y->exchange.peer = p;
+    struct buf *q = sync_begin_request(y, MESSAGE_CHAIN);
+    buf_u8(q, (uint8_t)v->group);
+    buf_u64(q, dot.origin);
+    buf_varint(q, dot.number);
+    sync_send_exchange_request(y);
+}
+
+void verification_return_to_source(struct region_sync *y, const struct verification *v)
+{
+    struct exchange *x = &y->exchange;
+    if (!v->source || !x->peer || x->peer == v->source)
+        return;
+    x->peer = v->source;
+    x->serial = v->source_serial;
+}
+
+/* Returns false while it waits. `answer` is the hash in the last reply, or 0. */
+static bool verify_stream(struct region_sync *y, struct verification *v, const struct head *h,
+                          uint64_t answer)
+{
+    const struct region_state *s = *y->state;
+    struct region_dot last = { h->origin,
+                               region_vector_get(region_applied_vector(s, v->group), h->origin) };
+    uint64_t chain = region_last_chain_hash(s, v->group, h->origin);
+    /* A stream without a hash was rewound, so its fork is already known. */
+    if (last.number >= h->applied.number || !chain || answer == chain || is_stable(y, v, last))
+        return true;
+    if (!v->attempts) {
+        ask_for_hash(y, v, v->source, last);
+        return false;
+    }
+    struct span name = region_origin_name(state_table(s), h->origin);
+    struct peer *writer = sync_peer_find(y, name);
+    if (!answer && writer && v->attempts < VERIFY_ATTEMPTS &&
+        region_in_group(state_table(s), name, v->group)) {
+        bool reachable = sync_peer_is_current(y, writer, v->group);
+        if (reachable)
+            ask_for_hash(y, v, writer, last);
+        if (reachable || y->now_ms < v->deadline_ms)
+            return false;
+    }
+    region_vector_set(&v->unverified, y->alloc, last.origin, last.number);
+    return true;
+}
+
+bool verification_step(struct region_sync *y, struct verification *v)
+{
+    struct exchange *x = &y->exchange;
+    uint64_t answer = x->answered == MESSAGE_CHAIN ? take_id(&x->in) : 0;
+    x->asked = x->answered = 0;
+    verification_return_to_source(y, v);
+    for (; v->next < v->theirs.n; v->next++) {
+        if (!verify_stream(y, v, &v->theirs.items[v->next], answer))
+            return false;
+        v->attempts = 0;
+        answer = 0;
+    }
+    return true;
+}
+
+bool verification_failed_for(const struct region_sync *y, const struct verification *v,
+                             const struct entry *e)
+{
+    return entry_is_valid(e) && entry_is_in_vector(e, &v->unverified) &&
+           !is_stable(y, v, (struct region_dot){ e->origin, e->number });
+}
