@@ -355,7 +355,15 @@ static struct entry replacement_entry(struct region_sync *y, const struct entry 
     if (merge_find_overwritten_value(*y->state, &here, &buried) &&
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
-    return (struct entry){ .key = e->key, .space = e->space, .time_ms = y->wall_ms };
+    struct entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
+    /* All regions had this entry when its rule changed, so it was deleted since. A tombstone
+     * replaces it without a conflict. The tombstone is stale too, so reshare.c removes it. */
+    if (reshare_was_handed_over(*y->state, &here) && c->theirs.n) {
+        next.there = THERE_DELETED;
+        next.hlc = here.hlc;
+        next.origin = c->theirs.items[0].origin;
+    }
+    return next;
 }
 
 /* True if the source has neither this value nor another entry for its key. */

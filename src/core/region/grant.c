@@ -261,6 +261,15 @@ bool grants_are_tracked(uint8_t space, struct span key)
            row == KEYS_APPROLE || row == KEYS_POLICY || row == KEYS_VAULT || row == KEYS_SECRET;
 }
 
+bool grants_are_of_identity(uint8_t space, struct span key)
+{
+    int row = row_of(space, key);
+    return space == REGION_USER || space == REGION_ROLE || row == KEYS_ACCOUNT ||
+           row == KEYS_APPROLE ||
+           (row == KEYS_VAULT && (span_starts(key, SPAN("confman/vault/data/auth:")) ||
+                                  span_starts(key, SPAN("confman/vault/secret-id/"))));
+}
+
 /* Returns false if the entry's existence is revoked. That of root never is, as nobody could repair
  * the damage. Nor is a secret's, whose removal must spare the versions that another home added. */
 static bool walk_entry(struct walk *w, const struct entry *e)
@@ -402,9 +411,8 @@ bool region_restore_may_undo_revocation(const struct region_conflict *c)
     int row = row_of(c->space, c->key);
     if (c->lost.deleted || row < 0)
         return false;
-    if (row == KEYS_ACCOUNT || row == KEYS_APPROLE || row == KEYS_POLICY ||
+    if (grants_are_of_identity(c->space, c->key) || row == KEYS_POLICY ||
         span_starts(c->key, SPAN("confman/vault/data/")) ||
-        span_starts(c->key, SPAN("confman/vault/secret-id/")) ||
         span_starts(c->key, SPAN(SECRET_TRANSIT "~auth:")))
         return true;
     bool of_mount = row == KEYS_MOUNT || row == KEYS_VAULT || span_is(c->why, "revoked");

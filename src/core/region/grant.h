@@ -16,7 +16,9 @@ enum {
 };
 
 bool grants_are_tracked(uint8_t space, struct span key); /* false if such an entry has none */
-uint64_t grant_of_role(struct span role);                /* the id of membership in the role */
+/* True for users, roles, service accounts and the records of Vault auth methods. */
+bool grants_are_of_identity(uint8_t space, struct span key);
+uint64_t grant_of_role(struct span role); /* the id of membership in the role */
 /* Returns the id that the removal of a secret revokes besides its versions. It depends on the
  * secret's settings, so that settings which another home has changed are not removed. */
 uint64_t grant_of_secret_settings(const struct entry *e, struct arena *arena);

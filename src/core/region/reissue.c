@@ -1,6 +1,7 @@
 /* The leader replicates existing entries, in one new record each: entries written before their
  * prefix was shared, and entries whose records were discarded after a fork. It scans the group
  * until a full pass finds none. */
+#include "core/region/grant.h"
 #include "core/region/sync_int.h"
 
 void reissue_entries_stop(struct region_sync *y)
@@ -17,11 +18,20 @@ static void reissue(struct region_sync *y, uint8_t space, struct span key)
         y, (struct region_command){ .kind = REGION_DO_REISSUE, .number = space, .bytes = key });
 }
 
+/* An identity that was changed on a rolled-back disk may hold grants that the lost records revoked,
+ * and their markers may be gone. It is not replicated again, so it becomes a conflict. Its own
+ * revocations still take effect, through their markers. */
+static bool may_undo_revocation(const struct regions *t, const struct entry *e)
+{
+    return t->renewing == REGION_END_FORKED && regions_upgraded(t) && e->there == THERE_VALUE &&
+           grants_are_of_identity(e->space, e->key);
+}
+
 static bool visit_entry(void *context, const struct entry *e)
 {
     struct region_sync *y = context;
     const struct regions *t = (*y->state)->table;
-    if (t->reissuing ? e->fate == FATE_REISSUE
+    if (t->reissuing ? e->fate == FATE_REISSUE && !may_undo_revocation(t, e)
                      : e->fate == FATE_UNSTAMPED && !entry_is_conflict(e) &&
                            table_owes_initial_sync(t, entry_rule(*y->state, e)))
         reissue(y, e->space, e->key);

@@ -242,6 +242,11 @@ static void end_group(struct region_sync *y, struct bisection *b)
     struct ending *e = &b->endings[b->group];
     e->common = (struct tail){ b->common, e->last.chain };
     e->uncertain = b->high > b->common ? b->high : 0;
+    /* reissue.c leaves identities void, so the group must be marked as having void entries. Any
+     * nonzero number does that, and 1 covers only the stream's first record. */
+    if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
+        regions_upgraded(t))
+        e->uncertain = 1;
     if (b->common != e->last.number)
         sync_lookup_chain(y, b->group, t->origin, b->common, &e->common.chain);
     if (own_tail(y, b->group).number > b->common)

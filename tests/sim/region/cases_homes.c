@@ -9,7 +9,7 @@
 #define CONFIG "confman/config/e/k"
 #define ACCOUNT ACCOUNT_ROOT "ci"
 #define POLICY "confman/policy/p"
-#define LOGIN "confman/vault/role/m/u"
+#define LOGIN "confman/vault/data/auth:m/role/u"
 #define SECRET SECRET_ROOT "secret/db"
 
 static const struct kv_version *get(int i, const char *key)
@@ -387,6 +387,32 @@ static void new_home_revokes(void)
     check_outcome(B);
 }
 
+/* The home forgets its revocations, whose markers are gone, and changes the same identities. */
+static void reverted_home_grants(void)
+{
+    set_up();
+    site_backup(A);
+    revoke_all(A);
+    settle();
+    isolate(A);
+    site_set_back(A, false);
+    grant_all(A);
+    change_auth(A, REQUEST_USER_PASSWORD, "joe", "changed");
+    settle();
+    for (int i = A; i <= C; i++) {
+        struct account account;
+        struct span hash;
+        bool no_password;
+        check_users(i, false);
+        HOLDS(!account_read(kv_value(get(i, ACCOUNT)), &world.scratch, &account) &&
+              account.disabled);
+        HOLDS(span_is(kv_value(get(i, LOGIN)), "{\"hash\":\"second\",\"token_policies\":[\"a\"]}"));
+        HOLDS(auth_user_secret(world.sites[i].machine.auth, SPAN("joe"), &hash, &no_password));
+        HOLDS(span_is(hash, "changed"));
+    }
+    HOLDS(count_conflicts(A, "expelled") == 7);
+}
+
 /* A and B remove each other, and A is the side that will be given up. */
 static void remove_each_other(void)
 {
@@ -666,6 +692,7 @@ const struct directed directed_homes[] = {
     CASE(versions_after_deletion_and_split),
     CASE(old_home_revokes),
     CASE(new_home_revokes),
+    CASE(reverted_home_grants),
     CASE(old_home_revokes_compared),
     CASE(new_home_revokes_compared),
     CASE(expelled_home_revokes),

@@ -175,6 +175,8 @@ static void restored_to_before_a_list_change(void)
     finish();
     HOLDS(!relist(A, "n/", REGION_REPLICATED, "abc", false));
     finish();
+    delete_key(A, 1);
+    settle();
     site_set_back(B, true);
     check_copies();
     HOLDS(!conflicts(B));

@@ -1,0 +1,50 @@
+"""A region catches up from a third region that has lost its outbox."""
+import os
+import shutil
+import unittest
+
+import pytest
+
+from lib.regions import PATIENCE, Federation, eventually, shared
+
+pytestmark = pytest.mark.check
+
+
+def start(region):
+    region.door.start().wait_ready(PATIENCE)
+
+
+class Fork(unittest.TestCase):
+    def test_a_value_replaced_after_a_disk_revert_becomes_a_conflict(self):
+        f = self.enterContext(Federation(eu=1, us=1, ap=1))
+        eu, us, ap = f.join()
+        eu.cli("region", "share", "r/", "replicated")
+        f.settle()
+        eu.door.stop()
+        ap.door.stop()
+        shutil.copytree(ap.door.data, ap.door.data + ".old")
+        start(ap)
+        ap.do("PUT", "keys/r/k", "lost")
+        us.sees("r/k", "lost")
+        us.door.stop()
+
+        ap.door.kill()
+        ap.door.wipe()
+        os.rename(ap.door.data + ".old", ap.door.data)
+        start(ap)
+        start(eu)
+        keys = ["a", "b", "c", "d", "k"]
+        for key in keys:
+            ap.do("PUT", "keys/r/" + key, "new")
+        eu.sees("r/k", "new")
+        ap.door.stop()
+        eu.door.stop()
+        shutil.rmtree(eu.door.data + "/outbox")
+
+        start(eu)
+        start(us)
+        eventually(lambda: shared(us.door) == dict.fromkeys(keys, "new"), "us has caught up")
+        eventually(lambda: "without verifying" in str(us.get("regions")["alarms"]))
+        conflict, = us.get("conflicts")["items"]
+        us.cli("region", "restore", conflict["id"])
+        eu.sees("r/k", "lost")
