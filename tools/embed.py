@@ -60,6 +60,9 @@ def read_manual(folder):
             image = (page.parent / target).resolve()
             if image.is_file() and root in image.parents:
                 files[image.relative_to(root).as_posix()] = image.read_bytes()
+    # The side bar lists the pages in the order of the manual's table of contents.
+    order = re.findall(r"\]\(([^)#]+)", files.get("README.md", b"").decode())
+    contents.sort(key=lambda x: order.index(x["path"]) if x["path"] in order else len(order))
     files["contents.json"] = json.dumps(contents).encode()
     return {"docs/" + name: data for name, data in files.items()}
 

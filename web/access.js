@@ -40,7 +40,8 @@ function keysOf(p) {
     : `keys ${textOf(p.key)} up to ${textOf(p.range_end)}`;
 }
 const placeOf = (g) =>
-  g.environment ?? (g.namespace ? `secrets of ${g.namespace}` : `services of ${g.services}`);
+  g.environment ??
+  (g.namespace ? `secret namespace “${g.namespace}”` : `service namespace “${g.services}”`);
 const grantText = (g) =>
   `${g.prefix ? `${g.prefix}…` : "everything"} in ` + `${placeOf(g)}: ${g.verbs.join(", ")}`;
 // One grant for each scope, with all its verbs.
@@ -164,7 +165,7 @@ export function access(view) {
             "p",
             {},
             on
-              ? "Every request then needs a user, also those of your programs. " +
+              ? "All users and applications must then authenticate. " +
                   "You are signed in as root, who can do everything."
               : "Anyone who can reach this address can then change everything.",
           ),
@@ -186,7 +187,7 @@ export function access(view) {
         text,
         iconButton("close", `Remove ${text} from ${r.name}`, () =>
           revoke().then(
-            () => (note(`The right is removed from ${r.name}.`, ["Undo", restore]), read()),
+            () => (note(`The permission is removed from ${r.name}.`, ["Undo", restore]), read()),
             complain,
           ),
         ),
@@ -225,8 +226,8 @@ export function access(view) {
     [
       r.name === "root"
         ? null
-        : rowButton("Add rights…", () => give(r.name), `Add rights to ${r.name}`),
-      remove(`role ${r.name}`, "Its users lose these rights.", rolePath(r.name)),
+        : rowButton("Add permissions…", () => give(r.name), `Add permissions to ${r.name}`),
+      remove(`role ${r.name}`, "Its users lose these permissions.", rolePath(r.name)),
     ],
   ];
 
@@ -264,8 +265,8 @@ export function access(view) {
               card(
                 "Roles",
                 roles.length
-                  ? table("Roles", ["Name", "Rights", ">"], roles.map(roleRow))
-                  : padded(hint("No roles yet. A role is a set of rights that users share.")),
+                  ? table("Roles", ["Name", "Permissions", ">"], roles.map(roleRow))
+                  : padded(hint("No roles yet. A role is a set of permissions that users share.")),
                 addButton("New role", addRole, "small"),
               ),
             ],

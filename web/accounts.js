@@ -135,7 +135,7 @@ export function accountsCard(changed) {
       {
         title: `Revoke key ${id} of ${a.name}?`,
         action: "Revoke",
-        body: h("p", {}, "Programs that use it are refused within a second."),
+        body: h("p", {}, "Clients that use it are refused within a second."),
         submit: () => call("DELETE", pathOf(a.name, `key=${id}`)),
       },
       `Key ${id} is revoked.`,
@@ -195,7 +195,7 @@ export function accountsCard(changed) {
               ["Name", "Roles", "Keys", ">"],
               all.map((a) => row(a, roles)),
             )
-          : padded(hint("No service accounts yet. A program signs in with the key of one.")),
+          : padded(hint("No service accounts yet. Applications use them to sign in.")),
         mayAll() && addButton("New service account", () => make(roles), "small"),
       ),
     );

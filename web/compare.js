@@ -103,7 +103,7 @@ export class Comparison {
   nothing(sources) {
     const { view, options } = this,
       text = view.get("find").trim();
-    if (sources.some((x) => x.loading)) return h("p", { class: "empty hint" }, "Reading…");
+    if (sources.some((x) => x.loading)) return h("p", { class: "empty hint" }, "Loading…");
     if (sources.every((x) => x.error))
       return failure(sources[0].error, `the ${options.kind}s of ${this.shown.join(", ")}`, () =>
         this.store.loadAll(),
@@ -128,10 +128,10 @@ export class Comparison {
       text
         ? `No ${options.kind}${partly ? " that was read" : ""} contains “${text}”`
         : `No ${options.kind}s here`,
-      `Looked ${where}.`,
+      `Searched ${where}.`,
       text && button("Clear the search", () => view.set({ find: "" })),
       (elsewhere || narrowed) &&
-        button("Look everywhere", () =>
+        button("Search everywhere", () =>
           view.set({ everywhere: "1", prefix: "", filter: "", owner: "", tag: "" }),
         ),
       text && options.unfound && options.unfound(text),
@@ -167,7 +167,7 @@ export class Comparison {
           )
         : null,
       failed ? banner("bad", `${failed} could not be read.`, load("Try again")) : null,
-      filtered ? hint(`This list is partial: you may read only a part of ${filtered}.`) : null,
+      filtered ? hint(`This list is partial: you can read only part of ${filtered}.`) : null,
       denied
         ? hint(`You cannot read ${denied}. What is set there or inherited from there is not shown.`)
         : null,
@@ -185,8 +185,9 @@ export class Comparison {
     /** @type {(item: any) => boolean} */
     const contains = (item) =>
       item && (item.text = item.text || flatText(item).toLowerCase()).includes(find);
+    const loading = sources.some((x) => x.loading);
     /** @type {string[]} */
-    const all = sources.some((x) => x.loading) ? [] : store.keys(searched);
+    const all = loading ? [] : store.keys(searched);
     const found = all.filter(
       (key) =>
         !find ||
@@ -217,7 +218,7 @@ export class Comparison {
       this.filters,
       segments(
         "Filter",
-        offered.map((x) => [x.value, x.label, x.keys.length]),
+        offered.map((x) => [x.value, x.label, loading ? undefined : x.keys.length]),
         chosen.value,
         (filter) => view.set({ filter }),
       ),
@@ -225,7 +226,7 @@ export class Comparison {
     this.notices(sources);
     this.list.show(chosen.keys, () => this.nothing(sources));
     options.drawn(found);
-    const idle = !all.length && !sources.some((x) => x.loading);
+    const idle = !all.length && !loading;
     if (idle && searched.length < this.names.length) view.set({ everywhere: "1" });
   }
   /**

@@ -72,7 +72,7 @@ export async function configs(view) {
     none: () =>
       empty(
         "No configs yet",
-        "A config is a value that your programs read and follow as it changes.",
+        "A config is a setting that your applications read and watch for changes.",
         writable.length > 0 && [
           addButton("Create a config", create, ""),
           button("Import a file…", bring),
@@ -96,7 +96,7 @@ export async function configs(view) {
   function name(key) {
     const item = store.at(key, grid.environmentFor(key, grid.shown[0]));
     return [
-      h("span", { class: "hint with" }, icon(item?.type)),
+      h("span", { class: "hint type-icon" }, icon(item?.type)),
       (phone.matches ? wrapped : marked)(key.slice(view.get("prefix").length) || key, grid.find()),
     ];
   }

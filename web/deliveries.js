@@ -231,7 +231,7 @@ export async function deliveries(view) {
     asked = 0,
     stop = null;
   view.root.append(
-    head("Who runs what", "Programs that subscribe, and what each reports"),
+    head("Who runs what", "Subscribed clients and the versions that they run"),
     bar(search(view, "Key or prefix"), kinds, where, client),
     filters,
     body,
@@ -283,13 +283,13 @@ export async function deliveries(view) {
     return ["find", "client", "state", "environment"].some((x) => view.get(x))
       ? empty(
           "No client matches",
-          "Only programs that subscribe under a name are listed.",
+          "Only clients that subscribe with a name are listed.",
           button("Clear the filters", () =>
             view.set({ find: "", client: "", state: "", environment: "", kind: "" }),
           ),
         )
       : empty(
-          "No program subscribes yet",
+          "No client has subscribed yet",
           "Start one like this, and it reports which values it runs.",
           h("pre", {}, "confman run --prefix shop/ -- ./your-program"),
         );
@@ -310,7 +310,7 @@ export async function deliveries(view) {
         .map(([x, [tone, text]]) => [x, [state(tone), text], counts[x]]);
       update(
         filters,
-        segments("State", [["", "All", total(counts)], ...choices], wanted, (to) =>
+        segments("State", [["", "All"], ...choices], wanted, (to) =>
           view.set({ state: to }),
         ),
       );
@@ -325,7 +325,7 @@ export async function deliveries(view) {
         card(
           "",
           rows.length
-            ? table("Clients", ["Client", "State", "Subscribes to", "Runs", ">For"], rows)
+            ? table("Clients", ["Client", "State", "Subscribes to", "Runs", ">Duration"], rows)
             : nobody(page.complete),
         ),
         page.next_page_token && button("More clients", () => ((limit += PAGE), read())),

@@ -106,7 +106,7 @@ function discounted(d, r) {
   if (d.approvals.given.includes(r.by)) return "";
   return authors(d).includes(r.by)
     ? "authors cannot approve their own draft"
-    : `${r.by} may not approve everything that it changes`;
+    : `${r.by} is not allowed to approve everything that it changes`;
 }
 
 function standing(d, renew, mustRoll) {
@@ -355,7 +355,7 @@ export function drafts(view) {
   const older = button("Older drafts", () => ((limit += PAGE), read()), { hidden: true }),
     filters = bar();
   view.root.append(
-    head("Drafts", "Changes that wait for approval or for their time", older),
+    head("Drafts", "Changes that await approval or are scheduled", older),
     filters,
     list.node,
   );

@@ -45,15 +45,15 @@ function ofClients({ failed = 0, behind = 0 }) {
   if (failed > 0)
     problems.push({
       tone: "bad",
-      title: `${plural(failed, "client")} could not use what was published`,
-      more: "The previous values stay in use there.",
+      title: `${plural(failed, "client")} could not apply a change`,
+      more: "The previous values are still in use.",
       ...to("failed"),
     });
   if (behind > 0)
     problems.push({
       tone: "warn",
       title: `${plural(behind, "client is", "clients are")} behind`,
-      more: "The newest revision is not confirmed there.",
+      more: "The newest revision has not been acknowledged.",
       ...to("behind"),
     });
   return problems;
@@ -78,7 +78,7 @@ export function findings(report, clients, reachable) {
       : {
           tone: "bad",
           title: "This member does not answer",
-          more: "Check that it runs, or open the page of another member.",
+          more: "Check that it is running, or open the web UI of another member.",
         },
   ];
 }

@@ -9,8 +9,8 @@ import { mayAll } from "./rights.js";
 const KEPT = "confman.guide"; // holds "shown" once this browser has seen the empty server
 const EVERY_MS = 3000;
 const STARTS = [
-  ["configs", "Config", "A value that programs follow", "#/configs?do=new"],
-  ["flags", "Flag", "A feature for some or all", "#/flags?do=new"],
+  ["configs", "Config", "A setting that updates live", "#/configs?do=new"],
+  ["flags", "Flag", "A feature for some or all users", "#/flags?do=new"],
   ["services", "Service", "Find its healthy instances", "#/services?do=new"],
   ["import", "Import", "A YAML, JSON or .env file", "#/configs?do=import"],
 ];
@@ -58,8 +58,8 @@ export function firstSteps(view, changed) {
       ),
       step(
         1,
-        "Read it from a program",
-        hint("This step is done when a program subscribes under its name, as confman run does."),
+        "Read it from an application",
+        hint("This step is done when a client subscribes with a name, as confman run does."),
         segments(
           "Client",
           Object.keys(COMMANDS).map((x) => [x, x]),

@@ -254,7 +254,7 @@ export async function flag(view) {
         ? failure(error, `the flags of ${environment}`)
         : empty(
             `${name} is not in ${environment}`,
-            "Programs that ask for it get the default in their code.",
+            "Applications that evaluate it get the default in their code.",
             writes &&
               names
                 .filter((x) => store.own(name, x))
@@ -269,7 +269,7 @@ export async function flag(view) {
       recent,
       items.length > 0 &&
         card(
-          "Last changes",
+          "Recent changes",
           h(
             "ul",
             { class: "rows" },

@@ -105,7 +105,7 @@ export class FlagForm {
       other: old ? { action: "Remove", submit: remove } : undefined,
       submit: () => {
         if (!old && (!name.value || this.variants().includes(name.value)))
-          nameField.refuse("A variant needs a name of its own.");
+          nameField.refuse("A variant needs a unique name.");
         for (const fault of texts ? [] : syntaxFaults("json", value.value))
           valueField.refuse(fault.text);
         this.set({ variants: { ...all, [name.value]: texts ? value.value : parse(value.value) } });
@@ -357,7 +357,7 @@ export class FlagForm {
       range,
       hint(
         `Split by ${split.by.length ? split.by[0].var || "a custom rule" : "user ID"}. ` +
-          `Those who have it keep it as the share grows.`,
+          `Users who have the feature keep it when you raise the percentage.`,
       ),
     ];
   }

@@ -27,7 +27,7 @@ const segmentChange = async (environment, rules) => {
 /** @type {(environment: string) => Promise<Record<string, any>>} */
 const segmentsOf = async (environment) => {
   const { $evaluators } = await get(`/v1/flags?${queryOf({ environment })}`);
-  if (!$evaluators) throw new Error(`You may not read the segments of ${environment}.`);
+  if (!$evaluators) throw new Error(`You cannot read the segments of ${environment}.`);
   return $evaluators;
 };
 /** @type {(rule: any) => string[]} */
@@ -85,7 +85,7 @@ const edit = (environment, all, old) => {
     other: old ? { action: "Delete…", submit: () => change(environment, old) } : undefined,
     submit() {
       if (!old && (!name.value || name.value in all))
-        nameField.refuse("A segment needs a name of its own.");
+        nameField.refuse("A segment needs a unique name.");
       return validate(rows) ? change(environment, name.value, rule) : orStay(null);
     },
   });
@@ -121,7 +121,7 @@ export function manageSegments(names, first) {
     title: "Segments",
     cancel: "Close",
     body: [
-      hint("A segment is a group of users that the rules of any flag can name."),
+      hint("A segment is a group of users that the rules of any flag can refer to."),
       field(
         "Environment",
         select("", names, first, (to) => draw(to).catch(complain)),

@@ -92,7 +92,7 @@ const explanation = (d, answer, step, user, unmet) => {
             .map((x, i) =>
               reason(
                 i === at,
-                `Step ${i + 1} ${i === at ? "fits" : "does not fit"}: ` +
+                `Step ${i + 1} ${i === at ? "matches" : "does not match"}: ` +
                   `${describeCondition(unmet[i] || x.when)}`,
               ),
             ),

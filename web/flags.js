@@ -78,7 +78,7 @@ export async function switchFlag(store, name, environment) {
 
 async function create(store, names) {
   const name = input("", { autofocus: true }),
-    nameField = field("Name", name, "As your code asks for it, such as new-checkout");
+    nameField = field("Name", name, "The name that your code uses, such as new-checkout");
   const where = select("", names, names[0]),
     kind = select("", Object.keys(KINDS), "");
   let about = {};
@@ -92,7 +92,7 @@ async function create(store, names) {
         () => about,
         (fields) => (about = JSON.parse(JSON.stringify({ ...about, ...fields }))),
       ),
-      hint("At first nobody gets it. You choose who does in the next step."),
+      hint("The flag starts off for all users. Choose who gets it in the next step."),
     ],
     async submit() {
       if (!name.value) nameField.refuse("A flag needs a name.");
@@ -154,17 +154,13 @@ export async function flags(view) {
   const footnote = h(
     "p",
     { class: "hint wide-only" },
-    "Evaluations are those of this member. " +
+    "Evaluation counts are for this member only. " +
       "Other members, and SDKs that evaluate flags themselves, are not counted.",
   );
   const grid = new Comparison(view, known, {
     kind: "flag",
     filters: [
-      [
-        "some",
-        "For some",
-        anywhere((d) => isOn(d) && (planOf(d).steps.length || splitOf(planOf(d).rest))),
-      ],
+      ["some", "Partly on", (name) => grid.shown.some((x) => isPartlyOn(name, x))],
       ["scheduled", "Scheduled", anywhere((d) => d.schedule)],
       ["unused", "Unused", unused],
     ],
@@ -228,6 +224,13 @@ export async function flags(view) {
         view.set({ [parameter]: to }),
       )
     );
+  }
+  /** @param {string} name @param {string} environment */
+  function isPartlyOn(name, environment) {
+    const d = store.at(name, environment)?.value;
+    if (!isFlag(d) || !isOn(d) || blockerIn(d, store, environment)) return false;
+    const { steps, rest } = planOf(d);
+    return steps.length > 0 || Boolean(splitOf(rest));
   }
   function standing(name, environment) {
     const item = store.at(name, environment),

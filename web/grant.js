@@ -96,12 +96,12 @@ export async function giveAccess(users, roles, role) {
         ? field("Environment", environment)
         : field("Namespace", namespace),
     );
-    refill(verbs, field("Rights", (verb = select("", VERBS[kind.value], ""))));
+    refill(verbs, field("Permissions", (verb = select("", VERBS[kind.value], ""))));
     inheritance();
   }
   arrange();
   return dialog({
-    title: role ? `Add rights to ${role}` : "Give access",
+    title: role ? `Add permissions to ${role}` : "Give access",
     action: role ? "Add" : "Give access",
     body: [
       !role && [field("User", user), fresh],
@@ -109,7 +109,7 @@ export async function giveAccess(users, roles, role) {
       field("Prefix", prefix, "Such as checkout/. Leave it empty for everything."),
       verbs,
       inherits,
-      !role && hint("The rights go into a role that is named after the user."),
+      !role && hint("The permissions are added to a role named after the user."),
     ],
     async submit() {
       const target = role || `user-${user.value || name.value}`,

@@ -74,7 +74,7 @@ const certificates = (status) =>
           .map((/** @type {any} */ r) => [`Region ${r.name} (former CA)`, date()]),
       ],
     ),
-    hint("Members renew their certificates by themselves. To replace the CA: confman ca rotate"),
+    hint("Members renew their certificates automatically. To replace the CA: confman ca rotate"),
   );
 
 /** @type {(list: any, changed: () => any) => HTMLElement} */

@@ -82,7 +82,7 @@ function drawKey(view, item, changed) {
         (!now || now.revision !== item.revision) &&
           h("p", { class: "problem" }, "It has changed since you opened it."),
         difference(now, { type: "string", value: text }),
-        hint("Programs that watch it get the value at once."),
+        hint("Clients that watch it get the value at once."),
       ],
       submit: () =>
         call(
@@ -187,7 +187,7 @@ export function keys(view) {
             )
           : empty(
               "No plain keys yet",
-              "What etcd clients store appears here.",
+              "Keys that etcd clients write appear here.",
               addButton("Create a key", make, ""),
             ),
       );

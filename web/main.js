@@ -110,7 +110,7 @@ const HELP = [
   ["j k or ↓ ↑", "Next and previous row"],
   ["h l or ← →", "Previous and next environment"],
   ["Enter", "Open the row"],
-  ["Space", "Turn the switch"],
+  ["Space", "Toggle the switch"],
   ["Ctrl+S", "Review the change"],
   ["Ctrl+Enter", "Publish or propose in a review; elsewhere, try it"],
   ["Esc", "Close"],
@@ -169,6 +169,6 @@ else
   main.append(
     empty(
       "This browser is too old",
-      "The page needs Chrome or Edge 123, Firefox 135, Safari 18.4, or newer.",
+      "The web UI needs Chrome or Edge 123, Firefox 135, Safari 18.4, or newer.",
     ),
   );

@@ -127,7 +127,7 @@ async function remove(m) {
     title: `Delete ${m.key}?`,
     action: "Delete",
     danger: true,
-    body: h("p", {}, "What other regions add at the same time stays."),
+    body: h("p", {}, "Concurrent additions in other regions are kept."),
     submit: () => call("DELETE", `/v1/keys/${escapePath(m.key)}`),
   });
   if (done) m.changed();

@@ -73,7 +73,7 @@ const faultsOf = (m) => [
   ...m.denied.map((x) => ({
     ...x,
     title: `${short(x.from)} gets no instances of ${short(x.service)}`,
-    more: "Its role may not read that service.",
+    more: "Its role is not allowed to read that service.",
   })),
   ...(Date.parse(m.authority?.issuer_expires_at) - Date.now() < EXPIRY_WARNING_MS
     ? [{ title: "The mesh's issuing certificate expires soon", more: "Run confman mesh renew." }]
@@ -225,7 +225,7 @@ const authority = (a) => card(
         a ? facts([
             [ "Domain", a.domain ],
             [
-                "Certificates last",
+                "Certificate lifetime",
                 a.ttl_s % 3600 ? plural(a.ttl_s, "second") : plural(a.ttl_s / 3600, "hour"),
             ],
             [ "Issuer expires", a.issuer_expires_at.slice(0, 10) ],

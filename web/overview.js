@@ -210,7 +210,7 @@ export function overview(view) {
       hint(
         leader &&
           health.report?.writable &&
-          `Reads and writes work.${c.members.length > 1 ? ` ${leader.name} leads.` : ""}`,
+          `Reads and writes work.${c.members.length > 1 ? ` ${leader.name} is the leader.` : ""}`,
       ),
     );
     problems.hidden = !n;

@@ -152,10 +152,10 @@ export const failure = (e, what, retry) => {
   if (e instanceof TypeError) throw e; // a bug in the web UI, not a failed request
   if (e.status !== 403)
     return empty(`Cannot read ${what}`, e.message, retry && button("Try again", () => retry()));
-  const request = `Please give ${who().user} the right to read ${what}: ${location.href}`;
+  const request = `Please give ${who().user} permission to read ${what}: ${location.href}`;
   return empty(
     `You cannot read ${what}`,
-    "None of your roles has this right. An administrator can give it to you.",
+    "None of your roles has this permission. An administrator can grant it.",
     button("Copy a request", () => copy(request, "The request is copied.")),
   );
 };

@@ -180,7 +180,7 @@ async function rebase(items) {
       ? `${now.updated_by} published version ${now.version} at ${clock(now.updated_at)}.`
       : `${item.key} was deleted meanwhile.`;
   }
-  return `${said} The difference now shows what you would replace.`;
+  return `${said} The diff now shows what you would replace.`;
 }
 
 // The items that take a published transaction back, as long as nobody changes them.
@@ -258,7 +258,7 @@ export function reasonsOf(e) {
   if (e.code === "guard_rollout")
     return [
       "A guard requires a rollout, but this change cannot be rolled out as it is. " +
-        "Publishing it without one needs the right to approve in the guarded environment.",
+        "Publishing it without one needs permission to approve in the guarded environment.",
     ];
   return faultsOf(e).length ? faultsOf(e) : [e.message];
 }
@@ -383,7 +383,7 @@ export function review({
     // A refusal has one code, so a second guard may still require approvals.
     const unapproved = e?.code === "guard_rollout" && demanding(reach, "approvals").length > 0;
     if (e?.code === "guard_rollout" && !unapproved && !large && canRollOut(items)) {
-      lines.push(verdict("warn", "A guard requires that this goes out in waves."));
+      lines.push(verdict("warn", "A guard requires a rollout for this change."));
       Object.assign(how, { value: "In waves", disabled: true });
       e = await refusal("draft");
     }

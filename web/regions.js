@@ -21,6 +21,7 @@ import {
   addButton,
   rowButton,
 } from "./parts.js";
+import { mayAll } from "./rights.js";
 
 /** @typedef {import("./view.js").View} View */
 
@@ -363,7 +364,7 @@ async function showExposure(view) {
         ? hint(`${name} also holds ${plural(x.conflicts, "conflict")}, perhaps as the only copy.`)
         : null,
       x.age_ms
-        ? hint(`${name} was last heard ${duration(x.age_ms)} ago and may have written more.`)
+        ? hint(`${name} last responded ${duration(x.age_ms)} ago and may have written more.`)
         : null,
       rows.length ? table("Writes", ["Key", "Change", "By", "Time"], rows) : null,
       rows.length && !x.complete ? hint(`confman region what-if-lost ${name} lists more.`) : null,
@@ -538,10 +539,10 @@ export function regions(view) {
           card(
             "",
             empty(
-              "This cluster stands alone",
+              "No regions are set up",
               "Regions are clusters that share configs, flags, secrets and services, " +
                 "and keep serving when they are cut off.",
-              button("Name this region", add, { class: "primary" }),
+              mayAll() && button("Name this region", add, { class: "primary" }),
             ),
           ),
         );

@@ -113,7 +113,7 @@ export async function rollback(kind, names, environment, below = "") {
         ? `${prefix.value && `${prefix.value} in `}${where.value}`
         : "everything";
       const summary =
-        `Back to ${then}.` + `${plan.removed ? " What was created since then is deleted." : ""}`;
+        `Back to ${then}.` + `${plan.removed ? " Anything created since will be deleted." : ""}`;
       return orStay(
         review({
           items: await withInherited(plan.items),

@@ -77,7 +77,7 @@ export function startRollout(what) {
   }
   async function submit() {
     if (Boolean(query.value.trim()) !== Boolean(max.value))
-      throw new Error("A query and its highest value go together.");
+      throw new Error("Enter both a query and its maximum value.");
     const gates = [
       max.value && { query: query.value, max: Number(max.value) },
       hook.value.trim() && { hook: hook.value.trim() },
@@ -96,9 +96,9 @@ export function startRollout(what) {
     body: [
       h("div", { class: "fields" }, field("Waves", waves), field("Watch each for", bake)),
       reach,
-      h("p", { class: "hint" }, "Errors of clients and failing health checks always roll it back."),
+      h("p", { class: "hint" }, "Client errors and failing health checks always roll it back."),
       field("Prometheus query", query, "Optional. $in matches the hosts with the new value."),
-      h("div", { class: "fields" }, field("Its highest value", max), field("Webhook name", hook)),
+      h("div", { class: "fields" }, field("Maximum value", max), field("Webhook name", hook)),
       checkbox("Somebody else approves each wave", false, (on) => (approves = on)),
     ],
   });

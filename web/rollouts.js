@@ -72,8 +72,8 @@ const TONES = {
 const GATES = {
   clients: "Clients accept it",
   health: "Instances stay healthy",
-  query: "The query stays within its bounds",
-  hook: "The webhook agrees",
+  query: "The query stays within its limits",
+  hook: "The webhook approves",
   person: "A person approves",
 };
 /** @type {Record<string, string>} */
@@ -105,7 +105,18 @@ function whyOf(r) {
   if (!r.why) return "";
   if (r.state === "waiting") return sentence(`It waits ${r.why}`);
   const why = sentence(r.gate ? r.why.replace(`${r.gate}: `, "") : r.why);
-  return r.state === "held" ? `${why} It goes on by itself once that is settled.` : why;
+  return r.state === "held" ? `${why} It resumes automatically once that is resolved.` : why;
+}
+
+/**
+ * Returns true if a later rollout has changed all keys of an earlier one.
+ * @param {Rollout} later @param {Rollout} earlier
+ */
+function replaces(later, earlier) {
+  /** @type {(r: Rollout) => string[]} */
+  const keysOf = (r) =>
+    r.changes.map((/** @type {any} */ c) => `${c.kind}/${c.environment}/${c.key}`);
+  return later.id > earlier.id && keysOf(earlier).every((key) => keysOf(later).includes(key));
 }
 
 export async function rolloutProblems() {
@@ -114,9 +125,13 @@ export async function rolloutProblems() {
   );
   /** @param {Rollout} r */
   const byGate = (r) => r.gate && Date.now() - Date.parse(r.since) < NEWS_MS;
-  return lists
-    .flatMap((x) => x?.items || [])
-    .filter((r) => isActive(r) || byGate(r))
+  const found = lists.flatMap((x) => x?.items || []).filter((r) => isActive(r) || byGate(r));
+  /** @type {Rollout[]} */
+  const done = found.every(isActive)
+    ? []
+    : (await peek("/v1/rollouts?state=done&limit=20"))?.items || [];
+  return found
+    .filter((r) => isActive(r) || !done.some((later) => replaces(later, r)))
     .map((r) => ({
       tone: r.overdue || !isActive(r) ? "warn" : "hold",
       title: `The rollout of ${titleOf(r)} is ${STATES[r.state][1].toLowerCase()}`,
@@ -357,7 +372,7 @@ function actions(r, send) {
         asking(
           "Skip ahead",
           "next",
-          "The next step begins now, whatever the bake time and the gates that hold.",
+          "The next step begins now, without waiting for the bake time or the gates.",
         ),
         { "data-wave": r.wave },
       ),

@@ -45,10 +45,10 @@ const NEW = {
 };
 const LIMITS = [
   ["approvals", "Approvals needed", "People who must approve a draft before it is published"],
-  ["max_value_bytes", "Largest value, in bytes", "Empty: no limit"],
+  ["max_value_bytes", "Maximum value size, in bytes", "Empty: no limit"],
   [
     "max_deleted_percent",
-    "Most deleted at once, in percent",
+    "Maximum share deleted at once, in percent",
     "Deleting more must be confirmed. Empty: no limit",
   ],
 ];
@@ -188,8 +188,8 @@ function guardForm(text, stored, names, edited) {
         h(
           "p",
           { class: "hint" },
-          "Without this, raw writes through etcd's API pass the guard. " +
-            "With it, they need the right to override.",
+          "Without this, raw writes through etcd's API bypass the guard. " +
+            "With it, they need the override permission.",
         ),
       ),
       h(
@@ -337,7 +337,7 @@ export function rules(view) {
             )
           : empty(
               `No ${kinds("read").join("s or ")}s yet`,
-              "A schema refuses wrong values. A guard asks for approval before a change.",
+              "A schema rejects invalid values. A guard requires approval for changes.",
               kinds("write").map((x) => addButton(`Create a ${x}`, () => make(x), "")),
             ),
     );

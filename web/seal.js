@@ -72,7 +72,7 @@ async function unseal() {
 const KINDS = {
   none: () => "none yet: no secret can be stored",
   static: () => "a key in a file, the same on all members",
-  shamir: (s) => `${count(s.shares)} shares, of which any ${count(s.threshold)} open it`,
+  shamir: (s) => `${count(s.shares)} shares, of which any ${count(s.threshold)} unseal it`,
 };
 const words = (s) => (KINDS[s.type] ? KINDS[s.type](s) : s.type);
 
@@ -152,7 +152,7 @@ export function sealBanner(changed) {
     else
       say(
         "This member is sealed",
-        "It has no key that opens secrets; everything else works. See confman seal status.",
+        "It has no key to decrypt secrets; everything else works. See confman seal status.",
         [],
       );
   };

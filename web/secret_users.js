@@ -52,7 +52,7 @@ export function secretUsers(view) {
         partial
           ? "Not all configs could be searched."
           : `No ${found.length ? "other " : ""}config that you can read refers to it.`,
-        " Programs may also read it directly.",
+        " Applications may also read it directly.",
       ),
     );
   }

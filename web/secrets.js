@@ -115,7 +115,7 @@ async function write(namespace, path, version, old = {}) {
       for (const row of rows.children) {
         const [key, value] = row.entry();
         if (!key && value) row.nameField.refuse("This value needs a name.");
-        if (data.has(key)) row.nameField.refuse(`${key} is there twice.`);
+        if (data.has(key)) row.nameField.refuse(`${key} appears twice.`);
         if (key) data.set(key, value);
       }
       if (!data.size) throw new Error("A secret needs at least one field.");
@@ -139,7 +139,7 @@ async function write(namespace, path, version, old = {}) {
 
 async function reveal(namespace, path, version, place) {
   const why = input(),
-    whyField = field("Reason", why, "It goes to the audit log with your name.");
+    whyField = field("Reason", why, "The audit log records it with your name.");
   const found = await dialog({
     title: `Reveal ${path}, version ${version}?`,
     action: "Reveal",
@@ -199,7 +199,7 @@ function drawSecret(view, namespace, path, secret, usersOf, changed) {
         h("b", { class: "grow" }, `Version ${n}`),
         isReadable(v)
           ? hint(since(new Date(v.created_at_ms).toISOString()))
-          : chip(v.destroyed ? "erased" : "deleted"),
+          : chip(v.destroyed ? "destroyed" : "deleted"),
       ),
       h(
         "span",
@@ -229,18 +229,18 @@ function drawSecret(view, namespace, path, secret, usersOf, changed) {
                   confirm(
                     "Delete",
                     `version ${n}`,
-                    "Programs can no longer read it. You can restore it.",
+                    "Applications can no longer read it. You can restore it.",
                     () => send("DELETE", { versions: n }),
                     `Version ${n} is deleted.`,
                   ),
                 ),
-            act("Erase for good…", () =>
+            act("Destroy…", () =>
               confirm(
-                "Erase",
+                "Destroy",
                 `version ${n}`,
                 "Its data is erased. This cannot be undone.",
                 () => send("POST", { action: "destroy", versions: n }),
-                `Version ${n} is erased.`,
+                `Version ${n} is destroyed.`,
               ),
             ),
           ],
@@ -267,26 +267,35 @@ function drawSecret(view, namespace, path, secret, usersOf, changed) {
       shown,
       group("Used by", usersOf(`${namespace}/${path}`)),
       group("Versions", h("ul", { class: "card rows" }, versions.map(row))),
-      writes && hint("A deleted version can be restored. An erased one cannot."),
+      writes && hint("A deleted version can be restored. A destroyed one cannot."),
       secret.max_versions > 0 && hint(`It keeps up to ${plural(secret.max_versions, "version")}.`),
       group("Use it in a config", h("pre", {}, `\${secret:${namespace}/${path}#FIELD}`)),
     ],
     footer: writes && [
       button(
-        "Erase all versions…",
+        "Destroy all versions…",
         () =>
           confirm(
-            "Erase",
+            "Destroy",
             path,
             "All its versions are erased. This cannot be undone.",
             () => send("DELETE", { all: true }).then(close),
-            `${path} is erased.`,
+            `${path} is destroyed.`,
           ),
         { class: "quiet" },
       ),
       button("New version…", () => rotate().catch(complain), { class: "primary" }),
     ],
   });
+}
+
+/**
+ * A phone has no room for the Author column, so it shows the author below the age.
+ * @param {{updated_at?: string, updated_by?: string}} secret
+ */
+function ageCell({ updated_at, updated_by }) {
+  const author = phone.matches && updated_by && h("div", { class: "cut" }, updated_by);
+  return updated_at && h("div", { class: "hint cut" }, since(updated_at, ""), author);
 }
 
 /** @param {import("./view.js").View} view */
@@ -315,7 +324,7 @@ export function secrets(view) {
         title: "Age",
         width: phone.matches ? "4.75rem" : "6rem",
         right: true,
-        cell: (x) => byPath.get(x).updated_at && hint(since(byPath.get(x).updated_at, "")),
+        cell: (x) => ageCell(byPath.get(x)),
       },
       { title: "Author", minor: true, cell: (x) => cut(byPath.get(x).updated_by || "–", "hint") },
     ],
@@ -375,27 +384,28 @@ export function secrets(view) {
       more && `Only the first ${count(LIST_MAX)} are listed. A search finds the others. `,
       items.length > 0 &&
         !mayAllBelow("read", root) &&
-        `This list is partial: you may read only a part of ${namespace()}.`,
+        `This list is partial: you can read only part of ${namespace()}.`,
     );
     notice.hidden = !notice.firstChild;
     update(summary, `${more ? "More than " : ""}${plural(items.length, "secret")}`);
+    summary.hidden = !mayBelow("read", root);
     list.show([...byPath.keys()], () =>
       !mayBelow("read", root)
-        ? failure({ status: 403 }, `the secrets of ${namespace()}`)
+        ? failure({ status: 403 }, `the namespace “${namespace()}”`)
         : find()
           ? empty(
               `No path contains “${find()}”`,
-              `Looked in the namespace ${namespace()}.`,
+              `Searched in the namespace ${namespace()}.`,
               button("Clear the search", () => view.set({ find: "" })),
               link(
-                "Look everywhere",
+                "Search everywhere",
                 address("search", { find: view.get("find"), kind: "secret" }),
                 "button",
               ),
             )
           : empty(
               "No secrets here yet",
-              "A secret holds passwords or keys, encrypted and in versions.",
+              "A secret holds passwords or keys, encrypted and versioned.",
               !maker.hidden && addButton("Create a secret", create, ""),
             ),
     );
@@ -411,7 +421,7 @@ export function secrets(view) {
     } catch (e) {
       if (mine !== asked) return;
       notice.hidden = true;
-      list.show([], () => failure(e, `the secrets of ${namespace()}`, read));
+      list.show([], () => failure(e, `the namespace “${namespace()}”`, read));
     }
   }
   async function open() {

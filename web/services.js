@@ -42,7 +42,7 @@ import {
   stated,
   update,
 } from "./parts.js";
-import { may, mayBelow } from "./rights.js";
+import { may, mayAllBelow, mayBelow } from "./rights.js";
 import { undo } from "./rollback.js";
 import { TYPING_MS, searchServer } from "./search.js";
 import { addValues, eventAddress, eventLine, subjectOf } from "./timeline.js";
@@ -131,6 +131,15 @@ const suspects = async (name, time) => {
   return suspected.get(query);
 };
 
+/**
+ * Formats an instance's address as the server's search does, with brackets around IPv6.
+ * @param {{host: string, port: number}} instance
+ */
+function endpointOf({ host, port }) {
+  if (!port) return host;
+  return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
+}
+
 /** @returns {Promise<import("./health.js").Problem[]>} */
 export async function serviceProblems() {
   // Like every read in the background, this does not ask the user to sign in.
@@ -183,18 +192,18 @@ export async function serviceProblems() {
 async function maintain(instance, on) {
   const reason = input();
   const done = await dialog({
-    title: on ? `Take ${instance.host} out?` : `Put ${instance.host} back in?`,
+    title: on ? `Take ${endpointOf(instance)} out?` : `Put ${endpointOf(instance)} back in?`,
     action: on ? "Take out" : "Put back",
     body: on
       ? [
-          h("p", {}, "It gets no callers until you put it back."),
-          field("Reason", reason, "Others see it."),
+          h("p", {}, "Lookups skip an instance in maintenance until you put it back."),
+          field("Reason", reason, "Shown to other users."),
         ]
-      : h("p", {}, "It gets callers again as soon as its checks pass."),
+      : h("p", {}, "Lookups return it again as soon as its checks pass."),
     submit: () =>
       call("PUT", "/v1/maintenance", { instance_id: instance.id, on, reason: reason.value }),
   });
-  if (done) note(`${instance.host} is ${on ? "in maintenance" : "back"}.`);
+  if (done) note(`${endpointOf(instance)} is ${on ? "in maintenance" : "back"}.`);
   recheck();
 }
 
@@ -271,7 +280,7 @@ function instanceRow(x) {
     { class: "version", "aria-label": x.host },
     line(
       state(tone, WORDS[tone]),
-      h("b", {}, x.port ? `${x.host}:${x.port}` : x.host),
+      h("b", {}, endpointOf(x)),
       [x.zone, ...x.tags].filter(Boolean).map((t) => chip(t)),
       x.provisional && chip("provisional", "warn"),
       may("write", `confman/maintenance/${x.id}`) &&
@@ -301,7 +310,7 @@ function partition() {
     return banner(
       "warn",
       "This member is cut off from its cluster and shows its own view. " +
-        "What registers here now is provisional.",
+        "New registrations here are provisional.",
     );
   const away = (report?.members || []).filter((x) => x.state === "down");
   return (
@@ -316,7 +325,7 @@ function partition() {
 
 /** @type {(instance: Instance, find: string) => boolean} */
 const instanceMatches = (x, find) =>
-  [`${x.host}:${x.port}`, x.zone, WORDS[TONES[x.health]], x.health, ...x.tags].some((text) =>
+  [endpointOf(x), x.zone, WORDS[TONES[x.health]], x.health, ...x.tags].some((text) =>
     text.toLowerCase().includes(find),
   );
 
@@ -484,7 +493,7 @@ export function services(view) {
       { title: "Tags", width: "1.5fr", minor: true, cell: (id) => tags(at(id)) },
       { title: "Problem", width: "2fr", minor: true, cell: (id) => cut(why(at(id))) },
       {
-        title: "For",
+        title: "Duration",
         width: "4.5rem",
         right: true,
         minor: true,
@@ -508,8 +517,10 @@ export function services(view) {
           button("Show all", () => view.set({ find: "", state: "", namespace: "" })),
         )
       : empty(
-          "No services yet",
-          "A program registers its address, and others find its healthy instances.",
+          mayAllBelow("read", "confman/service/")
+            ? "No services yet"
+            : "No services that you can read",
+          "Applications register their addresses here, so that clients can find healthy instances.",
           writes && addButton("Register a service", register, ""),
         );
   }

@@ -136,15 +136,18 @@ const actionOf = (c) => {
     );
   return c.about ? `${c.action}: ${c.about}` : c.action;
 };
+/**
+ * Returns the environment of a change, or the namespace of a secret unless it is the default one.
+ * @type {(change: any) => string | undefined}
+ */
+const scopeOf = (c) =>
+  c.kind === "secret" && c.namespace !== "secret" ? c.namespace : c.environment;
 /** @param {any} e */
 export function eventLine(e) {
   const [c] = e.changes,
-    where = [...new Set(e.changes.map((/** @type {any} */ x) => x.environment))]
-      .filter(Boolean)
-      .join(", ");
-  const text =
-    `${where && ` in ${where}:`} ` +
-    `${e.words || (e.changes.length > 1 ? "changed" : actionOf(c))}`;
+    where = [...new Set(e.changes.map(scopeOf))].filter(Boolean).join(", "),
+    sameAction = !e.more && new Set(e.changes.map(actionOf)).size === 1;
+  const text = `${where && ` in ${where}:`} ${e.words || (sameAction ? actionOf(c) : "changed")}`;
   return [
     icon(HOMES[c.kind] || "overview"),
     h(
@@ -272,12 +275,12 @@ export async function timeline(view) {
       queryOf(query)
         ? empty(
             "No change matches",
-            "The timeline has what you may read, as far back as histories are kept.",
+            "The timeline shows only changes that you can read and that are still in the history.",
             button("Clear the filters", clear),
           )
         : empty(
             "No changes yet",
-            "Changes of configs, flags, secrets, rights and members appear here.",
+            "Changes of configs, flags, secrets, permissions and members appear here.",
             link("Create a config", "#/configs?do=new", "button"),
           );
     try {
@@ -361,6 +364,7 @@ export async function timeline(view) {
     if (document.activeElement !== around) around.value = localTime(view.get("around"));
     [by.value, span.value, where.value] = ["by", "minutes", "environment"].map((x) => view.get(x));
     kinds.value = view.get("kind");
+    if (kinds.selectedIndex < 0) kinds.add(new Option(view.get("kind"), undefined, false, true));
     span.hidden = latest.hidden = !view.get("around");
     limit = PAGE;
     if (asked) soon();

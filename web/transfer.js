@@ -75,7 +75,7 @@ export function downloadDocument(names, environment, below) {
     body: [
       h("div", { class: "fields" }, field("Environment", where), field("Format", format)),
       field("Prefix", prefix, "Leave it empty for all configs."),
-      hint("The file as a program gets it: with inherited values, and with references resolved."),
+      hint("The file as a client gets it: with inherited values, and with references resolved."),
     ],
     async submit() {
       const query = { environment: where.value, prefix: prefix.value, format: format.value };
@@ -149,7 +149,7 @@ export function importFile(kind, names, environment) {
         field("Environment", where),
         !flags && [
           field("Format", format),
-          field("Prefix", prefix, "Put before each name in the file"),
+          field("Prefix", prefix, "Added to the start of each name in the file"),
         ],
       ),
       h(
@@ -173,7 +173,7 @@ export function importFile(kind, names, environment) {
             (on) => (options.references_as_text = on),
           ),
         ],
-        checkbox("Delete what the file does not have", false, (on) => (options.replace = on)),
+        checkbox("Delete entries that are not in the file", false, (on) => (options.replace = on)),
       ),
     ],
     async submit() {

@@ -68,11 +68,13 @@ module.exports = {
       ["flags", "shop-live", "flags", { enabled: true }],
     ]) {
       await page.visit(`#/${view}`);
-      await page.see("you may read only a part of default");
+      await page.see("you can read only part of default");
       await write("PUT", `${path}/${name}`, body);
       await row(page, name).waitFor();
       assert.strictEqual(await page.getByText("Live updates are interrupted").count(), 0);
     }
+    await page.visit("#/services");
+    await page.see("No services that you can read");
     await close(page);
     await close(root);
   },
@@ -88,11 +90,11 @@ module.exports = {
     await page.hit("New role");
     await page.enter("Name", "shop");
     await page.hit("Create");
-    await page.hit("Add rights to shop");
+    await page.hit("Add permissions to shop");
     await page.locator("dialog[open]").waitFor(); // the page behind it has such a field too
     await page.choose("Environment", "default");
     await page.enter("Prefix", "shop/");
-    await page.choose("Rights", "Read and change");
+    await page.choose("Permissions", "Read and change");
     await accessible(page);
     await page.hit("Add");
     await page.hit(/^Remove shop\/… in default/);

@@ -119,7 +119,7 @@ module.exports = {
     const before = { rollout: { waves: [{}], bake_s: 7 }, flags: true };
     await api("PUT", "guards/kept-", before);
     const page = await open("#/rules?kind=guard&key=kept-");
-    await page.see("raw writes through etcd's API pass the guard");
+    await page.see("raw writes through etcd's API bypass the guard");
     await page.hit("Changes must be rolled out in waves", "checkbox");
     await page.hit("Changes must be rolled out in waves", "checkbox");
     await page.hit("Refuse raw writes", "checkbox");

@@ -79,7 +79,7 @@ module.exports = {
     await page.see("Result: on, by step 1");
     await page.locator(".step.chosen", { hasText: "customer-1042" }).waitFor();
     await page.field("User ID").fill("customer-1");
-    await page.see(/Step 2 does not fit: country is one of DE, AT$/);
+    await page.see(/Step 2 does not match: country is one of DE, AT$/);
   }),
 
   job_propose_and_approve: job("developer", 5, async (page) => {
@@ -119,7 +119,7 @@ module.exports = {
     await page.enter("Name", "colleague");
     await page.enter("Password", "demo");
     await page.enter("Prefix", "mail/");
-    await page.choose("Rights", "Read and change");
+    await page.choose("Permissions", "Read and change");
     await page.hit("Give access");
     await page.see("colleague has access to mail/ in prod.");
     const other = await openShop("colleague", "#/configs");

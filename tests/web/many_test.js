@@ -91,8 +91,8 @@ module.exports = {
     await page.getByRole("searchbox").fill("150099");
     await row(page, "150099").waitFor();
     await page.visit("#/configs?show=default&find=150099");
-    await page.see("Looked in default.");
-    await page.hit("Look everywhere");
+    await page.see("Searched in default.");
+    await page.hit("Search everywhere");
     await row(page, "150099").waitFor();
     await close(page);
   },

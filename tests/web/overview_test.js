@@ -7,7 +7,7 @@ module.exports = {
     const page = await open("");
     await page.see("confman is running");
     await inspectEveryLook(page, "first-visit", "Three steps to start");
-    await page.hit(/^Config A value/, "link");
+    await page.hit(/^Config A setting/, "link");
     await page.enter("Key", "first/config");
     await page.hit("Create");
     await page.see("first/config is created in default.");
@@ -121,7 +121,7 @@ module.exports = {
     );
     await page.getByText("1 problem").waitFor();
     const wrong = page.getByRole("list", { name: "Problems" });
-    await wrong.getByText("1 client could not use what was published").waitFor();
+    await wrong.getByText("1 client could not apply a change").waitFor();
     await accessible(page);
     await wrong.getByRole("link", { name: "See clients" }).click();
     await page.getByText("limit too low").waitFor();

@@ -17,6 +17,7 @@ const tests = {
   ...require("./mesh_test.js"),
   ...require("./services_test.js"),
   ...require("./search_test.js"),
+  ...require("./summaries_test.js"),
   ...require("./regions_test.js"),
   ...require("./guards_test.js"),
   ...require("./files_test.js"),

@@ -78,7 +78,7 @@ module.exports = {
     const page = await open("#/configs?environment=default&key=waved/limit");
     await page.enter("Value", "2");
     await page.hit("Review");
-    await page.see("A guard requires that this goes out in waves.");
+    await page.see("A guard requires a rollout for this change.");
     await page.locator("dialog .primary").click();
     await page.hit("Start");
     await page.see("has started.");

@@ -58,7 +58,7 @@ module.exports = {
     await page.getByRole("button", { name: "New guard" }).click();
     const pane = page.locator(".drawer");
     await pane.getByLabel("Applies to").fill("guarded/");
-    await pane.getByLabel("Largest value").fill("64");
+    await pane.getByLabel("Maximum value size").fill("64");
     await pane.getByLabel("Approvals needed").fill("99");
     await pane.getByRole("checkbox", { name: "default" }).check();
     await page.hit("Review");

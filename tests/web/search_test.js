@@ -88,6 +88,9 @@ module.exports = {
     await becomes(() => names(page), ["db/main"]);
     const cells = await rows(page).getByRole("gridcell").allTextContents();
     assert.deepStrictEqual([cells[1], cells[3]], ["2", "root"]);
+    await page.setViewportSize({ width: 390, height: 800 });
+    await page.getByRole("columnheader", { name: "Author" }).waitFor({ state: "hidden" });
+    await row(page, "db/main").getByText("root").waitFor();
     await page.visit("#/timeline");
     await page.see("20 → 5");
     await page.choose("Kind", "Secrets");
@@ -102,6 +105,7 @@ module.exports = {
     await page.getByRole("heading", { level: 1, name: /flags/i }).waitFor();
     await inspectEveryLook(page, "manual", "prerequisites");
     const pages = await (await fetch(`${BASE}/ui/docs/contents.json`)).json();
+    assert.strictEqual(pages.find((x) => x.path.startsWith("start/")).path, "start/start.md");
     const views = await (await fetch(`${BASE}/ui/views.js`)).text();
     const anchors = new Set(),
       links = views.match(/[\w/-]+\.md[^"]*/g).map((x) => ["views.js", x]);

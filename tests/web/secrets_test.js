@@ -38,7 +38,7 @@ module.exports = {
     await page.hit("Store");
     await row(page, "db/main").waitFor();
     await page.menu("More", "Seal…");
-    await page.see("3 shares, of which any 2 open it");
+    await page.see("3 shares, of which any 2 unseal it");
     await accessible(page);
     await page.hit("New root key");
     await page.see("encrypted again in the background");
@@ -68,8 +68,8 @@ module.exports = {
     assert.deepStrictEqual((await api("GET", "secrets/db/main")).data, {
       password: "correct horse",
     });
-    for (const name of ["Erase for good version 1", "Erase"]) await page.hit(name);
-    await page.see("Version 1 is erased.");
+    for (const name of ["Destroy version 1", "Destroy"]) await page.hit(name);
+    await page.see("Version 1 is destroyed.");
     await page.see("No config that you can read refers to it.");
     await put("uses/escaped", "$${secret:secret/db/main}");
     await put("uses/another", "${secret:secret/db/main2#password}");

@@ -43,6 +43,17 @@ module.exports = {
     await close(page);
   },
 
+  async services_found_by_an_ipv6_address() {
+    const instance = { service: "six", host: "::1", port: 9, ttl_s: 0 };
+    const { instance_id } = await api("POST", "register", instance);
+    const page = await open("#/services?find=[::1]:9");
+    await page.hit("Up six", "link");
+    await page.hit(/^Take out/);
+    await page.see("Take [::1]:9 out?");
+    await close(page);
+    await api("POST", "deregister", { instance_id });
+  },
+
   async services_through_a_cut() {
     const [here, ...others] = JSON.parse(process.env.PAGE_MEMBERS);
     const page = await open("#/services?service=apart", {}, here.url);
@@ -50,7 +61,7 @@ module.exports = {
       process.kill(others[0].pid, "SIGSTOP");
       await page.see("may know instances that are not listed here");
       process.kill(others[1].pid, "SIGSTOP");
-      await page.see("What registers here now is provisional");
+      await page.see("New registrations here are provisional");
       const answer = await fetch(`${here.url}/v1/register`, {
         method: "POST",
         headers: { "content-type": "application/json" },
