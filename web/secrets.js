@@ -322,7 +322,7 @@ export function secrets(view) {
       { title: "Version", width: phone.matches ? "4.25rem" : "6rem", right: true, cell: version },
       {
         title: "Age",
-        width: phone.matches ? "4.75rem" : "6rem",
+        width: phone.matches ? "5.5rem" : "6rem",
         right: true,
         cell: (x) => ageCell(byPath.get(x)),
       },
