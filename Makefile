@@ -1,6 +1,6 @@
 # make             build ./confman; V=1 shows the commands, CC=clang selects the compiler
 # make run         install what is missing, build, and run one node with its data in ./data
-# make demo        the same, but three members with sample data and a small application
+# make demo        the same, but three members with sample data and three small applications
 # make test        install what is missing, and run the unit, black-box and short cluster tests
 # make check       the rest of CI: linters, every suite under sanitizers, regions, the browser
 # make lint        the linters and type checkers alone, with clang's analyzer: 15 minutes
