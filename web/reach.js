@@ -10,6 +10,7 @@ import { verdict } from "./parts.js";
  * @typedef {object} Reached
  * @property {string} environment
  * @property {Guard[]} guards a guard has no name if the user may not read what it covers
+ * @property {Guard[]} [waived_guards] guards that the change bypasses as a kill switch
  * @property {{kind: string, key: string}[]} dependents
  * @property {boolean} [more_dependents]
  * @property {Inherited[]} [inherited] guarded values that a deletion or a new parent replaces
@@ -17,10 +18,13 @@ import { verdict } from "./parts.js";
  * @typedef {{reaches?: Reached[], reaches_truncated?: boolean}} Reach
  */
 
+/** @param {string} [name] */
+const nameGuard = (name) =>
+  name === undefined ? "a guard" : name ? `the guard “${name}”` : "the guard of all keys";
+
 /** @param {Guard} guard */
 function describeGuard({ name, approvals, rollout }) {
-  const subject =
-    name === undefined ? "a guard" : name ? `the guard “${name}”` : "the guard of all keys";
+  const subject = nameGuard(name);
   const demands = [approvals && plural(approvals, "approval"), rollout && "a rollout"];
   return demands.some(Boolean)
     ? `${subject} requires ${demands.filter(Boolean).join(" and ")}`
@@ -54,6 +58,8 @@ export function reachSentences(reach, written = []) {
   const places = new Map();
   for (const x of all) {
     const texts = x.guards.map(describeGuard);
+    for (const { name } of x.waived_guards || [])
+      texts.push(`${nameGuard(name)} does not delay switching a flag off`);
     if (x.dependents.length) texts.push(describeDependents(x));
     texts.push(...(x.inherited || []).map(describeInherited));
     if (x.more_inherited)

@@ -38,6 +38,7 @@ module.exports = {
     await page.hit("sw-base in sw", "switch");
     await page.see("It also applies to sw-prod.");
     await page.see("it also changes flag sw-a.");
+    await page.see("In sw-prod, the guard “sw-” does not delay switching a flag off.");
     assert.deepStrictEqual(await flagIn("sw-base", "sw"), ON);
     await inspect(page, "review-switch");
     await page.confirm("Switch off");
