@@ -118,6 +118,54 @@ class GuardAuthorityTest(unittest.TestCase):
                          {"bake_s": 0, "gates": [{"person": 1}]}):
                 self.call(writer, "POST", path, body | plan)
 
+    def test_waves_of_a_reviewed_draft(self):
+        self.call("root", "PUT", "/v1/flags/beta?environment=" + self.base, OFF)
+        self.guard(approvals=1)
+        author, writer = (self.user(name, {self.base: "write"}) for name in ("author", "writer"))
+        reviewer = self.user("reviewer", {self.base: "read", self.prod: "approve"})
+        change = {"kind": "flag", "key": "beta", "environment": self.base,
+                  "value": dict(OFF, defaultVariant="on")}
+        draft = self.call(author, "POST", "/v1/drafts", {"changes": [change]})["id"]
+        self.call(reviewer, "POST", f"/v1/drafts/{draft}:approve", {})
+        path = "/v1/rollouts/%d" % self.call(author, "POST", "/v1/rollouts",
+                                             {"draft": draft, "gates": [{"person": 1}]})["id"]
+        self.call(writer, "POST", path + ":approve", {}, 403)
+        self.call(reviewer, "POST", path + ":approve", {})
+        wait_until(lambda: self.call(author, "GET", path)["wave"] == 1, SECONDS, "the first wave")
+        self.call(reviewer, "POST", path + ":pause", {})
+        self.call(reviewer, "POST", path + ":resume", {}, 403)
+        self.call(reviewer, "POST", path + ":abort", {})
+
+    def test_a_reviewer_cancels_a_schedule(self):
+        self.guard(approvals=1)
+        reviewer = self.user("reviewer", {self.base: "read", self.prod: "approve"})
+        outsider = self.user("outsider", {self.base: "propose", self.other: "approve"})
+        draft = {"changes": [{"key": "k", "environment": self.base, "value": 2}]}
+        path = "/v1/drafts/%d" % self.call("root", "POST", "/v1/drafts", draft)["id"]
+        self.call(reviewer, "POST", path + ":approve", {})
+        self.call("root", "POST", path + ":schedule", {"at": "2099-01-01T00:00:00Z"})
+        self.call(outsider, "POST", path + ":cancel", {}, 403)
+        self.call(reviewer, "POST", path + ":cancel", {})
+        self.assertEqual(self.call("root", "GET", path)["state"], "open")
+
+    def test_several_changes_of_one_value(self):
+        def puts(environment=self.base, **values):
+            return [{"key": k, "environment": environment, "value": v} for k, v in values.items()]
+        self.call("root", "POST", "/v1/txn", {"changes": puts(
+            host="a", port="1", address="${host}:${port}", url="//${address}")})
+        self.call("root", "PUT", "/v1/guards/url", {"approvals": 1, "environments": [self.prod]})
+        self.addCleanup(self.call, "root", "DELETE", "/v1/guards/url")
+        reviewer = self.user("r", {self.base: "read", self.other: "read", self.prod: "approve"})
+        parent = {"kind": "environment", "key": self.prod, "value": {"parent": self.other}}
+        for changes, status in ((puts(host="b", port="2"), None),
+                                (puts(host="c", url="//${address}/"), None),
+                                (puts(host="d", unrelated="1"), 403),
+                                (puts(self.other, url="x") + [parent], None)):
+            path = "/v1/drafts/%d" % self.call("root", "POST", "/v1/drafts",
+                                               {"changes": changes})["id"]
+            self.call(reviewer, "POST", path + ":approve", {}, status)
+            self.call("root", "POST", path + ":publish", {}, 409 if status else None)
+
     def test_who_discards_a_rejection(self):
         self.guard(approvals=1)
         author, writer = (self.user(name, {self.base: "write"}) for name in ("author", "writer"))

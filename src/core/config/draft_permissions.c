@@ -146,8 +146,10 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
     struct change_set items = items_of(c, d, arena);
     if (who.author.len && span_equal(who.author, kv_author(kv, d->record)))
         return draft_authorize_propose(&items, SPAN_NONE);
+    if (c->draft->verb == DRAFT_CANCEL)
+        return draft_authorize_reviewer(&items, kv, arena);
     e = draft_authorize_review(&items, SPAN_NONE);
-    if (e != ERR_OK || c->draft->verb == DRAFT_CANCEL)
+    if (e != ERR_OK)
         return e;
     /* An edit or a deletion discards reviews, so it needs a user whose own approval would count. */
     struct guard_demands demands = guard_find_demands(&items, kv, GUARD_APPROVALS, arena);

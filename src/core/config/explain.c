@@ -35,7 +35,7 @@ enum wave_approval rollout_approval_of_key(const struct config_callbacks *world,
 {
     struct change_set c = { .world = world };
     *change_set_add_item(&c, arena) = (struct change){ .key = key };
-    struct guard_demands demands = guard_find_demands(&c, kv, GUARD_ROLLOUT, arena);
+    struct guard_demands demands = guard_find_demands(&c, kv, GUARD_APPROVALS_OR_ROLLOUT, arena);
     if (!demands.guarded)
         return WAVES_UNGUARDED;
     return !demands.over && draft_authorize_review(&demands.keys, SPAN_NONE) == ERR_OK

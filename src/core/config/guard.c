@@ -419,7 +419,8 @@ static bool add_demands(struct guard_demands *all, struct guard_walk *w, enum gu
     bool any = false;
     while (guard_walk_next(w)) {
         const struct guard *g = &w->guard;
-        any = any || (demand == GUARD_ROLLOUT ? g->rollout != NULL : g->approvals > 0);
+        any = any || (demand != GUARD_APPROVALS && g->rollout) ||
+              (demand != GUARD_ROLLOUT && g->approvals > 0);
         if (!g->approvals)
             continue;
         all->author_too = (!all->approvals || all->author_too) && g->author_may_approve;
@@ -438,15 +439,15 @@ struct guard_demands guard_find_demands(const struct change_set *c, const struct
     arena_open(&scratch, arena->alloc);
     struct impact *m =
         config_rule_count(kv, KEYS_GUARD, &kept) ? impact_of_changes(c, kv, &kept) : NULL;
-    for (const struct impact_value *v = m ? m->values : NULL; v && !m->over; v = v->next) {
+    for (struct impact_value *v = m ? m->values : NULL; v && !m->over; v = v->next) {
         struct guard_walk w = { .impact = m, .value = v, .arena = &scratch };
         if (add_demands(&all, &w, demand)) {
             all.guarded = true;
             all.indirect = all.indirect || !v->direct;
             *change_set_add_item(&all.keys, arena) =
                 (struct change){ .key = impact_value_key(v, arena) };
-            for (size_t i = 0; i < c->n && c->n <= CHANGES_MAX; i++)
-                replaced[i] = replaced[i] || span_equal(c->items[i].key, v->cause);
+            if (c->n <= CHANGES_MAX)
+                impact_mark_causes(v, c, replaced);
         }
         arena_reset(&scratch);
     }

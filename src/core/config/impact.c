@@ -257,7 +257,7 @@ static bool comes_from(const struct impact_value *v, struct span key)
 
 struct follower {
     struct impact *m;
-    const struct impact_value *target;
+    struct impact_value *target;
     bool exactly; /* the referrers name the target's environment */
 };
 
@@ -269,6 +269,9 @@ static void visit_dependent(const struct follower *f, enum link_kind kind,
     if (!v || v == f->target || !comes_from(v, key))
         return;
     v->dependent = true;
+    struct impact_dependency *d = ARENA_NEW(f->m->arena, struct impact_dependency);
+    *d = (struct impact_dependency){ f->target, v->dependencies };
+    v->dependencies = d;
     /* Also if it resolves to the same here: secrets and running rollouts are not resolved. */
     raise_change(f->m, v, f->target->change, f->target->cause);
 }
@@ -314,7 +317,7 @@ static bool on_referrer(void *context, struct span key)
 
 /* The index has the references before the transaction. A value with new references is written, or
  * newly inherited, and so has been visited already. */
-static void follow(struct impact *m, const struct impact_value *v)
+static void follow(struct impact *m, struct impact_value *v)
 {
     const struct links *links = m->world->links;
     const struct impact_environment *e = v->environment;
@@ -513,6 +516,56 @@ struct impact *impact_of_changes(const struct change_set *c, const struct kv *kv
     };
     impact_compute(m, 0, txn->n_success);
     return m;
+}
+
+/* True if the key is the record of an environment whose new parent gives v another source. */
+static bool changes_source(struct span key, const struct impact_value *v)
+{
+    struct span records = keys_prefix(KEYS_ENV);
+    if (!span_starts(key, records) || span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]))
+        return false;
+    enum link_kind kind;
+    struct span owner = SPAN_NONE, name;
+    if (v->source[IMPACT_AFTER].len &&
+        !link_parse_store_key(v->source[IMPACT_AFTER], &kind, &owner, &name))
+        return false;
+    for (size_t i = 0; i < v->environment->levels[IMPACT_AFTER]; i++) {
+        const struct impact_environment *e = v->environment->chain[IMPACT_AFTER][i];
+        if (span_equal(e->name, owner))
+            break;
+        if (span_equal(e->name, span_from(key, records.len)))
+            return !span_equal(e->parent[IMPACT_BEFORE], e->parent[IMPACT_AFTER]);
+    }
+    return false;
+}
+
+static bool is_cause(const struct change *x, const struct impact_value *v)
+{
+    return span_equal(x->key, v->cause) || changes_source(x->key, v) ||
+           span_equal(x->key, v->source[x->deletes ? IMPACT_BEFORE : IMPACT_AFTER]);
+}
+
+static void push_untraced(struct impact_value **stack, struct impact_value *v)
+{
+    if (v->traced)
+        return;
+    v->traced = true;
+    v->next_queued = *stack;
+    *stack = v;
+}
+
+void impact_mark_causes(struct impact_value *v, const struct change_set *c, bool *marks)
+{
+    struct impact_value *stack = NULL;
+    push_untraced(&stack, v);
+    while (stack) {
+        const struct impact_value *top = stack;
+        stack = top->next_queued;
+        for (size_t i = 0; i < c->n; i++)
+            marks[i] = marks[i] || is_cause(&c->items[i], top);
+        for (const struct impact_dependency *d = top->dependencies; d; d = d->next)
+            push_untraced(&stack, d->value);
+    }
 }
 
 struct span impact_value_key(const struct impact_value *v, struct arena *arena)

@@ -50,6 +50,11 @@ struct impact_environment {
     struct impact_environment *next;
 };
 
+struct impact_dependency {
+    struct impact_value *value;
+    const struct impact_dependency *next;
+};
+
 /* A config, flag or shared rule as one environment reads it. */
 struct impact_value {
     enum link_kind kind;
@@ -63,11 +68,14 @@ struct impact_value {
     /* The value before and after the transaction, with its references unresolved. */
     struct found stored[2];
     struct span cause; /* a key written by the transaction that affects this value */
+    /* The changed values that it referred to before the transaction. */
+    const struct impact_dependency *dependencies;
     enum impact_change change;
     bool direct;    /* the transaction writes this key in this environment */
     bool dependent; /* affected through a reference, a prerequisite or a shared rule */
     bool lost;      /* true if the change counts as a deletion of this value */
     bool spring;    /* it changes only for Spring's clients; `source` and `stored` are theirs */
+    bool traced;    /* impact_mark_causes has visited it */
     bool queued;
     struct impact_value *next, *next_queued, *same_hash;
 };
@@ -122,6 +130,9 @@ void impact_charge(struct impact *m, size_t work);
 /* Computes the impact of a change set's items. */
 struct impact *impact_of_changes(const struct change_set *c, const struct kv *kv,
                                  struct arena *arena);
+/* Sets marks[i] for each item of the set that affects v, also through v's dependencies. Each value
+ * is visited once, so all calls for one impact must share `marks`. */
+void impact_mark_causes(struct impact_value *v, const struct change_set *c, bool *marks);
 /* Resolves a config regardless of the caller's permissions. Secrets stay unresolved. */
 bool impact_resolve(struct impact *m, enum impact_side side, struct span source,
                     struct span environment, struct found *value, struct arena *arena);
@@ -204,7 +215,7 @@ bool guard_covers(struct impact *m, const struct guard *g, struct span name,
 bool guard_forbids_new_ancestors(struct impact *m, struct arena *scratch, struct arena *arena,
                                  struct config_fault *out);
 
-enum guard_demand { GUARD_APPROVALS, GUARD_ROLLOUT };
+enum guard_demand { GUARD_APPROVALS, GUARD_ROLLOUT, GUARD_APPROVALS_OR_ROLLOUT };
 struct guard_demands {
     int64_t approvals;
     bool author_too;

@@ -86,6 +86,7 @@ static void mark_changed(struct impact *m, struct impact_value *v, const struct 
     v->change = IMPACT_CHANGED;
     v->cause = from->cause;
     v->dependent = from->dependent;
+    v->dependencies = from->dependencies;
     memcpy(v->source, from->source, sizeof(v->source));
     memcpy(v->stored, from->stored, sizeof(v->stored));
     if (!m->new_guard && !guard_walk_next(&w))

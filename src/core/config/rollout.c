@@ -107,9 +107,10 @@ static bool may_skip_stages(const struct config_callbacks *world,
 }
 
 static struct guard_demands find_rollout_demands(const struct rollout *r, struct change_set *c,
-                                                 const struct kv *kv, struct arena *arena)
+                                                 const struct kv *kv, enum guard_demand demand,
+                                                 struct arena *arena)
 {
-    return load_values(r, c, kv, arena) ? guard_find_demands(c, kv, GUARD_ROLLOUT, arena)
+    return load_values(r, c, kv, arena) ? guard_find_demands(c, kv, demand, arena)
                                         : (struct guard_demands){ .keys = *c };
 }
 
@@ -120,7 +121,7 @@ bool rollout_may_overtake(const struct rollout *r, struct span key,
     struct change_set *c = items_of(r, world, arena);
     c->items += rollout_plan_find_change(&r->plan, key) - r->plan.changes;
     c->n = c->cap = 1;
-    struct guard_demands demands = find_rollout_demands(r, c, kv, arena);
+    struct guard_demands demands = find_rollout_demands(r, c, kv, GUARD_ROLLOUT, arena);
     return !demands.guarded || may_skip_stages(world, &demands);
 }
 
@@ -130,7 +131,8 @@ const struct rollout *rollout_drop_lapsed_approvals(const struct rollout *r,
 {
     if (!r->state.n_approvals || r->state.phase >= ROLLOUT_DONE)
         return r;
-    struct guard_demands demands = find_rollout_demands(r, items_of(r, world, arena), kv, arena);
+    struct guard_demands demands =
+        find_rollout_demands(r, items_of(r, world, arena), kv, GUARD_APPROVALS_OR_ROLLOUT, arena);
     struct rollout *copy = ARENA_NEW(arena, struct rollout);
     *copy = *r;
     copy->state.n_approvals = 0;
@@ -153,7 +155,9 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
                                    struct arena *arena, const char **detail)
 {
     struct change_set *c = items_of(r, world, arena);
-    struct guard_demands demands = find_rollout_demands(r, c, kv, arena);
+    /* Only a guard that requires the rollout restricts who skips its stages. */
+    enum guard_demand demand = verb == ROLLOUT_NEXT ? GUARD_ROLLOUT : GUARD_APPROVALS_OR_ROLLOUT;
+    struct guard_demands demands = find_rollout_demands(r, c, kv, demand, arena);
     *detail = NULL;
     if (verb == ROLLOUT_PAUSE || verb == ROLLOUT_ABORT)
         return authorize_stop(c, r->plan.draft > 0, arena) == ERR_OK
