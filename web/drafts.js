@@ -311,7 +311,7 @@ function drawDraft(view, d, changed) {
       live && (reviews || owns) && action("Reject", () => say("reject"), "is rejected"),
       approves && action("Approve", () => say("approve"), "has your approval", !ready && "primary"),
       live &&
-        able("publish") &&
+        (able("publish") || (d.state === "scheduled" && (reviews || owns))) &&
         (d.state === "scheduled"
           ? action("Cancel schedule", () => post("cancel"), "is no longer scheduled")
           : ready && [
