@@ -100,6 +100,22 @@ class Copy(unittest.TestCase):
         confman(*restore, copy.data, "--initial-cluster=", "--advertise-peer", peer)
         self.assertIn(peer, ask(self.enterContext(copy), "member", "list"))
 
+    def test_a_member_that_joins_a_copy_avoids_productions_settings(self):
+        live = self.enterContext(Node())
+        first, second = ("127.0.0.1:%d" % free_port() for _ in range(2))
+        copy = Node(args=["--listen-peers", first])
+        confman("snapshot", "restore", save(live, "backup.snap"), "--data-dir", copy.data, "--copy",
+                "--advertise-peer", first)
+        ask(self.enterContext(copy), "member", "add", "b", "--peer", second)
+        joined = self.enterContext(Node(args=[
+            "--name", "b", "--listen-peers", second, "--join", first,
+            "--advertise-client", live.url, "--audit-log", live.folder + "/audit.log",
+            "--managed-tls-dir", live.folder, "--log-outputs", live.folder + "/server.log"]))
+        self.assertFalse(os.path.exists(live.folder + "/audit.log"))
+        wait_until(lambda: joined.url in ask(copy, "member", "list"), SECONDS, "its own address")
+        with open(joined.log_path, encoding="utf-8") as log:
+            self.assertIn("managed-tls-dir may belong to production", log.read())
+
     def test_a_copy_of_a_region_calls_no_other_region(self):
         peers = ["127.0.0.1:%d" % free_port() for _ in range(3)]
         eu, us = (self.enterContext(Node(args=["--listen-peers", p])) for p in peers[:2])

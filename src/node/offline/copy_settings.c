@@ -20,17 +20,24 @@ static void replace(struct params *p, const char *name, char *setting, const cha
                  name, value[0] ? "it is replaced by " : "it is not used", value);
 }
 
-void copy_isolate_settings(struct params *p)
+bool copy_isolate_joined_member(struct params *p)
 {
     char audit_log[PARAM_TEXT_MAX];
     if (p->settings_for_copy || !cluster_id_is_copy(storage_read_cluster_id(p->data_dir)))
-        return;
+        return false;
     snprintf(audit_log, sizeof(audit_log), "%.4000s/audit.log", p->data_dir);
     replace(p, "audit-log", p->audit_log, audit_log);
     if (strcmp(p->log_outputs, "stdout") != 0)
         replace(p, "log-outputs", p->log_outputs, "stderr");
     replace(p, "managed-tls-dir", p->managed_tls_dir, "");
     replace(p, "advertise-client", p->advertise_client, "");
+    return true;
+}
+
+void copy_isolate_settings(struct params *p)
+{
+    if (!copy_isolate_joined_member(p))
+        return;
     if (strcmp(p->advertise_peer, p->listen_peers) != 0)
         replace(p, "advertise-peer", p->advertise_peer, "");
     /* The data directory already has the copy's members. */

@@ -11,3 +11,6 @@
 /* If the data directory is that of a test copy, changes the settings through which it could affect
  * production, and adds a warning for each. A second call changes nothing more. */
 void copy_isolate_settings(struct params *p);
+/* The same for a member that has just joined, but it keeps the peer addresses with which it did so.
+ * Returns false if this is no test copy, or the settings are the copy's own. */
+bool copy_isolate_joined_member(struct params *p);

@@ -186,6 +186,23 @@ static void on_signal(void *context, int number)
         server_stop(n);
 }
 
+static void log_setting_warnings(const struct params *p)
+{
+    for (int i = 0; i < p->n_warnings; i++)
+        slog(SLOG_WARN, "check the settings", "problem=%s", slog_quote(p->warnings[i]));
+}
+
+/* A member with an empty data directory learns only by joining that its cluster is a test copy. */
+static void isolate_if_joined_copy(struct params *p)
+{
+    char why[SLOG_WHY_MAX];
+    p->n_warnings = 0; /* these have been logged */
+    if (!copy_isolate_joined_member(p))
+        return;
+    CHECK(slog_open(p->log_format, p->log_outputs, why)); /* opens no file */
+    log_setting_warnings(p);
+}
+
 static bool start_node(struct node *n)
 {
     bool asked = n->state.server->joining;
@@ -201,6 +218,8 @@ static bool start_node(struct node *n)
         return true;
     }
     if (node_is_copy(n)) {
+        if (asked)
+            isolate_if_joined_copy(&n->params);
         fetch_disable("this cluster is a test copy, and calls no other server");
         slog(SLOG_WARN, "this cluster is a test copy", "off=%s", slog_quote(COPY_OMITS));
     }
@@ -308,12 +327,6 @@ static bool print_help(int argc, char **argv)
         }
     }
     return false;
-}
-
-static void log_setting_warnings(const struct params *p)
-{
-    for (int i = 0; i < p->n_warnings; i++)
-        slog(SLOG_WARN, "check the settings", "problem=%s", slog_quote(p->warnings[i]));
 }
 
 int node_run(int argc, char **argv)
