@@ -4,6 +4,7 @@ import glob
 import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import socket
@@ -240,6 +241,19 @@ class OneMember(unittest.TestCase):
             wait_until(lambda: not a.root("ca", "finish", status=None).returncode, 60, "finish")
         wait_until(lambda: root.encode() not in a.read("tls/ca.pem"), 60, "the root is dropped")
 
+    def test_the_way_from_a_self_signed_ca_that_cannot_sign_another(self):
+        folder, a = pathlib.Path(self.site.folder), self.site.machine("selfsigned")
+        limit = "basicConstraints=critical,CA:TRUE,pathlen:"
+        ca, key = make_certificate(folder, "self", "-config /dev/null -addext " + limit + "0")
+        a.init("--ca-cert", ca, "--ca-key", key)
+        self.assertIn("docs/start/production.md", a.start().root("ca", "rotate", status=1).stderr)
+        (folder / "ca.ext").write_text(limit + "1")
+        subprocess.run(["openssl", "x509", "-in", ca, "-key", key, "-days", "365", "-extfile",
+                        "ca.ext", "-out", "reissued.pem"], cwd=folder, check=True)
+        for words in (("--ca-cert", str(folder / "reissued.pem"), "--ca-key", key), ()):
+            a.root("ca", "rotate", *words)
+            wait_until(lambda: not a.root("ca", "finish", status=None).returncode, 60, "finish")
+
     def test_name_constraints_are_checked_and_can_be_corrected(self):
         folder, a, b = self.site.folder, self.site.machine("limited"), self.site.machine("second")
 
@@ -400,7 +414,16 @@ class Outages(unittest.TestCase):
         b.join(token, "--set", "managed-tls-ttl=12s")
         b.start()
         wait_until(lambda: a.voters() == list("ab") and signers(a) == ["current"] * 2, 30, "votes")
-        b.stop()
+        a.root("ca", "rotate")
+        wait_until(lambda: signers(a) == ["current"] * 2, 30, "new certificates")
+        index = int(a.json("status")["raft_index"])
+        wait_until(lambda: not a.root("ca", "finish", status=None).returncode, 60, "finish")
+        wait_until(lambda: any(int(i) > index
+                               for i in re.findall(r'"checkpoint" index=(\d+)', b.log())),
+                   30, "a checkpoint with the new CA")
+        b.process.kill()
+        b.process.wait()
+        b.process = None
         member = b.path("tls/member.pem")
         wait_until(lambda: subprocess.run(["openssl", "x509", "-checkend", "0", "-in", member],
                                           capture_output=True, check=False).returncode,

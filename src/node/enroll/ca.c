@@ -458,7 +458,8 @@ static enum err link_to_former_ca(struct enroll_call *c, const struct enroll_ca 
     return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                          "the present CA cannot sign the new one (%s); give a new CA that has the "
                          "same root, with --ca-cert and --ca-key. To leave that root, first rotate "
-                         "to a CA of it that has pathlen:1 or more",
+                         "to a CA of it that has pathlen:1 or more. A self-signed CA can be issued "
+                         "again with pathlen:1; see docs/start/production.md",
                          why);
 }
 

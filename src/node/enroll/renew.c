@@ -179,6 +179,21 @@ static bool is_rejected(struct renewal *r, struct span file, struct span trusted
     return r->ca.previous.len && !tls_try_certificate(file, trusted, why);
 }
 
+/* For a member that has not caught up, and whose certificate does not match the stored CA. A crash
+ * at the end of a rotation leaves a certificate that differs only in its chain. */
+static void renew_if_expired(struct renewal *r, struct span file, const char *hosts)
+{
+    struct x509_cert_info info;
+    if (replica_clock_state(r->node) == CLOCK_JUMPED ||
+        !x509_parse_cert(file, SPAN_NONE, &r->arena, &info) || info.until_s > enroll_now_s(r->node))
+        return;
+    if (x509_parse_cert(file, r->ca.certificate, &r->arena, &info))
+        renew(r, hosts, true);
+    else
+        fail(r, "it has expired, and this member's data lacks the CA that signed it; if this "
+                "persists, replace the member");
+}
+
 /* Returns true if there is nothing more to do until the next periodic check. */
 static bool update_files(struct renewal *r)
 {
@@ -193,6 +208,8 @@ static bool update_files(struct renewal *r)
     if (!n->state.enroll->current) {
         if (ours && due)
             renew(r, hosts, true);
+        else if (!ours)
+            renew_if_expired(r, file, hosts);
         return false;
     }
     bool new_trust = !span_equal(enroll_read_file(n, ENROLL_TRUST_FILE, &r->arena), trusted);

@@ -5,6 +5,7 @@
 #include "node/replica/reconfigure.h"
 #include <stdlib.h>
 #include "base/check.h"
+#include "core/keys/keys.h"
 #include "io/process/process.h"
 
 enum { CHECKPOINT_RETRY_MS = 5000, CHECKPOINT_PACE_MS = 2 };
@@ -53,6 +54,9 @@ struct upkeep {
     int64_t retry_ms;  /* earliest time for the next checkpoint */
     bool lacked_space; /* the last checkpoint did not fit on the disk */
     bool reclaim_due;  /* see "freeing disk space" */
+    /* credentials_revision of the checkpoint on disk, and of the one that is being written. */
+    int64_t credentials_saved, credentials_saving;
+    bool credentials_due;
     int64_t begun_ms;
     uint64_t made_bytes; /* checkpoint bytes produced since begun_ms */
     struct loop_timer pace;
@@ -201,6 +205,29 @@ static void trim(struct node *n, uint64_t from)
     thread_submit(n->state.replica->disk, &u->trim.job);
 }
 
+/* Returns the revision of the last change to the cluster CA or the seal. */
+static int64_t credentials_revision(const struct node *n)
+{
+    static const enum keys_name keys[] = { KEYS_CLUSTER_CA, KEYS_SEAL, KEYS_SEAL_CONFIG };
+    int64_t revision = 0;
+    for (size_t i = 0; i < sizeof(keys) / sizeof(*keys); i++) {
+        const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(keys[i]), 0);
+        if (v && v->mod_revision > revision)
+            revision = v->mod_revision;
+    }
+    return revision;
+}
+
+/* After a restart, a member applies its log only when it hears from a leader. If its certificate
+ * has expired, it must renew that first, with the CA and the seal in its checkpoint. */
+static bool checkpoint_lacks_credentials(const struct node *n)
+{
+    const struct replica *r = n->state.replica;
+    return n->params.managed_tls_dir[0] && !r->cluster.alone && can_begin_job(n) &&
+           !transfer_is_loading_snapshot(n) &&
+           credentials_revision(n) != r->upkeep->credentials_saved;
+}
+
 static bool checkpoint_requested(const struct node *n)
 {
     return transfer_wants_checkpoint(n) || n->subsystems.readers->want(n);
@@ -248,6 +275,8 @@ static void checkpoint_written(struct node *n)
     n->metrics.checkpoints += !u->aside;
     u->aside_kept = u->aside;
     u->lacked_space = u->aside;
+    if (!u->aside)
+        u->credentials_saved = u->credentials_saving;
     slog(SLOG_INFO, u->aside ? "checkpoint in memory, as the disk is full" : "checkpoint",
          "index=%llu log_from=%llu", (unsigned long long)u->job.index,
          (unsigned long long)u->job.log_from);
@@ -325,6 +354,8 @@ static void begin_checkpoint(struct node *n, bool aside)
     u->job.index = n->machine.applied_index;
     u->job.term = n->machine.applied_term;
     u->log_bytes_at = n->metrics.log_bytes;
+    u->credentials_saving = credentials_revision(n);
+    u->credentials_due = false;
     u->aside = aside;
     u->save = machine_save_open(&n->machine, &n->alloc);
     u->all_made = false;
@@ -343,8 +374,8 @@ static bool checkpoint_due(const struct node *n)
     uint64_t log = n->metrics.log_bytes - u->log_bytes_at;
     bool much = log >= (uint64_t)n->params.checkpoint_log_bytes &&
                 log >= n->mem.store->used / 100 * (uint64_t)n->params.checkpoint_log_percent;
-    return (much || checkpoint_requested(n)) && loop_now_ms(n->loop) >= u->retry_ms &&
-           n->machine.applied_index > 0;
+    return (much || u->credentials_due || checkpoint_requested(n)) &&
+           loop_now_ms(n->loop) >= u->retry_ms && n->machine.applied_index > 0;
 }
 
 bool upkeep_has_disk_work(const struct node *n)
@@ -474,6 +505,8 @@ static void on_space_timer(void *context)
         free_bytes + (r->spare ? r->spare_bytes : 0) > needed_bytes)
         u->spare_failed = false; /* the next iteration retries */
     u->reclaim_due = free_bytes <= needed_bytes || u->lacked_space;
+    u->credentials_due =
+        free_bytes > needed_bytes + n->mem.store->used && checkpoint_lacks_credentials(n);
     space_update(n, u->spare_failed);
     n->state.replica->disk_job.may_retry = true;
     proposer_process_pending(n); /* a batch may be waiting for disk space */
@@ -498,6 +531,7 @@ void upkeep_open(struct node *n)
     u->pace = (struct loop_timer){ .callback = on_throttle_timer, .context = n };
     buf_open(&u->job.piece, &n->alloc);
     u->log_bytes_at = 0 - n->state.replica->log_bytes_read;
+    u->credentials_saved = credentials_revision(n);
     struct replica *r = n->state.replica;
     r->next_segment_bytes = storage_next_segment_bytes(r->storage);
     r->spare = storage_leftover_spare_segment(r->storage);
