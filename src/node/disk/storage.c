@@ -400,9 +400,13 @@ enum err storage_preallocate_segment(struct storage *s, uint64_t number, uint32_
     enum err e = file_open(part, FILE_CREATE, &f);
     if (e != ERR_OK)
         return e;
-    for (uint64_t at = 0; at < bytes && e == ERR_OK; at += sizeof(zeros))
+    bool in_background = !(number & SPARE_OF_DISK_THREAD);
+    for (uint64_t at = 0; at < bytes && e == ERR_OK; at += sizeof(zeros)) {
         e = file_write(f, at,
                        span_of(zeros, bytes - at < sizeof(zeros) ? bytes - at : sizeof(zeros)));
+        if (e == ERR_OK && in_background && at && at % SYNC_STEP_BYTES == 0)
+            e = file_sync(f);
+    }
     if (e == ERR_OK)
         e = file_sync(f);
     file_close(f);

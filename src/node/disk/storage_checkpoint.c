@@ -8,7 +8,8 @@ static enum err append_bytes(struct storage *s, struct span bytes)
     enum err e = file_write(s->part, s->part_offset, bytes);
     uint64_t before = s->part_offset;
     s->part_offset += bytes.len;
-    if (e == ERR_OK && before / s->sync_bytes != s->part_offset / s->sync_bytes)
+    uint64_t step = s->sync_bytes < SYNC_STEP_BYTES ? s->sync_bytes : SYNC_STEP_BYTES;
+    if (e == ERR_OK && before / step != s->part_offset / step)
         e = file_sync(s->part);
     return e;
 }

@@ -12,6 +12,9 @@ enum {
     PATH_BYTES = STORAGE_PATH_MAX,
     BATCH_KEEP = 1 << 20,
     SYNCS_OF_A_SEGMENT = 8,
+    /* A write to the log waits behind the sync of any other file on the disk. So spare segments and
+     * checkpoints are synced in steps of at most this size. */
+    SYNC_STEP_BYTES = 2 << 20,
     SMALL_SEGMENT_DIVISOR = 8,
     RECYCLED_MAX = 2, /* old segments kept for reuse; the rest are removed */
 };
@@ -32,7 +35,7 @@ struct storage {
     bool used;       /* the log or a checkpoint had content at startup */
     uint32_t segment_bytes;
     bool starts_small;
-    uint64_t sync_bytes; /* checkpoint bytes between syncs, which keeps each sync short */
+    uint64_t sync_bytes; /* the most bytes of a checkpoint between syncs */
     uint64_t spare_found;
     uint32_t spare_found_bytes;
     uint64_t dropped_bytes;                      /* size of the torn batch that recovery cut off */
