@@ -62,6 +62,7 @@ void buf_text(struct buf *b, const char *text)
 void buf_u32(struct buf *b, uint32_t v)
 {
     uint8_t *p = buf_room(b, 4);
+#pragma GCC unroll 4
     for (int i = 0; i < 4; i++)
         p[i] = (uint8_t)(v >> (8 * i));
     b->len += 4;
@@ -70,6 +71,7 @@ void buf_u32(struct buf *b, uint32_t v)
 void buf_u64(struct buf *b, uint64_t v)
 {
     uint8_t *p = buf_room(b, 8);
+#pragma GCC unroll 8
     for (int i = 0; i < 8; i++)
         p[i] = (uint8_t)(v >> (8 * i));
     b->len += 8;
@@ -163,7 +165,10 @@ bool span_u64(struct span *s, uint64_t *out)
 bool span_varint(struct span *s, uint64_t *out)
 {
     uint64_t v = 0;
-    for (size_t i = 0; i < s->len && i < 10; i++) {
+#pragma GCC unroll 10
+    for (size_t i = 0; i < 10; i++) {
+        if (i == s->len)
+            return false;
         uint8_t c = s->data[i];
         if (i == 9 && c > 1)
             return false;

@@ -10,23 +10,20 @@ struct pool_block {
 };
 
 /* The class of a size, and how large its blocks are. */
-static size_t class_of(size_t size, size_t *block)
+static inline size_t class_of(size_t size, size_t *block)
 {
     if (size <= FINE_MAX) {
         *block = (size + STEP - 1) / STEP * STEP;
         return *block / STEP - 1;
     }
-    size_t class = FINE_CLASSES, octave = FINE_MAX;
-    while (size > 2 * octave) {
-        octave *= 2;
-        class += COARSE_STEPS;
-    }
-    size_t step = octave / COARSE_STEPS, nth = (size - octave - 1) / step;
-    *block = octave + (nth + 1) * step;
-    return class + nth;
+    /* Each doubling above FINE_MAX has COARSE_STEPS classes of equal width. */
+    size_t doublings = (size_t)(63 - __builtin_clzll((size - 1) / FINE_MAX));
+    size_t steps = ((size - 1) >> doublings) / (FINE_MAX / COARSE_STEPS);
+    *block = ((steps + 1) * (FINE_MAX / COARSE_STEPS)) << doublings;
+    return FINE_CLASSES + doublings * COARSE_STEPS + steps - COARSE_STEPS;
 }
 
-static void *take(struct pool *p, size_t size)
+static inline void *take(struct pool *p, size_t size)
 {
     size_t block_size, class = class_of(size, &block_size);
     struct pool_block *b = p->classes[class].first;
@@ -39,12 +36,10 @@ static void *take(struct pool *p, size_t size)
     return b;
 }
 
-static void give(struct pool *p, void *ptr, size_t size)
+static inline void give(struct pool *p, void *ptr, size_t size)
 {
     size_t block_size, class = class_of(size, &block_size);
     struct pool_block *b = ptr;
-    if (p->below->wipes)
-        mem_wipe(ptr, size);
     if (p->classes[class].kept_bytes + block_size > POOL_CLASS_BYTES) {
         p->overflows++;
         mem_free(p->below, ptr, block_size);
@@ -57,11 +52,10 @@ static void give(struct pool *p, void *ptr, size_t size)
     POISON(b, block_size);
 }
 
-static void *resize(struct alloc *self, void *ptr, size_t size_old, size_t size_new)
+/* Not inlined, so that the common cases in resize need not save registers. */
+__attribute__((noinline)) static void *resize_any(struct pool *p, void *ptr, size_t size_old,
+                                                  size_t size_new)
 {
-    struct pool *p = (struct pool *)(void *)self;
-    CHECK(self->used >= size_old);
-    self->used += size_new - size_old;
     if (size_old > POOL_BLOCK_MAX && (size_new > POOL_BLOCK_MAX || !size_new))
         return mem_resize(p->below, ptr, size_old, size_new);
     void *out = !size_new                 ? NULL
@@ -71,11 +65,26 @@ static void *resize(struct alloc *self, void *ptr, size_t size_old, size_t size_
         return out;
     if (out)
         memcpy(out, ptr, size_old < size_new ? size_old : size_new);
+    if (size_old <= POOL_BLOCK_MAX && p->below->wipes)
+        mem_wipe(ptr, size_old);
     if (size_old > POOL_BLOCK_MAX)
         mem_free(p->below, ptr, size_old);
     else
         give(p, ptr, size_old);
     return out;
+}
+
+static void *resize(struct alloc *self, void *ptr, size_t size_old, size_t size_new)
+{
+    struct pool *p = (struct pool *)(void *)self;
+    CHECK(self->used >= size_old);
+    self->used += size_new - size_old;
+    if (!ptr && size_new && size_new <= POOL_BLOCK_MAX)
+        return take(p, size_new);
+    if (!ptr || size_new || size_old > POOL_BLOCK_MAX || p->below->wipes)
+        return resize_any(p, ptr, size_old, size_new);
+    give(p, ptr, size_old);
+    return NULL;
 }
 
 void pool_open(struct pool *p, struct alloc *below)

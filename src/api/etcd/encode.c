@@ -9,7 +9,7 @@ static struct pb_response_header header_of(const struct etcd_header *h, int64_t 
 static struct pb_key_value *pairs_of(const struct kv_version *const *items, size_t n,
                                      bool keys_only, struct arena *arena)
 {
-    struct pb_key_value *out = ARENA_ARRAY(arena, struct pb_key_value, n + 1);
+    struct pb_key_value *out = arena_alloc(arena, n * sizeof(*out));
     for (size_t i = 0; i < n; i++)
         out[i] = etcd_pair_of(items[i], keys_only);
     return out;

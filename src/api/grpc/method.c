@@ -23,6 +23,7 @@ static struct grpc_method table[] = {
 #undef PB_METHOD
 };
 enum { COUNT = sizeof(table) / sizeof(table[0]) };
+static struct span paths[COUNT];
 
 static const struct {
     const char *path;
@@ -43,6 +44,7 @@ __attribute__((constructor)) static void init_table(void)
 {
     for (int i = 0; i < COUNT; i++) {
         table[i].number = i;
+        paths[i] = span_text(table[i].path);
         for (size_t k = 0; k < sizeof(streams) / sizeof(streams[0]); k++)
             if (strcmp(table[i].path, streams[k].path) == 0)
                 table[i].kind = streams[k].kind;
@@ -52,7 +54,7 @@ __attribute__((constructor)) static void init_table(void)
 const struct grpc_method *grpc_method_find(struct span path)
 {
     for (int i = 0; i < COUNT; i++)
-        if (span_is(path, table[i].path))
+        if (span_equal(path, paths[i]))
             return &table[i];
     return NULL;
 }

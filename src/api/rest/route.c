@@ -26,6 +26,7 @@ static const struct route {
 /* Offset of the first byte after "/v1/". Comparing it rules out most routes quickly. */
 enum { DISPATCH_OFFSET = 4 };
 static struct http_path_pattern forms[REST_ROUTES];
+static uint8_t dispatch_bytes[REST_ROUTES];
 
 /* Runs once before main. The table is read-only afterwards. */
 __attribute__((constructor)) static void init_forms(void)
@@ -33,6 +34,7 @@ __attribute__((constructor)) static void init_forms(void)
     for (size_t i = 0; i < REST_ROUTES; i++) {
         forms[i] = http_path_pattern_parse(routes[i].path);
         CHECK(forms[i].before.len > DISPATCH_OFFSET);
+        dispatch_bytes[i] = forms[i].before.data[DISPATCH_OFFSET];
     }
 }
 
@@ -47,10 +49,12 @@ bool rest_takes(struct span path)
 static int route_of(struct span path, struct span *part)
 {
     int found = -1;
-    for (int i = 0; i < REST_ROUTES && path.len > DISPATCH_OFFSET; i++) {
+    if (path.len <= DISPATCH_OFFSET)
+        return found;
+    const uint8_t *at = dispatch_bytes, *end = dispatch_bytes + REST_ROUTES;
+    for (; (at = memchr(at, path.data[DISPATCH_OFFSET], (size_t)(end - at))) != NULL; at++) {
         struct span rest;
-        if (forms[i].before.data[DISPATCH_OFFSET] != path.data[DISPATCH_OFFSET])
-            continue;
+        int i = (int)(at - dispatch_bytes);
         if (!http_path_pattern_match(&forms[i], path, &rest) ||
             (found >= 0 && rest.len >= part->len))
             continue;

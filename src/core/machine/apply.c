@@ -519,6 +519,7 @@ static uint32_t roll(uint32_t digest, uint64_t index, struct span bytes, const c
 {
     uint8_t numbers[16];
     uint64_t values[2] = { index, (uint64_t)revision };
+#pragma GCC unroll 16
     for (size_t i = 0; i < sizeof(numbers); i++)
         numbers[i] = (uint8_t)(values[i / 8] >> (i % 8 * 8));
     digest = crc32c(digest, bytes.data, bytes.len);

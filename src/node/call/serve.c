@@ -38,7 +38,8 @@ static bool calls_step(struct node *n)
 
 static bool calls_run(struct node *n)
 {
-    call_notify_health_watchers(n);
+    if (n->state.serve->standing.n) /* Health watchers are among these calls. */
+        call_notify_health_watchers(n);
     bool more = long_range_run(n);
     return evaluation_run(n) || more;
 }

@@ -265,10 +265,12 @@ static void end(struct node *n)
 
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
-    const struct kv_range heads = batch_key_range(BATCH_HEAD, 0, &n->apply);
-    for (size_t i = 0; i < d->n_own; i++)
-        if (span_starts(kv_key(d->own[i].now), heads.key))
+    for (size_t i = 0; i < d->n_own; i++) {
+        struct span key = kv_key(d->own[i].now);
+        if (span_starts(key, keys_prefix(KEYS_BATCH)) &&
+            span_starts(key, batch_key_range(BATCH_HEAD, 0, &n->apply).key))
             n->state.config->batches->looked = false;
+    }
 }
 
 static void on_state_installed(struct node *n)

@@ -80,9 +80,10 @@ static void run_check(struct node *n, struct catalog_ttl *t)
 static bool run_due_checks(struct node *n)
 {
     struct health_checks *d = n->state.health;
-    struct catalog_ttl *t;
-    loop_spend(n->loop, PROBERS_US);
-    while ((t = catalog_next_due_probe(d->catalog)) != NULL) {
+    struct catalog_ttl *t = catalog_next_due_probe(d->catalog);
+    if (t)
+        loop_spend(n->loop, PROBERS_US);
+    for (; t; t = catalog_next_due_probe(d->catalog)) {
         run_check(n, t);
         if (!loop_left(n->loop))
             return true;

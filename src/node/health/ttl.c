@@ -307,9 +307,10 @@ static bool handle_all_overdue(struct node *n)
 {
     struct health_checks *d = n->state.health;
     struct heartbeats *h = &d->heartbeats;
-    struct catalog_ttl *t;
-    loop_spend(n->loop, HEARTBEAT_EXPIRE_US);
-    while ((t = catalog_next_expired_ttl(d->catalog)) != NULL) {
+    struct catalog_ttl *t = catalog_next_expired_ttl(d->catalog);
+    if (t)
+        loop_spend(n->loop, HEARTBEAT_EXPIRE_US);
+    for (; t; t = catalog_next_expired_ttl(d->catalog)) {
         handle_overdue(n, t);
         if (!loop_left(n->loop))
             return true;

@@ -379,8 +379,12 @@ bool login_find_cookie(const struct http_request *head, const char *name, struct
  * which are never form submissions. */
 static bool find_cookie(const struct call *call, const struct http_request *head, struct span *said)
 {
-    return !call->method && gateway_same_place(head, call->from->tls) && !http_body_is_form(head) &&
-           login_find_cookie(head, REST_SESSION_COOKIE "=", said);
+    struct span cookie;
+    if (call->method || !login_find_cookie(head, REST_SESSION_COOKIE "=", &cookie) ||
+        !gateway_same_place(head, call->from->tls) || http_body_is_form(head))
+        return false;
+    *said = cookie;
+    return true;
 }
 
 /* Finds the request's credential. As in etcd's metadata, it is in "token", or in "authorization"

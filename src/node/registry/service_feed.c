@@ -110,9 +110,9 @@ static void refresh_feed(struct node *n, struct feed *f)
 bool service_feeds_send_updates(struct node *n)
 {
     struct service_feeds *all = feeds_of(n);
-    int64_t began_us = loop_clock_us();
-    if (!registry_catalog(n))
+    if (!registry_catalog(n) || !all->due)
         return false;
+    int64_t began_us = loop_clock_us();
     while (all->due && loop_clock_us() - began_us < FEED_BUDGET_US) {
         struct feed *f = all->due;
         all->due = f->next_due;

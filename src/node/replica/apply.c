@@ -247,11 +247,11 @@ static void report_slow_apply(struct node *n, uint64_t before, int64_t took_us)
 
 void apply_committed_entries(struct node *n)
 {
-    int64_t start_us = loop_clock_us();
     uint64_t before = n->machine.applied_index;
     if (transfer_is_loading_snapshot(n) ||
         (before == n->state.replica->update.commit_index && !machine_at_work(&n->machine)))
         return;
+    int64_t start_us = loop_clock_us();
     if (!machine_at_work(&n->machine) || !continue_long_entry(n))
         apply_committed(n);
     raft_state_bytes(n->state.replica->raft, n->mem.store->used);

@@ -36,8 +36,9 @@ static bool describes(const struct kv_version *v, const uint8_t *id)
 const struct kv_version *seal_find_config(struct node *n)
 {
     const struct kv_version *own = secrets_store_get(n, SPAN(SECRET_SEAL_CONFIG));
-    const uint8_t *id = n->machine.regions || keyring_count(n) ? current_seal_id(n) : NULL;
-    if (!id || describes(own, id))
+    const uint8_t *id = current_seal_id(n);
+    /* This runs after every batch of writes, so the costly count comes last. */
+    if (!id || describes(own, id) || (!n->machine.regions && !keyring_count(n)))
         return own;
     const struct kv_version *shared = secrets_store_get(n, shared_config_key(n, id));
     if (!shared)

@@ -220,8 +220,10 @@ void grpc_message_end(struct buf *out, size_t start)
 {
     size_t size = out->len - start;
     CHECK(start >= GRPC_PREFIX && size <= UINT32_MAX);
+    uint8_t *length = out->data + start - 4;
+#pragma GCC unroll 4
     for (size_t i = 0; i < 4; i++)
-        out->data[start - 4 + i] = (uint8_t)(size >> (24 - 8 * i));
+        length[i] = (uint8_t)(size >> (24 - 8 * i));
 }
 
 void grpc_message_head(struct buf *out, size_t size)

@@ -1,3 +1,4 @@
+#include <endian.h>
 #include "base/check.h"
 #include "wire/http2/http2_int.h"
 
@@ -10,15 +11,10 @@ void put_frame_head(struct buf *out, size_t len, int type, int flags, uint32_t i
 {
     CHECK(len <= FRAME_MAX);
     uint8_t *p = buf_room(out, FRAME_HEAD);
-    p[0] = 0;
-    p[1] = (uint8_t)(len >> 8);
-    p[2] = (uint8_t)len;
-    p[3] = (uint8_t)type;
+    uint32_t length_and_type = htobe32((uint32_t)len << 8 | (uint8_t)type), stream = htobe32(id);
+    memcpy(p, &length_and_type, 4);
     p[4] = (uint8_t)flags;
-    p[5] = (uint8_t)(id >> 24);
-    p[6] = (uint8_t)(id >> 16);
-    p[7] = (uint8_t)(id >> 8);
-    p[8] = (uint8_t)id;
+    memcpy(p + 5, &stream, 4);
     out->len += FRAME_HEAD;
 }
 
