@@ -56,6 +56,19 @@ class LogGrowth(unittest.TestCase):
             for i in range(1, written + 1):
                 self.assertEqual(node.ask("GET", "/v1/keys/k%d" % i).body, bytes(MIB))
 
+    def test_the_checkpoint_after_a_crash_covers_the_replayed_log(self):
+        def sizes():
+            return [os.path.getsize(path) for path in glob.glob(node.data + "/checkpoint-*")]
+
+        with NewNode() as node:
+            self.assertEqual(node.put("before", 1), 201)
+            node.stop()
+            self.assertEqual(node.start().put("after", MIB), 201)
+            node.kill()
+            node.args += ["--checkpoint-log-bytes", str(MIB)]
+            node.start()
+            wait_until(lambda: max(sizes()) > MIB, SECONDS, "a checkpoint has the large value")
+
     def test_a_batch_that_is_larger_than_the_spare(self):
         with NewNode(args=["--request-bytes-max", str(12 * MIB)]) as node:
             node.await_sizes(8, 8)

@@ -367,12 +367,14 @@ static void begin_checkpoint(struct node *n, bool aside)
 }
 
 /* True if a checkpoint should begin: one was requested, or enough log was written. The log must
- * also be large relative to the state, or rewriting a large state would dominate disk traffic. */
+ * also be large relative to the state, or rewriting a large state would dominate disk traffic. The
+ * log that was read at startup must be applied first, or the checkpoint would not cover it. */
 static bool checkpoint_due(const struct node *n)
 {
     const struct upkeep *u = n->state.replica->upkeep;
     uint64_t log = n->metrics.log_bytes - u->log_bytes_at;
-    bool much = log >= (uint64_t)n->params.checkpoint_log_bytes &&
+    bool much = n->machine.applied_index >= replica_last_index_at_startup(n) &&
+                log >= (uint64_t)n->params.checkpoint_log_bytes &&
                 log >= n->mem.store->used / 100 * (uint64_t)n->params.checkpoint_log_percent;
     return (much || u->credentials_due || checkpoint_requested(n)) &&
            loop_now_ms(n->loop) >= u->retry_ms && n->machine.applied_index > 0;
