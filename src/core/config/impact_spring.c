@@ -51,13 +51,24 @@ static void ignore_error(void *context, struct span pointer, const char *why)
     (void)context, (void)pointer, (void)why;
 }
 
+struct guard_scan {
+    struct impact *impact;
+    struct span parsed; /* the text parsed last; an equal guard adds no view */
+};
+
 static bool on_guard(void *context, struct span key, const struct kv_version *stored)
 {
-    struct impact *m = context;
+    struct guard_scan *scan = context;
+    struct impact *m = scan->impact;
+    struct span text = kv_value(stored);
     struct guard g;
     if (!span_starts(key, keys_prefix(KEYS_GUARD)))
         return false;
-    if (guard_read(kv_value(stored), &m->scratch, &g, ignore_error, NULL))
+    /* Every write passes here, so only guards that can have a list of environments are parsed. */
+    if (!text.len || !memchr(text.data, '[', text.len) || span_equal(text, scan->parsed))
+        return true;
+    scan->parsed = text;
+    if (guard_read(text, &m->scratch, &g, ignore_error, NULL))
         add_views_of(m, &g);
     arena_reset(&m->scratch);
     return !m->over;
@@ -65,7 +76,7 @@ static bool on_guard(void *context, struct span key, const struct kv_version *st
 
 void impact_add_spring_views(struct impact *m)
 {
-    kv_scan(m->kv, keys_prefix(KEYS_GUARD), 0, on_guard, m);
+    kv_scan(m->kv, keys_prefix(KEYS_GUARD), 0, on_guard, &(struct guard_scan){ .impact = m });
     if (m->new_guard)
         add_views_of(m, m->new_guard);
 }
