@@ -34,6 +34,14 @@ class ReverseLookupTest(DiscoveryTest):
         self.assertEqual(reverse(self, "127.0.0.9").rcode(), dns.rcode.NOERROR)
         self.must("PUT", "catalog/deregister", {"Node": "db", "Address": "127.0.0.9"})
 
+    def test_the_registration_body_of_a_bare_node_deregisters_it(self):
+        part = {"Node": "db", "NodeMeta": {"rack": "1"}, "TaggedAddresses": {"lan": "127.0.0.9"}}
+        node = dict(part, Address="127.0.0.9")
+        self.must("PUT", "catalog/register", node)
+        self.assertEqual(self.call("PUT", "catalog/deregister", part)[0], 400)
+        self.must("PUT", "catalog/deregister", node)
+        self.assertNotIn("db", [n["Node"] for n in self.must("GET", "catalog/nodes")])
+
     def test_after_deregistration(self):
         for gone in ({"Node": "db"}, {"Node": "db", "ServiceID": "pg"}):
             self.must("PUT", "catalog/register", {"Node": "db", "Address": "127.0.0.9",

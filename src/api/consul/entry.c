@@ -210,10 +210,11 @@ bool read_entry_register(struct reading *r)
     return read_entry(r, &g, &out) && read_registration(r, &g, out);
 }
 
-/* True if the body has a field of catalog/register that describes a part of the node. */
+/* True if the body has a field of catalog/register that describes a part of the node. Together
+ * with Address, NodeMeta and TaggedAddresses describe the whole node. */
 static bool describes_part(const struct given_entry *g)
 {
-    return g->id.len || g->facts.n_meta || g->facts.n_tagged ||
+    return g->id.len || (!g->address.len && (g->facts.n_meta || g->facts.n_tagged)) ||
            (g->service && !is_empty(g->service)) || (g->check && !is_empty(g->check)) ||
            (g->checks && g->checks->n);
 }
