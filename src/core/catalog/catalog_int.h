@@ -167,8 +167,8 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i);
 /* overlay.c */
 void catalog_overlay_open(struct catalog *c);
 void catalog_overlay_close(struct catalog *c);
-/* The revision of the key CATALOG_LISTS + namespace + this suffix is a lower limit for the revisions
- * of the namespace's services and nodes. Its value is empty. */
+/* The revision of the key CATALOG_LISTS + namespace + this suffix is a lower limit for the
+ * revisions of the namespace's services and nodes. Its value is empty. */
 #define CATALOG_FLOOR_SUFFIX "/floor"
 /* Like catalog_service_revision, for an escaped name. */
 int64_t catalog_service_key_revision(const struct catalog_ns *ns, struct span key);

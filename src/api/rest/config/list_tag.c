@@ -1,5 +1,5 @@
-/* The ETag of a list of configs, and a cache of recent tags and bodies that spares repeated requests
- * the work of merging, resolving and encoding.
+/* The ETag of a list of configs, and a cache of recent tags and bodies that spares repeated
+ * requests the work of merging, resolving and encoding.
  *
  * The tag is a hash of the page as this caller gets it, so it covers inheritance, references,
  * permissions and rollouts without knowing about them. It is weak because it leaves out the page's
