@@ -260,8 +260,9 @@ void help_markdown(const struct cli_command *const *all)
          "`--change-log=--dry-run`.\n\n" VALUE_SYNTAX
          " A bare number counts seconds or bytes, unless the option says "
          "otherwise.\n\n"
-         "## Options of every command\n\nThese, and `--environment`, may also stand before the "
-         "command.\n");
+         "## Options of every command\n\nThese, and `--environment`, may also come before the "
+         "command. In the option lists below, names before a colon are the verbs that accept the "
+         "option. Defaults and environment variables are in parentheses.\n");
     each_option(&globals, page_option);
     for (; *all; all++)
         if ((*all)->verbs)

@@ -29,10 +29,11 @@ static const struct cli_option globals[] = {
     { "user", OPTION_TEXT, "NAME[:PASSWORD]",
       .text = "log in as this user (CONFMAN_USER); prompts if there is no PASSWORD" },
     { "password-file", OPTION_TEXT, "FILE",
-      .text = "has the password of --user; - is standard input (CONFMAN_PASSWORD_FILE)" },
+      .text = "read the password of --user from this file; - is standard input "
+              "(CONFMAN_PASSWORD_FILE)" },
     { "token", OPTION_TEXT, "TOKEN", .text = "a token to authenticate with (CONFMAN_TOKEN)" },
     { "session", OPTION_TEXT, "FILE",
-      .text = "keeps a token to read your own writes in any region (CONFMAN_SESSION)" },
+      .text = "session token file, to read your own writes in any region (CONFMAN_SESSION)" },
     { "consistency", OPTION_TEXT, "LEVEL",
       .text = "linearizable, serializable, session, home or GLOBAL_QUORUM" },
     { "confirm-deletions", OPTION_NUMBER, "N",

@@ -237,7 +237,7 @@ static const struct cli_verb service_account_verbs[] = {
     { "list", VERB_READS, run_account, .text = "list accounts" },
     { "show NAME", VERB_READS, run_account, .text = "show its roles and the IDs of its keys" },
     { "set NAME", VERB_WRITES, run_account,
-      .text = "create the user service:NAME, or change what --roles and --disabled name",
+      .text = "create the user service:NAME, or update it with --roles and --disabled",
       .options = { &opt_roles, &opt_disabled }, .would = "create or change service account $1" },
     { "delete NAME", VERB_DESTROYS, run_account, .text = "delete it",
       .would = "delete service account $1 with all its keys" },
@@ -256,8 +256,8 @@ const struct cli_command service_account_command = {
     .group = GROUP_ACCESS,
     .summary = "manage service accounts and their keys",
     .text = "service accounts let applications authenticate with a key. key add and key rotate "
-            "print the key only once. set creates the account (the user service:NAME), or changes "
-            "only what its options name",
+            "print the key only once. set creates the account (the user service:NAME), or updates "
+            "only the settings that you give",
     .example = "confman service-account set ci --roles dev && confman service-account key add ci "
                "--key-ttl 7776000",
     .verbs = service_account_verbs,

@@ -34,11 +34,11 @@ static const struct cli_option options[] = {
     { "check-cacert", OPTION_TEXT, "FILE",
       .text = "the CA certificates that checks trust (the system's)" },
     { "heartbeat-ttl", OPTION_MS, "DURATION",
-      .text = "the silence after which this host counts as dead (10s)" },
+      .text = "mark this host as dead after this long without a heartbeat (10s)" },
     { "sync-interval", OPTION_MS, "DURATION",
       .text = "how often the cluster's catalog is compared with this host's (30s)" },
     { "cache-size", OPTION_SIZE, "SIZE",
-      .text = "memory for answers to give while no member can be reached; 0 for none (2MiB)" },
+      .text = "size of the response cache for when no member is reachable; 0 for none (2MiB)" },
     { "host-whitelist", OPTION_TEXT, "NAME,...",
       .text = "host names with a dot that clients may use for the HTTP API; * for any" },
 };

@@ -91,7 +91,7 @@ static const struct cli_option opt_parent = { "parent", OPTION_TEXT, "NAME",
                                               .text = "the environment to inherit from" };
 
 static const struct cli_option opt_force_delete = {
-    "force", OPTION_FLAG, .text = "also if other environments inherit from it"
+    "force", OPTION_FLAG, .text = "even if other environments inherit from it"
 };
 
 static const struct cli_verb environment_verbs[] = {

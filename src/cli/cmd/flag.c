@@ -505,7 +505,7 @@ static int run_disable(const struct options *o, struct arena *arena)
 /* ---- confman flag ---- */
 
 static const struct cli_option opt_delete_force = { "force", OPTION_FLAG,
-                                                    .text = "also if other flags depend on it" };
+                                                    .text = "even if other flags depend on it" };
 static const struct cli_option opt_name_prefix = { "prefix", OPTION_FLAG,
                                                    .text =
                                                        "all flags whose names begin with NAME" };
@@ -536,7 +536,7 @@ static const struct cli_verb flag_verbs[] = {
       .text = "evaluate it, and show each step", .options = { &opt_environment },
       .ignores = "dry-run format" },
     { "enable NAME", VERB_WRITES, run_enable, .would = "enable flag $1",
-      .text = "turn it on, also if kill or enabled has turned it off",
+      .text = "turn it on, even if it has kill: true or enabled: false",
       .options = { &opt_environment, &opt_own, &opt_change_log, &opt_now }, .ignores = "format" },
     { "disable NAME", VERB_WRITES, run_disable, .would = "disable flag $1",
       .text = "turn it off: everybody gets the default",

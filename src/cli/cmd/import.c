@@ -106,7 +106,7 @@ static const struct cli_option opt_import_format = {
 };
 static const struct cli_option opt_numbers_as_text = {
     "numbers-as-text", OPTION_FLAG,
-    .text = "keep numbers such as 01234 and 1.10 as text, with their spelling"
+    .text = "keep numbers such as 01234 and 1.10 as text, exactly as written"
 };
 static const struct cli_option opt_references_as_text = {
     "references-as-text", OPTION_FLAG, .text = "keep ${...} as text, not as a reference to a config"

@@ -317,7 +317,7 @@ static const struct cli_option opt_serializable = {
     .text = "read from this member without asking the leader; may be stale"
 };
 static const struct cli_option opt_print_value_only = { "print-value-only", OPTION_FLAG,
-                                                        .text = "no keys" };
+                                                        .text = "print only the values" };
 static const struct cli_option opt_stream = { "stream", OPTION_FLAG,
                                               .text = "stream the result, for ranges of any size" };
 

@@ -203,7 +203,7 @@ static int keep_alive(const struct options *o, struct arena *arena)
 
 /* ---- confman lease ---- */
 
-static const struct cli_option opt_once = { "once", OPTION_FLAG, .text = "one renewal" };
+static const struct cli_option opt_once = { "once", OPTION_FLAG, .text = "renew once, and exit" };
 static const struct cli_option opt_keys = { "keys", OPTION_FLAG,
                                             .text = "also list the keys that are attached to it" };
 

@@ -303,12 +303,12 @@ static const struct cli_option opt_ttl = { "ttl", OPTION_SECONDS, "DURATION",
                                            .text = "how long certificates last (24h)" };
 static const struct cli_option opt_root_key_out = {
     "root-key-out", OPTION_TEXT, "FILE",
-    .text = "keep the root's key in this new file and not in the cluster"
+    .text = "store the root CA's private key in this new file instead of the cluster"
 };
 static const struct cli_option opt_admit_ttl = { "ttl", OPTION_SECONDS, "DURATION",
                                                  .text = "how long the join token lasts (10m)" };
 static const struct cli_option opt_uses = { "uses", OPTION_NUMBER, "N",
-                                            .text = "instances that the token admits (1)" };
+                                            .text = "how many instances can use the token (1)" };
 static const struct cli_option opt_admit_environment = {
     "environment", OPTION_TEXT, "NAME",
     .text = "the environment whose configs it may read (default)"
@@ -325,8 +325,10 @@ static const struct cli_option opt_rotate_force = { "force", OPTION_FLAG,
                                                     .text = "take the next step without waiting" };
 static const struct cli_option opt_renew_ttl = { "ttl", OPTION_SECONDS, "DURATION",
                                                  .text = "how long certificates last" };
-static const struct cli_option opt_root_key = { "root-key", OPTION_TEXT, "FILE",
-                                                .text = "the root's key, if it is kept outside" };
+static const struct cli_option opt_root_key = {
+    "root-key", OPTION_TEXT, "FILE",
+    .text = "the root CA's private key, if the cluster does not store it"
+};
 
 static const struct cli_verb mesh_verbs[] = {
     { "init", VERB_WRITES, run_mesh, .text = "create the certificate authority",

@@ -403,7 +403,7 @@ static const struct cli_option opt_share_force = {
 };
 static const struct cli_option opt_region = {
     "region", OPTION_TEXT, "NAME",
-    .text = "whose list has the conflict; * clears it in all lists (any)"
+    .text = "the region that recorded the conflict; * clears it in all regions (any)"
 };
 
 static const struct cli_verb region_verbs[] = {
@@ -438,7 +438,7 @@ static const struct cli_verb region_verbs[] = {
     { "conflicts [PREFIX]", VERB_READS, run_region,
       .text = "list the writes that lost a conflict, from all regions",
       .options = { &opt_limit, &opt_preview } },
-    { "restore ID", VERB_WRITES, run_region, .text = "write the value that lost again",
+    { "restore ID", VERB_WRITES, run_region, .text = "restore the value that lost a conflict",
       .options = { &opt_restore_force, &opt_region },
       .would = "restore the value that lost conflict $1" },
     { "discard ID", VERB_DESTROYS, run_region,
@@ -464,7 +464,7 @@ static const struct cli_verb region_verbs[] = {
       .text = "let all regions apply writes that are stamped in the future",
       .would = "accept writes with timestamps in the future" },
     { "restamp", VERB_WRITES, run_region,
-      .text = "stamp this region's held writes again, once its clock is right",
+      .text = "give this region's held writes new timestamps, once its clock is correct",
       .would = "give the held writes of this region new timestamps" },
     { "rejoin", VERB_WRITES, run_rejoin, .confirms = true,
       .text = "bring this region back after a drain, removal or standby",

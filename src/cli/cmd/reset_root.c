@@ -102,7 +102,7 @@ const struct cli_command reset_root_command = {
     .name = "reset-root",
     .group = GROUP_ACCESS,
     .summary = "give root a new password, on a member's machine",
-    .text = "set a new password for the user root and print it. It needs no login, but write "
+    .text = "set a new password for the user root and print it. Instead of a login, it needs write "
             "access to the directory of a running member that confman init or join has set up",
     .example = "confman reset-root --dir /var/lib/confman",
     .verbs = reset_root_verbs,

@@ -396,7 +396,7 @@ static const struct cli_option opt_approvals = {
 };
 static const struct cli_option opt_start_by = {
     "by", OPTION_TEXT, "LABEL,...",
-    .text = "clients with the same values of these change together (client,host)"
+    .text = "clients with equal values for these labels change together (client,host)"
 };
 static const struct cli_option opt_hours = {
     "hours", OPTION_TEXT, "TEXT", .text = "when waves may begin, in UTC, as 'mon-fri 08:00-15:00'"
@@ -408,7 +408,7 @@ static const struct cli_option opt_errors_max = { "errors-max", OPTION_NUMBER, "
                                                       "how many units may report an error (0)" };
 static const struct cli_option opt_reporters = {
     "reporters", OPTION_TEXT, "USER,...",
-    .text = "only the clients of these users count; a last * matches any ending (all)"
+    .text = "only the clients of these users count; a trailing * is a wildcard (all)"
 };
 static const struct cli_option opt_restarts_percent = {
     "restarts-percent", OPTION_NUMBER, "N",
@@ -416,11 +416,11 @@ static const struct cli_option opt_restarts_percent = {
 };
 static const struct cli_option opt_away = {
     "away", OPTION_SECONDS, "DURATION",
-    .text = "roll back when units stay disconnected for so long (60s)"
+    .text = "roll back when units stay disconnected for this long (60s)"
 };
 static const struct cli_option opt_unhealthy = {
     "unhealthy", OPTION_SECONDS, "DURATION",
-    .text = "roll back when an instance is critical for so long (10s)"
+    .text = "roll back when an instance is critical for this long (10s)"
 };
 static const struct cli_option opt_wait = {
     "wait", OPTION_FLAG, .text = "follow it to its end; exit status 1 if it is rolled back"
@@ -471,8 +471,9 @@ static const struct cli_verb rollout_verbs[] = {
       .ignores = "environment", .would = "resume rollout $1" },
     { "approve ID [WHY]", VERB_WRITES, run_rollout, .text = "approve its next wave",
       .ignores = "environment", .would = "approve the next wave of rollout $1" },
-    { "next ID [WHY]", VERB_WRITES, run_rollout, .text = "skip the bake time, and gates that hold",
-      .ignores = "environment", .would = "advance rollout $1 to its next wave" },
+    { "next ID [WHY]", VERB_WRITES, run_rollout,
+      .text = "skip the bake time and any gates that hold the rollout", .ignores = "environment",
+      .would = "advance rollout $1 to its next wave" },
     { "abort ID [WHY]", VERB_WRITES, run_rollout, .text = "roll it back, for everybody at once",
       .ignores = "environment", .would = "abort rollout $1" },
     { 0 },

@@ -65,7 +65,7 @@ static const struct cli_option opt_check = {
 };
 static const struct cli_option opt_drain = {
     "drain", OPTION_SECONDS, "DURATION",
-    .text = "with --service: how long the program runs on after it is deregistered (1s)"
+    .text = "with --service: how long the program keeps running after it is deregistered (1s)"
 };
 static const struct cli_option opt_host = {
     "host", OPTION_TEXT, "HOST",

@@ -557,10 +557,10 @@ static const struct cli_option opt_put_version = {
 static const struct cli_option opt_versions = { "versions", OPTION_TEXT, "N,...",
                                                 .text = "these versions (the newest)" };
 static const struct cli_option opt_delete_force = { "force", OPTION_FLAG,
-                                                    .text = "also if configs refer to it" };
+                                                    .text = "even if configs refer to it" };
 static const struct cli_option opt_rotate_force = { "force", OPTION_FLAG,
                                                     .text =
-                                                        "also if the namespace has no secrets" };
+                                                        "even if the namespace has no secrets" };
 static const struct cli_option opt_undelete_versions = { "versions", OPTION_TEXT, "N,...",
                                                          .text = "these versions; required" };
 static const struct cli_option opt_from_vault = {

@@ -282,7 +282,7 @@ static const struct cli_option opt_ttl = {
 static const struct cli_option opt_list_tags = { "tags", OPTION_TEXT, "TAG,...",
                                                  .text = "only instances that have these tags" };
 static const struct cli_option opt_any = { "any", OPTION_FLAG,
-                                           .text = "also instances that cannot be called" };
+                                           .text = "include unavailable instances" };
 static const struct cli_option opt_region = {
     "region", OPTION_TEXT, "NAME", .text = "list the instances in this region; * for all regions"
 };
@@ -292,7 +292,7 @@ static const struct cli_option opt_service = { "service", OPTION_TEXT, "NAME",
                                                .text = "the name of the program's service" };
 static const struct cli_option opt_port = {
     "port", OPTION_NUMBER, "N",
-    .text = "where the program listens on 127.0.0.1 (it only calls others)"
+    .text = "where the program listens on 127.0.0.1 (none, for a program that only calls others)"
 };
 static const struct cli_option opt_host = {
     "host", OPTION_TEXT, "IP",
@@ -306,8 +306,9 @@ static const struct cli_option opt_mesh_port = { "mesh-port", OPTION_NUMBER, "N"
                                                  .text = "the port for mutual TLS (a free one)" };
 static const struct cli_option opt_only_mesh = { "only-mesh", OPTION_FLAG,
                                                  .text = "do not register the plain port" };
-static const struct cli_option opt_health = { "health", OPTION_TEXT, "/PATH",
-                                              .text = "must answer 2xx (a connection is enough)" };
+static const struct cli_option opt_health = {
+    "health", OPTION_TEXT, "/PATH", .text = "a health check path that must return 2xx (a TCP check)"
+};
 static const struct cli_option opt_status = { "status", OPTION_TEXT, "HOST:PORT",
                                               .text = "serve /ready and /metrics here" };
 static const struct cli_option opt_envoy = { "envoy", OPTION_TEXT, "PATH",
@@ -317,14 +318,16 @@ static const struct cli_option opt_otlp = { "otlp", OPTION_TEXT, "HOST:PORT",
 static const struct cli_option opt_access_log = { "access-log", OPTION_TEXT, "FILE",
                                                   .text = "log each request as a line of JSON" };
 static const struct cli_option opt_dir = {
-    "dir", OPTION_TEXT, "DIR", .text = "for its key and state (~/.local/state/confman/mesh/...)"
+    "dir", OPTION_TEXT, "DIR",
+    .text = "the directory for its key and state (~/.local/state/confman/mesh/...)"
 };
-static const struct cli_option opt_join_file = { "join-file", OPTION_TEXT, "FILE",
-                                                 .text =
-                                                     "holds the join token (CONFMAN_MESH_JOIN)" };
-static const struct cli_option opt_exec = { "exec", OPTION_TEXT, "COMMAND",
-                                            .text =
-                                                "run by the shell after each change of the files" };
+static const struct cli_option opt_join_file = {
+    "join-file", OPTION_TEXT, "FILE",
+    .text = "read the join token from this file (CONFMAN_MESH_JOIN)"
+};
+static const struct cli_option opt_exec = {
+    "exec", OPTION_TEXT, "COMMAND", .text = "a shell command to run whenever the files change"
+};
 static const struct cli_option opt_once = { "once", OPTION_FLAG,
                                             .text = "get or renew it, and exit" };
 
@@ -334,7 +337,7 @@ static const struct cli_verb service_verbs[] = {
       .options = { &opt_ns, &opt_id, &opt_zone, &opt_tags, &opt_metadata, &opt_ttl },
       .would = "register an instance of $1 at $2" },
     { "list [NAME]", VERB_READS, run_service,
-      .text = "list services, or the instances of one that can be called",
+      .text = "list services, or the available instances of one service",
       .options = { &opt_ns, &opt_list_tags, &opt_any, &opt_region } },
     { "watch NAME", VERB_READS, service_watch,
       .text = "print instances as they are added and removed", .options = { &opt_ns } },

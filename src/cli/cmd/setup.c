@@ -47,7 +47,8 @@ const struct cli_option opt_metrics_port = { "metrics-port", OPTION_NUMBER, "POR
                                                  "the port for probes and metrics (--port + 2)" };
 const struct cli_option opt_set = {
     "set", OPTION_LIST, "NAME=VALUE",
-    .text = "a server parameter for the settings file; with one of the seal, no seal key is stored"
+    .text =
+        "a server parameter for the settings file; if it configures a seal, no seal key is stored"
 };
 const struct cli_option opt_setup_json = { "json", OPTION_FLAG,
                                            .text = "print the result as JSON" };

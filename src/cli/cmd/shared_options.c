@@ -22,7 +22,7 @@ const struct cli_option opt_limit = { "limit", OPTION_NUMBER, "N",
                                       .text = "show at most this many" };
 const struct cli_option opt_revision = { "revision", OPTION_NUMBER, "N",
                                          .text = "read as of this revision" };
-const struct cli_option opt_keys_only = { "keys-only", OPTION_FLAG, .text = "no values" };
+const struct cli_option opt_keys_only = { "keys-only", OPTION_FLAG, .text = "print only the keys" };
 const struct cli_option opt_count_only = { "count-only", OPTION_FLAG,
                                            .text = "print only the number of keys" };
 const struct cli_option opt_sort_by = { "sort-by", OPTION_TEXT, "key|version|create|mod|value",
@@ -34,9 +34,8 @@ const struct cli_option opt_del_force = {
 };
 const struct cli_option opt_environment = { "environment", OPTION_TEXT, "NAME",
                                             .text = "the environment (default)" };
-const struct cli_option opt_own = {
-    "own", OPTION_FLAG, .text = "without what is inherited from the environment's parents"
-};
+const struct cli_option opt_own = { "own", OPTION_FLAG,
+                                    .text = "exclude values inherited from parent environments" };
 const struct cli_option opt_change_log = { "change-log", OPTION_TEXT, "TEXT",
                                            .text = "the reason, which is stored with the change" };
 const struct cli_option opt_now = {
@@ -84,8 +83,9 @@ const struct cli_option opt_source_insecure_skip_tls_verify = {
     .text = "use TLS at the source, but do not verify its certificate"
 };
 const struct cli_option opt_by = { "by", OPTION_TEXT, "USER", .text = "only what this user did" };
-const struct cli_option opt_since = { "since", OPTION_TEXT, "TIME",
-                                      .text =
-                                          "not before: 1h (ago), 03:12 or 2026-11-21T09:00:00Z" };
+const struct cli_option opt_since = {
+    "since", OPTION_TEXT, "TIME",
+    .text = "from this time on: 1h (ago), 03:12 or 2026-11-21T09:00:00Z"
+};
 const struct cli_option opt_until = { "until", OPTION_TEXT, "TIME",
                                       .text = "before this time, written like --since" };

@@ -302,9 +302,9 @@ static const struct cli_verb snapshot_verbs[] = {
     { "status FILE", VERB_READS, run_offline,
       .text = "describe a backup, and verify its checksums" },
     { "verify FILE", VERB_READS, run_offline,
-      .text = "restore a backup on trial and decrypt its secrets; accepts the server's "
+      .text = "test-restore a backup and decrypt its secrets; accepts the server's "
               "--seal-key-file, its other seal options and --config-file. Exits with 1 if it is "
-              "damaged, 4 if the seal key is missing, 5 if that is wrong",
+              "damaged, 4 if the seal key is missing, 5 if the key is wrong",
       .options = { &opt_seal_key, &opt_share_file } },
     { "restore FILE", VERB_WRITES, run_offline,
       .text = "create the data directory of a new cluster, once for each member; accepts the "

@@ -129,7 +129,7 @@ static const struct cli_verb value_verbs[] = {
     { "increase KEY [N]", VERB_WRITES, run_value, .text = "add N, or 1, to a counter",
       .would = "increase counter $1" },
     { "decrease KEY [N]", VERB_WRITES, run_value,
-      .text = "subtract it; from a bounded counter, out of this region's share",
+      .text = "subtract N, or 1; a bounded counter uses this region's share",
       .would = "decrease counter $1" },
     { "give KEY N REGION", VERB_WRITES, run_value,
       .text = "move N of this region's share to another region",
