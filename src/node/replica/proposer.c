@@ -644,7 +644,12 @@ void proposer_process_pending(struct node *n)
     submit(n);
     start_disk_write(n);
     request_fences(n);
+    size_t queued = n->state.replica->submitted.n;
     forward_process_reads(n);
+    /* A write that waited for a read index has just been proposed. On an idle member, nothing else
+     * would submit it before the next timer. */
+    if (n->state.replica->submitted.n > queued)
+        node_request_iteration(n);
 }
 
 /* Times out the waiters of uncommitted entries. Such an entry may still be committed later. */
