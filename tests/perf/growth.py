@@ -68,7 +68,8 @@ class Server:
     def __init__(self) -> None:
         self.node = vault_node(kind="confman")
         self.ports = dict(rest=self.node.port, vault=self.node.vault_port, consul=free_port())
-        self.node.args += ["--listen-consul", "127.0.0.1:%d" % self.ports["consul"]]
+        self.node.args += ["--listen-consul", "127.0.0.1:%d" % self.ports["consul"],
+                           "--subscribe-rate", "1000000"]
         self.token = ""
 
     def log_in(self) -> None:
