@@ -70,6 +70,44 @@ class QuorumTest(unittest.TestCase):
             passing("c")
             self.assertNotIn("in use", agent.log())
 
+    def test_check_updates_survive_a_restart_before_the_merge(self):
+        cluster = Cluster(2)
+        for member in cluster.members.values():
+            member.consul_port = free_port()
+            member.args = ["--listen-consul", "127.0.0.1:%d" % member.consul_port]
+        with cluster:
+            alone, other = cluster.leader(), cluster.followers()[0]
+
+            def ask(member, method, path, body=None):
+                return curl("http://127.0.0.1:%d/v1/%s" % (member.consul_port, path), "-X", method,
+                            body=body)
+
+            def shows(**statuses):
+                with contextlib.suppress(subprocess.CalledProcessError):  # starting
+                    answer = ask(other, "GET", "health/checks/web?consistent")
+                    return answer.status == 200 and statuses == {
+                        c["CheckID"]: c["Status"] for c in answer.json}
+
+            def merged():
+                return all(m.metrics()["confman_service_provisional_entries"] == 0
+                           for m in (alone, other))
+
+            ask(alone, "PUT", "agent/service/register", b"""{"Name": "web", "Checks": [
+                {"CheckID": "a", "TTL": "1h", "Status": "passing"}, {"CheckID": "b", "TTL": "1h"},
+                {"CheckID": "c", "TTL": "1h"}]}""")
+            wait_until(lambda: shows(a="passing", b="critical", c="critical") and merged(), 30,
+                       "the registration")
+            other.kill()
+            # The first update may also enter the Raft log. The others are only in the journal.
+            for update in ("warn/c", "fail/a", "pass/b"):
+                self.assertEqual(ask(alone, "PUT", "agent/check/" + update).status, 200)
+            alone.kill()
+            alone.start()
+            other.start()
+            wait_until(lambda: shows(a="critical", b="passing", c="warning") and merged(), 30,
+                       "the updates")
+            self.assertTrue(shows(a="critical", b="passing", c="warning"))
+
     @pytest.mark.soak
     def test_the_index_rises_when_a_client_leaves_provisional_writes_behind(self):
         cluster = Cluster(3)

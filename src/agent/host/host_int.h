@@ -253,7 +253,7 @@ enum sync_step {
 struct agent_sync {
     struct exchange exchange, heartbeat;
     struct arena arena; /* of the request in flight */
-    struct loop_timer wake, compare, beat;
+    struct loop_timer wake, compare, beat, after_merge;
     enum sync_step step; /* of the comparison with the cluster that is under way */
     bool node_unsent;
     /* The node's address and metadata are written with catalog/register, which needs a quorum. */

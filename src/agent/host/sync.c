@@ -18,6 +18,7 @@ enum {
     REFUSED_RETRY_MS = 10000,
     /* A status is repeated long before the TTL that the members know of runs out. */
     STATUS_REPEAT_MS = CONSUL_AGENT_CHECK_TTL_S * 1000 / 24,
+    AFTER_MERGE_MS = 5000, /* longer than members wait before they merge provisional writes */
     REASON_MAX = 300,
     RESTORED_REASON_MAX = 2000, /* A maintenance reason is sent in the URL. */
 };
@@ -129,6 +130,14 @@ static const char *reason_of(struct agent *a, const struct exchange *x,
 
 /* ---- heartbeats ---- */
 
+/* The first comparison with a quorum can still see provisional writes that the merge drops. */
+static void compare_after_merge(void *context)
+{
+    struct agent *a = context;
+    if (!a->stopping)
+        sync_compare_in(a, 0);
+}
+
 static void on_heartbeat(struct exchange *x, const struct http1_response *r)
 {
     struct agent *a = x->context;
@@ -142,6 +151,8 @@ static void on_heartbeat(struct exchange *x, const struct http1_response *r)
     if (r->status == 200 && span_is(quorum, "true")) {
         if (a->no_quorum || a->sync.record_unsent)
             sync_compare_in(a, 0);
+        if (a->no_quorum)
+            agent_set_timer(a, &a->sync.after_merge, AFTER_MERGE_MS, compare_after_merge, a);
         exchange_on_quorum(a, x->server);
     } else {
         servers_pass_over(&a->servers, x->server);

@@ -148,6 +148,23 @@ static void match_own_proposal(struct provisional *p, struct provisional_group *
     p->stats.merges++;
 }
 
+/* If the committed version results from the Raft proposal of a pending entry, the check updates
+ * from that entry on do not conflict with the health that the same transaction wrote. */
+static void rebase_check_updates(struct provisional *p, struct provisional_group *g,
+                                 const struct kv_version *v, const struct catalog_key_parts *at)
+{
+    struct span health = provisional_key_for_op(CATALOG_CHECK_UPDATE, at, &p->scratch);
+    bool own = false;
+    if (v->tombstone || provisional_committed_revision(p, health) != v->mod_revision)
+        return;
+    for (size_t i = 0; i < g->entries.n; i++) {
+        struct provisional_entry *e = g->entries.items[i];
+        own = own || (e->stamp && e->stamp == kv_updated_ms(v));
+        if (own && e->op == CATALOG_CHECK_UPDATE)
+            e->seen = v->mod_revision;
+    }
+}
+
 static void on_new_version(struct provisional *p, struct provisional_group *g,
                            const struct kv_change *c, bool is_record, bool fresh, struct buf *ages)
 {
@@ -178,6 +195,8 @@ void provisional_on_kv_changes(struct provisional *p, const struct kv_change *ch
         if (kind == CATALOG_KEY_KINDS)
             continue;
         struct provisional_group *g = provisional_group(p, &at);
+        if (g && p->now.kv)
+            rebase_check_updates(p, g, changes[i].now, &at);
         if (kind != CATALOG_KEY_HEALTH)
             on_new_version(p, g, &changes[i], kind == CATALOG_KEY_RECORD, fresh, ages);
         if (kind == CATALOG_KEY_RECORD && changes[i].now->tombstone)

@@ -41,6 +41,23 @@ static enum provisional_fate compete(const struct provisional *p, const struct p
     return unchanged ? PROVISIONAL_WINS : PROVISIONAL_LOSES;
 }
 
+/* True if a check update is younger than its check's TTL, and than an hour. After the TTL, either a
+ * heartbeat has replaced the update or the check has expired. */
+static bool is_within_ttl(struct provisional *p, const struct provisional_entry *e,
+                          const struct provisional_body *b)
+{
+    const struct catalog_instance *i = catalog_find_by_key(p->catalog, &b->place);
+    int64_t age_ms = p->now.clock_ms - e->accepted_ms;
+    struct catalog_record r;
+    if (!i || !i->record || age_ms >= CATALOG_TOMBSTONE_MS)
+        return false;
+    catalog_read_instance(i, &p->scratch, &r);
+    for (size_t k = 0; k < r.n_checks; k++)
+        if (span_equal(r.checks[k].id, b->write.check_id))
+            return age_ms < r.checks[k].ttl_ms;
+    return false;
+}
+
 /* Decides for each entry whether it wins against the committed state, and returns true if the group
  * must wait for a heartbeat. Until the merge, an entry stays visible unless it has certainly
  * lost. */
@@ -53,7 +70,8 @@ static bool decide(struct provisional *p, struct provisional_group *g, bool merg
         struct span key = provisional_key_for_op(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
         if (e->op == CATALOG_CHECK_UPDATE && merging) {
-            bool current = !e->estimated && provisional_committed_revision(p, key) == e->seen;
+            bool current = provisional_committed_revision(p, key) == e->seen &&
+                           (!e->estimated || is_within_ttl(p, e, &b));
             if (e->verdict || !(registered || current))
                 e->fate = PROVISIONAL_LOSES;
         }
